@@ -56,9 +56,12 @@ async fn tasks(db: &NetDb, args: DbTasks, output: Output) -> Result<()> {
     Ok(())
 }
 
+fn strs(tags: &[String]) -> Vec<&str> {
+    tags.iter().map(String::as_str).collect()
+}
+
 async fn memories(db: &NetDb, args: DbMemories, output: Output) -> Result<()> {
     let memories = db.memories();
-    let strs = |tags: &[String]| tags.iter().map(String::as_str).collect::<Vec<_>>();
     let (id, did) = match args {
         DbMemories::Ls { tag, source, pinned, .. } => {
             let is_wanted = |memory: &Memory| {

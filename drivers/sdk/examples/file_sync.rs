@@ -36,7 +36,8 @@ pub async fn serve(mesh: &Mesh, folder: PathBuf) -> Result<Served> {
 pub async fn pull(mesh: &Mesh, peer: &Peer, into: PathBuf) -> Result<Vec<String>> {
     let call = peer.call::<()>(SERVICE, &()).items::<String>().await?;
     let id: BlobId = call.next().await?.ok_or("there is no folder")?.parse()?;
-    let (mut fetch, mut changed) = (mesh.fetch_folder(id, &[peer.clone()], into).begin(), Vec::new());
+    let (mut fetch, mut changed) =
+        (mesh.fetch_folder(id, std::slice::from_ref(peer), into).begin(), Vec::new());
     while let Some(event) = fetch.next().await {
         if let FolderEvent::Entry { path, outcome: Outcome::New | Outcome::Replaced } = event {
             changed.push(path);

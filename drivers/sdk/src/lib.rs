@@ -33,7 +33,6 @@ mod mesh;
 #[cfg(feature = "metrics")]
 mod metrics;
 pub mod net;
-mod news;
 mod nodes;
 mod offers;
 mod peer;

@@ -1,5 +1,7 @@
 //! A running node of a mesh.
 
+mod news;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
@@ -21,11 +23,11 @@ use net_shell::mailbox::Mailbox;
 use net_shell::runtime::Runtime;
 
 pub use net_shell::hub::Drained;
+pub(crate) use news::News;
 
 use crate::busy::Busy;
 use crate::hosts::Hosts;
 use crate::lines::Lines;
-use crate::news::News;
 use crate::offers::{Offers, Sight};
 use crate::places::{IntoPlace, Place};
 use crate::port::Port;

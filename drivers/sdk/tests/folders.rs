@@ -141,8 +141,7 @@ async fn an_odd_entry_is_named_and_the_rest_arrives(runtime: &str) -> Result<()>
         fs::write(from.join(name), name).unwrap();
     }
     // Elsewhere there are no such names.
-    #[cfg_attr(not(target_os = "linux"), expect(unused_mut))]
-    let mut odd = 0;
+    let odd = if cfg!(target_os = "linux") { 3 } else { 0 };
     #[cfg(target_os = "linux")]
     {
         use std::os::unix::ffi::OsStrExt;
@@ -150,7 +149,6 @@ async fn an_odd_entry_is_named_and_the_rest_arrives(runtime: &str) -> Result<()>
         std::os::unix::fs::symlink("/etc", from.join("out")).unwrap();
         fs::write(from.join("Icon\r"), "").unwrap();
         fs::write(from.join(std::ffi::OsStr::from_bytes(b"caf\xe9")), "").unwrap();
-        odd = 3;
     }
     let (a, b, peer) = two().await?;
     let shared = soon("the folder is read", b.share_folder(&from)).await.unwrap();

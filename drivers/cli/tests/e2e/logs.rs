@@ -123,7 +123,7 @@ fn tasks_and_memories_are_kept_between_commands() {
     assert_eq!(db(&["tasks", "complete", &first]).status.code(), Some(0));
     let open = told(&db(&["tasks", "ls"]));
     assert!(
-        open.len() == 1 && open[0]["title"] == "plants" && open[0]["id"].to_string() == second,
+        open.len() == 1 && open[0]["title"] == "plants" && open[0]["id"].as_u64() == second.parse().ok(),
         "{open:?}"
     );
     assert_eq!(told(&db(&["tasks", "ls", "--all"])).len(), 2);

@@ -196,7 +196,7 @@ mod tests {
     fn parts_are_known_by_their_names() {
         let dir = folder("names");
         let part = Part::new(&dir, &BlobId([2; 32])).unwrap();
-        assert_eq!(Part::all(&dir).unwrap().collect::<Vec<_>>(), [part.path.clone()]);
+        assert_eq!(Part::all(&dir).unwrap().collect::<Vec<_>>(), std::slice::from_ref(&part.path));
         for name in ["", ".part", "film.part", ".a-b.part", ".02020202020202020202020202020202-.part"] {
             assert!(!is_part(name), "{name:?}");
         }

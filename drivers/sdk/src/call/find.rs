@@ -18,8 +18,7 @@ use net_proto::servers::{Attempt, Attempts, Next, Servers, Terms, Took};
 use net_proto::time::{Duration, Instant};
 
 use super::{Cause, Lost, Server, USUAL};
-use crate::mesh::Inner;
-use crate::news::News;
+use crate::mesh::{Inner, News};
 use crate::port::Port;
 use crate::{Mesh, offers, places, rt};
 

@@ -253,7 +253,7 @@ impl<D: Daemon> Spawning<D> {
             sources,
             channels,
             served: None,
-            running: alive,
+            _running: alive,
         };
         task.begin().await?;
         if serves {

@@ -152,7 +152,7 @@ pub(super) struct Task<D: Daemon> {
     /// Takes the calls of others.
     pub(super) served: Option<Served>,
     /// Another daemon of this name may begin when this is gone, which is the last of all.
-    pub(super) running: Sender<()>,
+    pub(super) _running: Sender<()>,
 }
 
 /// What a task notes from step to step.

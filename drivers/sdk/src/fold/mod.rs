@@ -478,13 +478,14 @@ impl<F, T: fmt::Debug> fmt::Debug for State<F, T> {
     }
 }
 
+type Turn<F> = Box<dyn Fn(&Held<F>) -> u64 + Send>;
 type Query<F, R> = Box<dyn FnMut(&F) -> R + Send>;
 
 /// The answers of a query, as they change. Made by [`Folded::watch`]. It keeps the fold open.
 pub struct Watch<F: Fold, R> {
     fold: Folded<F>,
     /// As long as this gives the same number, the query gives the same answer.
-    turn: Box<dyn Fn(&Held<F>) -> u64 + Send>,
+    turn: Turn<F>,
     query: Query<F, R>,
     /// What it gave when the query was asked last.
     asked: Option<u64>,

@@ -352,6 +352,6 @@ impl Target {
             large.give_up(&missing);
         }
         let path = piece.entry.path.clone();
-        is_new.then(|| FolderEvent::Entry { path, outcome: Outcome::Missing(missing) })
+        is_new.then_some(FolderEvent::Entry { path, outcome: Outcome::Missing(missing) })
     }
 }

@@ -112,7 +112,8 @@ fn who_compares_finds_the_same_files_in_each_blob() {
         files
     };
     let mut all = Vec::new();
-    files_of(&store.catalogue, store.blobs[0].start, plan.bytes, |entry, _, _, _| all.push(entry.path)).unwrap();
+    files_of(&store.catalogue, store.blobs[0].start, plan.bytes, |entry, _, _, _| all.push(entry.path))
+        .unwrap();
     for (Needed { id, size, start, first }, packed) in plan.blobs.iter().zip(&store.blobs) {
         assert_eq!((id, size), (&packed.id, &packed.size));
         assert_eq!(files(*start, *size), files(packed.start, packed.size));

@@ -2,7 +2,7 @@
 
 use net_proto::time::{Duration, Instant};
 
-use crate::mesh::Inner;
+use super::Inner;
 use crate::rt;
 
 /// Who has joined a mesh hears within this time who is in it,
@@ -28,7 +28,7 @@ impl News {
         // Nobody brings news to who knows nobody. Who was here before finds others by itself.
         let knows = node.returns || !node.hub.peers().is_empty();
         let is_new = self.until.is_some_and(|until| now < until);
-        if !self.joins && !(knows && is_new) {
+        if !(self.joins || knows && is_new) {
             return false;
         }
         // Whoever sent the invite may be away, and others be found meanwhile.
