@@ -223,8 +223,10 @@ impl Replica {
         let last = self.last().position;
         let Some(progress) = self.copy_of(from, replica).filter(|_| durable <= last) else { return };
         progress.matched = progress.matched.max(durable);
+        // What is being read for it, or could not be, it has already.
+        let is_further = progress.matched >= progress.next && progress.flow != Flow::Ask;
         progress.next = progress.next.max(progress.matched + 1);
-        if progress.flow == Flow::Wait {
+        if progress.flow == Flow::Wait || is_further {
             progress.flow = Flow::Free;
         }
     }
