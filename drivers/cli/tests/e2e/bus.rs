@@ -193,7 +193,8 @@ fn a_day_on_the_mesh() {
 fn a_reader_of_the_mesh_goes_on_where_nothing_was_written() {
     let dir = tempfile::tempdir().expect("a folder");
     let place = dir.path().join("place").to_str().expect("UTF-8").to_string();
-    let mut keeper = Running::start(&["bus", "keep", "plant", "--bind", "127.0.0.1:0"]);
+    let state = dir.path().join("keeper").to_str().expect("UTF-8").to_string();
+    let mut keeper = Running::start(&["bus", "keep", "plant", "--dir", &state, "--bind", "127.0.0.1:0"]);
     let invite = keeper.event("ready")["invite"].as_str().expect("an invite").to_string();
     let at = ["--name", "plant", "--mesh", &invite];
     let emitted = fed(&words(&["emit", "--json", "--key", "a", "--shards", "7"], &at), lines(3).as_bytes());
@@ -211,7 +212,8 @@ fn a_reader_that_cannot_keep_its_place_goes_on() {
     let folder = dir.path().join("folder");
     let place = folder.join("place");
     fs::create_dir(&folder).expect("a folder");
-    let mut keeper = Running::start(&["bus", "keep", "plant", "--bind", "127.0.0.1:0"]);
+    let state = dir.path().join("keeper").to_str().expect("UTF-8").to_string();
+    let mut keeper = Running::start(&["bus", "keep", "plant", "--dir", &state, "--bind", "127.0.0.1:0"]);
     let invite = keeper.event("ready")["invite"].as_str().expect("an invite").to_string();
     let at = ["--name", "plant", "--mesh", &invite];
     let path = place.to_str().expect("UTF-8");
