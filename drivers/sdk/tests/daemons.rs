@@ -18,6 +18,9 @@ on_every_runtime! {
     a_state_of_another_version_is_migrated_or_refused
 }
 
+/// The daemon panics at this number.
+const FATAL: u64 = 1_313;
+
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Total {
     sum: u64,
@@ -32,7 +35,7 @@ impl Daemon for Total {
             Event::Published(_) | Event::Told(_) => {
                 let number: u64 = event.json().expect("a number");
                 self.sum += number;
-                assert_ne!(number, 13, "as planned");
+                assert_ne!(number, FATAL, "as planned");
                 cx.emit("total", &self.sum);
             }
             Event::Called { .. } => match &*event.json::<String>().expect("a question") {
@@ -137,7 +140,7 @@ async fn a_durable_daemon_goes_on_in_the_next_life_of_its_node(on: &str) -> Resu
 async fn what_its_code_fails_at_is_set_aside(_: &str) -> Result<()> {
     let b = node().await?;
     let total = spawn(&b).await?;
-    for n in [1, 13, 2] {
+    for n in [1, FATAL, 2] {
         soon("tell", total.tell(&n)).await?;
     }
     assert_eq!(ask(&b, "sum").await?, 3);

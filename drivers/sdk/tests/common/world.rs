@@ -238,6 +238,14 @@ struct Sleep {
     armed: Option<Instant>,
 }
 
+impl Drop for Sleep {
+    fn drop(&mut self) {
+        let waker = self.armed.and_then(|armed| self.world.timers.lock().unwrap().remove(&(armed, self.id)));
+        // Without the lock: it may be the last of a task, which has other timers.
+        drop(waker);
+    }
+}
+
 impl Timer for Sleep {
     fn poll(&mut self, cx: &mut Context<'_>, at: Option<Instant>) -> Poll<()> {
         let mut timers = self.world.timers.lock().unwrap();
