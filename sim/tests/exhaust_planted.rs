@@ -15,6 +15,8 @@ mod fold;
 mod log;
 #[path = "repeatable.rs"]
 mod repeatable;
+#[path = "replicated.rs"]
+mod replicated;
 #[path = "rights.rs"]
 mod rights;
 
@@ -78,6 +80,9 @@ fn planted_bugs_are_found() {
     }
     for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_fold()) {
         find(*bug, name, |seed| catch_unwind(|| fold::storm(seed)).is_err());
+    }
+    for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_writers()) {
+        find(*bug, name, |seed| catch_unwind(|| replicated::storm(seed)).is_err());
     }
     for bug in [Bug::GuardUnchecked, Bug::ShownUnsigned, Bug::LeafOnly, Bug::WiderChild] {
         choose(bug);

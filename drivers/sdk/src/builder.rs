@@ -487,6 +487,8 @@ impl MeshBuilder {
             offers: Offers::new(port.clone(), What::Calls, &sight),
             busy: Busy::new(port.clone(), known.clone(), runtime.clone(), &sight),
             keeps: Offers::new(port.clone(), What::Events, &sight),
+            replicas: Offers::new(port.clone(), What::Replicas, &sight),
+            logs: Mutex::default(),
             channels: Offers::new(port, What::Channels, &sight),
             lines: Lines::default(),
             sight,

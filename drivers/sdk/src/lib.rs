@@ -38,6 +38,7 @@ mod offers;
 mod peer;
 mod places;
 mod port;
+mod replicated;
 mod resident;
 mod revoked;
 mod rights;
@@ -135,6 +136,7 @@ pub use net_tokio::Tokio;
 pub use nodes::{Link, NodeWatch};
 pub use peer::{Peer, StreamOptions};
 pub use places::{IntoPlace, Place};
+pub use replicated::{ReplicatedLog, ReplicatedLogBuilder};
 pub use resident::Resident;
 pub use revoked::Revoked;
 pub use stream::Stream;
@@ -157,6 +159,8 @@ mod pages {
     struct Files;
     #[doc = include_str!("../../../docs/LOGS.md")]
     struct Logs;
+    #[doc = include_str!("../../../docs/REPLICATION.md")]
+    struct Replication;
     #[doc = include_str!("../../../docs/NODES.md")]
     struct Nodes;
     #[doc = include_str!("../../../docs/RIGHTS.md")]

@@ -38,6 +38,7 @@ use async_channel::Receiver;
 use bytes::Bytes;
 pub use net_proto::log::{Gone, Refused};
 use net_proto::log::{Part, Sizes};
+pub use net_proto::replica::{Failure as ReplicaFailure, MemberStatus, Status};
 pub use net_shell::log::{LogError, Receipt};
 use net_shell::log::{Reader, record_value, value_record};
 use serde::Serialize;
@@ -78,7 +79,7 @@ impl LogBuilder {
                 net_shell::log::Log::memory(runtime, bytes)
             }
         };
-        Ok(Log { inner, folder: self.folder.map(Into::into), followers: Arc::default() })
+        Ok(Log::of(inner, self.folder))
     }
 }
 
@@ -101,6 +102,10 @@ pub(crate) struct Follower {
 }
 
 impl Log {
+    pub(crate) fn of(inner: net_shell::log::Log, folder: Option<PathBuf>) -> Self {
+        Self { inner, folder: folder.map(Into::into), followers: Arc::default() }
+    }
+
     /// In a folder, which is made if it is missing. One handle at a time may have it open.
     pub fn folder(folder: impl Into<PathBuf>) -> LogBuilder {
         LogBuilder { folder: Some(folder.into()), keep: u64::MAX }

@@ -19,6 +19,7 @@ use net_proto::servers::Servers;
 use net_proto::time::{Duration, Instant};
 use net_shell::hub::{CallRoom, Control, Hub, Notice, PeerShared, Planes, Reply, reply};
 use net_shell::known::Shared;
+use net_shell::log::Group;
 use net_shell::mailbox::Mailbox;
 use net_shell::runtime::Runtime;
 
@@ -57,6 +58,10 @@ pub(crate) struct Inner {
     pub(crate) busy: Arc<Busy>,
     /// Names whose events are kept here.
     pub(crate) keeps: Arc<Offers>,
+    /// Replicated logs that are open here: their names, as others hear of them,
+    pub(crate) replicas: Arc<Offers>,
+    /// and the logs.
+    pub(crate) logs: Mutex<Vec<Group>>,
     /// Channels on which this node publishes.
     pub(crate) channels: Arc<Offers>,
     /// Channels that it reads.
@@ -466,6 +471,11 @@ impl Mesh {
         self.inner.hub.inbox.control(Control::Shutdown(limit, Some(answer)));
         let drained = wait.recv().await.unwrap_or_default();
         self.inner.hosts.close().await;
+        // They end with the driver.
+        let logs = self.inner.logs.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        for log in logs {
+            log.closed().await;
+        }
         drained
     }
 }

@@ -27,6 +27,8 @@ pub(crate) enum What {
     Events,
     /// Events of the names of a channel.
     Channels,
+    /// A copy of a replicated log.
+    Replicas,
 }
 
 impl What {
@@ -36,6 +38,7 @@ impl What {
             Self::Calls => ("calls", "nrpc"),
             Self::Events => ("logs", "log"),
             Self::Channels => ("channels", CHANNEL),
+            Self::Replicas => ("replicas", "replica"),
         }
     }
 }
@@ -158,6 +161,11 @@ pub(crate) fn servers(service: &str) -> Predicate {
 /// Who says that it keeps events of this name.
 pub(crate) fn keepers(name: &str) -> Predicate {
     pred!(log({ name }))
+}
+
+/// Who says that it has opened the replicated log of this name.
+pub(crate) fn replicas(name: &str) -> Predicate {
+    pred!(replica({ name }))
 }
 
 /// Who says that it publishes anything.

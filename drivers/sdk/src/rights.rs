@@ -89,7 +89,9 @@ impl Mesh {
     pub async fn guard(&self, on: &str, guard: Guard) -> Result<()> {
         let (inner, bytes) = (&self.inner, guard.to_vec());
         inner.sight.guard(on, guard)?;
-        [&inner.offers, &inner.keeps, &inner.channels].into_iter().for_each(|offers| offers.again());
+        [&inner.offers, &inner.keeps, &inner.channels, &inner.replicas]
+            .into_iter()
+            .for_each(|offers| offers.again());
         self.tell_rights().await?;
         revoked::tell(self).await?;
         said(inner.ask_rights(Ask::Guard(on.into(), bytes)).await?)

@@ -1,4 +1,6 @@
-//! A log that only this program uses: callers append and read under a short lock, a task writes.
+//! A log as a program uses it: callers append and read under a short lock, a task writes.
+
+mod replicated;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -8,7 +10,11 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
-use net_proto::log::{Cursor, Event, Files, FilesError, Gone, Page, Part, Refused, Seen, Sizes, Tail};
+use net_proto::identity::EntityId;
+use net_proto::log::{
+    Cursor, Event, Files, FilesError, Gone, Page, Part, REPLICA, Refused, Seen, Sizes, Tail,
+};
+use net_proto::replica::Failure;
 use net_proto::storage::Storage;
 use net_proto::time::{Duration, Instant, nanos};
 use serde::Serialize;
@@ -18,6 +24,9 @@ use crate::apart::apart;
 use crate::bell::{Bell, lock};
 use crate::runtime::{BoxFuture, Runtime, Timer};
 use crate::wait::Waiters;
+
+use replicated::Desk;
+pub use replicated::{Group, Replicating};
 
 const NAME: &str = "net log";
 /// Bytes of durable records that a log on disk keeps in memory for readers.
@@ -69,6 +78,28 @@ pub enum LogError {
         /// What is wrong with it.
         why: String,
     },
+    /// This node's copy of a replicated log cannot be used. The other members go on without it.
+    #[error("cannot use the log in {folder}: {why}")]
+    Replica {
+        /// Which.
+        folder: String,
+        /// Why.
+        why: Failure,
+    },
+    /// A replicated log cannot be opened, as another one has the same name.
+    #[error(
+        "{node} keeps another log of this name: remove the folder of the one that is not wanted, on all of its nodes"
+    )]
+    Another {
+        /// One of its nodes.
+        node: EntityId,
+    },
+    /// A replicated log cannot have these voters, or this leader.
+    #[error("the members of the log cannot be so: {0}")]
+    Members(String),
+    /// This node's copy of a replicated log ended, or missed records, before the leader's answer came.
+    #[error("the record may be in the log, or not: read the log before you append it again")]
+    Unsure,
     /// The log was closed.
     #[error("the log is closed")]
     Closed,
@@ -162,6 +193,8 @@ struct State {
     is_closing: bool,
     /// The task is gone, and the files are closed.
     is_over: bool,
+    /// If it is replicated. Then the tail has only what is committed.
+    desk: Option<Box<Desk>>,
 }
 
 impl State {
@@ -178,7 +211,12 @@ impl State {
             is_full: false,
             is_closing: false,
             is_over: false,
+            desk: None,
         }
+    }
+
+    fn last(&self) -> u64 {
+        self.desk.as_ref().map_or(self.tail.last(), |desk| desk.last)
     }
 
     /// Why nothing more will come, if so.
@@ -203,6 +241,19 @@ impl Shared {
         };
         wakers.wake();
         self.bell.ring();
+    }
+
+    async fn closed(&self) {
+        let mut waiting = Waiting { shared: self, ticket: None };
+        poll_fn(|cx| {
+            let mut state = lock(&waiting.shared.state);
+            if state.is_over {
+                return Poll::Ready(());
+            }
+            state.waiters.enter(&mut waiting.ticket, cx);
+            Poll::Pending
+        })
+        .await;
     }
 }
 
@@ -243,6 +294,10 @@ impl Log {
             let (ticket, result) = poll_fn(|cx| storage.poll_done(cx)).await;
             files.handle_stored(ticket, result);
         };
+        if files.marked(REPLICA).is_some() {
+            let why = "it is a copy of a replicated log: open it by `mesh.log`, on its node".into();
+            return Err(LogError::Open { folder: name, why });
+        }
         let tail = Tail::new(log, nanos(runtime.wall().unix), next, RECENT);
         let shared = Arc::new(Shared {
             runtime: runtime.clone(),
@@ -303,7 +358,11 @@ impl Log {
         if state.is_full {
             return Err(LogError::NoRoom);
         }
-        let position = state.tail.append(records, after, now)?;
+        let (position, sequence) = match &mut state.desk {
+            None => (state.tail.append(records, after, now)?, None),
+            Some(desk) if records.is_empty() => (desk.last, None),
+            Some(desk) => (0, Some(desk.append(records, after, now)?)),
+        };
         let mut wakers = None;
         if shared.folder.is_none() {
             while let Some(batch) = state.tail.take() {
@@ -316,12 +375,12 @@ impl Log {
             Some(wakers) => wakers.wake(),
             None => shared.bell.ring(),
         }
-        Ok(Receipt { shared: shared.clone(), position, ticket: None })
+        Ok(Receipt { shared: shared.clone(), position, sequence, ticket: None })
     }
 
-    /// Position of the last record that was taken; 0 if there was none.
+    /// Position of the last record that was taken, or in a replicated log committed; 0 if there was none.
     pub fn last(&self) -> u64 {
-        lock(&self.0.shared.state).tail.last()
+        lock(&self.0.shared.state).last()
     }
 
     /// Random, and the same whenever it is opened.
@@ -371,16 +430,7 @@ impl Log {
     /// returns. Dropping the future leaves it closing.
     pub async fn close(&self) {
         self.0.shared.close();
-        let mut waiting = Waiting { shared: &self.0.shared, ticket: None };
-        poll_fn(|cx| {
-            let mut state = lock(&waiting.shared.state);
-            if state.is_over {
-                return Poll::Ready(());
-            }
-            state.waiters.enter(&mut waiting.ticket, cx);
-            Poll::Pending
-        })
-        .await;
+        self.0.shared.closed().await;
     }
 }
 
@@ -401,11 +451,14 @@ impl Drop for Waiting<'_> {
 pub struct Receipt {
     shared: Arc<Shared>,
     position: u64,
+    /// By which a replicated log says what became of the record.
+    sequence: Option<u64>,
     ticket: Option<u64>,
 }
 
 impl Receipt {
-    /// Position of the record, or of the last of several. Nobody can read it before it is durable.
+    /// Position of the record, or of the last of several. Nobody can read it before it is durable. In a replicated log the
+    /// leader gives the position, and this is 0: await the receipt.
     pub const fn position(&self) -> u64 {
         self.position
     }
@@ -421,12 +474,18 @@ impl Future for Receipt {
     type Output = Result<u64, LogError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { shared, position, ticket } = &mut *self;
+        let Self { shared, position, sequence, ticket } = &mut *self;
         let mut state = lock(&shared.state);
-        let result = match state.end() {
-            _ if state.tail.durable() >= *position => Ok(*position),
-            Some(error) => Err(error),
-            None => {
+        let outcome = match (&state.desk, *sequence) {
+            (Some(desk), Some(sequence)) => desk.outcomes.get(&sequence).cloned().flatten(),
+            _ => (state.tail.durable() >= *position).then_some(Ok(*position)),
+        };
+        let result = match (outcome, state.end()) {
+            (Some(outcome), _) => outcome,
+            // The others may commit it.
+            (None, Some(_)) if sequence.is_some() => Err(LogError::Unsure),
+            (None, Some(error)) => Err(error),
+            (None, None) => {
                 state.receipts += u64::from(ticket.is_none());
                 state.waiters.enter(ticket, cx);
                 return Poll::Pending;
@@ -440,10 +499,13 @@ impl Future for Receipt {
 
 impl Drop for Receipt {
     fn drop(&mut self) {
-        if self.ticket.is_some() {
+        if self.ticket.is_some() || self.sequence.is_some() {
             let mut state = lock(&self.shared.state);
-            state.receipts -= 1;
+            state.receipts -= u64::from(self.ticket.is_some());
             state.leave(&mut self.ticket);
+            if let (Some(desk), Some(sequence)) = (&mut state.desk, self.sequence) {
+                desk.outcomes.remove(&sequence);
+            }
         }
     }
 }
@@ -474,7 +536,8 @@ impl Reader {
         loop {
             if let Some(part) = self.ready.pop_front() {
                 let expired = matches!(part, Part::Lost { why: Gone::Expired, .. });
-                if std::mem::take(&mut self.skips) && expired {
+                let is_hidden = matches!(&part, Part::Records { run, .. } if run.is_hidden());
+                if std::mem::take(&mut self.skips) && expired || is_hidden {
                     continue;
                 }
                 return Poll::Ready(Ok(part));

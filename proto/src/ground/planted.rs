@@ -142,6 +142,9 @@ bugs! {
     WipedVotes: "a node that lost its files votes as if it had them",
     LearnerCounted: "copies that only learn count for the majority",
     HandOverStays: "a leader whose successor does not come takes no records any more",
+    // From here on of what members of such logs append: see `of_writers`.
+    SubmittedTwice: "a leader appends again what a writer sends again over a new link",
+    SubmittedEarly: "a writer turns to a new leader before it knows what the old one committed",
     // From here on of the plane that joins the machines of the mesh: see `of_plane`.
     DeadLinksNamed: "a node goes on naming links that are gone",
     ClockTrusted: "a node goes by its own clock, however far that is from all others",
@@ -208,7 +211,12 @@ impl Bug {
 
     /// Whether it is one of replicated logs.
     pub const fn of_replica(self) -> bool {
-        self as u8 >= Self::GrantUnsynced as u8 && (self as u8) < Self::DeadLinksNamed as u8
+        self as u8 >= Self::GrantUnsynced as u8 && (self as u8) < Self::SubmittedTwice as u8
+    }
+
+    /// Whether it is one of how records get to the leader of a replicated log.
+    pub const fn of_writers(self) -> bool {
+        self as u8 >= Self::SubmittedTwice as u8 && (self as u8) < Self::DeadLinksNamed as u8
     }
 
     /// Whether it is one of the mesh that only whole nodes show.

@@ -7,6 +7,7 @@ use crate::bus::mesh::BusPlane;
 use crate::exchange::Exchange;
 use crate::identity::MeshId;
 use crate::mesh::{MeshPlane, View};
+use crate::replica::plane::ReplicaPlane;
 use crate::rpc::Rpc;
 
 planes! {
@@ -17,6 +18,7 @@ planes! {
     2 mesh: MeshPlane,
     3 rpc: Rpc,
     4 exchange: Exchange,
+    5 replica: ReplicaPlane,
 }
 
 impl Builtin {
@@ -34,6 +36,7 @@ impl Builtin {
             MeshPlane::new(config.identity.clone(), life, mesh, view).showing(config.grant.clone()),
             Rpc::new(me, life).with_room(calls),
             Exchange::new(me),
+            ReplicaPlane::new(me),
         )
     }
 }

@@ -86,6 +86,7 @@ pub const fn decoders() -> &'static [Decoder] {
             Decoder::wire::<replica::Members>(),
             Decoder::wire::<replica::Kept>(),
             Decoder::wire::<replica::Frame>(),
+            Decoder::wire::<replica::Message>(),
             Decoder::with("log-file", check_log_file),
             Decoder::with("log-name", check_log_name),
             Decoder::wire::<Image>(),

@@ -191,6 +191,12 @@ impl NetDb {
         Self::of(Log::memory().open().await?).await
     }
 
+    /// The database that this log has, such as a [replicated](crate::Mesh::log) one: then all of its members have the same tasks and
+    /// memories. Closing the database closes the log, and so does an error.
+    pub async fn on(log: &Log) -> Result<Self, FoldError> {
+        Self::of(log.clone()).await
+    }
+
     async fn of(log: Log) -> Result<Self, FoldError> {
         match log.fold::<Models>().await {
             Ok(fold) => Ok(Self { fold }),

@@ -3,7 +3,7 @@
 mod store;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -47,6 +47,11 @@ impl Hosts {
             is_closed: AtomicBool::new(false),
             hanging: Arc::default(),
         }
+    }
+
+    /// The node's directory, if it has one.
+    pub(crate) fn dir(&self) -> Option<&Path> {
+        self.dir.as_deref()
     }
 
     /// Notes who has this name from now on. There is one at a time: `Err` is who has it already.

@@ -288,6 +288,11 @@ impl Files {
         self.events.pop_front()
     }
 
+    /// Whether [`Self::poll_event`] has something.
+    pub fn has_event(&self) -> bool {
+        !self.events.is_empty()
+    }
+
     /// The result of the operation under `ticket`. Results of others are ignored.
     pub fn handle_stored(&mut self, ticket: Ticket, result: StoreResult) {
         let Some(what) = self.pending.remove(&ticket) else { return };
@@ -305,11 +310,11 @@ impl Files {
                     self.files.insert(0, file);
                 }
             }
-            (What::Read(Reading { reader, at, name, .. }), Err(error)) => {
+            (What::Read(Reading { reader, at, name, limit, .. }), Err(error)) => {
                 let is_there = self.files.iter().any(|file| file.name == name);
                 if error == StoreError::NotFound && !is_there {
                     // It was removed meanwhile.
-                    self.read(reader, Cursor::new(at));
+                    self.read_before(reader, Cursor::new(at), limit);
                 } else {
                     self.events.push_back(Event::Page(Page {
                         reader,
@@ -450,6 +455,13 @@ impl Files {
         }
         self.begin(runs);
         Ok(())
+    }
+
+    /// The next record gets this position, in a new file that hides what others have from there on. Only while it [is free](Self::is_free).
+    pub fn go_on_at(&mut self, next: u64) {
+        if self.is_free() && next != self.next {
+            (self.next, self.begins) = (next, true);
+        }
     }
 
     /// Sets a mark, with the next commit; an empty value takes it away. False, and nothing changed: above the limits.
@@ -646,6 +658,11 @@ impl Files {
 
     // --- reading
 
+    /// The log's number, once it is open.
+    pub const fn log(&self) -> u64 {
+        self.log
+    }
+
     /// Position of the next record.
     pub const fn next(&self) -> u64 {
         self.next
@@ -658,7 +675,12 @@ impl Files {
 
     /// Reads on from there; the answer is an [`Event::Page`].
     pub fn read(&mut self, reader: u64, from: Cursor) {
-        let (at, next) = (from.at.max(1), self.next);
+        self.read_before(reader, from, u64::MAX);
+    }
+
+    /// The same, but nothing at the position `end` or behind it.
+    pub fn read_before(&mut self, reader: u64, from: Cursor, end: u64) {
+        let (at, next) = (from.at.max(1), self.next.min(end));
         let Some((name, limit)) = holder(self.files.iter().map(|file| &file.name), at, next) else {
             let oldest = self.oldest();
             let lost = Part::Lost { positions: at..oldest, why: Gone::Expired };
@@ -678,15 +700,21 @@ impl Files {
     fn read_on(&mut self, mut reading: Reading, bytes: &[u8]) {
         let (name, mut parts) = (reading.name, Vec::new());
         let source = Source { name: &name, begin: reading.scan.offset, bytes, is_last: bytes.len() < PAGE };
+        // The commit that has more records than were asked for, if there is one.
+        let mut rest = None;
         while reading.at < reading.limit {
             match reading.scan.next(&source) {
-                Step::Found(found) => reading.take(found, &mut parts),
+                Step::Found(found) => {
+                    let end = found.first.saturating_add(found.content.records());
+                    rest = (end > reading.limit).then_some(found.offset);
+                    reading.take(found, &mut parts);
+                }
                 Step::More if parts.is_empty() => return self.read_page(reading),
                 Step::More => break,
                 Step::End | Step::Newer => reading.lose(reading.limit, &mut parts),
             }
         }
-        let next = Cursor { at: reading.at, file: name.number, offset: reading.scan.end };
+        let next = Cursor { at: reading.at, file: name.number, offset: rest.unwrap_or(reading.scan.end) };
         self.events.push_back(Event::Page(Page { reader: reading.reader, parts: Ok(parts), next }));
     }
 }

@@ -23,6 +23,9 @@ pub const MAX_KEY: usize = 255;
 /// Most bytes of all marks of a log, keys and values together.
 pub const MAX_MARKS: usize = 64 << 10;
 
+/// The key of the mark that a copy of a replicated log has, and no other log.
+pub const REPLICA: &[u8] = b"replica";
+
 /// Small values by key that a log keeps beside its records. An empty value takes a mark away.
 pub type Marks = BTreeMap<Vec<u8>, Vec<u8>>;
 

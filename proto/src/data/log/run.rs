@@ -64,6 +64,11 @@ impl Run {
         core::str::from_utf8(&self.name).unwrap_or_default()
     }
 
+    /// Whether a replicated log wrote it for itself. Its records have positions, and readers do not see them.
+    pub fn is_hidden(&self) -> bool {
+        self.name.first() == Some(&0)
+    }
+
     /// The events, in order.
     pub fn events(&self) -> RunEvents<'_> {
         RunEvents { reader: Reader::new(&self.entries), seq: self.seq, stamp: self.stamp, left: self.count }

@@ -181,6 +181,12 @@ impl Members {
             && is_unique(aim.iter().map(|(node, _)| node))
     }
 
+    /// Whether there are nodes that should vote, and all of them do.
+    pub(super) fn has_all_voters(&self) -> bool {
+        let votes = |node: &EntityId| self.voters().any(|voter| voter.node == *node);
+        !self.aim.is_empty() && self.aim.iter().all(|(node, is_voter)| !is_voter || votes(node))
+    }
+
     pub(super) fn voters(&self) -> impl Iterator<Item = &Member> {
         self.list.iter().filter(|member| member.votes)
     }
@@ -275,6 +281,18 @@ impl Kept {
     /// The number of this copy.
     pub const fn replica(&self) -> u64 {
         self.replica
+    }
+
+    /// Forgets the records behind this position.
+    pub(super) fn take_back(&mut self, position: u64) {
+        self.outline.take_back(position);
+        self.later.retain(|(listed, _)| *listed <= position);
+    }
+
+    /// From this position on, at which its records end, this copy is the only member.
+    pub(super) fn alone(&mut self, me: EntityId, position: u64) {
+        let (_, members) = Self::founder(self.replica, me, [(me, true)].into()).settled;
+        (self.settled, self.later) = ((position, members), Vec::new());
     }
 
     /// The newest list of members, committed or not: it counts from the moment when it is in the log.

@@ -21,6 +21,13 @@ pub(super) struct Lead {
     pub moving: Option<Moving>,
 }
 
+impl Lead {
+    /// Up to where a node has the leader's records on disk, if it has answered.
+    pub fn matched(&self, node: &EntityId) -> Option<u64> {
+        self.progress.get(node).filter(|progress| progress.replica != 0).map(|progress| progress.matched)
+    }
+}
+
 /// The lead goes to another node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Moving {
@@ -104,7 +111,7 @@ impl Replica {
         Ok(())
     }
 
-    fn can_lead(&self) -> Result<(), Refused> {
+    pub(super) fn can_lead(&self) -> Result<(), Refused> {
         match self.leader {
             _ if self.is_leader() && self.lead.moving.is_some() => Err(Refused::Moving),
             _ if self.is_leader() => Ok(()),
@@ -297,8 +304,7 @@ impl Replica {
                 && progress(&member.node).is_some_and(|now| now.matched >= self.committed)
         };
         // Others go when all that are to vote do.
-        let votes = |node: &EntityId| list.iter().any(|member| member.votes && member.node == *node);
-        let is_complete = aim.iter().all(|(node, is_voter)| !is_voter || votes(node));
+        let is_complete = self.members().has_all_voters();
         let is_surplus = |member: &Member| {
             is_complete
                 && (wanted(&member.node).is_none() || member.votes && wanted(&member.node) == Some(false))

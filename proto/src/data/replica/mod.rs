@@ -7,15 +7,22 @@
 //!         written, read ─────────────┘   └───▶ write, read ─▶ the log
 //! ```
 //!
-//! [`Replica`] is one node's part of one log. It knows positions and terms; records are in the log, which writes and reads them as it is
-//! told.
+//! [`Replica`] is one node's part in Raft. It knows positions and terms; records are in the log, which writes and reads them as it is
+//! told. [`Replicated`] is both together, with what lets any member append, and the [`plane`] carries its messages.
 
+mod disk;
 mod follow;
+mod founding;
 mod kept;
 mod lead;
+mod log;
+mod message;
+pub mod plane;
+mod status;
 #[cfg(test)]
 mod tests;
 mod wire;
+mod writers;
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -28,8 +35,13 @@ use crate::log::Run;
 use crate::time::{Duration, Instant, Reason};
 use lead::{Flow, Lead};
 
+pub use founding::{Stand, Voters};
 pub use kept::{Kept, MAX_MEMBERS, MAX_VOTERS, Member, Members, Place};
+pub use log::{Failure, Opening, Replicated, Told};
+pub use message::{Message, Wish, message_samples};
+pub use status::{MemberStatus, Status};
 pub use wire::{Frame, Say, frame_samples, kept_samples, members_samples};
+pub use writers::{Outcome, Submission};
 
 /// So much later than the node before it each one stands for election.
 const STEP: Duration = Duration::from_millis(50);
@@ -468,8 +480,7 @@ impl Replica {
 
     /// Gives up the records behind this position.
     fn take_back(&mut self, position: u64) {
-        self.kept.outline.take_back(position);
-        self.kept.later.retain(|(listed, _)| *listed <= position);
+        self.kept.take_back(position);
         self.durable = self.durable.min(position);
         self.writes.iter_mut().for_each(|write| write.end = write.end.min(position));
         self.is_changed = true;

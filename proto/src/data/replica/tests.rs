@@ -194,7 +194,11 @@ fn frames_are_as_their_page_says() {
         frame_samples().into_iter().map(|(name, frame)| (name, hex(&frame.to_vec()))).collect();
     let [.., kept] = kept_samples();
     values.push(("kept", hex(&kept.to_vec())));
+    values.extend(message_samples().into_iter().map(|(name, message)| (name, hex(&message.bytes()))));
     check("Replicas", &values);
+    for (name, message) in message_samples() {
+        assert_eq!(Message::decode_exact(&message.to_vec()), Ok(message), "{name}");
+    }
     for (name, frame) in frame_samples() {
         assert_eq!(Frame::decode_exact(&frame.to_vec()), Ok(frame), "{name}");
     }

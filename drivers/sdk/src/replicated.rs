@@ -1,0 +1,346 @@
+//! A log that several nodes keep: it goes on, and loses nothing, while a majority of its voters is there.
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+use std::future::pending;
+use std::ops::Deref;
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use net_proto::identity::EntityId;
+use net_proto::replica::{MAX_VOTERS, Opening, Status, Voters, Wish};
+use net_proto::time::Instant;
+use net_shell::log::{Group, LogError, Replicating};
+
+use crate::log::{Log, Refused};
+use crate::mesh::News;
+use crate::{Mesh, offers, places, rt};
+
+/// Where a node's directory has its copies.
+const FOLDER: &str = "net-logs";
+/// Longest name, in bytes.
+const MAX_NAME: usize = 64;
+/// A member of which nothing is heard for so long counts as gone, unless the application says otherwise.
+const SILENCE: Duration = Duration::from_millis(450);
+/// After this time a member that could not be dialled is dialled again, and a wish that was not granted is said again.
+const AGAIN: Duration = Duration::from_millis(500);
+/// Who has waited so long for a log to open says for what.
+const LONG: Duration = Duration::from_secs(10);
+
+impl Mesh {
+    /// A log that this node keeps together with all others that open the same name. The node needs a
+    /// [directory](crate::MeshBuilder::dir).
+    ///
+    /// ```no_run
+    /// # async fn run(mesh: net_sdk::Mesh) -> net_sdk::Result<()> {
+    /// let log = mesh.log("orders").replicas(3).open().await?; // Ok: three nodes vote, and one of them leads
+    /// let position = log.append("two pumps")?.await?; // Ok: on the disks of two of them
+    /// # Ok(()) }
+    /// ```
+    pub fn log(&self, name: &str) -> ReplicatedLogBuilder {
+        ReplicatedLogBuilder {
+            mesh: self.clone(),
+            name: name.into(),
+            voters: Voters::Any(3),
+            silence: SILENCE,
+        }
+    }
+}
+
+/// Says how a replicated log is opened. Made by [`Mesh::log`].
+#[derive(Clone, Debug)]
+#[must_use = "it opens nothing before `open`"]
+pub struct ReplicatedLogBuilder {
+    mesh: Mesh,
+    name: String,
+    voters: Voters,
+    silence: Duration,
+}
+
+impl ReplicatedLogBuilder {
+    /// If the mesh shows no such log, it is founded as soon as so many nodes have opened it, 1 to 7, and they vote; 3 unless set. Who
+    /// comes later gets all records and may append, but does not vote.
+    ///
+    /// New nodes cannot know of a log whose members are all away or cut off, and would found a second one. [`Self::voters`] rules that out.
+    pub fn replicas(mut self, count: usize) -> Self {
+        self.voters = Voters::Any(count);
+        self
+    }
+
+    /// As [`Self::replicas`], but only these 1 to 7 nodes found the log, all of them together. It does not change a log that exists:
+    /// [`ReplicatedLog::members`] does.
+    pub fn voters(mut self, nodes: impl IntoIterator<Item = EntityId>) -> Self {
+        self.voters = Voters::These(nodes.into_iter().collect());
+        self
+    }
+
+    /// After so long without a sign of life from the leader another one is elected; 450 ms unless set, and never less than 100 ms or four
+    /// round trips. Of all logs that two nodes share the shortest time counts.
+    pub fn silence(mut self, time: Duration) -> Self {
+        self.silence = time.max(Duration::from_millis(100));
+        self
+    }
+
+    /// Opens the log. `Ok`: this node is a member, and has reached a leader. It waits as long as that takes, and counts for the majority
+    /// meanwhile: set a [limit](rt::timeout) if you need one. Dropping the future closes the log again.
+    ///
+    /// Records of the last moments may still be on their way here: [`ReplicatedLog::latest`] waits for them.
+    pub async fn open(self) -> Result<ReplicatedLog, LogError> {
+        match &self.voters {
+            Voters::Any(count) => check_count(*count)?,
+            Voters::These(nodes) => check_voters(nodes)?,
+        }
+        let opening = Opening::Join(self.voters.clone());
+        self.open_as(opening).await
+    }
+
+    /// The way out when a majority of the voters is lost for good: this node's copy becomes a new log, of which it is the only voter.
+    /// Records that only the others had are lost, and some may be in it that were never confirmed. Call it once, on one node.
+    ///
+    /// Other copies belong to the old log, and are refused until their folders are removed. Then [`ReplicatedLog::members`] lets them vote.
+    pub async fn recover(self) -> Result<ReplicatedLog, LogError> {
+        tracing::warn!(log = %self.name, "a replicated log goes on from this copy alone");
+        self.open_as(Opening::Recover).await
+    }
+
+    async fn open_as(self, opening: Opening) -> Result<ReplicatedLog, LogError> {
+        let Self { mesh, name, silence, .. } = self;
+        let node = &mesh.inner;
+        let refuse = |why: String| LogError::Open { folder: format!("the mesh as `{name}`"), why };
+        if !(1..=MAX_NAME).contains(&name.len()) || name.contains(|c: char| c == '*' || c.is_control()) {
+            let len = name.len();
+            return Err(refuse(format!(
+                "a name has 1 to {MAX_NAME} bytes, no `*` and no control characters; this one has {len} bytes"
+            )));
+        }
+        let dir = node
+            .hosts
+            .dir()
+            .ok_or_else(|| refuse("the node has no directory: start it with `dir`".into()))?;
+        let folder = dir.join(FOLDER).join(folder_name(&name));
+        let named = match &opening {
+            Opening::Join(Voters::These(nodes)) => nodes.clone(),
+            _ => Vec::new(),
+        };
+        let how = Replicating { me: mesh.id(), name: name.clone(), opening, silence };
+        let (inner, group) =
+            net_shell::log::Log::open_replicated(mesh.rt(), node.builtin.clone(), &folder, how).await?;
+        {
+            let mut open = node.logs.lock().unwrap_or_else(PoisonError::into_inner);
+            open.retain(|group| !group.is_closed());
+            open.push(group.clone());
+        }
+        drop(rt::spawn_on(mesh.rt(), tend(mesh.clone(), name.clone(), named, group.clone())));
+        let log = ReplicatedLog { log: Log::of(inner, Some(folder)), group, mesh };
+        loop {
+            if let Ok(status) =
+                rt::first(log.group.until(|status| status.is_current), pause(&log.mesh, LONG)).await
+            {
+                return status.map(|_| log);
+            }
+            let status = log.status();
+            if let Some(node) = status.strangers.first() {
+                log.close().await;
+                return Err(LogError::Another { node: *node });
+            }
+            let heard = status.members.iter().filter(|member| member.votes && member.is_heard).count();
+            let voters = status.voters().count();
+            tracing::warn!(log = %name, heard, voters, "a replicated log waits for more nodes to open it");
+        }
+    }
+}
+
+fn check_count(count: usize) -> Result<(), LogError> {
+    if (1..=MAX_VOTERS).contains(&count) {
+        return Ok(());
+    }
+    Err(LogError::Members(format!("a log has 1 to {MAX_VOTERS} voters, not {count}")))
+}
+
+fn check_voters(nodes: &[EntityId]) -> Result<(), LogError> {
+    let mut seen = BTreeSet::new();
+    match nodes.iter().find(|node| !seen.insert(**node)) {
+        Some(node) => Err(LogError::Members(format!("{node} is named twice"))),
+        None => check_count(nodes.len()),
+    }
+}
+
+/// A name as every file system keeps it apart from all others.
+fn folder_name(name: &str) -> String {
+    name.bytes().fold(String::new(), |mut folder, byte| {
+        match byte {
+            b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' => folder.push(byte.into()),
+            _ => _ = write!(folder, "%{byte:02x}"),
+        }
+        folder
+    })
+}
+
+async fn pause(mesh: &Mesh, time: Duration) {
+    let runtime = &*mesh.inner.runtime;
+    rt::sleep_until(runtime, runtime.now() + time).await;
+}
+
+/// For as long as a log is open: tells the mesh so, and keeps this node connected to the voters and to all who say the same. `named` are
+/// those who are to found it.
+async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
+    let node = &*mesh.inner;
+    let (query, number) = (offers::replicas(&name), node.hub.number());
+    node.replicas.change(&name, number, true);
+    let connect = async {
+        let mut changes = mesh.watch_nodes(&query);
+        let (mut dials, mut dialled) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut news = Some(News::of(node));
+        loop {
+            let status = group.status();
+            let shown: BTreeSet<EntityId> = mesh.find_nodes(&query).iter().map(|found| found.id).collect();
+            let voters = status.members.iter().filter(|member| member.votes || member.is_to_vote);
+            let mut wanted = shown.clone();
+            wanted.extend(voters.map(|member| member.node));
+            wanted.extend(named.iter().filter(|_| status.members.is_empty()));
+            wanted.remove(&mesh.id());
+            let is_connected = |id: &EntityId| node.hub.peer(id).is_some_and(|peer| peer.is_wanted());
+            for id in wanted.iter().copied().filter(|id| !is_connected(id) && dialled.insert(*id)) {
+                let mesh = &mesh;
+                dials.push(async move {
+                    if mesh.connect_now(&places::by_id(id)).await.is_err() {
+                        pause(mesh, AGAIN).await;
+                    }
+                    id
+                });
+            }
+            let is_heard =
+                |id: &EntityId| status.members.iter().any(|member| member.node == *id && member.is_heard);
+            let is_whole = wanted.iter().all(is_heard);
+            group.want(wanted);
+            if news.is_none() {
+                group.show(shown);
+            }
+            let time = async {
+                match &mut news {
+                    Some(fresh) if status.members.is_empty() => {
+                        if !fresh.wait(node, Instant::FAR).await {
+                            news = None;
+                        }
+                    }
+                    // An association that ends after its node fell silent changes nothing else.
+                    _ if !is_whole => pause(&mesh, AGAIN).await,
+                    _ => pending().await,
+                }
+            };
+            let dial = async {
+                match dials.next().await {
+                    Some(id) => dialled.remove(&id),
+                    None => pending().await,
+                }
+            };
+            let change = rt::first(changes.next(), group.until(|now| !is_like(now, &status)));
+            if let Ok(Ok(None) | Err(Err(_))) = rt::first(change, rt::first(time, dial)).await {
+                return;
+            }
+        }
+    };
+    _ = rt::first(group.closed(), connect).await;
+    node.replicas.change(&name, number, false);
+}
+
+/// Whether nothing differs but how far the records go.
+fn is_like(one: &Status, other: &Status) -> bool {
+    let members = |status: &Status| -> Vec<_> {
+        status.members.iter().map(|it| (it.node, it.votes, it.is_to_vote, it.is_heard)).collect()
+    };
+    let rest = |status: &Status| (status.leader, status.term, status.is_current, status.is_full);
+    rest(one) == rest(other) && one.strangers == other.strangers && members(one) == members(other)
+}
+
+/// A log that several nodes keep. It is a [`Log`], and whatever works on one works on this: receipts, tails, typed records, folds. All
+/// clones are the same one; it keeps the node running.
+///
+/// Every member may append. A receipt says that the record is on the disks of a majority of the voters and on this node's; it waits while
+/// there is no majority. Each record gets into the log exactly once, and those of one node in order, whoever leads meanwhile. Positions rise
+/// and are the same on all members, but some are left out: the log has records of its own there.
+#[derive(Clone, Debug)]
+pub struct ReplicatedLog {
+    log: Log,
+    group: Group,
+    mesh: Mesh,
+}
+
+impl Deref for ReplicatedLog {
+    type Target = Log;
+
+    fn deref(&self) -> &Log {
+        &self.log
+    }
+}
+
+impl ReplicatedLog {
+    /// Waits until this node has every record that was confirmed to anybody before this call; the position of the last one. A state
+    /// [after](crate::fold::Folded::after) it is linearizable, while [`Log::last`] and readers may be a moment behind, or cut off.
+    ///
+    /// It takes as long as a record does, and waits while there is no majority. Dropping the future has no effect.
+    pub async fn latest(&self) -> Result<u64, LogError> {
+        // No log ends there, so the leader says where it does.
+        match self.append_if(u64::MAX, [])?.await {
+            Ok(last) | Err(LogError::Refused(Refused::Changed(last))) => Ok(last),
+            Err(why) => Err(why),
+        }
+    }
+
+    /// Who leads, who keeps the log, and how far they are, as this node knows it now.
+    pub fn status(&self) -> Status {
+        self.group.status()
+    }
+
+    /// Waits until the leader or a member is other than in `since`; more records do not count. Fails once the log is closed. Dropping the
+    /// future loses nothing.
+    pub async fn changed(&self, since: &Status) -> Result<Status, LogError> {
+        self.group.until(|now| !is_like(now, since)).await
+    }
+
+    /// From now on these 1 to 7 nodes are to vote, and no others. Each gets all records before it does, so it has to have the log open. Those
+    /// who voted before go on as members without a vote. The log can be used meanwhile.
+    ///
+    /// `Ok`: exactly these vote, and that is committed. It waits for as long as one of them is missing; a later call takes this one's
+    /// place. If the future is dropped, the change may go on.
+    pub async fn members(&self, voters: impl IntoIterator<Item = EntityId>) -> Result<(), LogError> {
+        let voters: Vec<EntityId> = voters.into_iter().collect();
+        check_voters(&voters)?;
+        let is_aim =
+            |status: &Status| status.members.iter().filter(|it| it.is_to_vote).map(|it| &it.node).eq(&voters);
+        self.until_granted(Wish::Voters(voters.clone()), is_aim).await?;
+        let is_done = |status: &Status| status.members.iter().all(|it| it.votes == it.is_to_vote);
+        self.group.until(|status| is_done(status) || !is_aim(status)).await?;
+        self.latest().await?;
+        let status = self.status();
+        if is_aim(&status) && is_done(&status) {
+            return Ok(());
+        }
+        Err(LogError::Members("they were changed again meanwhile: look at the status, and call again".into()))
+    }
+
+    /// Hands the lead to this voter, as before the leader's machine is taken away. Records wait for a moment, and none fails.
+    ///
+    /// `Ok`: it leads. It waits while that node cannot be reached. If the future is dropped, the lead may still move.
+    pub async fn elect(&self, node: EntityId) -> Result<(), LogError> {
+        let can = |status: &Status| status.voters().any(|voter| voter == node);
+        let status =
+            self.until_granted(Wish::Leader(node), |now| now.leader == Some(node) || !can(now)).await?;
+        if can(&status) {
+            Ok(())
+        } else {
+            Err(LogError::Members(format!("{node} does not vote, so it cannot lead")))
+        }
+    }
+
+    async fn until_granted(&self, wish: Wish, is: impl Fn(&Status) -> bool) -> Result<Status, LogError> {
+        loop {
+            self.group.wish(wish.clone());
+            if let Ok(status) = rt::first(self.group.until(&is), pause(&self.mesh, AGAIN)).await {
+                return status;
+            }
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Replicated logs on real sockets and disks. Every case runs on every runtime.
+
+use std::path::Path;
+
+use net_sdk::db::NetDb;
+use net_sdk::{Invite, LogError, Mesh, ReplicatedLog, Result, rt};
+
+use crate::common::{fresh, identity, soon};
+
+on_every_runtime! {
+    a_database_goes_on_without_its_leader_who_then_catches_up
+    what_cannot_be_opened_says_why
+}
+
+async fn node(dir: &Path, n: u8, invite: Option<&Invite>) -> Result<Mesh> {
+    let builder = Mesh::builder().bind("127.0.0.1:0").identity(identity(n)).dir(dir.join(n.to_string()));
+    invite.into_iter().fold(builder, |builder, invite| builder.join(invite)).start().await
+}
+
+async fn open(mesh: Mesh) -> Result<(Mesh, ReplicatedLog, NetDb)> {
+    let log = mesh.log("Tasks/all").voters((0..3).map(|n| identity(n).id())).open().await?;
+    let db = NetDb::on(&log).await?;
+    Ok((mesh, log, db))
+}
+
+async fn a_database_goes_on_without_its_leader_who_then_catches_up(on: &str) -> Result<()> {
+    let dir = fresh(&format!("replicated-{on}"));
+    let first = node(&dir, 0, None).await?;
+    let invite = first.invite();
+    let nodes = [first, node(&dir, 1, Some(&invite)).await?, node(&dir, 2, Some(&invite)).await?];
+    let mut all = Vec::new();
+    for opening in nodes.map(|node| rt::spawn(open(node))) {
+        all.push(soon("open", opening).await.expect("no panic")?);
+    }
+    soon("elect", all[0].1.elect(identity(2).id())).await?;
+    let (leader, _, db) = all.remove(2);
+    let plants = soon("a task", db.tasks().create("water the plants")).await?;
+    // It has a snapshot when it comes back.
+    db.fold().close().await;
+    soon("shutdown", leader.shutdown()).await;
+
+    soon("a task", all[0].2.tasks().create("feed the cat")).await?;
+    soon("a change", all[1].2.tasks().complete(plants)).await?;
+
+    let (back, log, db) = soon("open", open(node(&dir, 2, Some(&invite)).await?)).await?;
+    let latest = soon("the latest", log.latest()).await?;
+    let state = soon("the state", db.fold().after(latest)).await?;
+    assert_eq!(state.tasks.open().map(|task| &*task.title).collect::<Vec<_>>(), ["feed the cat"]);
+    drop(state);
+    all.push((back, log, db));
+    for (mesh, _, db) in all {
+        soon("close", db.close()).await;
+        soon("shutdown", mesh.shutdown()).await;
+    }
+    std::fs::remove_dir_all(&dir).unwrap();
+    Ok(())
+}
+
+async fn what_cannot_be_opened_says_why(on: &str) -> Result<()> {
+    let dir = fresh(&format!("replicated-refused-{on}"));
+    let why = |opened: std::result::Result<ReplicatedLog, LogError>| opened.expect_err("refused").to_string();
+    let homeless = Mesh::builder().bind("127.0.0.1:0").start().await?;
+    assert!(why(homeless.log("orders").open().await).contains("no directory"));
+    let mesh = node(&dir, 0, None).await?;
+    assert!(why(mesh.log("orders/*").open().await).contains("1 to 64 bytes"));
+    assert!(why(mesh.log("orders").replicas(8).open().await).contains("1 to 7 voters, not 8"));
+    assert!(why(mesh.log("orders").voters([mesh.id(); 2]).open().await).contains("twice"));
+    assert!(why(mesh.log("none").recover().await).contains("no copy"));
+    let log = soon("open", mesh.log("orders").replicas(1).open()).await?;
+    assert!(why(mesh.log("orders").open().await).contains("open already"));
+    soon("a record", log.append("mine")?).await?;
+    soon("shutdown", mesh.shutdown()).await;
+
+    let other = node(&dir, 1, None).await?;
+    std::fs::rename(dir.join("0/net-logs"), dir.join("1/net-logs")).unwrap();
+    assert!(why(other.log("orders").open().await).contains("of another node"));
+    soon("shutdown", other.shutdown()).await;
+    std::fs::remove_dir_all(&dir).unwrap();
+    Ok(())
+}

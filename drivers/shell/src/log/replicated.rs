@@ -1,0 +1,441 @@
+//! A log that several nodes keep. Callers and readers use it as any other; its task drives a [`Replicated`] between them, the storage and
+//! the node's plane.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::future::{Future, poll_fn};
+use std::mem;
+use std::path::Path;
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
+
+use net_proto::identity::EntityId;
+use net_proto::lane::Member;
+use net_proto::log::{Refused, Run, Sizes, Tail};
+use net_proto::node::Builtin;
+use net_proto::replica::plane::{Command, Event, Link, ReplicaPlane};
+use net_proto::replica::{Opening, Outcome, Replicated, Status, Submission, Told, Wish};
+use net_proto::storage::Storage;
+use net_proto::time::{Duration, Instant};
+
+use super::{Handle, Log, LogError, NAME, Over, RECENT, Shared, State, Waiting};
+use crate::bell::{Bell, lock};
+use crate::hub::{Control, Planes};
+use crate::ports::Feed;
+use crate::runtime::{Runtime, Timer};
+
+/// Events of the plane that wait for the task. Should more come, all links begin anew.
+const EVENTS: usize = 1024;
+/// How long a log that is closed waits for what was appended to be committed.
+const LINGER: Duration = Duration::from_secs(5);
+
+/// Which replicated log is opened, and how.
+#[derive(Clone, Debug)]
+pub struct Replicating {
+    /// This node.
+    pub me: EntityId,
+    /// The log's name in the mesh.
+    pub name: String,
+    /// What becomes of the folder.
+    pub opening: Opening,
+    /// A member of which nothing is heard for so long counts as gone.
+    pub silence: Duration,
+}
+
+/// What callers and the task share, beside what every log has.
+pub(super) struct Desk {
+    /// Records that were appended here and are not committed. Their positions in it are their sequences.
+    outbox: Tail,
+    /// By the first sequence: how many records depend on which last position.
+    conditions: BTreeMap<u64, (u32, u64)>,
+    /// By the sequence of a receipt: what it will say.
+    pub(super) outcomes: BTreeMap<u64, Option<Result<u64, LogError>>>,
+    /// Position of the last record that readers see.
+    pub(super) last: u64,
+    status: Status,
+    wanted: Option<BTreeSet<EntityId>>,
+    shown: Option<BTreeSet<EntityId>>,
+    wish: Option<Wish>,
+}
+
+impl Desk {
+    /// Takes records, of which there is at least one; the sequence of the last.
+    pub(super) fn append<R: AsRef<[u8]>>(
+        &mut self,
+        records: &[R],
+        after: Option<u64>,
+        now: u64,
+    ) -> Result<u64, Refused> {
+        let first = self.outbox.last() + 1;
+        let last = self.outbox.append(records, None, now)?;
+        self.conditions.extend(after.map(|after| (first, (records.len() as u32, after))));
+        self.outcomes.insert(last, None);
+        Ok(last)
+    }
+
+    /// The next batch, cut where records have a condition.
+    fn take(&mut self) -> Vec<Submission> {
+        let (mut rest, mut all) = (self.outbox.take().map(|batch| batch.finish()), Vec::new());
+        while let Some(run) = rest.filter(|run| !run.is_empty()) {
+            let (count, last) = self.conditions.remove(&run.seq).map_or_else(
+                || {
+                    let next =
+                        self.conditions.first_key_value().map_or(u64::MAX, |(first, _)| first - run.seq);
+                    (next.min(run.len().into()) as u32, None)
+                },
+                |(count, last)| (count, Some(last)),
+            );
+            all.push(Submission { run: run.part(0, count, usize::MAX), last });
+            rest = (count < run.len()).then(|| run.part(count, u32::MAX, usize::MAX));
+        }
+        all
+    }
+
+    fn settle(&mut self, run: Run, outcome: Outcome) {
+        let end = run.seq + u64::from(run.len()) - 1;
+        for (seq, result) in self.outcomes.range_mut(run.seq..=end) {
+            *result = Some(match outcome {
+                Outcome::Committed(last) => Ok(last - (end - seq)),
+                Outcome::Changed(last) => Err(Refused::Changed(last).into()),
+                Outcome::Unknown => Err(LogError::Unsure),
+            });
+        }
+        // It makes room for more.
+        self.outbox.committed(run);
+    }
+}
+
+/// The nodes that keep a log, as one of them deals with the others. It does not keep the log open.
+#[derive(Clone)]
+pub struct Group(Arc<Shared>);
+
+impl fmt::Debug for Group {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Group").field(&self.status()).finish()
+    }
+}
+
+impl Group {
+    fn tell(&self, change: impl FnOnce(&mut Desk)) {
+        lock(&self.0.state).desk.as_deref_mut().map(change);
+        self.0.bell.ring();
+    }
+
+    /// The log talks to these nodes whenever they are connected.
+    pub fn want(&self, nodes: BTreeSet<EntityId>) {
+        self.tell(|desk| desk.wanted = Some(nodes));
+    }
+
+    /// These are all nodes that have opened it. Before this is said, no log is founded whose voters are not named.
+    pub fn show(&self, nodes: BTreeSet<EntityId>) {
+        self.tell(|desk| desk.shown = Some(nodes));
+    }
+
+    /// Asks the leader for something, once. The status shows whether it was done.
+    pub fn wish(&self, wish: Wish) {
+        self.tell(|desk| desk.wish = Some(wish));
+    }
+
+    /// How the log stands; once it is closed, how it stood last.
+    pub fn status(&self) -> Status {
+        lock(&self.0.state).desk.as_ref().map(|desk| desk.status.clone()).unwrap_or_default()
+    }
+
+    /// Waits until the status is so. Fails when the log has ended. Dropping the future has no effect.
+    pub async fn until(&self, is: impl Fn(&Status) -> bool) -> Result<Status, LogError> {
+        let mut waiting = Waiting { shared: &self.0, ticket: None };
+        poll_fn(|cx| {
+            let mut state = lock(&waiting.shared.state);
+            if let Some(error) = state.end() {
+                return Poll::Ready(Err(error));
+            }
+            if let Some(desk) = state.desk.as_ref().filter(|desk| is(&desk.status)) {
+                return Poll::Ready(Ok(desk.status.clone()));
+            }
+            state.waiters.enter(&mut waiting.ticket, cx);
+            Poll::Pending
+        })
+        .await
+    }
+
+    /// Waits until the log has let go of its files.
+    pub async fn closed(&self) {
+        self.0.closed().await;
+    }
+
+    /// Whether it has.
+    pub fn is_closed(&self) -> bool {
+        lock(&self.0.state).is_over
+    }
+}
+
+impl Log {
+    /// Opens this node's copy of a replicated log, and makes the folder if there is none. `Ok`: it is locked, and takes part as soon as
+    /// the [`Group`] is told with whom. Dropping the future opens nothing.
+    pub async fn open_replicated(
+        runtime: Arc<dyn Runtime>,
+        planes: Arc<Planes<Builtin>>,
+        folder: &Path,
+        how: Replicating,
+    ) -> Result<(Self, Group), LogError> {
+        let name = folder.display().to_string();
+        let mut storage = runtime
+            .storage(folder)
+            .map_err(|why| LogError::Open { folder: name.clone(), why: why.to_string() })?;
+        let random = || runtime.entropy().first_chunk().copied().map_or(0, u64::from_le_bytes);
+        let mut copy = Replicated::new(how.me, how.opening.clone(), Sizes::default(), random());
+        let number = loop {
+            while let Some((ticket, op)) = copy.poll_store() {
+                storage.submit(ticket, op);
+            }
+            if let Some(why) = copy.failure() {
+                return Err(LogError::Replica { folder: name, why: why.clone() });
+            }
+            if let Some(number) = copy.copy() {
+                break number;
+            }
+            let (ticket, result) = poll_fn(|cx| storage.poll_done(cx)).await;
+            copy.handle_stored(runtime.now(), ticket, result);
+        };
+        let desk = Desk {
+            outbox: Tail::new(number, random(), 1, 0),
+            conditions: BTreeMap::new(),
+            outcomes: BTreeMap::new(),
+            last: 0,
+            status: Status::default(),
+            wanted: None,
+            shown: None,
+            wish: None,
+        };
+        let state = State { desk: Some(Box::new(desk)), ..State::new(Tail::new(number, 0, 1, RECENT)) };
+        let (bell, state) = (Bell::default(), Mutex::new(state));
+        let shared = Arc::new(Shared { runtime: runtime.clone(), number, folder: Some(name), bell, state });
+        let task = Task {
+            shared: shared.clone(),
+            planes,
+            how,
+            copy,
+            storage,
+            timer: runtime.timer(),
+            seat: None,
+            wanted: BTreeSet::new(),
+            linked: BTreeSet::new(),
+            until: None,
+        };
+        let over = Over(shared.clone());
+        // The storage keeps threads of its own: a disk that hangs must not keep this task from giving up the lead.
+        runtime.serve(
+            NAME,
+            Box::pin(async move {
+                let _over = over;
+                task.run().await;
+            }),
+        );
+        Ok((Self(Arc::new(Handle { shared: shared.clone() })), Group(shared)))
+    }
+}
+
+struct Task {
+    shared: Arc<Shared>,
+    planes: Arc<Planes<Builtin>>,
+    how: Replicating,
+    copy: Replicated,
+    storage: Box<dyn Storage>,
+    timer: Box<dyn Timer>,
+    /// The log's number at the plane.
+    seat: Option<u64>,
+    wanted: BTreeSet<EntityId>,
+    linked: BTreeSet<EntityId>,
+    /// When a log that is being closed stops waiting for the others.
+    until: Option<Instant>,
+}
+
+impl Drop for Task {
+    fn drop(&mut self) {
+        self.leave();
+    }
+}
+
+impl Task {
+    async fn run(mut self) {
+        let mut feed = self.enter();
+        loop {
+            let event = {
+                let mut next = pin!(feed.next());
+                // All that has come is taken first, so it shares a commit.
+                poll_fn(|cx| match next.as_mut().poll(cx) {
+                    Poll::Ready(event) => Poll::Ready(event),
+                    Poll::Pending => self.poll(cx).map(|()| None),
+                })
+                .await
+            };
+            let Some(Event { node, what, .. }) = event.and_then(<Builtin as Member<ReplicaPlane>>::event_of)
+            else {
+                break;
+            };
+            if feed.missed() > 0 {
+                // A link may lose its last messages, but none in between.
+                self.leave();
+                feed = self.enter();
+                continue;
+            }
+            match what {
+                Link::Up(_) => _ = self.linked.insert(node),
+                Link::Down => _ = self.linked.remove(&node),
+                _ => {}
+            }
+            self.copy.handle_link(self.shared.runtime.now(), node, what);
+        }
+        self.leave();
+        lock(&self.shared.state).is_closing = true;
+        // What is being written, and then the seal.
+        for _ in 0..2 {
+            poll_fn(|cx| {
+                while self.store(cx) {}
+                if self.copy.is_idle() || self.copy.failure().is_some() {
+                    Poll::Ready(())
+                } else {
+                    Poll::Pending
+                }
+            })
+            .await;
+            self.copy.seal();
+        }
+        self.tell();
+    }
+
+    fn command(&self, command: Command) {
+        self.planes.tell(<Builtin as Member<ReplicaPlane>>::command_to(command));
+    }
+
+    fn enter(&mut self) -> Feed<Builtin, Control> {
+        let feed = Planes::subscribe(&self.planes, EVENTS);
+        let seat = *self.seat.insert(feed.number());
+        self.command(Command::Open { seat, name: self.how.name.clone(), silence: self.how.silence });
+        self.command(Command::Want { seat, nodes: self.wanted.clone() });
+        feed
+    }
+
+    fn leave(&mut self) {
+        if let Some(seat) = self.seat.take() {
+            self.command(Command::Close { seat });
+        }
+        for node in mem::take(&mut self.linked) {
+            self.copy.handle_link(self.shared.runtime.now(), node, Link::Down);
+        }
+    }
+
+    /// Ready when the log is to end.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        loop {
+            self.shared.bell.doze(cx.waker());
+            let now = self.shared.runtime.now();
+            let (took, is_done) = self.take(now);
+            // Records leave for the followers while they are written here.
+            if took | self.tell() | self.store(cx) {
+                continue;
+            }
+            if is_done || self.copy.failure().is_some() || self.until.is_some_and(|until| until <= now) {
+                return Poll::Ready(());
+            }
+            let due = self.copy.poll_timeout().into_iter().chain(self.until).min();
+            if self.timer.poll(cx, due).is_pending() {
+                return Poll::Pending;
+            }
+            self.copy.handle_timeout(self.shared.runtime.now());
+        }
+    }
+
+    /// Whether the storage was asked, or answered.
+    fn store(&mut self, cx: &mut Context<'_>) -> bool {
+        let mut moved = false;
+        while let Some((ticket, op)) = self.copy.poll_store() {
+            self.storage.submit(ticket, op);
+            moved = true;
+        }
+        while let Poll::Ready((ticket, result)) = self.storage.poll_done(cx) {
+            self.copy.handle_stored(self.shared.runtime.now(), ticket, result);
+            moved = true;
+        }
+        moved
+    }
+
+    /// Takes what callers want. Whether there was anything, and whether the log is closed and all of it is committed.
+    fn take(&mut self, now: Instant) -> (bool, bool) {
+        let mut state = lock(&self.shared.state);
+        let (asked, marks, is_closing) =
+            (state.asked.pop_front(), mem::take(&mut state.marks), state.is_closing);
+        let Some(desk) = state.desk.as_deref_mut() else { return (false, true) };
+        let submissions = if self.copy.has_room() { desk.take() } else { Vec::new() };
+        let (wanted, shown, wish) = (desk.wanted.take(), desk.shown.take(), desk.wish.take());
+        drop(state);
+        let took = asked.is_some() || !submissions.is_empty();
+        for (key, value) in marks {
+            if !self.copy.mark(&key, &value) {
+                tracing::error!(log = %self.how.name, "a log has too many marks: what somebody needs may be removed");
+            }
+        }
+        if let (Some(nodes), Some(seat)) = (wanted, self.seat) {
+            self.wanted.clone_from(&nodes);
+            self.command(Command::Want { seat, nodes });
+        }
+        shown.into_iter().for_each(|nodes| self.copy.handle_shown(now, nodes));
+        wish.into_iter().for_each(|wish| self.copy.wish(now, wish));
+        asked.into_iter().for_each(|(reader, cursor)| self.copy.read(now, reader, cursor));
+        submissions.into_iter().for_each(|submission| self.copy.submit(now, submission));
+        if is_closing {
+            self.until.get_or_insert(now + LINGER);
+        }
+        (took, is_closing && self.copy.is_settled())
+    }
+
+    /// Sends what is to be sent, and tells callers what happened; whether anything did.
+    fn tell(&mut self) -> bool {
+        let mut news = Vec::new();
+        while let Some(told) = self.copy.poll_event() {
+            match (told, self.seat) {
+                (Told::Send { to, link, message }, Some(seat)) => {
+                    self.command(Command::Send { seat, to, link, message });
+                }
+                (Told::Send { .. }, None) => {}
+                (told, _) => news.push(told),
+            }
+        }
+        let status = self.copy.status();
+        let mut guard = lock(&self.shared.state);
+        let state = &mut *guard;
+        let Some(desk) = state.desk.as_deref_mut() else { return false };
+        let mut has_news = !news.is_empty() || status != desk.status;
+        let new_leader =
+            status.leader.filter(|_| (status.leader, status.term) != (desk.status.leader, desk.status.term));
+        let term = status.term;
+        (desk.status, desk.last) = (status, self.copy.last());
+        for told in news {
+            match told {
+                Told::From(next) => state.tail = Tail::new(self.shared.number, 0, next, RECENT),
+                Told::Committed(run) => state.tail.committed(run),
+                Told::Settled(run, outcome) => desk.settle(run, outcome),
+                // Unless its reader is gone.
+                Told::Page(page) => _ = state.pages.get_mut(&page.reader).map(|waits| *waits = Some(page)),
+                Told::Send { .. } => {}
+            }
+        }
+        let failure = self.copy.failure().filter(|_| state.error.is_none());
+        if let Some(why) = failure {
+            let folder = self.shared.folder.clone().unwrap_or_default();
+            state.error = Some(LogError::Replica { folder, why: why.clone() });
+            has_news = true;
+        }
+        let wakers = has_news.then(|| state.waiters.all());
+        drop(guard);
+        wakers.into_iter().for_each(|wakers| wakers.wake());
+        if let Some(why) = failure {
+            tracing::error!(%why, log = %self.how.name, "this node keeps a replicated log no longer");
+        }
+        if let Some(leader) = new_leader {
+            tracing::info!(log = %self.how.name, %leader, term, "a replicated log has a leader");
+        }
+        has_news
+    }
+}

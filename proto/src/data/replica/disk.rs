@@ -1,0 +1,240 @@
+//! A replica's records: in the files of a log, and the newest ones in memory.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::mem;
+
+use super::message::MAX_RUNS;
+use super::{Kept, Write};
+use crate::codec::Wire;
+use crate::log::{Files, REPLICA, Run};
+
+/// The key of the mark with the [`Summary`]; that with the [`Kept`] is [`REPLICA`].
+const SUMMARY: &[u8] = b"replica:summary";
+/// Most runs of a commit.
+const RUNS: usize = 512;
+/// Bytes of applied records that stay in memory for followers.
+const RECENT: usize = 4 << 20;
+/// What a run takes in memory beside its records.
+const EACH: usize = 128;
+
+/// How a copy stands. Each commit with records has it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Summary {
+    /// The log's number,
+    pub log: u64,
+    /// and a hash of the node whose copy this is.
+    pub owner: u64,
+    /// A hash of the [`Kept`] that belongs to it.
+    kept: u64,
+    /// The last position in the files,
+    pub end: u64,
+    /// the last one that is committed and was shown to readers,
+    pub applied: u64,
+    /// the last one of those that has a record for them,
+    pub visible: u64,
+    /// and the last one that this copy does not have, as it began behind it.
+    pub gone: u64,
+}
+
+impl Summary {
+    /// Whether the disk has this with it.
+    pub fn is_of(&self, kept: &Kept) -> bool {
+        crate::hash::of(&kept.to_vec()) == self.kept
+    }
+
+    fn bytes(self) -> Vec<u8> {
+        let Self { log, owner, kept, end, applied, visible, gone } = self;
+        [log, owner, kept, end, applied, visible, gone].into_iter().flat_map(u64::to_le_bytes).collect()
+    }
+
+    fn read(bytes: &[u8]) -> Option<Self> {
+        let ([log, owner, kept, end, applied, visible, gone], []) = bytes.as_chunks() else { return None };
+        let [log, owner, kept, end, applied, visible, gone] =
+            [log, owner, kept, end, applied, visible, gone].map(|number| u64::from_le_bytes(*number));
+        Some(Self { log, owner, kept, end, applied, visible, gone })
+    }
+}
+
+/// The marks of a copy do not fit together.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Unsound;
+
+/// Runs in a row, each with the position of its first record.
+#[derive(Debug, Default)]
+pub(super) struct Runs(pub VecDeque<(u64, Run)>);
+
+impl Runs {
+    /// The records between two positions, as many as one message takes.
+    pub fn between(&self, from: u64, through: u64) -> Vec<Run> {
+        let index = self.0.partition_point(|(first, run)| first + u64::from(run.len()) <= from);
+        let (mut found, mut at, mut size) = (Vec::new(), from, 0);
+        for (first, run) in self.0.range(index..).take(RUNS) {
+            size += run.size();
+            if *first > at || at > through || size > MAX_RUNS && !found.is_empty() {
+                break;
+            }
+            let most = u32::try_from(through + 1 - at).unwrap_or(u32::MAX);
+            let run = run.part((at - first) as u32, most, usize::MAX);
+            at += u64::from(run.len());
+            found.push(run);
+        }
+        found
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Disk {
+    pub files: Files,
+    pub summary: Summary,
+    queue: VecDeque<Write>,
+    /// So many writes are in the commit that is under way.
+    writing: usize,
+    /// All records that are not applied yet, and some before them.
+    pub recent: Runs,
+    /// Position of the first of them; of the next record if there is none.
+    pub start: u64,
+    /// What those take that are applied.
+    held: usize,
+}
+
+impl Disk {
+    pub fn new(files: Files) -> Self {
+        let (summary, queue, recent) = (Summary::default(), VecDeque::new(), Runs::default());
+        Self { files, summary, queue, writing: 0, recent, start: 1, held: 0 }
+    }
+
+    /// The files are open: reads their marks. `None`: they have none of a replica.
+    pub fn opened(&mut self) -> Result<Option<Kept>, Unsound> {
+        let (kept, summary) = match (self.files.marked(REPLICA), self.files.marked(SUMMARY)) {
+            (None, None) => return Ok(None),
+            (Some(kept), Some(summary)) => (kept, Summary::read(summary).ok_or(Unsound)?),
+            _ => return Err(Unsound),
+        };
+        // A damaged commit may have had a newer one.
+        let mut kept = Kept::decode_exact(kept).ok().filter(|kept| summary.is_of(kept)).ok_or(Unsound)?;
+        // A crash may leave a new file without its first commit. One that was to begin further on is hidden; one that was to replace
+        // records has taken them away, and as the leader had others they were not committed.
+        let end = summary.end.min(self.files.next() - 1);
+        if end < summary.applied {
+            return Err(Unsound);
+        }
+        self.files.go_on_at(end + 1);
+        kept.take_back(end);
+        (self.summary, self.start) = (Summary { end, ..summary }, summary.applied + 1);
+        Ok(Some(kept))
+    }
+
+    /// Takes a write. Its records can be read at once.
+    pub fn write(&mut self, write: Write) {
+        let recent = &mut self.recent.0;
+        if write.is_anew {
+            recent.clear();
+            (self.start, self.held) = (write.after + 1, 0);
+        }
+        while let Some((first, run)) = recent.pop_back() {
+            if first <= write.after {
+                let kept = u32::try_from(write.after + 1 - first).unwrap_or(u32::MAX);
+                recent.push_back((first, run.part(0, kept, usize::MAX)));
+                break;
+            }
+        }
+        let mut at = write.after + 1;
+        for run in &write.runs {
+            recent.push_back((at, run.clone()));
+            at += u64::from(run.len());
+        }
+        self.queue.push_back(write);
+    }
+
+    /// Begins a commit with as many writes as follow each other and fit, if none is under way.
+    pub fn commit(&mut self) -> Result<(), Unsound> {
+        let Some(first) = self.queue.front().filter(|_| self.writing == 0 && self.files.is_free()) else {
+            return Ok(());
+        };
+        self.summary.end = first.after;
+        if first.is_anew {
+            self.summary.gone = first.after;
+        }
+        self.files.go_on_at(first.after + 1);
+        let (mut runs, mut size, mut kept) = (Vec::new(), 0, None);
+        while let Some(write) = self.queue.front_mut() {
+            size += write.runs.iter().map(Run::size).sum::<usize>();
+            let fits = size <= MAX_RUNS && runs.len() + write.runs.len() <= RUNS;
+            if self.writing > 0 && (write.is_anew || write.after != self.summary.end || !fits) {
+                break;
+            }
+            self.summary.end += write.runs.iter().map(|run| u64::from(run.len())).sum::<u64>();
+            runs.append(&mut write.runs);
+            kept = write.kept.take().or(kept);
+            self.queue.pop_front();
+            self.writing += 1;
+        }
+        if let Some(kept) = kept.map(|kept| kept.to_vec()) {
+            self.summary.kept = crate::hash::of(&kept);
+            self.files.mark(REPLICA, &kept).then_some(()).ok_or(Unsound)?;
+        }
+        self.mark_summary()?;
+        self.files.commit(runs).map_err(|_| Unsound)
+    }
+
+    fn mark_summary(&mut self) -> Result<(), Unsound> {
+        let Summary { applied, visible, gone, .. } = self.summary;
+        let summary = Summary { applied: applied.max(gone), visible: visible.max(gone), ..self.summary };
+        self.files.mark(SUMMARY, &summary.bytes()).then_some(()).ok_or(Unsound)
+    }
+
+    /// The log rests: the last records are no end that may be torn any more, and the next start knows that they are committed.
+    pub fn seal(&mut self) -> Result<(), Unsound> {
+        if self.is_open_ended() {
+            self.mark_summary()?;
+            self.files.seal();
+        }
+        Ok(())
+    }
+
+    pub fn is_open_ended(&self) -> bool {
+        self.queue.is_empty() && self.files.is_open_ended() && self.files.marked(SUMMARY).is_some()
+    }
+
+    /// After an answer of the storage: how many writes became durable by it.
+    pub fn written(&mut self) -> usize {
+        if !self.files.is_free() {
+            return 0;
+        }
+        if self.summary.gone > 0 {
+            self.files.release(self.summary.gone + 1);
+        }
+        mem::take(&mut self.writing)
+    }
+
+    /// If the copy began anew, and that is durable with the records up to `upto`: readers go on behind what is gone.
+    pub fn skip(&mut self, upto: u64) -> bool {
+        let gone = self.start - 1;
+        let skips = self.summary.applied < gone && gone <= upto;
+        if skips {
+            (self.summary.applied, self.summary.visible) = (gone, gone);
+        }
+        skips
+    }
+
+    /// The next run for readers, if it ends at `upto` or before.
+    pub fn apply(&mut self, upto: u64) -> Option<Run> {
+        let (recent, summary) = (&mut self.recent.0, &mut self.summary);
+        let index = recent.partition_point(|(first, _)| *first <= summary.applied);
+        let (first, run) = recent.get(index).filter(|(first, _)| *first == summary.applied + 1)?;
+        summary.applied = Some(first + u64::from(run.len()) - 1).filter(|end| *end <= upto)?;
+        let run = run.clone();
+        if !run.is_hidden() {
+            summary.visible = summary.applied;
+        }
+        self.held += run.bytes() + EACH;
+        while self.held > RECENT
+            && let Some((first, old)) = recent.pop_front()
+        {
+            self.held -= old.bytes() + EACH;
+            self.start = first + u64::from(old.len());
+        }
+        Some(run)
+    }
+}

@@ -1,0 +1,162 @@
+//! How a node that has no records comes by a log: it joins the one that others keep, or they found one together.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use crate::identity::EntityId;
+
+/// Who votes in a log, should it be new.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Voters {
+    /// So many of the nodes that open it.
+    Any(usize),
+    /// These nodes.
+    These(Vec<EntityId>),
+}
+
+/// Which log a node has under a name. The numbers are those of logs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stand {
+    /// None.
+    Blank,
+    /// It would found this one. Each proposal has a new number.
+    Proposes(u64),
+    /// It waits for this one, and helps to found no other.
+    Pledged(u64),
+    /// Its disk has a copy of this one.
+    Keeps(u64),
+}
+
+/// A log that a node begins to keep.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Begin {
+    pub log: u64,
+    /// Who is to vote, if this node founds it.
+    pub voters: Option<Vec<EntityId>>,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Founding {
+    me: EntityId,
+    voters: Voters,
+    /// Of the last proposal.
+    number: u64,
+    pub stand: Stand,
+}
+
+impl Founding {
+    pub const fn new(me: EntityId, voters: Voters, random: u64) -> Self {
+        Self { me, voters, number: random, stand: Stand::Blank }
+    }
+
+    /// Takes the next step, by what `others` said last. `shown`: all who the mesh says have opened the name, once that is known.
+    pub fn step(
+        &mut self,
+        others: &BTreeMap<EntityId, Stand>,
+        shown: Option<&BTreeSet<EntityId>>,
+    ) -> Option<Begin> {
+        let says = |stand: Stand| others.values().any(|other| *other == stand);
+        let kept = match self.stand {
+            Stand::Pledged(log) if says(Stand::Keeps(log)) => Some(log),
+            _ => others
+                .values()
+                .find_map(|stand| if let Stand::Keeps(log) = stand { Some(*log) } else { None }),
+        };
+        if let Some(log) = kept {
+            self.stand = Stand::Pledged(log);
+            return Some(Begin { log, voters: None });
+        }
+        let first = others.iter().find_map(|(node, stand)| match stand {
+            Stand::Proposes(log) => Some((*node, *log)),
+            _ => None,
+        });
+        self.stand = match (self.stand, first) {
+            (Stand::Pledged(log), _) if says(Stand::Proposes(log)) => self.stand,
+            (Stand::Proposes(_), first) if first.is_none_or(|(node, _)| node > self.me) => self.stand,
+            (_, Some((_, log))) => Stand::Pledged(log),
+            _ if matches!(&self.voters, Voters::These(nodes) if !nodes.contains(&self.me)) => Stand::Blank,
+            _ => {
+                self.number = self.number.wrapping_add(1);
+                Stand::Proposes(self.number)
+            }
+        };
+        let Stand::Proposes(log) = self.stand else { return None };
+        let is_pledged = |node: &EntityId| *node == self.me || others.get(node) == Some(&Stand::Pledged(log));
+        let voters = match &self.voters {
+            Voters::These(nodes) => nodes.iter().all(is_pledged).then(|| nodes.clone())?,
+            Voters::Any(count) => {
+                // Whoever has not answered may keep the log already.
+                let all = shown?.iter().chain(others.keys()).all(is_pledged) && others.len() + 1 >= *count;
+                all.then(|| [&self.me].into_iter().chain(others.keys()).take(*count).copied().collect())?
+            }
+        };
+        Some(Begin { log, voters: Some(voters) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::collections::VecDeque;
+
+    use super::*;
+
+    const fn node(n: usize) -> EntityId {
+        EntityId([n as u8; 32])
+    }
+
+    /// Nodes get links and hear each other in any order; each believes that those whom it has heard are all that there are.
+    fn run(nodes: usize, voters: usize, seed: u64) -> Vec<Option<Begin>> {
+        let new = |n| Founding::new(node(n), Voters::Any(voters), (n as u64) << 32);
+        let mut all: Vec<_> = (0..nodes).map(|n| (new(n), BTreeMap::new(), None::<Begin>)).collect();
+        let pairs = (0..nodes).flat_map(|a| (0..nodes).filter(move |b| *b != a).map(move |b| (a, b)));
+        let mut lanes: BTreeMap<_, _> = pairs.map(|pair| (pair, VecDeque::from([Stand::Blank]))).collect();
+        for turn in 0u64.. {
+            assert!(turn < 10_000, "seed {seed}: they never come to rest");
+            let busy: Vec<_> =
+                lanes.iter().filter(|(_, lane)| !lane.is_empty()).map(|(pair, _)| *pair).collect();
+            if busy.is_empty() {
+                break;
+            }
+            let draw = crate::hash::of(&[seed.to_le_bytes(), turn.to_le_bytes()].concat());
+            let (from, to) = busy[draw as usize % busy.len()];
+            let stand = lanes.get_mut(&(from, to)).and_then(VecDeque::pop_front).unwrap();
+            let (founding, others, begun) = &mut all[to];
+            others.insert(node(from), stand);
+            if begun.is_none() {
+                let before = founding.stand;
+                *begun = founding.step(others, Some(&BTreeSet::new()));
+                let now = begun.as_ref().map_or(founding.stand, |begin| Stand::Keeps(begin.log));
+                let out = lanes.iter_mut().filter(|((from, _), _)| *from == to && now != before);
+                out.for_each(|(_, lane)| lane.push_back(now));
+            }
+        }
+        all.into_iter().map(|(.., begun)| begun).collect()
+    }
+
+    #[test]
+    fn fewer_than_twice_as_many_nodes_as_vote_found_one_log_in_any_order() {
+        for (nodes, voters) in [(2, 2), (3, 2), (3, 3), (4, 3), (5, 3)] {
+            for seed in 0..500 {
+                let begun: Vec<_> = run(nodes, voters, seed).into_iter().flatten().collect();
+                assert_eq!(begun.len(), nodes, "seed {seed}");
+                assert!(begun.iter().all(|begin| begin.log == begun[0].log), "seed {seed}: {begun:?}");
+                let founders: Vec<_> = begun.iter().filter_map(|begin| begin.voters.as_ref()).collect();
+                assert!(matches!(founders[..], [named] if named.len() == voters), "seed {seed}: {begun:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn too_few_nodes_found_nothing() {
+        assert_eq!(run(2, 3, 1), [None, None]);
+    }
+
+    #[test]
+    fn nothing_is_founded_before_all_that_the_mesh_shows_have_answered() {
+        let mut founding = Founding::new(node(0), Voters::Any(1), 7);
+        assert_eq!(founding.step(&BTreeMap::new(), None), None);
+        assert_eq!(founding.step(&BTreeMap::new(), Some(&[node(1)].into())), None);
+        let begin = founding.step(&[(node(1), Stand::Keeps(99))].into(), Some(&[node(1)].into()));
+        assert_eq!(begin, Some(Begin { log: 99, voters: None }));
+    }
+}

@@ -1,0 +1,695 @@
+//! One node's copy of a replicated log, whole: its files, its part in Raft, and what its application appends.
+//!
+//! ```text
+//! submit ─▶ Outbox ─▶ the leader's Intake ─▶ Replica ─▶ Disk ─▶ committed and durable ─▶ readers, receipts
+//!                                              ▲ │
+//!                                  links ──────┘ └──▶ followers
+//! ```
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+use core::mem;
+
+use bytes::Bytes;
+use thiserror::Error;
+
+use super::disk::{Disk, Runs, Unsound};
+use super::founding::{Begin, Founding, Stand, Voters};
+use super::message::{Message, Wish};
+use super::plane::Link;
+use super::status::Status;
+use super::writers::{Intake, Outbox, Outcome, Submission};
+use super::{In, Kept, MAX_MEMBERS, Out, Replica, Say};
+use crate::codec::Wire;
+use crate::identity::EntityId;
+use crate::log::{self, Cursor, Files, FilesError, Gone, Page, Part, Run, Sizes};
+use crate::storage::{StoreOp, StoreResult, Ticket};
+use crate::time::{Duration, Instant};
+
+/// Batches that are under way to a follower, and submissions to the leader. What comes meanwhile goes with the next one.
+const BATCHES: usize = 4;
+const SUBMISSIONS: usize = 2;
+/// How long a full disk is left alone, and how long a log rests before it is sealed.
+const REST: Duration = Duration::from_secs(1);
+/// Readers with this bit read for the link with the rest of the number; link 0 is this node.
+const OWN: u64 = 1 << 63;
+
+/// How a copy is opened.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Opening {
+    /// As it is. If there is none it joins the log that others keep, or founds one with these voters.
+    Join(Voters),
+    /// As the only copy of a new log, with all the records that it has.
+    Recover,
+}
+
+/// Why a copy of a replicated log cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum Failure {
+    /// Its files cannot.
+    #[error(transparent)]
+    Files(#[from] FilesError),
+    /// They have the records of a log that is not replicated.
+    #[error("it is a log of one machine: move it to another folder")]
+    NotReplicated,
+    /// Another node wrote them.
+    #[error("it is the copy of another node: remove the folder, and the records come from the other members")]
+    Foreign,
+    /// What it promised is not there any more.
+    #[error("this copy is damaged: remove the folder, and the records come from the other members")]
+    Damaged,
+    /// There is no copy to [recover](Opening::Recover) from.
+    #[error("this node has no copy of the log: recover it on the node that has most of it")]
+    Empty,
+}
+
+impl From<Unsound> for Failure {
+    fn from(Unsound: Unsound) -> Self {
+        Self::Damaged
+    }
+}
+
+/// What a copy tells.
+#[derive(Debug)]
+pub enum Told {
+    /// Send a message.
+    Send {
+        /// To whom.
+        to: EntityId,
+        /// Over which link.
+        link: u64,
+        /// The message.
+        message: Bytes,
+    },
+    /// Readers find what is before this position [on disk](Replicated::read), or not at all. Told before any run.
+    From(u64),
+    /// The next run: it is committed, and on this node's disk.
+    Committed(Run),
+    /// What became of the submission with these records.
+    Settled(Run, Outcome),
+    /// An answer to [`Replicated::read`].
+    Page(Page),
+}
+
+/// Another node that has the log open.
+#[derive(Debug, Default)]
+struct Other {
+    link: u64,
+    is_silent: bool,
+    /// What it said last, and what it was told.
+    stand: Option<Stand>,
+    told: Option<Stand>,
+    /// The replica knows of it.
+    is_up: bool,
+    feed: Feed,
+}
+
+/// Records on their way to a follower.
+#[derive(Debug, Default)]
+struct Feed {
+    term: u64,
+    /// The first and the last position that the replica wants to send.
+    wanted: Option<(u64, u64)>,
+    /// Where the batches end that are not acknowledged.
+    sent: VecDeque<u64>,
+    /// What was read from the disk, for which position, and where that goes on.
+    ahead: Runs,
+    asked: Option<u64>,
+    is_reading: bool,
+    cursor: Option<Cursor>,
+}
+
+#[derive(Debug)]
+enum Phase {
+    /// The files are opened,
+    Opening,
+    /// and the records read that are not applied.
+    Loading(Kept),
+    /// There is no copy yet.
+    Blank(Founding),
+    /// There is one. Until it is durable others hear this of it.
+    Keeping(Replica, Stand),
+    Failed(Failure),
+}
+
+/// One node's copy of a replicated log. A machine: hand in what happens, then take operations and what it tells.
+#[derive(Debug)]
+pub struct Replicated {
+    me: EntityId,
+    opening: Opening,
+    random: u64,
+    phase: Phase,
+    disk: Disk,
+    others: BTreeMap<EntityId, Other>,
+    /// Who the mesh says has opened the log's name.
+    shown: Option<BTreeSet<EntityId>>,
+    outbox: Outbox,
+    intake: Intake,
+    /// All first voters have a copy.
+    is_founded: bool,
+    out: Vec<Out>,
+    told: VecDeque<Told>,
+    /// When a full disk is tried again, or the log is sealed.
+    due: Option<Instant>,
+}
+
+impl Replicated {
+    /// The copy in the folder that the storage serves. `random` was never used before.
+    pub fn new(me: EntityId, opening: Opening, sizes: Sizes, random: u64) -> Self {
+        Self {
+            me,
+            opening,
+            random,
+            phase: Phase::Opening,
+            disk: Disk::new(Files::new(sizes, random.max(1))),
+            others: BTreeMap::new(),
+            shown: None,
+            outbox: Outbox::default(),
+            intake: Intake::default(),
+            is_founded: false,
+            out: Vec::new(),
+            told: VecDeque::new(),
+            due: None,
+        }
+    }
+
+    // --- what it knows
+
+    /// Why it does nothing any more.
+    pub const fn failure(&self) -> Option<&Failure> {
+        if let Phase::Failed(why) = &self.phase { Some(why) } else { None }
+    }
+
+    /// The number of this copy, once its files are read.
+    pub const fn copy(&self) -> Option<u64> {
+        if let Phase::Blank(_) | Phase::Keeping(..) = self.phase { Some(self.disk.files.log()) } else { None }
+    }
+
+    /// Position of the last record that readers see; 0 if there is none.
+    pub const fn last(&self) -> u64 {
+        self.disk.summary.visible
+    }
+
+    /// Whether another submission would leave at once.
+    pub fn has_room(&self) -> bool {
+        self.outbox.len() < SUBMISSIONS
+    }
+
+    /// Whether all submissions have their outcome.
+    pub fn is_settled(&self) -> bool {
+        self.outbox.len() == 0
+    }
+
+    /// Whether the storage has answered everything.
+    pub fn is_idle(&self) -> bool {
+        self.disk.files.is_idle()
+    }
+
+    /// Who leads, who keeps the log, and how far they are.
+    pub fn status(&self) -> Status {
+        let mut status = Status::default();
+        if let Phase::Keeping(replica, _) = &self.phase {
+            status = Status::of(replica);
+            let is_member = replica.members().list.iter().any(|member| member.replica == replica.copy());
+            status.is_current = is_member && self.is_current(replica);
+            let is_stranger =
+                |other: &Other| matches!(other.stand, Some(Stand::Keeps(log)) if log != replica.log);
+            status
+                .strangers
+                .extend(self.others.iter().filter(|(_, other)| is_stranger(other)).map(|(node, _)| node));
+        }
+        status.is_full = self.disk.files.is_full();
+        status
+    }
+
+    /// Whether this copy has all that earlier leaders committed, and so knows what became of its submissions to them.
+    fn is_current(&self, replica: &Replica) -> bool {
+        let applied = replica.kept.outline.at(self.disk.summary.applied);
+        let is_in_term =
+            applied.is_some_and(|place| place.term == replica.term()) || planted!(SubmittedEarly);
+        self.is_founded && is_in_term && replica.leader().is_some()
+    }
+
+    // --- what happens
+
+    /// Something happened to the link with a node.
+    pub fn handle_link(&mut self, now: Instant, node: EntityId, what: Link) {
+        match what {
+            Link::Up(link) => {
+                self.down(now, node);
+                self.others.insert(node, Other { link, ..Other::default() });
+            }
+            Link::Down => self.down(now, node),
+            Link::Silent | Link::Back => {
+                let Some(other) = self.others.get_mut(&node) else { return };
+                other.is_silent = what == Link::Silent;
+                let input = if other.is_silent { In::Silent(node) } else { In::Back(node) };
+                self.raft(now, input);
+            }
+            // A newer version may say more.
+            Link::Came(bytes) => {
+                Message::decode_exact(&bytes).into_iter().for_each(|it| self.came(now, node, it))
+            }
+        }
+        self.settle(now);
+    }
+
+    /// These nodes have opened the log's name, as far as the mesh knows; and it has had the time to know.
+    pub fn handle_shown(&mut self, now: Instant, nodes: BTreeSet<EntityId>) {
+        self.shown = Some(nodes);
+        self.settle(now);
+    }
+
+    /// Has records appended. [`Told::Settled`] follows, as soon as a majority can be reached.
+    pub fn submit(&mut self, now: Instant, submission: Submission) {
+        self.outbox.push(submission);
+        self.settle(now);
+    }
+
+    /// Asks the leader for something, if there is one.
+    pub fn wish(&mut self, now: Instant, wish: Wish) {
+        if let Phase::Keeping(replica, _) = &self.phase {
+            match replica.leader() {
+                Some(leader) if leader == self.me => self.grant(now, wish),
+                Some(leader) => self.send(leader, &Message::Wish(wish)),
+                None => {}
+            }
+        }
+        self.settle(now);
+    }
+
+    /// Sets a mark of this copy, as [`Files::mark`] does.
+    #[must_use]
+    pub fn mark(&mut self, key: &[u8], value: &[u8]) -> bool {
+        self.disk.files.marked(key).unwrap_or_default() == value || self.disk.files.mark(key, value)
+    }
+
+    /// Reads committed records from the disk; the answer is a [`Told::Page`]. `reader` is below 2^63.
+    pub fn read(&mut self, now: Instant, reader: u64, from: Cursor) {
+        let first = self.disk.summary.gone + 1;
+        if from.at < first {
+            let parts = Ok([Part::Lost { positions: from.at..first, why: Gone::Expired }].into());
+            return self.told.push_back(Told::Page(Page { reader, parts, next: Cursor::new(first) }));
+        }
+        self.disk.files.read_before(reader, from, self.disk.summary.applied + 1);
+        self.settle(now);
+    }
+
+    /// The result of the operation under `ticket`.
+    pub fn handle_stored(&mut self, now: Instant, ticket: Ticket, result: StoreResult) {
+        self.disk.files.handle_stored(ticket, result);
+        for _ in 0..self.disk.written() {
+            self.due = None;
+            if let Phase::Keeping(replica, stand) = &mut self.phase {
+                *stand = Stand::Keeps(replica.log);
+            }
+            // Others hear which log this is before they get its frames.
+            self.greet(now);
+            self.raft(now, In::Written);
+        }
+        self.settle(now);
+    }
+
+    /// The time came that [`Self::poll_timeout`] named.
+    pub fn handle_timeout(&mut self, now: Instant) {
+        if let Phase::Keeping(replica, _) = &mut self.phase {
+            replica.handle_timeout(now, &mut self.out);
+        }
+        if self.due.take_if(|due| *due <= now).is_some() {
+            self.disk.files.retry();
+            self.seal();
+        }
+        self.settle(now);
+    }
+
+    /// Writes a commit without records if the last one had some, as before the log is closed.
+    pub fn seal(&mut self) {
+        if let Err(why) = self.disk.seal() {
+            self.phase = Phase::Failed(why.into());
+        }
+    }
+
+    // --- what it wants
+
+    /// When to call [`Self::handle_timeout`]. Never while the log rests, and has a leader.
+    pub fn poll_timeout(&self) -> Option<Instant> {
+        let Phase::Keeping(replica, _) = &self.phase else { return None };
+        replica.poll_timeout().map(|(at, _)| at).into_iter().chain(self.due).min()
+    }
+
+    /// The next operation for the storage. All that was handed in before shares a commit.
+    #[must_use]
+    pub fn poll_store(&mut self) -> Option<(Ticket, StoreOp)> {
+        if self.failure().is_some() {
+            return None;
+        }
+        if let Err(why) = self.disk.commit() {
+            self.phase = Phase::Failed(why.into());
+            return None;
+        }
+        self.disk.files.poll_store()
+    }
+
+    /// What happened.
+    #[must_use]
+    pub fn poll_event(&mut self) -> Option<Told> {
+        self.told.pop_front()
+    }
+
+    // --- opening
+
+    fn opened(&mut self) -> Result<(), Failure> {
+        match (self.disk.opened()?, &self.opening) {
+            (None, _) if self.disk.files.next() > 1 => Err(Failure::NotReplicated),
+            (None, Opening::Recover) => Err(Failure::Empty),
+            (None, Opening::Join(voters)) => {
+                self.phase = Phase::Blank(Founding::new(self.me, voters.clone(), self.random));
+                self.told.push_back(Told::From(1));
+                Ok(())
+            }
+            (Some(_), _) if self.disk.summary.owner != crate::hash::of(&self.me.0) => Err(Failure::Foreign),
+            (Some(kept), _) => {
+                self.phase = Phase::Loading(kept);
+                self.told.push_back(Told::From(self.disk.start));
+                self.load(Cursor::new(self.disk.start))
+            }
+        }
+    }
+
+    fn loaded(&mut self, page: Page) -> Result<(), Failure> {
+        for part in page.parts.map_err(FilesError::from)? {
+            let Part::Records { first, run } = part else { return Err(Failure::Damaged) };
+            self.disk.recent.0.push_back((first, run));
+        }
+        self.load(page.next)
+    }
+
+    /// Reads on, or goes on with the copy when all is read.
+    fn load(&mut self, from: Cursor) -> Result<(), Failure> {
+        let summary = &mut self.disk.summary;
+        if from.at <= summary.end {
+            self.disk.files.read(OWN, from);
+            return Ok(());
+        }
+        let Phase::Loading(mut kept) = mem::replace(&mut self.phase, Phase::Opening) else { return Ok(()) };
+        let is_new = self.opening == Opening::Recover;
+        if is_new {
+            // With another number it is another log: those who were lost cannot take part with what they remember.
+            summary.log = self.random;
+            kept.alone(self.me, summary.end);
+        }
+        let is_changed = is_new || !summary.is_of(&kept);
+        let mut replica = Replica::open(summary.log, self.me, kept, summary.gone, summary.end)
+            .map_err(|_| Failure::Damaged)?;
+        replica.commit(summary.applied, &mut self.out);
+        replica.is_changed |= is_changed;
+        self.phase = Phase::Keeping(replica, if is_new { Stand::Blank } else { Stand::Keeps(summary.log) });
+        Ok(())
+    }
+
+    fn begin(&mut self, Begin { log, voters }: Begin, stand: Stand) -> Result<(), Failure> {
+        let copy = self.disk.files.log();
+        let kept = match voters {
+            Some(voters) => {
+                Kept::founder(copy, self.me, voters.into_iter().map(|node| (node, true)).collect())
+            }
+            None => Kept::new(copy),
+        };
+        let mut replica = Replica::open(log, self.me, kept, 0, 0).map_err(|_| Failure::Damaged)?;
+        replica.is_changed = true;
+        (self.disk.summary.log, self.disk.summary.owner) = (log, crate::hash::of(&self.me.0));
+        self.phase = Phase::Keeping(replica, stand);
+        Ok(())
+    }
+
+    // --- others
+
+    fn raft(&mut self, now: Instant, input: In) {
+        if let Phase::Keeping(replica, _) = &mut self.phase {
+            replica.handle(now, input, &mut self.out);
+        }
+        self.carry_out();
+    }
+
+    fn send(&mut self, to: EntityId, message: &Message) {
+        if let Some(other) = self.others.get(&to) {
+            self.told.push_back(Told::Send { to, link: other.link, message: message.bytes().into() });
+        }
+    }
+
+    fn down(&mut self, now: Instant, node: EntityId) {
+        if self.others.remove(&node).is_some_and(|other| other.is_up) {
+            self.raft(now, In::Down(node));
+        }
+    }
+
+    fn came(&mut self, now: Instant, from: EntityId, message: Message) {
+        let Some(other) = self.others.get_mut(&from) else { return };
+        match message {
+            Message::Hello(stand) => other.stand = Some(stand),
+            _ if !other.is_up => {}
+            Message::Frame(frame) => {
+                match frame.say {
+                    _ if frame.term != other.feed.term => {}
+                    Say::Ack { durable } => other.feed.sent.retain(|end| *end > durable),
+                    Say::Fork { .. } => other.feed.sent.clear(),
+                    _ => {}
+                }
+                self.raft(now, In::Frame { from, frame });
+            }
+            Message::Submit(term, submission) => self.take(from, term, submission),
+            Message::Wish(wish) => self.grant(now, wish),
+        }
+    }
+
+    /// Tells others which log this node has, and the replica who has the same.
+    fn greet(&mut self, now: Instant) {
+        let own = match &self.phase {
+            Phase::Blank(founding) => founding.stand,
+            Phase::Keeping(_, stand) => *stand,
+            _ => return,
+        };
+        let mut new = Vec::new();
+        for (node, other) in &mut self.others {
+            if other.told.replace(own) != Some(own) {
+                let message = Message::Hello(own).bytes().into();
+                self.told.push_back(Told::Send { to: *node, link: other.link, message });
+            }
+            if !other.is_up && matches!(own, Stand::Keeps(_)) && other.stand == Some(own) {
+                other.is_up = true;
+                new.push(In::Up(*node));
+                new.extend(other.is_silent.then_some(In::Silent(*node)));
+            }
+        }
+        new.into_iter().for_each(|input| self.raft(now, input));
+    }
+
+    // --- leading
+
+    fn take(&mut self, from: EntityId, term: u64, submission: Submission) {
+        // Else its writer turns to the next leader.
+        if matches!(&self.phase, Phase::Keeping(replica, _) if replica.is_leader() && replica.term() == term)
+        {
+            if self.intake.term != term {
+                self.intake = Intake::of(term);
+            }
+            self.intake.take(from, submission);
+        }
+    }
+
+    fn grant(&mut self, now: Instant, wish: Wish) {
+        let Phase::Keeping(replica, _) = &mut self.phase else { return };
+        // Who asked sees that nothing happened, and asks again.
+        _ = match wish {
+            Wish::Leader(node) => replica.hand_over(now, node, &mut self.out),
+            Wish::Voters(voters) => {
+                let mut aim: Vec<_> = voters.iter().map(|node| (*node, true)).collect();
+                let is_there = |node: &EntityId| *node == self.me || replica.peers.contains_key(node);
+                let rest = replica.members().aim.iter().map(|(node, _)| *node);
+                aim.extend(
+                    rest.filter(|node| !voters.contains(node) && is_there(node)).map(|node| (node, false)),
+                );
+                aim.truncate(MAX_MEMBERS);
+                if aim == replica.members().aim {
+                    return;
+                }
+                replica.set_members(now, aim, &mut self.out)
+            }
+        };
+    }
+
+    /// What the leader does by itself: it appends what was submitted, and lets everybody learn who has the log open.
+    fn lead(&mut self, now: Instant) {
+        let Phase::Keeping(replica, _) = &mut self.phase else { return };
+        if !replica.is_leader() {
+            self.intake = Intake::default();
+        }
+        if replica.can_lead().is_err() || self.disk.summary.applied < replica.lead.begins {
+            return;
+        }
+        while self.intake.term == replica.term()
+            && let Some(run) = self.intake.next(self.disk.summary.visible, replica.last().position)
+        {
+            let appended = replica.append(now, [run].into(), &mut self.out);
+            debug_assert!(appended.is_ok(), "it leads, and submissions have records without a name");
+        }
+        let is_new = |node: &&EntityId| !replica.members().aim.iter().any(|(other, _)| other == *node);
+        if let Some(new) = replica.peers.keys().find(is_new).copied() {
+            let mut aim = replica.members().aim.clone();
+            let is_away = |(node, votes): &(EntityId, bool)| !votes && !replica.peers.contains_key(node);
+            if let Some(away) = aim.iter().position(is_away).filter(|_| aim.len() >= MAX_MEMBERS) {
+                aim.remove(away);
+            }
+            aim.push((new, false));
+            // If not now, then when the step before is committed, or somebody has left.
+            _ = replica.set_members(now, aim, &mut self.out);
+        }
+    }
+
+    /// Gives the replica the records that it wants to send, as far as followers have room. Whether there were any.
+    fn feed(&mut self, now: Instant) -> bool {
+        let mut read = Vec::new();
+        for (node, Other { link, feed, .. }) in &mut self.others {
+            let has_room = !feed.is_reading && feed.sent.len() < BATCHES;
+            let Some((from, through)) = feed.wanted.filter(|_| has_room) else { continue };
+            let is_recent = from >= self.disk.start;
+            let runs = if is_recent { &self.disk.recent } else { &feed.ahead }.between(from, through);
+            if runs.is_empty() && !is_recent && feed.asked != Some(from) {
+                (feed.asked, feed.is_reading) = (Some(from), true);
+                let cursor = feed.cursor.filter(|cursor| cursor.at == from).unwrap_or(Cursor::new(from));
+                self.disk.files.read_before(OWN | *link, cursor, self.disk.summary.applied + 1);
+                continue;
+            }
+            if is_recent {
+                feed.ahead = Runs::default();
+            }
+            let count: u64 = runs.iter().map(|run| u64::from(run.len())).sum();
+            feed.sent.extend((count > 0).then_some(from + count - 1));
+            (feed.wanted, feed.asked) = (None, None);
+            read.push(In::Read { to: *node, term: feed.term, from, runs });
+        }
+        let has_any = !read.is_empty();
+        read.into_iter().for_each(|input| self.raft(now, input));
+        has_any
+    }
+
+    /// A page for a follower.
+    fn have_read(&mut self, link: u64, page: Page) {
+        let Some(Other { feed, .. }) = self.others.values_mut().find(|other| other.link == link) else {
+            return;
+        };
+        let whole = page.parts.unwrap_or_default().into_iter().map_while(|part| match part {
+            Part::Records { first, run } => Some((first, run)),
+            Part::Lost { .. } => None,
+        });
+        (feed.ahead, feed.cursor, feed.is_reading) = (Runs(whole.collect()), Some(page.next), false);
+    }
+
+    // --- whatever happened
+
+    fn carry_out(&mut self) {
+        for out in mem::take(&mut self.out) {
+            match out {
+                Out::Send { to, frame } => self.send(to, &Message::Frame(frame)),
+                Out::Write(write) => self.disk.write(write),
+                Out::Read { to, term, from, through } => {
+                    let Some(Other { feed, .. }) = self.others.get_mut(&to) else { continue };
+                    if mem::replace(&mut feed.term, term) != term {
+                        feed.sent.clear();
+                    }
+                    feed.wanted = Some((from, through));
+                }
+                Out::Committed(_) => {}
+            }
+        }
+    }
+
+    /// Shows readers what is committed and durable here.
+    fn apply(&mut self) {
+        let Phase::Keeping(replica, _) = &self.phase else { return };
+        let upto = replica.committed.min(replica.durable);
+        if self.disk.skip(upto) {
+            self.told.push_back(Told::From(self.disk.start));
+            while let Some(own) = self.outbox.pop() {
+                self.told.push_back(Told::Settled(own, Outcome::Unknown));
+            }
+        }
+        while let Some(run) = self.disk.apply(upto) {
+            let settled = self.outbox.settle(&run, self.disk.summary.visible);
+            self.told.push_back(Told::Committed(run));
+            self.told.extend(settled.map(|(own, outcome)| Told::Settled(own, outcome)));
+        }
+        // Nobody appends before, so a record shows it, too.
+        self.is_founded |= self.disk.summary.visible > 0 || replica.kept.settled.1.has_all_voters();
+    }
+
+    /// Hands the leader what it does not have yet.
+    fn forward(&mut self) {
+        let Phase::Keeping(replica, _) = &self.phase else { return };
+        let (Some(leader), term) = (replica.leader().filter(|_| self.is_current(replica)), replica.term())
+        else {
+            return;
+        };
+        let link = self.others.get(&leader).map_or(0, |other| other.link);
+        while let Some(submission) = self.outbox.next(term, link) {
+            if leader == self.me {
+                self.take(leader, term, submission);
+            } else {
+                self.send(leader, &Message::Submit(term, submission));
+            }
+        }
+    }
+
+    fn settle(&mut self, now: Instant) {
+        if let Err(why) = self.go_on(now) {
+            self.phase = Phase::Failed(why);
+        }
+    }
+
+    /// Does all that follows from the state that it is in.
+    fn go_on(&mut self, now: Instant) -> Result<(), Failure> {
+        while self.failure().is_none() {
+            if let Some(why) = self.disk.files.error() {
+                return Err(why.clone().into());
+            }
+            let mut moved = false;
+            while let Some(event) = self.disk.files.poll_event() {
+                moved = true;
+                match event {
+                    log::Event::Opened { .. } => self.opened()?,
+                    log::Event::Page(page) if page.reader == OWN => self.loaded(page)?,
+                    log::Event::Page(page) if page.reader > OWN => self.have_read(page.reader - OWN, page),
+                    log::Event::Page(page) => self.told.push_back(Told::Page(page)),
+                    log::Event::Committed(_) => {}
+                }
+            }
+            if let Phase::Blank(founding) = &mut self.phase {
+                // Who has said nothing yet may keep the log.
+                let stand = |other: &Other| other.stand.unwrap_or(Stand::Blank);
+                let others = self.others.iter().map(|(node, other)| (*node, stand(other))).collect();
+                if let Some(begin) = founding.step(&others, self.shown.as_ref()) {
+                    let stand = founding.stand;
+                    self.begin(begin, stand)?;
+                    moved = true;
+                }
+            }
+            if let (true, Phase::Keeping(replica, _)) = (moved, &mut self.phase) {
+                replica.settle(now, &mut self.out);
+            }
+            self.greet(now);
+            self.carry_out();
+            self.apply();
+            self.forward();
+            self.lead(now);
+            moved |= !self.out.is_empty();
+            self.carry_out();
+            if !(self.feed(now) || moved || self.disk.files.has_event()) {
+                break;
+            }
+        }
+        let waits = self.disk.files.is_full() || self.disk.is_open_ended();
+        self.due = self.due.or(Some(now + REST)).filter(|_| waits);
+        Ok(())
+    }
+}

@@ -1,0 +1,153 @@
+//! All that the copies of a log say to each other: the frames of Raft, and what is around them.
+
+use alloc::vec::Vec;
+
+use super::Place;
+use super::founding::Stand;
+use super::kept::{MAX_VOTERS, number};
+use super::wire::{Frame, Say, own_run};
+use super::writers::Submission;
+use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
+use crate::identity::EntityId;
+use crate::log::{MAX_APPEND, Run};
+
+/// Most bytes of runs in one message, and in one commit; one run may be as large as anything that is appended together.
+pub(super) const MAX_RUNS: usize = MAX_APPEND + 256;
+/// Longest message.
+pub(super) const MAX_MESSAGE: usize = MAX_RUNS + 256;
+
+const HELLO: u8 = 9;
+const SUBMIT: u8 = 10;
+const VOTERS: u8 = 11;
+const ELECT: u8 = 12;
+
+/// What somebody wants of the leader. It is done if it can be now; who asks sees whether it was.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Wish {
+    /// These nodes are to vote, and no others.
+    Voters(Vec<EntityId>),
+    /// This voter is to lead.
+    Leader(EntityId),
+}
+
+/// A message between two copies of a log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Message {
+    /// Of Raft.
+    Frame(Frame),
+    /// Which log the sender has under this name. The first message, and again whenever that changes.
+    Hello(Stand),
+    /// To the leader of this term: append this.
+    Submit(u64, Submission),
+    /// To the leader.
+    Wish(Wish),
+}
+
+impl Wire for Message {
+    const NAME: &'static str = "replica-message";
+
+    fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        if r.rest().first().is_some_and(|kind| *kind < HELLO) {
+            return Frame::decode(r).map(Self::Frame);
+        }
+        Ok(match r.u8("kind")? {
+            HELLO => Self::Hello(match r.u8("stand")? {
+                0 => Stand::Blank,
+                1 => Stand::Proposes(r.u64("log")?),
+                2 => Stand::Pledged(r.u64("log")?),
+                3 => Stand::Keeps(r.u64("log")?),
+                _ => return Err(DecodeError::Invalid("stand")),
+            }),
+            SUBMIT => {
+                let term = number(r, "term")?;
+                let last = match r.u8("condition")? {
+                    0 => None,
+                    1 => Some(r.u64("last")?),
+                    _ => return Err(DecodeError::Invalid("condition")),
+                };
+                let run = Run::decode(r)?;
+                if !run.name().is_empty() {
+                    return Err(DecodeError::Invalid("name"));
+                }
+                let (value, limit) = (run.bytes() as u64, MAX_APPEND as u64);
+                if value > limit {
+                    return Err(DecodeError::TooLarge { what: "entries", value, limit });
+                }
+                Self::Submit(term, Submission { run, last })
+            }
+            VOTERS => {
+                let (value, limit) = (u64::from(r.u8("voters")?), MAX_VOTERS as u64);
+                if value > limit {
+                    return Err(DecodeError::TooLarge { what: "voters", value, limit });
+                }
+                let nodes = (0..value).map(|_| r.array("node").map(EntityId));
+                Self::Wish(Wish::Voters(nodes.collect::<Result<_, _>>()?))
+            }
+            ELECT => Self::Wish(Wish::Leader(EntityId(r.array("node")?))),
+            kind => return Err(DecodeError::UnknownCritical(kind.into())),
+        })
+    }
+
+    fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
+        match self {
+            Self::Frame(frame) => frame.encode(w),
+            Self::Hello(stand) => {
+                let (kind, log) = match *stand {
+                    Stand::Blank => return w.put(&[HELLO, 0]),
+                    Stand::Proposes(log) => (1, log),
+                    Stand::Pledged(log) => (2, log),
+                    Stand::Keeps(log) => (3, log),
+                };
+                w.put(&[HELLO, kind])?;
+                w.u64(log)
+            }
+            Self::Submit(term, Submission { run, last }) => {
+                w.u8(SUBMIT)?;
+                w.u64(*term)?;
+                w.u8(u8::from(last.is_some()))?;
+                last.iter().try_for_each(|last| w.u64(*last))?;
+                run.encode(w)
+            }
+            Self::Wish(Wish::Voters(nodes)) => {
+                w.put(&[VOTERS, nodes.len() as u8])?;
+                nodes.iter().try_for_each(|node| w.put(&node.0))
+            }
+            Self::Wish(Wish::Leader(node)) => {
+                w.u8(ELECT)?;
+                w.put(&node.0)
+            }
+        }
+    }
+}
+
+impl Message {
+    /// As [`Wire::to_vec`]; records are copied once.
+    pub(super) fn bytes(&self) -> Vec<u8> {
+        let runs = match self {
+            Self::Frame(Frame { say: Say::Batch { runs, .. }, .. }) => runs.iter().map(Run::size).sum(),
+            Self::Submit(_, submission) => submission.run.size(),
+            _ => return self.to_vec(),
+        };
+        let mut out = alloc::vec![0; runs + 64];
+        let mut w = Writer::new(&mut out);
+        let fits = self.encode(&mut w);
+        debug_assert!(fits.is_ok(), "the fields before the runs take at most 57 bytes");
+        let used = w.used();
+        out.truncate(used);
+        out
+    }
+}
+
+/// One message of each kind that is no frame of Raft, with its name; for tests, fuzzers and the page of test vectors.
+#[doc(hidden)]
+pub fn message_samples() -> Vec<(&'static str, Message)> {
+    let run = crate::log::samples().into_iter().flat_map(|content| content.runs).next();
+    let run = run.unwrap_or_else(|| own_run(0xa7, Place::default(), None));
+    [
+        ("HELLO", Message::Hello(Stand::Keeps(0xa7))),
+        ("SUBMIT", Message::Submit(5, Submission { run, last: Some(9) })),
+        ("VOTERS", Message::Wish(Wish::Voters([EntityId([1; 32])].into()))),
+        ("ELECT", Message::Wish(Wish::Leader(EntityId([2; 32])))),
+    ]
+    .into()
+}

@@ -1,0 +1,496 @@
+//! Lanes between the copies of logs: one for each log and pair of nodes.
+//!
+//! The plane knows no frames. It tells a [`Replicated`](super::Replicated) whom it can talk to, carries its messages, and lets only
+//! nodes through that may host the log's name.
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::mem;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::message::MAX_MESSAGE;
+use crate::authority::{Pass, Right};
+use crate::identity::EntityId;
+use crate::lane::{Effects, In, Lane, LaneSpec, Plane, Refusal};
+use crate::session::Peer;
+use crate::stream::Mode;
+use crate::time::{Duration, Instant, Reason};
+
+/// The plane's number on the wire. Compositions give it the same.
+pub const KIND: u8 = 5;
+/// The first byte of a lane's head; the log's name follows.
+const VERSION: u8 = 1;
+/// Longest piece of a message.
+const PIECE: usize = 64 << 10;
+/// Bytes that wait for one lane. Who is further behind gets a new one.
+const MAX_QUEUED: usize = 16 << 20;
+/// After a lane ended, the next one is opened so much later; after each further one twice as late, up to 6.4 s.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// Why a lane is closed: the log is not open here, or there is another lane for it,
+const OVER: u16 = 0;
+/// the other side does not keep to the protocol,
+const VIOLATION: u16 = 1;
+/// or it may not host the name.
+const NO_RIGHT: u16 = 2;
+
+/// What a log asks of the plane. `seat` is the number that its events carry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Command {
+    /// The log is open here from now on.
+    Open {
+        /// Its number.
+        seat: u64,
+        /// Its name.
+        name: String,
+        /// A node of which nothing is heard for so long is silent.
+        silence: Duration,
+    },
+    /// It wants to talk to these nodes whenever they are connected. Others may begin to talk to it, too.
+    Want {
+        /// Its number.
+        seat: u64,
+        /// The nodes; those that were named before count no more.
+        nodes: BTreeSet<EntityId>,
+    },
+    /// Sends a message, unless that link is over.
+    Send {
+        /// Its number.
+        seat: u64,
+        /// To whom.
+        to: EntityId,
+        /// What [`Link::Up`] said.
+        link: u64,
+        /// The message.
+        message: Bytes,
+    },
+    /// It is closed.
+    Close {
+        /// Its number.
+        seat: u64,
+    },
+}
+
+/// What happens between a log and the copy on another node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub enum Link {
+    /// They can talk, over the link with this number. Its messages arrive in order; only the last ones can be lost.
+    Up(u64),
+    /// Not any more.
+    Down,
+    /// Nothing is heard of the node.
+    Silent,
+    /// It is heard again.
+    Back,
+    /// A message came.
+    Came(Bytes),
+}
+
+/// What the plane tells a log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Event {
+    /// The log's number.
+    pub seat: u64,
+    /// The other node.
+    pub node: EntityId,
+    /// What happened.
+    pub what: Link,
+}
+
+#[derive(Debug)]
+struct Seat {
+    name: String,
+    silence: Duration,
+    wanted: BTreeSet<EntityId>,
+}
+
+/// A node, and a log that is open here.
+type Key = (EntityId, u64);
+
+#[derive(Debug, Default)]
+struct Line {
+    lane: Option<Lane>,
+    /// This node opened the lane.
+    is_own: bool,
+    /// The number of the link, once it is up.
+    link: Option<u64>,
+    pass: Option<Pass>,
+    queue: VecDeque<Bytes>,
+    queued: usize,
+    /// The first pieces of a message.
+    coming: Vec<u8>,
+    /// No lane is opened before.
+    rests: Option<Instant>,
+    tries: u32,
+}
+
+/// The plane. It costs nothing until a replicated log is opened.
+#[derive(Debug)]
+pub struct ReplicaPlane {
+    me: EntityId,
+    peers: BTreeMap<EntityId, Peer>,
+    nodes: BTreeMap<Peer, EntityId>,
+    seats: BTreeMap<u64, Seat>,
+    names: BTreeMap<String, u64>,
+    lines: BTreeMap<Key, Line>,
+    lanes: BTreeMap<Lane, Key>,
+    resting: BTreeSet<(Instant, Key)>,
+    /// Lines for which there may be something to do,
+    dirty: BTreeSet<Key>,
+    /// and nodes that got a link or lost one.
+    changed: BTreeSet<EntityId>,
+    silent: BTreeSet<EntityId>,
+    closing: Vec<(Lane, u16)>,
+    events: VecDeque<Event>,
+    /// Links so far.
+    links: u64,
+    /// What [`Effects::rights`] said last.
+    rights: u64,
+    now: Instant,
+}
+
+impl ReplicaPlane {
+    /// Of this node.
+    pub const fn new(me: EntityId) -> Self {
+        Self {
+            me,
+            peers: BTreeMap::new(),
+            nodes: BTreeMap::new(),
+            seats: BTreeMap::new(),
+            names: BTreeMap::new(),
+            lines: BTreeMap::new(),
+            lanes: BTreeMap::new(),
+            resting: BTreeSet::new(),
+            dirty: BTreeSet::new(),
+            changed: BTreeSet::new(),
+            silent: BTreeSet::new(),
+            closing: Vec::new(),
+            events: VecDeque::new(),
+            links: 0,
+            rights: 0,
+            now: Instant::ZERO,
+        }
+    }
+
+    fn lines_to(&self, node: EntityId) -> impl Iterator<Item = (&Key, &Line)> {
+        self.lines.range((node, 0)..=(node, u64::MAX))
+    }
+
+    fn tell(&mut self, (node, seat): Key, what: Link) {
+        self.events.push_back(Event { seat, node, what });
+    }
+
+    fn up(&mut self, key: Key) {
+        let Some(line) = self.lines.get_mut(&key) else { return };
+        self.links += 1;
+        (line.link, line.tries) = (Some(self.links), 0);
+        self.tell(key, Link::Up(self.links));
+        if self.silent.contains(&key.0) {
+            self.tell(key, Link::Silent);
+        }
+        self.changed.insert(key.0);
+    }
+
+    /// Forgets a line. Its lane is closed with this code, unless it is over already. Answers how often it was tried in vain.
+    fn remove(&mut self, key: Key, code: Option<u16>) -> u32 {
+        let Some(line) = self.lines.remove(&key) else { return 0 };
+        if let Some(lane) = line.lane {
+            self.lanes.remove(&lane);
+            self.closing.extend(code.map(|code| (lane, code)));
+        }
+        if let Some(until) = line.rests {
+            self.resting.remove(&(until, key));
+        }
+        if line.link.is_some() {
+            self.tell(key, Link::Down);
+            self.changed.insert(key.0);
+        }
+        line.tries
+    }
+
+    /// Ends the lane of a line. If the node is wanted, another one is opened later.
+    fn cut(&mut self, key: Key, code: Option<u16>) {
+        let tries = self.remove(key, code);
+        if self.seats.get(&key.1).is_some_and(|seat| seat.wanted.contains(&key.0)) {
+            let until = self.now + RETRY * (1u32 << tries.min(6));
+            self.lines.insert(key, Line { rests: Some(until), tries: tries + 1, ..Line::default() });
+            self.resting.insert((until, key));
+        }
+    }
+
+    /// There is no association with a node any more, or another one.
+    fn down(&mut self, node: EntityId) {
+        for key in self.lines_to(node).map(|(key, _)| *key).collect::<Vec<_>>() {
+            self.remove(key, None);
+        }
+        self.silent.remove(&node);
+    }
+
+    /// A lane is to be opened, if the node is connected and there is none.
+    fn want(&mut self, key: Key) {
+        if self.peers.contains_key(&key.0) {
+            self.lines.entry(key).or_default();
+            self.dirty.insert(key);
+        }
+    }
+
+    fn opened(&mut self, peer: Peer, lane: Lane, head: &[u8]) {
+        let name = head.strip_prefix(&[VERSION]).and_then(|name| core::str::from_utf8(name).ok());
+        let (Some(node), Some(seat)) = (self.nodes.get(&peer), name.and_then(|name| self.names.get(name)))
+        else {
+            return self.closing.push((lane, OVER));
+        };
+        let key = (*node, *seat);
+        // Where both open one, that of the smaller id stays.
+        if self.me < key.0 && self.lines.get(&key).is_some_and(|line| line.is_own) {
+            return self.closing.push((lane, OVER));
+        }
+        let tries = self.remove(key, Some(OVER));
+        self.lines.insert(key, Line { lane: Some(lane), tries, ..Line::default() });
+        self.lanes.insert(lane, key);
+        self.dirty.insert(key);
+    }
+
+    /// A piece came: a byte that says whether more of its message follow, and a part of that.
+    fn came(&mut self, key: Key, piece: &[u8]) {
+        // Who accepts a lane speaks first.
+        if self.lines.get(&key).is_some_and(|line| line.is_own && line.link.is_none()) {
+            self.up(key);
+        }
+        let Some(line) = self.lines.get_mut(&key) else { return };
+        match piece.split_first() {
+            Some((more @ 0..=1, part))
+                if line.link.is_some() && line.coming.len() + part.len() <= MAX_MESSAGE =>
+            {
+                line.coming.extend_from_slice(part);
+                if *more == 0 {
+                    let message = mem::take(&mut line.coming).into();
+                    self.tell(key, Link::Came(message));
+                }
+            }
+            _ => self.cut(key, Some(VIOLATION)),
+        }
+    }
+
+    fn hear(&mut self, peer: Peer, is_heard: bool) {
+        let Some(node) = self.nodes.get(&peer).copied() else { return };
+        _ = if is_heard { self.silent.remove(&node) } else { self.silent.insert(node) };
+        let up = self.lines_to(node).filter(|(_, line)| line.link.is_some());
+        for key in up.map(|(key, _)| *key).collect::<Vec<_>>() {
+            self.tell(key, if is_heard { Link::Back } else { Link::Silent });
+        }
+    }
+
+    /// Does what is to be done for a line: checks the right, opens or accepts its lane, and sends.
+    fn serve(&mut self, fx: &mut dyn Effects, key: Key) {
+        let (Some(line), Some(seat)) = (self.lines.get_mut(&key), self.seats.get(&key.1)) else { return };
+        if line.rests.is_some() {
+            return;
+        }
+        if line.lane.is_none() && !seat.wanted.contains(&key.0) {
+            self.remove(key, None);
+            return;
+        }
+        if !line.pass.as_ref().is_some_and(|pass| fx.holds(pass)) {
+            let Ok(pass) = fx.may(&key.0, Right::Host, &seat.name) else {
+                return self.cut(key, Some(NO_RIGHT));
+            };
+            line.pass = Some(pass);
+        }
+        let Some(lane) = line.lane else {
+            let head = [&[VERSION], seat.name.as_bytes()].concat();
+            let spec =
+                LaneSpec { kind: KIND, mode: Mode::Reliable, priority: 32, head: &head, control: false };
+            line.lane = self.peers.get(&key.0).and_then(|peer| fx.open(*peer, &spec));
+            line.is_own = line.lane.is_some();
+            return self.lanes.extend(line.lane.map(|lane| (lane, key)));
+        };
+        if !line.is_own && line.link.is_none() {
+            return self.up(key);
+        }
+        let most = fx.largest(lane).unwrap_or(PIECE).clamp(2, PIECE) - 1;
+        while let Some(message) = line.queue.front_mut() {
+            let len = message.len().min(most);
+            let Some((more, room)) = fx.reserve(lane, 1 + len).and_then(<[u8]>::split_first_mut) else {
+                break;
+            };
+            *more = u8::from(len < message.len());
+            let part = message.split_to(len);
+            if let Some(room) = room.get_mut(..len) {
+                room.copy_from_slice(&part);
+            }
+            // What is lost at a shutdown is lost as in a crash, which the log survives.
+            fx.commit_aside(lane, 1 + len);
+            line.queued -= len;
+            if message.is_empty() {
+                line.queue.pop_front();
+            }
+        }
+        if !line.queue.is_empty() && fx.is_spent() {
+            self.dirty.insert(key);
+        }
+    }
+
+    /// One watch serves all logs that a node shares with this one.
+    fn watch(&mut self, fx: &mut dyn Effects, node: EntityId) {
+        let up = self.lines_to(node).filter(|(_, line)| line.link.is_some());
+        let within = up.filter_map(|((_, seat), _)| Some(self.seats.get(seat)?.silence)).min();
+        if within.is_none() {
+            self.silent.remove(&node);
+        }
+        if let Some(peer) = self.peers.get(&node) {
+            fx.watch(*peer, within.unwrap_or(Duration::ZERO));
+        }
+    }
+}
+
+impl Plane for ReplicaPlane {
+    type Cmd = Command;
+    type Event = Event;
+
+    fn handle(&mut self, now: Instant, input: In<'_>) {
+        self.now = now;
+        match input {
+            In::Up(peer, node, _) => {
+                if self.peers.insert(node, peer).is_some() {
+                    self.down(node);
+                }
+                self.nodes.insert(peer, node);
+                let wanting = self.seats.iter().filter(|(_, seat)| seat.wanted.contains(&node));
+                for seat in wanting.map(|(seat, _)| *seat).collect::<Vec<_>>() {
+                    self.want((node, seat));
+                }
+            }
+            In::Down(peer, _) => {
+                // The newer association of the same node stays.
+                if let Some(node) =
+                    self.nodes.remove(&peer).filter(|node| self.peers.get(node) == Some(&peer))
+                {
+                    self.peers.remove(&node);
+                    self.down(node);
+                }
+            }
+            In::Silent(peer) => self.hear(peer, false),
+            In::Back(peer) => self.hear(peer, true),
+            In::Opened(peer, lane, head) => self.opened(peer, lane, head),
+            In::Msg(_, lane, _, piece) => {
+                if let Some(key) = self.lanes.get(&lane).copied() {
+                    self.came(key, piece);
+                }
+            }
+            In::Closed(lane, _) => {
+                if let Some(key) = self.lanes.get(&lane).copied() {
+                    self.cut(key, None);
+                }
+            }
+            In::Writable(lane) => self.dirty.extend(self.lanes.get(&lane)),
+            In::MayOpen(peer) => {
+                if let Some(node) = self.nodes.get(&peer).copied() {
+                    let waiting = self.lines_to(node).filter(|(_, line)| line.lane.is_none());
+                    let waiting: Vec<Key> = waiting.map(|(key, _)| *key).collect();
+                    self.dirty.extend(waiting);
+                }
+            }
+            In::Acked(..) | In::Stored(..) | In::Job(..) | In::Wall(_) | In::Unreached(_) => {}
+        }
+    }
+
+    fn command(&mut self, now: Instant, command: Command) {
+        self.now = now;
+        match command {
+            Command::Open { seat, name, silence } => {
+                if let Some(earlier) = self.names.get(&name).copied() {
+                    self.command(now, Command::Close { seat: earlier });
+                }
+                self.names.insert(name.clone(), seat);
+                self.seats.insert(seat, Seat { name, silence, wanted: BTreeSet::new() });
+            }
+            Command::Want { seat, nodes } => {
+                let Some(open) = self.seats.get_mut(&seat) else { return };
+                open.wanted.clone_from(&nodes);
+                nodes.into_iter().for_each(|node| self.want((node, seat)));
+            }
+            Command::Send { seat, to, link, message } => {
+                let key = (to, seat);
+                let Some(line) = self.lines.get_mut(&key).filter(|line| line.link == Some(link)) else {
+                    return;
+                };
+                line.queued += message.len();
+                line.queue.push_back(message);
+                if line.queued > MAX_QUEUED {
+                    self.cut(key, Some(OVER));
+                }
+                self.dirty.insert(key);
+            }
+            Command::Close { seat } => {
+                let Some(Seat { name, .. }) = self.seats.remove(&seat) else { return };
+                self.names.remove(&name);
+                for key in self.lines.keys().filter(|key| key.1 == seat).copied().collect::<Vec<_>>() {
+                    self.remove(key, Some(OVER));
+                }
+            }
+        }
+    }
+
+    fn handle_timeout(&mut self, now: Instant) {
+        self.now = now;
+        while let Some((_, key)) = self.resting.first().copied().filter(|(until, _)| *until <= now) {
+            self.resting.pop_first();
+            if let Some(line) = self.lines.get_mut(&key) {
+                line.rests = None;
+                self.dirty.insert(key);
+            }
+        }
+    }
+
+    fn drain(&mut self, fx: &mut dyn Effects) {
+        if !self.lines.is_empty() && mem::replace(&mut self.rights, fx.rights()) != self.rights {
+            self.dirty.extend(self.lines.keys());
+        }
+        for key in mem::take(&mut self.dirty) {
+            self.serve(fx, key);
+        }
+        for node in mem::take(&mut self.changed) {
+            self.watch(fx, node);
+        }
+        for (lane, code) in self.closing.drain(..) {
+            fx.close(lane, code);
+        }
+    }
+
+    fn poll_event(&mut self) -> Option<Event> {
+        self.events.pop_front()
+    }
+
+    fn poll_timeout(&self) -> Option<(Instant, Reason)> {
+        let is_done = self.dirty.is_empty() && self.changed.is_empty() && self.closing.is_empty();
+        if !is_done || !self.events.is_empty() {
+            return Some((self.now, Reason::Output));
+        }
+        self.resting.first().map(|(until, _)| (*until, Reason::Plane))
+    }
+
+    fn ceiling(&self) -> u64 {
+        let peers = self.peers.len() * 4 * size_of::<(EntityId, Peer)>();
+        (size_of::<Self>() + peers) as u64 + self.lines.len() as u64 * (MAX_QUEUED + 2 * MAX_MESSAGE) as u64
+    }
+
+    fn admit(&self, kind: u8) -> Result<(), Refusal> {
+        if kind == KIND { Ok(()) } else { Err(Refusal::UnknownKind(kind)) }
+    }
+
+    fn counts_acks(&self, _: u8) -> bool {
+        false
+    }
+
+    fn weight(command: &Command) -> usize {
+        if let Command::Send { message, .. } = command { message.len() } else { 0 }
+    }
+
+    fn addressee(event: &Event) -> Option<u64> {
+        Some(event.seat)
+    }
+}

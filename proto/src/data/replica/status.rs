@@ -1,0 +1,74 @@
+//! How a replicated log stands, as one of its nodes sees it.
+
+use alloc::vec::Vec;
+
+use super::Replica;
+use crate::identity::EntityId;
+
+/// How a replicated log stands, as one of its nodes sees it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Status {
+    /// Who leads; `None` while nobody is elected, or this node cannot reach who is.
+    pub leader: Option<EntityId>,
+    /// Rises with each election.
+    pub term: u64,
+    /// The last position that is known to be committed.
+    pub committed: u64,
+    /// All nodes that keep the log or are about to; those that are to vote come first.
+    pub members: Vec<MemberStatus>,
+    /// Whether this node has a leader, and all records of the leaders before it. Else what it appends waits.
+    pub is_current: bool,
+    /// Whether its disk has no room, or may not be written. Others go on without it.
+    pub is_full: bool,
+    /// Nodes that keep another log under the same name.
+    pub strangers: Vec<EntityId>,
+}
+
+/// A node that keeps a replicated log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberStatus {
+    /// The node.
+    pub node: EntityId,
+    /// Whether it votes. Others only learn the records.
+    pub votes: bool,
+    /// Whether it is to vote; a new voter does as soon as it has the records.
+    pub is_to_vote: bool,
+    /// Whether this node hears it.
+    pub is_heard: bool,
+    /// How many committed positions it lacks. The leader knows that of all, others of themselves.
+    pub lag: Option<u64>,
+}
+
+impl Status {
+    pub(super) fn of(replica: &Replica) -> Self {
+        let members = replica.members();
+        let is_aimed_at = |node: &EntityId| members.aim.iter().any(|(other, _)| other == node);
+        let leaving = members.list.iter().filter(|member| !is_aimed_at(&member.node));
+        let all = members.aim.iter().copied().chain(leaving.map(|member| (member.node, false)));
+        let member = |(node, is_to_vote): (EntityId, bool)| {
+            let is_me = node == replica.me;
+            let has = if is_me { Some(replica.durable) } else { replica.lead.matched(&node) };
+            MemberStatus {
+                node,
+                votes: members.voters().any(|voter| voter.node == node),
+                is_to_vote,
+                is_heard: is_me || replica.hears(&node),
+                lag: has.map(|has| replica.committed.saturating_sub(has)),
+            }
+        };
+        Self {
+            leader: replica.leader.filter(|_| replica.hears_leader()),
+            term: replica.term(),
+            committed: replica.committed,
+            members: all.map(member).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// The nodes that vote.
+    pub fn voters(&self) -> impl Iterator<Item = EntityId> {
+        self.members.iter().filter(|member| member.votes).map(|member| member.node)
+    }
+}

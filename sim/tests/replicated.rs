@@ -1,0 +1,397 @@
+//! Whole nodes keep a log together, while machines, links and disks fail.
+// Where bugs are planted, `exhaust_planted` calls these, one after the other.
+#![cfg_attr(feature = "planted", allow(dead_code))]
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use net_proto::storage::{StoreOp, Stored};
+use net_sdk::log::{Entry, LogError, Refused, Start};
+use net_sdk::{EntityId, Guard, Identity, Invite, Mesh, ReplicatedLog, Right, rt};
+use net_sim::keyed::mix;
+use net_sim::plan::{DiskFault, LinkFault, Moment, Nodes, What};
+use net_sim::{Failure, Fault, Sim, World};
+
+const FOLDER: &str = "node/net-logs/orders";
+const LONG: Duration = Duration::from_secs(90);
+
+const fn millis(n: u64) -> Duration {
+    Duration::from_millis(n)
+}
+
+fn identity(host: u32) -> Identity {
+    Identity::from_seed(&[host as u8 + 1; 32])
+}
+
+fn id(host: u32) -> EntityId {
+    identity(host).id()
+}
+
+/// What all machines have seen and been promised. It outlives them.
+#[derive(Default)]
+struct Truth {
+    invite: Option<Invite>,
+    /// What somebody read at a position,
+    read: BTreeMap<u64, String>,
+    /// and how many records each machine read in its present life.
+    count: BTreeMap<u32, usize>,
+    /// What receipts said, and when the last one did.
+    promised: BTreeMap<u64, String>,
+    times: Vec<Duration>,
+    leader: Option<EntityId>,
+    terms: u64,
+    /// Writers stop, and say so.
+    is_over: bool,
+    stopped: BTreeSet<u32>,
+}
+
+#[derive(Clone, Default)]
+struct Board(Arc<Mutex<Truth>>);
+
+impl Board {
+    fn get(&self) -> MutexGuard<'_, Truth> {
+        self.0.lock().unwrap()
+    }
+
+    fn promise(&self, position: u64, text: String) {
+        let mut truth = self.get();
+        truth.times.push(rt::unix());
+        assert_eq!(truth.promised.insert(position, text), None, "two receipts for {position}");
+    }
+
+    /// The node of a machine. The first one founds the mesh.
+    async fn node(&self, host: u32) -> Mesh {
+        let builder = Mesh::builder().dir("node").identity(identity(host));
+        let builder = loop {
+            match self.get().invite.as_ref() {
+                Some(invite) if host > 0 => break builder.join(invite),
+                Some(invite) => break builder.mesh(invite.mesh.clone()),
+                None if host == 0 => break builder,
+                None => {}
+            }
+            rt::sleep(millis(10)).await;
+        };
+        let mesh = builder.start().await.expect("the node starts");
+        self.get().invite.get_or_insert(mesh.invite());
+        mesh
+    }
+
+    /// Reads the log from its beginning: everybody finds the same at each position, and nothing is left out.
+    async fn read(&self, host: u32, log: &ReplicatedLog) {
+        let (mut tail, mut last) = (log.tail(Start::Oldest), 0);
+        for count in 0.. {
+            self.get().count.insert(host, count);
+            let Ok(entry) = tail.next().await else { return };
+            let Entry::Record(record) = entry else { panic!("{entry:?}") };
+            let (position, text) = (record.position, String::from_utf8_lossy(&record.value));
+            let mut truth = self.get();
+            assert_eq!(
+                *truth.read.entry(position).or_insert_with(|| text.to_string()),
+                text,
+                "at {position}"
+            );
+            assert_eq!(truth.read.range(last + 1..position).next(), None, "left out before {position}");
+            if let Some((_, after)) = text.split_once(" after ") {
+                assert_eq!(after, last.to_string(), "the condition of record {position}");
+            }
+            let status = log.status();
+            (last, truth.leader, truth.terms) = (position, status.leader, truth.terms.max(status.term));
+        }
+    }
+
+    /// Appends until that is over: several records at a time, some with a condition. In between it asks for the latest.
+    async fn write(&self, host: u32, log: &ReplicatedLog) -> Result<(), LogError> {
+        let (writer, mut n) = (format!("{host}/{:x}", rt::unix().as_nanos()), 0);
+        for round in 0u64.. {
+            if self.get().is_over {
+                break;
+            }
+            let mut receipts = Vec::new();
+            for last in (0..round % 4 + 1).map(|part| (part == 1).then(|| log.last())) {
+                n += 1;
+                let text =
+                    format!("{writer} {n}{}", last.map(|last| format!(" after {last}")).unwrap_or_default());
+                let receipt = last.map_or_else(|| log.append(&text), |last| log.append_if(last, &text))?;
+                receipts.push((receipt, text));
+                rt::sleep(millis(round % 3)).await;
+            }
+            for (receipt, text) in receipts {
+                match receipt.await {
+                    Err(LogError::Refused(Refused::Changed(_))) => {
+                        assert!(!self.get().read.values().any(|read| *read == text), "`{text}` was refused");
+                    }
+                    position => self.promise(position?, text),
+                }
+            }
+            if round % 5 == 0 {
+                let before = self.get().promised.last_key_value().map_or(0, |(position, _)| *position);
+                let latest = log.latest().await?;
+                assert!(
+                    before <= latest && latest <= log.last(),
+                    "{before} was confirmed, {latest} is the latest"
+                );
+            }
+            rt::sleep(millis(round % 7 * 10)).await;
+        }
+        self.get().stopped.insert(host);
+        Ok(())
+    }
+
+    /// All machines read all records. Each promised one is among them, none twice, and those of a writer in order.
+    fn settle(&self, world: &mut World, hosts: usize) -> Result<(), Failure> {
+        self.get().is_over = true;
+        world.eventually(LONG, "all have written and read", |_| {
+            let truth = self.get();
+            let has_all = truth.promised.keys().all(|position| truth.read.contains_key(position));
+            let done = truth.count.values().filter(|count| **count == truth.read.len()).count();
+            truth.stopped.len() == hosts && has_all && done == hosts
+        })?;
+        let (truth, mut newest) = (self.get(), BTreeMap::new());
+        assert!(truth.promised.iter().all(|(position, text)| truth.read[position] == *text));
+        for text in truth.read.values() {
+            let mut words = text.split(' ');
+            let (writer, n) = (words.next(), words.next().and_then(|n| n.parse::<u64>().ok()));
+            assert!(newest.insert(writer, n).flatten() < n, "`{text}` is there twice, or too late");
+        }
+        Ok(())
+    }
+}
+
+/// Starts an application on a machine, and again after each crash.
+fn install<F: Future<Output = ()> + Send + 'static>(
+    world: &mut World,
+    board: &Board,
+    app: impl Fn(Board, u32) -> F + 'static,
+) -> u32 {
+    let (host, board) = (world.host(), board.clone());
+    let start = move |world: &mut World, host: u32| {
+        let app = app(board.clone(), host);
+        world.start_task(host, |runtime| rt::enter(runtime, app));
+    };
+    start(world, host);
+    world.on_restart(host, start);
+    host
+}
+
+/// A member that reads and writes. If it `meddles`, it also moves the lead, changes the voters and ends associations.
+async fn member(board: Board, host: u32, meddles: bool) {
+    board.get().stopped.remove(&host);
+    board.get().count.remove(&host);
+    let mesh = board.node(host).await;
+    let log = mesh.log("orders").voters([0, 1, 2].map(id)).open().await.expect("it opens");
+    let (reader, writer) = ((board.clone(), log.clone()), (board.clone(), log.clone()));
+    let _reads = rt::spawn(async move { reader.0.read(host, &reader.1).await });
+    let _writes = rt::spawn(async move { writer.0.write(host, &writer.1).await.expect("it is written") });
+    while meddles && !board.get().is_over {
+        let draw = mix(rt::unix().as_nanos() as u64);
+        rt::sleep(millis(300 + draw % 1_500)).await;
+        let other = (draw >> 16) as u32 % 4;
+        match (draw >> 32) % 8 {
+            0 => _ = rt::timeout(millis(600), log.elect(id(other))).await,
+            1 => _ = rt::timeout(millis(600), log.members((0..4).filter(|n| *n != other).map(id))).await,
+            _ => {
+                if let Some(peer) = mesh.peers().into_iter().find(|peer| peer.id() == id(other)) {
+                    peer.disconnect(0).await;
+                }
+            }
+        }
+    }
+    pending().await
+}
+
+/// A machine that is down loses its copy.
+fn wipe(world: &World, host: u32) {
+    let mut disk = world.disk(host, FOLDER).hold();
+    let Ok(Stored::Names(names)) = disk.run(StoreOp::List) else { panic!("it has names") };
+    for file in names {
+        disk.run(StoreOp::Remove { file }).expect("it is removed");
+    }
+}
+
+/// Four nodes, of which three vote, and twenty seconds of faults. Panics if the log breaks a promise.
+pub fn storm(seed: u64) {
+    let (mut world, board) = (Sim::new(seed).world(), Board::default());
+    for _ in 0..4 {
+        install(&mut world, &board, |board, host| member(board, host, true));
+    }
+    world.eventually(LONG, "all have opened the log", |_| board.get().count.len() == 4).unwrap();
+    let wiped = (seed % 4) as u32;
+    world.schedule_fault(Fault::new(millis(500), millis(700), What::Crash(wiped)));
+    world.run_for(millis(800)).unwrap();
+    wipe(&world, wiped);
+    for n in 0..12 {
+        let draw = mix(mix(seed) + n);
+        let (host, lasting) = ((draw >> 8) as u32 % 4, millis(100 + (draw >> 16) % 2_500));
+        let fault = |what| Fault::new(millis(1_000 + n * 1_500), lasting, what);
+        world.schedule_fault(match draw % 8 {
+            0 | 1 => fault(What::Crash(host)).on(Moment::Disk(1 + (draw >> 40) % 9)),
+            2 => fault(What::Pause(host)),
+            3 => fault(What::partition(Nodes::one(host), Nodes::of((0..4).filter(|n| *n != host)))),
+            4 => fault(What::link(host, (host + 1) % 4, LinkFault::Cut)),
+            5 => fault(What::link(host, (host + 2) % 4, LinkFault::Lose(200_000))),
+            6 => fault(What::Disk(host, DiskFault::Slow(millis(700)))),
+            _ => fault(What::Disk(host, DiskFault::Full)),
+        });
+    }
+    world.run_for(millis(22_000)).unwrap();
+    world.heal();
+    board.settle(&mut world, 4).unwrap();
+    let truth = board.get();
+    assert!(
+        truth.promised.len() > 100 && truth.terms > 1,
+        "{} records in {} terms",
+        truth.promised.len(),
+        truth.terms
+    );
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn each_record_is_there_once_whatever_breaks() {
+    net_sim::check::once_each("each_record_is_there_once_whatever_breaks", 4, |sim| {
+        storm(sim.seed());
+        Ok(())
+    });
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn writes_go_on_within_a_second_after_the_leader_died() {
+    let (mut world, board) = (Sim::new(1).world(), Board::default());
+    for _ in 0..3 {
+        install(&mut world, &board, |board, host| member(board, host, false));
+    }
+    world.eventually(LONG, "records", |_| board.get().promised.len() > 20).unwrap();
+    board.get().times.clear();
+    for _ in 0..3 {
+        let leader = (0..3).find(|host| board.get().leader == Some(id(*host))).expect("somebody leads");
+        world.schedule_fault(Fault::new(millis(100), millis(2_000), What::Crash(leader)));
+        world.run_for(millis(6_000)).unwrap();
+    }
+    let gap = board.get().times.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).max();
+    assert!(gap.is_some_and(|gap| gap < millis(1_000)) && board.get().terms >= 4, "{gap:?}");
+    board.settle(&mut world, 3).unwrap();
+}
+
+/// Runs a story whose nodes are all on one machine.
+fn story<F: Future<Output = ()> + Send + 'static>(
+    tell: impl FnOnce(Vec<Mesh>) -> F + Send + 'static,
+) -> World {
+    let (mut world, board) = (Sim::new(1).world(), Board::default());
+    let done = board.clone();
+    world.spawn_task(|runtime| {
+        rt::enter(runtime, async move {
+            let mut nodes = vec![Mesh::builder().dir("0").start().await.expect("it starts")];
+            for n in 1..4 {
+                let builder = Mesh::builder().dir(n.to_string()).join(&nodes[0].invite());
+                nodes.push(builder.start().await.expect("it starts"));
+            }
+            tell(nodes.clone()).await;
+            done.get().is_over = true;
+            pending().await
+        })
+    });
+    world.eventually(LONG, "the story ends", |_| board.get().is_over).unwrap();
+    world
+}
+
+/// Opens a log on all of these nodes at once.
+async fn open_all(nodes: &[Mesh], name: &str) -> Vec<ReplicatedLog> {
+    let opening: Vec<_> = nodes.iter().map(|node| rt::spawn(node.log(name).open())).collect();
+    let mut logs = Vec::new();
+    for log in opening {
+        logs.push(log.await.expect("no panic").expect("it opens"));
+    }
+    logs
+}
+
+async fn values(log: &ReplicatedLog) -> Vec<Vec<u8>> {
+    let (last, mut tail, mut all) =
+        (log.latest().await.expect("a majority"), log.tail(Start::Oldest), Vec::new());
+    loop {
+        let Ok(Entry::Record(record)) = tail.next().await else { panic!("nothing is lost") };
+        all.push(record.value.to_vec());
+        if record.position == last {
+            return all;
+        }
+    }
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn who_comes_later_gets_more_than_is_in_memory_and_can_take_a_voters_place() {
+    story(async |nodes| {
+        let logs = open_all(&nodes[..3], "orders").await;
+        let records: Vec<Vec<u8>> = (0..7).map(|n| vec![n; (1 << 20) >> (n / 6 * 10)]).collect();
+        for (record, log) in records.iter().zip(logs.iter().cycle()) {
+            log.append(record).expect("room").await.expect("it is committed");
+        }
+        let late = nodes[3].log("orders").open().await.expect("it opens");
+        assert!(values(&late).await == records);
+        assert_eq!((late.status().voters().count(), late.status().members.len()), (3, 4));
+        assert!(matches!(late.elect(nodes[3].id()).await, Err(LogError::Members(_))));
+        late.members(nodes[1..].iter().map(Mesh::id)).await.expect("they vote");
+        late.elect(nodes[3].id()).await.expect("it leads");
+        logs[0].close().await;
+        logs[1].close().await;
+        late.append("two of three").expect("room").await.expect("it is committed");
+    });
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn without_a_majority_nothing_is_confirmed_until_somebody_recovers_the_log() {
+    story(async |nodes| {
+        let logs = open_all(&nodes[..3], "orders").await;
+        logs[0].append("safe").expect("room").await.expect("it is committed");
+        logs[1].close().await;
+        logs[2].close().await;
+        rt::sleep(millis(1_000)).await;
+        let mut receipt = logs[0].append("unsure").expect("room");
+        assert!(rt::timeout(millis(5_000), &mut receipt).await.is_err(), "one of three confirms nothing");
+        logs[0].close().await;
+        assert_eq!(receipt.await, Err(LogError::Unsure));
+        assert!(
+            net_sdk::Log::folder("0/net-logs/orders").open().await.is_err(),
+            "nobody writes past the others"
+        );
+
+        let log = nodes[0].log("orders").recover().await.expect("it has a copy");
+        log.append("alone").expect("room").await.expect("it is committed");
+        let old = nodes[1].log("orders").open().await.expect_err("it has the old log");
+        assert_eq!(old, LogError::Another { node: nodes[0].id() });
+        let new = nodes[3].log("orders").open().await.expect("it joins");
+        assert_eq!(values(&new).await, [&b"safe"[..], b"alone"]);
+    });
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn who_may_not_host_a_name_gets_nothing_of_its_log() {
+    story(async |nodes| {
+        nodes[0].guard("secret", Guard::new([Right::Host])).await.expect("a name");
+        for (name, may) in [("public", true), ("secret", false)] {
+            let _log = nodes[0].log(name).voters([nodes[0].id()]).open().await.expect("it opens");
+            let other = rt::timeout(millis(8_000), nodes[1].log(name).voters([nodes[0].id()]).open()).await;
+            assert_eq!(other.is_ok(), may, "{name}");
+        }
+    });
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn logs_at_rest_cost_no_more_than_one() {
+    let datagrams = [1, 30].map(|count| {
+        let mut world = story(async move |nodes| {
+            let mut logs = Vec::new();
+            for n in 0..count {
+                logs.push(open_all(&nodes[..3], &format!("log {n}")).await);
+            }
+            drop(rt::spawn(async move {
+                let _open = logs;
+                pending::<()>().await;
+            }));
+        });
+        world.run_for(millis(10_000)).unwrap();
+        let before = world.link_stats().offered;
+        world.run_for(millis(10_000)).unwrap();
+        world.link_stats().offered - before
+    });
+    assert!(datagrams[0] > 0 && 4 * datagrams[1] < 5 * datagrams[0], "{datagrams:?}");
+}
