@@ -111,6 +111,12 @@ impl Walk {
         let ran = |(_, at): &(_, At)| if let At::Ended(_, ran) = at { *ran as u8 } else { 0 };
         let most = self.tried.iter().map(ran).max();
         assert_eq!(Some(self.told as u8), most, "what is told: {:?}", self.tried);
+        // Who would run it once is asked to, if all others only sent it away.
+        let declined = |at: &At| matches!(at, At::Ended(Took::NotThere | Took::Refused | Took::Once, _));
+        if self.tried.iter().all(|(attempt, at)| attempt.repeatable && declined(at)) {
+            let would = self.tried.iter().any(|(_, at)| matches!(at, At::Ended(Took::Once, _)));
+            assert!(!would, "not made as a call that runs once: {:?}", self.tried);
+        }
     }
 }
 

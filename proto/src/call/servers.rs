@@ -102,7 +102,7 @@ pub struct Attempt {
 enum State {
     Asked,
     Lost,
-    Over,
+    Over(Took),
 }
 
 /// One call, and what became of it so far.
@@ -153,7 +153,7 @@ impl<'a> Attempts<'a> {
 
     /// Whether nobody ran it, or will.
     fn is_nowhere(&self) -> bool {
-        self.ran == Ran::No && self.count(State::Over) == self.tried.len()
+        self.ran == Ran::No && self.tried.iter().all(|(_, state)| matches!(state, State::Over(_)))
     }
 
     /// What to do now; asked again after each event.
@@ -197,6 +197,13 @@ impl<'a> Attempts<'a> {
         self.tried.iter().any(|(other, _)| other == server)
     }
 
+    /// Those whose attempts ended in this way may be asked again. Whether there are any.
+    fn again(&mut self, took: Took) -> bool {
+        let before = self.tried.len();
+        self.tried.retain(|(_, state)| *state != State::Over(took));
+        self.tried.len() < before
+    }
+
     /// Nothing is heard of a server. It may answer all the same.
     pub fn lost(&mut self, server: EntityId) {
         let tried = self.tried.iter_mut().find(|(other, state)| *other == server && *state == State::Asked);
@@ -208,22 +215,21 @@ impl<'a> Attempts<'a> {
     /// An attempt ended, and its server ran the call or not. Whether this is what the caller is told if nothing better comes.
     pub fn ended(&mut self, server: EntityId, took: Took, ran: Ran) -> bool {
         if let Some((_, state)) = self.tried.iter_mut().find(|(other, _)| *other == server) {
-            *state = State::Over;
+            *state = State::Over(took);
         }
         match took {
             // What is wrong with a request is wrong everywhere; but somebody else may have begun with it.
             Took::Answered if ran != Ran::No => self.answered = true,
             Took::Answered | Took::Hopeless | Took::GivenUp => self.last = true,
             Took::NotThere => self.missed = true,
-            // It ran nowhere, so it still may: once.
-            Took::Once if self.terms.repeatable && self.is_nowhere() => {
-                self.terms.repeatable = false;
-                self.tried.retain(|(other, _)| *other != server);
-            }
             Took::Refused | Took::Once => {}
             Took::Failed | Took::Gone => {
                 self.last |= ran != Ran::No && !self.terms.repeatable && !planted!(OnceRepeated)
             }
+        }
+        // It ran nowhere, so it still may: once.
+        if self.terms.repeatable && ran == Ran::No && self.is_nowhere() && self.again(Took::Once) {
+            (self.terms.repeatable, self.alone) = (false, false);
         }
         // That somebody does not serve it says less than what a server said.
         let tells = !matches!(took, Took::NotThere | Took::Once) && ran >= self.ran;
