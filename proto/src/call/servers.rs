@@ -193,8 +193,18 @@ impl<'a> Attempts<'a> {
     }
 
     /// Whether a server was asked.
-    pub fn has_asked(&self, server: &EntityId) -> bool {
+    fn has_asked(&self, server: &EntityId) -> bool {
         self.tried.iter().any(|(other, _)| other == server)
+    }
+
+    /// Whether a server was asked, and did more than say that it does not serve the name.
+    pub fn has_tried(&self, server: &EntityId) -> bool {
+        self.tried.iter().any(|(other, state)| other == server && *state != State::Over(Took::NotThere))
+    }
+
+    /// A server announces the name: it may be asked again if it did not serve it before.
+    pub fn announced(&mut self, server: EntityId) {
+        self.tried.retain(|tried| *tried != (server, State::Over(Took::NotThere)));
     }
 
     /// Those whose attempts ended in this way may be asked again. Whether there are any.

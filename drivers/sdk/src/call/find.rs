@@ -160,7 +160,7 @@ impl Search<'_> {
             let answered = told.0.is_some() || attempts.avoids();
             let elsewhere = async {
                 let new = others.get_or_insert_with(|| self.others());
-                if self.reach(new, &attempts, answered, dial, &mut dials).await {
+                if self.reach(new, &mut attempts, answered, dial, &mut dials).await {
                     return true;
                 }
                 if answered || !news.wait(inner, self.until).await {
@@ -203,12 +203,12 @@ impl Search<'_> {
         self.mesh.inner.known.read(|known| known.index.find(&query)).into_iter()
     }
 
-    /// Connects to the next of these who was not asked yet, or to one that is being dialled. Whether there is one. `answered`:
+    /// Connects to the next of these who did not have the call yet, or to one that is being dialled. Whether there is one. `answered`:
     /// somebody said something, which the caller hears if there is none.
     async fn reach<D: Future<Output = crate::Result<crate::Peer>>>(
         &self,
         others: &mut std::vec::IntoIter<Found>,
-        attempts: &Attempts<'_>,
+        attempts: &mut Attempts<'_>,
         answered: bool,
         dial: impl Fn(EntityId) -> D,
         dials: &mut FuturesUnordered<D>,
@@ -218,7 +218,7 @@ impl Search<'_> {
         let is_avoided = |id: &EntityId| {
             inner.hub.peer(id).is_some() && inner.servers().avoids(attempts, id, inner.runtime.now())
         };
-        let is_new = |id: &EntityId| *id != self.mesh.id() && !attempts.has_asked(id) && !is_avoided(id);
+        let is_new = |id: &EntityId| *id != self.mesh.id() && !attempts.has_tried(id) && !is_avoided(id);
         let mut dialled = BTreeSet::new();
         loop {
             let next = others.by_ref().map(|found| found.id).find(|id| is_new(id) && dialled.insert(*id));
@@ -231,6 +231,7 @@ impl Search<'_> {
                 Ok(Some(Ok(peer))) => {
                     // That it did not serve this before counts no more.
                     inner.servers().forget(self.service, peer.id());
+                    attempts.announced(peer.id());
                     return true;
                 }
                 Ok(None) => return false,
