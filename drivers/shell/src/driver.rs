@@ -507,8 +507,7 @@ impl<P: Plane> Driver<P> {
         if let Some(shared) = self.peers.get(&peer) {
             return shared.clone();
         }
-        let shared = Arc::new(PeerShared::new(peer, entity, cipher, path));
-        shared.set_heard(self.core.host.now());
+        let shared = Arc::new(PeerShared::new(peer, entity, cipher, path, self.core.host.now()));
         self.peers.insert(peer, shared.clone());
         self.hub.up(shared.clone());
         let span = self.core.span(peer);

@@ -320,6 +320,8 @@ pub struct PeerShared {
     pub entity: EntityId,
     /// The data cipher.
     pub cipher: Cipher,
+    /// When it came up.
+    pub since: Instant,
     path: Mutex<Path>,
     /// When it was heard last, in nanoseconds of the runtime's clock.
     heard: AtomicU64,
@@ -333,12 +335,13 @@ pub struct PeerShared {
 }
 
 impl PeerShared {
-    pub(crate) fn new(peer: Peer, entity: EntityId, cipher: Cipher, path: Path) -> Self {
-        let (path, heard) = (Mutex::new(path), AtomicU64::new(0));
+    pub(crate) fn new(peer: Peer, entity: EntityId, cipher: Cipher, path: Path, since: Instant) -> Self {
+        let (path, heard) = (Mutex::new(path), AtomicU64::new(since.as_nanos()));
         Self {
             peer,
             entity,
             cipher,
+            since,
             path,
             heard,
             down: Mutex::new(None),

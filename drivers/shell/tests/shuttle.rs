@@ -538,7 +538,7 @@ fn every_call_of_a_plane_is_answered_or_told_of_the_end() {
 fn associated(number: u8) -> Arc<PeerShared> {
     let peer: Peer = postcard::from_bytes(&[number, 0]).expect("a slot and a generation");
     let path = Path::udp(([192, 0, 2, number], 9000).into());
-    let peer = PeerShared::new(peer, EntityId([number; 32]), Cipher::ChaCha20Poly1305, path);
+    let peer = PeerShared::new(peer, EntityId([number; 32]), Cipher::ChaCha20Poly1305, path, Instant::ZERO);
     assert!(peer.want());
     Arc::new(peer)
 }
