@@ -121,7 +121,7 @@ pub struct Attempts<'a> {
     last: bool,
     /// All who are connected were asked, but for those that are avoided.
     alone: bool,
-    /// Some were not asked because they failed of late.
+    /// Some were not asked because they failed of late, or were put off.
     avoids: bool,
     /// Those may be asked now, too.
     all: bool,
@@ -179,7 +179,14 @@ impl<'a> Attempts<'a> {
         may && core::mem::take(&mut self.alone)
     }
 
-    /// Whether somebody who is connected was not asked because he failed of late.
+    /// Takes those out of `among` that are unlikely to answer, until [`Self::asks_all`].
+    pub fn put_off(&mut self, among: &mut Vec<EntityId>, is_unlikely: impl Fn(&EntityId) -> bool) {
+        let before = among.len();
+        among.retain(|server| self.all || self.has_asked(server) || !is_unlikely(server));
+        self.avoids |= among.len() < before;
+    }
+
+    /// Whether somebody who is connected was not asked because he failed of late, or was [put off](Self::put_off).
     pub const fn avoids(&self) -> bool {
         self.avoids && !self.all
     }
@@ -275,6 +282,12 @@ impl Known {
         let fails = self.fails.is_some_and(|until| until > now);
         self.gone.is_some() || fails && (terms.key.is_none() || self.missed >= FAILURES)
     }
+
+    /// Whether this server may be asked next.
+    fn fits(&self, server: &EntityId, call: &Attempts<'_>, now: Instant) -> bool {
+        let is_avoided = !call.all && self.is_avoided(&call.terms, now);
+        !is_avoided && self.absent.is_none_or(|until| until <= now) && !call.has_asked(server)
+    }
 }
 
 /// It missed once more: until then, and for as long at least as it took the caller. What calls at the same time tell counts once.
@@ -351,6 +364,21 @@ impl Servers {
         !call.all && known.is_some_and(|known| known.is_avoided(&call.terms, now))
     }
 
+    /// Who of these might be [chosen](Self::choose) although it never answered a call of this service. One that may have a key is
+    /// among them only if it did not serve the name before: all callers have to agree on it from their first call on.
+    pub fn guesses(&self, call: &Attempts<'_>, among: &[EntityId], now: Instant) -> Vec<EntityId> {
+        let (service, has_key) = (self.services.get(call.service), call.terms.key.is_some());
+        let known =
+            |server| service.and_then(|service| service.servers.get(server)).copied().unwrap_or_default();
+        let fits = among.iter().map(|server| (server, known(server)));
+        let fits = fits.filter(|(server, known)| known.fits(server, call, now));
+        if !has_key && fits.clone().any(|(_, known)| known.serves) {
+            return Vec::new();
+        }
+        let guesses = fits.filter(|(_, known)| !known.serves && (!has_key || known.absent.is_some()));
+        guesses.map(|(server, _)| *server).collect()
+    }
+
     /// When its servers were heard last: one of whom nothing was heard may be there again.
     pub fn heard(&mut self, service: &str, last: impl Fn(&EntityId) -> Option<Instant>) {
         let Some(service) = self.services.get_mut(service) else { return };
@@ -401,10 +429,7 @@ impl Servers {
         let known = |server: &EntityId| service.servers.get(server).copied().unwrap_or_default();
         let away = away.iter().copied().chain(core::iter::repeat(Duration::ZERO));
         let fits = among.iter().zip(away).map(|(server, away)| (server, away, known(server)));
-        let fits = fits.filter(|(server, _, known)| {
-            let is_avoided = !call.all && known.is_avoided(&call.terms, now);
-            !is_avoided && known.absent.is_none_or(|until| until <= now) && !call.has_asked(server)
-        });
+        let fits = fits.filter(|(server, _, known)| known.fits(server, call, now));
         let rank = |(server, away, known): (&EntityId, Duration, Known)| {
             match call.terms.key {
                 // Once one did not serve it, those that did not before are not asked again one by one.

@@ -13,9 +13,10 @@ use net_proto::identity::EntityId;
 use net_proto::lane::Gone;
 use net_proto::mesh::index::Found;
 use net_proto::rpc::services::{NAME, ask, read};
-use net_proto::rpc::{Command, Event, Failure, Ran, Request, Rpc, Status};
+use net_proto::rpc::{Command, Event, Failure, Ran, Request, Rpc, SILENCE, Status};
 use net_proto::servers::{Attempt, Attempts, Next, Servers, Terms, Took};
 use net_proto::time::{Duration, Instant};
+use net_shell::hub::PeerShared;
 
 use super::{Cause, Lost, Server, USUAL};
 use crate::mesh::{Inner, News};
@@ -278,15 +279,43 @@ impl Search<'_> {
         let peers: Vec<_> = inner.hub.peers().into_iter().filter(|peer| peer.is_wanted()).collect();
         let own = self.here.then(|| self.mesh.id());
         let among: Vec<EntityId> = own.into_iter().chain(peers.iter().map(|peer| peer.entity)).collect();
-        let away = self.away(&among);
         inner.servers().heard(self.service, |server| Some(inner.hub.peer(server)?.last_heard()));
-        let attempt = inner.servers().choose(attempts, &among, &away, inner.runtime.now())?;
+        let likely = self.likely(attempts, among.clone(), &peers);
+        let away = self.away(&likely);
+        let attempt = inner.servers().choose(attempts, &likely, &away, inner.runtime.now());
         self.look(attempts, &among);
+        let attempt = attempt?;
         let peer = peers.iter().find(|peer| peer.entity == attempt.server).cloned();
         let lost = Lost::of(attempt.repeatable);
         let server = Server { id: attempt.server, peer, lost: lost.clone() };
         let outcome = Box::pin(ask(server, attempt.repeatable));
         Some(Asked { inner, service: self.service, attempt, took: Took::GivenUp, lost, outcome })
+    }
+
+    /// Those of these who are asked before other nodes are looked for. A dead peer stays connected for half a minute, and of a call that
+    /// is sent to it nobody can say whether it ran: so not whom the mesh has lost, nor, if some announce the service, who does not.
+    fn likely(
+        &self,
+        attempts: &mut Attempts<'_>,
+        mut among: Vec<EntityId>,
+        peers: &[Arc<PeerShared>],
+    ) -> Vec<EntityId> {
+        let inner = &*self.mesh.inner;
+        let now = inner.runtime.now();
+        let silent =
+            peers.iter().filter(|peer| now.since(peer.last_heard()) > SILENCE).map(|peer| peer.entity);
+        let lost: BTreeSet<_> =
+            silent.filter(|id| inner.known.read(|known| known.index.has_lost(id))).collect();
+        attempts.put_off(&mut among, |id| lost.contains(id));
+        let guesses = inner.servers().guesses(attempts, &among, now);
+        let mut guesses: BTreeSet<_> = guesses.into_iter().filter(|id| *id != self.mesh.id()).collect();
+        if !guesses.is_empty() {
+            let others = self.others();
+            let is_announced = others.len() > 0;
+            others.for_each(|found| _ = guesses.remove(&found.id));
+            attempts.put_off(&mut among, |id| is_announced && guesses.contains(id));
+        }
+        among
     }
 
     /// How far these are, as `find_nodes` has it.

@@ -232,6 +232,12 @@ impl Index {
         who.iter().map(|id| found(id).map_or(Duration::ZERO, |found| found.away())).collect()
     }
 
+    /// Whether a node has said something of itself, and there is no way to it.
+    pub fn has_lost(&self, who: &EntityId) -> bool {
+        let node = self.places.get(who).and_then(|place| self.nodes.get(*place as usize));
+        node.is_some_and(|node| node.rtt.is_none())
+    }
+
     /// How many nodes can be reached, this one included.
     pub fn reached(&self) -> usize {
         self.ranks.iter().filter(|rank| **rank != HIDDEN).count()
