@@ -331,6 +331,7 @@ async fn whoever_serves_a_name_is_found(_: &str) -> Result<()> {
     assert_eq!((nobody.cause(), nobody.ran()), (&Cause::NoServer, Ran::No));
     let _on = c.serve("here", |_, (): ()| async { Ok(2) }).await?;
     assert_eq!(soon("answer", a.call::<u8>("here", &())).await, Ok(2));
+    assert_eq!(soon("answer", a.call_bytes("here", "null")).await, Ok(b"2".to_vec()));
     // Whoever serves it itself asks nobody else, also if it did not a moment ago.
     let _own = a.serve("where", |_, (): ()| async { Ok(1) }).await?;
     assert_eq!(ask(&a).await, Ok(1));

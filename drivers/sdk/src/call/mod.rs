@@ -372,7 +372,10 @@ impl<A> Call<A> {
     }
 
     /// What it belongs to: [`Mesh::call`] makes calls with one key at one server as long as that is there and does not fail
-    /// again and again, whichever node calls, and then at another one. When a server comes or goes, only its own keys move.
+    /// again and again, and then at another one. When a server comes or goes, only its own keys move.
+    ///
+    /// Keys are shared out among the servers that this node is connected to, and by itself it connects to one. Callers agree if
+    /// each [connects](Mesh::connect) to all that [`Mesh::watch_nodes`] shows for `pred!(nrpc("cart/add"))`.
     ///
     /// ```
     /// # async fn run(mesh: net_sdk::Mesh) -> Result<(), net_sdk::CallError> {
@@ -549,6 +552,11 @@ impl Mesh {
         request: &(impl Serialize + ?Sized),
     ) -> Call<A> {
         Call::typed(self.into(), service, request)
+    }
+
+    /// The same with bytes as they are, as [`Peer::call_bytes`] takes them.
+    pub fn call_bytes(&self, service: &str, request: impl Into<Vec<u8>>) -> Call<Vec<u8>> {
+        Call::new(self.into(), service, Ok(request.into()), Ok)
     }
 }
 
