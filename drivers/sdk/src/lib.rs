@@ -123,6 +123,15 @@ pub use net_redis as redis;
 ///
 /// **Later versions** may add methods, and arguments of type `Option`: who does not know them leaves them out. Other arguments
 /// of another type or name make another method.
+///
+/// What cannot be a call does not compile, and the error says what to write. Calls run side by side, so a method takes `&self`:
+///
+/// ```compile_fail
+/// #[net_sdk::service]
+/// trait Counter {
+///     async fn count(&mut self) -> u32;
+/// }
+/// ```
 pub use net_service::service;
 pub use net_shell::hub::{Planes, StreamReport};
 pub use net_shell::ports::{CommandError, Feed, Stopped};
