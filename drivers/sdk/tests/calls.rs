@@ -29,8 +29,25 @@ on_every_runtime! {
     a_service_that_does_not_answer_takes_no_room_of_others
     a_call_that_is_not_polled_holds_up_no_other_one
     a_trait_is_a_service
+    postcard_is_spoken_and_no_request_is_deep_enough_to_end_a_server
     calls_that_make_calls_do_not_wait_for_themselves
     calls_without_time_are_no_fault_of_a_server
+}
+
+async fn postcard_is_spoken_and_no_request_is_deep_enough_to_end_a_server(_: &str) -> Result<()> {
+    #[derive(serde::Serialize, serde::Deserialize)]
+    struct Chain(Option<Box<Chain>>);
+
+    let (_a, b, peer) = pair().await?;
+    let links = |chain: Chain| std::iter::successors(Some(&chain), |link| link.0.as_deref()).count();
+    let _on = b.serve_postcard("links", move |_, chain: Chain| async move { Ok(links(chain)) }).await?;
+    let chain = (1..30).fold(Chain(None), |chain, _| Chain(Some(Box::new(chain))));
+    assert_eq!(soon("an answer", peer.call_postcard::<usize>("links", &chain)).await?, 30);
+    for (request, words) in [(vec![1; 1 << 20], "too deeply"), (vec![0, 0], "left over")] {
+        let error = soon("a refusal", peer.call_bytes("links", request)).await.unwrap_err();
+        assert!(matches!(error.cause(), Cause::BadRequest(why) if why.contains(words)), "{error}");
+    }
+    Ok(())
 }
 
 async fn calls_that_make_calls_do_not_wait_for_themselves(_: &str) -> Result<()> {

@@ -20,6 +20,7 @@
 //! when the first one is gone or slow ([`Serve::repeatable`], [`Call::repeatable`]).
 
 mod clerk;
+mod compact;
 mod find;
 mod items;
 mod seen;

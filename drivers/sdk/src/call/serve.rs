@@ -510,7 +510,7 @@ where
     answer.and_then(|answer| Ok(serde_json::to_vec(&answer)?)).map_or_else(refusal, answer_of)
 }
 
-fn misunderstood(text: String) -> Answer {
+pub(super) fn misunderstood(text: String) -> Answer {
     refusal(Refused { status: Status::BAD_REQUEST, text })
 }
 
@@ -518,6 +518,6 @@ pub(super) const fn answer_of(body: Vec<u8>) -> Answer {
     Answer { status: Status::OK, wait: 0, headers: Vec::new(), body }
 }
 
-fn refusal(refused: Refused) -> Answer {
+pub(super) fn refusal(refused: Refused) -> Answer {
     Answer { status: refused.status, wait: 0, headers: Vec::new(), body: refused.text.into_bytes() }
 }
