@@ -4,13 +4,14 @@
 //! nobody sends twice; `b` tells `c` what it got. Then `a` calls a service of `b`, and one program of the event bus runs
 //! twice: in memory, and with `a` emitting what `b` keeps and `c` reads. `b` publishes on a channel that takes a grant to read, until that of `c`
 //! is revoked. At last `a` looks for a printer, and reaches one that nobody can dial through another node. All of it passes relays that lose
-//! and listen.
+//! and listen. Three more nodes keep a database through the loss of their leader.
 
 mod bus;
 mod calls;
 mod channel;
 mod found;
 mod input;
+mod replicated;
 mod report;
 
 use std::io;
@@ -73,6 +74,7 @@ struct Told {
     on_mesh: bus::Got,
     channel: channel::Got,
     found: found::Got,
+    replicated: replicated::Got,
     took: Duration,
     to_b: PeerStats,
     to_c: PeerStats,
@@ -144,7 +146,8 @@ async fn show(args: args::Demo, watch: &args::Watch, output: Output) -> Result<T
     let on_mesh = on_mesh([&a, &b, &c], to_b).await?;
     let channel = channel::program(&root, [&a, &b, &c]).await?;
     let printer = admitted(&root, Mesh::builder().bind("127.0.0.1:0"))?.join(&b.invite());
-    let found = found::program(printer, closed.local_addr()?, &a).await?;
+    let (found, replicated) =
+        tokio::try_join!(found::program(printer, closed.local_addr()?, &a), Box::pin(replicated::program()))?;
     let (to_b, to_c) = (ab.stats().await?, ac.stats().await?);
     progress.clear();
 
@@ -166,6 +169,7 @@ async fn show(args: args::Demo, watch: &args::Watch, output: Output) -> Result<T
         on_mesh,
         channel,
         found,
+        replicated,
         took,
         to_b,
         to_c,
@@ -349,6 +353,13 @@ impl Told {
             wrong.push(format!(
                 "of {} prices {stays} came to who may read them, and {leaves} and then {late} to who might not any more",
                 channel::Got::ALL
+            ));
+        }
+        if self.replicated.tasks != replicated::Got::ALL {
+            wrong.push(format!(
+                "a node that came back has {} of {} tasks",
+                self.replicated.tasks,
+                replicated::Got::ALL
             ));
         }
         if !self.found.printed || self.found.relays == 0 {

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use serde_json::json;
 
 use super::bus::Got;
-use super::{Told, calls, channel};
+use super::{Told, calls, channel, replicated};
 use crate::eavesdrop::{Overheard, entropy_of};
 use crate::failure::{Code, Failure, Result};
 use crate::output::{Output, millis, rate, several, size};
@@ -141,6 +141,15 @@ fn table(told: &Told, verified: bool, output: Output) {
             ),
         ),
         (
+            "database",
+            format!(
+                "three more nodes keep it; their leader was shut down, and writes went on after {}\nit came back, and has {} of {} tasks",
+                millis(told.replicated.gap),
+                told.replicated.tasks,
+                replicated::Got::ALL,
+            ),
+        ),
+        (
             "round trip",
             format!("{} smoothed, {} at best, through the relay", millis(to_b.rtt), millis(to_b.rtt_min)),
         ),
@@ -229,6 +238,9 @@ fn as_json(told: &Told, verified: bool) -> serde_json::Value {
     done["channel"] = json!({
         "published": channel::Got::ALL, "read": told.channel.stays, "read_until_revoked": told.channel.leaves,
         "read_after": told.channel.late,
+    });
+    done["database"] = json!({
+        "tasks": replicated::Got::ALL, "caught_up": told.replicated.tasks, "gap_us": told.replicated.gap.as_micros() as u64,
     });
     done
 }

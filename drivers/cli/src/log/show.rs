@@ -87,7 +87,8 @@ impl Printer {
         for part in &found.parts {
             let end = match part {
                 Part::Records { first, run } => {
-                    for (position, event) in (*first..=self.to).zip(run.events()) {
+                    for (position, event) in (*first..=self.to).zip(run.events().filter(|_| !run.is_hidden()))
+                    {
                         self.record(position, event.stamp, event.body)?;
                     }
                     first + u64::from(run.len())

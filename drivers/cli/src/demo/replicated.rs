@@ -1,0 +1,76 @@
+//! A database on three nodes: its leader goes, the others write on, and it comes back and catches up.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use net_sdk::db::NetDb;
+use net_sdk::{EntityId, Identity, Invite, Mesh, ReplicatedLog, rt};
+
+use crate::failure::{Failure, Result};
+
+/// So many tasks are created while all are there, and as many while one is not.
+const HALF: usize = 5;
+
+/// What came of it.
+#[derive(Clone, Copy)]
+pub struct Got {
+    /// From the end of the leader until the next task was confirmed.
+    pub gap: Duration,
+    /// Tasks that it had when it was back.
+    pub tasks: usize,
+}
+
+impl Got {
+    /// As many as were created.
+    pub const ALL: usize = 2 * HALF;
+}
+
+/// Three nodes of a mesh of their own, with directories that go when it is over.
+pub async fn program() -> Result<Got> {
+    let dir = tempfile::tempdir()?;
+    let [a, b, c] = [(); 3].map(|()| Identity::from_seed(&rt::rng()));
+    let voters = [a.id(), b.id(), c.id()];
+    let first = node(dir.path(), &a, None).await?;
+    let invite = first.invite();
+    let (second, third) =
+        (node(dir.path(), &b, Some(&invite)).await?, node(dir.path(), &c, Some(&invite)).await?);
+    let ((log, db), _second, _third) =
+        tokio::try_join!(open(&first, voters), open(&second, voters), open(&third, voters))?;
+    log.elect(c.id()).await?;
+    create(&db, HALF).await?;
+
+    let gone = Instant::now();
+    third.shutdown_within(Duration::ZERO).await;
+    create(&db, 1).await?; // Ok: another one leads, and two disks have it
+    let gap = gone.elapsed();
+    create(&db, HALF - 1).await?;
+
+    let third = node(dir.path(), &c, Some(&invite)).await?;
+    let (log, db) = open(&third, voters).await?;
+    let tasks = db.fold().after(log.latest().await?).await?.tasks.len();
+    let quick = Duration::from_millis(200);
+    _ = tokio::join!(
+        first.shutdown_within(quick),
+        second.shutdown_within(quick),
+        third.shutdown_within(quick)
+    );
+    Ok(Got { gap, tasks })
+}
+
+async fn node(dir: &Path, who: &Identity, invite: Option<&Invite>) -> Result<Mesh> {
+    let node = Mesh::builder().bind("127.0.0.1:0").identity(who.clone()).dir(dir.join(who.id().to_string()));
+    Ok(invite.into_iter().fold(node, |node, invite| node.join(invite)).start().await?)
+}
+
+async fn open(mesh: &Mesh, voters: [EntityId; 3]) -> Result<(ReplicatedLog, NetDb)> {
+    let log = mesh.log("demo/tasks").voters(voters).open().await?;
+    let db = NetDb::on(&log).await.map_err(Failure::failed)?;
+    Ok((log, db))
+}
+
+async fn create(db: &NetDb, count: usize) -> Result<()> {
+    for _ in 0..count {
+        db.tasks().create("water the plants").await?;
+    }
+    Ok(())
+}
