@@ -56,11 +56,11 @@ pub struct Link {
 }
 
 impl Link {
-    /// When something leaves that gathers here.
-    pub fn round(&self) -> Option<Instant> {
+    /// When something that gathers here leaves next, after what is due `now`.
+    pub fn round(&self, now: Instant) -> Option<Instant> {
         let gives = self.gives_at.filter(|_| !self.gives.is_empty() || !self.enough.is_empty());
         let notes = self.notes_at.filter(|_| !self.notes.is_empty());
-        gives.into_iter().chain(notes).min()
+        gives.into_iter().chain(notes).filter(|at| *at > now).min()
     }
 
     /// Whether there are news that may leave, while these checks are under way.

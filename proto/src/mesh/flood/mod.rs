@@ -302,8 +302,7 @@ impl Flood {
         if link.told != told {
             link.told = told;
             link.notes_at = link.notes_at.min(Some(now + told.after()));
-            let round = link.round().filter(|at| *at > now);
-            self.round = self.round.into_iter().chain(round).min();
+            self.round = self.round.into_iter().chain(link.round(now)).min();
         }
     }
 
@@ -528,7 +527,7 @@ impl Flood {
             }
         }
         if self.round.is_some_and(|at| at <= now) {
-            self.round = self.links.values().filter_map(Link::round).filter(|at| *at > now).min();
+            self.round = self.links.values().filter_map(|link| link.round(now)).min();
         }
         self.forget_silent(now);
         self.ask(now);
@@ -704,8 +703,7 @@ impl Flood {
             issuer.told.add(seat);
             if let Some(link) = self.links.get_mut(&seat) {
                 link.enough.insert(*short);
-                let round = link.round().filter(|at| *at > self.clock.0);
-                self.round = self.round.into_iter().chain(round).min();
+                self.round = self.round.into_iter().chain(link.round(self.clock.0)).min();
             }
         }
     }
@@ -864,8 +862,7 @@ impl Flood {
                 link.notes.insert(*slot);
             }
             link.bound(most);
-            let round = link.round().filter(|at| *at > now);
-            self.round = self.round.into_iter().chain(round).min();
+            self.round = self.round.into_iter().chain(link.round(now)).min();
         }
     }
 
