@@ -334,8 +334,9 @@ impl Flood {
         }
     }
 
-    /// This node ends: what gathered for neighbours leaves now.
-    pub fn hurry(&mut self) {
+    /// This node ends: what gathered for neighbours leaves now, and so does what waits because its issuer said too much.
+    pub fn hurry(&mut self, now: Instant) {
+        self.release(now, Instant::FAR);
         self.links.values_mut().for_each(Link::open);
     }
 
@@ -520,12 +521,7 @@ impl Flood {
         self.look_at_clock(now, wall);
         let changes = self.book.expire(wall);
         self.changed(changes);
-        while let Some((_, slot)) = self.release.first().copied().filter(|(at, _)| *at <= now) {
-            self.release.pop_first();
-            if let Some(held) = self.held.remove(&slot) {
-                self.spread(now, &slot, &held.has, held.notes);
-            }
-        }
+        self.release(now, now);
         if self.round.is_some_and(|at| at <= now) {
             self.round = self.links.values().filter_map(|link| link.round(now)).min();
         }
@@ -839,6 +835,16 @@ impl Flood {
             self.release.insert((at, *slot));
         } else {
             self.spread(now, slot, &has, notes);
+        }
+    }
+
+    /// Passes on what was held until then.
+    fn release(&mut self, now: Instant, until: Instant) {
+        while let Some((_, slot)) = self.release.first().copied().filter(|(at, _)| *at <= until) {
+            self.release.pop_first();
+            if let Some(held) = self.held.remove(&slot) {
+                self.spread(now, &slot, &held.has, held.notes);
+            }
         }
     }
 

@@ -221,7 +221,7 @@ fn what_came_together_goes_on_together() {
     receive(&mut flood, now, peers[0], &Frame::Give(vec![said[3].clone()])).unwrap();
     assert_eq!(given(frames(&mut flood, now, peers[1])), 0);
     assert_eq!(flood.poll_timeout(), Some(now + ROUND));
-    flood.hurry();
+    flood.hurry(now);
     assert_eq!(given(frames(&mut flood, now, peers[1])), 1);
 }
 

@@ -611,7 +611,7 @@ impl MeshPlane {
         let leaves = self.own.node().left;
         if leaves {
             // It has no time to wait.
-            self.flood.hurry();
+            self.flood.hurry(self.now);
         }
         let waits = self.lanes.len() > CROWD && !leaves;
         self.unserved = waits && self.now < self.served + ROUND;
