@@ -65,9 +65,23 @@ impl Step {
     }
 }
 
+/// Who is at the other end of a link; the later ones do more to hold the mesh together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Role {
+    /// No member, as a hidden node: it links this one with nobody else.
+    Guest,
+    /// It has just come, and may still say who it is.
+    New,
+    /// A member that passes on news. No way leads over it.
+    Leaf,
+    Relay,
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Link {
     places: Places,
+    /// Of the other end, when something was last decided.
+    role: Role,
     rtt: Duration,
     ours: bool,
     theirs: bool,
@@ -113,6 +127,8 @@ pub struct Overlay {
     places: Places,
     /// Shared only by simulations of thousands of nodes.
     members: Arc<Members>,
+    /// Those of them that do not relay.
+    leaves: BTreeSet<EntityId>,
     links: BTreeMap<EntityId, Link>,
     /// Members that are dialled, or that have to dial this node, and how long that may take.
     asked: BTreeMap<EntityId, Instant>,
@@ -148,6 +164,7 @@ impl Overlay {
             me,
             places: Places::of(&me),
             members: Arc::default(),
+            leaves: BTreeSet::new(),
             links: BTreeMap::new(),
             asked: BTreeMap::new(),
             tries: BTreeMap::new(),
@@ -181,10 +198,21 @@ impl Overlay {
         self.due = Some(now);
     }
 
+    /// Whether a member passes on what others send each other; unless this is told it does.
+    pub fn relays(&mut self, now: Instant, id: EntityId, relays: bool) {
+        if relays {
+            self.leaves.remove(&id);
+        } else {
+            self.leaves.insert(id);
+        }
+        self.due = Some(now);
+    }
+
     /// Somebody left, or what it said of itself is over. Those of [`Self::kept`] are better told only when they left: so
     /// the halves of a mesh still know each other when what they said is over.
     pub fn gone(&mut self, now: Instant, id: &EntityId) {
         Arc::make_mut(&mut self.members).remove(id);
+        self.leaves.remove(id);
         self.asked.remove(id);
         self.tries.remove(id);
         self.due = Some(now);
@@ -207,9 +235,10 @@ impl Overlay {
         // What it was in vain dialled counts until the link lasted.
         let tries = self.tries.entry(id).or_default();
         (tries.met, tries.rest) = (true, Instant::ZERO);
-        let new = Link { places: Places::of(&id), rtt, ours: false, theirs: false, since: now, began: now };
+        let (places, role) = (Places::of(&id), Role::New);
+        let new = Link { places, role, rtt, ours: false, theirs: false, since: now, began: now };
         self.links.entry(id).or_insert(new).rtt = rtt;
-        if self.links.len() == 1 {
+        if self.count() == 1 {
             self.second.0 = self.second.0.max(now + ALONE);
         }
         self.due = Some(now);
@@ -243,7 +272,7 @@ impl Overlay {
         let was_link = self.links.contains_key(id);
         self.down(now, id);
         // Who is no member only came for a moment.
-        if was_link && self.links.is_empty() && self.members.get(id).is_some() {
+        if was_link && self.is_alone() && self.members.get(id).is_some() {
             self.dial(now, *id);
         }
     }
@@ -253,7 +282,7 @@ impl Overlay {
         // Who is no member only came for a moment.
         if self.links.get(id).is_some_and(|link| !link.lasted(now)) && self.members.get(id).is_some() {
             self.refusals = MAX_DOUBLINGS.min(self.refusals + 1);
-            self.round = self.round.filter(|_| self.links.len() > 1);
+            self.round = self.round.filter(|_| self.count() > 1);
         }
         self.down(now, id);
     }
@@ -355,7 +384,24 @@ impl Overlay {
         kept
     }
 
+    /// How many links there are that may lead to others.
+    fn count(&self) -> usize {
+        self.links.values().filter(|link| link.role > Role::Guest).count()
+    }
+
+    fn is_alone(&self) -> bool {
+        self.count() == 0
+    }
+
     fn decide(&mut self, now: Instant) {
+        for (id, link) in &mut self.links {
+            link.role = match self.members.get(id) {
+                Some(_) if self.leaves.contains(id) => Role::Leaf,
+                Some(_) => Role::Relay,
+                None if now < link.began + PATIENCE => Role::New,
+                None => Role::Guest,
+            };
+        }
         let late: Vec<_> = self.asked.iter().filter(|(_, until)| **until <= now).map(|(id, _)| *id).collect();
         for id in late {
             self.asked.remove(&id);
@@ -368,20 +414,21 @@ impl Overlay {
                 self.dial(now, id);
             }
         }
-        self.newcomers.take_if(|at| *at <= now || self.links.len() < FEW);
-        if self.newcomers.is_none() && (!self.visits || self.links.is_empty()) {
+        let count = self.count();
+        self.newcomers.take_if(|at| *at <= now || count < FEW);
+        if self.newcomers.is_none() && (!self.visits || count == 0) {
             self.look_around(now);
         }
         // Who has just lost its last link does not wait for the round.
-        let next = now + if self.links.is_empty() { ALONE * (1 << self.refusals) } else { ROUND };
+        let next = now + if count == 0 { ALONE * (1 << self.refusals) } else { ROUND };
         let next = self.round.filter(|round| *round > now).map_or(next, |round| round.min(next));
-        self.round =
-            (!self.links.is_empty() || self.members.iter().any(|(id, _)| *id != self.me)).then_some(next);
+        self.round = (count > 0 || self.members.iter().any(|(id, _)| *id != self.me)).then_some(next);
         let ends = self.links.values().filter_map(Link::end);
         let free = Some(self.paced - PACE * (BURST - 1)).filter(|free| *free > now);
-        let second = Some(self.second.0).filter(|at| self.links.len() == 1 && *at > now);
+        let second = Some(self.second.0).filter(|at| count == 1 && *at > now);
         let due = self.asked.values().copied().chain(ends).chain(self.round).chain(free).chain(second);
-        self.due = due.chain(self.newcomers).min();
+        let new = self.links.values().filter(|link| link.role == Role::New).map(|link| link.began + PATIENCE);
+        self.due = due.chain(new).chain(self.newcomers).min();
     }
 
     /// Tries whoever may be a better neighbour.
@@ -391,8 +438,8 @@ impl Overlay {
         if round {
             self.try_others(now);
         }
-        for side in sides() {
-            self.fill(now, side);
+        for (side, least) in self.rings() {
+            self.fill(now, side, least);
         }
         self.try_newcomers(now, round);
         self.try_second(now);
@@ -401,9 +448,12 @@ impl Overlay {
     /// The two links of the least round trip. One that was chosen stays unless another is a fifth shorter.
     fn choose_near(&mut self, now: Instant) {
         let links = &self.links;
-        self.near.retain(|id| links.contains_key(id));
+        let counts = |id: &EntityId| links.get(id).is_some_and(|link| link.role > Role::Guest);
+        self.near.retain(counts);
         let rtt = |id: &EntityId| links.get(id).map_or(Duration::MAX, |link| link.rtt);
-        while let Some(best) = links.keys().filter(|id| !self.near.contains(id)).min_by_key(|id| rtt(id)) {
+        while let Some(best) =
+            links.keys().filter(|id| counts(id) && !self.near.contains(id)).min_by_key(|id| rtt(id))
+        {
             if self.near.len() < NEAR {
                 self.near.push(*best);
                 continue;
@@ -422,7 +472,9 @@ impl Overlay {
         let mut wanted = self.near.clone();
         wanted.extend(&self.needed);
         if !planted!(NearOnly) {
-            wanted.extend(sides().filter_map(|side| self.neighbour(side)).map(|(_, id)| *id));
+            wanted.extend(
+                self.rings().filter_map(|(side, least)| self.neighbour(side, least)).map(|(_, id)| *id),
+            );
         }
         for (id, link) in &mut self.links {
             let wants = wanted.contains(id);
@@ -433,9 +485,12 @@ impl Overlay {
         }
         let over = self.links.iter().filter(|(_, link)| link.end().is_some_and(|end| end <= now));
         let mut closed: Vec<_> = over.map(|(id, _)| *id).collect();
-        // Whoever can be dialled finds others.
+        // Whoever can be dialled finds others. But one that does not relay needs a link with one that does.
+        let needs_me =
+            |link: &Link| link.role == Role::Leaf && link.theirs && !self.leaves.contains(&self.me);
         let dialable = |id: &EntityId| self.members.get(id).is_some_and(|member| member.dialable);
-        let others = self.links.iter().filter(|(id, _)| !closed.contains(id) && dialable(id));
+        let others =
+            self.links.iter().filter(|(id, link)| !closed.contains(id) && dialable(id) && !needs_me(link));
         let mut others: Vec<_> = others.map(|(id, link)| (link.ours, link.theirs, link.since, *id)).collect();
         others.sort_unstable();
         closed.extend(others.iter().take(others.len().saturating_sub(MAX_LINKS)).map(|other| other.3));
@@ -450,13 +505,20 @@ impl Overlay {
         self.members.around(&self.me, &self.places, side, silent)
     }
 
-    /// The link that stands nearest in one direction, and how far that is.
-    fn neighbour(&self, side: Side) -> Option<(u64, &EntityId)> {
-        self.links.iter().map(|(id, link)| (self.places.distance(side, &link.places), id)).min()
+    /// Where neighbours are wanted: on each side among all members, who carry news, and among those that relay, who carry the rest.
+    fn rings(&self) -> impl Iterator<Item = (Side, Role)> + use<> {
+        let among = [Role::Leaf, Role::Relay].into_iter().take(if self.leaves.is_empty() { 1 } else { 2 });
+        among.flat_map(|least| sides().map(move |side| (side, least)))
     }
 
-    /// Asks for who would stand nearer in one direction than all links.
-    fn fill(&mut self, now: Instant, side: Side) {
+    /// The link with this role or a better one that stands nearest in one direction, and how far that is.
+    fn neighbour(&self, side: Side, least: Role) -> Option<(u64, &EntityId)> {
+        let links = self.links.iter().filter(|(_, link)| link.role >= least);
+        links.map(|(id, link)| (self.places.distance(side, &link.places), id)).min()
+    }
+
+    /// Asks for who would stand nearer in one direction than all links, of members with this role or a better one.
+    fn fill(&mut self, now: Instant, side: Side, least: Role) {
         if planted!(RingSkipped) && !self.links.is_empty() {
             return;
         }
@@ -465,23 +527,28 @@ impl Overlay {
         }
         let dialable = self.members.get(&self.me).is_some_and(|me| me.dialable);
         // A node without a link goes on to others: it may be its own network that is down.
-        let alone = self.links.is_empty();
+        let alone = self.is_alone();
         let rests = |tries: &Tries| if alone { tries.failed > 0 } else { tries.rest > now };
         let open = |(id, member): &(&EntityId, &Member)| {
             let rests = self.tries.get(id).is_some_and(rests);
             self.asked.contains_key(id) || (member.dialable || dialable) && !rests
         };
-        // Without a link nothing is known of who is reachable.
-        let line =
-            || self.around(side, false).chain(alone.then(|| self.around(side, true)).into_iter().flatten());
+        // Without a link nothing is known of who is reachable, and without a relay nobody else is.
+        let nearest = self.neighbour(side, least).map(|(distance, _)| distance);
+        let blind = alone || least == Role::Relay && nearest.is_none();
+        let line = || {
+            let silent = blind.then(|| self.around(side, true)).into_iter().flatten();
+            let all = self.around(side, false).chain(silent);
+            all.filter(|(id, _)| least < Role::Relay || !self.leaves.contains(id))
+        };
         // Nor whether those can be dialled by now whom nobody had tried: they come after the others.
-        let untried = || line().find(|(id, _)| alone && !self.tries.get(id).is_some_and(rests));
+        let untried = || line().find(|(id, _)| blind && !self.tries.get(id).is_some_and(rests));
         let Some((id, member)) = line().find(open).or_else(untried) else { return };
         let (id, member) = (*id, *member);
-        if self.neighbour(side).is_some_and(|(near, _)| near <= self.places.distance(side, &member.places)) {
+        if nearest.is_some_and(|near| near <= self.places.distance(side, &member.places)) {
             return;
         }
-        if (member.dialable || alone) && !(planted!(BothWait) && dialable) {
+        if (member.dialable || blind) && !(planted!(BothWait) && dialable) {
             self.dial(now, id);
         } else {
             // It has to dial.
@@ -516,7 +583,7 @@ impl Overlay {
     /// Tries a silent member that was there for long: most of the others may have come for a moment, and be gone for good. A node without
     /// any link may have slept, or its network was away: every other dial is for this.
     fn try_lost(&mut self, now: Instant, round: bool) {
-        let is_due = if self.links.is_empty() { self.lost <= now } else { round };
+        let is_due = if self.is_alone() { self.lost <= now } else { round };
         if is_due && self.next_silent(true).is_none_or(|id| self.dial(now, id)) {
             self.lost = now + ALONE * (2 << self.refusals);
         }
@@ -547,13 +614,17 @@ impl Overlay {
             return None;
         }
         let lines = sides().flat_map(|side| [(side, true), (side, false)]);
-        let lines = lines.filter(|(_, silent)| *silent || self.links.is_empty());
+        let alone = self.is_alone();
+        let lines = lines.filter(|(_, silent)| *silent || alone);
         let nearer = lines.flat_map(|(side, silent)| {
-            let most = self.neighbour(side).map_or(u64::MAX, |(distance, _)| distance);
-            let line = self.around(side, silent).filter(move |(_, member)| member.lasting || !lasting);
-            line.take(LOOK).take_while(move |(_, member)| self.places.distance(side, &member.places) < most)
+            let most = |least| self.neighbour(side, least).map_or(u64::MAX, |(distance, _)| distance);
+            let (any, relay) = (most(Role::Leaf), most(Role::Relay));
+            let distance = move |member: &Member| self.places.distance(side, &member.places);
+            let line = self.around(side, silent).take_while(move |(_, member)| distance(member) < relay);
+            let line = line.filter(move |(id, member)| distance(member) < any || !self.leaves.contains(id));
+            line.filter(move |(_, member)| member.lasting || !lasting).take(LOOK)
         });
-        let may = |member: &Member| member.dialable || self.links.is_empty();
+        let may = |member: &Member| member.dialable || alone;
         let open = nearer.filter(|(id, member)| may(member) && !self.asked.contains_key(id));
         let rest = |id: &EntityId| self.tries.get(id).map_or(Instant::ZERO, |tries| tries.rest);
         open.map(|(id, _)| (rest(id), *id)).min().map(|(_, id)| id)
@@ -573,7 +644,7 @@ impl Overlay {
 
     /// Who has only one link hangs on it, and so do all who reach it over that. Others may take dials, though nobody has tried.
     fn try_second(&mut self, now: Instant) {
-        if self.links.len() != 1 || self.second.0 > now {
+        if self.count() != 1 || self.second.0 > now {
             return;
         }
         let new = sides().flat_map(|side| self.around(side, false)).find(|(id, _)| !self.met(id));

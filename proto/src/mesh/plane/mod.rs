@@ -420,7 +420,10 @@ impl MeshPlane {
     fn member(&mut self, said: &Statement, stands: bool) {
         let (id, node) = (said.issuer, NodeSays::decode_exact(&said.body).ok());
         match node {
-            Some(node) if stands && !node.left => self.overlay.member(self.now, id, node.dialable),
+            Some(node) if stands && !node.left => {
+                self.overlay.member(self.now, id, node.dialable);
+                self.overlay.relays(self.now, id, node.relays);
+            }
             // It is looked for: who leaves may come back, and where all do, nobody else is left to begin with.
             Some(_) if self.kept.places(&id).is_some() => self.overlay.reach(self.now, &id, None),
             _ => {
