@@ -431,8 +431,10 @@ impl MeshPlane {
                 self.overlay.gone(self.now, &id);
             }
         }
-        if let Some(peer) = self.ids.get(&id) {
-            self.name(*peer);
+        if let Some(peer) = self.ids.get(&id).copied() {
+            self.name(peer);
+            // It may have dialled this node.
+            self.fresh.extend((!self.own.node().dialable).then_some(peer));
         }
     }
 
@@ -521,8 +523,13 @@ impl MeshPlane {
     fn look(&mut self, fx: &mut dyn Effects, peer: Peer, again: bool) {
         let direct = fx.direct(peer);
         let Some(neighbour) = self.peers.get_mut(&peer) else { return };
-        if direct.is_some_and(|direct| direct.came) && !neighbour.from_before {
-            self.own.dialled(self.now);
+        if direct.is_some_and(|direct| direct.came) && !neighbour.from_before && !self.own.node().dialable {
+            // Who is no member may be a program on this very machine.
+            self.view.with(&mut |known| {
+                if known.node(&neighbour.id).is_some() {
+                    self.own.dialled(self.now);
+                }
+            });
         }
         let before = core::mem::replace(&mut neighbour.rtt, direct.map(|direct| direct.rtt));
         // What it is exactly is worth no news.
