@@ -132,8 +132,10 @@ impl MeshPlane {
     }
 
     pub(super) fn send(&mut self, fx: &mut dyn Effects) {
-        let clock = self.clock.own(self.now).map_or(0, |wall| wall / 1000);
         let hidden = self.own.is_hidden();
+        // Programs beside a node have its clock: they would outvote all other machines.
+        let clocks = [self.clock.own(self.now), self.wall()];
+        let [own, mesh] = clocks.map(|clock| clock.filter(|_| !hidden).map_or(0, |wall| wall / 1000));
         for (lane, peer) in &self.lanes {
             let Some(neighbour) = self.peers.get_mut(peer) else { continue };
             if !neighbour.seated || neighbour.blocked {
@@ -141,6 +143,7 @@ impl MeshPlane {
             }
             let Some(most) = fx.largest(*lane) else { continue };
             loop {
+                let clock = if neighbour.follows { mesh } else { own };
                 // Who is hidden wants the links that it has.
                 let want = Want { wants: neighbour.ours || hidden, clock };
                 if neighbour.next.is_none() && core::mem::take(&mut neighbour.untold) {

@@ -103,6 +103,8 @@ struct Neighbour {
     ours: bool,
     untold: bool,
     told: Instant,
+    /// It tells no time, and goes by that of the mesh.
+    follows: bool,
     /// The other end wants it. Who comes does, until it says more.
     theirs: bool,
     /// It takes no part in the mesh, as far as is known: it is offered no lane.
@@ -265,6 +267,7 @@ impl MeshPlane {
         let (book, me) = (self.flood.book(), &self.me);
         if self.clock.set(self.now, |wall| members::have_said(book, me, wall)) {
             self.own.renew();
+            self.peers.values_mut().for_each(|neighbour| neighbour.untold |= neighbour.follows);
         }
     }
 
@@ -664,6 +667,7 @@ impl Plane for MeshPlane {
                     ours: false,
                     untold: false,
                     told: now,
+                    follows: false,
                     theirs: true,
                     left_alone: false,
                     broke_it: false,
@@ -721,9 +725,12 @@ impl Plane for MeshPlane {
                 match self.flood.receive(now, wall, peer, frame) {
                     Ok(None) => {}
                     Ok(Some(want)) => {
+                        let is_off = self.clock.own(now) != Some(wall);
                         if let Some((_, neighbour)) = self.neighbour(lane) {
-                            neighbour.theirs = want.wants;
-                            neighbour.untold |= neighbour.told + ANSWERED <= now;
+                            // It was told this node's own time.
+                            let misled = is_off && want.clock == 0 && !neighbour.follows;
+                            (neighbour.theirs, neighbour.follows) = (want.wants, want.clock == 0);
+                            neighbour.untold |= misled || neighbour.told + ANSWERED <= now;
                         }
                         self.name(peer);
                         self.overlay.wanted(now, &id, want.wants);
