@@ -589,8 +589,9 @@ async fn last_ports(files: &mut Files<'_>) -> Result<Vec<u16>> {
     Ok(ports.iter().map(|port| u16::from_le_bytes(*port)).collect())
 }
 
-/// Dials the sender of an invite until it is reached. A node that finds others goes on whenever it has no link to any of
-/// them. `joining` is dropped after the first time: the sender may be down, and the mesh is up all the same.
+/// Dials the sender of an invite until it is reached, or the mesh tells of it: those that joined by this node meanwhile are no link
+/// to the others. A node that finds others goes on whenever it has no link to any of them.
+/// `joining` is dropped after the first time: the sender may be down, and the mesh is up all the same.
 async fn join(
     node: Weak<Inner>,
     runtime: Arc<dyn Runtime>,
@@ -598,13 +599,13 @@ async fn join(
     discovers: bool,
     joining: async_channel::Sender<()>,
 ) {
-    let (mut joining, mut pause) = (Some(joining), JOIN_AGAIN);
+    let (mut joining, mut pause, mut met) = (Some(joining), JOIN_AGAIN, false);
     loop {
         // What waits here does not keep the node alive.
         let Some(dial) = node.upgrade().map(|node| node.dial(&contact)) else { return };
         match dial.await {
             Ok(_) if !discovers => return,
-            Ok(_) => {}
+            Ok(_) => met = true,
             Err(Error::Shutdown) => return,
             Err(error) => tracing::info!(%error, "the sender of the invite was not reached"),
         }
@@ -612,13 +613,12 @@ async fn join(
         loop {
             rt::sleep_until(&*runtime, runtime.now() + pause).await;
             pause = JOIN_RARELY.min(pause * 2);
-            match node.upgrade() {
-                Some(node) if discovers && !node.known.read(|known| known.routes.is_alone()) => {
-                    pause = JOIN_AGAIN;
-                }
-                Some(_) => break,
-                None => return,
+            let Some(node) = node.upgrade() else { return };
+            met |= node.known.read(|known| known.node(&contact.entity).is_some());
+            if !discovers || !met || node.known.read(|known| known.routes.is_alone()) {
+                break;
             }
+            pause = JOIN_AGAIN;
         }
     }
 }

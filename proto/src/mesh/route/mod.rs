@@ -174,9 +174,9 @@ impl Routes {
         }
     }
 
-    /// Whether this node has no association at all.
+    /// Whether this node has no association with a member.
     pub fn is_alone(&self) -> bool {
-        self.own.is_empty()
+        self.own.keys().all(|at| !self.nodes[*at as usize].said)
     }
 
     /// The graph as it is, for a [`Tree`] that is made elsewhere.
