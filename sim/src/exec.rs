@@ -101,6 +101,14 @@ struct Datagram {
     to: IpAddr,
     ecn: Ecn,
     data: Vec<u8>,
+    unseen: Option<Unseen>,
+}
+
+/// What checkers are to hear of a datagram that came before a node had claimed the socket, as while it read its disk.
+pub(crate) struct Unseen {
+    pub id: u64,
+    pub from: Option<u32>,
+    pub dst: SocketAddr,
 }
 
 struct Socket {
@@ -476,12 +484,20 @@ impl Exec {
     }
 
     /// A datagram reaches a socket of a machine.
-    pub(crate) fn deliver(&self, host: u32, to: SocketAddr, from: SocketAddr, ecn: Ecn, data: Vec<u8>) {
+    pub(crate) fn deliver(
+        &self,
+        host: u32,
+        to: SocketAddr,
+        from: SocketAddr,
+        ecn: Ecn,
+        data: Vec<u8>,
+        unseen: Option<Unseen>,
+    ) {
         let waker = {
             let mut state = self.state();
             let Some(socket) = state.host(host).sockets.get_mut(&to) else { return };
             socket.bytes += room(data.len());
-            socket.queue.push_back(Datagram { from, to: to.ip(), ecn, data });
+            socket.queue.push_back(Datagram { from, to: to.ip(), ecn, data, unseen });
             socket.waker.take()
         };
         if let Some(waker) = waker {
@@ -519,6 +535,14 @@ impl Exec {
     /// A node on a machine exists: the how manieth life this is.
     pub(crate) fn node_started(&self, host: u32, node: u32) -> u32 {
         self.state().host(host).residents.started(node)
+    }
+
+    /// What waited in the sockets of a node before it began: with its source and its bytes.
+    pub(crate) fn take_unseen(&self, host: u32, node: u32) -> Vec<(Unseen, SocketAddr, Vec<u8>)> {
+        let mut state = self.state();
+        let sockets = state.host(host).sockets.values_mut().filter(|socket| socket.owner.get() == Some(node));
+        let waiting = sockets.flat_map(|socket| &mut socket.queue);
+        waiting.filter_map(|came| Some((came.unseen.take()?, came.from, came.data.clone()))).collect()
     }
 
     /// A node is gone; `crashes` says in which life of the machine it began.
@@ -757,7 +781,7 @@ impl UdpRx for HostReceiver {
             return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
         };
         while self.slots.len() < BATCH {
-            let Some(Datagram { from, to, ecn, data }) = socket.queue.pop_front() else { break };
+            let Some(Datagram { from, to, ecn, data, .. }) = socket.queue.pop_front() else { break };
             socket.bytes -= room(data.len());
             let ecn = if options.ecn { ecn } else { Ecn::NotEct };
             let len = data.len();

@@ -7,7 +7,7 @@ use net_proto::session::Peer;
 use net_proto::stream::StreamId;
 use net_shell::runtime::Watcher;
 
-use super::Exec;
+use super::{Exec, Unseen};
 use crate::seen::Seen;
 use crate::stage::{show, worked};
 
@@ -31,6 +31,9 @@ impl Watcher for Onlooker {
     fn started(&mut self, node: &Node) {
         let life = self.exec.node_started(self.host, self.node);
         show(&Seen::Started { node: self.node, life, entity: node.me() });
+        for (Unseen { id, from, dst }, src, data) in self.exec.take_unseen(self.host, self.node) {
+            show(&Seen::Arrived { node: self.node, id, from, src, dst, data: &data });
+        }
     }
 
     fn command(&mut self, command: &Command) {

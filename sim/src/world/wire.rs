@@ -1,6 +1,7 @@
 //! The way of a datagram: out of a node, over links, past copiers, into a node.
 
 use super::*;
+use crate::exec::Unseen;
 use net_proto::session::DATA;
 
 impl World {
@@ -200,7 +201,8 @@ impl World {
             let arrived = Seen::Arrived { node, id, from, src, dst, data: &data };
             self.watch.see(Duration::from_nanos(self.now), &arrived);
         }
-        self.exec.deliver(to, socket, src, ecn, data);
+        let unseen = node.is_none().then_some(Unseen { id, from, dst });
+        self.exec.deliver(to, socket, src, ecn, data, unseen);
     }
 
     /// The socket of a machine that a packet is for, by the machine's own address.
