@@ -449,6 +449,25 @@ fn a_mesh_that_restarts_at_once_needs_nobody_who_invites() {
     });
 }
 
+/// Those behind routers may meet its new life over the other relay first, which is no link.
+#[test]
+fn a_relay_that_is_back_takes_over_from_the_last_one() {
+    check::once_each("a_relay_that_is_back_takes_over_from_the_last_one", 3, |s: Sim| {
+        let mut fleet = members(s, 5, |_, builder| builder.dir("node"));
+        for hidden in [3, 4] {
+            let nat = fleet.world().nat(NatConfig::default());
+            fleet.world().behind(hidden, nat);
+        }
+        fleet.run_for(secs(15))?;
+        fleet.world().crash_host(0);
+        fleet.world().schedule_fault(Fault::new(secs(15), secs(15), What::Crash(1)));
+        fleet.run_for(secs(45))?;
+        fleet.world().crash_host(2);
+        fleet.run_for(secs(7))?;
+        fleet.eventually(secs(1), "all know all", agree)
+    });
+}
+
 #[test]
 fn who_is_hidden_goes_on_when_its_neighbour_dies() {
     check("who_is_hidden_goes_on_when_its_neighbour_dies", 2, |s: Sim| {

@@ -325,6 +325,11 @@ impl Overlay {
         }
     }
 
+    /// Whether a link with a member is waited for.
+    pub fn awaits(&self, id: &EntityId) -> bool {
+        self.asked.contains_key(id)
+    }
+
     /// Whether a member was dialled in vain, and is left alone for a while.
     pub fn rests(&self, now: Instant, id: &EntityId) -> bool {
         self.tries.get(id).is_some_and(|tries| tries.rest > now)

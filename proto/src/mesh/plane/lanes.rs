@@ -74,7 +74,7 @@ impl MeshPlane {
         } else if knows || same {
             self.opened(peer, lane, false, knows);
         } else {
-            neighbour.answers = neighbour.lane.is_none() || !neighbour.knows;
+            neighbour.opens = neighbour.lane.is_none() || !neighbour.knows;
             self.closing.push((lane, OTHERS));
             self.renewed(peer);
         }
@@ -94,7 +94,7 @@ impl MeshPlane {
             self.closing.push((old, UNWANTED));
         }
         (neighbour.lane, neighbour.mine) = (Some(lane), mine);
-        (neighbour.knows, neighbour.answers) = (knows, false);
+        (neighbour.knows, neighbour.opens) = (knows, false);
         (neighbour.next, neighbour.untold, neighbour.blocked) = (None, true, false);
         neighbour.theirs = true;
         neighbour.seated = self.flood.up(self.now, peer);

@@ -90,8 +90,10 @@ struct Neighbour {
     /// Where it takes part, once it said so; and whether who opened the lane knew that of the other end.
     subnets: Option<Subnets>,
     knows: bool,
-    /// It took this node to be in its own subnets: another lane is to be opened.
-    answers: bool,
+    /// This node opens a lane as soon as there is a direct path: it dialled for one, or the other end took it to be in its own subnets.
+    opens: bool,
+    /// It has just come while a link with it was waited for.
+    awaited: bool,
     /// Whether the overlay was told of it.
     linked: bool,
     /// Whether the flood has a place for it.
@@ -459,22 +461,29 @@ impl MeshPlane {
         strangers.iter().for_each(|id| self.overlay.gone(self.now, id));
     }
 
+    /// Makes a link with a member. An association that goes over others is none, and looks for no direct path while it is idle.
+    fn dial(&mut self, fx: &mut dyn Effects, id: EntityId) {
+        let peer = self.ids.get(&id).copied();
+        if let Some(peer) = peer.filter(|peer| fx.direct(*peer).is_some()) {
+            return self.open(fx, peer);
+        }
+        let mut places = None;
+        self.view.with(&mut |known| places = known.node(&id).map(|node| node.addresses.clone()));
+        let places = places.as_deref().or_else(|| self.kept.places(&id)).unwrap_or_default();
+        let paths = paths_to(self.bound.as_deref().unwrap_or_default(), places);
+        if paths.is_empty() || !self.closed && !fx.admits(&id) {
+            return self.overlay.failed(self.now, &id);
+        }
+        fx.dial(id, paths);
+        if let Some((peer, neighbour)) = peer.and_then(|peer| Some((peer, self.peers.get_mut(&peer)?))) {
+            neighbour.opens = neighbour.lane.is_none();
+            self.renewed(peer);
+        }
+    }
+
     fn step(&mut self, fx: &mut dyn Effects, step: Step) {
         match step {
-            Step::Dial(id) => match self.ids.get(&id).copied() {
-                Some(peer) => self.open(fx, peer),
-                None => {
-                    let mut places = None;
-                    self.view.with(&mut |known| places = known.node(&id).map(|node| node.addresses.clone()));
-                    let places = places.as_deref().or_else(|| self.kept.places(&id)).unwrap_or_default();
-                    let paths = paths_to(self.bound.as_deref().unwrap_or_default(), places);
-                    if paths.is_empty() || !self.closed && !fx.admits(&id) {
-                        self.overlay.failed(self.now, &id);
-                    } else {
-                        fx.dial(id, paths);
-                    }
-                }
-            },
+            Step::Dial(id) => self.dial(fx, id),
             Step::Want(id, wants) => {
                 let peer = self.ids.get(&id).copied();
                 if let Some((peer, neighbour)) = peer.and_then(|p| Some((p, self.peers.get_mut(&p)?))) {
@@ -538,6 +547,10 @@ impl MeshPlane {
         // What it is exactly is worth no news.
         let changed = before.map(cost) != neighbour.rtt.map(cost);
         let id = neighbour.id;
+        if core::mem::take(&mut neighbour.awaited) && direct.is_none() {
+            // A way through others answered first.
+            self.dial(fx, id);
+        }
         let over = if direct.is_none() { self.find_ways(fx, peer, id) } else { Vec::new() };
         let Some(neighbour) = self.peers.get_mut(&peer) else { return };
         if neighbour.over != over {
@@ -553,7 +566,7 @@ impl MeshPlane {
                 }
                 // One of the two ends opens the lane.
                 let begins = changed && before.is_none() && self.me < neighbour.id;
-                if begins || neighbour.answers || again && before.is_some() {
+                if begins || neighbour.opens || again && before.is_some() {
                     self.open(fx, peer);
                 }
             }
@@ -659,7 +672,8 @@ impl Plane for MeshPlane {
                     mine: false,
                     subnets: None,
                     knows: false,
-                    answers: false,
+                    opens: false,
+                    awaited: self.overlay.awaits(&id),
                     linked: false,
                     seated: false,
                     watched: false,
