@@ -275,6 +275,11 @@ impl FloodNet {
             self.step();
             assert!(self.now.since(begin) < Duration::from_secs(1800), "it does not come to rest");
         }
+        for (at, node) in self.nodes.iter_mut().enumerate() {
+            let waits =
+                node.peers.keys().find_map(|to| node.flood.next_frame(self.now + REST, *to, usize::MAX));
+            assert_eq!(waits, None, "node {at} has something to send, and no timer for it");
+        }
         self.learned.since(begin)
     }
 

@@ -434,6 +434,24 @@ fn who_starts_before_the_sender_of_its_invite_finds_the_mesh() {
     });
 }
 
+/// A site starts while its line is down. Its first node has company: a member that it invited, or a hidden program.
+#[test]
+fn who_has_company_goes_on_dialling_the_sender_of_its_invite() {
+    check::once_each("who_has_company_goes_on_dialling_the_sender_of_its_invite", 2, |s: Sim| {
+        let is_member = s.seed().is_multiple_of(2);
+        let mut fleet = members(s, 3, move |seat, builder| match seat.node() {
+            2 => builder.join(&seat.invite(1)).accept(is_member),
+            _ => builder,
+        });
+        fleet.world().partition(&[0], &[1, 2], true);
+        fleet.run_for(secs(70))?;
+        fleet.world().partition(&[0], &[1, 2], false);
+        let shown = 2 + usize::from(is_member);
+        let finds = |v: &View<'_, Member>| v.running().all(|(_, member)| member.shows().len() == shown);
+        fleet.eventually(secs(90), "all find all", finds)
+    });
+}
+
 #[test]
 fn a_mesh_that_restarts_at_once_needs_nobody_who_invites() {
     check("a_mesh_that_restarts_at_once_needs_nobody_who_invites", 2, |s: Sim| {

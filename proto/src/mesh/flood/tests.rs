@@ -195,6 +195,37 @@ fn who_hears_of_news_from_a_neighbour_does_not_tell_it_of_them() {
     assert_eq!(frames(&mut flood, later + GATHER, peers[2]), [note]);
 }
 
+/// Statements and notes have their own rounds, and whichever comes first does not take the timer of the other one along.
+#[test]
+fn what_gathers_for_a_neighbour_leaves_though_nothing_else_happens() {
+    for (told, first, second) in [(Notes::Second, 0, 10), (Notes::First, 20, 10)] {
+        let (mut flood, peers) = flood(2);
+        let (mut given, mut noted) = (signer(1), signer(2));
+        let nodes = Frame::Give(vec![issue(&mut given, 1, b"", b"here"), issue(&mut noted, 1, b"", b"here")]);
+        receive(&mut flood, NOW, peers[0], &nodes).unwrap();
+        flood.note(NOW, peers[1], told);
+        receive(&mut flood, NOW, peers[1], &Frame::Enough(vec![noted.id().short()])).unwrap();
+        frames(&mut flood, NOW, peers[1]);
+        let at = |millis| NOW + PERIOD + Duration::from_millis(millis);
+        let mut news = [
+            (at(second), issue(&mut noted, 3, b"a", b"gpu")),
+            (at(first), issue(&mut given, 3, b"a", b"gpu")),
+            (at(first + 1), issue(&mut given, 3, b"b", b"gpu")),
+        ];
+        news.sort_by_key(|(at, _)| *at);
+        let mut sent = Vec::new();
+        for (now, said) in news {
+            receive(&mut flood, now, peers[0], &Frame::Give(vec![said])).unwrap();
+            sent.extend(frames(&mut flood, now, peers[1]));
+        }
+        while let Some(now) = flood.poll_timeout().filter(|due| *due < at(1_000)) {
+            flood.handle_timeout(now, BEGIN);
+            sent.extend(frames(&mut flood, now, peers[1]));
+        }
+        assert_eq!(sent.len(), 3, "{told:?}: {sent:?}");
+    }
+}
+
 /// Signatures are checked one after the other, and what a neighbour gets in one message leaves in one.
 #[test]
 fn what_came_together_goes_on_together() {

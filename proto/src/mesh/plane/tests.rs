@@ -4,6 +4,7 @@
 #![allow(clippy::disallowed_types)]
 
 mod gateways;
+mod guests;
 mod rooted;
 mod subnets;
 
@@ -80,6 +81,8 @@ struct Town {
     shut: BTreeSet<usize>,
     /// Who begins from now on lets nobody connect, and says nothing of itself.
     hidden: bool,
+    /// Who begins from now on passes on nothing that others send each other.
+    no_relay: bool,
     /// Who begins from now on takes part here only; nowhere: in all.
     subnets: Vec<&'static str>,
     /// The root of the mesh, if it has one.
@@ -239,8 +242,8 @@ impl Town {
         plane.handle(now, In::Wall(WallClock { unix, max_error: Duration::ZERO }));
         let (bound, addresses, grant, hidden) = (vec![addr], vec![addr], Vec::new(), self.hidden);
         let names: Vec<std::string::String> = self.subnets.iter().copied().map(Into::into).collect();
-        let (apart, closed) = (!names.is_empty(), hidden);
-        let join = Command::Join { bound, addresses, relays: true, hidden, closed, names, apart, grant };
+        let (apart, closed, relays) = (!names.is_empty(), hidden, !self.no_relay);
+        let join = Command::Join { bound, addresses, relays, hidden, closed, names, apart, grant };
         plane.command(now, join);
         let body = caps().number("number", at).check().unwrap();
         plane.command(now, Command::Say { call: 0, part: b"app".to_vec(), body });
