@@ -1,14 +1,14 @@
 //! All rows of the event bus, each against its bar and, where it has one, against a peer in turn.
 
-use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
 use net_shell::runtime::Runtime;
-use serde_json::{Value, json};
+use serde_json::Value;
 
-use super::verdict::{Samples, Sense};
+use super::row::{Row, row};
+use super::verdict::Sense;
 use super::{core, redis};
 use crate::servers::Server;
 use crate::servers::nats::Nats;
@@ -21,27 +21,11 @@ pub use super::core::subscriber;
 pub struct Work {
     /// How it is named on the command line.
     pub name: &'static str,
-    rows: &'static [Row],
+    rows: &'static [Row<'static>],
 }
 
-#[derive(Debug, PartialEq)]
-struct Row {
-    work: &'static str,
-    unit: &'static str,
-    peer: Option<&'static str>,
-    sense: Sense,
-    bar: f64,
-    goal: f64,
-}
-
-impl Eq for Row {}
-
-const fn row(work: &'static str, unit: &'static str, sense: Sense, bar: f64, goal: f64) -> Row {
-    Row { work, unit, peer: None, sense, bar, goal }
-}
-
-const fn against(peer: &'static str, work: &'static str, bar: f64, goal: f64) -> Row {
-    Row { work, unit: "events/s", peer: Some(peer), sense: Sense::AtLeast, bar, goal }
+const fn against(peer: &'static str, work: &'static str, bar: f64, goal: f64) -> Row<'static> {
+    Row { peer: Some(peer), ..row(work, "events/s", Sense::AtLeast, bar, goal) }
 }
 
 /// Everything.
@@ -167,68 +151,9 @@ impl Work {
     }
 }
 
-impl Row {
-    fn judge(&self, ours: &[f64], theirs: &[f64]) -> Value {
-        let ratios: Vec<f64> = ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs).collect();
-        let samples = Samples::new(ours.to_vec());
-        let judged = if self.peer.is_some() { Samples::new(ratios) } else { samples.clone() };
-        let verdict = |bound: f64| judged.verdict(self.sense, bound).to_string();
-        json!({
-            "work": self.work, "unit": self.unit, "runs": ours.len(),
-            "bus": samples.median(), "bus_min": samples.min(), "bus_max": samples.max(),
-            "peer": self.peer, "peer_median": self.peer.map(|_| Samples::new(theirs.to_vec()).median()),
-            "ratio": self.peer.map(|_| judged.median()), "ratio_min": self.peer.map(|_| judged.min()),
-            "ratio_max": self.peer.map(|_| judged.max()),
-            "at_most": self.sense == Sense::AtMost,
-            "bar": self.bar, "bar_verdict": verdict(self.bar),
-            "goal": self.goal, "goal_verdict": verdict(self.goal),
-        })
-    }
-}
-
-/// A number for people.
-fn short(value: f64) -> String {
-    match value.abs() {
-        v if v >= 1e6 => format!("{:.2} M", value / 1e6),
-        v if v >= 1e4 => format!("{:.0} k", value / 1e3),
-        v if v >= 100.0 => format!("{value:.0}"),
-        v if v >= 10.0 => format!("{value:.1}"),
-        v if v >= 0.1 || v == 0.0 => format!("{value:.2}"),
-        _ => format!("{value:.4}"),
-    }
-}
-
 /// Objects that [`Work::run`] gave, one a line, as Markdown.
 pub fn table(lines: &str) -> String {
-    let mut out = String::from(
-        "| 64 B events | bus | peer | median (spread) | bar | goal |\n|---|---|---|---|---|---|\n",
-    );
-    for row in lines.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON")) {
-        let number = |name: &str| row[name].as_f64().unwrap_or(f64::NAN);
-        let text = |name: &str| row[name].as_str().unwrap_or("");
-        let sign = if row["at_most"] == true { "≤" } else { "≥" };
-        let (peer, spread, x) = match text("peer") {
-            "" => {
-                let spread = ["bus", "bus_min", "bus_max"].map(|name| short(number(name)));
-                (String::new(), format!("{} ({} to {})", spread[0], spread[1], spread[2]), "")
-            }
-            peer => {
-                let ratios = ["ratio", "ratio_min", "ratio_max"].map(number);
-                let spread = format!("{:.2}x ({:.2}x to {:.2}x)", ratios[0], ratios[1], ratios[2]);
-                (format!("{peer}: {}/s", short(number("peer_median"))), spread, "x")
-            }
-        };
-        let unit = match text("unit") {
-            "events/s" => "/s".to_owned(),
-            unit => format!(" {unit}"),
-        };
-        let bound =
-            |name: &str| format!("{sign} {}{x}: {}", short(number(name)), text(&format!("{name}_verdict")));
-        let (bar, goal) = (bound("bar"), bound("goal"));
-        let ours = short(number("bus"));
-        _ = writeln!(out, "| {} | {ours}{unit} | {peer} | {spread} | {bar} | {goal} |", text("work"));
-    }
-    out
+    super::row::table("64 B events", "bus", lines)
 }
 
 #[test]

@@ -2,6 +2,8 @@
 
 pub mod bus;
 mod core;
+pub mod files;
 pub mod redis;
+mod row;
 #[path = "../../peers/src/verdict.rs"]
 mod verdict;
