@@ -278,19 +278,18 @@ pub(crate) async fn with<S: Send + 'static, T: Send + 'static>(
 async fn give(port: Port<Exchange>, events: Events<Exchange>, mut shelf: impl Source) {
     while let Some(event) = events.next().await {
         if let Event::Wanted { ticket, item, offset, len, .. } = event {
-            let pause = shelf.pause(len as usize);
+            let mut bytes = shelf.held(item, offset, len);
+            if bytes.is_none() {
+                let read = with(shelf, move |shelf| shelf.read(item, offset, len).ok());
+                let Ok(read) = read.await else { return };
+                (shelf, bytes) = read;
+            }
+            // What cannot be read takes nothing of a limit.
+            let pause = bytes.as_ref().map_or(Duration::ZERO, |bytes| shelf.pause(bytes.len()));
             if !pause.is_zero() {
                 rt::sleep(pause).await;
             }
-            if let Some(held) = shelf.held(item, offset, len) {
-                port.tell(Command::Read { ticket, bytes: Some(held) });
-                continue;
-            }
-            let Ok((back, read)) = with(shelf, move |shelf| shelf.read(item, offset, len)).await else {
-                return;
-            };
-            shelf = back;
-            port.tell(Command::Read { ticket, bytes: read.ok() });
+            port.tell(Command::Read { ticket, bytes });
         }
     }
 }

@@ -16,6 +16,7 @@ on_every_runtime! {
     senders_of_equal_content_do_not_disturb_each_other
     a_fetch_that_is_given_up_again_and_again_resumes
     what_changes_after_it_was_shared_is_named
+    what_is_gone_takes_nothing_of_a_limit
     a_dry_run_tells_what_would_change_and_changes_nothing
     what_is_no_folder_is_refused
 }
@@ -248,6 +249,23 @@ async fn what_changes_after_it_was_shared_is_named(runtime: &str) -> Result<()> 
     }
     assert_eq!(fs::read(to.join("from/grows")).unwrap(), b"grows", "as it was when it was shared");
     assert_eq!(fs::read(to.join("from/stays")).unwrap(), b"stays");
+    fs::remove_dir_all(&dir).unwrap();
+    Ok(())
+}
+
+/// At this rate the file that is gone would take ten minutes.
+async fn what_is_gone_takes_nothing_of_a_limit(runtime: &str) -> Result<()> {
+    let dir = fresh(&format!("folders-gone-{runtime}"));
+    let (from, to) = (dir.join("from"), dir.join("to"));
+    fs::create_dir_all(&from).unwrap();
+    fs::write(from.join("goes"), noise(3_000_000, 1)).unwrap();
+    fs::write(from.join("stays"), "stays").unwrap();
+    let (a, b, peer) = two().await?;
+    let shared = soon("the folder is read", b.share_folder(&from).limit(5_000)).await.unwrap();
+    fs::remove_file(from.join("goes")).unwrap();
+    let (outcomes, _) = fetch(&a, shared.id(), &peer, &to).await;
+    assert_eq!(outcomes["from/goes"], Outcome::Missing(Missing::Changed));
+    assert_eq!(outcomes["from/stays"], Outcome::New);
     fs::remove_dir_all(&dir).unwrap();
     Ok(())
 }

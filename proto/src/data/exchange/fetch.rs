@@ -112,6 +112,8 @@ struct Holder {
     took: Option<Duration>,
     /// Somebody else was asked for one of its items, and it has answered nothing since.
     late: bool,
+    /// It lacked what it had said to have, and would say the same again: so all else is asked of it first, however long that takes.
+    lacked: bool,
 }
 
 impl Holder {
@@ -297,7 +299,7 @@ impl Fetch {
     /// What to ask of somebody now, if no more than `room` bytes may be begun. The same again, until it was [asked](Self::asked).
     pub fn question(&mut self, now: Instant, who: &EntityId, room: usize) -> Option<Question> {
         let holder = self.holders.get(who).filter(|holder| holder.up && !self.is_over())?;
-        if holder.again.is_some_and(|at| at <= now) {
+        if holder.again.is_some_and(|at| at <= now) && (!holder.lacked || holder.open == 0) {
             return Some(Question::Ask);
         }
         // Who has given more is asked for more at a time: so small blobs come from several, and a liar costs little.
@@ -360,6 +362,10 @@ impl Fetch {
         (holder.open, holder.late) = (holder.open.saturating_sub(1), false);
         if holder.lied {
             return;
+        }
+        holder.lacked = what != Question::Ask && (holder.lacked || matches!(answer, Answer::Lack(_)));
+        if holder.lacked {
+            holder.again = holder.again.map(|_| now + holder.pause);
         }
         match (what, answer) {
             (Question::Ask, Answer::Have(has)) => self.knows(now, who, has),

@@ -384,6 +384,48 @@ fn who_is_slow_is_not_waited_for() {
     assert!(world.open.iter().any(|(who, ..)| *who == 1), "nobody was slow: the test tries nothing");
 }
 
+/// A file was removed after it was shared, and all the answers that say so take longer than the pause until its holder is asked again.
+#[test]
+fn who_lacks_much_of_what_it_listed_is_asked_for_all_the_rest() {
+    let chunks: Vec<_> = (1..=60).map(|n| vec![n; 10]).collect();
+    let list = list(&chunks);
+    for round_trip in [SECOND / 10, SECOND * 5] {
+        let (mut fetch, mut now, who) = (Fetch::new(7, id(0), list.id()), Instant::ZERO, id(1));
+        fetch.add(who);
+        fetch.up(now, &who);
+        let (mut open, mut number, mut starved) = (Vec::new(), 0, false);
+        for _ in 0..100 {
+            while let Some(what) = fetch.question(now, &who, MAX_CHUNK) {
+                number += 1;
+                open.push((fetch.asked(now, &who, number, what), what));
+            }
+            fetch.settle(now);
+            starved = fetch.events.contains(&Event::Now { shelf: 7, state: State::Starved });
+            if starved {
+                break;
+            }
+            now += round_trip;
+            for (number, what) in open.drain(..) {
+                let encoded = list.to_vec();
+                let answer = match what {
+                    Question::Ask => Answer::Have(Has::all(60)),
+                    Question::Want { item: 0, .. } => Answer::Give(&encoded[..]),
+                    Question::Want { item: 60, .. } => Answer::Give(&chunks[59][..]),
+                    Question::Want { .. } => Answer::Lack(Why::Unreadable),
+                };
+                fetch.answered(now, &who, number, what, answer);
+            }
+            while let Some((number, bytes)) = fetch.unhashed.pop_front() {
+                fetch.hashed(number, &hash(&bytes), bytes);
+            }
+            [0, 60].into_iter().for_each(|item| fetch.stored(item, true));
+        }
+        assert!(fetch.gives(60) && starved, "with a round trip of {round_trip:?}");
+        // It may be able to read them later.
+        assert_eq!(fetch.question(now + SECOND * 2, &who, MAX_CHUNK), Some(Question::Ask));
+    }
+}
+
 /// Lanes that always have room, and what was done with them.
 #[derive(Default)]
 struct Lanes {
