@@ -1,5 +1,6 @@
 //! What a blob is: the list of its chunks, and the hash of that list.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::fmt;
 use core::ops::Range;
@@ -140,10 +141,11 @@ impl Wire for List {
         if head != *HEAD {
             return Err(DecodeError::Invalid("head of a list"));
         }
-        let mut list = Self::new();
+        let (mut list, mut lens) = (Self::new(), BTreeMap::new());
         while !r.is_empty() {
             let (hash, len) = (r.array("hash")?, r.u32("length")?);
-            if !list.push(hash, len) {
+            // Equal chunks are verified once, and written to all their places.
+            if !list.push(hash, len) || *lens.entry(hash).or_insert(len) != len {
                 return Err(DecodeError::Invalid("chunk"));
             }
         }

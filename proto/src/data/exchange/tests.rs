@@ -77,6 +77,13 @@ fn a_list_knows_where_its_chunks_lie() {
 }
 
 #[test]
+fn equal_chunks_have_one_length() {
+    let mut list = list(&[b"one".to_vec()]);
+    assert!(list.push(hash(b"one"), 9));
+    assert_eq!(List::decode_exact(&list.to_vec()), Err(crate::codec::DecodeError::Invalid("chunk")));
+}
+
+#[test]
 fn what_somebody_has_is_a_bit_for_each_chunk() {
     let mut has = Has::new(9, |item| item != 4);
     assert!(has.has(0) && has.has(9) && !has.has(4) && !has.has(10) && !has.is_all());
