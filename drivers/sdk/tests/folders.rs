@@ -17,6 +17,7 @@ on_every_runtime! {
     a_fetch_that_is_given_up_again_and_again_resumes
     what_changes_after_it_was_shared_is_named
     what_is_gone_takes_nothing_of_a_limit
+    what_is_shared_again_is_read_where_it_lies_now
     a_dry_run_tells_what_would_change_and_changes_nothing
     what_is_no_folder_is_refused
 }
@@ -266,6 +267,20 @@ async fn what_is_gone_takes_nothing_of_a_limit(runtime: &str) -> Result<()> {
     let (outcomes, _) = fetch(&a, shared.id(), &peer, &to).await;
     assert_eq!(outcomes["from/goes"], Outcome::Missing(Missing::Changed));
     assert_eq!(outcomes["from/stays"], Outcome::New);
+    fs::remove_dir_all(&dir).unwrap();
+    Ok(())
+}
+
+async fn what_is_shared_again_is_read_where_it_lies_now(runtime: &str) -> Result<()> {
+    let dir = fresh(&format!("folders-moved-{runtime}"));
+    fs::create_dir_all(&dir).unwrap();
+    let (old, new) = (dir.join("old"), dir.join("new"));
+    fs::write(&old, "content").unwrap();
+    let (a, b, peer) = two().await?;
+    let _first = soon("the file is read", b.share_folder(&old)).await.unwrap();
+    fs::rename(&old, &new).unwrap();
+    let second = soon("the file is read", b.share_folder(&new)).await.unwrap();
+    soon("the file", a.fetch_folder(second.id(), &peer, dir.join("to"))).await.unwrap();
     fs::remove_dir_all(&dir).unwrap();
     Ok(())
 }

@@ -19,7 +19,7 @@ mod serving;
 mod tests;
 mod wire;
 
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -86,6 +86,8 @@ struct Shelf {
     readers: Readers,
     /// Chunks of a blob that is whole.
     count: Option<u32>,
+    /// Later ones have higher numbers.
+    order: u64,
 }
 
 /// For whom a shelf reads.
@@ -124,8 +126,8 @@ pub struct Exchange {
     /// The same, by handle.
     names: BTreeMap<Peer, EntityId>,
     shelves: BTreeMap<u64, Shelf>,
-    /// The same, by what they have.
-    blobs: BTreeSet<(BlobId, u64)>,
+    /// The same, by what they have and when they came.
+    blobs: BTreeMap<(BlobId, u64), u64>,
     fetches: BTreeMap<u64, Fetch>,
     /// Everybody who is asked, this node among them.
     lines: BTreeMap<EntityId, Line>,
@@ -136,7 +138,7 @@ pub struct Exchange {
     reads: BTreeMap<u64, Read>,
     /// What is hashed, and for which shelf.
     hashing: BTreeMap<u64, (u64, Bytes)>,
-    /// The last number of a read or an item. None is used twice.
+    /// The last number of a shelf, a read or an item. None is used twice.
     number: u64,
     /// For which shelf the last question was: the others go first.
     last: u64,
@@ -172,7 +174,7 @@ impl Exchange {
             peers: BTreeMap::new(),
             names: BTreeMap::new(),
             shelves: BTreeMap::new(),
-            blobs: BTreeSet::new(),
+            blobs: BTreeMap::new(),
             fetches: BTreeMap::new(),
             lines: BTreeMap::new(),
             asked: BTreeMap::new(),
@@ -195,22 +197,23 @@ impl Exchange {
     }
 
     /// Puts a shelf up. `false`: there are too many, or it fetches what cannot be fetched now.
-    fn add(&mut self, shelf: u64, is: Shelf) -> bool {
+    fn add(&mut self, shelf: u64, blob: BlobId, readers: Readers, count: Option<u32>) -> bool {
         self.remove(shelf);
+        let is = Shelf { blob, readers, count, order: self.number() };
         let full =
             self.shelves.len() >= MAX_SHELVES || is.count.is_none() && self.fetches.len() >= MAX_FETCHES;
         if full {
             self.events.push_back(Event::Now { shelf, state: State::Failed(Failure::Full) });
         } else {
-            self.blobs.insert((is.blob, shelf));
+            self.blobs.insert((blob, is.order), shelf);
             self.shelves.insert(shelf, is);
         }
         !full
     }
 
     fn remove(&mut self, shelf: u64) {
-        let Some(Shelf { blob, .. }) = self.shelves.remove(&shelf) else { return };
-        self.blobs.remove(&(blob, shelf));
+        let Some(Shelf { blob, order, .. }) = self.shelves.remove(&shelf) else { return };
+        self.blobs.remove(&(blob, order));
         self.fetches.remove(&shelf);
         let serving = &mut self.serving;
         self.reads.retain(|_, read| {
@@ -382,11 +385,12 @@ impl Exchange {
         self.serving.answer(lane, n, answer);
     }
 
-    /// A shelf with this blob that who asks on a lane may read, if possible one that has all of it.
+    /// A shelf with this blob that who asks on a lane may read, if possible one that has all of it. Of several the latest:
+    /// what is shared again takes the place of a copy that was changed.
     fn find(&mut self, fx: &dyn Effects, lane: Lane, blob: BlobId) -> Result<u64, Why> {
         let mut no = Why::NotHere;
         for is_whole in [true, false] {
-            for (_, shelf) in self.blobs.range((blob, 0)..=(blob, u64::MAX)) {
+            for (_, shelf) in self.blobs.range((blob, 0)..=(blob, u64::MAX)).rev() {
                 let is = self.shelves.get(shelf).filter(|is| is.count.is_some() == is_whole);
                 match is.map(|is| self.serving.may(fx, lane, &is.readers)) {
                     Some(Ok(())) => return Ok(*shelf),
@@ -513,12 +517,12 @@ impl Plane for Exchange {
         (self.now, self.stale) = (now, true);
         match command {
             Command::Share { shelf, blob, count, readers } => {
-                if self.add(shelf, Shelf { blob, readers, count: Some(count.min(MAX_CHUNKS)) }) {
+                if self.add(shelf, blob, readers, Some(count.min(MAX_CHUNKS))) {
                     self.events.push_back(Event::Now { shelf, state: State::Whole });
                 }
             }
             Command::Fetch { shelf, blob, readers, from } => {
-                if self.add(shelf, Shelf { blob, readers, count: None }) {
+                if self.add(shelf, blob, readers, None) {
                     self.fetches.insert(shelf, Fetch::new(shelf, self.me, blob));
                     self.ask_also(shelf, &from);
                 }
