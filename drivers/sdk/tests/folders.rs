@@ -233,8 +233,16 @@ async fn what_changes_after_it_was_shared_is_named(runtime: &str) -> Result<()> 
     for name in ["changes", "goes", "grows", "stays"] {
         fs::write(from.join(name), name).unwrap();
     }
+    // As with a file that is mapped into memory: its time stays.
+    let hide = |content| {
+        fs::write(from.join("hides"), content).unwrap();
+        let file = fs::File::options().write(true).open(from.join("hides")).unwrap();
+        file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000)).unwrap();
+    };
+    hide("one");
     let (a, b, peer) = two().await?;
     let shared = soon("the folder is read", b.share_folder(&from).apart()).await.unwrap();
+    hide("two");
     fs::write(from.join("changes"), "other").unwrap();
     fs::remove_file(from.join("goes")).unwrap();
     fs::write(from.join("grows"), "grows a lot").unwrap();
@@ -244,8 +252,8 @@ async fn what_changes_after_it_was_shared_is_named(runtime: &str) -> Result<()> 
         fs::File::options().write(true).open(from.join(name)).unwrap().set_modified(later).unwrap();
     }
     let (outcomes, fetched) = fetch(&a, shared.id(), &peer, &to).await;
-    assert!(matches!(fetched, Err(BlobError::Incomplete { missing: 2, .. })), "{fetched:?}");
-    for name in ["from/changes", "from/goes"] {
+    assert!(matches!(fetched, Err(BlobError::Incomplete { missing: 3, .. })), "{fetched:?}");
+    for name in ["from/changes", "from/goes", "from/hides"] {
         assert_eq!(outcomes[name], Outcome::Missing(Missing::Changed), "{name}");
     }
     assert_eq!(fs::read(to.join("from/grows")).unwrap(), b"grows", "as it was when it was shared");

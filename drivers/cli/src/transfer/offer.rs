@@ -1,5 +1,6 @@
 //! What a sender and a receiver say to each other, in a call with items. `docs/protocol/exchange.md` has it.
 
+use net_proto::exchange::Why;
 use net_sdk::folder::{FolderEvent, Missing, Outcome};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -77,7 +78,10 @@ impl Said {
                     Outcome::New => (Is::New, None),
                     Outcome::Replaced => (Is::Replaced, None),
                     Outcome::Same => (Is::Same, None),
-                    Outcome::Missing(Missing::Changed) => (Is::Changed, Some(Missing::Changed.to_string())),
+                    // Wrong bytes come from a file that was changed while its time stayed.
+                    Outcome::Missing(Missing::Changed | Missing::Refused(Why::Lied)) => {
+                        (Is::Changed, Some(Missing::Changed.to_string()))
+                    }
                     Outcome::Missing(why) => (Is::Missing, Some(why.to_string())),
                 };
                 Self::Entry { path, is, why }
@@ -99,6 +103,13 @@ pub fn tell(output: Output, path: &str, is: Is, why: Option<&str>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn what_came_wrong_is_offered_again() {
+        let outcome = Outcome::Missing(Missing::Refused(Why::Lied));
+        let said = Said::of(FolderEvent::Entry { path: "a".into(), outcome });
+        assert!(matches!(said, Some(Said::Entry { is: Is::Changed, .. })), "{said:?}");
+    }
 
     /// Other programs say the same.
     #[test]

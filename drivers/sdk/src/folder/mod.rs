@@ -181,7 +181,8 @@ impl ShareFolder {
         self
     }
 
-    /// Sends small files one by one, and not some together. That takes longer, but one that changes all the time keeps back no other.
+    /// Sends small files one by one, and not some together, and does not trust the time of a file to show a change. That takes longer, but
+    /// one that changes all the time keeps back no other.
     pub const fn apart(mut self) -> Self {
         self.apart = true;
         self
@@ -229,7 +230,8 @@ fn read(
     limit: Option<u64>,
     apart: bool,
 ) -> io::Result<Read> {
-    let began = SystemTime::now();
+    // A file that is mapped into memory changes while its time stays.
+    let began = if apart { SystemTime::UNIX_EPOCH } else { SystemTime::now() };
     let Scanned { packs, contents, left_out } = scan::scan(&roots, rules, watch, apart)?;
     let mut catalogue = packs.catalogue.try_clone()?;
     catalogue.rewind()?;
