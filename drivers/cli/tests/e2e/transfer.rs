@@ -253,6 +253,15 @@ fn an_odd_entry_is_named_and_the_rest_arrives() {
     let (code, told) = send(&invite, &[text(&from)]);
     assert_eq!((code, path_of(&told, "left_out").len()), (Some(5), 2), "{told:?}");
     assert_eq!(fs::read(into.join("from/good")).expect("it is there"), b"good");
+    // What is not wanted is no failure, whatever its name.
+    let (code, told) = send(&invite, &[text(&from), "--exclude", "Icon?", "--exclude", "caf*"]);
+    assert_eq!((code, path_of(&told, "left_out").len()), (Some(0), 0), "{told:?}");
+    // What is named is wanted, and stops no other either.
+    let (none, good) = (from.join("none"), from.join("good"));
+    let (code, told) = send(&invite, &[text(&none), "/dev/null", text(&good)]);
+    assert_eq!((code, path_of(&told, "left_out")), (Some(5), vec![text(&none), "/dev/null"]), "{told:?}");
+    assert_eq!(fs::read(into.join("good")).expect("it is there"), b"good");
+    assert_eq!(send(&invite, &["/dev/null"]).0, Some(1));
     // A link that leads out is no failure: nobody expects it to be followed.
     fs::remove_dir_all(&from).expect("a folder");
     fs::create_dir(&from).expect("a folder");

@@ -157,7 +157,8 @@ impl fmt::Debug for ShareFolder {
 }
 
 impl ShareFolder {
-    /// Adds another file or folder. Each has the name under which others get it, so no two may have the same.
+    /// Adds another file or folder. Each has the name under which others get it, so no two may have the same. One that is not there
+    /// is [left out](SharedFolder::left_out).
     pub fn and(mut self, path: impl AsRef<Path>) -> Self {
         self.paths.push(path.as_ref().to_owned());
         self
@@ -224,7 +225,7 @@ struct Read {
 }
 
 fn read(
-    roots: BTreeMap<String, PathBuf>,
+    Roots { named: roots, unusable }: Roots,
     rules: Rules,
     watch: Watch,
     limit: Option<u64>,
@@ -232,7 +233,8 @@ fn read(
 ) -> io::Result<Read> {
     // A file that is mapped into memory changes while its time stays.
     let began = if apart { SystemTime::UNIX_EPOCH } else { SystemTime::now() };
-    let Scanned { packs, contents, left_out } = scan::scan(&roots, rules, watch, apart)?;
+    let Scanned { packs, contents, mut left_out } = scan::scan(&roots, rules, watch, apart)?;
+    left_out.extend(unusable.into_iter().map(|(path, why)| (path, LeftOut::Unreadable(why.into()))));
     let mut catalogue = packs.catalogue.try_clone()?;
     catalogue.rewind()?;
     let catalogue = blob::Shelf::read_all(catalogue)?;
@@ -240,31 +242,46 @@ fn read(
     Ok(Read { catalogue, store, contents, left_out })
 }
 
-/// The paths by the names that others get them under.
-fn roots(paths: Vec<PathBuf>) -> Result<BTreeMap<String, PathBuf>, BlobError> {
-    let mut roots = BTreeMap::new();
+/// The paths that were given.
+#[derive(Default)]
+struct Roots {
+    /// By the names that others get them under.
+    named: BTreeMap<String, PathBuf>,
+    unusable: Vec<(PathBuf, io::Error)>,
+}
+
+fn roots(paths: Vec<PathBuf>) -> Result<Roots, BlobError> {
+    let mut roots = Roots::default();
     for path in paths {
-        let failed = BlobError::file(&path);
-        let whole = match fs::canonicalize(&path) {
-            Ok(whole) => whole,
-            Err(why) => return Err(failed(why)),
-        };
-        // A link has a name of its own, which is the one that was given.
-        let name = path.file_name().or_else(|| whole.file_name()).and_then(|name| name.to_str());
-        let Some(name) = name else {
-            return Err(failed(io::Error::new(
-                io::ErrorKind::InvalidFilename,
-                "others could not use its name",
-            )));
-        };
-        if roots.insert(name.to_owned(), whole).is_some() {
-            return Err(failed(io::Error::new(
-                io::ErrorKind::AlreadyExists,
-                "another path has the same name",
-            )));
+        match root(&path) {
+            Ok((name, _)) if roots.named.contains_key(&name) => {
+                let why = io::Error::new(io::ErrorKind::AlreadyExists, "another path has the same name");
+                return Err(BlobError::file(&path)(why));
+            }
+            Ok((name, whole)) => _ = roots.named.insert(name, whole),
+            Err(why) => roots.unusable.push((path, why)),
         }
     }
+    if roots.named.is_empty()
+        && let Some((path, why)) = roots.unusable.pop()
+    {
+        return Err(BlobError::file(&path)(why));
+    }
     Ok(roots)
+}
+
+/// The name that others get a path under, and where it leads.
+fn root(path: &Path) -> io::Result<(String, PathBuf)> {
+    let what = fs::metadata(path)?;
+    // Below a folder such things are passed over. Who names one expects its bytes.
+    if !what.is_file() && !what.is_dir() {
+        return Err(io::Error::new(io::ErrorKind::InvalidInput, LeftOut::Special));
+    }
+    let whole = fs::canonicalize(path)?;
+    // A link has a name of its own, which is the one that was given.
+    let name = path.file_name().or_else(|| whole.file_name()).and_then(|name| name.to_str());
+    let unnamed = || io::Error::new(io::ErrorKind::InvalidFilename, "others could not use its name");
+    Ok((name.ok_or_else(unnamed)?.to_owned(), whole))
 }
 
 /// Folders and files that this node gives to others, until this is dropped.
@@ -422,7 +439,8 @@ impl Mesh {
     ///
     /// # Errors
     ///
-    /// [`BlobError::File`] if the path is not there, or there is no room for the catalogue among the temporary files;
+    /// [`BlobError::File`] if none of the paths is a file or a folder, two have the same name, or there is no room for the catalogue among
+    /// the temporary files;
     /// [`BlobError::Failed`] if this node shares too much.
     pub fn share_folder(&self, path: impl AsRef<Path>) -> ShareFolder {
         ShareFolder {

@@ -131,7 +131,7 @@ impl Scan {
             return Ok(Added::Not(LeftOut::Name(why)));
         }
         if what.is_dir() {
-            let names = match self.names(source) {
+            let names = match self.names(path, source) {
                 Ok(names) => names,
                 Err(why) => return unreadable(why),
             };
@@ -167,13 +167,19 @@ impl Scan {
     }
 
     /// The names in a folder.
-    fn names(&mut self, folder: &Path) -> io::Result<Names> {
+    fn names(&mut self, path: &str, folder: &Path) -> io::Result<Names> {
         let mut names = Names::default();
         for entry in fs::read_dir(folder)? {
             match entry?.file_name().into_string() {
                 Ok(name) if is_part(&name) => {}
                 Ok(name) => names.add(&name)?,
-                Err(name) => self.left_out.push((folder.join(name), LeftOut::NotUtf8)),
+                Err(name) => {
+                    let (path, source) = (format!("{path}/{}", name.to_string_lossy()), folder.join(name));
+                    let is_folder = fs::symlink_metadata(&source).is_ok_and(|what| what.is_dir());
+                    if !(self.rules)(&Candidate { path: &path, source: &source, is_folder }) {
+                        self.left_out.push((source, LeftOut::NotUtf8));
+                    }
+                }
             }
         }
         names.sort();
