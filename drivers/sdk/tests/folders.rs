@@ -368,7 +368,9 @@ mod unix {
         let dir = fresh(&format!("folders-modes-{runtime}"));
         let (keys, to) = (dir.join("keys"), dir.join("to"));
         fs::create_dir_all(&keys).unwrap();
-        for (name, mode) in [("private", 0o600), ("public", 0o644), ("run", 0o755)] {
+        for (name, mode) in
+            [("private", 0o600), ("public", 0o644), ("run", 0o744), ("key", 0o400), ("later", 0o644)]
+        {
             fs::write(keys.join(name), name).unwrap();
             set_mode(&keys.join(name), mode);
         }
@@ -378,7 +380,7 @@ mod unix {
         soon("the folder", a.fetch_folder(shared.id(), &peer, &to)).await.unwrap();
         let got = to.join("keys");
         assert_eq!((mode(&got), mode(&got.join("private"))), (0o700, 0o600));
-        assert_eq!(mode(&got.join("run")) & 0o100, 0o100);
+        assert_eq!((mode(&got.join("run")) & 0o111, mode(&got.join("key"))), (0o100, 0o400));
         // Those who could not enter the folder there cannot enter it here, either.
         set_mode(&got, 0o755);
         soon("the folder", a.fetch_folder(shared.id(), &peer, &to)).await.unwrap();
@@ -388,6 +390,12 @@ mod unix {
         set_mode(&got.join("public"), 0o600);
         soon("the folder", a.fetch_folder(shared.id(), &peer, &to)).await.unwrap();
         assert_eq!(mode(&got.join("public")), 0o600);
+        // What is closed at the sender is closed here, though its content is the same.
+        set_mode(&got.join("later"), 0o644);
+        set_mode(&keys.join("later"), 0o600);
+        let shared = soon("the folder is read", b.share_folder(&keys)).await.unwrap();
+        soon("the folder", a.fetch_folder(shared.id(), &peer, &to)).await.unwrap();
+        assert_eq!((mode(&got.join("later")), mode(&got.join("key"))), (0o600, 0o400));
         fs::remove_dir_all(&dir).unwrap();
         Ok(())
     }

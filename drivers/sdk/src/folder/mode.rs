@@ -30,27 +30,39 @@ const fn settled(sent: u16, there: Option<u16>, new: u16) -> u16 {
     let read = reads & 0o444 | 0o400;
     // Who may not read has no use for the rest.
     let write = writes & read >> 1 | 0o200;
-    let execute = if sent & 0o100 != 0 { read >> 2 } else { 0 };
+    let execute = if sent & 0o100 != 0 { sent & read >> 2 } else { 0 };
     read | write | execute
 }
 
 /// Gives an unfinished file its permissions before it takes the place `to`.
 #[cfg(unix)]
 pub(super) fn settle(file: &File, to: &Path, sent: u16) -> io::Result<()> {
-    use std::os::unix::fs::PermissionsExt;
     let there = std::fs::symlink_metadata(to).ok().filter(Metadata::is_file).map(|found| of(&found));
-    let mode = settled(sent, there, new_files(to)?);
-    file.set_permissions(PermissionsExt::from_mode(mode.into()))
+    set(file, settled(sent, there, new_files(to)?))
 }
 
-/// Sets or clears the execute bits of a file that is there already, where there are read bits.
+/// Treats a file that has its name as if it replaced itself. Only now can it become read-only: an unfinished file could not be gone on
+/// with, nor removed.
 #[cfg(unix)]
-pub(super) fn set_executable(file: &File, sent: u16) -> io::Result<()> {
-    use std::os::unix::fs::PermissionsExt;
+pub(super) fn refresh(file: &File, sent: u16) -> io::Result<()> {
     let has = of(&file.metadata()?);
-    let wanted = if sent & 0o100 != 0 { has | (has & 0o444) >> 2 } else { has & !0o111 };
-    // Who is not the owner may not change it, and need not.
-    if wanted == has { Ok(()) } else { file.set_permissions(PermissionsExt::from_mode(wanted.into())) }
+    let closed = if is_read_only(sent) { 0o222 } else { 0 };
+    let wanted = settled(sent, Some(has), ALL) & !closed;
+    if wanted == has { Ok(()) } else { set(file, wanted) }
+}
+
+pub(super) const fn is_read_only(mode: u16) -> bool {
+    mode & 0o200 == 0
+}
+
+#[cfg(unix)]
+fn set(file: &File, mode: u16) -> io::Result<()> {
+    use io::ErrorKind::{PermissionDenied, Unsupported};
+    match file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(mode.into())) {
+        // Who is not the owner may not change it; on memory cards and shares that is so for all files.
+        Err(why) if matches!(why.kind(), PermissionDenied | Unsupported) => Ok(()),
+        set => set,
+    }
 }
 
 /// Closes a folder that was there to those who cannot use it at the sender: files in it may be open to all who reach them.
@@ -93,9 +105,9 @@ pub(super) fn settle(_: &File, _: &Path, _: u16) -> io::Result<()> {
 #[cfg(not(unix))]
 pub(super) fn close(_: &Path, _: u16) {}
 
-/// Other systems have no execute bits.
+/// Other systems have no such permissions.
 #[cfg(not(unix))]
-pub(super) fn set_executable(_: &File, _: u16) -> io::Result<()> {
+pub(super) fn refresh(_: &File, _: u16) -> io::Result<()> {
     Ok(())
 }
 
@@ -131,6 +143,7 @@ mod tests {
             (0o640, None, 0o640),
             (0o700, None, 0o700),
             (0o755, None, 0o755),
+            (0o744, None, 0o744),
             (0o444, None, 0o644),
             // What they replace was more private, or less.
             (0o644, Some(0o600), 0o600),

@@ -181,7 +181,7 @@ fn finish(one: &Whole, keeps: bool) -> Result<(), Missing> {
     let Some(content) = &one.entry.file else { return Ok(()) };
     let (small, part) = match &one.what {
         What::Made => return Ok(()),
-        What::Here => return refresh(one).map_err(why),
+        What::Here => return refresh(one, keeps).map_err(why),
         What::Bytes(bytes) => {
             let folder = one.to.parent().ok_or(Missing::Name)?;
             let part = Part::new(folder, &content.id).map_err(why)?;
@@ -195,6 +195,9 @@ fn finish(one: &Whole, keeps: bool) -> Result<(), Missing> {
     };
     let Some(part) = small.as_ref().or(part) else { return Ok(()) };
     let ended = name(part, one, content, keeps);
+    if ended.is_ok() && mode::is_read_only(one.entry.mode) {
+        _ = mode::refresh(&part.file, one.entry.mode);
+    }
     // Of a large file another fetch can make use.
     if ended.is_err() && small.is_some() || matches!(ended, Err(Missing::NoRoom | Missing::Kept)) {
         part.remove();
@@ -230,12 +233,14 @@ fn name(part: &Part, one: &Whole, content: &Content, keeps: bool) -> Result<(), 
     straight::rename(&part.path, &one.to).map_err(why)
 }
 
-/// A file that is there already gets the times and the execute bits that it has at the sender. Whoever put it there may not have made it
-/// durable.
-fn refresh(one: &Whole) -> io::Result<()> {
+/// A file that is there already gets the time that it has at the sender, and unless files are kept no more permissions. Whoever put it there
+/// may not have made it durable.
+fn refresh(one: &Whole, keeps: bool) -> io::Result<()> {
     // Windows syncs only what may be written.
     let file = if cfg!(windows) { straight::edit(&one.to)? } else { straight::open(&one.to)? };
-    mode::set_executable(&file, one.entry.mode)?;
+    if !keeps {
+        mode::refresh(&file, one.entry.mode)?;
+    }
     if modified(&file.metadata()?) != one.entry.modified {
         // Who is not the owner may not change it, and need not.
         _ = file.set_modified(time(one.entry.modified));
