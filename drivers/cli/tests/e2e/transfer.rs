@@ -273,12 +273,17 @@ fn an_odd_entry_is_named_and_the_rest_arrives() {
     assert_eq!(fs::read_link(into.join("from/link")).expect("a link"), Path::new("nowhere"));
 }
 
-/// A receiver in a world of its own, where this is mounted first.
+/// A receiver in a world of its own, where a disk of this size is mounted first.
 #[cfg(target_os = "linux")]
-fn mounted(name: &str, at: &Path, into: &Path) -> Option<(net_tests::lab::space::World, Running, String)> {
+fn mounted(
+    name: &str,
+    size: &str,
+    at: &Path,
+    into: &Path,
+) -> Option<(net_tests::lab::space::World, Running, String)> {
     let world = net_tests::lab::space::World::open(name, &[])?;
     fs::create_dir_all(at).expect("a folder");
-    let mount = format!("mount -t tmpfs -o size=8m none '{}' && exec \"$0\" \"$@\"", text(at));
+    let mount = format!("mount -t tmpfs -o size={size} none '{}' && exec \"$0\" \"$@\"", text(at));
     let wrapper = [&world.on_left()[..], &["unshare", "--mount", "sh", "-c", &mount]].concat();
     let state = into.with_extension("state");
     let args = ["recv", text(into), "--dir", text(&state), "--bind", "127.0.0.1:0"];
@@ -298,7 +303,7 @@ fn what_does_not_fit_is_not_sent_and_the_rest_arrives() {
         fs::write(from.join(format!("small-{n}")), noise(100_000, n)).expect("a file");
     }
     let name = "what_does_not_fit_is_not_sent_and_the_rest_arrives";
-    let Some((world, _receiver, invite)) = mounted(name, &into, &into) else { return };
+    let Some((world, _receiver, invite)) = mounted(name, "8m", &into, &into) else { return };
     let output = inside(&world.on_left(), &["send", text(&from), "--to", &invite, "--json"]).output();
     let output = output.expect("it runs");
     let (told, done) = (told(&output), last(&output));
@@ -308,7 +313,7 @@ fn what_does_not_fit_is_not_sent_and_the_rest_arrives() {
     assert!(sent["bytes_sent"].as_u64() < Some(2 << 20), "{sent} {done}");
 }
 
-/// Unfinished files lie beside their place, so they can get their names there.
+/// Unfinished files lie beside their place, so they can get their names there. This disk does not know its size.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_folder_in_the_inbox_may_be_another_disk() {
@@ -318,7 +323,7 @@ fn a_folder_in_the_inbox_may_be_another_disk() {
     fs::write(from.join("large"), noise(3 << 20, 3)).expect("a file");
     fs::write(from.join("small"), "small").expect("a file");
     let name = "a_folder_in_the_inbox_may_be_another_disk";
-    let Some((world, _receiver, invite)) = mounted(name, &into.join("from"), &into) else { return };
+    let Some((world, _receiver, invite)) = mounted(name, "0", &into.join("from"), &into) else { return };
     let sent = inside(&world.on_left(), &["send", text(&from), "--to", &invite, "--json"]).output();
     let sent = sent.expect("it runs");
     assert_eq!((sent.status.code(), path_of(&told(&sent), "verified").len()), (Some(0), 3), "{sent:?}");

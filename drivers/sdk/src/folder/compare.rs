@@ -276,7 +276,7 @@ impl Compare {
         if self.is_twin(&entry.path, &content.id.0) {
             return Err(Missing::Twin);
         }
-        let stand = match fs::symlink_metadata(&at) {
+        let (stand, old) = match fs::symlink_metadata(&at) {
             Ok(there) if there.is_dir() => return Err(Missing::Occupied),
             Ok(there) if self.is_same(&at, &there, content) => {
                 let left = self.plan.left.remove(&at.with_file_name(begin(&content.id)));
@@ -286,14 +286,14 @@ impl Compare {
                 return Ok((at, None));
             }
             Ok(_) if self.how.keeps => return Err(Missing::Kept),
-            Ok(_) => Stand::Other,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Stand::New,
+            Ok(there) => (Stand::Other, Some(there)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => (Stand::New, None),
             Err(error) => return Err(why(error)),
         };
         // What an earlier fetch left has its room.
         let left = self.plan.left.get(&at.with_file_name(begin(&content.id))).into_iter().flatten();
         let there = left.filter_map(|part| fs::symlink_metadata(part).ok()).map(|part| taken(&part)).max();
-        if self.rooms.take(&at, content.room.saturating_sub(there.unwrap_or(0))) {
+        if self.rooms.take(&at, content.room.saturating_sub(there.unwrap_or(0)), old.as_ref()) {
             Ok((at, Some(stand)))
         } else {
             Err(Missing::NoRoom)

@@ -52,33 +52,60 @@ pub(super) fn read(file: &Path, place: u64, len: usize) -> io::Result<Vec<u8>> {
 /// What file systems allocate at least.
 const BLOCK: u64 = 4096;
 
+/// So much of the files that are replaced may still be there when a later one is begun.
+const LATE: u64 = 256 << 20;
+
+/// The room on one disk, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(not(unix), allow(dead_code, reason = "only Unix says it"))]
+struct Room {
+    /// At the beginning.
+    free: u64,
+    taken: u64,
+    /// That of the files which are replaced.
+    freed: u64,
+}
+
+#[cfg_attr(not(unix), allow(dead_code, reason = "only Unix says it"))]
+impl Room {
+    fn take(&mut self, bytes: u64, frees: u64) -> bool {
+        let taken = self.taken.saturating_add(bytes.next_multiple_of(BLOCK));
+        let fits = taken <= self.free.saturating_add(self.freed.saturating_sub(LATE));
+        if fits {
+            (self.taken, self.freed) = (taken, self.freed.saturating_add(frees));
+        }
+        fits
+    }
+}
+
 /// The room on all disks on which something is to be written.
 #[derive(Default)]
 pub(super) struct Rooms {
     /// By the number of the disk.
     #[cfg_attr(not(unix), expect(dead_code, reason = "only Unix says it"))]
-    free: BTreeMap<u64, u64>,
+    free: BTreeMap<u64, Room>,
 }
 
 impl Rooms {
-    /// Takes room for a file on the disk where it is to be. `false`: there is not so much.
+    /// Takes room for a file on the disk where it is to be; later files have that of the `old` one. `false`: there is not so much.
     #[cfg(unix)]
-    pub fn take(&mut self, file: &Path, bytes: u64) -> bool {
+    pub fn take(&mut self, file: &Path, bytes: u64, old: Option<&fs::Metadata>) -> bool {
         use std::os::unix::fs::MetadataExt;
         // The folder may be still to be made.
         let above = file.ancestors().skip(1).find_map(|at| Some((at, fs::metadata(at).ok()?.dev())));
         let Some((at, disk)) = above else { return true };
-        let free = self.free.entry(disk).or_insert_with(|| {
-            rustix::fs::statvfs(at).map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize))
+        let room = self.free.entry(disk).or_insert_with(|| {
+            // Some file systems do not know their size, and say 0.
+            let known = rustix::fs::statvfs(at).ok().filter(|disk| disk.f_blocks > 0);
+            let free = known.map_or(u64::MAX, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+            Room { free, taken: 0, freed: 0 }
         });
-        let left = free.checked_sub(bytes.next_multiple_of(BLOCK));
-        *free = left.unwrap_or(*free);
-        left.is_some()
+        room.take(bytes, old.filter(|old| old.nlink() == 1).map_or(0, taken))
     }
 
     /// Elsewhere the first file that finds none says so.
     #[cfg(not(unix))]
-    pub const fn take(&mut self, _: &Path, _: u64) -> bool {
+    pub const fn take(&mut self, _: &Path, _: u64, _: Option<&fs::Metadata>) -> bool {
         true
     }
 }
@@ -117,13 +144,23 @@ mod tests {
         assert!(known.place(&hash(u32::MAX - 1)).is_none(), "small ones are not worth it");
     }
 
+    #[test]
+    fn files_that_are_replaced_make_room_for_later_ones() {
+        const GIB: u64 = 1 << 30;
+        let mut room = Room { free: 2 * GIB, taken: 0, freed: 0 };
+        assert!((0..100).all(|_| room.take(GIB, GIB)));
+        // Both versions are there for a moment.
+        assert!(!room.take(3 * GIB, 3 * GIB));
+        assert!(room.take(GIB, 0) && !room.take(GIB, 0));
+    }
+
     #[cfg(unix)]
     #[test]
     fn what_does_not_fit_leaves_its_room_to_others() {
         let (mut rooms, file) = (Rooms::default(), std::env::temp_dir().join("none/file"));
-        assert!(!rooms.take(&file, u64::MAX / 2));
-        assert!(rooms.take(&file, 1));
+        assert!(!rooms.take(&file, u64::MAX / 2, None));
+        assert!(rooms.take(&file, 1, None));
         let left = rooms.free.clone();
-        assert!(rooms.take(&file, 1) && rooms.free != left);
+        assert!(rooms.take(&file, 1, None) && rooms.free != left);
     }
 }
