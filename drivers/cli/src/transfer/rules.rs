@@ -45,7 +45,9 @@ impl Rules {
         }
         self.found.retain(|(folder, _)| found.source.starts_with(folder));
         let inner = self.found.iter().rev().map(|(_, rules)| rules.matched(found.source, found.is_folder));
-        let decided = inner.chain([self.given.matched(found.path, found.is_folder)]).find(|it| !it.is_none());
+        // As in git, the command line comes first.
+        let given = self.given.matched(found.path, found.is_folder);
+        let decided = [given].into_iter().chain(inner).find(|it| !it.is_none());
         let is_out = decided.is_some_and(|decided| decided.is_ignore());
         if self.reads && found.is_folder && !is_out {
             let mut rules = GitignoreBuilder::new(found.source);
@@ -110,6 +112,9 @@ mod tests {
         assert_eq!(out, [false, false, false, true, true, false, false]);
         let mut rules = Rules::new(&[], false).unwrap();
         assert_eq!(left_out(&mut rules, dir.path(), &paths), [false; 7]);
+        // No such file brings back what the command line leaves out.
+        let mut rules = Rules::new(&["x.o".into()], true).unwrap();
+        assert_eq!(left_out(&mut rules, dir.path(), &paths[..3]), [false, false, true]);
     }
 
     #[test]
