@@ -80,6 +80,8 @@ struct Known {
     /// What would change, or did.
     new: u64,
     replaced: u64,
+    /// The receiver has answered as one.
+    met: bool,
 }
 
 /// All that is shared, to the last link.
@@ -162,6 +164,8 @@ impl Sending<'_> {
                     }
                     match ended {
                         Ok(()) => break peer,
+                        // It takes no offers while it ends, or begins again.
+                        Err(Cut::Nobody(why)) if known.met => Cut::Interrupted(why),
                         Err(cut) => cut,
                     }
                 }
@@ -248,7 +252,9 @@ impl Sending<'_> {
     ) -> Result<(), Cut> {
         let dry_run = self.args.dry_run;
         let offer = |shared: &SharedFolder| Offer::Folder { catalogue: shared.id().to_string(), dry_run };
-        let call = self.offer(peer, &offer(shared)).await?;
+        let call = self.offer(peer, &offer(shared)).await;
+        known.met |= matches!(call, Ok(_) | Err(Cut::Busy));
+        let call = call?;
         // What is shared again is shared until the receiver has it.
         let (mut rest, mut rounds) = (None::<SharedFolder>, 0);
         while let Some(said) = call.next().await? {

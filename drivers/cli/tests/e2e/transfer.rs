@@ -153,6 +153,26 @@ async fn a_sender_waits_for_its_turn() {
     assert_eq!(sender.ended(), Some(4));
 }
 
+/// A receiver takes no offers for a moment when it ends, and when it begins again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sender_waits_for_a_receiver_that_stops_receiving() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let receiver = net_sdk::Mesh::builder().bind("127.0.0.1:0").start().await.expect("a node");
+    let take = |_: Caller, _: Value, items: Items<Value>| async move {
+        items.send(&serde_json::json!({"entry": {"path": "a", "is": "new"}})).await?;
+        items.next().await?;
+        Ok(())
+    };
+    let on = receiver.serve_items("inbox", take).await.expect("a service");
+    let mut sender = Running::start(&["send", text(dir.path()), "--to", &receiver.invite().to_string()]);
+    sender.event("verified");
+    on.drain(std::time::Duration::ZERO).await;
+    // That is longer than it waits for a node that never received anything.
+    for _ in 0..5 {
+        sender.event("interrupted");
+    }
+}
+
 /// A receiver, and its invite.
 fn receiver(into: &Path, more: &[&str]) -> (Running, String) {
     let state = into.with_extension("state");
