@@ -18,6 +18,8 @@ use crate::output::Bar;
 
 /// Bytes of an item.
 const BLOCK: usize = 256 << 10;
+/// Ctrl-C ends what writes the input, too, and that may be noticed first. So long a signal may take, before the input counts as whole.
+const SIGNAL: Duration = Duration::from_millis(200);
 
 /// Sends the standard input to its end, at most `limit` bytes a second. Answers how many bytes it had.
 pub async fn send(call: &ItemsCall<Said, Received>, limit: Option<u64>, bar: &Bar) -> Result<u64, Cut> {
@@ -36,6 +38,7 @@ pub async fn send(call: &ItemsCall<Said, Received>, limit: Option<u64>, bar: &Ba
             sleep(due.saturating_sub(begun.elapsed())).await;
         }
     }
+    sleep(SIGNAL).await;
     call.answer().await?;
     Ok(sent)
 }

@@ -180,22 +180,28 @@ impl Server {
     ) -> Result<Received, String> {
         let folder = self.folder.as_ref().ok_or("only what comes from a standard input is taken here")?;
         let (peers, mut total) = ([items.peer()], Received::default());
-        let (mut next, mut is_first) = (Some(first), true);
+        // Files that are missing as they were changed.
+        let (mut next, mut is_first, mut changed) = (Some(first), true, 0u64);
         while let Some(offer) = next {
             let Offer::Folder { catalogue, dry_run } = offer else { return Err("this was a folder".into()) };
             let id: BlobId = catalogue.parse().map_err(text)?;
             let fetch = self.mesh.fetch_folder(id, &peers, folder);
             let fetch = if self.keep { fetch.keep() } else { fetch };
             let mut fetch = if dry_run { fetch.dry_run() } else { fetch }.begin();
-            let (mut missing, mut again) = (0, 0);
+            let mut missing = 0;
             while let Some(event) = fetch.next().await {
                 let Some(said) = Said::of(event) else { continue };
                 match &said {
                     Said::Bytes(bytes) => total.bytes += bytes,
+                    // They come again, but for those that are gone by now.
+                    Said::Begins { files, .. } => {
+                        total.missing =
+                            total.missing.saturating_sub(std::mem::take(&mut changed).min(*files));
+                    }
                     Said::Entry { is, .. } => {
                         total.entries += u64::from(is_first);
                         missing += u64::from(matches!(is, Is::Missing | Is::Changed));
-                        again += u64::from(*is == Is::Changed);
+                        changed += u64::from(*is == Is::Changed);
                     }
                     _ => {}
                 }
@@ -209,8 +215,6 @@ impl Server {
             items.send(&Said::Settled { missing }).await.map_err(text)?;
             total.missing += missing;
             next = items.next().await.map_err(text)?;
-            // What was changed comes again.
-            total.missing -= if next.is_some() { again } else { 0 };
             is_first = false;
         }
         Ok(total)

@@ -42,19 +42,25 @@ pub async fn run(args: args::Send, config: &Config, output: Output) -> Result<()
         return Err(Failure::usage("what comes from the standard input goes alone, and for real")
             .remedy("put the invite into NET_INVITE, and send files with a command of their own"));
     }
+    if !reads && args.called.is_some() {
+        return Err(Failure::usage("--as names what comes from the standard input; files keep their names")
+            .remedy("`net send - --as NAME < FILE` sends a file under another name"));
+    }
     // A wrong pattern is told before anybody is asked for anything.
     Rules::new(&args.exclude, args.ignore_files)?;
     let door = visit::door(through.as_deref(), &state::of(&args.state, config)?, output).await?;
     let own = Mesh::builder().discover(node.is_some()).send_buffer(SEND_BUFFER);
     let mesh = visit::enter(own, &door, &args.state, config).await?;
-    let patience = Duration::from_secs(args.patience.or(config.patience).unwrap_or(60));
+    let patience = Duration::from_secs(args.patience.or(config.patience).unwrap_or(60).min(u32::MAX.into()));
     let to = (&door.ticket, node.as_deref());
     let progress = output.progress();
     let sending = Sending { mesh: &mesh, to, args: &args, patience, progress: &progress, output };
     let end = End::new();
+    let remedy = if reads { "start again with what writes it" } else { "the same command goes on" };
     let ended = tokio::select! {
+        biased;
+        () = end.asked() => Err(Failure::failed("interrupted").remedy(remedy)),
         ended = async { if reads { sending.pipe().await } else { sending.files().await } } => ended,
-        () = end.asked() => Err(Failure::failed("interrupted").remedy("the same command goes on")),
     };
     progress.clear();
     mesh.shutdown_within(Duration::from_secs(2)).await;

@@ -367,8 +367,9 @@ fn patterns_paths_and_dry_runs_are_as_one_expects() {
     fs::write(&notes, "notes").expect("a file");
     let (_receiver, invite) = receiver(&into, &[]);
     let args = [text(&code), text(&notes), "--exclude", "*.tmp", "--exclude", "target/", "--ignore-files"];
+    let endless = u64::MAX.to_string();
     let all = ["code", "code/.gitignore", "code/main.rs", "notes.txt"];
-    let (exit, told) = send(&invite, &[&args[..], &["--dry-run"]].concat());
+    let (exit, told) = send(&invite, &[&args[..], &["--dry-run", "--patience", &endless]].concat());
     let mut paths = path_of(&told, "verified");
     paths.sort_unstable();
     assert_eq!((exit, paths), (Some(0), all.to_vec()), "{told:?}");
@@ -394,6 +395,8 @@ fn what_comes_from_a_pipe_goes_into_a_file_or_a_pipe() {
     assert_eq!((sent.status.code(), &last(&sent)["bytes"]), (Some(0), &3_000_000.into()), "{sent:?}");
     assert!(fs::read(into.join("backup.tar")).expect("it is there") == content);
     assert_eq!(fs::read_dir(&into).expect("a folder").count(), 1, "nothing is left over");
+    // A file would replace the one of its own name.
+    assert_eq!(send(&invite, &[text(&input), "--as", "other"]).0, Some(2));
     // No name leads out of the folder.
     assert_eq!(pipe(&invite, &["--as", "../x"]).status.code(), Some(4));
 
