@@ -46,6 +46,11 @@ pub async fn run(args: args::Send, config: &Config, output: Output) -> Result<()
         return Err(Failure::usage("--as names what comes from the standard input; files keep their names")
             .remedy("`net send - --as NAME < FILE` sends a file under another name"));
     }
+    // As with scp and rsync. The others would go to the node of last time, and an invite would be shown as a file that is missing.
+    if args.to.is_none() && matches!(&args.paths[..], [_, .., last] if last.symlink_metadata().is_err()) {
+        return Err(Failure::usage("the last path is not there")
+            .remedy("if it is the receiver, write --to before it: `net send PATH --to INVITE`"));
+    }
     // A wrong pattern is told before anybody is asked for anything.
     Rules::new(&args.exclude, args.ignore_files)?;
     let door = visit::door(through.as_deref(), &state::of(&args.state, config)?, output).await?;

@@ -282,6 +282,8 @@ fn an_odd_entry_is_named_and_the_rest_arrives() {
     assert_eq!((code, path_of(&told, "left_out")), (Some(5), vec![text(&none), "/dev/null"]), "{told:?}");
     assert_eq!(fs::read(into.join("good")).expect("it is there"), b"good");
     assert_eq!(send(&invite, &["/dev/null"]).0, Some(1));
+    // An invite without --to is not taken for such a path.
+    assert_eq!(run(&["send", text(&good), &invite]).status.code(), Some(2));
     // A link that leads out is no failure: nobody expects it to be followed.
     fs::remove_dir_all(&from).expect("a folder");
     fs::create_dir(&from).expect("a folder");
