@@ -241,10 +241,19 @@ impl Block {
         if let Some(bytes) = left.and_then(|(large, at)| large.there(at, len).find(is_right)) {
             return Some(bytes.into());
         }
-        let (file, at) = lock(&self.target.known).place(hash)?;
+        let known = lock(&self.target.known).place(hash);
+        let (file, at) = known.or_else(|| self.replaced(&place))?;
         // It may have been changed since, or have no name yet.
         let named = read(&file, at, len).ok().filter(is_right);
         named.or_else(|| self.target.unnamed(&file, at, len).filter(is_right)).map(Bytes::from)
+    }
+
+    /// The same bytes of the file that is replaced, if there is too much to know all chunks: what is so large is mostly changed in place.
+    fn replaced(&self, place: &Range<u64>) -> Option<(Arc<Path>, u64)> {
+        let piece = self.pieces[self.pieces_in(place)].first().filter(|piece| piece.start <= place.start)?;
+        let may_be = self.target.stand(piece.number) == Stand::Other && lock(&self.target.known).is_full();
+        let at = piece.bytes.start + place.start - piece.start;
+        may_be.then(|| (self.target.how.root.join(&piece.entry.path).into(), at))
     }
 
     /// The file that lies here, if other fetches have or left something of it, and where in it.

@@ -23,7 +23,7 @@ impl Known {
     /// Notes a chunk that lies in a file from this place on. One that is `sought` is in an older version of a file that is to be replaced,
     /// and takes the place of any other.
     pub fn add(&mut self, hash: [u8; 32], len: usize, file: &Arc<Path>, at: u64, sought: bool) {
-        let is_full = self.chunks.len() >= MOST && !self.chunks.contains_key(&hash);
+        let is_full = self.is_full() && !self.chunks.contains_key(&hash);
         if len < MIN_CHUNK || is_full && !sought {
             return;
         }
@@ -34,6 +34,11 @@ impl Known {
         if sought {
             *known = (file.clone(), at);
         }
+    }
+
+    /// Whether there may be chunks that are not known.
+    pub fn is_full(&self) -> bool {
+        self.chunks.len() >= MOST
     }
 
     /// Where a chunk lies, or lay.

@@ -4,7 +4,7 @@ use net_proto::codec::Wire;
 use net_proto::exchange::List;
 
 use super::block::{Block, Target};
-use super::compare::{Compare, How, Needed};
+use super::compare::{Compare, How, Needed, Plan};
 use super::pack::Packs;
 use super::records::{Start, files_of};
 use super::*;
@@ -45,6 +45,51 @@ fn planted(name: &str) -> (PathBuf, Store) {
     (dir, store)
 }
 
+/// Fetches a folder of whose blobs all are needed.
+fn fetch(store: &Store, root: &Path, change: impl FnOnce(&mut Plan)) {
+    let how = How { root: root.into(), keeps: false, looks: false };
+    let mut compare = Compare::of(store.catalogue.clone(), how.clone()).unwrap();
+    while compare.step(&mut Vec::new()).unwrap() {}
+    let mut plan = compare.finish();
+    change(&mut plan);
+    let (target, blobs) = Target::of(store.catalogue.clone(), how, plan);
+    let target = Arc::new(target);
+    for (number, blob) in blobs.into_iter().enumerate() {
+        let (mut block, list) = (Block::of(target.clone(), blob), store.read(number, 0, 0, 1 << 20).unwrap());
+        let skip = block.take(vec![(0, list)]).unwrap().skip.unwrap();
+        for item in (1..=skip.count()).filter(|item| !skip.has(*item)) {
+            block.take(vec![(item, store.read(number, item, 0, 1 << 20).unwrap())]).unwrap();
+        }
+    }
+}
+
+#[test]
+fn of_a_file_too_large_to_be_known_only_what_changed_is_sent() {
+    let (dir, from) = fresh("in-place");
+    let (root, mut content) = (dir.join("to"), vec![0; 6_000_000]);
+    let mut state = 1u32;
+    content.fill_with(|| {
+        state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        (state >> 24) as u8
+    });
+    fs::create_dir_all(root.join("from")).unwrap();
+    fs::write(root.join("from/image"), &content).unwrap();
+    content[3_000_000] ^= 1;
+    fs::write(from.join("image"), &content).unwrap();
+    let (_, store) = shared(from);
+    fetch(&store, &root, |plan| {
+        let other = Arc::from(Path::new("other"));
+        plan.known = known::Known::default();
+        for n in 0..known::MOST {
+            let hash = std::array::from_fn(|at| n.to_le_bytes()[at % 4]);
+            plan.known.add(hash, 1 << 20, &other, 0, true);
+        }
+    });
+    assert!(store.given() <= 1 << 20, "{} bytes", store.given());
+    assert!(fs::read(root.join("from/image")).unwrap() == content);
+    fs::remove_dir_all(&dir).unwrap();
+}
+
 /// What is on its way to one file is not fetched for another one, too, though it has no name yet.
 #[test]
 fn equal_files_are_sent_once_whichever_blobs_they_lie_in() {
@@ -55,18 +100,7 @@ fn equal_files_are_sent_once_whichever_blobs_they_lie_in() {
         fs::write(from.join(name), &content).unwrap();
     }
     let (_, store) = shared(from);
-    let how = How { root: root.clone(), keeps: false, looks: false };
-    let mut compare = Compare::of(store.catalogue.clone(), how.clone()).unwrap();
-    while compare.step(&mut Vec::new()).unwrap() {}
-    let (target, blobs) = Target::of(store.catalogue.clone(), how, compare.finish());
-    let target = Arc::new(target);
-    for (number, blob) in blobs.into_iter().enumerate() {
-        let (mut block, list) = (Block::of(target.clone(), blob), store.read(number, 0, 0, 1 << 20).unwrap());
-        let skip = block.take(vec![(0, list)]).unwrap().skip.unwrap();
-        for item in (1..=skip.count()).filter(|item| !skip.has(*item)) {
-            block.take(vec![(item, store.read(number, item, 0, 1 << 20).unwrap())]).unwrap();
-        }
-    }
+    fetch(&store, &root, |_| {});
     assert!(store.given() <= 3_000_000, "{} bytes", store.given());
     for name in ["one", "two"] {
         assert!(fs::read(root.join("from").join(name)).unwrap() == content, "{name} is not the same");
