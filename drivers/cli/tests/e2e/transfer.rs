@@ -235,6 +235,23 @@ fn senders_at_the_same_time_do_not_disturb_each_other() {
 }
 
 #[test]
+fn two_receivers_share_one_folder() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let (from, into, state) = (dir.path().join("from"), dir.path().join("into"), dir.path().join("other"));
+    fs::create_dir(&from).expect("a folder");
+    for n in 0..60 {
+        let len = if n % 20 == 0 { 2_000_000 } else { n * 100 };
+        fs::write(from.join(n.to_string()), noise(len, 5)).expect("a file");
+    }
+    let (_one, first) = receiver(&into, &[]);
+    let mut other = Running::start(&["recv", text(&into), "--dir", text(&state), "--bind", "127.0.0.1:0"]);
+    let second = other.event("ready")["invite"].as_str().expect("an invite").to_string();
+    let senders = [first, second].map(|invite| Running::start(&["send", text(&from), "--to", &invite]));
+    assert_eq!(senders.map(|mut sender| sender.wait()), [Some(0); 2]);
+    assert!(tree(&from) == tree(&into.join("from")), "it is not the same");
+}
+
+#[test]
 fn a_killed_sender_resumes_also_where_two_files_are_equal() {
     let dir = tempfile::tempdir().expect("a folder");
     let (from, into) = (dir.path().join("from"), dir.path().join("into"));
