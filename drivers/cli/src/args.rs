@@ -89,8 +89,15 @@ pub enum Command {
     /// Print this node's id, mesh and grant; creates an identity if there is none
     Id(Id),
     /// Receive files into a folder; prints the invite that a sender needs
+    #[command(after_help = "Example:
+  net recv inbox --bind 0.0.0.0:7411      the sender has to reach this UDP port")]
     Recv(Recv),
     /// Send files and folders; what is there already is not sent again, so the same command resumes
+    #[command(after_help = "Examples, with the invite that `net recv inbox` printed on the other machine:
+  net send photos --to INVITE             creates inbox/photos, or brings it up to date; nothing is removed there
+  tar c photos | net send - --as photos.tar --to INVITE
+
+The exit code is 5 if something that is named in the output did not arrive.")]
     Send(Send),
     /// Run a node of a mesh; prints the invite that others need
     Node(Node),
@@ -236,7 +243,8 @@ pub struct Send {
     pub to: Option<String>,
     #[command(flatten)]
     pub state: State,
-    /// Leave out what matches a pattern as in `.gitignore`, may be repeated: `*.tmp`, `target/`
+    /// Leave out what matches a pattern as in `.gitignore`, may be repeated: `*.tmp`, `target/`. A path begins with the name of what is
+    /// sent: `photos/raw`
     #[arg(long, value_name = "PATTERN")]
     pub exclude: Vec<String>,
     /// Leave out what the files `.gitignore` and `.ignore` in the folders name

@@ -198,6 +198,11 @@ impl Bar {
         self.bar.reset_eta();
     }
 
+    /// From now on it is about something else.
+    pub fn rename(&self, name: &'static str) {
+        self.bar.set_prefix(name);
+    }
+
     /// What has been done.
     pub fn position(&self) -> u64 {
         self.bar.position()

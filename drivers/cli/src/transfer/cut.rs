@@ -58,7 +58,8 @@ impl From<CallError> for Cut {
                 let what = crate::output::printable(&format!("the receiver refused: {why}"));
                 Self::For(Failure::new(Code::Refused, what))
             }
-            Cause::Failed(_) | Cause::Server(_) | Cause::Items(_) | Cause::Shutdown => {
+            Cause::Server(_) => Self::Interrupted(Failure::new(Code::Unreachable, "the receiver broke off")),
+            Cause::Failed(_) | Cause::Items(_) | Cause::Shutdown => {
                 Self::Interrupted(Failure::new(Code::Unreachable, &error))
             }
             _ => Self::For(error.into()),

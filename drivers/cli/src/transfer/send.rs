@@ -91,6 +91,8 @@ struct Known {
     /// What would change, or did.
     new: u64,
     replaced: u64,
+    /// Bytes that were sent of files after they had changed.
+    again: u64,
     /// The receiver has answered as one.
     met: bool,
 }
@@ -266,11 +268,19 @@ impl Sending<'_> {
         let call = self.offer(peer, &offer(shared)).await;
         known.met |= matches!(call, Ok(_) | Err(Cut::Busy));
         let call = call?;
+        // The receiver reads all that it has of it first.
+        bar.rename("comparing");
         // What is shared again is shared until the receiver has it.
         let (mut rest, mut rounds) = (None::<SharedFolder>, 0);
         while let Some(said) = call.next().await? {
+            if matches!(said, Said::Settled { .. }) {
+                known.again += rest.as_ref().map_or(0, SharedFolder::given);
+            }
             match said {
-                Said::Begins { here, .. } if rest.is_none() => bar.begin_at(here),
+                Said::Begins { here, .. } if rest.is_none() => {
+                    bar.rename("sending");
+                    bar.begin_at(here);
+                }
                 Said::Begins { .. } => {}
                 Said::Bytes(bytes) => bar.add(bytes),
                 Said::Entry { path, is, why } => {
@@ -316,7 +326,8 @@ impl Sending<'_> {
         attempts: u32,
         odd: u64,
     ) -> Result<()> {
-        let (stats, contents, sent) = (peer.stats().await.ok(), shared.contents(), shared.given());
+        let (stats, contents, sent) =
+            (peer.stats().await.ok(), shared.contents(), shared.given() + known.again);
         let entries = entries(shared);
         let missing = known.missing.len() as u64;
         let verified = entries.saturating_sub(missing);
