@@ -13,7 +13,7 @@ use net_sdk::{
     Result, Right, pred, rt,
 };
 
-use crate::channels::joined;
+use crate::channels::{joined, knows};
 use crate::common::{identity, soon};
 
 on_every_runtime! {
@@ -35,6 +35,8 @@ on_every_runtime! {
     a_writer_that_may_not_for_a_moment_goes_on
     who_may_not_host_a_service_hears_no_call_for_it
     who_passed_on_what_a_guard_granted_revokes_that
+    what_was_flushed_is_read_after_its_publisher_has_left
+    who_hides_its_channel_loses_its_readers_with_its_right
 }
 
 /// A node of a mesh with the root 1.
@@ -525,5 +527,54 @@ async fn who_passed_on_what_a_guard_granted_revokes_that(_: &str) -> Result<()> 
     b.revoke_grant(&deputy, &passed_on).await?;
     let refused = Err((Cause::NoGrant(No::Revoked, Ran::No), Ran::No));
     assert_eq!(outcome(soon("no", peer.call::<u8>("deploy", &1)).await), refused);
+    Ok(())
+}
+
+/// Its grant went with its association: that is no reason to doubt what it sent.
+async fn what_was_flushed_is_read_after_its_publisher_has_left(_: &str) -> Result<()> {
+    let b = Mesh::builder().root(&identity(1)).bind("127.0.0.1:0").start().await?;
+    let a = joins(&b, 2).start().await?;
+    let plant = a.channel("plant/*").open().await.expect("a free name");
+    knows(&b).await;
+    let mut items = soon("subscribe", b.subscribe("plant/*")).await.expect("admitted");
+    plant.publish_many("plant/7", 1..=3).expect("room");
+    soon("flush", plant.flush()).await.expect("it has them");
+    soon("shutdown", a.shutdown()).await;
+    until("it is not found", async || b.find_nodes(pred!(chan)).is_empty()).await;
+    until("it is away", async || b.may(a.id(), Right::Join, "").await == Ok(Err(No::Missing))).await;
+
+    let mut events = Vec::new();
+    loop {
+        match soon("an item", items.next()).await.expect("the mesh goes on") {
+            Item::Joined { .. } => {}
+            Item::Event(event) => events.push(event.json::<u32>().expect("a number")),
+            other => {
+                assert_eq!(other, Item::Left { publisher: a.id(), channel: "plant/*".into() });
+                break;
+            }
+        }
+    }
+    assert_eq!(events, [1, 2, 3]);
+    Ok(())
+}
+
+/// What it says of itself does not change when it loses the right.
+async fn who_hides_its_channel_loses_its_readers_with_its_right(_: &str) -> Result<()> {
+    let root = identity(1);
+    let b = Mesh::builder().root(&root).bind("127.0.0.1:0").start().await?;
+    let a = joins(&b, 2).start().await?;
+    let plant = a.channel("plant/*").open().await.expect("a free name");
+    knows(&b).await;
+    let mut items = soon("subscribe", b.subscribe("plant/*")).await.expect("admitted");
+    assert_eq!(items.next().await, Some(joined(&a, "plant/*")));
+    a.guard("plant/*", Guard::new([Right::See])).await?;
+    until("it is not found", async || b.find_nodes(pred!(chan)).is_empty()).await;
+    plant.publish("plant/7", &1).expect("room");
+    assert!(matches!(soon("an event", items.next()).await, Some(Item::Event(_))));
+
+    b.guard_all(&root, "plant/*", Guard::new([Right::Host])).await?;
+    plant.publish("plant/7", &2).expect("room");
+    let left = Item::Left { publisher: a.id(), channel: "plant/*".into() };
+    assert_eq!(soon("an item", items.next()).await, Some(left));
     Ok(())
 }

@@ -6,10 +6,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_channel::Receiver;
-use net_proto::authority::Right;
+use net_proto::authority::Grant;
 use net_proto::bus::Position;
 use net_proto::bus::mesh::{BusPlane, Command, EACH, Event, MAX_NAME, Part, Run, Stand, Until, Why};
+use net_proto::codec::Wire;
 use net_proto::identity::EntityId;
+use net_proto::mesh::{self, Ask};
 use serde::{Deserialize, Serialize};
 
 use crate::call::CROSSED;
@@ -182,6 +184,8 @@ pub(super) struct Follower {
     stands: Stands,
     /// The mesh may not know the channel any more.
     news: Receiver<()>,
+    /// By which its publisher joined, as was known last.
+    grant: Option<Grant>,
     reading: Option<Reading>,
     /// Whether it was told that the publisher is here, and why not.
     joined: bool,
@@ -202,6 +206,8 @@ struct Reading {
     /// What was dealt with and not said yet, in bytes.
     dealt: usize,
     admitted: bool,
+    /// The mesh did not know the channel at some time: it may not tell any more if the publisher loses its right.
+    in_doubt: bool,
     /// When it asked for what is new, and how long that may take; `None`: it asked for something else, or has its answer.
     asked: Option<(Instant, Duration)>,
     /// What came too early.
@@ -243,6 +249,7 @@ impl Follower {
             stood,
             stands,
             news,
+            grant: None,
             reading: None,
             joined: false,
             refused: None,
@@ -254,7 +261,7 @@ impl Follower {
     }
 
     /// What happens next; `None` once the mesh does not know the channel any more. Who asks again has dealt with the last part.
-    /// Dropping the future takes nothing.
+    /// The future has to run to its end.
     pub async fn next(&mut self) -> Option<Told> {
         loop {
             if let Some(told) = self.told.pop_front() {
@@ -273,12 +280,12 @@ impl Follower {
                 continue;
             }
             // Whoever sends on and on does not keep the news from it.
-            let Err(event) = rt::first(self.news.recv(), reading.feed.next()).await else {
-                if self.is_barred().await {
-                    self.reading = None;
-                }
-                continue;
-            };
+            let event = rt::first(self.news.recv(), reading.feed.next()).await.err();
+            reading.in_doubt |= event.is_none();
+            if reading.in_doubt && self.is_barred().await {
+                self.reading = None;
+            }
+            let (Some(event), Some(reading)) = (event, &mut self.reading) else { continue };
             match event {
                 Some(Event::Part { part, .. }) if self.stands.is_early(&part) => reading.early.push(part),
                 // It is asked again, for more. The first question stands until then: a publisher that flushes waits for this node.
@@ -333,6 +340,7 @@ impl Follower {
             let pause = rt::sleep_until(&*runtime, runtime.now() + self.pause);
             _ = rt::first(self.news.recv(), pause).await;
         }
+        self.note_grant();
         if !self.is_open() {
             return false;
         }
@@ -392,7 +400,8 @@ impl Follower {
             }
         });
         let ports = self.ports.clone();
-        self.reading = Some(Reading { ports, feed, dealt: 0, admitted: false, asked, early: Vec::new() });
+        let (admitted, in_doubt, early) = (false, false, Vec::new());
+        self.reading = Some(Reading { ports, feed, dealt: 0, admitted, in_doubt, asked, early });
         true
     }
 
@@ -402,9 +411,20 @@ impl Follower {
     }
 
     /// Whether its publisher lost the right to offer it: then nothing more is wanted of it. One that closed it says so itself, behind its
-    /// last event.
-    async fn is_barred(&self) -> bool {
-        !self.is_open() && matches!(self.mesh.may(self.to, Right::Host, &self.channel).await, Ok(Err(_)))
+    /// last event. One that has left shows no grant any more, and what it sent is read all the same.
+    async fn is_barred(&mut self) -> bool {
+        if self.is_open() {
+            return false;
+        }
+        self.note_grant();
+        let joined = self.grant.as_ref().map(Wire::to_vec).unwrap_or_default();
+        let answer = self.mesh.inner.ask_rights(Ask::Host(self.to, String::from(&*self.channel), joined));
+        matches!(answer.await, Ok(mesh::Event::May { answer: Err(_), .. }))
+    }
+
+    /// The mesh forgets it when the publisher leaves.
+    fn note_grant(&mut self) {
+        self.grant = self.mesh.grant_of(self.to).or(self.grant.take());
     }
 
     /// The publisher could not be reached. That is told once.

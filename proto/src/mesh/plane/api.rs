@@ -86,7 +86,7 @@ impl Command {
                 Ask::Show(bytes) | Ask::Guard(_, bytes) | Ask::Joins(_, bytes) | Ask::End(bytes) => {
                     bytes.len()
                 }
-                Ask::Seen(_) | Ask::May(..) | Ask::Offer(..) => 0,
+                Ask::Seen(_) | Ask::May(..) | Ask::Offer(..) | Ask::Host(..) => 0,
             },
             Self::Join { .. } | Self::Here { .. } => 0,
         }
@@ -114,6 +114,9 @@ pub enum Ask {
     /// Go by a [`Grant::void`](crate::authority::Grant::void) of somebody whom this node's own guards name, and tell nobody: its bytes. Answered by
     /// [`Event::May`], with a no if they do not name him.
     End(Vec<u8>),
+    /// Whether a node may host a name, or all names of a pattern, as this one has it now; also if it is not connected any more. The bytes are
+    /// the grant in its `node` statement. Answered by [`Event::May`].
+    Host(EntityId, String, Vec<u8>),
 }
 
 /// Why nothing is said.
