@@ -35,6 +35,7 @@ on_every_runtime! {
     a_writer_that_may_not_for_a_moment_goes_on
     who_may_not_host_a_service_hears_no_call_for_it
     who_passed_on_what_a_guard_granted_revokes_that
+    a_grant_that_is_revoked_while_its_node_is_away_opens_nothing
     what_was_flushed_is_read_after_its_publisher_has_left
     who_hides_its_channel_loses_its_readers_with_its_right
 }
@@ -525,6 +526,28 @@ async fn who_passed_on_what_a_guard_granted_revokes_that(_: &str) -> Result<()> 
     let c = member(5).start().await?;
     until("it is known", async || b.nodes().contains(&c.id())).await;
     b.revoke_grant(&deputy, &passed_on).await?;
+    let refused = Err((Cause::NoGrant(No::Revoked, Ran::No), Ran::No));
+    assert_eq!(outcome(soon("no", peer.call::<u8>("deploy", &1)).await), refused);
+    Ok(())
+}
+
+/// Nobody shows the grant just then, and its server remembers the caller.
+async fn a_grant_that_is_revoked_while_its_node_is_away_opens_nothing(_: &str) -> Result<()> {
+    let (ops, deputy) = (identity(9), identity(5));
+    let b = Mesh::builder().identity(identity(5)).bind("127.0.0.1:0").start().await?;
+    b.guard("deploy", Guard::new([Right::Call]).by(ops.id())).await?;
+    let _on = b.serve("deploy", |_, n: u8| async move { Ok(n + 1) }).await?;
+    let held = ops.grant(deputy.id()).in_mesh(b.mesh_id()).call("deploy").hops(1).issue(rt::unix())?;
+    let passed_on = deputy.grant(identity(2).id()).under(&held).call("deploy").issue(rt::unix())?;
+    let a = Mesh::builder().mesh(b.secret()).discover(false).identity(identity(2)).show(&passed_on);
+    let a = a.bind("127.0.0.1:0").start().await?;
+    let peer = soon("connect", a.connect(b.ticket())).await?;
+    assert_eq!(outcome(soon("answer", peer.call::<u8>("deploy", &1)).await), Ok(2));
+
+    peer.disconnect(7).await;
+    until("it is away", async || b.may(a.id(), Right::Call, "deploy").await == Ok(Err(No::Missing))).await;
+    b.revoke_grant(&deputy, &passed_on).await?;
+    let peer = soon("connect", a.connect(b.ticket())).await?;
     let refused = Err((Cause::NoGrant(No::Revoked, Ran::No), Ran::No));
     assert_eq!(outcome(soon("no", peer.call::<u8>("deploy", &1)).await), refused);
     Ok(())

@@ -394,6 +394,10 @@ impl Serving {
         let caller = self.callers.get_mut(index as usize).and_then(Option::as_mut)?;
         caller.left = false;
         let same = core::mem::replace(&mut caller.peer, peer) == peer;
+        if !same {
+            // His grants went with his association: nobody knew that an answer rests on what was revoked since.
+            caller.passes.clear();
+        }
         let old = caller.way.replace(way);
         if let Some(old) = old {
             self.ways.remove(&old);
