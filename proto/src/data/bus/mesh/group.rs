@@ -348,6 +348,11 @@ impl Groups {
         self.all.get(&id).map_or(&[], |group| &group.names)
     }
 
+    /// Whether a group reads this log.
+    pub fn reads(&self, id: u64, topic: &str) -> bool {
+        self.all.get(&id).is_some_and(|group| group.topic == topic)
+    }
+
     /// How many more events a reader may have that wants `most` at a time.
     pub fn room(&self, id: u64, reader: Reader, most: u32) -> u32 {
         let held = self.all.get(&id).and_then(|group| group.readers.get(&reader));

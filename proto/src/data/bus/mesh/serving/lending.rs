@@ -142,7 +142,9 @@ impl Served {
         (group, event, lent): (u64, u64, u32),
         work: Work,
     ) {
-        let counts = groups.said(now, group, (event, lent, &self.who), work);
+        // It was let in for the log of this way, and no other.
+        let counts =
+            groups.reads(group, &self.topic) && groups.said(now, group, (event, lent, &self.who), work);
         if call != 0 {
             let late = Frame::Refused { call, why: Why::Taken };
             self.out.push_back(if counts { Frame::Done { call } } else { late });

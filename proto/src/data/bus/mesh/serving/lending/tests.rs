@@ -218,3 +218,18 @@ fn a_reader_of_a_group_holds_up_no_flush() {
     serving.flush(3, "jobs").expect("there is such a log");
     assert_eq!(serving.poll_flushed(), Some(3));
 }
+
+/// Rights are asked for the log of a way: who lost them for one may still read another.
+#[test]
+fn nothing_is_said_of_a_job_on_the_way_to_another_log() {
+    let mut serving = keeper(100);
+    serving.host("open".into(), Hosting::default()).expect("a free name");
+    publish(&mut serving, 1..2);
+    assert_eq!(lent(&mut serving, NOW, ONE), [(1, 1)]);
+    serving.closed(ONE);
+    serving.opened_here(THIRD, ME, Role::Read, "open");
+    let done = Frame::Took { call: 7, group: GROUP, event: 1, lent: 1, work: Work::Done };
+    serving.received(NOW, THIRD, Some(done));
+    assert_eq!(serving.poll(NOW, THIRD, PART), Some(Frame::Refused { call: 7, why: Why::Taken }));
+    assert_eq!(lent(&mut serving, NOW, OTHER), [(1, 2)]);
+}
