@@ -17,6 +17,7 @@ on_every_runtime! {
     what_nobody_can_do_is_put_aside
     a_slow_group_hears_what_it_lost
     who_may_not_read_gets_no_jobs
+    a_job_that_workers_leave_untouched_has_not_failed
 }
 
 async fn joins(mesh: &Mesh) -> Jobs {
@@ -177,5 +178,27 @@ async fn who_may_not_read_gets_no_jobs(_: &str) -> Result<()> {
     assert!(matches!(refused, Err(ChannelError::Refused { .. })), "{refused:?}");
     let unnamed = a.subscribe("jobs/*").group("").await;
     assert!(matches!(unnamed, Err(ChannelError::Group(_))), "{unnamed:?}");
+    Ok(())
+}
+
+/// Each is lent the job as soon as it joins. Only those fail that take it, although they leave in the same moment.
+async fn a_job_that_workers_leave_untouched_has_not_failed(_: &str) -> Result<()> {
+    let b = node().await?;
+    let a = member(&b).await?;
+    let channel = b.channel("jobs/*").open().await.expect("a free name");
+    channel.publish("jobs/1", &1).expect("room");
+    knows(&a).await;
+    for worker in [&a, &b] {
+        for _ in 0..8 {
+            drop(joins(worker).await);
+        }
+    }
+    for _ in 0..5 {
+        let mut jobs = joins(&a).await;
+        assert_eq!(number(&next(&mut jobs).await), 1);
+    }
+    let mut dead = channel.dead_letters();
+    let letter = soon("what was put aside", dead.next()).await.expect("the mesh goes on");
+    assert_eq!(&letter.event.bytes[..], b"1");
     Ok(())
 }

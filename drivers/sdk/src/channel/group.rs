@@ -72,7 +72,7 @@ impl IntoFuture for Joining {
 
 /// The jobs of one worker in a group. It follows publishers that come, go, move or restart, and keeps the node running.
 ///
-/// Dropping it ends the supply; jobs that it returned can still be done.
+/// Dropping it ends the supply; jobs that it returned can still be done. Those that it did not return go to others, and have not failed.
 #[must_use]
 pub struct Jobs {
     items: Subscription,

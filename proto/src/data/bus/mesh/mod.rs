@@ -406,6 +406,10 @@ pub struct BusPlane {
     /// What came for the half that keeps events, until it can ask who may do that; and its length, if its sender waits to hear that it
     /// was dealt with.
     arrived: VecDeque<(Way, Option<Frame>, usize)>,
+    /// Ways that were closed behind some of that.
+    over: Vec<Way>,
+    /// Events that nobody here may use any more, by keeper and name.
+    leaving: Vec<(EntityId, String)>,
     /// Messages that were dealt with, and their length.
     dealt: Vec<(Lane, usize)>,
     /// Who wants to know when all who follow a log have what was written, and its name.
@@ -430,6 +434,8 @@ impl BusPlane {
             loose: Loose::default(),
             turn: Turn::default(),
             arrived: VecDeque::new(),
+            over: Vec::new(),
+            leaving: Vec::new(),
             dealt: Vec::new(),
             flushing: Vec::new(),
             locals: 0,
@@ -517,6 +523,19 @@ impl BusPlane {
                 && !waits
             {
                 self.dealt.push((lane, len));
+            }
+        }
+        self.over.drain(..).for_each(|way| self.serving.closed(way));
+    }
+
+    /// Closes ways that nobody uses any more, behind what was sent: a keeper has to hear which jobs were begun, and which were not.
+    fn close_unused(&mut self) {
+        for (to, name) in core::mem::take(&mut self.leaving) {
+            for way in self.client.unused(&to, &name) {
+                match way {
+                    Way::Lane(lane) => _ = self.closing.insert(lane, Why::NoTopic),
+                    Way::Local(_) => self.serving.closed(way),
+                }
             }
         }
     }
@@ -714,7 +733,11 @@ impl Plane for BusPlane {
                     Ended::Refused(_) => Why::NoPlane,
                 };
                 self.blocked.remove(&lane);
-                self.serving.closed(Way::Lane(lane));
+                if self.arrived.iter().any(|(way, ..)| *way == Way::Lane(lane)) {
+                    self.over.push(Way::Lane(lane));
+                } else {
+                    self.serving.closed(Way::Lane(lane));
+                }
                 self.client.closed(Way::Lane(lane), why);
                 self.ended(lane, why);
                 if let Some(reads) = self.loose.refused(lane) {
@@ -794,14 +817,7 @@ impl Plane for BusPlane {
                 self.serving.unask_aside(call);
             }
             Command::Finish { call } => self.client.finish(call),
-            Command::Leave { to, name } => {
-                for way in self.client.unused(&to, &name) {
-                    match way {
-                        Way::Lane(lane) => _ = self.closing.insert(lane, Why::NoTopic),
-                        Way::Local(_) => self.serving.closed(way),
-                    }
-                }
-            }
+            Command::Leave { to, name } => self.leaving.push((to, name)),
         }
     }
 
@@ -820,6 +836,7 @@ impl Plane for BusPlane {
             self.serve(fx);
         }
         self.send(fx);
+        self.close_unused();
         for (call, name) in core::mem::take(&mut self.flushing) {
             if let Err(why) = self.serving.flush(call, &name) {
                 self.client.events.push_back(Event::Refused { call, why });
@@ -859,7 +876,7 @@ impl Plane for BusPlane {
         let lane_free = |way: Way| !matches!(way, Way::Lane(lane) if self.blocked.contains(&lane));
         let out =
             self.client.any_busy(lane_free) || self.serving.any_busy(lane_free) || !self.closing.is_empty();
-        let came = !self.arrived.is_empty() || !self.flushing.is_empty();
+        let came = !self.arrived.is_empty() || !self.flushing.is_empty() || !self.leaving.is_empty();
         let output = (out || came || !self.client.events.is_empty()).then_some((self.now, Reason::Output));
         earlier(output, self.serving.due().map(|at| (at, Reason::Plane)))
     }

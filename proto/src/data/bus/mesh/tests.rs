@@ -232,3 +232,30 @@ fn no_event_lies_at_the_beginning() {
     };
     assert_eq!([0, 1].map(reads), [false, true]);
 }
+
+/// Its last words and the end of its lane come in one turn.
+#[test]
+fn what_a_reader_said_before_it_closed_its_lane_counts() {
+    let (me, peer) = (EntityId([9; 32]), forge::peer(1, 1));
+    let (mut plane, mut line) = (BusPlane::new(me, 1), Line::default());
+    plane.handle(Instant::ZERO, In::Up(peer, entity(peer), Incarnation { epoch: 1, random: 0 }));
+    let (name, hosting) = ("plant".into(), Hosting::default());
+    plane.command(Instant::ZERO, Command::Host { call: 1, name, hosting });
+    plane.command(Instant::ZERO, Command::Aside { call: 2, name: "plant".into(), after: 0 });
+    write(&mut plane, me, 1, 10);
+    let head = [&[VERSION, Role::Read as u8][..], b"plant"].concat();
+    let spec = LaneSpec { kind: KIND, mode: Mode::Reliable, priority: 16, head: &head, control: false };
+    for _ in 0..9 {
+        let lane = line.open(peer, &spec).expect("there is always room");
+        let take = Frame::Take { call: 1, group: "a".into(), events: 1, bytes: 1 << 20, names: Vec::new() };
+        plane.handle(Instant::ZERO, In::Opened(peer, lane, &head));
+        plane.handle(Instant::ZERO, In::Msg(peer, lane, 0, &take.to_vec()));
+        plane.drain(&mut line);
+        plane.handle(Instant::ZERO, In::Msg(peer, lane, 0, &Frame::Cancel { call: 1 }.to_vec()));
+        plane.handle(Instant::ZERO, In::Closed(lane, Ended::ByPeer(Why::NoTopic.code())));
+        plane.drain(&mut line);
+        assert!(!plane.serving.has(Way::Lane(lane)));
+    }
+    let mut told = core::iter::from_fn(|| plane.poll_event());
+    assert!(!told.any(|event| matches!(event, Event::Aside { .. })), "nobody began it");
+}

@@ -64,9 +64,6 @@ impl Asked {
         let (call, reader, base) = (self.call, (way, self.number), store.oldest(SHARD));
         self.turns.clear();
         let Some(member) = self.group.as_mut().filter(|_| self.until == Until::Cancelled) else {
-            if let Some(id) = self.group.as_ref().and_then(|member| member.id) {
-                groups.give_back(id, reader);
-            }
             return Next::Last(Frame::Done { call });
         };
         let id = match member.id {
@@ -124,9 +121,12 @@ impl Asked {
         self.group.as_ref().is_some_and(|member| member.id == Some(group))
     }
 
-    /// It is over.
+    /// It is over. If its reader said so, it has failed at nothing that it did not begin.
     pub(super) fn leave(&self, way: Way, groups: &mut Groups) {
         if let Some(id) = self.group.as_ref().and_then(|member| member.id) {
+            if !self.follows() {
+                groups.give_back(id, (way, self.number));
+            }
             groups.leave(id, (way, self.number));
         }
     }
