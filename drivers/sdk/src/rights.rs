@@ -211,6 +211,15 @@ impl Mesh {
         }
     }
 
+    /// Whether the mesh's root lets a connected node offer something under a name. The mesh names no others, but one could claim to, or have
+    /// lost the right since it was named, and would learn what is meant for that name.
+    pub(crate) async fn lets_host(&self, id: EntityId, name: &str) -> bool {
+        let (root, known) = (EntityId(self.mesh_id().0), &self.inner.known);
+        let is_guarded =
+            || known.read(|known| known.guards_of(root).any(|guard| guard.speaks_for(Right::Host)));
+        id == self.id() || !is_guarded() || !matches!(self.may(id, Right::Host, name).await, Ok(Err(_)))
+    }
+
     /// Has this node answer [`Peer::may`].
     pub(crate) async fn tell_rights(&self) -> Result<()> {
         if self.inner.tells_rights.get().is_some() {

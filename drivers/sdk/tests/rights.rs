@@ -38,6 +38,7 @@ on_every_runtime! {
     a_grant_that_is_revoked_while_its_node_is_away_opens_nothing
     what_was_flushed_is_read_after_its_publisher_has_left
     who_hides_its_channel_loses_its_readers_with_its_right
+    who_may_not_keep_events_any_more_loses_its_writers
 }
 
 /// A node of a mesh with the root 1.
@@ -599,5 +600,24 @@ async fn who_hides_its_channel_loses_its_readers_with_its_right(_: &str) -> Resu
     plant.publish("plant/7", &2).expect("room");
     let left = Item::Left { publisher: a.id(), channel: "plant/*".into() };
     assert_eq!(soon("an item", items.next()).await, Some(left));
+    Ok(())
+}
+
+/// The mesh had named it. What it acknowledges does not count, and goes to the next one.
+async fn who_may_not_keep_events_any_more_loses_its_writers(_: &str) -> Result<()> {
+    let root = identity(1);
+    let b = Mesh::builder().root(&root).bind("127.0.0.1:0").start().await?;
+    let (a, c) = (joins(&b, 2).start().await?, joins(&b, 3).start().await?);
+    let _first = a.host_events("plant", Hosting::default()).await.expect("a free name");
+    let bus = soon("a bus", Net::builder().mesh(&b, "plant", []).build()).await.expect("a bus");
+    bus.emit(&1).expect("room");
+    soon("flush", bus.flush()).await.expect("it is kept");
+
+    b.grant(&root.grant(c.id()).join().host("plant").issue(rt::unix())?).await?;
+    b.guard_all(&root, "plant", Guard::new([Right::Host])).await?;
+    let next = c.host_events("plant", Hosting::default()).await.expect("a free name");
+    bus.emit(&2).expect("room");
+    soon("flush", bus.flush()).await.expect("it is kept");
+    assert_eq!(next.stats().await.map(|stats| stats.events).ok(), Some(1));
     Ok(())
 }

@@ -8,7 +8,6 @@ use std::task::{Context, Poll};
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use net_proto::authority::Right;
 use net_proto::identity::EntityId;
 use net_proto::lane::Gone;
 use net_proto::mesh::index::Found;
@@ -146,7 +145,8 @@ impl Search<'_> {
         let inner = &*self.mesh.inner;
         let ask = &ask;
         let ask = move |server: Server, repeatable| async move {
-            if self.may_serve(server.id).await { ask(server, repeatable).await } else { Err(Cause::NotFound) }
+            let may = self.mesh.lets_host(server.id, self.service).await;
+            if may { ask(server, repeatable).await } else { Err(Cause::NotFound) }
         };
         let mut attempts = Attempts::new(self.service, self.terms, self.until);
         let (mut told, mut others, mut asked) = ((None, Err(Cause::NoServer)), None, Vec::new());
@@ -185,17 +185,6 @@ impl Search<'_> {
             };
             hear(event, &mut attempts, &mut asked, &mut told);
         }
-    }
-
-    /// Whether the mesh's root lets a node serve this. The mesh does not name others, but a connected node could claim to serve
-    /// it, and would learn what is asked.
-    async fn may_serve(&self, id: EntityId) -> bool {
-        let (root, known) = (EntityId(self.mesh.mesh_id().0), &self.mesh.inner.known);
-        let is_guarded =
-            || known.read(|known| known.guards_of(root).any(|guard| guard.speaks_for(Right::Host)));
-        id == self.mesh.id()
-            || !is_guarded()
-            || !matches!(self.mesh.may(id, Right::Host, self.service).await, Ok(Err(_)))
     }
 
     /// Who says that it serves this, the best first.

@@ -22,7 +22,7 @@ use super::awaited::may_come;
 use super::{Result, SdkError};
 use crate::call::CROSSED;
 use crate::port::{Events, Port};
-use crate::{Error, Mesh, Ticket, offers, places, rt};
+use crate::{EntityId, Error, Mesh, Ticket, offers, places, rt};
 
 /// How long a node may take to be reached, and to answer before it is asked whether it is there.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -265,7 +265,11 @@ impl MeshAdapter {
         wait: Duration,
         make: impl Fn(u64) -> Command,
     ) -> Result<Event, AdapterError> {
-        let answer = self.ask_this(host, wait, make).await;
+        let mut answer = self.ask_this(host, wait, make).await;
+        if self.found && answer.is_ok() && !self.mesh.lets_host(host.entity, &self.name).await {
+            let (id, name) = (host.entity, &self.name);
+            answer = Err(AdapterError::Gone(format!("{id} may no longer keep events of the name `{name}`")));
+        }
         if self.found && answer.as_ref().is_err_and(may_come) {
             self.find_next(host);
         }
@@ -513,7 +517,9 @@ impl Adapter for MeshAdapter {
             // Told, as questions are.
             ports.tell(Command::Link { link, to: host.entity, name: self.name.clone() });
             let part = PART.min(self.longest.load(Ordering::Relaxed) as usize);
-            Ok(Box::new(MeshLink { ports, link, part, acks: Mutex::new(next(feed)) }) as Box<dyn Link>)
+            let found = self.found.then(|| (self.mesh.clone(), host.entity, self.name.clone()));
+            let acks = Mutex::new(next(Acks { feed, found }));
+            Ok(Box::new(MeshLink { ports, link, part, acks }) as Box<dyn Link>)
         })
     }
 
@@ -575,13 +581,24 @@ impl Drop for MeshAdapter {
     }
 }
 
-type Acks = Events<BusPlane>;
+/// What a link hears.
+struct Acks {
+    feed: Events<BusPlane>,
+    /// From whom and of which name, if the mesh named that node: its word counts for as long as it may keep them.
+    found: Option<(Mesh, EntityId, String)>,
+}
+
 type NextAck = Pin<Box<dyn Future<Output = (Acks, Option<Event>)> + Send>>;
 
-fn next(feed: Acks) -> NextAck {
+fn next(acks: Acks) -> NextAck {
     Box::pin(async move {
-        let event = feed.next().await;
-        (feed, event)
+        let mut event = acks.feed.next().await;
+        if let (Some(Event::Acked { .. }), Some((mesh, keeper, name))) = (&event, &acks.found)
+            && !mesh.lets_host(*keeper, name).await
+        {
+            event = Some(Event::Broken { link: acks.feed.number(), why: Why::NoTopic });
+        }
+        (acks, event)
     })
 }
 
@@ -631,9 +648,9 @@ impl Link for MeshLink {
 
     fn poll_ack(&mut self, cx: &mut Context<'_>) -> Poll<Result<Ack, AdapterError>> {
         let acks = self.acks.get_mut().unwrap_or_else(PoisonError::into_inner);
-        let Poll::Ready((feed, event)) = acks.as_mut().poll(cx) else { return Poll::Pending };
-        let missed = feed.missed();
-        *acks = next(feed);
+        let Poll::Ready((heard, event)) = acks.as_mut().poll(cx) else { return Poll::Pending };
+        let missed = heard.feed.missed();
+        *acks = next(heard);
         Poll::Ready(match event {
             _ if missed > 0 => Err(AdapterError::Protocol(format!("{missed} acknowledgements too many"))),
             Some(Event::Acked { upto, .. }) => Ok(Ack { upto }),
