@@ -337,7 +337,8 @@ impl MeshBuilder {
 
     /// Starts the node.
     ///
-    /// `Ok`: the sockets are bound, the state directory is locked and its boot epoch durable. It
+    /// `Ok`: the sockets are bound, the state directory is locked and its boot epoch durable, and the
+    /// node goes by the guards and revocations that it kept there, if they can be read. It
     /// does not say that any peer was reached. Dropped half-way, nothing runs; an epoch may be used
     /// up, which does no harm.
     pub async fn start(self) -> Result<Mesh> {
@@ -457,6 +458,7 @@ impl MeshBuilder {
                 .map_err(|e| Error::Observe { path, source: e.into() })?;
             config.ciphers = Arc::new(exporting);
         }
+        let has_dir = storage.is_some();
         let settings = Settings { storage, recorder, qlog };
         let (known, writer) = Shared::new(entity);
         let (relays, grant) = (config.relay, config.grant.clone());
@@ -524,6 +526,10 @@ impl MeshBuilder {
             mesh.show(grant).await?;
         }
         if mesh.mesh_id().root().is_some() {
+            if has_dir {
+                // The answer comes when the node goes by what it kept: nothing is to be offered before.
+                _ = mesh.may(entity, crate::Right::Join, "").await?;
+            }
             revoked::tell(&mesh).await?;
             mesh.tell_rights().await?;
         }

@@ -14,7 +14,7 @@ use net_sdk::{
 };
 
 use crate::channels::{joined, knows};
-use crate::common::{identity, soon};
+use crate::common::{fresh, identity, soon};
 
 on_every_runtime! {
     a_guarded_service_runs_calls_of_those_who_were_granted_it
@@ -39,6 +39,7 @@ on_every_runtime! {
     what_was_flushed_is_read_after_its_publisher_has_left
     who_hides_its_channel_loses_its_readers_with_its_right
     who_may_not_keep_events_any_more_loses_its_writers
+    a_node_that_has_started_goes_by_what_it_kept
 }
 
 /// A node of a mesh with the root 1.
@@ -619,5 +620,18 @@ async fn who_may_not_keep_events_any_more_loses_its_writers(_: &str) -> Result<(
     bus.emit(&2).expect("room");
     soon("flush", bus.flush()).await.expect("it is kept");
     assert_eq!(next.stats().await.map(|stats| stats.events).ok(), Some(1));
+    Ok(())
+}
+
+/// Else what a program offers first would be open to all, and to those who were revoked.
+async fn a_node_that_has_started_goes_by_what_it_kept(on: &str) -> Result<()> {
+    let (root, dir) = (identity(1), fresh(&format!("rights-kept-{on}")));
+    let start = || Mesh::builder().root(&root).bind("127.0.0.1:0").dir(&dir).start();
+    let b = start().await?;
+    b.guard_all(&root, "deploy", Guard::new([Right::Call])).await?;
+    soon("shutdown", b.shutdown()).await;
+    let b = start().await?;
+    assert_eq!(b.guards().len(), 1);
+    soon("shutdown", b.shutdown()).await;
     Ok(())
 }

@@ -75,6 +75,11 @@ impl File {
         self.steps.is_empty() && !self.under_way && self.again <= now
     }
 
+    /// Whether what an earlier life wrote is about to be known: it is not yet, and the disk has not failed.
+    pub(super) const fn is_coming(&self) -> bool {
+        !self.off && !self.read && self.failed == 0
+    }
+
     /// Whether nothing is kept: there is no directory.
     pub(super) const fn is_off(&self) -> bool {
         self.off

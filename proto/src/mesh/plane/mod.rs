@@ -865,6 +865,7 @@ impl Plane for MeshPlane {
         if self.bound.is_some() {
             self.speak(fx, wall);
         }
+        self.proofs.early = self.revoked.as_ref().is_some_and(File::is_coming);
         self.proofs.drain(self.now, wall, fx, &mut self.events);
         self.close(fx);
         self.choose_grant(fx, wall);

@@ -139,6 +139,8 @@ pub(super) struct Proofs {
     /// Who waits until a peer has answered all.
     waits: Vec<(u64, EntityId)>,
     asks: VecDeque<(u64, Ask)>,
+    /// They wait until it is known what was revoked and guarded before this life.
+    pub(super) early: bool,
 }
 
 impl Proofs {
@@ -305,7 +307,9 @@ impl Proofs {
         events: &mut VecDeque<Event>,
     ) {
         self.show_again(now);
-        while let Some((call, ask)) = self.asks.pop_front() {
+        while !self.early
+            && let Some((call, ask)) = self.asks.pop_front()
+        {
             match ask {
                 Ask::Show(grant) => {
                     let shown = Grant::decode_exact(&grant).ok();
@@ -464,7 +468,7 @@ impl Proofs {
     /// Whether there is something to do at once.
     pub(super) fn is_busy(&self) -> bool {
         let answers = !self.stuck && !self.answers.is_empty();
-        let came = !self.came.is_empty() || !self.checked.is_empty() || !self.asks.is_empty();
+        let came = !self.came.is_empty() || !self.checked.is_empty() || !self.early && !self.asks.is_empty();
         answers || came || !self.fresh.is_empty() || !self.closing.is_empty()
     }
 }
