@@ -179,12 +179,10 @@ impl Authority {
         if issuers().count() < 2 || !issuers().any(|id| by(&id)) {
             return false;
         }
-        let counts =
-            |id: &EntityId| self.root.as_ref() == Some(id) || self.rooted.name(id) || self.own.name(id);
         let to = grant.to();
         let asker = Asker { authority: self, now: 0, who: &to, shown: &[] };
         // Whoever counts for one name may have passed on the right to another: that rests on those above him.
-        issuers().filter(counts).any(|end| {
+        issuers().filter(|id| self.decides(id)).any(|end| {
             let chain = asker.chain(grant, &|id| *id == end).unwrap_or_default();
             chain.len() > 1 && chain.iter().any(|(said, _)| by(&said.issuer))
         })

@@ -33,7 +33,7 @@ use crate::statement::{GIVEN, GUARD, Micros, Statement, VOID};
 pub const GRANT: u8 = 4;
 /// For how long a grant holds at most, in seconds: a year. So nobody has to remember for longer what was revoked.
 pub const LONGEST: u32 = 366 * 86_400;
-/// Most revocations of the root that are remembered; the oldest give way.
+/// Most revocations that are remembered of the root, and of each whom a guard names; the oldest give way.
 const MAX_VOIDS: usize = 16 << 10;
 /// Most grants that one node has shown at a time; what was renewed gives way, and then what ends first.
 pub const MAX_SHOWN: usize = 8;
@@ -279,20 +279,25 @@ impl Authority {
 
     fn revoke(&mut self, said: &Statement) {
         let Some(over) = Over::from_key(&said.key) else { return };
-        let (root, slot) = (Some(said.issuer) == self.root, (said.issuer, over));
+        let slot = (said.issuer, over);
         if self.voids.get(&slot).is_some_and(|known| *known >= said.serial) {
             return;
         }
         self.voids.insert(slot, said.serial);
         // No member that has nothing to pass on makes everybody ask again.
-        let guards = || self.rooted.name(&said.issuer) || self.own.name(&said.issuer);
-        let may = || root || guards() || self.is_deputy(said) || self.rests_on(&said.issuer);
+        let decides = self.decides(&said.issuer);
+        let may = || decides || self.is_deputy(said) || self.rests_on(&said.issuer);
         self.turn += u64::from(!planted!(TurnKept) && may());
         let all = || self.voids.iter().filter(|((by, _), _)| *by == said.issuer);
-        if root && self.voids.len() > MAX_VOIDS && all().count() > MAX_VOIDS {
+        if decides && self.voids.len() > MAX_VOIDS && all().count() > MAX_VOIDS {
             let oldest = all().min_by_key(|(_, until)| **until).map(|(slot, _)| *slot);
             oldest.map(|slot| self.voids.remove(&slot));
         }
+    }
+
+    /// Whether somebody's grants may count by themselves: it is the root, or a guard names it.
+    fn decides(&self, who: &EntityId) -> bool {
+        self.root.as_ref() == Some(who) || self.rooted.name(who) || self.own.name(who)
     }
 
     /// Of what somebody tells for a node the grant counts that lets it join for longest.
@@ -305,7 +310,8 @@ impl Authority {
         }
     }
 
-    /// A statement does not hold any more. Who was told a grant by it has to show that. What the root revoked and guards stays.
+    /// A statement does not hold any more. Who was told a grant by it has to show that. What the root guards stays, and what
+    /// it revoked, or somebody whom a guard names: their grants count without them.
     pub fn forget(&mut self, said: &Statement) {
         if said.kind == GIVEN
             && let Ok(grant) = Grant::decode_exact(&said.body)
@@ -316,7 +322,7 @@ impl Authority {
             }
         }
         if said.kind == VOID
-            && Some(said.issuer) != self.root
+            && !self.decides(&said.issuer)
             && let Some(over) = Over::from_key(&said.key)
         {
             self.voids.remove(&(said.issuer, over));

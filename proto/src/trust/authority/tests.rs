@@ -326,6 +326,25 @@ fn a_deputy_revokes_what_it_passed_on_and_nothing_else() {
     assert_eq!(all(&authority), revoked);
 }
 
+/// Its node is gone, and the mesh forgets what it said. Its grants still count, as the guard names it.
+#[test]
+fn what_a_guard_revoked_stays_so_when_its_node_is_forgotten() {
+    let (ops, node) = (who(2), who(3).id());
+    let member = who(1).grant(node).join().issue(at(NOW)).unwrap();
+    let grant = ops.grant(node).in_mesh(mesh()).call("deploy").issue(at(NOW)).unwrap();
+    let guard = Guard::new([Right::Call]).by(ops.id());
+    let (mut own, mut rooted) = (authority(), authority());
+    rooted.hear(NOW, &guard.issue(&who(1), NOW, "deploy").unwrap());
+    own.guard("deploy", guard).unwrap();
+    let said = grant.void(&ops, NOW, Over::Grant(grant.name())).unwrap();
+    for mut authority in [own, rooted] {
+        authority.show(&node, member.clone());
+        authority.hear(NOW, &said);
+        authority.forget(&said);
+        assert_eq!(authority.may(NOW, &node, Right::Call, "deploy", Some(&grant)), Err(No::Revoked));
+    }
+}
+
 /// Whoever keeps an answer hears of it, also where no root is.
 #[test]
 fn who_passed_on_what_a_guard_granted_ends_that() {
