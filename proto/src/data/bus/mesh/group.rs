@@ -315,7 +315,12 @@ impl Groups {
     /// Begins a group, or goes on with it: whoever works on an event has his time again. What gave way meanwhile is lost, and the next reader
     /// hears that.
     fn begin(&mut self, topic: &str, of: [u8; 16], progress: Progress) -> u64 {
-        let Progress { next, group: id, name, open: left } = progress;
+        let Progress { next, group: mut id, name, open: left } = progress;
+        // Where the clock is behind, a life begins right after the last one, among the numbers of that.
+        while self.all.contains_key(&id) {
+            self.came += 1;
+            id = self.came;
+        }
         let (mut open, mut waiting) = (BTreeMap::new(), BTreeSet::new());
         for Left { event, lent, failed, begun, until } in left {
             let until = Instant::from_nanos(until.saturating_mul(MINUTE).saturating_sub(self.began));

@@ -408,3 +408,15 @@ fn what_was_put_aside_can_be_looked_at() {
     assert!(groups.aside("jobs/*", MAX_ASIDE as u64 + 1).is_none());
     assert!(groups.aside("plant", 0).is_none());
 }
+
+/// The machine has no clock that runs while it is off: its lives are 1, 2, 3.
+#[test]
+fn a_new_group_does_not_take_the_number_of_one_that_outlived_the_node() {
+    let (mut groups, who) = (Groups::new().in_life(2), EntityId([1; 32]));
+    let progress = Progress { next: 7, group: 3, name: "old".into(), open: Vec::new() };
+    groups.outlive("jobs", [(mark("old", &[]), progress)].into());
+    let old = groups.join(((Way::Local(1), 0), who), ("jobs", "old", &[]), 1).expect("room");
+    let new = groups.join(((Way::Local(2), 0), who), ("jobs", "new", &[]), 1).expect("room");
+    let next = [old, new].map(|id| groups.turn(id, |_| None));
+    assert_eq!(next, [7, 1].map(|next| Turn::New(next, MAX_OPEN as u32)));
+}
