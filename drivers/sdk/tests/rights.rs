@@ -270,8 +270,7 @@ async fn who_subscribes_may_read_as_soon_as_it_is_granted(_: &str) -> Result<()>
 async fn who_may_not_read_any_more_gets_nothing_more(_: &str) -> Result<()> {
     let root = identity(1);
     let b = Mesh::builder().root(&root).bind("127.0.0.1:0").start().await?;
-    b.guard("plant/*", Guard::new([Right::Read]).by(root.id())).await?;
-    let plant = b.channel("plant/*").open().await.expect("a free name");
+    let plant = b.channel("plant/*").guarded_by(root.id()).open().await.expect("a free name");
     let a = joins(&b, 2).start().await?;
     let read = root.grant(a.id()).read("plant/*").issue(rt::unix()).expect("a grant");
     a.show(&read).await?;

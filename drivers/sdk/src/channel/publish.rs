@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use super::{ChannelError, Result};
 use crate::port::{Events, Port};
-use crate::{Mesh, rt};
+use crate::{Guard, Mesh, Right, rt};
 
 /// Bytes that may wait until the node gets round to them.
 const ROOM: usize = 8 << 20;
@@ -31,7 +31,7 @@ impl Mesh {
     /// Opens a channel on which this node publishes: a name, or all names of a pattern such as `plant/*`, up to 64 bytes.
     pub fn channel(&self, names: impl Into<String>) -> Opening {
         let (mesh, name) = (self.clone(), names.into());
-        Opening { mesh, name, limits: LIMITS, loses: false, durable: false, producer: None }
+        Opening { mesh, name, limits: LIMITS, loses: false, durable: false, guard: None, producer: None }
     }
 }
 
@@ -44,6 +44,7 @@ pub struct Opening {
     limits: Limits,
     loses: bool,
     durable: bool,
+    guard: Option<Guard>,
     /// Who numbers the events, if somebody does.
     producer: Option<ProducerId>,
 }
@@ -80,6 +81,15 @@ impl Opening {
         Self { durable: true, ..self }
     }
 
+    /// Reading takes a grant from this entity, from the first event on. Call it again for others whose grants count.
+    ///
+    /// It is short for [`Mesh::guard`] with [`Right::Read`] before `open`: it replaces this node's guard of the same name or pattern, and stays
+    /// when the channel is closed, or cannot be opened.
+    pub fn guarded_by(mut self, by: EntityId) -> Self {
+        self.guard = Some(self.guard.unwrap_or_else(|| Guard::new([Right::Read])).by(by));
+        self
+    }
+
     /// For [`Channel::publish_numbered`]. Its numbers are of this producer, whatever becomes of the channel.
     pub(crate) fn numbered(self, producer: ProducerId) -> Self {
         Self { producer: Some(producer), ..self }
@@ -102,12 +112,16 @@ impl Opening {
     /// node learns of the guard later); [`ChannelError::Open`] if this node has the channel open already, for a limit of zero, if it is to be durable
     /// and the node has no directory, or if it has more channels than it can announce: open one for a pattern instead.
     pub async fn open(self) -> Result<Channel> {
-        let Self { mesh, name, limits, loses, durable, producer } = self;
+        let Self { mesh, name, limits, loses, durable, guard, producer } = self;
         super::error::check(&name)?;
         if mesh.inner.hidden {
             return Err(ChannelError::Hidden { name });
         }
         may_publish(&mesh, &name).await?;
+        if let Some(guard) = guard {
+            // What is a channel's name can be guarded.
+            mesh.guard(&name, guard).await.map_err(|_| ChannelError::Shutdown)?;
+        }
         let ports = Port::<BusPlane>::new(&mesh.inner.builtin);
         let (writers, readers) = (Access::Only(Vec::new()), Access::Anyone);
         let hosting = Hosting { limits, loses, writers, readers, durable };
