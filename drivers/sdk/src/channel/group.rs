@@ -117,7 +117,9 @@ impl Jobs {
                     let lease = self.items.lease().filter(|lease| !is_silent(lease));
                     self.job = lease.map(|lease| Job { event, lease, mesh, is_over: false });
                 }
-                Item::Lost { from, to, .. } => self.lost += to.minor.saturating_sub(from.minor),
+                Item::Lost { from, to, .. } => {
+                    self.lost = self.lost.saturating_add(to.minor.saturating_sub(from.minor));
+                }
                 _ => {}
             }
         }

@@ -436,7 +436,8 @@ impl Channel {
     /// Waits until every node that subscribes now has received all earlier events, or is gone. A subscriber that reads nothing for a while
     /// delays it. Dropping the future only ends the waiting.
     ///
-    /// `Ok`: the events are in the memory of these nodes. Their programs may not have read them yet. Those of a
+    /// `Ok`: the events are in the memory of these nodes, or [`Item::Lost`](super::Item::Lost) is, for those that were no longer
+    /// [kept](Opening::keep). Their programs may not have read them yet. Those of a
     /// [durable](Opening::durable) channel are on the disk of this node, whether anybody subscribes or not.
     ///
     /// # Errors
