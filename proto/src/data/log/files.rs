@@ -110,8 +110,8 @@ struct File {
     /// So many bytes are there. Behind the last commit they are zeros.
     size: u64,
     is_open: bool,
-    /// It has a durable commit.
-    has_any: bool,
+    /// Its first commit is durable, so it has all marks.
+    has_head: bool,
 }
 
 /// What was asked of the storage.
@@ -359,7 +359,7 @@ impl Files {
         let Some(newest) = found.last().copied() else { return self.opened() };
         (self.log, self.next) = (newest.log, newest.first.max(1));
         for (index, name) in found.into_iter().enumerate() {
-            self.files.push(File { name, size: 0, is_open: false, has_any: true });
+            self.files.push(File { name, size: 0, is_open: false, has_head: true });
             self.ask(What::Open(index), StoreOp::Open { file: name.to_string(), exclusive: false });
         }
     }
@@ -379,9 +379,13 @@ impl Files {
     fn recovered(&mut self, mut recovery: Recovery, bytes: &[u8]) {
         let Some(name) = self.files.get(recovery.index).map(|file| file.name) else { return };
         let is_newest = recovery.index + 1 == self.files.len();
+        let limit = self.files.iter().skip(recovery.index + 1).map(|file| file.name.first).min();
         let source = Source { name: &name, begin: recovery.scan.offset, bytes, is_last: bytes.len() < PAGE };
         loop {
             match recovery.scan.next(&source) {
+                // It failed, and a newer file hides its records. Its marks may speak of them.
+                Step::Found(Found { first, content, .. })
+                    if limit.is_some_and(|limit| first.saturating_add(content.records()) > limit) => {}
                 Step::Found(Found { offset, first, content }) => {
                     if is_newest {
                         self.next = self.next.max(first.saturating_add(content.records()));
@@ -408,10 +412,12 @@ impl Files {
             }
         }
         if let Some(file) = self.files.get_mut(recovery.index) {
-            file.has_any = recovery.scan.end > 0;
+            file.has_head = recovery.has_all;
         }
         if is_newest {
-            (self.used, self.begins) = (recovery.scan.end, recovery.scan.is_torn);
+            // Older files may go only once a newer one has all marks.
+            let is_headless = recovery.scan.end > 0 && !recovery.has_all;
+            (self.used, self.begins) = (recovery.scan.end, recovery.scan.is_torn || is_headless);
             let (offset, data) = recovery.last;
             if !data.is_empty() && !planted!(LogForgotten) {
                 // Its sync may have failed, and forgotten what it was to write: then the next one succeeds without it.
@@ -523,7 +529,7 @@ impl Files {
         if self.begins || self.used >= self.sizes.file {
             let number = self.files.last().map_or(1, |file| file.name.number.saturating_add(1));
             let name = Name { number, first: self.next, log: self.log };
-            self.files.push(File { name, size: 0, is_open: false, has_any: false });
+            self.files.push(File { name, size: 0, is_open: false, has_head: false });
             (self.used, self.begins) = (0, false);
         }
         let (Some(file), Some(commit)) = (self.files.last(), &mut self.commit) else { return };
@@ -591,7 +597,7 @@ impl Files {
         let Some(Commit { content, end, size, hold }) = self.commit.take() else { return };
         (self.used, self.held) = (end, hold);
         if let Some(file) = self.files.last_mut() {
-            (file.size, file.has_any) = (file.size.max(size), true);
+            (file.size, file.has_head) = (file.size.max(size), true);
         }
         (self.is_full, self.is_moving) = (false, false);
         self.is_sealed = content.runs.is_empty();
@@ -633,8 +639,8 @@ impl Files {
         if self.removing.is_some() {
             return;
         }
-        // The newest that has anything stays: it says where the log ends, and has the marks.
-        let Some(newest) = self.files.iter().rposition(|file| file.has_any) else { return };
+        // The newest whose first commit is whole stays: it says where the log ends, and has the marks.
+        let Some(newest) = self.files.iter().rposition(|file| file.has_head) else { return };
         let later = self.files.iter().take(newest + 1).skip(1).map(|file| file.name.first);
         let Some(end) = later.min() else { return };
         let size: u64 = self.files.iter().map(|file| file.size).sum();

@@ -34,6 +34,8 @@ struct Disk {
     failing: u32,
     /// Why no file grows.
     full: Option<StoreError>,
+    /// Commits are small, and most of the zeros behind them are left out: tests spend their time on those.
+    is_sparse: bool,
 }
 
 impl Disk {
@@ -49,7 +51,10 @@ impl Disk {
             StoreOp::Write { file, .. } | StoreOp::Sync { file } if spoilt(&file) => {
                 Err(StoreError::Poisoned)
             }
-            StoreOp::Write { file, offset, data } => {
+            StoreOp::Write { file, offset, mut data } => {
+                if self.is_sparse {
+                    data.truncate(1024);
+                }
                 let held = self.files.get_mut(&file).ok_or(StoreError::NotFound)?;
                 let (begin, end) = (offset as usize, offset as usize + data.len());
                 if let Some(why) = self.full.filter(|_| end > held.now.len()) {
@@ -292,6 +297,98 @@ fn what_is_left_of_a_crash_begins_with_all_that_was_promised() {
                 break;
             }
         }
+    }
+}
+
+/// Works for at most so many operations, on a disk that has trouble in one round. Each commit has a mark with its last position, and
+/// old files go. What was appended is added to `all`; answers how much is promised, and whether it came to its end.
+fn work(disk: &mut Disk, seed: u64, mut left: u32, all: &mut Vec<Vec<u8>>) -> (u64, bool) {
+    let sizes = Sizes { file: 400, all: if seed.is_multiple_of(5) { 1 } else { u64::MAX } };
+    let Some(mut life) = Life::open(disk, sizes, &mut left) else { return (0, false) };
+    all.truncate(life.tail.last() as usize);
+    let mut run = |life: &mut Life, disk: &mut Disk| {
+        while left > 0 && life.step(disk) {
+            left -= 1;
+        }
+        left > 0
+    };
+    for round in 0..8 {
+        match (round == seed % 8, seed / 8 % 4) {
+            (true, 3) => disk.full = Some(StoreError::Full),
+            (true, failing) => disk.failing = failing as u32,
+            _ => {}
+        }
+        all.extend(append(&mut life, 3, seed));
+        assert!(life.files.mark(b"last", &life.tail.last().to_le_bytes()));
+        let mut has_power = run(&mut life, disk);
+        disk.full = None;
+        life.files.retry();
+        if round % 3 == 2 {
+            life.files.seal();
+        }
+        has_power &= run(&mut life, disk);
+        if !has_power || life.files.error().is_some() {
+            return (life.tail.durable(), has_power);
+        }
+    }
+    (life.tail.durable(), true)
+}
+
+/// A program ends at each of its operations, killed or with the power, and the next one soon after its start.
+#[test]
+fn ten_thousand_crashes_lose_nothing_and_leave_marks_with_their_records() {
+    let mut points = 0;
+    for seed in 0u64.. {
+        let picks = [0, u64::MAX, seed.wrapping_mul(0x9e37_79b9_7f4a_7c15)][(seed % 3) as usize];
+        for stop in 1.. {
+            let (mut disk, mut all) = (Disk { is_sparse: true, ..Disk::default() }, Vec::new());
+            let (promised, is_over) = work(&mut disk, seed, stop, &mut all);
+            if seed / 32 % 2 == 0 {
+                disk.crash(picks);
+            } else {
+                // The system has in its memory what was written.
+                (disk.poisoned, disk.failing) = (Vec::new(), 0);
+            }
+            let (later, _) = work(&mut disk, seed + 1, (stop + seed as u32) % 16, &mut all);
+            disk.crash(picks);
+
+            let mut life = Life::whole(&mut disk, SMALL);
+            let (oldest, last) = (life.files.oldest(), life.tail.durable());
+            assert!(last >= promised.max(later), "seed {seed}, after {stop}: the end is missing");
+            let wanted = all[oldest as usize - 1..last as usize].iter().cloned().map(Some);
+            assert!(life.read(&mut disk, oldest).into_iter().eq(wanted), "seed {seed}, after {stop}");
+            let marked = life.files.marked(b"last").and_then(|value| value.try_into().ok());
+            assert_eq!(marked.map_or(0, u64::from_le_bytes), last, "seed {seed}, after {stop}: the mark");
+            if is_over {
+                break;
+            }
+            points += 1;
+        }
+        if points >= 10_000 {
+            break;
+        }
+    }
+}
+
+#[test]
+fn marks_that_only_an_older_file_has_outlive_it() {
+    let mut disk = Disk::default();
+    let mut life = Life::whole(&mut disk, SMALL);
+    assert!(life.files.mark(b"kept", b"x"));
+    while disk.files.len() < 3 {
+        append(&mut life, 1, 0);
+        life.settle(&mut disk);
+    }
+    life.files.seal();
+    life.settle(&mut disk);
+    // The lock is the last, and the newest file before it.
+    disk.files.values_mut().nth(1).expect("a file").now[45] ^= 1;
+    for _ in 0..2 {
+        let mut life = Life::whole(&mut disk, Sizes { file: 1 << 20, all: 1 });
+        assert_eq!(life.files.marked(b"kept"), Some(&b"x"[..]));
+        append(&mut life, 1, 1);
+        life.settle(&mut disk);
+        assert!(life.files.oldest() > 1);
     }
 }
 
