@@ -58,8 +58,8 @@ pub struct LogBuilder {
 }
 
 impl LogBuilder {
-    /// Above this many bytes the oldest records are removed: on disk in files of 64 MiB, so it may take that much more. Unless
-    /// set, a folder keeps everything, and memory 64 MiB. What a [state](crate::fold) needs stays in any case.
+    /// Keeps this many bytes of the newest records. Older ones are removed: on disk in files of 64 MiB, so it may take that much more.
+    /// Unless set, a folder keeps everything, and memory 64 MiB. What a [state](crate::fold) needs stays in any case.
     pub fn keep(mut self, bytes: u64) -> Self {
         self.keep = bytes;
         self

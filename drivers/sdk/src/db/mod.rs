@@ -34,7 +34,7 @@ use crate::log::{Gone, Log};
 pub use memories::{Memories, Memory, MemoryBy};
 pub use tasks::{Status, Task, TaskBy, Tasks};
 
-/// Bytes that the log has at most, beside what no snapshot has yet.
+/// Bytes that the log keeps, also if both snapshots have them.
 const KEEP: u64 = 64 << 20;
 
 /// What the log of a [`NetDb`] has.

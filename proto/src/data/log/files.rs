@@ -24,7 +24,7 @@ const HOLD: &[u8] = b"hold:";
 pub struct Sizes {
     /// Once a file has so many, the next one begins.
     pub file: u64,
-    /// Above this, the oldest files are removed.
+    /// The oldest file is removed once the others have so many.
     pub all: u64,
 }
 
@@ -643,8 +643,8 @@ impl Files {
         let Some(newest) = self.files.iter().rposition(|file| file.has_head) else { return };
         let later = self.files.iter().take(newest + 1).skip(1).map(|file| file.name.first);
         let Some(end) = later.min() else { return };
-        let size: u64 = self.files.iter().map(|file| file.size).sum();
-        if size <= self.sizes.all && end > self.released {
+        let others: u64 = self.files.iter().skip(1).map(|file| file.size).sum();
+        if others < self.sizes.all && end > self.released {
             return;
         }
         // A hold that moved on counts when that is durable, a new one at once.

@@ -646,6 +646,18 @@ fn whole_files_go_when_nobody_holds_them() {
 }
 
 #[test]
+fn a_limit_below_the_size_of_a_file_keeps_as_much_as_it_says() {
+    let mut disk = Disk::default();
+    let mut life = Life::whole(&mut disk, Sizes { file: 1 << 20, all: 300_000 });
+    for _ in 0..30 {
+        life.tail.append(&[[7; 100_000]], None, 9).expect("there is room");
+        life.settle(&mut disk);
+        let kept = life.files.next() - life.files.oldest();
+        assert!(kept >= life.tail.last().min(3) && kept < 15, "{kept} of {}", life.tail.last());
+    }
+}
+
+#[test]
 fn what_is_released_goes_however_small_the_log_is() {
     let mut disk = Disk::default();
     let mut life = Life::whole(&mut disk, SMALL);
