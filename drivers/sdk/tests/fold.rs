@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 on_every_runtime! {
     a_writer_reads_its_own_record
     bad_records_are_told_and_in_nobodys_way
+    a_refusal_that_is_forgotten_is_no_success
     a_panic_costs_one_record
     many_panics_cost_little_each
     one_name_is_one_state
@@ -119,6 +120,33 @@ async fn bad_records_are_told_and_in_nobodys_way(_: &str) -> Result<()> {
     let why = soon("the foreign one", sum.after(foreign)).await.unwrap_err();
     assert!(matches!(why, FoldError::Skipped { .. }), "{why}");
     Ok(())
+}
+
+async fn a_refusal_that_is_forgotten_is_no_success(_: &str) -> Result<()> {
+    let sum = Log::memory().open().await?.fold::<Sum>().await?;
+    for _ in 0..1_025 {
+        sum.append(&Change::Refuse)?;
+        sum.append(&Change::Add(1))?;
+    }
+    assert_eq!(soon("the last", sum.after(2_050)).await?.sum, 1_025);
+    assert_eq!(sum.after(1).await.err(), Some(FoldError::Forgotten { position: 1 }));
+    assert!(sum.after(4).await.is_ok() && sum.read().await.is_ok());
+    Ok(())
+}
+
+#[test]
+#[ignore = "it takes some seconds"]
+fn one_refused_record_among_a_million_keeps_nobody_waiting() -> Result<()> {
+    smol::block_on(rt::enter(crate::common::smol_runtime(), async {
+        let sum = Log::memory().open().await?.fold::<Sum>().await?;
+        for position in 1..=1_000_000 {
+            sum.append(if position == 1_000 { &Change::Refuse } else { &Change::Add(1) })?;
+        }
+        for position in 1..=1_000_000 {
+            assert_eq!(sum.after(position).await.is_ok(), position != 1_000, "{position}");
+        }
+        Ok(())
+    }))
 }
 
 async fn a_panic_costs_one_record(on: &str) -> Result<()> {

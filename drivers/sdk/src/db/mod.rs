@@ -259,7 +259,12 @@ impl NetDb {
     /// Writes a change, and waits until it is durable and can be seen; its position.
     async fn write(&self, change: Change) -> Result<u64, FoldError> {
         let position = self.fold.append(&change)?.await?;
-        self.fold.after(position).await?;
-        Ok(position)
+        let is_new = matches!(change, Change::TaskCreated { .. } | Change::MemoryStored { .. });
+        match self.fold.after(position).await {
+            Ok(_) => Ok(position),
+            // Those are never refused.
+            Err(FoldError::Forgotten { .. }) if is_new => Ok(position),
+            Err(why) => Err(why),
+        }
     }
 }

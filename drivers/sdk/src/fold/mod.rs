@@ -162,6 +162,14 @@ pub enum FoldError {
         /// Why.
         why: String,
     },
+    /// The record had its turn, but it is no longer known whether it was applied or skipped.
+    #[error(
+        "nobody knows any more whether record {position} was skipped, as 1,024 later ones were: look at the state with `read`"
+    )]
+    Forgotten {
+        /// Its position.
+        position: u64,
+    },
     /// Nothing was appended there yet.
     #[error("the log has no record {position} yet: wait for positions of your receipts")]
     NotYet {
@@ -355,7 +363,8 @@ impl<F: Fold> Folded<F> {
     }
 
     /// The state once it has the record at this position: your own, if you wait for its receipt first. Fails with [`FoldError::Skipped`] if
-    /// the record cannot be applied. Dropping the future has no effect.
+    /// the record cannot be applied, and with [`FoldError::Forgotten`] if it is older than all of 1,024 [skipped](State::skipped) ranges.
+    /// Dropping the future has no effect.
     pub async fn after(&self, position: u64) -> Result<State<F>, FoldError> {
         let shared = &self.handle.shared;
         if position > shared.log.last() {
@@ -370,6 +379,7 @@ impl<F: Fold> Folded<F> {
                     Outcome::Coming => {}
                     Outcome::Applied => return Ok(State { held, part: whole }),
                     Outcome::Skipped(why) => return Err(FoldError::Skipped { position, why }),
+                    Outcome::Forgotten => return Err(FoldError::Forgotten { position }),
                 }
             }
             if let Some(end) = end {

@@ -29,6 +29,8 @@ pub enum Outcome {
     Applied,
     /// The state does not have it, and never will: this is why.
     Skipped(String),
+    /// It had its turn, and so many were skipped since that nobody knows what came of it.
+    Forgotten,
 }
 
 /// How far a state goes. Every record up to there was either applied or skipped, so no record can keep later ones waiting.
@@ -79,7 +81,7 @@ impl Progress {
         self.skipped.iter()
     }
 
-    /// What became of the record at this position. One that was skipped so long ago that this is forgotten counts as applied.
+    /// What became of the record at this position.
     pub fn outcome(&self, position: u64) -> Outcome {
         if position > self.through.saturating_add(planted!(FoldEarly).into()) {
             return Outcome::Coming;
@@ -87,6 +89,7 @@ impl Progress {
         let index = self.skipped.partition_point(|skipped| skipped.positions.end <= position);
         match self.skipped.get(index) {
             Some(skipped) if skipped.positions.start <= position => Outcome::Skipped(skipped.why.clone()),
+            _ if index == 0 && position > 0 && self.skipped.len() == MAX_SKIPPED => Outcome::Forgotten,
             _ => Outcome::Applied,
         }
     }

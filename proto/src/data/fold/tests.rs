@@ -50,7 +50,7 @@ fn a_million_bad_records_are_no_burden() {
     assert_eq!(progress.skipped().count(), MAX_SKIPPED);
     assert!(progress.skipped().all(|skipped| skipped.why.len() <= MAX_WHY));
     assert!(matches!(progress.outcome(1_003_000), Outcome::Skipped(_)));
-    assert_eq!(progress.outcome(5), Outcome::Applied, "forgotten");
+    assert_eq!([0, 5].map(|position| progress.outcome(position)), [Outcome::Applied, Outcome::Forgotten]);
 }
 
 #[test]
