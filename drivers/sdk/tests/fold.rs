@@ -22,6 +22,7 @@ on_every_runtime! {
     a_log_in_memory_has_what_a_state_needs
     a_state_goes_on_from_its_snapshot
     damaged_snapshots_cost_no_data
+    a_state_that_cannot_be_read_again_gets_no_snapshot
     another_version_is_migrated_or_computed_anew
     who_keeps_a_state_holds_up_nobody
     a_watcher_misses_no_last_answer
@@ -265,6 +266,35 @@ async fn damaged_snapshots_cost_no_data(on: &str) -> Result<()> {
         let found = live::<Sum>(&folder, 0).await?;
         assert!(found.sum == 30 && found.added.iter().copied().eq(1..=30), "{files:?}: {found:?}");
     }
+    std::fs::remove_dir_all(&folder).unwrap();
+    Ok(())
+}
+
+/// Postcard writes it, and cannot read it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Json(serde_json::Value);
+
+impl Fold for Json {
+    type Record = Change;
+    const NAME: &'static str = "json";
+    const VERSION: u8 = 1;
+
+    fn apply(&mut self, position: u64, _: Duration, _: Change) -> Result<(), String> {
+        self.0 = position.into();
+        Ok(())
+    }
+}
+
+async fn a_state_that_cannot_be_read_again_gets_no_snapshot(on: &str) -> Result<()> {
+    let [folder, copy] = ["from", "to"].map(|name| fresh(&format!("fold-json-{name}-{on}")));
+    let log = soon("open", Log::folder(&folder).open()).await?;
+    let json = soon("fold", log.fold::<Json>()).await?;
+    json.after(json.append(&Change::Add(1))?.await?).await?;
+    let why = soon("save", json.save(&copy)).await.unwrap_err();
+    assert!(why.to_string().contains("could not be read again"), "{why}");
+    soon("close", json.close()).await;
+    soon("close", log.close()).await;
+    assert!(!copy.exists() && !folder.join("fold-json/0").exists());
     std::fs::remove_dir_all(&folder).unwrap();
     Ok(())
 }

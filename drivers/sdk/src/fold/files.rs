@@ -41,13 +41,24 @@ fn open(file: &str, exclusive: bool) -> StoreOp {
 pub(super) async fn encode<F: Fold>(
     held: RwLockReadGuardArc<Held<F>>,
     log: u64,
-) -> Result<Vec<u8>, FoldError> {
+) -> Result<Snapshot, FoldError> {
     let encoded = rt::blocking(move || {
         let state = value_record(F::VERSION, &held.state)?;
-        Ok::<_, LogError>(Snapshot { log, progress: held.progress.clone(), state }.to_vec())
+        Ok::<_, LogError>(Snapshot { log, progress: held.progress.clone(), state })
     });
-    let panicked = |_| LogError::Value { position: 0, why: "its code panicked".into() };
-    Ok(encoded.await.map_err(panicked)??)
+    Ok(encoded.await.map_err(|rt::Gone| unfit("its code panicked"))??)
+}
+
+/// The bytes of a snapshot whose state can be read again. Postcard writes some types that it cannot read, and the log removes
+/// what a snapshot has.
+pub(super) async fn checked<F: Fold>(snapshot: Snapshot) -> Result<Vec<u8>, FoldError> {
+    let bytes = rt::blocking(move || Old(&snapshot.state).read::<F>().is_some().then(|| snapshot.to_vec()));
+    let why = "the state could not be read again; use no `flatten`, `untagged`, `tag`, `skip_serializing_if` or `serde_json::Value` in it";
+    Ok(bytes.await.ok().flatten().ok_or_else(|| unfit(why))?)
+}
+
+fn unfit(why: &str) -> LogError {
+    LogError::Value { position: 0, why: why.into() }
 }
 
 /// Writes a snapshot to one of the two files. `Ok`: it is durable.

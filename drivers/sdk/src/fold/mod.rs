@@ -79,7 +79,9 @@ const RECORD: u8 = 1;
 
 /// A state that is computed from the records of a log.
 ///
-/// `Default` is the state before the first record. Serde writes it into snapshots, so that not every start begins there.
+/// `Default` is the state before the first record. Serde writes it into snapshots, so that not every start begins there. They are in postcard,
+/// which cannot read `flatten`, `untagged`, `tag`, `skip_serializing_if` or `serde_json::Value`. A state with one of those gets no
+/// snapshots, its log keeps every record, and [`Folded::save`] fails.
 pub trait Fold: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// What the log has, usually an `enum` of all changes. The log keeps them for a long time: only add variants, and only at the end.
     type Record: Serialize + DeserializeOwned;
@@ -424,7 +426,7 @@ impl<F: Fold> Folded<F> {
         let held = self.read().await?.held;
         let number = runtime.entropy().first_chunk().copied().map_or(0, u64::from_le_bytes);
         let next = held.progress.through() + 1;
-        let snapshot = files::encode(held, number).await?;
+        let snapshot = files::checked::<F>(files::encode(held, number).await?).await?;
         files::found(&*runtime, &folder, F::NAME, (number, next), snapshot).await?;
         Ok(next)
     }

@@ -314,9 +314,11 @@ impl<F: Fold> Task<F> {
             Ok(snapshot) => snapshot,
             Err(why) => return tracing::warn!(fold = F::NAME, %why, "there is no new snapshot"),
         };
-        self.pace = Pace::after(snapshot.len() as u64);
+        self.pace = Pace::after(snapshot.state.len() as u64);
         let (slot, runtime) = (self.slots.begin(), self.runtime.clone());
-        let written = rt::spawn(async move { files::write(&*runtime, &folder, slot, snapshot).await });
+        let written = rt::spawn(async move {
+            files::write(&*runtime, &folder, slot, files::checked::<F>(snapshot).await?).await
+        });
         self.saving = Some(Saving { slot, through, written });
     }
 
