@@ -22,6 +22,7 @@ on_every_runtime! {
     a_log_in_memory_has_what_a_state_needs
     a_state_goes_on_from_its_snapshot
     damaged_snapshots_cost_no_data
+    a_log_that_ends_before_its_snapshot_is_told
     a_state_that_cannot_be_read_again_gets_no_snapshot
     another_version_is_migrated_or_computed_anew
     who_keeps_a_state_holds_up_nobody
@@ -266,6 +267,24 @@ async fn damaged_snapshots_cost_no_data(on: &str) -> Result<()> {
         let found = live::<Sum>(&folder, 0).await?;
         assert!(found.sum == 30 && found.added.iter().copied().eq(1..=30), "{files:?}: {found:?}");
     }
+    std::fs::remove_dir_all(&folder).unwrap();
+    Ok(())
+}
+
+async fn a_log_that_ends_before_its_snapshot_is_told(on: &str) -> Result<()> {
+    let folder = fresh(&format!("fold-end-{on}"));
+    live::<Sum>(&folder, 3).await?;
+    let mut files = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
+    let file = files.find(|path| path.is_file() && !path.ends_with("lock")).expect("a file with records");
+    let older = std::fs::read(&file).unwrap();
+    live::<Sum>(&folder, 3).await?;
+    std::fs::write(&file, older).unwrap();
+    let log = soon("open", Log::folder(&folder).open()).await?;
+    let why = soon("fold", log.fold::<Sum>()).await.unwrap_err();
+    assert!(why.to_string().contains("`1` goes up to record 6, but the log ends at 3"), "{why}");
+    soon("close", log.close()).await;
+    std::fs::remove_file(folder.join("fold-sum/1")).unwrap();
+    assert_eq!(live::<Sum>(&folder, 0).await?.sum, 3);
     std::fs::remove_dir_all(&folder).unwrap();
     Ok(())
 }

@@ -60,7 +60,7 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
     let bar = progress.bytes("reading", log.bytes());
     let mut reader = Reader::new(folder, None, false);
     let (mut records, mut lost, mut damage) = (0, 0, Vec::new());
-    loop {
+    let torn = loop {
         let found = reader.look()?;
         if let Some((file, offset)) = reader.place() {
             let before = log.files.iter().take_while(|(other, _)| *other < file);
@@ -78,10 +78,19 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
             }
         }
         if found.is_end {
-            break;
+            break found.is_torn.then_some(found.file);
         }
-    }
+    };
     progress.clear();
+    if let Some(file) = torn {
+        let last = reader.at().saturating_sub(1);
+        output.emit(&json!({"event": "torn", "file": file, "last": last}));
+        output.say(format!(
+            "{} has unreadable bytes behind record {last}, where the log ends. That is normal while it is written, and after a crash. \
+             If it was closed, the disk has damaged its end, and later records may be lost.",
+            folder.join(file).display()
+        ));
+    }
     for (file, positions) in &damage {
         let range = (!positions.is_empty()).then(|| (positions.start, positions.end - 1));
         output.emit(&json!({
@@ -103,7 +112,8 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
     let files = damage.iter().map(|(file, _)| file).collect::<BTreeSet<_>>().len();
     let what = format!("{} damaged, and {} lost", several(files as u64, "file"), several(lost, "record"));
     Err(Failure::new(Code::NotVerified, what).remedy(
-        "a backup brings the records back: copy the file, and any that is missing after it, to the same names while no program \
-         has the log open. Without one leave everything as it is: readers skip what is lost",
+        "a backup brings the records back if it was made after the last record of that file; an older one takes the later records \
+         away. While no program has the log open, move the file to another folder, and copy it, and any that is missing after it, \
+         from the backup. Without one leave everything as it is: readers skip what is lost",
     ))
 }

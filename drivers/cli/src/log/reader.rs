@@ -38,6 +38,11 @@ impl Reader {
         self.inspector.handle(result).map_err(|why| unusable(&self.folder, &why))
     }
 
+    /// Position of the next record.
+    pub fn at(&self) -> u64 {
+        self.inspector.at().unwrap_or(1)
+    }
+
     /// The file that is read next, and from which byte on.
     pub fn place(&self) -> Option<(String, u64)> {
         match self.inspector.ask() {

@@ -107,6 +107,15 @@ fn a_damaged_file_is_named_with_what_is_lost() {
     let now = fs::read(&file).expect("a file");
     fs::write(&file, [&whole[..at + 3], &now[at + 3..]].concat()).expect("a file");
     assert_eq!(run(&["log", "export", folder]).stdout, b"one\ntwo\nthree\nfour\n");
+
+    // Everything from the last record on is unreadable.
+    let mut torn = fs::read(&file).expect("a file");
+    let at = torn.windows(4).position(|bytes| bytes == b"four").expect("the record");
+    torn[at..].fill(0x55);
+    fs::write(&file, torn).expect("a file");
+    let verified = run(&["log", "verify", folder, "--json"]);
+    let end = crate::common::told(&verified).remove(0);
+    assert!(verified.status.success() && end["event"] == "torn" && end["last"] == 3, "{verified:?}");
 }
 
 #[test]

@@ -126,15 +126,23 @@ pub(super) async fn load<F: Fold>(
     let size = files[0].len().max(files[1].len());
     let (number, last) = (log.inner().number(), log.last());
     // If the code that reads a state panics, it is computed from the log.
-    Ok((rt::blocking(move || newest(files, number, last)).await.unwrap_or_default(), size))
+    let loaded = rt::blocking(move || newest(files, number, last)).await;
+    Ok((loaded.unwrap_or_else(|rt::Gone| Ok(Loaded::default())).map_err(|why| wrong(folder, why))?, size))
 }
 
-fn newest<F: Fold>(files: [Vec<u8>; 2], log: u64, last: u64) -> Loaded<F> {
-    let found = files.map(|bytes| {
-        let snapshot = Snapshot::decode_exact(&bytes).ok();
-        snapshot.filter(|snapshot| snapshot.belongs(log, last))
-    });
+/// `Err`: why nobody may go on from here.
+fn newest<F: Fold>(files: [Vec<u8>; 2], log: u64, last: u64) -> Result<Loaded<F>, String> {
+    let found = files.map(|bytes| Snapshot::decode_exact(&bytes).ok().filter(|snapshot| snapshot.log == log));
     let through = found.each_ref().map(|found| Some(found.as_ref()?.progress.through()));
+    // It may be all that is left of confirmed records. And once the log had others at their positions, it would count for those.
+    if let Some(slot) = found.iter().position(|found| found.as_ref().is_some_and(|it| !it.belongs(log, last)))
+    {
+        return Err(format!(
+            "the file `{slot}` goes up to record {}, but the log ends at {last}: its end is damaged, or an older copy was put back. \
+             Restore the log's folder as a whole, or move that file away to go on without those records",
+            through[slot].unwrap_or_default()
+        ));
+    }
     let (mut counts, mut newest) = ([None, None], None);
     let newest_first = if through[0] > through[1] { [0, 1] } else { [1, 0] };
     for slot in newest_first {
@@ -150,7 +158,7 @@ fn newest<F: Fold>(files: [Vec<u8>; 2], log: u64, last: u64) -> Loaded<F> {
             counts[slot] = through[slot];
         }
     }
-    (Slots::new(counts), newest)
+    Ok((Slots::new(counts), newest))
 }
 
 fn revive<F: Fold>(state: &[u8]) -> Option<F> {

@@ -21,6 +21,8 @@ pub struct Finding {
     pub parts: Vec<Part>,
     /// Nothing more is there now. Whoever asks again reads what was written since.
     pub is_end: bool,
+    /// At the end: bytes follow that are no commit. One is being written, a crash tore it, or the disk has damaged the end.
+    pub is_torn: bool,
 }
 
 /// Reads a log that others may have open. A machine: carry out what it [asks](Self::ask), and [hand it](Self::handle) the result.
@@ -160,6 +162,7 @@ impl Inspector {
                 Step::Newer => return Err(FilesError::Newer(name.to_string())),
             }
         };
+        let (is_end, is_torn) = (is_over && is_newest, reading.scan.is_torn);
         if is_over {
             reading.scan = Scan::from(reading.scan.end);
             match last {
@@ -173,6 +176,6 @@ impl Inspector {
             self.is_listed = !is_newest;
         }
         (self.at, self.place, self.missing) = (Some(reading.at), Some((name, reading.scan)), None);
-        Ok(Finding { file: name.to_string(), parts, is_end: is_over && is_newest })
+        Ok(Finding { file: name.to_string(), parts, is_end, is_torn: is_end && is_torn })
     }
 }
