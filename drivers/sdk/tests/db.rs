@@ -15,6 +15,7 @@ on_every_runtime! {
     memories_do_what_they_say
     who_watches_tasks_is_not_asked_about_memories
     everything_is_there_again
+    another_log_is_no_database
 }
 
 async fn tasks_do_what_they_say(_: &str) -> Result<()> {
@@ -125,7 +126,8 @@ async fn everything_is_there_again(on: &str) -> Result<()> {
     let mistyped = fresh(&format!("netdb-nothing-{on}"));
     let nothing = soon("restore", NetDb::restore(&mistyped, &restored)).await.unwrap_err();
     assert!(matches!(nothing, FoldError::Snapshot { .. }), "{nothing}");
-    std::fs::remove_dir_all(saved.join("fold-netdb")).unwrap();
+    std::fs::remove_file(saved.join("fold-netdb/0")).unwrap();
+    _ = std::fs::remove_file(saved.join("fold-netdb/1"));
     for _ in 0..2 {
         // Whoever mends it can open it at once.
         let gap = soon("a gap", NetDb::open(&saved)).await.unwrap_err();
@@ -134,5 +136,18 @@ async fn everything_is_there_again(on: &str) -> Result<()> {
     for folder in [folder, saved, mistyped] {
         std::fs::remove_dir_all(folder).unwrap();
     }
+    Ok(())
+}
+
+async fn another_log_is_no_database(on: &str) -> Result<()> {
+    let folder = fresh(&format!("netdb-foreign-{on}"));
+    let log = soon("open", net_sdk::Log::folder(&folder).open()).await?;
+    log.append("an order")?.await?;
+    soon("close", log.close()).await;
+    for _ in 0..2 {
+        let why = soon("open", NetDb::open(&folder)).await.unwrap_err();
+        assert!(matches!(why, FoldError::NoDatabase { .. }), "{why}");
+    }
+    std::fs::remove_dir_all(folder).unwrap();
     Ok(())
 }

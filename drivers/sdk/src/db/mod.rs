@@ -28,8 +28,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::fold::{Fold, FoldError, Folded, State, Table};
-use crate::log::{Gone, Log};
+use crate::fold::{Fold, FoldError, Folded, State, Table, is_foreign};
+use crate::log::{Gone, Log, LogError};
+use crate::rt;
 
 pub use memories::{Memories, Memory, MemoryBy};
 pub use tasks::{Status, Task, TaskBy, Tasks};
@@ -181,8 +182,13 @@ pub struct NetDb {
 
 impl NetDb {
     /// Opens the database in a folder, and makes both if there is none. `Ok`: everything that was confirmed is there. One handle at a time may
-    /// have it open.
+    /// have it open. A folder with another log is refused.
     pub async fn open(folder: impl Into<PathBuf>) -> Result<Self, FoldError> {
+        let (folder, runtime) = (folder.into(), rt::current().ok_or(LogError::NoRuntime)?);
+        // Its old records would be removed.
+        if is_foreign(&*runtime, &folder, Models::NAME).await? {
+            return Err(FoldError::NoDatabase { folder: folder.display().to_string() });
+        }
         Self::of(Log::folder(folder).keep(KEEP).open().await?).await
     }
 
@@ -208,8 +214,8 @@ impl NetDb {
         }
     }
 
-    /// Opens a new database in `folder` with what [`Self::save`] wrote to `saved`, or with all that another closed database has. That one stays as
-    /// it is. Fails if it never had anything, as one that does not exist.
+    /// Opens a new database in `folder` with what [`Self::save`] wrote to `saved`, or with all that another closed database has. That one keeps what
+    /// it has, but is opened, so its folder has to be writable. Fails if it never had anything, as one that does not exist.
     pub async fn restore(saved: impl Into<PathBuf>, folder: impl Into<PathBuf>) -> Result<Self, FoldError> {
         let (saved, folder): (PathBuf, PathBuf) = (saved.into(), folder.into());
         let old = Self::open(&saved).await?;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use async_lock::RwLockReadGuardArc;
 use net_proto::codec::Wire;
 use net_proto::fold::{Progress, Slots, Snapshot};
-use net_proto::log::beginning;
+use net_proto::log::{Inspector, beginning};
 use net_proto::storage::{Storage, StoreOp, Stored};
 use net_shell::log::value_record;
 use net_shell::runtime::Runtime;
@@ -93,6 +93,8 @@ async fn write_to(storage: &mut dyn Storage, slot: usize, snapshot: Vec<u8>) -> 
 /// What the two files have; nothing if there is no such file.
 async fn read(storage: &mut dyn Storage) -> Result<[Vec<u8>; 2], StateError> {
     let mut files = Files::new(storage);
+    // From now on the folder shows that the log has this fold.
+    files.run(LOCK, open(LOCK, false)).await?;
     let names = files.run(LOCK, StoreOp::List).await?;
     let mut found = [Vec::new(), Vec::new()];
     for (slot, bytes) in found.iter_mut().enumerate() {
@@ -109,6 +111,21 @@ async fn read(storage: &mut dyn Storage) -> Result<[Vec<u8>; 2], StateError> {
         }
     }
     Ok(found)
+}
+
+/// Whether a folder has a log that never had a fold of this name. Changes no file.
+pub(crate) async fn is_foreign(runtime: &dyn Runtime, folder: &Path, name: &str) -> Result<bool, LogError> {
+    let mut inspector = Inspector::new(None, false);
+    // Who opens the log hears what is wrong with its files.
+    _ = inspector.handle(Ok(list(runtime, folder).await?));
+    let has_log = inspector.files().next().is_some();
+    Ok(has_log && list(runtime, &beside(folder, name)).await? == Stored::Names(Vec::new()))
+}
+
+async fn list(runtime: &dyn Runtime, folder: &Path) -> Result<Stored, LogError> {
+    let closed = |why: String| LogError::Open { folder: folder.display().to_string(), why };
+    let mut storage = runtime.storage(folder).map_err(|why| closed(why.to_string()))?;
+    Files::new(&mut *storage).run(".", StoreOp::List).await.map_err(|why| closed(why.to_string()))
 }
 
 /// Which of the two files count, and the newest state that can be used.

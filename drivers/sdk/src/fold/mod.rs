@@ -71,6 +71,7 @@ use serde::de::DeserializeOwned;
 use crate::log::{Follower, Gone, Log, LogError, Receipt};
 use crate::rt;
 
+pub(crate) use files::is_foreign;
 pub use table::{Row, Table};
 use task::Task;
 
@@ -191,6 +192,14 @@ pub enum FoldError {
         folder: String,
         /// The system's answer.
         why: String,
+    },
+    /// The folder has another log than that of a [`NetDb`](crate::db::NetDb).
+    #[error(
+        "{folder} has a log, but no database: choose another folder. If it is one and has lost `fold-netdb`, put an empty file `lock` there"
+    )]
+    NoDatabase {
+        /// The folder.
+        folder: String,
     },
     /// The folder for a copy is not empty.
     #[error("{folder} is not empty: choose a new folder")]
