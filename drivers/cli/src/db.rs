@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use net_sdk::FoldError;
 use net_sdk::db::{Memory, NetDb, Status};
+use net_sdk::log::Gone;
 use serde_json::json;
 
 use crate::args::{Db, DbMemories, DbTasks};
 use crate::failure::{Failure, Result};
-use crate::log::Extent;
+use crate::log::{Extent, patiently};
 use crate::output::{Output, printable, several};
 
 /// The command.
@@ -18,12 +19,30 @@ pub async fn run(args: Db, output: Output) -> Result<()> {
         return Err(Failure::failed(format_args!("there is no database in {}", folder.display())));
     }
     let db = NetDb::open(folder).await?;
-    let done = match args {
-        Db::Tasks(args) => tasks(&db, args, output).await,
-        Db::Memories(args) => memories(&db, args, output).await,
+    let folder = folder.display().to_string();
+    let work = async {
+        damage(&db, &folder, output).await?;
+        match args {
+            Db::Tasks(args) => tasks(&db, args, output).await,
+            Db::Memories(args) => memories(&db, args, output).await,
+        }
     };
+    let done = patiently(db.fold().log(), output, work).await;
     db.close().await;
     done
+}
+
+/// Tells of the changes that the disk has lost.
+async fn damage(db: &NetDb, folder: &str, output: Output) -> Result<()> {
+    let why = Gone::Damaged.to_string();
+    for lost in db.read().await?.skipped().filter(|skipped| skipped.why == why) {
+        let (first, last) = (lost.positions.start, lost.positions.end - 1);
+        output.emit(&json!({"event": "lost", "first": first, "last": last, "why": why}));
+        output.note(format!(
+            "changes {first} to {last} are missing, as they were {why}: `net log verify {folder}` says what to do"
+        ));
+    }
+    Ok(())
 }
 
 async fn tasks(db: &NetDb, args: DbTasks, output: Output) -> Result<()> {

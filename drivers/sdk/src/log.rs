@@ -174,7 +174,7 @@ impl Log {
     }
 
     /// Writes what was appended, and closes the log for all of its clones. When this returns it can be opened again. If the disk is
-    /// full, what waits for room is lost, and its receipts fail. Dropping the future leaves the log closing.
+    /// full, the receipts of what waits for room fail, and those records may or may not be there later. Dropping the future leaves the log closing.
     pub async fn close(&self) {
         self.inner.close().await;
     }

@@ -447,7 +447,7 @@ impl Drop for Waiting<'_> {
 }
 
 /// Records that were taken. A future: when it is ready they are durable, and survive a loss of power. In memory they are at once, and
-/// survive nothing. Dropping it changes nothing: they are written all the same.
+/// survive nothing. While the disk is full it waits. Dropping it changes nothing: they are written all the same.
 pub struct Receipt {
     shared: Arc<Shared>,
     position: u64,

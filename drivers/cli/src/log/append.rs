@@ -17,7 +17,8 @@ pub async fn run(args: LogAppend, output: Output) -> Result<()> {
     let log = Log::folder(&args.folder).open().await?;
     let before = log.last();
     let mut done = Done { last: before, skipped: 0 };
-    let ended = if args.whole { whole(&log, &mut done).await } else { lines(&log, &mut done).await };
+    let work = async { if args.whole { whole(&log, &mut done).await } else { lines(&log, &mut done).await } };
+    let ended = super::patiently(&log, output, work).await;
     log.close().await;
     let records = done.last - before;
     output

@@ -6,9 +6,12 @@ mod reader;
 mod show;
 
 use std::path::Path;
+use std::pin::pin;
+use std::time::Duration;
 
 use net_proto::log::FilesError;
 use net_sdk::LogError;
+use serde_json::json;
 use tokio::task::block_in_place;
 
 use crate::args::Log;
@@ -16,6 +19,9 @@ use crate::failure::{Failure, Result};
 use crate::output::Output;
 
 pub use reader::Extent;
+
+/// Between two looks at whether a disk is full.
+const LOOK: Duration = Duration::from_millis(200);
 
 /// The command.
 pub async fn run(args: Log, output: Output) -> Result<()> {
@@ -26,6 +32,19 @@ pub async fn run(args: Log, output: Output) -> Result<()> {
         Log::Verify(args) => block_in_place(|| check::verify(&args.folder, output)),
         Log::Export(args) => block_in_place(|| show::export(&args, output)),
     }
+}
+
+/// Does work that appends to a log, and says once if that has to wait for room on the disk.
+pub async fn patiently<T>(log: &net_sdk::Log, output: Output, work: impl Future<Output = T>) -> T {
+    let mut work = pin!(work);
+    while !matches!(log.append_all::<&[u8]>(&[]), Err(LogError::NoRoom)) {
+        if let Ok(done) = tokio::time::timeout(LOOK, &mut work).await {
+            return done;
+        }
+    }
+    output.emit(&json!({"event": "full"}));
+    output.note(format!("{}. This command waits for that.", LogError::NoRoom));
+    work.await
 }
 
 impl From<LogError> for Failure {

@@ -14,7 +14,7 @@ fn text(path: &Path) -> &str {
 /// The only file with records.
 fn file(folder: &Path) -> PathBuf {
     let mut files = fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("a file").path());
-    files.find(|path| !path.ends_with("lock")).expect("a file with records")
+    files.find(|path| path.is_file() && !path.ends_with("lock")).expect("a file with records")
 }
 
 #[test]
@@ -146,6 +146,21 @@ fn tasks_and_memories_are_kept_between_commands() {
         found.len() == 1 && found[0]["content"] == "it leaks" && found[0]["source"] == "anna",
         "{found:?}"
     );
+}
+
+#[test]
+fn changes_that_a_database_has_lost_are_named() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let folder = text(dir.path());
+    assert!(run(&["db", "tasks", "create", folder, "water"]).status.success());
+    fs::remove_file(dir.path().join("fold-netdb/0")).expect("its snapshot");
+    let file = file(dir.path());
+    let mut damaged = fs::read(&file).expect("a file");
+    let at = damaged.windows(5).position(|bytes| bytes == b"water").expect("the record");
+    damaged[at] ^= 1;
+    fs::write(&file, damaged).expect("a file");
+    let lost = last(&run(&["db", "tasks", "ls", folder, "--json"]));
+    assert!(lost["event"] == "lost" && lost["first"] == 1 && lost["last"] == 1, "{lost}");
 }
 
 /// The files were made by the client in `tests/independent`, from the page that describes them.

@@ -74,7 +74,8 @@ impl Table<u64, Memory> {
 /// The memories of a [`NetDb`]. Made by [`NetDb::memories`].
 ///
 /// `Ok` of a change: it is durable, and whoever reads from now on sees it. A change of a memory that does not exist is
-/// [`FoldError::Skipped`]. If the future of a change is dropped, it may happen all the same.
+/// [`FoldError::Skipped`]. If the future of a change is dropped, or the database fails or is closed meanwhile, it may happen all
+/// the same.
 #[derive(Clone, Copy, Debug)]
 pub struct Memories<'a>(pub(super) &'a NetDb);
 
