@@ -32,7 +32,7 @@ async fn tasks_do_what_they_say(_: &str) -> Result<()> {
     let task = now.get(&plants).expect("it is there");
     assert_eq!((task.id, &task.title[..], task.status), (plants, "water the plants", Status::Done));
     assert!(task.created > Duration::ZERO && task.updated >= task.created);
-    assert!(now.done().eq([task]));
+    assert!(now.done().eq([task]) && now.containing("Plants").eq([task]));
     assert_eq!(now.open().next().expect("the cats").title, "feed both cats");
     assert_eq!(now.updated_since(Duration::ZERO).count(), 2);
     drop(now);
@@ -59,6 +59,10 @@ async fn memories_do_what_they_say(_: &str) -> Result<()> {
     let ids = |found: &mut dyn Iterator<Item = &net_sdk::db::Memory>| found.map(|m| m.id).collect::<Vec<_>>();
     assert_eq!(ids(&mut now.tagged("house")), [code]);
     assert_eq!(ids(&mut now.tagged("repair")), [boiler]);
+    assert_eq!(ids(&mut now.tagged_any(&["repair", "secret", "house"])), [code, boiler]);
+    assert_eq!(ids(&mut now.tagged_all(&["house", "secret"])), [code]);
+    assert!(now.tagged_all(&["house", "repair"]).next().is_none());
+    assert_eq!(ids(&mut now.containing("BOILER")), [boiler]);
     assert_eq!(ids(&mut now.by_source("Ada")), [code]);
     assert_eq!(ids(&mut now.pinned()), [code]);
     assert_eq!(ids(&mut now.updated_since(Duration::ZERO)).len(), 2);

@@ -1,10 +1,11 @@
 //! Memories: short texts with tags.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Models, NetDb};
+use super::{Change, Models, NetDb, contains};
 use crate::fold::{FoldError, Row, State, Table, Watch};
 
 /// Something to remember.
@@ -53,6 +54,28 @@ impl Table<u64, Memory> {
     /// Memories with this tag, the oldest first.
     pub fn tagged<'a>(&'a self, tag: &str) -> impl DoubleEndedIterator<Item = &'a Memory> + use<'a> {
         self.find(&MemoryBy::Tag(tag.into())).map(|(_, memory)| memory)
+    }
+
+    /// Memories with at least one of these tags, each once, the oldest first.
+    pub fn tagged_any<'a>(&'a self, tags: &[&str]) -> impl DoubleEndedIterator<Item = &'a Memory> + use<'a> {
+        let found = tags.iter().flat_map(|tag| self.tagged(tag));
+        found.map(|memory| (memory.id, memory)).collect::<BTreeMap<_, _>>().into_values()
+    }
+
+    /// Memories with each of these tags, the oldest first. Fastest if the rarest tag comes first.
+    pub fn tagged_all<'a>(&'a self, tags: &[&str]) -> impl DoubleEndedIterator<Item = &'a Memory> + use<'a> {
+        let has_all = |memory: &&Memory| tags.iter().all(|tag| memory.tags.iter().any(|its| its == tag));
+        let found: Vec<_> = match tags.first() {
+            Some(tag) => self.tagged(tag).filter(has_all).collect(),
+            None => self.iter().map(|(_, memory)| memory).collect(),
+        };
+        found.into_iter()
+    }
+
+    /// Memories that contain this, in upper or lower case; the oldest first. Looks at all memories.
+    pub fn containing<'a>(&'a self, part: &str) -> impl DoubleEndedIterator<Item = &'a Memory> + use<'a> {
+        let matches = contains(part);
+        self.iter().map(|(_, memory)| memory).filter(move |memory| matches(&memory.content))
     }
 
     /// Memories that come from there, the oldest first.

@@ -170,6 +170,12 @@ impl Models {
     }
 }
 
+/// Says of texts whether they contain this one, in upper or lower case.
+fn contains(part: &str) -> impl Fn(&str) -> bool + use<> {
+    let part = part.to_lowercase();
+    move |text| text.to_lowercase().contains(&part)
+}
+
 fn no(what: &str, id: u64) -> String {
     format!("there is no {what} {id}")
 }

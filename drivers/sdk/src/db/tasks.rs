@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Change, Models, NetDb};
+use super::{Change, Models, NetDb, contains};
 use crate::fold::{FoldError, Row, State, Table, Watch};
 
 /// Something to do.
@@ -57,6 +57,12 @@ impl Table<u64, Task> {
     /// Tasks that are done, the oldest first.
     pub fn done(&self) -> impl DoubleEndedIterator<Item = &Task> {
         self.find(&TaskBy::Status(Status::Done)).map(|(_, task)| task)
+    }
+
+    /// Tasks whose title contains this, in upper or lower case; the oldest first. Looks at all tasks.
+    pub fn containing<'a>(&'a self, part: &str) -> impl DoubleEndedIterator<Item = &'a Task> + use<'a> {
+        let matches = contains(part);
+        self.iter().map(|(_, task)| task).filter(move |task| matches(&task.title))
     }
 
     /// Tasks that were changed at this time or later, in that order.
