@@ -16,6 +16,7 @@ on_every_runtime! {
     who_watches_tasks_is_not_asked_about_memories
     everything_is_there_again
     another_log_is_no_database
+    a_database_of_the_first_version_is_read
 }
 
 async fn tasks_do_what_they_say(_: &str) -> Result<()> {
@@ -152,6 +153,33 @@ async fn another_log_is_no_database(on: &str) -> Result<()> {
         let why = soon("open", NetDb::open(&folder)).await.unwrap_err();
         assert!(matches!(why, FoldError::NoDatabase { .. }), "{why}");
     }
+    std::fs::remove_dir_all(folder).unwrap();
+    Ok(())
+}
+
+/// It has a snapshot with a task and a memory, and behind that records with each kind of change.
+async fn a_database_of_the_first_version_is_read(on: &str) -> Result<()> {
+    let folder = fresh(&format!("netdb-first-{on}"));
+    let kept = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/data/db");
+    std::fs::create_dir_all(folder.join("fold-netdb")).unwrap();
+    for file in ["00000001-0000000000000005-e5e76067cdfa5a89", "fold-netdb/0"] {
+        std::fs::copy(kept.join(file), folder.join(file)).unwrap();
+    }
+    let db = soon("open", NetDb::open(&folder)).await?;
+    let now = db.read().await?;
+    let tasks = now.tasks.iter().map(|(_, task)| (task.id, &task.title[..], task.status));
+    assert!(tasks.eq([(1, "saved", Status::Done), (5, "renamed", Status::Done)]), "{now:?}");
+    let memories = now.memories.iter().map(|(_, memory)| {
+        (memory.id, &memory.content[..], memory.tags.join(" "), &memory.source[..], memory.is_pinned)
+    });
+    assert!(
+        memories.eq([(2, "saved", "a b".into(), "Ada", true), (10, "rewritten", "d".into(), "Bob", true)]),
+        "{now:?}"
+    );
+    assert!(now.tasks.iter().all(|(_, task)| Duration::ZERO < task.created && task.created < task.updated));
+    assert_eq!((now.through(), now.skipped().count()), (15, 0));
+    drop(now);
+    soon("close", db.close()).await;
     std::fs::remove_dir_all(folder).unwrap();
     Ok(())
 }

@@ -12,9 +12,13 @@
 //! db.tasks().complete(id).await?;
 //! assert_eq!(open.next().await?, 0);
 //! println!("{}", db.tasks().read().await?.get(&id).expect("it is there").title);
+//!
+//! db.memories().store("the boiler is loud", &["house"], "Ada").await?;
+//! assert_eq!(db.memories().read().await?.tagged("house").count(), 1);
 //! # Ok(()) }
 //! # #[cfg(feature = "tokio")]
 //! # tokio::runtime::Runtime::new().unwrap().block_on(run()).unwrap();
+//! # smol::block_on(net_sdk::rt::enter(std::sync::Arc::new(net_smol::Smol::new()), run())).unwrap();
 //! ```
 //!
 //! It is a [`Fold`] over [`Change`]s. Write your own in the same way if you need other models: `docs/STATE.md` shows how.
