@@ -186,6 +186,7 @@ pub const JOBS: &[Job] = &[
     job("log-read-1k", &[net(LOG_READ_1K), peer(LOG_READ_1K)]),
     // The log is written before.
     Job { fixed: Some((3, 1)), patience: 1_800, ..job("log-open", &[net(LOG_OPEN)]) },
+    job("log-task", &[net(&["log", "task"])]),
 ];
 
 const fn ratio(id: &'static str, work: &'static str, bar: f64, goal: f64) -> Row {
@@ -325,6 +326,7 @@ pub const ROWS: &[Row] = &[
         goal: None,
         ..figure("log-open-memory", "memory of that process", "memory_bytes", "bytes", (64 << 20) as f64, 0.0)
     },
+    figure("log-task", "a task is created and found, in memory, median", "p50_us", "µs", 42.0, 12.6),
 ];
 
 pub fn list() {

@@ -111,4 +111,6 @@ pub enum LogWork {
     Read,
     /// How long it takes to open a log, and how much memory
     Open,
+    /// From creating a task in a database in memory until a query has found it
+    Task,
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use net_sdk::db::NetDb;
 use net_sdk::log::{Entry, Log, Refused, Start};
 use net_sdk::{LogError, rt};
 use serde_json::{Value, json};
@@ -30,9 +31,10 @@ pub fn run(args: BenchLog, output: Output) -> Result<()> {
             LogWork::Durable => durable(&path, &args).await?,
             LogWork::Read => read(&path).await?,
             LogWork::Open => open(&path).await?,
+            LogWork::Task => rt::spawn(task(args.seconds)).await.map_err(Failure::failed)??,
         };
         let conditions = json!({
-            "payload": args.payload, "sync": "fdatasync", "runtime": super::text(args.runtime),
+            "payload": args.payload, "sync": if matches!(args.work, LogWork::Task) { "none" } else { "fdatasync" }, "runtime": super::text(args.runtime),
             "threads": runtime::threads(args.runtime), "cores": system::cores(), "memory_bytes": system::peak(),
             "debug_build": cfg!(debug_assertions),
         });
@@ -161,5 +163,23 @@ async fn open(folder: &Path) -> Result<Value> {
         "work": "log", "way": "open", "records": log.last(), "open_s": begun.elapsed().as_secs_f64(),
     });
     log.close().await;
+    Ok(told)
+}
+
+/// Creates tasks one after the other, and looks for each.
+async fn task(seconds: u64) -> Result<Value> {
+    let (db, begun, mut times) = (NetDb::memory().await?, Instant::now(), Vec::new());
+    while times.is_empty() || begun.elapsed().as_secs() < seconds {
+        let asked = Instant::now();
+        let id = db.tasks().create("water the plants").await?;
+        if db.tasks().read().await?.open().next_back().is_none_or(|task| task.id != id) {
+            return Err(Failure::failed(format_args!("task {id} was not found")));
+        }
+        times.push(asked.elapsed());
+    }
+    let mut told = counted("task", times.len() as u64, begun.elapsed());
+    times.sort_unstable();
+    told["p50_us"] = (times[times.len() / 2].as_secs_f64() * 1e6).into();
+    db.close().await;
     Ok(told)
 }

@@ -182,6 +182,7 @@ fn logs_are_measured() {
         ("durable", "records_per_s"),
         ("read", "records_per_s"),
         ("open", "open_s"),
+        ("task", "p50_us"),
     ] {
         let output = run(&[
             "bench",
