@@ -75,11 +75,12 @@ fn planted_bugs_are_found() {
         find(*bug, name, |seed| catch_unwind(|| exchange::storm(seed)).is_err());
     }
     for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_log()) {
-        let storms: [fn(u64); 2] = [log::storm, durable::storm];
+        let storms: [fn(u64); 3] = [log::storm, log::held_and_damaged, durable::storm];
         find(*bug, name, |seed| storms.into_iter().any(|storm| catch_unwind(|| storm(seed)).is_err()));
     }
     for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_fold()) {
-        find(*bug, name, |seed| catch_unwind(|| fold::storm(seed)).is_err());
+        let storms: [fn(u64); 2] = [fold::storm, fold::watched_and_lacking];
+        find(*bug, name, |seed| storms.into_iter().any(|storm| catch_unwind(|| storm(seed)).is_err()));
     }
     for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_writers()) {
         find(*bug, name, |seed| catch_unwind(|| replicated::storm(seed)).is_err());

@@ -128,6 +128,37 @@ fn a_state_is_always_what_its_log_has() {
     (0..40).for_each(storm);
 }
 
+/// A watcher hears of each change of a table, and a state that lacks records is none.
+pub fn watched_and_lacking(seed: u64) {
+    let is_over = Arc::new(AtomicU64::new(0));
+    let mut world = Sim::new(seed).world();
+    let (host, over) = (world.host(), is_over.clone());
+    let work = async move {
+        let db = NetDb::open("db").await?;
+        let mut count = db.tasks().watch(|tasks| tasks.len());
+        let id = db.tasks().create("a task").await?;
+        assert_eq!(count.next().await?, 1);
+        db.tasks().delete(id).await?;
+        assert_eq!(count.next().await?, 0);
+
+        let log = Log::memory().keep(500).open().await?;
+        for _ in 0..20 {
+            log.typed::<u64>(1).append(&1)?.await?;
+        }
+        assert!(matches!(log.fold::<Seen>().await, Err(FoldError::Gap { .. })), "records are missing");
+        over.store(1, Relaxed);
+        Ok::<_, FoldError>(())
+    };
+    world.start_task(host, |runtime| rt::enter(runtime, async { work.await.expect("nothing fails") }));
+    world.run_plan(&Plan::quiet("fold", seed, 1, millis(10_000))).unwrap();
+    assert_eq!(is_over.load(Relaxed), 1, "somebody waits for ever");
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn removals_and_gaps_are_told() {
+    watched_and_lacking(1);
+}
+
 /// What is confirmed of each task.
 type Confirmed = Arc<Mutex<BTreeMap<u64, Status>>>;
 

@@ -3,10 +3,14 @@
 #![cfg_attr(feature = "planted", allow(dead_code))]
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use net_proto::log::{Gone, Part, Sizes};
+use net_proto::storage::{StoreOp, Stored};
 use net_sdk::log::{Entry, Log, LogError, Start};
 use net_sdk::rt;
 use net_sim::plan::{DiskFault, Moment, What};
@@ -76,6 +80,60 @@ pub fn storm(seed: u64) {
     world.run_plan(&plan).unwrap();
     let (promised, lives) = (promised.lock().unwrap().len(), lives.load(Relaxed));
     assert!(promised > 50 && lives >= 5, "{promised} records in {lives} lives");
+}
+
+/// A log of small files that keeps as little as it may. What somebody holds stays through all lives, and a damaged record is told.
+pub fn held_and_damaged(seed: u64) {
+    let mut world = Sim::new(seed).world();
+    let host = world.host();
+    let (disk, lives) = (world.disk(host, "log"), Arc::new(AtomicU64::new(0)));
+    let lived = lives.clone();
+    world.start_task(host, |runtime| async move {
+        let record = |position: u64| format!("record {position:03}{:100}", "");
+        let mut damaged = None;
+        for life in 0..5 {
+            let log =
+                net_shell::log::Log::open(runtime.clone(), Path::new("log"), Sizes { file: 600, all: 1 });
+            let log = log.await.expect("it opens");
+            assert_eq!(log.last(), life * 10, "the end is missing");
+            if life == 0 {
+                log.hold("somebody", Some(3));
+            }
+            let mut reader = log.read(Some(3));
+            for position in 3..=log.last() {
+                match poll_fn(|cx| reader.poll_next(cx)).await.expect("it can be read") {
+                    Part::Records { first, .. } => assert!(first == position && damaged != Some(position)),
+                    Part::Lost { positions, why } => {
+                        assert_eq!((Some(positions.start), why), (damaged, Gone::Damaged));
+                    }
+                }
+            }
+            for position in life * 10 + 1..=life * 10 + 10 {
+                log.append(&[record(position)], None).expect("room").await.expect("it is durable");
+            }
+            log.close().await;
+            if life == 3 {
+                let position = 40 - seed % 3;
+                let Ok(Stored::Names(names)) = disk.hold().run(StoreOp::List) else { panic!("names") };
+                for name in names {
+                    let (mut bytes, text) = (disk.content(&name).expect("a file"), record(position));
+                    if let Some(at) = bytes.windows(text.len()).position(|bytes| bytes == text.as_bytes()) {
+                        bytes[at] ^= 1;
+                        disk.put(&name, &bytes);
+                    }
+                }
+                damaged = Some(position);
+            }
+            lived.fetch_add(1, Relaxed);
+        }
+    });
+    world.run_plan(&Plan::quiet("log", seed, 1, millis(10_000))).unwrap();
+    assert_eq!(lives.load(Relaxed), 5);
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn what_is_held_stays_and_what_is_damaged_is_told() {
+    (0..3).for_each(held_and_damaged);
 }
 
 /// The disk was full for a moment, and nobody had tried again since.

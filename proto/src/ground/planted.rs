@@ -121,12 +121,18 @@ bugs! {
     LogFailureIgnored: "a log calls durable what the disk did not take",
     LogReceiptEarly: "who appends is told that it is durable when it is in memory",
     LogForgotten: "a log that is opened again calls durable what a failed sync forgot",
+    LogDamageEnds: "a log takes damage for its torn end",
+    LogMarksLeft: "a new file of a log does not repeat the marks",
+    LogHoldIgnored: "a log removes files that somebody holds",
     KeptEarly: "who writes to a durable name is told that events are kept when they are in memory",
     WritersForgotten: "who keeps a durable name forgets with its power how far its writers were",
     JobsForgotten: "who keeps a durable name forgets with its power which jobs are done",
     // From here on of folds: see `of_fold`.
     FoldEarly: "a fold says that it has a record before it does",
     FoldRepeats: "a fold that goes on from a snapshot applies the last record of it again",
+    FoldSkipBlocks: "who waits for a record behind a skipped one waits for ever",
+    FoldGapIgnored: "a fold goes on without records that it needs",
+    FoldRemovalUntold: "who watches a table is not told that a row was removed",
     // From here on of the exchange: see `of_exchange`.
     ChunkUnchecked: "a chunk counts whatever its hash is",
     ShelfTrusted: "what lies on the disk already counts whatever its hash is",

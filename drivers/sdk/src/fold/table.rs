@@ -111,7 +111,9 @@ impl<K: Clone + Ord, V: Row> Table<K, V> {
         for index in row.indexes() {
             self.found.remove(&(index, At::Key(key.clone())));
         }
-        self.changed = CHANGES.fetch_add(1, Relaxed);
+        if !net_proto::planted!(FoldRemovalUntold) {
+            self.changed = CHANGES.fetch_add(1, Relaxed);
+        }
         Some(Arc::unwrap_or_clone(row))
     }
 

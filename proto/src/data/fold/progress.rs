@@ -88,6 +88,7 @@ impl Progress {
         }
         let index = self.skipped.partition_point(|skipped| skipped.positions.end <= position);
         match self.skipped.get(index) {
+            None if planted!(FoldSkipBlocks) && index > 0 => Outcome::Coming,
             Some(skipped) if skipped.positions.start <= position => Outcome::Skipped(skipped.why.clone()),
             _ if index == 0 && position > 0 && self.skipped.len() == MAX_SKIPPED => Outcome::Forgotten,
             _ => Outcome::Applied,

@@ -534,7 +534,7 @@ impl Files {
         }
         let (Some(file), Some(commit)) = (self.files.last(), &mut self.commit) else { return };
         let (name, offset) = (file.name.to_string(), self.used);
-        let mut data = if offset == 0 {
+        let mut data = if offset == 0 && !planted!(LogMarksLeft) {
             let content = Content { marks: self.marks.clone(), runs: commit.content.runs.clone() };
             seal(&file.name, offset, self.next, &content)
         } else {
@@ -649,7 +649,7 @@ impl Files {
         }
         // A hold that moved on counts when that is durable, a new one at once.
         let hold = [self.held, self.hold()].into_iter().flatten().min();
-        if hold.is_none_or(|hold| hold >= end) {
+        if hold.is_none_or(|hold| hold >= end) || planted!(LogHoldIgnored) {
             let file = self.files.remove(0);
             self.ask(What::Remove, StoreOp::Remove { file: file.name.to_string() });
             self.removing = Some(file);

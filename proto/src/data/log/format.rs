@@ -235,6 +235,9 @@ impl Scan {
                 return Step::Found(Found { offset, first, content });
             }
             self.is_torn = true;
+            if planted!(LogDamageEnds) {
+                return Step::End;
+            }
         }
     }
 
