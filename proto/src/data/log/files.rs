@@ -385,7 +385,7 @@ impl Files {
             match recovery.scan.next(&source) {
                 // It failed, and a newer file hides its records. Its marks may speak of them.
                 Step::Found(Found { first, content, .. })
-                    if limit.is_some_and(|limit| first.saturating_add(content.records()) > limit) => {}
+                    if limit == Some(first) && !content.runs.is_empty() => {}
                 Step::Found(Found { offset, first, content }) => {
                     if is_newest {
                         self.next = self.next.max(first.saturating_add(content.records()));

@@ -90,6 +90,8 @@ pub(super) struct Disk {
     queue: VecDeque<Write>,
     /// So many writes are in the commit that is under way.
     writing: usize,
+    /// The last commit had both marks, and no records.
+    is_marked: bool,
     /// All records that are not applied yet, and some before them.
     pub recent: Runs,
     /// Position of the first of them; of the next record if there is none.
@@ -101,7 +103,7 @@ pub(super) struct Disk {
 impl Disk {
     pub fn new(files: Files) -> Self {
         let (summary, queue, recent) = (Summary::default(), VecDeque::new(), Runs::default());
-        Self { files, summary, queue, writing: 0, recent, start: 1, held: 0 }
+        Self { files, summary, queue, writing: 0, is_marked: false, recent, start: 1, held: 0 }
     }
 
     /// The files are open: reads their marks. `None`: they have none of a replica.
@@ -152,7 +154,14 @@ impl Disk {
         let Some(first) = self.queue.front().filter(|_| self.writing == 0 && self.files.is_free()) else {
             return Ok(());
         };
-        self.summary.end = first.after;
+        // A new file hides the marks of a commit with its records, also if a crash leaves it empty. The vote has to outlive that.
+        if first.after + 1 < self.files.next() && !mem::replace(&mut self.is_marked, true) {
+            let kept = self.files.marked(REPLICA).unwrap_or_default().to_vec();
+            self.files.mark(REPLICA, &kept).then_some(()).ok_or(Unsound)?;
+            self.mark_summary()?;
+            return self.files.commit(Vec::new()).map_err(|_| Unsound);
+        }
+        (self.summary.end, self.is_marked) = (first.after, false);
         if first.is_anew {
             self.summary.gone = first.after;
         }
@@ -236,5 +245,94 @@ impl Disk {
             self.start = first + u64::from(old.len());
         }
         Some(run)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::collections::BTreeMap;
+    use alloc::string::String;
+
+    use super::*;
+    use crate::log::Sizes;
+    use crate::replica::Place;
+    use crate::replica::wire::own_run;
+    use crate::storage::{StoreOp, Stored};
+
+    type Folder = BTreeMap<String, Vec<u8>>;
+
+    /// Carries out what the disk wants. `left`: after so many operations the power fails.
+    fn run(disk: &mut Disk, folder: &mut Folder, left: &mut usize) {
+        while *left > 0 {
+            disk.commit().unwrap();
+            let Some((ticket, op)) = disk.files.poll_store() else { return };
+            *left -= 1;
+            let stored = match op {
+                StoreOp::Open { file, .. } => {
+                    Stored::Opened { len: folder.entry(file).or_default().len() as u64 }
+                }
+                StoreOp::List => Stored::Names(folder.keys().cloned().collect()),
+                StoreOp::Read { file, offset, .. } => Stored::Data(folder[&file][offset as usize..].to_vec()),
+                StoreOp::Write { file, offset, data } => {
+                    let (bytes, at) = (folder.get_mut(&file).unwrap(), offset as usize);
+                    bytes.resize(bytes.len().max(at + data.len()), 0);
+                    bytes[at..at + data.len()].copy_from_slice(&data);
+                    Stored::Done
+                }
+                StoreOp::Remove { file } => folder.remove(&file).map(|_| Stored::Done).unwrap(),
+                _ => Stored::Done,
+            };
+            disk.files.handle_stored(ticket, Ok(stored));
+            disk.written();
+        }
+    }
+
+    fn open(folder: &mut Folder) -> (Disk, Option<Kept>) {
+        let mut disk = Disk::new(Files::new(Sizes::default(), 7));
+        run(&mut disk, folder, &mut { usize::MAX });
+        let kept = disk.opened().unwrap();
+        (disk, kept)
+    }
+
+    /// Two records of a term, behind this position; or none, if the copy begins anew there.
+    fn write(kept: &mut Kept, after: u64, term: u64, is_anew: bool) -> Write {
+        let mut runs = Vec::new();
+        (kept.term, kept.vote) = (term, term);
+        if is_anew {
+            kept.outline = super::super::kept::Outline::new(Place { term, position: after });
+        } else {
+            kept.take_back(after);
+            kept.outline.push(term, 2);
+            runs.extend([1, 2].map(|n| own_run(1, Place { term, position: after + n }, None)));
+        }
+        Write { after, is_anew, term, runs, kept: Some(kept.clone()) }
+    }
+
+    #[test]
+    fn a_crash_while_records_are_replaced_forgets_no_vote_and_no_record_before_them() {
+        for (after, is_anew) in [(1, false), (2, false), (3, false), (9, true)] {
+            for operations in 0..8 {
+                let (mut folder, mut kept) = (Folder::new(), Kept::new(7));
+                let (mut disk, _) = open(&mut folder);
+                for (after, term) in [(0, 1), (2, 2)] {
+                    disk.write(write(&mut kept, after, term, false));
+                    run(&mut disk, &mut folder, &mut { usize::MAX });
+                }
+                let before = kept.clone();
+                disk.write(write(&mut kept, after, 3, is_anew));
+                run(&mut disk, &mut folder, &mut { operations });
+
+                let mut cut = before.clone();
+                cut.take_back(after);
+                let (disk, found) = open(&mut folder);
+                let found = found.unwrap();
+                assert!([&before, &cut, &kept].contains(&&found), "{after}, {operations}: {found:?}");
+                assert_eq!(
+                    (disk.summary.end, disk.files.next() - 1),
+                    (found.outline.last().position, disk.summary.end)
+                );
+                assert!(operations < 7 || found == kept, "it is done by now");
+            }
+        }
     }
 }

@@ -6,6 +6,7 @@
 //!                                  links ──────┘ └──▶ followers
 //! ```
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
@@ -129,7 +130,7 @@ enum Phase {
     /// There is no copy yet.
     Blank(Founding),
     /// There is one. Until it is durable others hear this of it.
-    Keeping(Replica, Stand),
+    Keeping(Box<Replica>, Stand),
     Failed(Failure),
 }
 
@@ -404,7 +405,8 @@ impl Replicated {
             .map_err(|_| Failure::Damaged)?;
         replica.commit(summary.applied, &mut self.out);
         replica.is_changed |= is_changed;
-        self.phase = Phase::Keeping(replica, if is_new { Stand::Blank } else { Stand::Keeps(summary.log) });
+        self.phase =
+            Phase::Keeping(Box::new(replica), if is_new { Stand::Blank } else { Stand::Keeps(summary.log) });
         Ok(())
     }
 
@@ -419,7 +421,7 @@ impl Replicated {
         let mut replica = Replica::open(log, self.me, kept, 0, 0).map_err(|_| Failure::Damaged)?;
         replica.is_changed = true;
         (self.disk.summary.log, self.disk.summary.owner) = (log, crate::hash::of(&self.me.0));
-        self.phase = Phase::Keeping(replica, stand);
+        self.phase = Phase::Keeping(Box::new(replica), stand);
         Ok(())
     }
 
