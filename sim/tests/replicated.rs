@@ -37,9 +37,8 @@ struct Truth {
     read: BTreeMap<u64, String>,
     /// and how many records each machine read in its present life.
     count: BTreeMap<u32, usize>,
-    /// What receipts said, and when the last one did.
+    /// What receipts said.
     promised: BTreeMap<u64, String>,
-    times: Vec<Duration>,
     leader: Option<EntityId>,
     terms: u64,
     /// Writers stop, and say so.
@@ -56,9 +55,7 @@ impl Board {
     }
 
     fn promise(&self, position: u64, text: String) {
-        let mut truth = self.get();
-        truth.times.push(rt::unix());
-        assert_eq!(truth.promised.insert(position, text), None, "two receipts for {position}");
+        assert_eq!(self.get().promised.insert(position, text), None, "two receipts for {position}");
     }
 
     /// The node of a machine. The first one founds the mesh.
@@ -262,14 +259,16 @@ fn writes_go_on_within_a_second_after_the_leader_died() {
         install(&mut world, &board, |board, host| member(board, host, false));
     }
     world.eventually(LONG, "records", |_| board.get().promised.len() > 20).unwrap();
-    board.get().times.clear();
     for _ in 0..3 {
         let leader = (0..3).find(|host| board.get().leader == Some(id(*host))).expect("somebody leads");
-        world.schedule_fault(Fault::new(millis(100), millis(2_000), What::Crash(leader)));
-        world.run_for(millis(6_000)).unwrap();
+        world.schedule_fault(Fault::new(millis(0), millis(2_000), What::Crash(leader)));
+        // What it had sent arrives.
+        world.run_for(millis(200)).unwrap();
+        let before = board.get().promised.len();
+        world.eventually(millis(800), "another receipt", |_| board.get().promised.len() > before).unwrap();
+        world.run_for(millis(5_000)).unwrap();
     }
-    let gap = board.get().times.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).max();
-    assert!(gap.is_some_and(|gap| gap < millis(1_000)) && board.get().terms >= 4, "{gap:?}");
+    assert!(board.get().terms >= 4, "each one was followed");
     board.settle(&mut world, 3).unwrap();
 }
 

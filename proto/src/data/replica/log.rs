@@ -213,7 +213,7 @@ impl Replicated {
         if let Phase::Keeping(replica, _) = &self.phase {
             status = Status::of(replica);
             let is_member = replica.members().list.iter().any(|member| member.replica == replica.copy());
-            status.is_current = is_member && self.is_current(replica);
+            status.is_current = is_member && status.leader.is_some() && self.is_current(replica);
             let is_stranger =
                 |other: &Other| matches!(other.stand, Some(Stand::Keeps(log)) if log != replica.log);
             status
