@@ -66,8 +66,7 @@ fn a_program_beside_a_node_does_not_prove_that_others_can_dial_it() {
 /// They have its clock.
 #[test]
 fn programs_beside_a_node_do_not_confirm_its_wrong_clock() {
-    let mut town = Town::default();
-    town.behind = SECOND * 9 * 3600;
+    let mut town = Town { behind: SECOND * 9 * 3600, ..Town::default() };
     town.add(None);
     (0..2).for_each(|_| _ = town.add(Some(0)));
     town.behind = Duration::ZERO;
