@@ -363,6 +363,23 @@ fn without_a_majority_nothing_is_confirmed_until_somebody_recovers_the_log() {
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
+fn who_is_named_alone_founds_no_second_log() {
+    story(async |nodes| {
+        let open = |node: &Mesh| node.log("orders").voters([nodes[0].id()]).open();
+        let mut logs = Vec::new();
+        for node in &nodes[..3] {
+            logs.push(open(node).await.expect("it opens"));
+        }
+        logs[0].members(nodes[..3].iter().map(Mesh::id)).await.expect("they vote");
+        logs[0].append("old").expect("room").await.expect("it is committed");
+        // The founder does the same after it lost its files.
+        let log = nodes[3].log("orders").voters([nodes[3].id()]).open().await.expect("it opens");
+        log.append("new").expect("room").await.expect("it is committed");
+        assert_eq!(values(&log).await, [b"old", b"new"]);
+    });
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
 fn who_may_not_host_a_name_gets_nothing_of_its_log() {
     story(async |nodes| {
         nodes[0].guard("secret", Guard::new([Right::Host])).await.expect("a name");

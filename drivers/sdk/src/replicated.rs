@@ -63,7 +63,8 @@ impl ReplicatedLogBuilder {
     /// If the mesh shows no such log, it is founded as soon as so many nodes have opened it, 1 to 7, and they vote; 3 unless set. Who
     /// comes later gets all records and may append, but does not vote.
     ///
-    /// New nodes cannot know of a log whose members are all away or cut off, and would found a second one. [`Self::voters`] rules that out.
+    /// New nodes cannot know of a log whose members are all away or cut off, and would found a second one. [`Self::voters`] rules that out,
+    /// as long as one of those that it names has its copy.
     pub fn replicas(mut self, count: usize) -> Self {
         self.voters = Voters::Any(count);
         self

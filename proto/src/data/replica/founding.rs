@@ -82,11 +82,15 @@ impl Founding {
         };
         let Stand::Proposes(log) = self.stand else { return None };
         let is_pledged = |node: &EntityId| *node == self.me || others.get(node) == Some(&Stand::Pledged(log));
+        // Whoever has not answered may keep the log already.
+        let is_new = shown.is_some_and(|shown| shown.iter().chain(others.keys()).all(is_pledged));
         let voters = match &self.voters {
-            Voters::These(nodes) => nodes.iter().all(is_pledged).then(|| nodes.clone())?,
+            // One alone may have lost its files, and has nobody who would say so.
+            Voters::These(nodes) => {
+                (nodes.iter().all(is_pledged) && (nodes.len() > 1 || is_new)).then(|| nodes.clone())?
+            }
             Voters::Any(count) => {
-                // Whoever has not answered may keep the log already.
-                let all = shown?.iter().chain(others.keys()).all(is_pledged) && others.len() + 1 >= *count;
+                let all = is_new && others.len() + 1 >= *count;
                 all.then(|| [&self.me].into_iter().chain(others.keys()).take(*count).copied().collect())?
             }
         };
@@ -153,10 +157,12 @@ mod tests {
 
     #[test]
     fn nothing_is_founded_before_all_that_the_mesh_shows_have_answered() {
-        let mut founding = Founding::new(node(0), Voters::Any(1), 7);
-        assert_eq!(founding.step(&BTreeMap::new(), None), None);
-        assert_eq!(founding.step(&BTreeMap::new(), Some(&[node(1)].into())), None);
-        let begin = founding.step(&[(node(1), Stand::Keeps(99))].into(), Some(&[node(1)].into()));
-        assert_eq!(begin, Some(Begin { log: 99, voters: None }));
+        for voters in [Voters::Any(1), Voters::These([node(0)].into())] {
+            let mut founding = Founding::new(node(0), voters, 7);
+            assert_eq!(founding.step(&BTreeMap::new(), None), None);
+            assert_eq!(founding.step(&BTreeMap::new(), Some(&[node(1)].into())), None);
+            let begin = founding.step(&[(node(1), Stand::Keeps(99))].into(), Some(&[node(1)].into()));
+            assert_eq!(begin, Some(Begin { log: 99, voters: None }));
+        }
     }
 }
