@@ -37,6 +37,8 @@ struct Truth {
     read: BTreeMap<u64, String>,
     /// and how many records each machine read in its present life.
     count: BTreeMap<u32, usize>,
+    /// The furthest position that each machine read from its present copy.
+    reached: BTreeMap<u32, u64>,
     /// What receipts said.
     promised: BTreeMap<u64, String>,
     leader: Option<EntityId>,
@@ -93,6 +95,8 @@ impl Board {
             if let Some((_, after)) = text.split_once(" after ") {
                 assert_eq!(after, last.to_string(), "the condition of record {position}");
             }
+            let reached = truth.reached.entry(host).or_default();
+            *reached = position.max(*reached);
             let status = log.status();
             (last, truth.leader, truth.terms) = (position, status.leader, truth.terms.max(status.term));
         }
@@ -178,6 +182,9 @@ async fn member(board: Board, host: u32, meddles: bool) {
     board.get().count.remove(&host);
     let mesh = board.node(host).await;
     let log = mesh.log("orders").voters([0, 1, 2].map(id)).open().await.expect("it opens");
+    // Else a fold could have a snapshot of records that are not there.
+    let reached = board.get().reached.get(&host).copied().unwrap_or_default();
+    assert!(reached <= log.last(), "it had read {reached}, and now the log ends at {}", log.last());
     let (reader, writer) = ((board.clone(), log.clone()), (board.clone(), log.clone()));
     let _reads = rt::spawn(async move { reader.0.read(host, &reader.1).await });
     let _writes = rt::spawn(async move { writer.0.write(host, &writer.1).await.expect("it is written") });
@@ -218,6 +225,7 @@ pub fn storm(seed: u64) {
     world.schedule_fault(Fault::new(millis(500), millis(700), What::Crash(wiped)));
     world.run_for(millis(800)).unwrap();
     wipe(&world, wiped);
+    board.get().reached.remove(&wiped);
     for n in 0..12 {
         let draw = mix(mix(seed) + n);
         let (host, lasting) = ((draw >> 8) as u32 % 4, millis(100 + (draw >> 16) % 2_500));
@@ -269,6 +277,21 @@ fn writes_go_on_within_a_second_after_the_leader_died() {
         world.run_for(millis(5_000)).unwrap();
     }
     assert!(board.get().terms >= 4, "each one was followed");
+    board.settle(&mut world, 3).unwrap();
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_follower_that_crashed_opens_with_all_that_it_had_shown() {
+    let (mut world, board) = (Sim::new(1).world(), Board::default());
+    for _ in 0..3 {
+        install(&mut world, &board, |board, host| member(board, host, false));
+    }
+    world.eventually(LONG, "records", |_| board.get().promised.len() > 20).unwrap();
+    for _ in 0..6 {
+        let follower = (0..3).find(|host| board.get().leader != Some(id(*host))).expect("only one leads");
+        world.schedule_fault(Fault::new(millis(0), millis(200), What::Crash(follower)));
+        world.run_for(millis(1_300)).unwrap();
+    }
     board.settle(&mut world, 3).unwrap();
 }
 

@@ -87,7 +87,8 @@ impl ReplicatedLogBuilder {
     /// Opens the log. `Ok`: this node is a member, and has reached a leader. It waits as long as that takes, and counts for the majority
     /// meanwhile: set a [limit](rt::timeout) if you need one. Dropping the future closes the log again.
     ///
-    /// Records of the last moments may still be on their way here: [`ReplicatedLog::latest`] waits for them.
+    /// This copy has all records that it ever showed. Those that came while it was closed may still be on their way here:
+    /// [`ReplicatedLog::latest`] waits for them.
     pub async fn open(self) -> Result<ReplicatedLog, LogError> {
         match &self.voters {
             Voters::Any(count) => check_count(*count)?,

@@ -229,7 +229,9 @@ impl Replicated {
         let applied = replica.kept.outline.at(self.disk.summary.applied);
         let is_in_term =
             applied.is_some_and(|place| place.term == replica.term()) || planted!(SubmittedEarly);
-        self.is_founded && is_in_term && replica.leader().is_some()
+        // After a crash the disk may not say how far readers had come. The first batch that fits does.
+        let is_told = replica.is_leader() || replica.matched > 0;
+        self.is_founded && is_in_term && is_told && replica.leader().is_some()
     }
 
     // --- what happens
