@@ -403,6 +403,22 @@ fn who_is_named_alone_founds_no_second_log() {
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
+fn thousands_of_conditions_at_once_are_answered_by_one_leader() {
+    story(async |nodes| {
+        let logs = open_all(&nodes[..3], "orders").await;
+        let before = logs[0].status();
+        let mut receipts = Vec::new();
+        for (_, log) in nodes.iter().zip(&logs).filter(|(node, _)| Some(node.id()) != before.leader) {
+            receipts.extend((0..2_000).map(|_| log.append_if(u64::MAX, "").expect("room")));
+        }
+        for receipt in receipts {
+            assert_eq!(receipt.await, Err(LogError::Refused(Refused::Changed(0))));
+        }
+        assert_eq!(logs[0].status().term, before.term);
+    });
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
 fn who_may_not_host_a_name_gets_nothing_of_its_log() {
     story(async |nodes| {
         nodes[0].guard("secret", Guard::new([Right::Host])).await.expect("a name");

@@ -10,6 +10,8 @@ use crate::log::{Run, RunBuilder};
 
 /// The name of a record that says: the condition of a submission did not hold.
 const REFUSED: &str = "\0refused";
+/// Submissions of one node that are under way. Each is a message, and those of all members have to fit into what waits for the leader.
+const UNDER_WAY: usize = 48;
 
 /// Records that are to be appended together. The sequences of a writer's runs rise, and it never uses its producer and incarnation again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,7 +61,7 @@ impl Outbox {
         if self.to != (term, link) {
             (self.to, self.sent) = ((term, link), 0);
         }
-        let next = self.pending.get(self.sent)?.clone();
+        let next = self.pending.get(self.sent).filter(|_| self.sent < UNDER_WAY)?.clone();
         self.sent += 1;
         Some(next)
     }
