@@ -302,8 +302,8 @@ impl ReplicatedLog {
         self.group.until(|now| !is_like(now, since)).await
     }
 
-    /// From now on these 1 to 7 nodes are to vote, and no others. Each gets all records before it does, so it has to have the log open. Those
-    /// who voted before go on as members without a vote. The log can be used meanwhile.
+    /// From now on these 1 to 7 nodes are to vote, and no others. Each gets the records up to now before it does, so it has to have the log
+    /// open. Those who voted before go on as members without a vote. The log can be used meanwhile.
     ///
     /// `Ok`: exactly these vote, and that is committed. It waits for as long as one of them is missing; a later call takes this one's
     /// place. If the future is dropped, the change may go on.

@@ -294,14 +294,16 @@ impl Replica {
         let is_gone = |member: &Member| {
             member.node != self.me && progress(&member.node).is_some_and(|now| now.replica != member.replica)
         };
-        // Whoever comes learns first, and votes when it has what is committed.
+        // Whoever comes learns first, and votes when it has this list. It may never have all that is committed: a node that is further
+        // away than the voters lags for as long as records come.
+        let listed = self.lead.begins.max(self.kept.newest().0);
         let is_missing = |node: &EntityId| !list.iter().any(|member| member.node == *node);
         let mut missing = aim.iter().filter(|(node, _)| is_missing(node));
         let new = missing.find_map(|(node, _)| Some((*node, progress(node)?.replica)));
         let is_ready = |member: &Member| {
             !member.votes
                 && wanted(&member.node) == Some(true)
-                && progress(&member.node).is_some_and(|now| now.matched >= self.committed)
+                && progress(&member.node).is_some_and(|now| now.matched >= listed)
         };
         // Others go when all that are to vote do.
         let is_complete = self.members().has_all_voters();

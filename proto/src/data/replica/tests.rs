@@ -158,9 +158,7 @@ fn a_leader_whose_disk_hangs_gives_up_the_lead() {
     let mut out = Vec::new();
     let run = wire::own_run(7, place(3, 5), None);
     assert_eq!(leader.append(NOW, [run].into(), &mut out), Err(Refused::Run), "only replicas write these");
-    let mut record = crate::bus::mesh::RunBuilder::new(record_id(), 0);
-    assert!(record.push(record_id(), 0, b"one"));
-    assert_eq!(leader.append(NOW, [record.finish()].into(), &mut out), Ok(5));
+    assert_eq!(leader.append(NOW, record(), &mut out), Ok(5));
     let (due, _) = leader.poll_timeout().expect("it watches the disk");
     assert_eq!(due, NOW + HUNG);
     leader.handle_timeout(due, &mut out);
@@ -175,6 +173,56 @@ fn a_leader_whose_disk_hangs_gives_up_the_lead() {
 
 const fn record_id() -> crate::bus::EventId {
     crate::bus::EventId { producer: crate::bus::ProducerId(1), incarnation: 1, shard: 0, seq: 1 }
+}
+
+const fn node(n: u8) -> EntityId {
+    EntityId([n; 32])
+}
+
+/// A node tells the leader how far its disk is. With the second node that is a majority of three.
+fn ack(leader: &mut Replica, n: u8, durable: u64) {
+    let frame = Frame { log: 7, replica: n.into(), term: leader.term(), say: Say::Ack { durable } };
+    run(leader, |it, out| it.handle(NOW, In::Frame { from: node(n), frame }, out));
+}
+
+/// The leader takes all steps that it can.
+fn agree(leader: &mut Replica) {
+    for _ in 0..4 {
+        let last = leader.last().position;
+        ack(leader, 2, last);
+    }
+}
+
+/// A node comes, and the leader aims at the first three and these. The position of the list in which it learns.
+fn join(leader: &mut Replica, n: u8, more: &[(EntityId, bool)]) -> u64 {
+    agree(leader);
+    let aim = [members().aim.as_slice(), more].concat();
+    run(leader, |it, out| {
+        it.handle(NOW, In::Up(node(n)), out);
+        it.set_members(NOW, aim, out).expect("it leads");
+    });
+    agree(leader);
+    let last = leader.last().position;
+    ack(leader, n, last);
+    agree(leader);
+    last + 1
+}
+
+fn record() -> Vec<Run> {
+    let mut record = crate::log::RunBuilder::new(record_id(), 0);
+    assert!(record.push(record_id(), 0, b"one"));
+    [record.finish()].into()
+}
+
+#[test]
+fn a_learner_that_is_always_a_moment_behind_gets_its_vote() {
+    let [.., mut leader] = states();
+    let listed = join(&mut leader, 4, &[(node(4), true)]);
+    run(&mut leader, |it, out| assert_eq!(it.append(NOW, record(), out), Ok(listed + 1)));
+    agree(&mut leader);
+    assert_eq!((leader.committed(), leader.members().voters().count()), (listed + 1, 3));
+    ack(&mut leader, 4, listed);
+    assert_eq!(leader.members().voters().count(), 4);
 }
 
 #[test]
