@@ -141,7 +141,11 @@ impl Replica {
         }
         // Who is no member any more hears that, or it would go on asking for votes.
         let knows = |progress: &Progress| progress.matched >= listed && progress.told >= listed;
-        self.lead.progress.retain(|node, progress| wanted.contains(node) || !knows(progress));
+        // Those who never come back must not take the place of new ones.
+        let has_room = self.lead.progress.len() < MAX_FOLLOWERS;
+        self.lead.progress.retain(|node, progress| {
+            wanted.contains(node) || !knows(progress) && (has_room || self.peers.contains_key(node))
+        });
         for node in self.lead.progress.keys().copied().collect::<Vec<_>>() {
             self.feed(node, out);
         }
@@ -305,11 +309,11 @@ impl Replica {
                 && wanted(&member.node) == Some(true)
                 && progress(&member.node).is_some_and(|now| now.matched >= listed)
         };
-        // Others go when all that are to vote do.
+        // Others go when all that are to vote do; learners also before the list gets too long to be read.
         let is_complete = self.members().has_all_voters();
-        let is_surplus = |member: &Member| {
-            is_complete
-                && (wanted(&member.node).is_none() || member.votes && wanted(&member.node) == Some(false))
+        let is_surplus = |member: &Member| match wanted(&member.node) {
+            None => is_complete || !member.votes && list.len() > MAX_MEMBERS,
+            Some(votes) => is_complete && member.votes && !votes,
         };
         if let Some(index) = list.iter().position(is_gone) {
             next.remove(index);

@@ -226,6 +226,19 @@ fn a_learner_that_is_always_a_moment_behind_gets_its_vote() {
 }
 
 #[test]
+fn learners_that_come_and_go_leave_room_for_more() {
+    let [.., mut leader] = states();
+    for n in 10..110 {
+        // A voter is missing all the time.
+        join(&mut leader, n, &[(node(9), true), (node(n), false)]);
+        let members = leader.members();
+        assert!(members.list.iter().any(|member| member.node == node(n)), "{n} is not taken");
+        assert_eq!(Members::decode_exact(&members.to_vec()).as_ref(), Ok(members));
+        run(&mut leader, |it, out| it.handle(NOW, In::Down(node(n)), out));
+    }
+}
+
+#[test]
 fn a_copy_that_lost_records_is_not_opened() {
     let mut kept = Kept::new(1);
     kept.outline.push(1, 5);
