@@ -49,6 +49,8 @@ const STEP: Duration = Duration::from_millis(50);
 const PATIENCE: Duration = Duration::from_millis(450);
 /// A disk that takes longer to sync hangs.
 const HUNG: Duration = Duration::from_secs(1);
+/// A leader whose disk is known to be slow waits longer for it, up to this time: the others may have no faster ones.
+const SLOWEST: Duration = Duration::from_secs(16);
 
 /// What happens to a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -211,6 +213,8 @@ pub struct Replica {
     /// and this candidate for a vote.
     owes_grant: Option<EntityId>,
     writes: VecDeque<Writing>,
+    /// How long it waits for one of them before it gives up the lead.
+    write_limit: Duration,
     /// Nodes that can be talked to, and whether they are heard.
     peers: BTreeMap<EntityId, bool>,
     /// When it stands next.
@@ -243,6 +247,7 @@ impl Replica {
             owes_ack: false,
             owes_grant: None,
             writes: VecDeque::new(),
+            write_limit: HUNG,
             peers: BTreeMap::new(),
             wake: None,
             tries: 0,
@@ -309,8 +314,14 @@ impl Replica {
         planted!(GrantUnsynced) || !self.writes.iter().any(|write| write.is_kept)
     }
 
+    /// When the disk counts as hanging, unless it answers before.
+    fn hangs_at(&self) -> Option<Instant> {
+        let limit = if self.is_leader() { self.write_limit } else { HUNG };
+        self.writes.front().map(|write| write.since + limit)
+    }
+
     fn is_hung(&self, now: Instant) -> bool {
-        self.writes.front().is_some_and(|write| write.since + HUNG <= now)
+        self.hangs_at().is_some_and(|at| at <= now)
     }
 
     // --- what happens
@@ -336,6 +347,7 @@ impl Replica {
             In::Written => {
                 if let Some(write) = self.writes.pop_front() {
                     self.durable = self.durable.max(write.end);
+                    self.write_limit = now.since(write.since).saturating_mul(4).clamp(HUNG, SLOWEST);
                 }
             }
             In::Read { to, term, from, runs } => self.have_read(to, term, from, runs, out),
@@ -377,9 +389,8 @@ impl Replica {
     /// When to call [`Replica::handle_timeout`]. Never while a leader is heard and nothing is under way.
     pub fn poll_timeout(&self) -> Option<(Instant, Reason)> {
         let at = if self.is_leader() {
-            let hung = self.writes.front().map(|write| write.since + HUNG);
             let moved = self.lead.moving.as_ref().map(|moving| moving.until);
-            hung.into_iter().chain(moved).min()
+            self.hangs_at().into_iter().chain(moved).min()
         } else {
             self.wake
         };

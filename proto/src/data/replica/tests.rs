@@ -239,6 +239,23 @@ fn learners_that_come_and_go_leave_room_for_more() {
 }
 
 #[test]
+fn a_leader_whose_disk_is_always_slow_keeps_the_lead() {
+    let [_, mut slow, ..] = states();
+    let (mut out, took) = (Vec::new(), Duration::from_millis(1_200));
+    let grant = |it: &Replica, is_asking| {
+        let frame = Frame { log: 7, replica: 2, term: it.term(), say: Say::Grant { is_asking } };
+        In::Frame { from: NODES[1], frame }
+    };
+    slow.handle(NOW, grant(&slow, true), &mut out);
+    slow.handle(NOW + took, In::Written, &mut out);
+    slow.handle(NOW + took, grant(&slow, false), &mut out);
+    slow.handle_timeout(NOW + took * 2, &mut out);
+    assert!(slow.is_leader(), "its first record takes as long as its vote did");
+    slow.handle_timeout(NOW + took * 5, &mut out);
+    assert!(!slow.is_leader());
+}
+
+#[test]
 fn a_copy_that_lost_records_is_not_opened() {
     let mut kept = Kept::new(1);
     kept.outline.push(1, 5);
