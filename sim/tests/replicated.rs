@@ -419,6 +419,19 @@ fn thousands_of_conditions_at_once_are_answered_by_one_leader() {
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
+fn a_log_that_was_dropped_can_be_opened_again_at_once() {
+    story(async |nodes| {
+        let logs = open_all(&nodes[..3], "orders").await;
+        logs[1].close().await;
+        logs[2].close().await;
+        // For this one it lingers.
+        drop(logs[0].append("unsure").expect("room"));
+        drop(logs);
+        open_all(&nodes[..3], "orders").await;
+    });
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
 fn who_may_not_host_a_name_gets_nothing_of_its_log() {
     story(async |nodes| {
         nodes[0].guard("secret", Guard::new([Right::Host])).await.expect("a name");

@@ -126,6 +126,13 @@ impl ReplicatedLogBuilder {
             Opening::Join(Voters::These(nodes)) => nodes.clone(),
             _ => Vec::new(),
         };
+        // One that was dropped, or whose `open` was given up, has its files for a moment longer.
+        let earlier = node.logs.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        for group in earlier {
+            if group.is_leaving(&folder) {
+                group.closed().await;
+            }
+        }
         let how = Replicating { me: mesh.id(), name: name.clone(), opening, silence };
         let (inner, group) =
             net_shell::log::Log::open_replicated(mesh.rt(), node.builtin.clone(), &folder, how).await?;

@@ -168,6 +168,11 @@ impl Group {
     pub fn is_closed(&self) -> bool {
         lock(&self.0.state).is_over
     }
+
+    /// Whether it is in this folder, and was closed or dropped. It may still have its files.
+    pub fn is_leaving(&self, folder: &Path) -> bool {
+        self.0.folder == Some(folder.display().to_string()) && lock(&self.0.state).is_closing
+    }
 }
 
 impl Log {
