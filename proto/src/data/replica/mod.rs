@@ -296,6 +296,12 @@ impl Replica {
         self.members().voters().any(|member| member.replica == replica)
     }
 
+    /// Who is losing its vote may until that is committed: it may be the only one with that list, and then votes for nobody else.
+    fn may_stand(&self) -> bool {
+        let mut lists = self.kept.later.iter().chain([&self.kept.settled]);
+        lists.any(|(_, members)| members.voters().any(|voter| voter.replica == self.kept.replica))
+    }
+
     fn hears(&self, node: &EntityId) -> bool {
         self.peers.get(node) == Some(&true)
     }
@@ -405,7 +411,7 @@ impl Replica {
             self.go_on_leading(now, out);
         }
         self.keep(now, out);
-        let is_wanted = !self.is_leader() && self.is_voter(self.kept.replica) && !self.hears_leader();
+        let is_wanted = !self.is_leader() && self.may_stand() && !self.hears_leader();
         if is_wanted && self.hears_majority() {
             self.wake = self.wake.or(Some(now + self.delay()));
             return;

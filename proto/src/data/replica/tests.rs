@@ -256,6 +256,27 @@ fn a_leader_whose_disk_is_always_slow_keeps_the_lead() {
 }
 
 #[test]
+fn a_leader_that_was_cut_off_while_it_gave_up_its_vote_stands_again() {
+    let [.., mut leader] = states();
+    agree(&mut leader);
+    let aim = [(node(2), true), (node(3), true)].into();
+    run(&mut leader, |it, out| it.set_members(NOW, aim, out).expect("it leads"));
+    ack(&mut leader, 2, 5);
+    for input in [In::Down(node(2)), In::Up(node(2))] {
+        run(&mut leader, |it, out| it.handle(NOW, input, out));
+    }
+    assert!(!leader.is_leader() && !leader.is_voter(1));
+    time(&mut leader);
+    for is_asking in [true, false] {
+        for from in [1, 2] {
+            assert!(!leader.is_leader(), "its own vote does not count");
+            hear(&mut leader, from, 0, Say::Grant { is_asking });
+        }
+    }
+    assert!(leader.is_leader());
+}
+
+#[test]
 fn a_copy_that_lost_records_is_not_opened() {
     let mut kept = Kept::new(1);
     kept.outline.push(1, 5);
