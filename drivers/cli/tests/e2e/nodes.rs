@@ -90,7 +90,8 @@ fn commands_go_through_the_node_that_runs_here() {
         );
         String::from_utf8(done.stdout).expect("UTF-8")
     };
-    until("both are known here", || (done(&["nodes"]).matches("inbox").count() == 1).then_some(()));
+    // Its service has the same name.
+    until("both are known here", || (done(&["nodes"]).matches(" inbox ").count() == 1).then_some(()));
     assert_eq!(done(&["call", "echo", "7", "--to", "printer-3"]), "7\n");
     for args in
         [&["ping", "-c", "1"][..], &["ping", "printer-3", "-c", "1"], &["services", "--to", "printer-3"]]
