@@ -15,6 +15,8 @@ const MOST: u64 = Duration::from_secs(3600).as_micros() as u64;
 /// A clock that is further off than this from most others is told of: what is said for a short time, as grants for a minute, suffers
 /// from it.
 const OFF: u64 = SKEW.as_micros() as u64;
+/// No clock says more milliseconds: they count nanoseconds in 64 bits. At the end of time all that a node says would be over at once.
+const LATEST: u64 = u64::MAX / 1_000_000;
 
 /// A wall clock, and when it said that.
 type Reading = (Instant, Micros);
@@ -67,8 +69,8 @@ impl Clock {
 
     /// What a neighbour's clock says, in milliseconds; 0: it does not know.
     pub(super) fn hear(&mut self, now: Instant, peer: Peer, clock: u64) {
-        if clock > 0 {
-            self.others.insert(peer, (now, clock.saturating_mul(1000)));
+        if (1..=LATEST).contains(&clock) {
+            self.others.insert(peer, (now, clock * 1000));
         }
     }
 
@@ -165,6 +167,15 @@ mod tests {
         };
         assert_eq!([counts(-540, 0), counts(0, -540), counts(0, 540), counts(540, 0)], [0; 4]);
         assert_eq!([counts(540, -130), counts(-130, 540)], [-130; 2]);
+    }
+
+    #[test]
+    fn a_time_that_no_clock_can_show_does_not_count() {
+        let mut clock = Clock::default();
+        clock.read(Instant::ZERO, NOON);
+        (1..4).for_each(|n| clock.hear(Instant::ZERO, forge::peer(n, 0), u64::MAX));
+        clock.set(Instant::ZERO, |_| true);
+        assert_eq!(clock.mesh(Instant::ZERO), Some(NOON));
     }
 
     #[test]
