@@ -269,6 +269,11 @@ impl Flood {
         &self.book
     }
 
+    /// The time of the mesh is so far ahead of this node's own clock: see [`Book::set_lead`].
+    pub const fn set_lead(&mut self, lead: Micros) {
+        self.book.set_lead(lead);
+    }
+
     /// A neighbour is there: its flood lane carries frames both ways. Answers whether there is a place for it; without
     /// one it gets nothing, and what it sends is ignored.
     pub fn up(&mut self, now: Instant, peer: Peer) -> bool {

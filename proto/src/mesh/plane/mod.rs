@@ -271,6 +271,8 @@ impl MeshPlane {
             self.own.renew();
             self.peers.values_mut().for_each(|neighbour| neighbour.untold |= neighbour.follows);
         }
+        let clocks = self.wall().zip(self.clock.own(self.now));
+        self.flood.set_lead(clocks.map_or(0, |(mesh, own)| mesh.saturating_sub(own)));
     }
 
     /// Something is new of a peer: it is looked at now, and again when it has a round trip.

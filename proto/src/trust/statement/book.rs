@@ -106,6 +106,11 @@ fn place(slot: Slot, said: &Statement) -> (Stays, Micros, Slot) {
     (stays, said.serial, slot)
 }
 
+/// In which line a statement waits for its end: the second is for what takes rights away.
+fn line(said: &Statement) -> usize {
+    usize::from(matches!(said.kind, VOID | GUARD))
+}
+
 /// All that is known. Nodes that were offered the same statements, in whatever order, know the same.
 #[derive(Clone, Debug)]
 pub struct Book {
@@ -113,7 +118,9 @@ pub struct Book {
     rooted: bool,
     slots: BTreeMap<Slot, Entry>,
     issuers: BTreeMap<EntityId, Account>,
-    ends: BTreeSet<(Micros, Slot)>,
+    ends: [BTreeSet<(Micros, Slot)>; 2],
+    /// For so much longer than they say the statements of each line are kept.
+    longer: [Micros; 2],
     checks: BTreeMap<u64, (Statement, [u8; 32])>,
     next: u64,
     bytes: usize,
@@ -130,7 +137,8 @@ impl Book {
             rooted: mesh.root().is_some(),
             slots: BTreeMap::new(),
             issuers: BTreeMap::new(),
-            ends: BTreeSet::new(),
+            ends: [BTreeSet::new(), BTreeSet::new()],
+            longer: [0; 2],
             checks: BTreeMap::new(),
             next: 0,
             bytes: 0,
@@ -193,9 +201,15 @@ impl Book {
         self.bytes
     }
 
+    /// The times that it is given from now on are so far ahead of this node's own clock. Voids and guards are over only when that says so,
+    /// too: else whoever can make the node believe in a later time would be rid of them.
+    pub const fn set_lead(&mut self, lead: Micros) {
+        self.longer = [0, lead];
+    }
+
     /// A statement came. A signature costs time, so everything else is looked at first.
     pub fn offer(&mut self, now: Micros, statement: Statement) -> Offer {
-        if statement.is_over(now) {
+        if statement.is_over(now.saturating_sub(self.longer[line(&statement)])) {
             return Offer::Over;
         }
         let (slot, rank) = (statement.slot(), statement.rank());
@@ -269,7 +283,7 @@ impl Book {
         let old = self.remove(&slot);
         let (issuer, bytes) = (statement.issuer, statement.to_vec().len());
         self.bytes += bytes;
-        self.ends.insert((statement.end(), slot));
+        self.ends[line(&statement)].insert((statement.end(), slot));
         let account = self.issuers.entry(issuer).or_default();
         account.bytes += bytes;
         account.slots.insert(place(slot, &statement));
@@ -295,8 +309,8 @@ impl Book {
     /// Forgets what is over for a clock that says `now`.
     pub fn expire(&mut self, now: Micros) -> Vec<Change> {
         let mut changes = Vec::new();
-        while let Some((end, slot)) = self.ends.first().copied()
-            && end.saturating_add(SKEW.as_micros() as u64) <= now
+        while let Some((end, slot)) = self.first_end()
+            && end <= now
         {
             let old = self.remove(&slot);
             changes.push(Change { slot, old, stands: false });
@@ -306,7 +320,16 @@ impl Book {
 
     /// When [`Book::expire`] has something to do.
     pub fn next_end(&self) -> Option<Micros> {
-        self.ends.first().map(|(end, _)| end.saturating_add(SKEW.as_micros() as u64))
+        self.first_end().map(|(end, _)| end)
+    }
+
+    /// What is over next, and when.
+    fn first_end(&self) -> Option<(Micros, Slot)> {
+        let firsts = self.ends.iter().zip(self.longer).filter_map(|(ends, longer)| {
+            let (end, slot) = ends.first()?;
+            Some((end.saturating_add(SKEW.as_micros() as u64).saturating_add(longer), *slot))
+        });
+        firsts.min()
     }
 
     /// Forgets one issuer: it lost its place, or others need the room. What [stands alone](Self::stands_alone) stays.
@@ -343,7 +366,7 @@ impl Book {
     fn remove(&mut self, slot: &Slot) -> Option<Statement> {
         let entry = self.slots.remove(slot)?;
         self.bytes -= entry.bytes;
-        self.ends.remove(&(entry.statement.end(), *slot));
+        self.ends[line(&entry.statement)].remove(&(entry.statement.end(), *slot));
         let issuer = entry.statement.issuer;
         if let Some(account) = self.issuers.get_mut(&issuer) {
             account.bytes -= entry.bytes;

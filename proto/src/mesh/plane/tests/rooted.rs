@@ -4,7 +4,8 @@ use core::mem::take;
 use std::string::String;
 
 use super::*;
-use crate::authority::Over;
+use crate::authority::{No, Over, Right};
+use crate::mesh::flood::Want;
 use crate::statement::VOID;
 use crate::storage::{StoreResult, Stored};
 
@@ -36,6 +37,10 @@ struct Desk {
 
 impl Effects for Desk {
     fn watch_for(&mut self, _: u8, _: Peer, _: Duration) {}
+
+    fn direct(&self, _: Peer) -> Option<Direct> {
+        Some(Direct { rtt: DELAY, came: false })
+    }
 
     fn authority(&mut self) -> Option<&mut Authority> {
         Some(&mut self.authority)
@@ -162,6 +167,21 @@ impl Alone {
         let node = NodeSays { proof: grant.to_vec(), ..NodeSays::default() };
         let said = Issuer::new(mesh(), who.clone()).issue(wall, NODE, b"", 6 * 3600, &node.to_vec());
         self.hear(&said.unwrap());
+    }
+
+    /// Who has this grant becomes neighbour number `n`, and says that its clock is so far ahead.
+    fn meets(&mut self, n: usize, grant: &Grant, ahead: Duration) {
+        self.desk.authority.show(&grant.to(), grant.clone());
+        self.plane.handle(self.now, In::Up(peer(n), grant.to(), Incarnation { epoch: 1, random: 1 }));
+        self.plane.handle(self.now, In::Opened(peer(n), lane(n), &[1, 1]));
+        let clock = (self.unix() + ahead).as_millis() as u64;
+        self.gets(n, &Want { wants: true, clock }.frame());
+    }
+
+    /// Neighbour number `n` sends a frame.
+    fn gets(&mut self, n: usize, frame: &[u8]) {
+        self.plane.handle(self.now, In::Msg(peer(n), lane(n), 0, frame));
+        self.run();
     }
 
     /// Somebody tells a grant.
@@ -304,4 +324,27 @@ fn many_revocations_are_read_before_all_members_are_looked_at() {
     let again = Alone::new(3, &grant, node.desk.disk);
     assert_eq!(voids(&again), MANY as usize + 1_002);
     assert!(again.plane.reviews <= 3, "{} times", again.plane.reviews);
+}
+
+/// Voids last for a year.
+#[test]
+fn neighbours_that_tell_a_later_time_keep_no_revocation_from_a_node() {
+    let root = root();
+    let grant = |n| root.grant(identity(n).id()).join().issue(NOON).unwrap();
+    let mut node = Alone::new(3, &grant(3), Disk::new());
+    let wall = node.unix().as_micros() as Micros;
+    let [before, after] = [4, 5].map(|n| void(&root, wall, Some(identity(n).id())).unwrap());
+    node.hear(&before);
+    node.meets(0, &grant(5), DAY * 800);
+    node.meets(1, &grant(6), DAY * 800);
+    node.wait(Duration::from_secs(1));
+    assert!(node.plane.wall().is_some_and(|mesh| after.is_over(mesh)), "it is outvoted");
+    node.gets(1, &[vec![GIVE], after.to_vec()].concat());
+    node.wait(Duration::from_secs(60));
+    // A new life knows of both, too.
+    let again = Alone::new(3, &grant(3), node.desk.disk.clone());
+    for (authority, n) in [&node, &again].into_iter().flat_map(|at| [4, 5].map(|n| (&at.desk.authority, n))) {
+        let may = authority.may(wall, &identity(n).id(), Right::Join, "", Some(&grant(n)));
+        assert_eq!(may, Err(No::Revoked), "number {n}");
+    }
 }
