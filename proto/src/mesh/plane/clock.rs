@@ -1,7 +1,7 @@
 //! What time it is for the mesh. What nodes say holds for hours, so a clock that is hours off would hide its node from all
 //! others, or all others from it.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use crate::lane::Trouble;
@@ -30,6 +30,9 @@ fn at((then, wall): Reading, now: Instant) -> Micros {
 pub(super) struct Clock {
     own: Option<Reading>,
     others: BTreeMap<Peer, Reading>,
+    /// In a mesh with a root: how many statements the grant of each has, and of whom that is not known yet.
+    chains: BTreeMap<Peer, usize>,
+    new: BTreeSet<Peer>,
     /// The one that counts.
     mesh: Option<Reading>,
     /// What neighbours know of this node's.
@@ -69,21 +72,37 @@ impl Clock {
 
     /// What a neighbour's clock says, in milliseconds; 0: it does not know.
     pub(super) fn hear(&mut self, now: Instant, peer: Peer, clock: u64) {
-        if (1..=LATEST).contains(&clock) {
-            self.others.insert(peer, (now, clock * 1000));
+        if (1..=LATEST).contains(&clock) && self.others.insert(peer, (now, clock * 1000)).is_none() {
+            self.new.insert(peer);
         }
+    }
+
+    /// Asks of how many statements the grants of those consist that told their time for the first time. Answers whether there were any.
+    pub(super) fn weigh(&mut self, chain: impl Fn(Peer) -> Option<usize>) -> bool {
+        let new = core::mem::take(&mut self.new);
+        self.chains.extend(new.iter().filter_map(|peer| Some((*peer, chain(*peer)?))));
+        !new.is_empty()
+    }
+
+    /// The clocks that have a say: those of the neighbours with the shortest grants. Who may pass on its grant can make any number of
+    /// members, but theirs are longer than its own.
+    fn voters(&self) -> impl Iterator<Item = &Reading> {
+        let shortest = self.chains.values().min();
+        self.others.iter().filter(move |(peer, _)| self.chains.get(*peer) == shortest).map(|(_, other)| other)
     }
 
     /// It is no neighbour any more.
     pub(super) fn forget(&mut self, peer: Peer) {
         self.others.remove(&peer);
+        self.chains.remove(&peer);
+        self.new.remove(&peer);
     }
 
     /// Decides which time counts: this node's, unless it is far from what most say. Answers whether that moved far.
     /// `was_said`: whether most members have said something at such a time or later.
     pub(super) fn set(&mut self, now: Instant, was_said: impl Fn(Micros) -> bool) -> bool {
         let Some(own) = self.own(now) else { return false };
-        let mut all: Vec<_> = self.others.values().map(|other| at(*other, now)).chain([own]).collect();
+        let mut all: Vec<_> = self.voters().map(|other| at(*other, now)).chain([own]).collect();
         all.sort_unstable();
         let middle = |at: usize| all.get(at).copied().unwrap_or(own);
         let (early, late) = (middle((all.len() - 1) / 2), middle(all.len() / 2));

@@ -14,6 +14,7 @@ use crate::lane::{Effects, Job};
 use crate::mesh::flood::Check;
 use crate::mesh::index::{Capabilities, TAGS};
 use crate::mesh::says::{NODE, NodeSays};
+use crate::session::Peer;
 use crate::statement::{Book, GIVEN, GUARD, Micros, SKEW, Slot, Statement, VOID};
 use crate::time::Duration;
 
@@ -167,6 +168,21 @@ impl MeshPlane {
     pub(super) fn open_files(&mut self, fx: &mut dyn Effects) {
         if self.revoked.is_none() && judge(self.rooted, GIVEN, fx).is_some() {
             (self.revoked, self.granted) = (Some(File::new("net-revoked")), Some(File::new("net-grant")));
+        }
+    }
+
+    /// Finds out how far from the root those are that have just told their time. The root is as near as those that it let in.
+    pub(super) fn weigh_clocks(&mut self, fx: &mut dyn Effects) {
+        let Some(authority) = judge(self.rooted, NODE, fx) else { return };
+        let Some(own) = self.clock.own(self.now) else { return };
+        let (peers, root) = (&self.peers, self.flood.book().mesh().0);
+        let chain = |peer: Peer| -> Option<usize> {
+            let id = peers.get(&peer)?.id;
+            let grants = authority.joins(own, &id, None);
+            grants.iter().map(|grant| grant.says().count()).chain((id.0 == root).then_some(1)).min()
+        };
+        if self.clock.weigh(chain) {
+            self.set_clock();
         }
     }
 

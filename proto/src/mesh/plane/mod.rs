@@ -862,6 +862,7 @@ impl Plane for MeshPlane {
     }
 
     fn drain(&mut self, fx: &mut dyn Effects) {
+        self.weigh_clocks(fx);
         let Some(wall) = self.wall() else { return };
         self.open_files(fx);
         if self.bound.is_some() {

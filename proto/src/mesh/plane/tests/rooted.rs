@@ -348,3 +348,17 @@ fn neighbours_that_tell_a_later_time_keep_no_revocation_from_a_node() {
         assert_eq!(may, Err(No::Revoked), "number {n}");
     }
 }
+
+#[test]
+fn a_member_does_not_outvote_a_clock_with_those_that_it_lets_in() {
+    let (root, liar) = (root(), identity(2));
+    let grant = |n| root.grant(identity(n).id()).join().hops(1).issue(NOON).unwrap();
+    let (mut node, above) = (Alone::new(3, &grant(3), Disk::new()), grant(2));
+    node.meets(0, &grant(4), Duration::ZERO);
+    node.meets(1, &above, DAY);
+    for n in 10..15 {
+        let made = liar.grant(identity(n).id()).join().under(&above).issue(NOON).unwrap();
+        node.meets(usize::from(n), &made, DAY);
+        assert_eq!(node.plane.wall(), Some(node.unix().as_micros() as Micros));
+    }
+}
