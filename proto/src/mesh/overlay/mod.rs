@@ -312,7 +312,7 @@ impl Overlay {
     }
 
     /// Others do not hear of this node, so it has no place among them. It keeps the links that it gets, and looks for others when
-    /// it has none, or when they are [needed](Self::need).
+    /// it has none, or none with a relay, or when they are [needed](Self::need).
     pub const fn visit(&mut self, visits: bool) {
         self.visits = visits;
     }
@@ -423,6 +423,10 @@ impl Overlay {
         self.newcomers.take_if(|at| *at <= now || count < FEW);
         if self.newcomers.is_none() && (!self.visits || count == 0) {
             self.look_around(now);
+        } else if self.visits && self.links.values().all(|link| matches!(link.role, Role::Guest | Role::Leaf))
+        {
+            // Nobody is reached over the links that it has. One relay will do.
+            sides().take(1).for_each(|side| self.fill(now, side, Role::Relay));
         }
         // Who has just lost its last link does not wait for the round.
         let next = now + if count == 0 { ALONE * (1 << self.refusals) } else { ROUND };

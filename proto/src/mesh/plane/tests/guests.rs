@@ -94,6 +94,18 @@ fn all_are_found_where_few_relay() {
     }
 }
 
+#[test]
+fn a_hidden_client_of_a_node_that_does_not_relay_finds_the_others() {
+    let mut town = Town::default();
+    let [first, _] = [None, Some(0)].map(|by| town.add(by));
+    town.no_relay = true;
+    let leaf = town.add(Some(first));
+    town.run(SECOND * 10);
+    let client = town.guests(leaf, 1);
+    town.run(SECOND * 10);
+    assert_eq!(town.finds(client), 3);
+}
+
 /// It said as much as it may in its time.
 #[test]
 fn who_leaves_says_so_whatever_it_said_before() {
