@@ -219,7 +219,7 @@ pub async fn revoke(args: args::Revoke, config: &Config, output: Output) -> Resu
             }
             (grant.to(), revoked)
         } else {
-            // Who is away is known to nobody by its name.
+            // Who has left, or was away for hours, is known to nobody by its name.
             let node = args.node.parse().or_else(|_| visit::named(&mesh, &args.node))?;
             // What they say of themselves is forgotten with them.
             let names: BTreeMap<_, _> =

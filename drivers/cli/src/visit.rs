@@ -216,7 +216,17 @@ pub fn named(mesh: &Mesh, text: &str) -> Result<EntityId> {
     let there = mesh.find_nodes(pred!()).into_iter().map(|found| found.id);
     let mut named: Vec<EntityId> = there.filter(|id| name(mesh, *id).as_deref() == Some(text)).collect();
     if named.is_empty() || text.len() >= CLEAR {
-        named.extend(all.into_iter().filter(|id| args::begins(id, text)));
+        named.extend(all.iter().copied().filter(|id| args::begins(id, text)));
+    }
+    if named.is_empty() {
+        // Whether it can be reached is found out as for an id.
+        named.extend(all.into_iter().filter(|id| name(mesh, *id).as_deref() == Some(text)));
+        if named.len() > 1 {
+            let what =
+                format!("{} nodes have the name {text}, and no way leads to any of them now", named.len());
+            return Err(Failure::new(Code::Unreachable, what)
+                .remedy("they are gone, or cut off; `net nodes` lists who can be reached"));
+        }
     }
     named.sort();
     named.dedup();

@@ -79,7 +79,7 @@ fn commands_go_through_the_node_that_runs_here() {
     let came = here.event("nodes");
     assert_eq!(came["came"], json!([{"id": id, "name": "printer-3"}]));
     assert_eq!(came["others"], 1);
-    let (_inbox, _, _) = join(&["recv", &inbox], "inbox");
+    let (receiver, _, _) = join(&["recv", &inbox], "inbox");
 
     let done = |args: &[&str]| {
         let done = command(args);
@@ -119,9 +119,16 @@ fn commands_go_through_the_node_that_runs_here() {
     assert!(refused.contains(&id) && refused.contains(&twin), "{refused}");
 
     echo.kill();
+    receiver.kill();
     let gone =
         |news: &Value| news["gone"].as_array().is_some_and(|gone| gone.iter().any(|node| node["id"] == *id));
     while !gone(&here.event("nodes")) {}
+    // Who cannot be reached still has its name.
+    let lost = until("no way leads there", || {
+        let way = command(&["path", "inbox", "--json"]);
+        (way.status.code() == Some(3)).then(|| last(&way)["error"].to_string())
+    });
+    assert!(lost.contains("no way leads to"), "{lost}");
 }
 
 /// Three machines whose nodes all joined by one invite. Nobody can dial the one on the left, which is behind address translation,
