@@ -40,6 +40,7 @@ on_every_runtime! {
     who_hides_its_channel_loses_its_readers_with_its_right
     who_may_not_keep_events_any_more_loses_its_writers
     a_node_that_has_started_goes_by_what_it_kept
+    who_may_not_host_a_log_is_not_found_with_a_copy
 }
 
 /// A node of a mesh with the root 1.
@@ -632,5 +633,18 @@ async fn a_node_that_has_started_goes_by_what_it_kept(on: &str) -> Result<()> {
     let b = start().await?;
     assert_eq!(b.guards().len(), 1);
     soon("shutdown", b.shutdown()).await;
+    Ok(())
+}
+
+/// Founders wait for all who say that they have a copy, and this one could never answer.
+async fn who_may_not_host_a_log_is_not_found_with_a_copy(_: &str) -> Result<()> {
+    let root = identity(1);
+    let b = Mesh::builder().root(&root).bind("127.0.0.1:0").start().await?;
+    b.guard_all(&root, "ledger", Guard::new([Right::Host])).await?;
+    let a = joins(&b, 2).start().await?;
+    a.announce(net_sdk::caps().tag("gpu").tag("replica:ledger").tag("replica:notes")).await?;
+    until("it is found", async || !b.find_nodes(pred!(gpu)).is_empty()).await;
+    let copies = |name: &str| b.find_nodes(pred!(replica({ name }))).len();
+    assert_eq!([copies("ledger"), copies("notes")], [0, 1]);
     Ok(())
 }

@@ -23,6 +23,8 @@ use super::{MeshPlane, SayError};
 
 /// Kinds of tags by which nodes offer something under a name: calls, events, channels.
 const OFFERS: [&str; 3] = ["nrpc", "log", "chan"];
+/// Before the name of a replicated log, in the tag of who keeps a copy. Nobody founds the log before all of them have answered.
+const COPY: &str = "replica:";
 /// Most grants for itself that a node has at hand.
 const MAX_GIVEN: usize = 4;
 /// In a mesh with a root it is looked at so often whose grant is over,
@@ -119,7 +121,12 @@ pub(super) fn allowed(
     let may = |name: &str| authority.may(wall, &said.issuer, Right::Host, name, grant.as_ref()).is_ok();
     let hosts = |name: &str| !is_guarded || may(name);
     let sees = |name: &str| said.issuer == *me || authority.sees(wall, me, name);
-    says.retain(|key| offered(key).is_none_or(|name| hosts(name) && sees(name)));
+    // Who did not find the copies that count would found a second log: so only the root's word hides one, and `see` does not.
+    let keeps = |name: &str| authority.offers(wall, &said.issuer, name, grant.as_ref()).is_ok();
+    says.retain(|key| match key.strip_prefix(COPY) {
+        Some(name) => keeps(name),
+        None => offered(key).is_none_or(|name| hosts(name) && sees(name)),
+    });
     says.to_vec()
 }
 
