@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::channels::{knows, member, node};
-use crate::common::soon;
+use crate::common::{fresh, soon};
 use net_sdk::channel::{Job, Jobs};
 use net_sdk::{ChannelError, Guard, Identity, Mesh, Result, Right, rt};
 
@@ -18,6 +18,7 @@ on_every_runtime! {
     a_slow_group_hears_what_it_lost
     who_may_not_read_gets_no_jobs
     a_job_that_workers_leave_untouched_has_not_failed
+    who_may_read_only_some_jobs_finishes_one_after_a_restart
 }
 
 async fn joins(mesh: &Mesh) -> Jobs {
@@ -200,5 +201,23 @@ async fn a_job_that_workers_leave_untouched_has_not_failed(_: &str) -> Result<()
     let mut dead = channel.dead_letters();
     let letter = soon("what was put aside", dead.next()).await.expect("the mesh goes on");
     assert_eq!(&letter.event.bytes[..], b"1");
+    Ok(())
+}
+
+/// While it works it asks for no other one, so the publisher has not heard yet which names its group wants.
+async fn who_may_read_only_some_jobs_finishes_one_after_a_restart(on: &str) -> Result<()> {
+    let (ops, dir) = (Identity::from_seed(&[9; 32]), fresh(&format!("group-narrow-{on}")));
+    let b = Mesh::builder().bind("127.0.0.1:0").dir(&dir).start().await?;
+    let a = member(&b).await?;
+    a.show(&ops.grant(a.id()).in_mesh(b.mesh_id()).read("jobs/small/*").issue(rt::unix())?).await?;
+    let open = async || soon("open", b.channel("jobs/*").guarded_by(ops.id()).durable().open()).await;
+    let channel = open().await.expect("its disk works");
+    channel.publish("jobs/small/1", &1).expect("room");
+    let mut jobs = soon("to join", a.subscribe("jobs/small/*").group("workers")).await.expect("it may");
+    let job = next(&mut jobs).await;
+    soon("an answer", job.more_time()).await.expect("it has it");
+    drop(channel);
+    let _channel = open().await.expect("nobody has it open");
+    assert_eq!(soon("an answer", job.done()).await, Ok(()));
     Ok(())
 }

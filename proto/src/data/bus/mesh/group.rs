@@ -5,6 +5,7 @@
 mod progress;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -351,6 +352,15 @@ impl Groups {
     /// The names that a group wants; none: all of its log, or there is no such group.
     pub fn names(&self, id: u64) -> &[String] {
         self.all.get(&id).map_or(&[], |group| &group.names)
+    }
+
+    /// The one name or pattern that a group wants, found by the name of one of its events: after a restart only its mark is known, until a
+    /// reader comes back.
+    pub fn wants(&self, id: u64, name: &str) -> Option<String> {
+        let group = self.all.get(&id)?;
+        let patterns = name.match_indices('/').map(|(at, _)| format!("{}*", &name[..=at]));
+        let mut all = core::iter::once(String::from(name)).chain(patterns);
+        all.find(|on| mark(&group.name, core::slice::from_ref(on)) == group.of)
     }
 
     /// Whether a group reads this log.

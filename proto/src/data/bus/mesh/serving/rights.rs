@@ -1,5 +1,7 @@
 //! What peers may say beside their reads, and when it is looked at again who may have what.
 
+use super::super::store::Place;
+use super::lending::SHARD;
 use super::{Frame, MAX_OUT, Role, Served, Serving, Way, Why};
 use crate::authority::Right;
 use crate::lane::Effects;
@@ -25,9 +27,18 @@ impl Serving {
                 (*call, may(served.topic.as_str()))
             }
             // Who had an event, and lost the right to it, would keep it from the others.
-            Frame::Took { call, group, .. } if !served.reads.values().any(|asked| asked.is_in(*group)) => {
+            Frame::Took { call, group, event, .. }
+                if !served.reads.values().any(|asked| asked.is_in(*group)) =>
+            {
                 match self.groups.names(*group) {
-                    [] => (*call, may(served.topic.as_str())),
+                    [] => {
+                        let wanted = self.topics.get(&served.topic).and_then(|topic| {
+                            let found = topic.store.read(SHARD, &Place::before(*event, None), &[], 1, 1, 1);
+                            let (_, run) = found.runs.first()?;
+                            self.groups.wants(*group, run.name())
+                        });
+                        (*call, may(wanted.as_deref().unwrap_or(served.topic.as_str())))
+                    }
                     names => (*call, names.iter().try_for_each(|name| may(name.as_str()))),
                 }
             }
