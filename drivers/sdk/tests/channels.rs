@@ -18,6 +18,7 @@ on_every_runtime! {
     what_nobody_would_find_is_not_opened
     a_node_of_which_nobody_hears_opens_no_channel
     a_channel_is_free_as_soon_as_it_is_dropped
+    what_was_not_sent_when_a_channel_is_closed_is_told_as_lost
     who_is_not_polled_holds_up_nobody
     of_a_lossy_channel_each_event_comes_or_is_missed
     a_durable_channel_goes_on_in_the_next_life_of_its_node
@@ -298,6 +299,32 @@ async fn a_channel_is_free_as_soon_as_it_is_dropped(_: &str) -> Result<()> {
     for n in 0..300 {
         let plant = b.channel("plant/*").open().await.expect("a free name");
         plant.publish("plant/1", &n).expect("room");
+    }
+    Ok(())
+}
+
+/// It is more than a reader has room for, and the last of it has not even reached the node.
+async fn what_was_not_sent_when_a_channel_is_closed_is_told_as_lost(_: &str) -> Result<()> {
+    let b = node().await?;
+    let a = member(&b).await?;
+    let plant = b.channel("plant/*").open().await.expect("a free name");
+    knows(&a).await;
+    let far = soon("subscribe", a.subscribe("plant/*")).await.expect("admitted");
+    let near = soon("subscribe", b.subscribe("plant/*")).await.expect("admitted");
+    let body = vec![7; 10_000];
+    (0..301).for_each(|_| plant.publish_bytes("plant/1", &body).expect("room"));
+    drop(plant);
+    for mut items in [far, near] {
+        assert_eq!(item(&mut items).await, joined(&b, "plant/*"));
+        let mut told = 0;
+        loop {
+            match item(&mut items).await {
+                Item::Event(_) => told += 1,
+                Item::Lost { from, to, .. } => told += to.minor - from.minor,
+                _ => break,
+            }
+        }
+        assert_eq!(told, 301);
     }
     Ok(())
 }

@@ -159,6 +159,7 @@ async fn may_publish(mesh: &Mesh, name: &str) -> Result<()> {
 
 /// A channel on which this node publishes. Clones share it. Dropping the last one closes the channel, and its events are gone, but for
 /// those of a [durable](Opening::durable) one that are on the disk: call [`Channel::flush`] first if subscribers are to get all of them.
+/// Otherwise those that are connected get [`Item::Lost`](super::Item::Lost) for the rest.
 #[derive(Clone)]
 #[must_use = "the channel is closed when this is dropped"]
 pub struct Channel {
@@ -287,6 +288,8 @@ impl Drop for Open {
         if let Some(pump) = shared.pump.get() {
             pump.abort();
         }
+        // Subscribers are to hear that these are lost, too.
+        shared.give(&mut shared.state());
         shared.ports.tell(Command::Unlink { link: shared.link });
         shared.ports.tell(Command::Unhost { name: shared.name.clone() });
     }

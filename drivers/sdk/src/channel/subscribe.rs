@@ -138,7 +138,8 @@ pub enum Item {
         /// A name, or a pattern that covers names which are wanted.
         channel: Arc<str>,
     },
-    /// Its publisher closed it, lost the right to publish there, or is gone. If it comes back, reading resumes.
+    /// Its publisher closed it, lost the right to publish there, or is gone. If it comes back, reading resumes. Of one that died, or whose
+    /// node ended with the channel open, nobody knows what it published last.
     Left {
         /// Who published there.
         publisher: EntityId,

@@ -469,20 +469,33 @@ impl BusPlane {
     /// Opens the way of a route. `None`: there is no room for a lane, or the node is gone.
     fn open(&mut self, fx: &mut dyn Effects, route: &Route) -> Option<Way> {
         let (to, role, name) = route;
-        let mut peer_of_way = None;
-        let way = if *to == self.me {
-            self.locals = self.locals.wrapping_add(1);
-            let way = Way::Local(self.locals);
-            self.serving.opened_here(way, self.me, *role, name);
-            way
-        } else {
-            let peer = *self.peers.get(to)?;
-            peer_of_way = Some(peer);
-            // Reads are answered as they can be; a lane keeps them apart by number, not by order.
-            Way::Lane(open_lane(fx, peer, Mode::Reliable, (*role as u8, &**name))?)
-        };
-        self.client.opened(route, way, peer_of_way, room(fx, way));
+        if *to == self.me {
+            return Some(self.open_here(route));
+        }
+        let peer = *self.peers.get(to)?;
+        // Reads are answered as they can be; a lane keeps them apart by number, not by order.
+        let way = Way::Lane(open_lane(fx, peer, Mode::Reliable, (*role as u8, &**name))?);
+        self.client.opened(route, way, Some(peer), room(fx, way));
         Some(way)
+    }
+
+    /// Opens the way of a route to this node itself.
+    fn open_here(&mut self, route: &Route) -> Way {
+        self.locals = self.locals.wrapping_add(1);
+        let way = Way::Local(self.locals);
+        self.serving.opened_here(way, self.me, route.1, &route.2);
+        self.client.opened(route, way, None, usize::MAX);
+        way
+    }
+
+    /// Ends a log behind what this node wrote to it: else neither its disk nor its readers would hear of that.
+    fn unhost(&mut self, name: &str) {
+        let route: Route = (self.me, Role::Write, name.into());
+        while let Some(frame) = self.client.pop(&route) {
+            let way = self.client.way(&route).unwrap_or_else(|| self.open_here(&route));
+            self.serving.received(self.now, way, Some(frame));
+        }
+        self.serving.unhost(name);
     }
 
     /// Sends what routes have.
@@ -773,7 +786,7 @@ impl Plane for BusPlane {
                 };
                 self.client.events.push_back(Event::Hosted { call, refused: done.err() });
             }
-            Command::Unhost { name } => self.serving.unhost(&name),
+            Command::Unhost { name } => self.unhost(&name),
             Command::Count { call, name } => {
                 let counts = self.serving.counts(&name);
                 self.client.events.push_back(Event::Counts { call, counts });

@@ -1,6 +1,7 @@
 //! The half that keeps events for others: lanes that peers opened, what they ask, what they get.
 
 mod durable;
+mod ending;
 mod lending;
 mod rights;
 mod room;
@@ -73,6 +74,8 @@ struct Served {
     /// The last message that left, and the last one that arrived.
     sent: Option<u64>,
     acked: Option<u64>,
+    /// Its log is gone: it is closed as soon as `out` has left.
+    ending: bool,
     close: Option<Why>,
 }
 
@@ -436,19 +439,6 @@ impl Serving {
         store
     }
 
-    /// Forgets the events of a name, and tells whoever uses them.
-    pub fn unhost(&mut self, name: &str) {
-        self.close_disk(name);
-        if self.topics.remove(name).is_none() {
-            return;
-        }
-        self.groups.forget(name);
-        for (way, served) in self.ways.iter_mut().filter(|(_, served)| served.topic == name) {
-            served.close = Some(Why::NoTopic);
-            self.busy.insert(*way);
-        }
-    }
-
     /// What is held of a name, and what came amiss.
     pub fn counts(&self, name: &str) -> Option<Counts> {
         Some(self.topics.get(name)?.store.counts())
@@ -492,6 +482,7 @@ impl Serving {
             pass: None,
             sent: None,
             acked: None,
+            ending: false,
             close,
         };
         self.ways.insert(way, served);
@@ -668,7 +659,7 @@ impl Serving {
         let Some(served) = self.ways.get_mut(&way) else { return false };
         // Also to close it, if it was just found that its peer may not do this any more.
         self.busy.insert(way);
-        if served.close.is_some() {
+        if served.close.is_some() || served.ending {
             return false;
         }
         let Some(frame) = frame else {
@@ -817,6 +808,10 @@ impl Serving {
         let served = self.ways.get_mut(&way).filter(|served| served.close.is_none())?;
         if let Some(frame) = served.news().or_else(|| served.out.pop_front()) {
             return Some(frame);
+        }
+        if served.ending {
+            served.close = Some(Why::NoTopic);
+            return None;
         }
         if let Some(topic) = self.topics.get_mut(&served.topic) {
             if let Some(call) = served.asks.pop_front() {
