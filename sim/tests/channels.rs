@@ -24,6 +24,7 @@ const CONNECTED: u32 = 1;
 const CUT: u32 = 2;
 const SUBSCRIBED: u32 = 3;
 const HEALED: u32 = 4;
+const CLOSED: u32 = 5;
 
 async fn reached(stage: &AtomicU32, this: u32) {
     while stage.load(Ordering::Relaxed) < this {
@@ -32,12 +33,12 @@ async fn reached(stage: &AtomicU32, this: u32) {
 }
 
 /// One of two publishers lets the reader in at once. The question to the other one is lost at first, and that one publishes meanwhile.
-#[test]
-fn what_is_published_once_a_subscription_stands_comes_from_all() {
-    check("what_is_published_once_a_subscription_stands_comes_from_all", 3, |s| {
+/// If it `closes` its channel, the reader looks only after that.
+fn one_answer_is_late(name: &str, closes: bool) {
+    check(name, 3, move |s| {
         let mut world = World::new(s.config().link(LinkConfig::default()));
         let (invite, stage) = (Arc::<Mutex<Option<Invite>>>::default(), Arc::<AtomicU32>::default());
-        let (got, put) = (Arc::<Mutex<Vec<u32>>>::default(), invite.clone());
+        let (got, put) = (Arc::<Mutex<Vec<u64>>>::default(), invite.clone());
         world.spawn_task(move |runtime| {
             rt::enter(runtime, async move {
                 let mesh = Mesh::builder().start().await.unwrap();
@@ -58,6 +59,12 @@ fn what_is_published_once_a_subscription_stands_comes_from_all() {
                 plant.publish_many("plant/2", 1..=3).unwrap();
                 reached(&happened, HEALED).await;
                 plant.publish("plant/2", &4).unwrap();
+                if closes {
+                    plant.flush().await.unwrap();
+                    drop(plant);
+                    rt::sleep(secs(3)).await;
+                    happened.store(CLOSED, Ordering::Relaxed);
+                }
                 std::future::pending::<()>().await;
             })
         });
@@ -73,9 +80,14 @@ fn what_is_published_once_a_subscription_stands_comes_from_all() {
                 reached(&happened, CUT).await;
                 let mut items = mesh.subscribe("plant/*").await.unwrap();
                 happened.store(SUBSCRIBED, Ordering::Relaxed);
+                reached(&happened, if closes { CLOSED } else { SUBSCRIBED }).await;
                 while let Some(item) = items.next().await {
-                    if let Item::Event(event) = item {
-                        tells.lock().unwrap().push(event.json().unwrap());
+                    match item {
+                        Item::Event(event) => tells.lock().unwrap().push(event.json().unwrap()),
+                        Item::Lost { from, to, .. } if closes && to.minor < 4 => {
+                            tells.lock().unwrap().extend(from.minor + 1..=to.minor);
+                        }
+                        _ => {}
                     }
                 }
             })
@@ -93,6 +105,16 @@ fn what_is_published_once_a_subscription_stands_comes_from_all() {
         let got = got.lock().unwrap().clone();
         ensure(&world, got == [1, 2, 3, 4], || format!("of four events came {got:?}"))
     });
+}
+
+#[test]
+fn what_is_published_once_a_subscription_stands_comes_from_all() {
+    one_answer_is_late("what_is_published_once_a_subscription_stands_comes_from_all", false);
+}
+
+#[test]
+fn what_was_flushed_behind_a_late_answer_is_read_after_its_channel_is_closed() {
+    one_answer_is_late("what_was_flushed_behind_a_late_answer_is_read_after_its_channel_is_closed", true);
 }
 
 /// Its machine loses power while somebody works.

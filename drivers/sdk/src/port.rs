@@ -88,4 +88,9 @@ where
     pub(crate) async fn next(&self) -> Option<P::Event> {
         Builtin::event_of(self.feed.next().await?)
     }
+
+    /// The next event, if there is one now.
+    pub(crate) fn try_next(&self) -> Option<P::Event> {
+        Builtin::event_of(self.feed.try_next()?)
+    }
 }

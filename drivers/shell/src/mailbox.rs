@@ -77,6 +77,11 @@ impl<T> Mailbox<T> {
         .await
     }
 
+    /// Takes the first item, if there is one now.
+    pub fn try_take(&self) -> Option<T> {
+        lock(&self.inner).items.pop_front()
+    }
+
     /// How many items did not fit since the last call.
     pub fn missed(&self) -> u64 {
         std::mem::take(&mut lock(&self.inner).missed)

@@ -187,6 +187,8 @@ pub(super) struct Follower {
     /// By which its publisher joined, as was known last.
     grant: Option<Grant>,
     reading: Option<Reading>,
+    /// A read that was given up as its first answer came late, and that answer; until another one is admitted.
+    late: Option<(Reading, Part)>,
     /// Whether it was told that the publisher is here, and why not.
     joined: bool,
     refused: Option<Why>,
@@ -216,7 +218,7 @@ struct Reading {
 
 impl Drop for Reading {
     fn drop(&mut self) {
-        self.ports.tell(Command::Cancel { call: self.feed.number() });
+        self.cancel();
     }
 }
 
@@ -251,6 +253,7 @@ impl Follower {
             news,
             grant: None,
             reading: None,
+            late: None,
             joined: false,
             refused: None,
             heard: Some(now),
@@ -268,9 +271,13 @@ impl Follower {
                 return Some(told);
             }
             let Some(reading) = &mut self.reading else {
-                if !self.begin().await {
+                if self.begin().await {
+                    continue;
+                }
+                if self.late.is_none() || self.is_announced() {
                     return std::mem::take(&mut self.joined).then_some(Told::Left);
                 }
+                self.fall_back().await;
                 continue;
             };
             reading.give();
@@ -289,15 +296,16 @@ impl Follower {
             match event {
                 Some(Event::Part { part, .. }) if self.stands.is_early(&part) => reading.early.push(part),
                 // It is asked again, for more. The first question stands until then: a publisher that flushes waits for this node.
-                Some(Event::Part { came, .. }) if reading.is_late(came, self.stood.get()) => {
+                Some(Event::Part { came, part, .. }) if reading.is_late(came, self.stood.get()) => {
                     self.slack = (self.slack * 2).max((reading.took(came) * 2).min(SLACK));
                     self.pause = Duration::ZERO;
-                    let _first = self.reading.take();
+                    let first = self.reading.take();
                     _ = self.begin().await;
+                    self.late = first.inspect(Reading::cancel).map(|first| (first, part));
                 }
                 Some(Event::Part { part, .. }) => {
                     (reading.admitted, reading.asked) = (true, None);
-                    (self.pause, self.refused) = (Duration::ZERO, None);
+                    (self.pause, self.refused, self.late) = (Duration::ZERO, None, None);
                     if !std::mem::replace(&mut self.joined, true) {
                         self.told.push_back(Told::Joined);
                     }
@@ -316,6 +324,9 @@ impl Follower {
                     self.reading = None;
                     if was_admitted || !matches!(why, Why::Down | Why::NotConnected) {
                         self.heard = Some(self.mesh.inner.runtime.now());
+                    }
+                    if why == Why::NoTopic {
+                        self.fall_back().await;
                     }
                     if was_admitted || !why.is_denied() || !self.overtook().await {
                         self.broke(why, was_admitted);
@@ -405,6 +416,40 @@ impl Follower {
         true
     }
 
+    /// The channel was closed before it could be asked again: what came of the late read is all that there is, and its publisher may have
+    /// flushed that. Nobody knows whether something was wanted of what lies before.
+    async fn fall_back(&mut self) {
+        let Some((reading, first)) = self.late.take() else { return };
+        if self.is_barred().await {
+            return;
+        }
+        if !std::mem::replace(&mut self.joined, true) {
+            self.told.push_back(Told::Joined);
+        }
+        let before = match (first.lost, first.runs.first()) {
+            (Some((from, upto)), _) => (from == upto).then_some(upto),
+            (None, run) => run.map(|(at, _)| Position::new(at.major, at.minor - 1)),
+        };
+        let lost = before.filter(|before| before.minor > 0).map(|before| (Position::START, before));
+        self.told.push_back(Told::Part(Part { shard: 0, lost, more: true, runs: Vec::new() }, self.stands));
+        let rest = std::iter::from_fn(|| match reading.feed.try_next()? {
+            Event::Part { part, .. } => Some(part),
+            _ => None,
+        });
+        for part in std::iter::once(first).chain(rest) {
+            if !self.stands.is_early(&part) {
+                let part = self.stands.take(part);
+                self.told.push_back(Told::Part(part, self.stands));
+            }
+        }
+    }
+
+    /// Whether its publisher still says that it has the channel, also if there is no way to it now.
+    fn is_announced(&self) -> bool {
+        let said = self.mesh.caps_of(self.to).unwrap_or_default();
+        said.iter().any(|(tag, _)| offers::channel(tag) == Some(&*self.channel))
+    }
+
     /// Whether the mesh knows the channel, and a way to its publisher.
     fn is_open(&self) -> bool {
         channels_of(&self.mesh, &self.to).iter().any(|channel| **channel == *self.channel)
@@ -469,6 +514,11 @@ impl Follower {
 }
 
 impl Reading {
+    /// Nothing more is wanted. What came stays in its feed.
+    fn cancel(&self) {
+        self.ports.tell(Command::Cancel { call: self.feed.number() });
+    }
+
     /// How long its question for what is new took, with the answer that came then.
     fn took(&self, came: Instant) -> Duration {
         self.asked.map_or(Duration::ZERO, |(asked, _)| came.since(asked))

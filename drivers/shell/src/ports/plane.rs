@@ -467,6 +467,11 @@ impl<P: Plane, I> Feed<P, I> {
         self.mailbox.take().await
     }
 
+    /// The next event, if there is one now.
+    pub fn try_next(&self) -> Option<P::Event> {
+        self.mailbox.try_take()
+    }
+
     /// How many events did not fit since the last call.
     pub fn missed(&self) -> u64 {
         self.mailbox.missed()
