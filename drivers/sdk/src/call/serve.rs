@@ -414,8 +414,9 @@ impl Serve {
             )));
         }
         let port = Port::<Rpc>::new(&mesh.inner.builtin);
-        // All that may come at once: calls under way, and as many that are given up.
-        let events = port.subscribe(3 * room as usize + 2);
+        // All that may come at once: that the calls under way began, were given up and lost their right, and the last two of as many
+        // that were answered meanwhile.
+        let events = port.subscribe(5 * room as usize + 2);
         let feed = events.number();
         let calls = Calls { port: port.clone(), events };
         let serve = Command::Serve { feed, service: service.clone(), room, repeatable };

@@ -208,7 +208,7 @@ pub enum Event {
         feed: u64,
     },
     /// The caller lost the right to this call while it ran: he was told, and nothing that is said to him now arrives. It is to be answered all
-    /// the same.
+    /// the same. Of a call with items it is told after [`Event::Dropped`], too.
     Ended {
         /// The server's number.
         feed: u64,
@@ -629,7 +629,7 @@ impl Plane for Rpc {
             self.let_in(fx);
         }
         loop {
-            self.serving.judge(self.now, fx);
+            self.serving.judge(self.now, fx, |who| self.peers.contains_key(who));
             let first = self.turn.2;
             Part::ALL.iter().cycle().skip(first).take(3).for_each(|part| self.send(*part, fx));
             let Some((head, body)) = self.here.pop_front() else { break };
@@ -651,7 +651,7 @@ impl Plane for Rpc {
         }
         // Behind all that makes room for answers: nothing else may happen for a while.
         self.serving.go_on();
-        self.serving.judge(self.now, fx);
+        self.serving.judge(self.now, fx, |who| self.peers.contains_key(who));
     }
 
     fn poll_event(&mut self) -> Option<Event> {

@@ -223,6 +223,8 @@ struct Running {
     told: bool,
     /// Its caller did not seem to have the right to it any more.
     in_doubt: bool,
+    /// He has lost it.
+    ended: bool,
     /// `None`: its caller is forgotten.
     caller: Option<(u32, u64)>,
     /// Bytes of the request.
@@ -792,8 +794,8 @@ impl Serving {
             self.running.len() as u32 - 1
         });
         let place = &mut self.running[slot as usize];
-        place.1 =
-            Some(Running { told: false, in_doubt: false, caller: Some((index, seq)), asked, feed, keeps });
+        let (told, in_doubt, ended) = (false, false, false);
+        place.1 = Some(Running { told, in_doubt, ended, caller: Some((index, seq)), asked, feed, keeps });
         caller.asked.add(feed, asked);
         caller.awaited.add(feed, 1);
         self.asked.add(feed, asked);

@@ -212,7 +212,7 @@ fn who_asks_and_gives_up_on_and_on_fills_no_memory() {
         for seq in 1..=calls {
             let asked = call(Numbers { seq, low: 1, budget: 10_000, repeated: false }, &request);
             rpc.handle(Instant::ZERO, In::Msg(peer, lane, 0, &asked));
-            rpc.serving.judge(Instant::ZERO, &line);
+            rpc.serving.judge(Instant::ZERO, &line, |_| true);
             while let Some(event) = rpc.poll_event() {
                 if let Event::Asked { ticket, .. } = event {
                     let answer = Answer { body: vec![0; LONG + 1], ..Answer::status(Status::OK) };
@@ -407,6 +407,41 @@ fn a_call_that_began_before_its_service_was_guarded_ends() {
         core::iter::from_fn(|| guest.rpc.poll_event()).any(|event| matches!(event, Event::Ended { .. }))
     });
     assert!(ended);
+}
+
+/// They are on a stream of their own, which he can go on reading whatever he says about the call.
+#[test]
+fn items_end_with_the_right_to_them_whatever_became_of_their_call() {
+    let (peer, lane) = (forge::peer(1, 1), forge::lane(0, 0, KIND));
+    let frame = |seq, low, headers| {
+        let (service, body) = ("page".into(), vec![]);
+        let request = Request { service, headers, trace: None, repeatable: false, body };
+        call(Numbers { seq, low, budget: 10_000, repeated: false }, &request)
+    };
+    let cancel = written(cancel_len(2), |w| put_cancel(w, 2));
+    for how in ["waited for", "cancelled", "passed by", "without a lane", "forgotten"] {
+        let mut guest = Guest::new();
+        guest.line.guarded = false;
+        let with_items = frame(2, 1, vec![("\u{1}items".into(), vec![7; 8])]);
+        guest.rpc.handle(Instant::ZERO, In::Msg(peer, lane, 0, &with_items));
+        assert!(guest.runs());
+        match how {
+            "cancelled" => guest.rpc.handle(Instant::ZERO, In::Msg(peer, lane, 0, &cancel)),
+            "passed by" => guest.rpc.handle(Instant::ZERO, In::Msg(peer, lane, 0, &frame(3, 3, vec![]))),
+            "without a lane" => guest.rpc.handle(Instant::ZERO, In::Closed(lane, Ended::ByPeer(OVER))),
+            "forgotten" => guest.comes(2, 2),
+            _ => {}
+        }
+        (guest.line.guarded, guest.line.rights) = (true, 1);
+        let mut ends = 0;
+        for second in 1..8 {
+            guest.rpc.handle_timeout(Instant::ZERO + Duration::from_secs(second));
+            guest.line.turn(&mut guest.rpc);
+            let events = core::iter::from_fn(|| guest.rpc.poll_event());
+            ends += events.filter(|event| *event == Event::Ended { feed: 1, ticket: 1 }).count();
+        }
+        assert_eq!(ends, 1, "{how}");
+    }
 }
 
 /// His grants went with his association, so nobody can say yet that he lacks the right.

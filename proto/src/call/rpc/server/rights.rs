@@ -2,7 +2,7 @@
 
 use core::ops::Bound;
 
-use super::{Caller, Held, PAUSE, Running, Serving, ticket};
+use super::{Caller, Held, PAUSE, Running, Service, Serving, ticket};
 use crate::authority::{No, Pass, Right};
 use crate::identity::{EntityId, Incarnation};
 use crate::lane::Effects;
@@ -16,6 +16,12 @@ pub(super) fn refusal(status: Status, why: No) -> Answer {
     Answer { body: [why as u8].into(), ..Answer::status(status) }
 }
 
+/// The name that a caller needs a right to. Everybody may call Net's own services.
+fn guarded(service: Option<&Service>) -> Option<&str> {
+    let name = service?.name.as_str();
+    (!name.starts_with(services::OWN) && !planted!(GuardUnchecked)).then_some(name)
+}
+
 impl Serving {
     /// The next event. A call is among them once it is known that its caller may.
     pub fn poll_event(&mut self) -> Option<Event> {
@@ -24,7 +30,7 @@ impl Serving {
     }
 
     /// Lets handlers have the calls of those who may, and tells the others why not.
-    pub fn judge(&mut self, now: Instant, fx: &dyn Effects) {
+    pub fn judge(&mut self, now: Instant, fx: &dyn Effects, is_connected: impl Fn(&EntityId) -> bool) {
         while let Some(event) = self.events.get(self.judged) {
             let ticket = match *event {
                 // The service's queue has room for what its handlers have, and not for what was refused before.
@@ -62,7 +68,7 @@ impl Serving {
             self.look.get_or_insert(now + LOOK);
         }
         if self.look.is_some_and(|at| at <= now) {
-            self.look_again(now, fx);
+            self.look_again(now, fx, is_connected);
         }
         for (who, seq, after) in core::mem::take(&mut self.lists) {
             self.tell_services(&who, seq, &after, fx);
@@ -125,24 +131,34 @@ impl Serving {
         if let Some(pass) = passes.get(&feed).filter(|pass| fx.holds(pass)) {
             return Ok(*pass);
         }
-        let service = self.services.get(&feed).filter(|service| !service.name.starts_with(services::OWN));
-        let Some(service) = service.filter(|_| !planted!(GuardUnchecked)) else { return Ok(Pass::FREE) };
-        let pass = fx.may(&who.0, Right::Call, &service.name)?;
+        let Some(name) = guarded(self.services.get(&feed)) else { return Ok(Pass::FREE) };
+        let pass = fx.may(&who.0, Right::Call, name)?;
         passes.insert(feed, pass);
         Ok(pass)
     }
 
     /// Ends calls of those who may not make them any more.
-    fn look_again(&mut self, now: Instant, fx: &dyn Effects) {
+    fn look_again(&mut self, now: Instant, fx: &dyn Effects, is_connected: impl Fn(&EntityId) -> bool) {
         self.look = None;
         for slot in 0..self.running.len() as u32 {
             let running = self.running.get(slot as usize).and_then(|(_, running)| running.as_ref());
-            let Some(Running { caller: Some(_), in_doubt, .. }) = running else { continue };
-            // Who comes back has to show again what he has, and that takes a moment.
-            let (was_in_doubt, is_away) = (*in_doubt, self.is_away(slot));
-            let may = if is_away { Err(No::Missing) } else { self.may(slot, fx) };
+            let Some(&Running { ended: false, caller, in_doubt, feed, keeps, .. }) = running else {
+                continue;
+            };
+            let is_away = self.is_away(slot);
+            // Items flow as long as their caller is connected: also if he closed his lane, or is forgotten.
+            let (may, is_away) = match keeps.filter(|who| is_away && is_connected(who)) {
+                Some(who) => {
+                    let name = guarded(self.services.get(&feed));
+                    (name.map_or(Ok(Pass::FREE), |name| fx.may(&who, Right::Call, name)), false)
+                }
+                None if caller.is_none() => continue,
+                None if is_away => (Err(No::Missing), true),
+                None => (self.may(slot, fx), false),
+            };
             match may {
-                Err(why) if was_in_doubt && !is_away => self.end(slot, why),
+                // Who comes back has to show again what he has, and that takes a moment.
+                Err(why) if in_doubt && !is_away => self.end(slot, why),
                 Ok(Pass::FREE) => {}
                 may => {
                     self.look = Some(now + LOOK);
@@ -158,16 +174,18 @@ impl Serving {
     fn end(&mut self, slot: u32, why: No) {
         let told = !self.unawait(slot);
         let Some((generation, Some(running))) = self.running.get_mut(slot as usize) else { return };
-        let Some((index, seq)) = running.caller.take() else { return };
+        running.ended = true;
         let (feed, asked, ticket) = (running.feed, running.asked, ticket(*generation, slot));
+        // Who gave a call up may still have its items.
+        if !told || running.keeps.is_some() {
+            self.events.push_back(Event::Ended { feed, ticket });
+        }
+        let Some((index, seq)) = running.caller.take() else { return };
         let Some(caller) = self.caller(index) else { return };
         caller.asked.remove(feed, asked);
         let is_over = seq < caller.low;
         if told && !is_over {
             caller.set(seq, Some(Held::Over));
-        }
-        if !told {
-            self.events.push_back(Event::Ended { feed, ticket });
         }
         if !told && !is_over {
             self.keep(index, seq, refusal(Status::REVOKED, why));
