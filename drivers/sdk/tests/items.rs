@@ -15,6 +15,7 @@ on_every_runtime! {
     both_speak_at_the_same_time
     what_was_sent_comes_before_the_error
     a_handler_learns_that_nobody_listens
+    items_end_with_a_handler_that_panics
     a_quiet_feed_leaves_its_place_with_its_caller
     a_part_of_an_upload_is_not_taken_for_the_whole
     a_handler_that_has_enough_answers_at_once
@@ -211,6 +212,23 @@ async fn a_handler_learns_that_nobody_listens(_: &str) -> Result<()> {
     };
     soon("the ends of both", both).await;
     no_stream_is_left([&a, &b]).await;
+    Ok(())
+}
+
+/// A task of it has them, too, and waits for the caller as the caller does for it.
+async fn items_end_with_a_handler_that_panics(_: &str) -> Result<()> {
+    let (_a, b, peer) = pair().await?;
+    let chat = |_, n: u32, items: Items| async move {
+        let listens = items.clone();
+        drop(rt::spawn(async move { listens.next().await }));
+        items.send(&n).await?;
+        assert_ne!(n, 13, "on purpose");
+        Ok(())
+    };
+    let _on = b.serve_items("chat", chat).await?;
+    let chat = begin::<()>(&peer, "chat", 13).await;
+    assert_eq!(soon("an item", chat.next()).await, Ok(Some(13)));
+    assert_eq!(soon("the end", chat.next()).await.unwrap_err().cause(), &Cause::Server(6));
     Ok(())
 }
 

@@ -300,6 +300,15 @@ async fn begin(
     Ok((stream.ok_or(Cause::Shutdown)?, outcome))
 }
 
+/// Ends the items of a handler that is over, also by a panic, and whoever else has them: nothing comes behind the answer.
+struct Ending(Stream);
+
+impl Drop for Ending {
+    fn drop(&mut self) {
+        self.0.end();
+    }
+}
+
 /// Opens the stream of a call that is about to begin. `None`: the caller is gone, or waits no more.
 async fn open(inner: Arc<Inner>, caller: &Caller) -> Option<Stream> {
     let peer = Peer::new(inner.clone(), inner.hub.peer(&caller.id())?);
@@ -385,6 +394,7 @@ impl Mesh {
                     None => None,
                 };
                 let stream = stream.ok_or_else(Refused::busy)?;
+                let _ending = Ending(stream.clone());
                 let (lost, ends) = (caller.over.clone(), caller.ends);
                 let over = async {
                     match lost {
@@ -398,8 +408,6 @@ impl Mesh {
                 let work = async { first(work, cut).await.unwrap_or_else(|()| Err(Refused::ended())) };
                 let mut work = pin!(work);
                 if let Ok(answer) = first(work.as_mut(), over).await {
-                    // Whoever else has them: nothing comes behind the answer.
-                    stream.end();
                     return answer;
                 }
                 // `Served::drain` waited long enough, or the caller lost the right to the call, and was told. The handler learns it from its items.
