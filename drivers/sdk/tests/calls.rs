@@ -29,6 +29,7 @@ on_every_runtime! {
     a_service_that_does_not_answer_takes_no_room_of_others
     a_call_that_is_not_polled_holds_up_no_other_one
     a_trait_is_a_service
+    floats_arrive_as_they_were_sent
     postcard_is_spoken_and_no_request_is_deep_enough_to_end_a_server
     calls_that_make_calls_do_not_wait_for_themselves
     calls_without_time_are_no_fault_of_a_server
@@ -47,6 +48,16 @@ async fn postcard_is_spoken_and_no_request_is_deep_enough_to_end_a_server(_: &st
         let error = soon("a refusal", peer.call_bytes("links", request)).await.unwrap_err();
         assert!(matches!(error.cause(), Cause::BadRequest(why) if why.contains(words)), "{error}");
     }
+    Ok(())
+}
+
+async fn floats_arrive_as_they_were_sent(_: &str) -> Result<()> {
+    let (_a, b, peer) = pair().await?;
+    let _on = b.serve("echo", |_, all: Vec<f64>| async move { Ok(all) }).await?;
+    let sent: Vec<f64> = (1..1_000).map(|n| f64::from(n).sqrt()).collect();
+    let back: Vec<f64> = soon("an answer", peer.call("echo", &sent)).await?;
+    let changed = sent.iter().zip(&back).filter(|(sent, back)| sent.to_bits() != back.to_bits());
+    assert_eq!((back.len(), changed.count()), (sent.len(), 0));
     Ok(())
 }
 
