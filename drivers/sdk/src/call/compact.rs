@@ -60,9 +60,10 @@ fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
         Ok((_, rest)) => {
             Err(format!("{} bytes are left over: the two ends have different types", rest.len()))
         }
-        Err(postcard::Error::WontImplement) => {
-            Err("it is nested too deeply, or its type needs the names of fields: use JSON for it".into())
-        }
+        Err(postcard::Error::WontImplement) => Err(format!(
+            "it is nested too deeply or has large arrays (reading may take {STACK} bytes of the stack), or its type needs \
+                 the names of fields: use JSON for it"
+        )),
         Err(why) => Err(why.to_string()),
     }
 }
@@ -77,7 +78,9 @@ fn call<A: DeserializeOwned>(to: Callee, service: &str, request: &(impl Serializ
 
 impl Mesh {
     /// As [`Self::serve`], with requests and answers in postcard. That has no names of fields, so callers need the same types, and a new field
-    /// makes a new service. A request that is nested more than some hundred levels deep is refused.
+    /// makes a new service. A request that is nested more than some hundred levels deep is refused, and so may be one with
+    /// arrays of kilobytes in place of a `Vec`. The caller says how long a collection is: use none whose elements take no bytes, as
+    /// in `Vec<()>`.
     ///
     /// ```
     /// # async fn run() -> net_sdk::Result<()> {
