@@ -1,6 +1,7 @@
 //! L2: the real tokio driver and whole applications on simulated machines, in turmoil
 //! (`docs/SIMULATION.md`). `scenarios.rs` is where a new protocol adds what must hold end to end.
 
+mod calls;
 mod determinism;
 mod plant;
 mod scenarios;
