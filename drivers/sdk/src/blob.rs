@@ -8,9 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::fmt;
 use std::fs::{self, File};
+use std::future::{Future, IntoFuture};
 use std::io::{self, Read};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -23,9 +26,10 @@ use net_proto::identity::EntityId;
 use net_shell::storage::sync_names;
 use part::Part;
 
+use crate::call::CROSSED;
 use crate::error::SystemError;
 use crate::port::{Events, Port};
-use crate::rt::{self, Task};
+use crate::rt::{self, Instant, Task};
 use crate::{Mesh, Peer};
 
 /// Events that need no answer, beside those that do.
@@ -34,6 +38,8 @@ const SPARE: usize = 1024;
 pub(crate) const EVENTS: usize = MAX_UNANSWERED + SPARE;
 /// After so many bytes what was written goes to the disk while more comes: else all of it would be waited for at the end.
 const SYNC_EACH: usize = 32 << 20;
+/// So long may peers that refused take to look at the grants of this node.
+const PATIENCE: Duration = Duration::from_secs(10);
 
 /// File systems count time in steps of at most this length. What is changed twice in one step has the same time as after the first change.
 pub(crate) const STEP: Duration = Duration::from_secs(2);
@@ -118,6 +124,94 @@ impl BlobError {
     }
 }
 
+/// A file to be shared; awaiting it reads the file.
+#[must_use = "a file is shared when this is awaited"]
+#[derive(Debug)]
+pub struct ShareFile {
+    mesh: Mesh,
+    path: PathBuf,
+    readers: Readers,
+}
+
+impl ShareFile {
+    /// Shares it only with nodes that may [read](crate::Right::Read) this name. As long as nobody [guards](Mesh::guard) the name, every
+    /// member may: guard it first.
+    pub fn under(mut self, name: impl Into<String>) -> Self {
+        self.readers = Readers::Of(name.into());
+        self
+    }
+
+    async fn begin(self) -> Result<SharedFile, BlobError> {
+        let Self { mesh, path, readers } = self;
+        let failed = BlobError::file(&path);
+        let read = rt::blocking(move || Shelf::read_all(File::open(path)?)).await;
+        let shelf = read.map_err(|_| BlobError::Shutdown)?.map_err(failed)?;
+        let (id, size, count) = (shelf.list.id(), shelf.list.size(), shelf.list.count());
+        let shared = share(&mesh, id, count, readers, shelf).await?;
+        Ok(SharedFile { id, size, _shared: shared })
+    }
+}
+
+impl IntoFuture for ShareFile {
+    type Output = Result<SharedFile, BlobError>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let runtime = self.mesh.rt();
+        Box::pin(rt::enter(runtime, self.begin()))
+    }
+}
+
+/// A file to be fetched; awaiting it fetches it.
+#[must_use = "a file is fetched when this is awaited"]
+#[derive(Debug)]
+pub struct FetchFile {
+    mesh: Mesh,
+    id: BlobId,
+    from: BTreeSet<EntityId>,
+    to: PathBuf,
+    readers: Readers,
+}
+
+impl FetchFile {
+    /// While the fetch runs, gives what has arrived to every member that knows the id.
+    pub fn pass_on(mut self) -> Self {
+        self.readers = Readers::Members;
+        self
+    }
+
+    /// The same, but only to nodes that may [read](crate::Right::Read) this name here. A guard that another node has set
+    /// [for itself](Mesh::guard) does not hold on this one.
+    pub fn pass_on_under(mut self, name: impl Into<String>) -> Self {
+        self.readers = Readers::Of(name.into());
+        self
+    }
+
+    async fn begin(self) -> Result<(), BlobError> {
+        let Self { mesh, id, from, to, readers } = self;
+        let folder = match to.parent() {
+            Some(folder) if folder != Path::new("") => folder.to_owned(),
+            _ => PathBuf::from("."),
+        };
+        let failed = BlobError::file(&to);
+        let Some(name) = to.file_name().map(OsStr::to_owned) else {
+            return Err(failed(io::ErrorKind::InvalidFilename.into()));
+        };
+        let copy = arrive(&mesh, id, from, readers, folder, u64::MAX).await?;
+        with(copy, move |copy| copy.finish(&name)).await?.1.map_err(failed)
+    }
+}
+
+impl IntoFuture for FetchFile {
+    type Output = Result<(), BlobError>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        let runtime = self.mesh.rt();
+        Box::pin(rt::enter(runtime, self.begin()))
+    }
+}
+
 /// A file that this node gives to others, until this is dropped.
 pub struct SharedFile {
     id: BlobId,
@@ -171,17 +265,18 @@ pub(crate) trait Source: Send + 'static {
     }
 }
 
-/// Gives a blob of so many chunks to all members who know its id.
+/// Gives a blob of so many chunks to those readers who know its id.
 pub(crate) async fn share(
     mesh: &Mesh,
     blob: BlobId,
     count: u32,
+    readers: Readers,
     source: impl Source,
 ) -> Result<Shared, BlobError> {
     let port = Port::<Exchange>::new(&mesh.inner.builtin);
     let events = port.subscribe(EVENTS);
     let on = On { port: port.clone(), shelf: events.number() };
-    port.tell(Command::Share { shelf: on.shelf, blob, count, readers: Readers::Members });
+    port.tell(Command::Share { shelf: on.shelf, blob, count, readers });
     match events.next().await {
         Some(Event::Now { state: State::Failed(why), .. }) => return Err(why.into()),
         Some(_) => {}
@@ -203,8 +298,8 @@ impl Drop for On {
 }
 
 impl Mesh {
-    /// Shares a file with every member of the mesh that knows its [id](SharedFile::id), which nobody can guess. It stays where it is. Parts that
-    /// are changed from now on are no longer available.
+    /// Shares a file with every member of the mesh that knows its [id](SharedFile::id), or only with those who may read a
+    /// [name](ShareFile::under). It stays where it is. Parts that are changed from now on are no longer available.
     ///
     /// `Ok`: the whole file was read, and others can [fetch](Self::fetch_file) it. Dropping the future shares nothing.
     ///
@@ -230,19 +325,13 @@ impl Mesh {
     /// # Errors
     ///
     /// [`BlobError::File`] if it cannot be read, or has more than 28 GiB; [`BlobError::Failed`] if this node shares 65,536 files.
-    pub async fn share_file(&self, path: impl AsRef<Path>) -> Result<SharedFile, BlobError> {
-        let path = path.as_ref().to_owned();
-        let failed = BlobError::file(&path);
-        let read = async { rt::blocking(move || Shelf::read_all(File::open(path)?)).await };
-        let read = rt::enter(self.rt(), read).await;
-        let shelf = read.map_err(|_| BlobError::Shutdown)?.map_err(failed)?;
-        let (id, size, count) = (shelf.list.id(), shelf.list.size(), shelf.list.count());
-        Ok(SharedFile { id, size, _shared: share(self, id, count, shelf).await? })
+    pub fn share_file(&self, path: impl AsRef<Path>) -> ShareFile {
+        ShareFile { mesh: self.clone(), path: path.as_ref().to_owned(), readers: Readers::Members }
     }
 
     /// Fetches a file from all of these peers that have it at the same time, and writes it to `to`, replacing what is there. Each chunk is
-    /// verified, so none of the peers has to be trusted, and a slow or missing one delays nothing while another has the file. Meanwhile this node
-    /// provides to others what has arrived.
+    /// verified, so none of the peers has to be trusted, and a slow or missing one delays nothing while another has the file. Others get nothing
+    /// of it from this node, unless it is to be [passed on](FetchFile::pass_on).
     ///
     /// `Ok`: the file is complete, has the content that was shared, and is durable. Only its owner may read it, as the permissions at the other end
     /// are not known here. Dropping the future ends the fetch. What has arrived stays next to `to`, in a hidden file that ends with `.part`, and the
@@ -254,11 +343,9 @@ impl Mesh {
     ///
     /// [`BlobError::Refused`] if none of the peers provides the file, [`BlobError::File`] if it cannot be written, [`BlobError::Failed`] if 16
     /// fetches are running, or the id is not that of a file.
-    pub async fn fetch_file(&self, id: BlobId, from: &[Peer], to: impl AsRef<Path>) -> Result<(), BlobError> {
-        let port = Port::<Exchange>::new(&self.inner.builtin);
-        let from: BTreeSet<EntityId> = from.iter().map(Peer::id).collect();
-        let to = to.as_ref().to_owned();
-        rt::enter(self.rt(), fetch(port, id, from, to)).await
+    pub fn fetch_file(&self, id: BlobId, from: &[Peer], to: impl AsRef<Path>) -> FetchFile {
+        let (from, to) = (from.iter().map(Peer::id).collect(), to.as_ref().to_owned());
+        FetchFile { mesh: self.clone(), id, from, to, readers: Readers::Nobody }
     }
 }
 
@@ -299,13 +386,30 @@ pub(crate) struct Refusals {
     asked: usize,
     refused: BTreeMap<EntityId, Why>,
     starved: bool,
+    /// A grant at which a peer has looked since then may have come after a question that it refused.
+    since: Instant,
 }
 
 impl Refusals {
-    /// So many may have it.
-    pub const fn of(from: usize) -> Self {
-        let asked = if from < MAX_ASKED { from } else { MAX_ASKED };
-        Self { asked, refused: BTreeMap::new(), starved: false }
+    /// So many may have it, and are asked now.
+    pub fn of(from: usize, now: Instant) -> Self {
+        Self { asked: from.min(MAX_ASKED), refused: BTreeMap::new(), starved: false, since: now - CROSSED }
+    }
+
+    /// Whether a question may have overtaken the grant that it needs. Such a refusal does not count: the exchange asks again by itself.
+    pub async fn overtook(&mut self, mesh: &Mesh) -> bool {
+        let inner = &mesh.inner;
+        if !inner.shows.load(Ordering::Relaxed) {
+            return false;
+        }
+        let (now, before) = (inner.runtime.now(), self.refused.len());
+        for (by, why) in self.refused.clone() {
+            if matches!(why, Why::Denied(_)) && inner.has_seen(by, self.since, now + PATIENCE).await {
+                self.refused.remove(&by);
+            }
+        }
+        self.since = now;
+        self.refused.len() < before
     }
 
     /// Takes in what happens. `Some`: nobody gives what is missing, one of them for this reason.
@@ -322,43 +426,29 @@ impl Refusals {
     }
 }
 
-async fn fetch(
-    port: Port<Exchange>,
-    blob: BlobId,
-    from: BTreeSet<EntityId>,
-    to: PathBuf,
-) -> Result<(), BlobError> {
-    let folder = match to.parent() {
-        Some(folder) if folder != Path::new("") => folder.to_owned(),
-        _ => PathBuf::from("."),
-    };
-    let failed = BlobError::file(&to);
-    let Some(name) = to.file_name().map(OsStr::to_owned) else {
-        return Err(failed(io::ErrorKind::InvalidFilename.into()));
-    };
-    let copy = arrive(port, blob, from, folder, u64::MAX).await?;
-    with(copy, move |copy| copy.finish(&name)).await?.1.map_err(failed)
-}
-
-/// Fetches a blob into an unfinished file in this folder. One of more bytes than `most` counts as none.
+/// Fetches a blob into an unfinished file in this folder, and meanwhile gives it to `readers`. One of more bytes than `most` counts as none.
 pub(crate) async fn arrive(
-    port: Port<Exchange>,
+    mesh: &Mesh,
     blob: BlobId,
     from: BTreeSet<EntityId>,
+    readers: Readers,
     folder: PathBuf,
     most: u64,
 ) -> Result<Incoming, BlobError> {
     let (folder, copy) = with(folder, move |folder| Incoming::open(folder, &blob)).await?;
     let mut copy = copy.map_err(BlobError::file(&folder))?;
+    let port = Port::<Exchange>::new(&mesh.inner.builtin);
     let events = port.subscribe(EVENTS);
     let on = On { port: port.clone(), shelf: events.number() };
-    let (shelf, mut refusals) = (on.shelf, Refusals::of(from.len()));
+    let (shelf, mut refusals) = (on.shelf, Refusals::of(from.len(), mesh.inner.runtime.now()));
     let from = from.into_iter().collect();
-    port.tell(Command::Fetch { shelf, blob, readers: Readers::Members, from });
+    port.tell(Command::Fetch { shelf, blob, readers, from });
     let (mut unsynced, mut syncing) = (0, None::<Task<_>>);
     loop {
         let event = events.next().await.ok_or(BlobError::Shutdown)?;
-        if let Some((by, why)) = refusals.see(&event) {
+        if let Some((by, why)) = refusals.see(&event)
+            && !refusals.overtook(mesh).await
+        {
             return Err(BlobError::Refused { by, why });
         }
         match event {
@@ -542,7 +632,7 @@ mod tests {
 
     #[test]
     fn who_asks_many_learns_that_all_refuse() {
-        let mut refusals = Refusals::of(100);
+        let mut refusals = Refusals::of(100, Instant::ZERO + CROSSED);
         assert_eq!(refusals.see(&Event::Now { shelf: 1, state: State::Starved }), None);
         let last = (1..=MAX_ASKED).map(|n| {
             let refused = Event::Refused { shelf: 1, by: EntityId([n as u8; 32]), why: Why::NotHere };

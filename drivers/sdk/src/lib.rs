@@ -47,7 +47,7 @@ mod stream;
 mod subnets;
 mod trace;
 
-pub use blob::{BlobError, SharedFile};
+pub use blob::{BlobError, FetchFile, ShareFile, SharedFile};
 pub use builder::{AcceptPolicy, IntoAddrs, IntoTicket, MeshBuilder};
 pub use bytes::Bytes;
 pub use call::{Call, CallError, Caller, Items, ItemsCall, Refused, Served};

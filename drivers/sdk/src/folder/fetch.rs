@@ -21,17 +21,17 @@ use super::place::Places;
 use super::records::Records;
 use super::write::{date_folder, lock};
 use super::{Fetched, FolderEvent, Missing, Outcome};
-use crate::BlobError;
 use crate::blob::{EVENTS, On, Refusals, arrive, with};
 use crate::port::Port;
 use crate::rt::{self, Task};
+use crate::{BlobError, Mesh};
 
 /// After this time it is asked again whether there is a place for one more fetch.
 const AGAIN: Duration = Duration::from_millis(200);
 
 /// A folder that is to be fetched.
 pub(super) struct Job {
-    pub port: Port<Exchange>,
+    pub mesh: Mesh,
     pub id: BlobId,
     pub from: BTreeSet<EntityId>,
     pub how: How,
@@ -116,8 +116,8 @@ pub(super) async fn run(job: Job, events: Sender<FolderEvent>) -> Result<Fetched
 /// The catalogue, in a file that is gone with this program.
 async fn catalogue(job: &Job) -> Result<File, BlobError> {
     loop {
-        let (port, from, folder) = (job.port.clone(), job.from.clone(), std::env::temp_dir());
-        match arrive(port, job.id, from, folder, MAX_CATALOGUE).await {
+        let (from, folder) = (job.from.clone(), std::env::temp_dir());
+        match arrive(&job.mesh, job.id, from, Readers::Nobody, folder, MAX_CATALOGUE).await {
             Ok(came) => {
                 came.part.remove();
                 return Ok(came.part.file);
@@ -149,12 +149,12 @@ async fn some(
 
 /// Fetches what is needed of a blob.
 async fn fetch(job: &Job, target: Arc<Target>, blob: Needed, voice: &Voice) -> Result<(), BlobError> {
-    let (port, id) = (&job.port, blob.id);
+    let (port, id) = (Port::<Exchange>::new(&job.mesh.inner.builtin), blob.id);
     let events = port.subscribe(EVENTS);
     let on = On { port: port.clone(), shelf: events.number() };
     let (shelf, from) = (on.shelf, job.from.iter().copied().collect());
     port.tell(Command::Fetch { shelf, blob: id, readers: Readers::Nobody, from });
-    let mut refusals = Refusals::of(job.from.len());
+    let mut refusals = Refusals::of(job.from.len(), job.mesh.inner.runtime.now());
     let (mut block, mut came) = (Some(Block::of(target, blob)), Vec::new());
     let mut work: Option<Task<(Block, io::Result<Done>)>> = None;
     loop {
@@ -193,6 +193,7 @@ async fn fetch(job: &Job, target: Arc<Target>, blob: Needed, voice: &Voice) -> R
         };
         // Nothing is under way then.
         if let Some((_, why)) = refusals.see(&event)
+            && !refusals.overtook(&job.mesh).await
             && let Some(block) = block.take()
         {
             let missing = if why == Why::Unreadable { Missing::Changed } else { Missing::Refused(why) };

@@ -30,14 +30,13 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use async_channel::Receiver;
-use net_proto::exchange::BlobId;
 pub use net_proto::exchange::PathError;
+use net_proto::exchange::{BlobId, Readers};
 use net_proto::identity::EntityId;
 
 pub use crate::blob::Missing;
 use crate::blob::{self, Shared};
 use crate::error::SystemError;
-use crate::port::Port;
 use crate::rt::{self, Task};
 use crate::{BlobError, Mesh, Peer};
 use give::{Pace, Shelf, Store};
@@ -148,6 +147,7 @@ pub struct ShareFolder {
     watch: Watch,
     limit: Option<u64>,
     apart: bool,
+    readers: Readers,
 }
 
 impl fmt::Debug for ShareFolder {
@@ -161,6 +161,13 @@ impl ShareFolder {
     /// is [left out](SharedFolder::left_out).
     pub fn and(mut self, path: impl AsRef<Path>) -> Self {
         self.paths.push(path.as_ref().to_owned());
+        self
+    }
+
+    /// Shares it only with nodes that may [read](crate::Right::Read) this name. As long as nobody [guards](Mesh::guard) the name, every
+    /// member may: guard it first.
+    pub fn under(mut self, name: impl Into<String>) -> Self {
+        self.readers = Readers::Of(name.into());
         self
     }
 
@@ -190,17 +197,17 @@ impl ShareFolder {
     }
 
     async fn begin(self) -> Result<SharedFolder, BlobError> {
-        let Self { mesh, paths, rules, watch, limit, apart } = self;
+        let Self { mesh, paths, rules, watch, limit, apart, readers } = self;
         let read = rt::blocking(move || {
             let read = read(roots(paths)?, rules, watch, limit, apart);
             read.map_err(BlobError::file(&std::env::temp_dir()))
         });
         let Read { catalogue, store, contents, left_out } = read.await.map_err(|_| BlobError::Shutdown)??;
         let ((id, count), store) = (catalogue.about(), Arc::new(store));
-        let mut shared = vec![blob::share(&mesh, id, count, catalogue).await?];
+        let mut shared = vec![blob::share(&mesh, id, count, readers.clone(), catalogue).await?];
         for (number, packed) in store.blobs.iter().enumerate() {
             let shelf = Shelf { store: store.clone(), blob: number };
-            shared.push(blob::share(&mesh, packed.id, packed.count, shelf).await?);
+            shared.push(blob::share(&mesh, packed.id, packed.count, readers.clone(), shelf).await?);
         }
         Ok(SharedFolder { id, contents, left_out, store, _shared: shared })
     }
@@ -353,8 +360,8 @@ impl FetchFolder {
     pub fn begin(self) -> FolderFetch {
         let Self { mesh, id, from, into, keeps, looks } = self;
         let (events, seen) = async_channel::bounded(EVENTS);
-        let port = Port::new(&mesh.inner.builtin);
-        let task = rt::spawn_on(mesh.rt(), async move {
+        let runtime = mesh.rt();
+        let task = rt::spawn_on(runtime, async move {
             let made = blob::with(into, move |into| {
                 if !looks {
                     fs::create_dir_all(&*into)?;
@@ -363,7 +370,7 @@ impl FetchFolder {
             });
             let (into, root) = made.await?;
             let root = root.map_err(BlobError::file(&into))?;
-            fetch::run(fetch::Job { port, id, from, how: compare::How { root, keeps, looks } }, events).await
+            fetch::run(fetch::Job { mesh, id, from, how: compare::How { root, keeps, looks } }, events).await
         });
         FolderFetch { seen, task }
     }
@@ -412,8 +419,8 @@ impl FolderFetch {
 }
 
 impl Mesh {
-    /// Shares a folder, or a file, with every member of the mesh that knows its [id](SharedFolder::id), which nobody can guess. All stays
-    /// where it is. What is changed from now on is no longer available.
+    /// Shares a folder, or a file, with every member of the mesh that knows its [id](SharedFolder::id), or only with those who may read a
+    /// [name](ShareFolder::under). All stays where it is. What is changed from now on is no longer available.
     ///
     /// `Ok`: all files were read, and others can [fetch](Self::fetch_folder) them; [`SharedFolder::left_out`] has what cannot be shared.
     /// Dropping the future shares nothing.
@@ -450,6 +457,7 @@ impl Mesh {
             watch: Box::new(|_| ()),
             limit: None,
             apart: false,
+            readers: Readers::Members,
         }
     }
 

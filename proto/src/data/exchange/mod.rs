@@ -394,8 +394,9 @@ impl Exchange {
                 let is = self.shelves.get(shelf).filter(|is| is.count.is_some() == is_whole);
                 match is.map(|is| self.serving.may(fx, lane, &is.readers)) {
                     Some(Ok(())) => return Ok(*shelf),
-                    Some(Err(why)) => no = why,
-                    None => {}
+                    // A missing right is told, also if another shelf is for nobody.
+                    Some(Err(why)) if no == Why::NotHere => no = why,
+                    Some(Err(_)) | None => {}
                 }
             }
         }
