@@ -65,7 +65,9 @@ impl Piped {
     pub fn new(folder: &Path, name: &str, keep: bool) -> io::Result<Self> {
         // Others would go on with what is called like an unfinished file.
         let is_part = name.starts_with('.') && name.ends_with(".part");
-        if is_part || name.contains('/') || net_proto::exchange::check_path(name).is_err() {
+        // On Windows a backslash or a drive would lead out of the folder, too.
+        let is_name = Path::new(name).file_name().is_some_and(|last| last == name);
+        if is_part || !is_name || net_proto::exchange::check_path(name).is_err() {
             return Err(io::Error::new(io::ErrorKind::InvalidFilename, "a file cannot have this name"));
         }
         let to = folder.join(name);
@@ -129,5 +131,9 @@ mod tests {
         assert_eq!(fs::read(dir.path().join("file")).unwrap(), b"");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "something is left over");
         assert!(Piped::new(dir.path().parent().unwrap(), ".x.part", false).is_err());
+        for path in ["a/b", "a/", "..", "/a"] {
+            assert!(Piped::new(dir.path(), path, false).is_err(), "{path}");
+        }
+        assert_eq!(Piped::new(dir.path(), "..\\a", false).is_err(), cfg!(windows));
     }
 }

@@ -28,7 +28,7 @@ impl Places {
     pub fn of(&mut self, path: &str) -> io::Result<PathBuf> {
         let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
         // Who could put its own unfinished file here would have others go on with it.
-        if is_part(name) || cfg!(windows) && is_special(name) {
+        if is_part(name) || cfg!(windows) && has_special(path) {
             return Err(io::ErrorKind::InvalidFilename.into());
         }
         if self.last.0 != folder {
@@ -61,6 +61,11 @@ pub(super) fn make(at: &Path, mode: u16, makes: bool) -> io::Result<bool> {
             made => made.map(|()| true),
         },
     }
+}
+
+/// Whether Windows takes a part of this path for something else than a name. Folders on the way count, too: they need no record of their own.
+fn has_special(path: &str) -> bool {
+    path.split('/').any(is_special)
 }
 
 /// Separators, streams, devices, and what Windows cuts off.
@@ -133,6 +138,10 @@ mod tests {
         for good in ["console", "com", "community", "a.b", "comma"] {
             assert!(!is_special(good), "{good}");
         }
+        for out in ["..\\../file", "C:/file", "a/\\Windows/file", "a/.. /file"] {
+            assert!(has_special(out), "{out}");
+        }
+        assert!(!has_special("a/b.c/d"));
     }
 
     #[cfg(unix)]
