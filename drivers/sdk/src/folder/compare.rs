@@ -88,8 +88,10 @@ pub(super) struct Compare {
     waiting: VecDeque<Waiting>,
     /// So much of the first one lies in the blobs before.
     skip: u64,
-    /// Where capitals make no difference: the names so far, and what they stand for. Both are hashes.
-    names: Option<BTreeMap<u64, u64>>,
+    /// How the paths begin in which capitals make no difference,
+    folding: Vec<String>,
+    /// those among them so far, and what they stand for. Both are hashes.
+    names: BTreeMap<u64, u64>,
     plan: Plan,
 }
 
@@ -100,7 +102,6 @@ impl Compare {
         if head != *CATALOGUE {
             return Err(invalid(DecodeError::Invalid("head of a catalogue")));
         }
-        let folds = if how.looks { place::seems_to_fold(&how.root) } else { place::folds(&how.root) };
         let mut compare = Self {
             records: Records::of(catalogue, head.len() as u64),
             order: Catalogue::default(),
@@ -108,11 +109,13 @@ impl Compare {
             rooms: Rooms::default(),
             waiting: VecDeque::new(),
             skip: 0,
-            names: folds.then(BTreeMap::new),
+            folding: Vec::new(),
+            names: BTreeMap::new(),
             plan: Plan::default(),
             how,
         };
         let root = compare.how.root.clone();
+        compare.try_capitals(&root, String::new());
         compare.look_for_parts(&root);
         Ok(compare)
     }
@@ -145,6 +148,14 @@ impl Compare {
         self.plan
     }
 
+    /// Finds out whether capitals make a difference on the disk of a folder. The paths in it `begin` so.
+    fn try_capitals(&mut self, folder: &Path, begin: String) {
+        let folds = if self.how.looks { place::seems_to_fold(folder) } else { place::folds(folder) };
+        if folds {
+            self.folding.push(begin);
+        }
+    }
+
     /// Notes what earlier fetches left in a folder, and removes what nobody will go on with.
     fn look_for_parts(&mut self, folder: &Path) {
         for path in Part::all(folder).into_iter().flatten() {
@@ -171,6 +182,9 @@ impl Compare {
         match made {
             Ok((at, is_new)) => {
                 if !is_new {
+                    if place::is_mounted(&at) {
+                        self.try_capitals(&at, format!("{}/", entry.path));
+                    }
                     self.look_for_parts(&at);
                     if !self.how.looks && !self.how.keeps {
                         mode::close(&at, entry.mode);
@@ -210,9 +224,11 @@ impl Compare {
 
     /// Whether something else has this name here.
     fn is_twin(&mut self, path: &str, has: &[u8]) -> bool {
-        let Some(names) = &mut self.names else { return false };
+        if !self.folding.iter().any(|begin| path.starts_with(begin.as_str())) {
+            return false;
+        }
         let has = hash::of(has);
-        *names.entry(hash::of(path.to_lowercase().as_bytes())).or_insert(has) != has
+        *self.names.entry(hash::of(path.to_lowercase().as_bytes())).or_insert(has) != has
     }
 
     fn file(

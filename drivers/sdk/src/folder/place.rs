@@ -91,7 +91,21 @@ pub(super) fn folds(folder: &Path) -> bool {
     folds
 }
 
-/// Whether it seems so, found out without a change: what is there is found with its capitals turned, too.
+/// Whether a folder lies on another disk than the one above it.
+#[cfg(unix)]
+pub(super) fn is_mounted(folder: &Path) -> bool {
+    use std::os::unix::fs::MetadataExt;
+    let disk = |at: &Path| fs::symlink_metadata(at).ok().map(|found| found.dev());
+    disk(folder) != folder.parent().and_then(disk)
+}
+
+/// Only Unix says it.
+#[cfg(not(unix))]
+pub(super) const fn is_mounted(_: &Path) -> bool {
+    false
+}
+
+/// Whether capitals seem to make no difference, found out without a change: what is there is found with its capitals turned, too.
 #[cfg(unix)]
 pub(super) fn seems_to_fold(folder: &Path) -> bool {
     use std::os::unix::fs::MetadataExt;
@@ -128,6 +142,12 @@ mod tests {
         }
         assert_eq!(seems_to_fold(&dir), folds(&dir));
         fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn another_disk_is_noticed() {
+        assert!(is_mounted(Path::new("/proc")) && !is_mounted(Path::new("/proc/self")));
     }
 
     #[test]
