@@ -276,6 +276,26 @@ fn a_killed_sender_resumes_also_where_two_files_are_equal() {
     assert!(tree(&from) == got, "it is not the same");
 }
 
+/// All of them are begun before anything is fetched, as their zeros need not be.
+#[cfg(target_os = "linux")]
+#[test]
+fn more_files_are_unfinished_than_a_program_may_open_at_first() {
+    use std::os::unix::fs::FileExt;
+    let dir = tempfile::tempdir().expect("a folder");
+    let (from, into, state) = (dir.path().join("from"), dir.path().join("into"), dir.path().join("state"));
+    fs::create_dir(&from).expect("a folder");
+    for n in 0..50u8 {
+        let file = fs::File::create(from.join(n.to_string())).expect("a file");
+        file.write_all_at(&[n + 1], 1 << 20).expect("its last byte");
+    }
+    let few = ["sh", "-c", "ulimit -Sn 48 && exec \"$0\" \"$@\""];
+    let args = ["recv", text(&into), "--dir", text(&state), "--bind", "127.0.0.1:0"];
+    let mut receiver = Running::inside(&few, &args);
+    let invite = receiver.event("ready")["invite"].as_str().expect("an invite").to_string();
+    let (code, told) = send(&invite, &[text(&from)]);
+    assert_eq!((code, path_of(&told, "verified").len()), (Some(0), 51), "{told:?}");
+}
+
 #[cfg(target_os = "linux")]
 #[test]
 fn an_odd_entry_is_named_and_the_rest_arrives() {
