@@ -101,6 +101,37 @@ fn a_tree_arrives_over_a_lossy_link_although_the_receiver_is_killed() {
     assert_eq!(fs::read_dir(&into).expect("a folder").count(), 1, "nothing is left over");
 }
 
+/// An invite has the old port, but the mesh knows where a node is that was named.
+#[test]
+fn a_sender_follows_a_receiver_that_starts_again_at_another_port() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let [file, into, state, door] = ["file", "into", "state", "door"].map(|name| dir.path().join(name));
+    let content = noise(12 << 20, 7);
+    fs::write(&file, &content).expect("a file");
+    let mut node = Running::start(&["node", "--dir", text(&door), "--bind", "127.0.0.1:0"]);
+    let invite = node.event("ready")["invite"].as_str().expect("an invite").to_string();
+    let receive = || {
+        let place = ["--join", &invite, "--name", "nas", "--bind", "127.0.0.1:0"];
+        Running::start(&[&["recv", text(&into), "--dir", text(&state)], &place[..]].concat())
+    };
+    let mut first = receive();
+    let old = first.event("ready")["bound"][0].as_str().expect("an address").to_string();
+    let mut sender =
+        Running::start(&["send", text(&file), "--to", &format!("{invite}/nas"), "--limit", "8M"]);
+    first.event("progress");
+    first.kill();
+    // It does not get that port again.
+    let _taken = std::net::UdpSocket::bind(&old);
+    let mut second = receive();
+    assert_ne!(second.event("ready")["bound"][0], old.as_str());
+
+    let done = sender.event("done");
+    assert!(done["attempts"].as_u64() >= Some(2), "{done}");
+    assert_eq!(sender.wait(), Some(0));
+    assert!(fs::read(into.join("file")).expect("it is there") == content, "it is not the same");
+    assert_eq!(fs::read_dir(&into).expect("a folder").count(), 1, "something is left over");
+}
+
 #[test]
 fn what_is_there_is_not_sent_again() {
     let dir = tempfile::tempdir().expect("a folder");
