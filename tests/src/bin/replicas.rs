@@ -94,7 +94,7 @@ impl Group {
         let mut command = Command::new(std::env::current_exe().expect("this program"));
         command.arg(work).arg(&self.folder).arg(self.mesh.invite().to_string());
         command.args([member, self.voters].map(|number| number.to_string())).stdout(Stdio::piped());
-        let child = self.children.entry(member).insert_entry(command.spawn().expect("it starts")).into_mut();
+        let child = self.children.entry(member).or_insert_with(|| command.spawn().expect("it starts"));
         let (lines, say) = (BufReader::new(child.stdout.take().expect("a pipe")).lines(), self.say.clone());
         std::thread::spawn(move || {
             lines.map_while(Result::ok).try_for_each(|line| say.send((member, Instant::now(), line)))
