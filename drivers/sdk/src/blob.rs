@@ -98,8 +98,8 @@ pub enum Missing {
     /// It cannot have this name here.
     #[error("it cannot have this name here")]
     Name,
-    /// Capitals make no difference here, and another file came first.
-    #[error("another file has this name here, where capitals make no difference")]
+    /// The file system takes its name for that of another file, which came first.
+    #[error("another file has this name here, where capitals or the like make no difference")]
     Twin,
     /// It was changed after it was shared. If it is shared again, it can be fetched.
     #[error("it was changed meanwhile")]

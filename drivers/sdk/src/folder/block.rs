@@ -15,6 +15,7 @@ use super::compare::{How, Needed, Plan, Stand};
 use super::known::{Known, read};
 use super::place::Places;
 use super::records::{files_of, invalid};
+use super::twins::Twins;
 use super::write::{Large, What, Whole, lock, settle, why};
 use super::{FolderEvent, Missing, Outcome};
 use crate::blob::part::begin;
@@ -32,6 +33,7 @@ pub(super) struct Target {
     /// By the number of a file.
     stands: Mutex<Vec<Stand>>,
     known: Mutex<Known>,
+    twins: Mutex<Twins>,
     left: Mutex<BTreeMap<PathBuf, Vec<PathBuf>>>,
     /// Files of which some chunks are here.
     large: Mutex<BTreeMap<u32, Arc<Large>>>,
@@ -42,7 +44,7 @@ impl Target {
     pub fn of(catalogue: Arc<File>, how: How, plan: Plan) -> (Self, Vec<Needed>) {
         let (stands, known) = (Mutex::new(plan.stands), Mutex::new(plan.known));
         let (left, large) = (Mutex::new(plan.left), Mutex::default());
-        (Self { how, catalogue, stands, known, left, large }, plan.blobs)
+        (Self { how, catalogue, stands, known, twins: plan.twins, left, large }, plan.blobs)
     }
 
     fn stand(&self, number: u32) -> Stand {
@@ -154,7 +156,7 @@ impl Block {
 
     /// Gives whole files their names.
     fn settle(&self, whole: &mut Vec<Whole>, done: &mut Done) {
-        for (number, event) in settle(std::mem::take(whole), self.target.how.keeps) {
+        for (number, event) in settle(std::mem::take(whole), self.target.how.keeps, &self.target.twins) {
             self.target.settled(number);
             lock(&self.target.large).remove(&number);
             done.events.push(event);

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use net_proto::codec::DecodeError;
 use net_proto::exchange::{BlobId, CATALOGUE, Catalogue, Content, Entry, MAX_SHELVES, MIN_CHUNK, Record};
@@ -14,7 +14,8 @@ use super::chunks::id_of;
 use super::known::{Known, MOST, Rooms, taken};
 use super::place::{self, Places};
 use super::records::{Records, Start, invalid};
-use super::write::{What, Whole, link, settle, why};
+use super::twins::Twins;
+use super::write::{What, Whole, link, lock, settle, why};
 use super::{FolderEvent, Missing, Outcome, mode};
 use crate::blob::part::{Part, begin};
 use crate::blob::{at, straight};
@@ -52,6 +53,7 @@ pub(super) struct Plan {
     pub stands: Vec<Stand>,
     pub blobs: Vec<Needed>,
     pub known: Known,
+    pub twins: Mutex<Twins>,
     /// Unfinished files that earlier fetches left, by folder and how the names for their content begin.
     pub left: BTreeMap<PathBuf, Vec<PathBuf>>,
     /// Bytes of all files,
@@ -139,7 +141,7 @@ impl Compare {
                 None => return Err(invalid(DecodeError::Invalid("end of a catalogue"))),
             }
         }
-        events.extend(settle(whole, self.how.keeps).into_iter().map(|(_, event)| event));
+        events.extend(settle(whole, self.how.keeps, &self.plan.twins).into_iter().map(|(_, event)| event));
         Ok(goes_on)
     }
 
@@ -208,7 +210,11 @@ impl Compare {
             Err(Missing::Twin)
         } else {
             let at = self.places.of(&path).map_err(why);
-            at.and_then(|at| link(&at, target, &self.how).map(|outcome| (at, outcome)))
+            at.and_then(|at| {
+                let has = hash::of(target.as_bytes());
+                let outcome = lock(&self.plan.twins).put(&at, has, || link(&at, target, &self.how))?;
+                Ok((at, outcome))
+            })
         };
         match made {
             Ok((to, outcome)) if !self.how.looks => {
@@ -222,7 +228,7 @@ impl Compare {
         }
     }
 
-    /// Whether something else has this name here.
+    /// Whether something else has this name here, but for capitals. [`Twins`] knows only of files that are there, and only on Unix.
     fn is_twin(&mut self, path: &str, has: &[u8]) -> bool {
         if !self.folding.iter().any(|begin| path.starts_with(begin.as_str())) {
             return false;
@@ -291,6 +297,9 @@ impl Compare {
         let at = self.places.of(&entry.path).map_err(why)?;
         if self.is_twin(&entry.path, &content.id.0) {
             return Err(Missing::Twin);
+        }
+        if !self.how.keeps {
+            lock(&self.plan.twins).claim(&at, hash::of(&content.id.0))?;
         }
         let (stand, old) = match fs::symlink_metadata(&at) {
             Ok(there) if there.is_dir() => return Err(Missing::Occupied),

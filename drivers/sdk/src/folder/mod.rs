@@ -17,6 +17,7 @@ mod records;
 mod scan;
 #[cfg(test)]
 mod tests;
+mod twins;
 mod write;
 
 use std::collections::{BTreeMap, BTreeSet};

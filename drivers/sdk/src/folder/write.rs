@@ -11,12 +11,14 @@ use std::{thread, vec};
 
 use bytes::Bytes;
 use net_proto::exchange::{Content, Entry};
+use net_proto::hash;
 use net_shell::storage::sync_names;
 
 use super::chunks::{id_of, is_hole};
 use super::compare::How;
 use super::known::taken;
 use super::records::{modified, time};
+use super::twins::Twins;
 use super::{FolderEvent, Missing, Outcome, mode};
 use crate::blob::part::Part;
 use crate::blob::{at, straight};
@@ -152,10 +154,10 @@ pub(super) fn why(error: io::Error) -> Missing {
 }
 
 /// Gives entries their names, durable with all that is in them, and tells what became of each.
-pub(super) fn settle(all: Vec<Whole>, keeps: bool) -> Vec<(u32, FolderEvent)> {
+pub(super) fn settle(all: Vec<Whole>, keeps: bool, twins: &Mutex<Twins>) -> Vec<(u32, FolderEvent)> {
     let folders: BTreeSet<PathBuf> = all.iter().filter_map(|one| Some(one.to.parent()?.to_owned())).collect();
     let mut ended = side_by_side(all, |one| {
-        let ended = finish(&one, keeps);
+        let ended = finish(&one, keeps, twins);
         (one, ended)
     });
     // Each folder once, and after the last name in it.
@@ -177,7 +179,7 @@ pub(super) fn settle(all: Vec<Whole>, keeps: bool) -> Vec<(u32, FolderEvent)> {
     ended.into_iter().map(tell).collect()
 }
 
-fn finish(one: &Whole, keeps: bool) -> Result<(), Missing> {
+fn finish(one: &Whole, keeps: bool, twins: &Mutex<Twins>) -> Result<(), Missing> {
     let Some(content) = &one.entry.file else { return Ok(()) };
     let (small, part) = match &one.what {
         What::Made => return Ok(()),
@@ -194,19 +196,27 @@ fn finish(one: &Whole, keeps: bool) -> Result<(), Missing> {
         What::Large(large) => (None, Some(&large.part)),
     };
     let Some(part) = small.as_ref().or(part) else { return Ok(()) };
-    let ended = name(part, one, content, keeps);
+    let ended = name(part, one, content, keeps, twins);
     if ended.is_ok() && mode::is_read_only(one.entry.mode) {
         _ = mode::refresh(&part.file, one.entry.mode);
     }
     // Of a large file another fetch can make use.
-    if ended.is_err() && small.is_some() || matches!(ended, Err(Missing::NoRoom | Missing::Kept)) {
+    if ended.is_err() && small.is_some()
+        || matches!(ended, Err(Missing::NoRoom | Missing::Kept | Missing::Twin))
+    {
         part.remove();
     }
     ended
 }
 
 /// Gives a whole file its name.
-fn name(part: &Part, one: &Whole, content: &Content, keeps: bool) -> Result<(), Missing> {
+fn name(
+    part: &Part,
+    one: &Whole,
+    content: &Content,
+    keeps: bool,
+    twins: &Mutex<Twins>,
+) -> Result<(), Missing> {
     mode::settle(&part.file, &one.to, one.entry.mode).map_err(why)?;
     part.file.sync_all().map_err(why)?;
     // Not before: an unfinished file with an old time counts as forgotten. Some file systems have no such times.
@@ -230,7 +240,8 @@ fn name(part: &Part, one: &Whole, content: &Content, keeps: bool) -> Result<(), 
             }
         }
     }
-    straight::rename(&part.path, &one.to).map_err(why)
+    let rename = || straight::rename(&part.path, &one.to).map_err(why);
+    lock(twins).put(&one.to, hash::of(&content.id.0), rename)
 }
 
 /// A file that is there already gets the time that it has at the sender, and unless files are kept no more permissions. Whoever put it there
@@ -353,7 +364,7 @@ mod tests {
             what: What::Bytes(Bytes::from_static(bytes)),
             outcome: Outcome::New,
         };
-        let name = |bytes| match settle(vec![whole(bytes)], true).remove(0).1 {
+        let name = |bytes| match settle(vec![whole(bytes)], true, &Mutex::default()).remove(0).1 {
             FolderEvent::Entry { outcome, .. } => outcome,
             other => panic!("{other:?}"),
         };
@@ -363,6 +374,36 @@ mod tests {
         assert_eq!(name(b"one"), Outcome::New);
         assert_eq!(fs::read(dir.join("file")).unwrap(), b"one");
         assert_eq!(fs::read_dir(&dir).unwrap().count(), 1, "something is left over");
+        fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn of_two_names_for_one_file_one_is_missing() {
+        let dir = folder("twins");
+        fs::create_dir(dir.join("sub")).unwrap();
+        let whole = |path: &'static str| Whole {
+            number: 0,
+            entry: Entry {
+                path: path.into(),
+                mode: 0o644,
+                modified: 0,
+                file: Some(content(path.as_bytes())),
+            },
+            to: dir.join(path),
+            what: What::Bytes(Bytes::from_static(path.as_bytes())),
+            outcome: Outcome::New,
+        };
+        // These are one on every file system.
+        let told = settle(vec![whole("file"), whole("sub/../file")], false, &Mutex::default());
+        let there = fs::read_to_string(dir.join("file")).unwrap();
+        assert_eq!(told.len(), 2);
+        for (_, event) in told {
+            let FolderEvent::Entry { path, outcome } = event else { panic!("no entry") };
+            let expected = if path == there { Outcome::New } else { Outcome::Missing(Missing::Twin) };
+            assert_eq!(outcome, expected, "{path}");
+        }
+        assert_eq!(fs::read_dir(&dir).unwrap().count(), 2, "something is left over");
         fs::remove_dir_all(&dir).unwrap();
     }
 
