@@ -97,7 +97,8 @@ pub enum Command {
   net send photos --to INVITE             creates inbox/photos, or brings it up to date; nothing is removed there
   tar c photos | net send - --as photos.tar --to INVITE
 
-The exit code is 5 if something that is named in the output did not arrive.")]
+The exit code is 5 if something that is named in the output did not arrive.
+A pipe does not tell whether its writer failed: what came counts as whole, and replaces the file of that name.")]
     Send(Send),
     /// Run a node of a mesh; prints the invite that others need
     Node(Node),
