@@ -19,6 +19,7 @@ on_every_runtime! {
     a_quiet_feed_leaves_its_place_with_its_caller
     a_part_of_an_upload_is_not_taken_for_the_whole
     a_handler_that_has_enough_answers_at_once
+    an_upload_ends_with_its_handler_whoever_else_has_the_items
     hundreds_of_calls_with_items_at_once
     a_call_that_does_not_begin_leaves_no_stream
     whoever_has_items_is_found
@@ -311,6 +312,30 @@ async fn a_handler_that_has_enough_answers_at_once(_: &str) -> Result<()> {
             assert_eq!((error.cause(), answer), (&Cause::Items(Error::Stopped(0)), Ok(Some(7))));
         }
     }
+    Ok(())
+}
+
+/// As a chat has those of its members, to tell them what others say.
+async fn an_upload_ends_with_its_handler_whoever_else_has_the_items(_: &str) -> Result<()> {
+    let (_a, b, peer) = pair().await?;
+    let (joins, members) = async_channel::unbounded();
+    let chat = move |_, _: u32, items: Items<String>| {
+        joins.try_send(items.clone()).unwrap();
+        async move {
+            items.next().await?;
+            Err::<(), _>(Refused::new("not here"))
+        }
+    };
+    let _on = b.serve_items("chat", chat).await?;
+    let (chat, word) = (begin::<()>(&peer, "chat", 0).await, "x".repeat(10_000));
+    let error = loop {
+        if let Err(error) = soon("room", chat.send(&word)).await {
+            break error;
+        }
+    };
+    assert_eq!(error.cause(), &Cause::Refused(0x8001, "not here".into()));
+    let member = members.try_recv().unwrap();
+    assert_eq!(soon("the end", member.next()).await, Err(Error::Closed));
     Ok(())
 }
 

@@ -48,7 +48,8 @@ fn read<T: DeserializeOwned>(item: &[u8]) -> Result<T> {
 
 /// The items of a call, as its handler has them: values of type `T` come, and any can be sent. Clones share them.
 ///
-/// They end when the handler does; its answer comes behind them.
+/// They end in both directions when the handler does, and its answer comes behind them. So a handler waits for a task of it that reads
+/// them: afterwards [`Items::next`] fails, and what was not read is dropped.
 pub struct Items<T = ()> {
     stream: Stream,
     item: PhantomData<fn() -> T>,
@@ -300,12 +301,14 @@ async fn begin(
     Ok((stream.ok_or(Cause::Shutdown)?, outcome))
 }
 
-/// Ends the items of a handler that is over, also by a panic, and whoever else has them: nothing comes behind the answer.
+/// Ends the items of a handler that is over, also by a panic, and whoever else has them: nothing comes behind the answer, and a
+/// caller who still sends learns that it is there.
 struct Ending(Stream);
 
 impl Drop for Ending {
     fn drop(&mut self) {
         self.0.end();
+        self.0.stop(GIVEN_UP);
     }
 }
 
