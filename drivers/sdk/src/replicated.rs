@@ -287,7 +287,7 @@ impl Deref for ReplicatedLog {
 
 impl ReplicatedLog {
     /// Waits until this node has every record that was confirmed to anybody before this call; the position of the last one. A state
-    /// [after](crate::fold::Folded::after) it is linearizable, while [`Log::last`] and readers may be a moment behind, or cut off.
+    /// [through](crate::fold::Folded::through) it is linearizable, while [`Log::last`] and readers may be a moment behind, or cut off.
     ///
     /// It takes as long as a record does, and waits while there is no majority. Dropping the future has no effect.
     pub async fn latest(&self) -> Result<u64, LogError> {

@@ -110,6 +110,7 @@ async fn bad_records_are_told_and_in_nobodys_way(_: &str) -> Result<()> {
     let sum = log.fold::<Sum>().await?;
     sum.append(&Change::Add(1))?.await?;
     let refused = sum.append(&Change::Refuse)?.await?;
+    assert_eq!(soon("the state with all of the log", sum.through(log.last())).await?.through(), refused);
     let foreign = log.append("no change at all")?.await?;
     let good = sum.append(&Change::Add(2))?.await?;
     let state = soon("the good one", sum.after(good)).await?;

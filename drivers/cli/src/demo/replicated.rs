@@ -47,7 +47,7 @@ pub async fn program() -> Result<Got> {
 
     let third = node(dir.path(), &c, Some(&invite)).await?;
     let (log, db) = open(&third, voters).await?;
-    let tasks = db.fold().after(log.latest().await?).await?.tasks.len();
+    let tasks = db.fold().through(log.latest().await?).await?.tasks.len();
     let quick = Duration::from_millis(200);
     _ = tokio::join!(
         first.shutdown_within(quick),

@@ -401,6 +401,16 @@ impl<F: Fold> Folded<F> {
         }
     }
 
+    /// The state once it goes [through](State::through) this position, whether that record was applied or skipped: for a position that is
+    /// not your own record's, such as the last one of the log. Dropping the future has no effect.
+    pub async fn through(&self, position: u64) -> Result<State<F>, FoldError> {
+        match self.after(position).await {
+            Err(FoldError::Skipped { .. } | FoldError::Forgotten { .. }) => {}
+            other => return other,
+        }
+        self.read().await
+    }
+
     /// Asks the state now, and again after each change.
     pub fn watch<R>(&self, query: impl FnMut(&F) -> R + Send + 'static) -> Watch<F, R> {
         self.watch_when(|held| held.progress.through(), query)
