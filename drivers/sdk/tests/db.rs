@@ -16,6 +16,7 @@ on_every_runtime! {
     who_watches_tasks_is_not_asked_about_memories
     everything_is_there_again
     another_log_is_no_database
+    a_second_database_on_a_log_leaves_the_first_alone
     a_database_of_the_first_version_is_read
 }
 
@@ -154,6 +155,15 @@ async fn another_log_is_no_database(on: &str) -> Result<()> {
         assert!(matches!(why, FoldError::NoDatabase { .. }), "{why}");
     }
     std::fs::remove_dir_all(folder).unwrap();
+    Ok(())
+}
+
+async fn a_second_database_on_a_log_leaves_the_first_alone(_: &str) -> Result<()> {
+    let log = net_sdk::Log::memory().open().await?;
+    let db = soon("the first", NetDb::on(&log)).await?;
+    let why = soon("the second", NetDb::on(&log)).await.unwrap_err();
+    assert!(matches!(why, FoldError::InUse { .. }), "{why}");
+    soon("a task", db.tasks().create("on it goes")).await?;
     Ok(())
 }
 

@@ -208,7 +208,7 @@ impl NetDb {
     }
 
     /// The database that this log has, such as a [replicated](crate::Mesh::log) one: then all of its members have the same tasks and
-    /// memories. Closing the database closes the log, and so does an error.
+    /// memories. Closing the database closes the log, and so does an error, unless it is [`FoldError::InUse`].
     pub async fn on(log: &Log) -> Result<Self, FoldError> {
         Self::of(log.clone()).await
     }
@@ -216,6 +216,8 @@ impl NetDb {
     async fn of(log: Log) -> Result<Self, FoldError> {
         match log.fold::<Models>().await {
             Ok(fold) => Ok(Self { fold }),
+            // The database that is open needs its log.
+            Err(why @ FoldError::InUse { .. }) => Err(why),
             Err(why) => {
                 // Whoever mends it wants to try again.
                 log.close().await;
