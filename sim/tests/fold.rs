@@ -159,6 +159,35 @@ fn removals_and_gaps_are_told() {
     watched_and_lacking(1);
 }
 
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_state_outlasts_a_disk_that_cannot_be_read_for_a_moment() {
+    let is_over = Arc::new(AtomicU64::new(0));
+    let mut world = Sim::new(1).world();
+    let (host, over) = (world.host(), is_over.clone());
+    let disk = world.disk(host, "log");
+    let work = async move {
+        let log = Log::folder("log").open().await?;
+        let seen = log.fold::<Seen>().await?;
+        // While this is kept, the fold falls behind by more than the log has in memory.
+        let state = seen.read().await?;
+        for _ in 0..6 {
+            log.append(vec![0u8; 1 << 20])?.await?;
+        }
+        let last = seen.append(&1)?.await?;
+        disk.worsen(0, &DiskFault::Errors(1_000_000));
+        drop(state);
+        rt::sleep(millis(300)).await;
+        disk.mend(0);
+        assert!(disk.injured() > 0, "no read failed");
+        assert_eq!(seen.after(last).await?.0, [last]);
+        over.store(1, Relaxed);
+        Ok::<_, FoldError>(())
+    };
+    world.start_task(host, |runtime| rt::enter(runtime, async { work.await.expect("nothing fails") }));
+    world.run_plan(&Plan::quiet("fold", 1, 1, millis(10_000))).unwrap();
+    assert_eq!(is_over.load(Relaxed), 1, "somebody waits for ever");
+}
+
 /// What is confirmed of each task.
 type Confirmed = Arc<Mutex<BTreeMap<u64, Status>>>;
 

@@ -383,6 +383,11 @@ impl Log {
         lock(&self.0.shared.state).last()
     }
 
+    /// Whether an error has ended it. One that a reader gets before that may pass.
+    pub fn has_failed(&self) -> bool {
+        lock(&self.0.shared.state).error.is_some()
+    }
+
     /// Random, and the same whenever it is opened.
     pub fn number(&self) -> u64 {
         self.0.shared.number

@@ -27,6 +27,10 @@ const SLICE: Duration = Duration::from_micros(100);
 const PATIENCE: Duration = Duration::from_millis(100);
 /// What a record takes in a log in memory, beside its bytes.
 const AROUND: usize = 160;
+/// How often in a row a state that is in use reads again what the disk did not give,
+const TRIES: u32 = 60;
+/// and how long it waits before that.
+const AGAIN: Duration = Duration::from_millis(500);
 
 /// Why the state is not followed any further.
 enum Stop {
@@ -146,6 +150,7 @@ impl<F: Fold> Task<F> {
         };
         let (mut through, mut is_shown) = (progress.through(), false);
         let mut tail = self.shared.log.tail(Start::At(progress.next()));
+        let mut tries = 0;
         loop {
             if !is_shown && through >= until {
                 is_shown = true;
@@ -157,9 +162,17 @@ impl<F: Fold> Task<F> {
             let mut batch = VecDeque::new();
             match rt::first(tail.next(), self.life.recv()).await {
                 Ok(Ok(entry)) => batch.push_back(entry),
+                // It may pass, as when the program has too many files open. Who is opening the state hears of it at once.
+                Ok(Err(why)) if is_shown && tries < TRIES && self.may_pass(&why) => {
+                    tracing::warn!(fold = F::NAME, %why, "records cannot be read now; the state waits for them");
+                    tries += 1;
+                    _ = rt::timeout(AGAIN, self.life.recv()).await;
+                    continue;
+                }
                 Ok(Err(why)) => return Stop::Failed(why.into()),
                 Err(_) => return Stop::Closed,
             }
+            tries = 0;
             // What else is there already. An error comes again with the next call.
             while batch.len() < BATCH
                 && let Some(Ok(entry)) = tail.next().now_or_never()
@@ -185,6 +198,11 @@ impl<F: Fold> Task<F> {
                 }
             }
         }
+    }
+
+    /// Whether only a read has failed, and not the log.
+    fn may_pass(&self, why: &LogError) -> bool {
+        matches!(why, LogError::Files { .. }) && !self.shared.log.inner().has_failed()
     }
 
     /// The state to go on from: that of the newest snapshot, or the one before the first record.
