@@ -1,8 +1,9 @@
 //! Two that reach each other only over others go on talking when the way that they use ends, as long as there is another one.
 
 use net_sdk::rt;
+use net_sim::discover::Member;
 use net_sim::discover::talk::{ENDS, ROUND_TRIP, behind_routers, relay, talking};
-use net_sim::{Sim, check, ensure};
+use net_sim::{Failure, Fleet, LinkConfig, Sim, check, ensure};
 
 use crate::common::secs;
 
@@ -46,6 +47,37 @@ fn talk_goes_on_when_the_way_in_use_ends_and_another_exists() {
             })?;
         }
         Ok(())
+    });
+}
+
+/// A hidden node joined by the first relay, which dies. Without a link with the other one nobody would answer for 4.5 s and more.
+fn outlives_the_first_relay(s: &Sim, apart: impl Fn(&mut Fleet<Member>)) -> Result<(), Failure> {
+    let (mut fleet, talk) = talking(s, true, apart)?;
+    fleet.world().crash_host(0);
+    let heard = talk.listen(&mut fleet, secs(10))?;
+    ensure(fleet.world(), heard.longest <= secs(2) && heard.answers > 50, || format!("{heard:?}"))
+}
+
+/// The link of the first relay with the peer is slow, so the cheapest way passes both.
+#[test]
+fn a_second_relay_is_ready_that_is_on_the_cheapest_way() {
+    check::once_each("a_second_relay_is_ready_that_is_on_the_cheapest_way", 2, |s: Sim| {
+        outlives_the_first_relay(&s, |fleet| {
+            behind_routers(fleet);
+            let slow = LinkConfig { delay: ROUND_TRIP, ..s.config().link };
+            fleet.world().set_links(0, ENDS[1], &slow);
+        })
+    });
+}
+
+/// It and the peer dialled each other at the same time, and no other member dialled it.
+#[test]
+fn a_second_relay_is_ready_that_is_not_known_to_be_dialable() {
+    check::once_each("a_second_relay_is_ready_that_is_not_known_to_be_dialable", 2, |s: Sim| {
+        outlives_the_first_relay(&s, |fleet| {
+            fleet.world().partition(&ENDS[1..], &[ENDS[0], 3], true);
+            fleet.world().at(secs(7), |world| world.partition(&ENDS[1..], &[3], false));
+        })
     });
 }
 

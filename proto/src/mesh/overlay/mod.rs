@@ -415,7 +415,7 @@ impl Overlay {
         self.choose_near(now);
         self.judge_links(now);
         for id in self.needed.clone() {
-            if self.members.get(&id).is_some_and(|member| member.dialable) && !self.rests(now, &id) {
+            if self.members.get(&id).is_some() && !self.rests(now, &id) {
                 self.dial(now, id);
             }
         }

@@ -599,8 +599,10 @@ impl MeshPlane {
             places = known.places(&id);
             let (first, spare) = known.routes.relays_to(&id);
             let dialable = |id: &EntityId| known.node(id).is_some_and(|node| node.dialable);
-            let mut spare = spare.into_iter().filter(|id| dialable(id) && !self.overlay.rests(self.now, id));
-            let spare = spare.next().filter(|_| first.len() < 2);
+            // Two whose dials crossed have a link, and neither knows that it can be dialled: most probably one of them can.
+            let may_answer = |relay: &EntityId| dialable(relay) || !dialable(&id);
+            let spare = spare.into_iter().filter(|id| may_answer(id) && !self.overlay.rests(self.now, id));
+            let spare = spare.min_by_key(|id| !dialable(id)).filter(|_| first.len() < 2);
             over = first.into_iter().chain(spare).collect();
         });
         let addresses = paths_to(self.bound.as_deref().unwrap_or_default(), &places.0);

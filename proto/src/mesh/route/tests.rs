@@ -318,6 +318,22 @@ fn a_relay_beside_the_peer_makes_a_second_way() {
     assert_eq!(routes.relays_to(&id(4)), (vec![id(1), id(2)], vec![]));
 }
 
+/// The link of the first relay with the peer is slow, so the only way passes the other one, too.
+#[test]
+fn a_relay_on_the_only_way_makes_a_second_one() {
+    let mut routes = Routes::new(id(0));
+    for (who, named) in [(1, [(2, 10), (3, 40)]), (2, [(1, 10), (3, 10)]), (3, [(1, 40), (2, 10)])] {
+        routes.links(id(who), 0, &named.map(|(other, cost)| (short(other), cost)));
+    }
+    routes.own(id(1), Some(10));
+    routes.plant(&routes.tree());
+    assert_eq!(routes.ways(&id(3)), [[id(1), id(2), id(3)]]);
+    assert_eq!(routes.relays_to(&id(3)), (vec![id(1)], vec![id(2)]));
+    routes.own(id(2), Some(10));
+    routes.plant(&routes.tree());
+    assert_eq!(routes.relays_to(&id(3)), (vec![id(2), id(1)], vec![]));
+}
+
 /// All ways begin with the same relay. Of two behind it one may pass on nothing.
 #[test]
 fn around_a_relay_that_can_be_avoided_there_is_a_detour() {
