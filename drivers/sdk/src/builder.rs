@@ -342,7 +342,7 @@ impl MeshBuilder {
     /// does not say that any peer was reached. Dropped half-way, nothing runs; an epoch may be used
     /// up, which does no harm.
     pub async fn start(self) -> Result<Mesh> {
-        Ok(self.start_with(|_| NoPlanes).await?.0)
+        Ok(Box::pin(self.start_with(|_| NoPlanes)).await?.0)
     }
 
     /// Starts the node with planes of your own beside Net's: one machine, or several composed by `net_proto::planes!`, with

@@ -227,7 +227,8 @@ impl Inner {
             let others = peers.iter().filter(|peer| peer.entity != entity);
             ways = others.filter_map(over).take(MAX_PATHS / 2).collect();
         }
-        async move {
+        // It takes kilobytes, which would be in the future of every call that may have to dial.
+        Box::pin(async move {
             let dial_over = async |addrs: &[SocketAddr], ways: &[Path]| {
                 let direct = paths_to(&bound, addrs).into_iter().take(MAX_PATHS - ways.len());
                 let paths = direct.chain(ways.iter().copied()).collect();
@@ -288,7 +289,7 @@ impl Inner {
                 by_mesh.await.map(Ok)
             };
             places::either(answer, elsewhere).await?
-        }
+        })
     }
 }
 
