@@ -211,6 +211,7 @@ class Vectors(unittest.TestCase):
             "FOLDER": record("FOLDER", b"photos", 0o755, changed),
             "FILE": record("FILE", b"photos/sea.jpg", 0o644, changed, 300, 300, bytes([7]) * 32),
             "BLOB": record("BLOB", bytes([9]) * 32, 300),
+            "LINK": record("LINK", b"photos/last.jpg", b"sea.jpg"),
         }
         self.same("Catalogue", made)
 

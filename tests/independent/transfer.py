@@ -13,6 +13,7 @@ RECORDS = {
     "FOLDER": (1, ENTRY),
     "FILE": (2, ENTRY + " size room content:32"),
     "BLOB": (3, "blob:32 size"),
+    "LINK": (4, "path:bytes target:bytes"),
 }
 # When everything was changed last: nanoseconds since 1970.
 CHANGED = 1_800_000_000 * 10**9
