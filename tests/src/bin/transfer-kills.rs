@@ -16,8 +16,8 @@ use std::time::Duration;
 use net_proto::entropy::Entropy;
 use serde_json::Value;
 
-/// The longest time until a kill.
-const LONGEST: u64 = 1_500;
+/// The longest time until a kill, in milliseconds.
+const LONGEST: u64 = 700;
 /// One sender of so many is left to its end.
 const SPARED: u64 = 8;
 
@@ -108,7 +108,9 @@ fn main() -> ExitCode {
     while done < kills {
         let mut sender =
             net(&["send", from, "--to", &invite]).stdout(Stdio::null()).spawn().expect("it starts");
-        if entropy.below(SPARED) == 0 {
+        sleep(Duration::from_millis(entropy.below(LONGEST)));
+        // A kill counts only in the middle of a transfer.
+        if entropy.below(SPARED) == 0 || sender.try_wait().expect("a process").is_some() {
             let ended = sender.wait().expect("a process");
             let mut came = tree(&Path::new(into).join("from"));
             // A transfer that was killed may not be known to be over.
@@ -125,7 +127,6 @@ fn main() -> ExitCode {
             fs::remove_dir_all(Path::new(into).join("from")).expect("a folder");
             continue;
         }
-        sleep(Duration::from_millis(entropy.below(LONGEST)));
         done += 1;
         if entropy.below(2) == 0 {
             kill(sender);
@@ -142,6 +143,9 @@ fn main() -> ExitCode {
                 damaged += 1;
                 eprintln!("seed {seed}, after {done} kills: {} is damaged", path.display());
             }
+        }
+        if done % 50 == 0 {
+            eprintln!("{done} of {kills} kills");
         }
     }
     kill(there);
