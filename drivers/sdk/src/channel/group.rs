@@ -212,7 +212,7 @@ impl Job {
         let runtime = &*self.mesh.inner.runtime;
         // Of a dead machine the node knows only after half a minute.
         let patience = rt::sleep_until(runtime, runtime.now() + PATIENCE);
-        rt::first(self.say_until_answered(work), patience).await.unwrap_or_else(|()| {
+        rt::first(Box::pin(self.say_until_answered(work)), patience).await.unwrap_or_else(|()| {
             let line = &self.lease.line;
             Err(ChannelError::Unreachable { publisher: line.to, channel: String::from(&*line.channel) })
         })
