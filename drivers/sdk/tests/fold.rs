@@ -238,6 +238,8 @@ async fn live<F: Fold<Record = Change>>(folder: &Path, count: u32) -> Result<F> 
     for _ in 0..count {
         fold.append(&Change::Add(1))?.await?;
     }
+    // So the last snapshot has them all.
+    drop(soon("all records", fold.through(log.last())).await?);
     soon("close", fold.close()).await;
     soon("close", log.close()).await;
     Ok(found)

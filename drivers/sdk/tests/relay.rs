@@ -14,7 +14,7 @@ on_every_runtime! {
 async fn row() -> Result<(Mesh, Mesh, Mesh)> {
     let b = Mesh::builder().bind("127.0.0.1:0").start().await?;
     let joins = async || -> Result<Mesh> {
-        let mesh = Mesh::builder().bind("127.0.0.1:0").join(&b.invite()).start().await?;
+        let mesh = Mesh::builder().bind("127.0.0.1:0").join(&b.invite()).discover(false).start().await?;
         soon("connect", mesh.connect(b.ticket())).await?;
         Ok(mesh)
     };
