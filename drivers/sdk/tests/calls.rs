@@ -284,8 +284,9 @@ async fn a_long_call_holds_up_no_short_ones(_: &str) -> Result<()> {
     let (_a, b, peer) = pair().await?;
     let _on = b.serve_bytes("echo", |_, body| async { Ok(body) }).await?;
     let long: Vec<u8> = (0..20_u32 << 20).map(|n| (n / 251) as u8).collect();
-    let calls = (0..3).map(|_| peer.call_bytes("echo", long.clone()).within(Duration::from_secs(60)));
-    let mut calls: Vec<_> = calls.map(rt::spawn).collect();
+    // All are made before one begins: the first could be over while the last is copied.
+    let calls = [(); 3].map(|()| peer.call_bytes("echo", long.clone()).within(Duration::from_secs(60)));
+    let mut calls = Vec::from(calls.map(rt::spawn));
     // There and back again and again, while 60 MiB are under way.
     let mut short = 0;
     while !calls.iter().any(rt::Task::is_finished) {
