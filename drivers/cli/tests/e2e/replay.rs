@@ -39,7 +39,6 @@ fn hex(hash: [u8; 32]) -> String {
 fn the_nodes_of_the_demo_replay_to_the_same_events_and_a_changed_byte_is_found() {
     let dir = tempfile::tempdir().unwrap();
     let records = recorded(dir.path());
-    let mut drained = 0;
     for record in &records {
         #[cfg(unix)]
         {
@@ -54,14 +53,11 @@ fn the_nodes_of_the_demo_replay_to_the_same_events_and_a_changed_byte_is_found()
         // What the file says came out is what came out again.
         assert_eq!(end["hash"], hex(trace::read(record).unwrap().hash()));
         let told = String::from_utf8_lossy(&replayed.stdout).into_owned();
-        for name in ["connected", "stream_closed", "disconnected"] {
+        for name in ["connected", "stream_closed", "disconnected", "drained"] {
             assert!(told.contains(&format!("\"name\":\"{name}\"")), "{name} is missing in {told}");
         }
-        drained += usize::from(told.contains("\"name\":\"drained\""));
         println!("{}: {} inputs, {} a minute", record.display(), end["inputs"], end["inputs_per_minute"]);
     }
-    // The links lose datagrams, and a node that hears no answer to its goodbye ends without one after half a second.
-    assert!(drained > 0, "no node was drained");
     let [_, b, _] = &records;
     one_changed_byte(b);
 
