@@ -36,7 +36,7 @@ use crate::busy::Busy;
 use crate::hosts::Hosts;
 use crate::lines::Lines;
 use crate::member::Membership;
-use crate::mesh::{Inner, Spot};
+use crate::mesh::{Inner, Interests, Spot};
 use crate::offers::{Offers, Sight, What};
 use crate::places::{self, IntoPlace, Need, Place};
 use crate::port::Port;
@@ -192,7 +192,7 @@ impl MeshBuilder {
 
     /// Takes part in one subnet only, for meshes of more than about 10,000 nodes. `name` is `@eu`, or a name below it such as `@eu/plant`; the
     /// node [bears](MeshBuilder::bear) it. It hears from nodes in `@eu`, and from those that name no subnet and so are in all.
-    /// [`Mesh::find_everywhere`] finds the others.
+    /// Channels, calls and [`Mesh::watch_nodes`] reach the others through gateways, and so does [`Mesh::find_everywhere`].
     ///
     /// May be repeated: a node in several subnets is a gateway between them. All names that it bears and that begin with `@` count, for up to 8
     /// subnets. Join with an invite from a node of the same subnet, or from a gateway to it.
@@ -518,6 +518,7 @@ impl MeshBuilder {
             shows: AtomicBool::new(false),
             tells_rights: OnceLock::new(),
             subnets,
+            interests: Interests::default(),
             hosts,
             gateway: OnceLock::new(),
         };

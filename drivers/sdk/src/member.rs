@@ -169,7 +169,10 @@ impl Mesh {
     /// The grant that a node shows in a mesh with a root, as far as it is known here; `None` for the root itself. It may be a
     /// member by [another one](Mesh::grants_of).
     pub fn grant_of(&self, node: EntityId) -> Option<Grant> {
-        self.inner.known.read(|known| Grant::decode_exact(&known.node(&node)?.proof).ok())
+        self.inner.known.read(|known| {
+            let shown = known.node(&node).map(|node| &node.proof);
+            Grant::decode_exact(shown.or_else(|| Some(&known.told(&node)?.grant))?).ok()
+        })
     }
 
     /// The grants by which a node is a member of a mesh with a root now, as far as they are known here: the one that it shows, if

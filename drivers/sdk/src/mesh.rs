@@ -1,5 +1,6 @@
 //! A running node of a mesh.
 
+mod abroad;
 mod news;
 
 use std::collections::BTreeSet;
@@ -23,6 +24,7 @@ use net_shell::log::Group;
 use net_shell::mailbox::Mailbox;
 use net_shell::runtime::Runtime;
 
+pub(crate) use abroad::{AT_ONCE, FIND, Interest, Interests, PAUSE};
 pub use net_shell::hub::Drained;
 pub(crate) use news::News;
 
@@ -91,6 +93,8 @@ pub(crate) struct Inner {
     pub(crate) tells: OnceLock<Served>,
     /// In which subnets it takes part, by name; none: in all.
     pub(crate) subnets: BTreeSet<String>,
+    /// Whom it looks for in the others.
+    pub(crate) interests: Interests,
     /// Daemons that it runs.
     pub(crate) hosts: Hosts,
     /// Answers nodes of other subnets about them, if there are several.

@@ -3,15 +3,17 @@
 use std::borrow::Borrow;
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_core::Stream;
 use net_proto::identity::EntityId;
-use net_proto::mesh::index::{Capabilities, Change, Found, Predicate, Trace};
+use net_proto::mesh::index::{Capabilities, Change, Found, Predicate, Trace, Want};
 use net_proto::mesh::{Command, Event, MeshPlane};
 use net_shell::known::Watching;
 
+use crate::mesh::Interest;
 use crate::port::Port;
 use crate::{Error, Mesh, Result};
 
@@ -48,7 +50,8 @@ impl Mesh {
     /// Nodes that fit and can be reached, the best first: near, and not busy. This node is among them if it fits.
     ///
     /// It asks nobody: the answer is what this node knows now, and comes at once. A node that is gone is shown for some
-    /// seconds more, so try the next one if a call fails.
+    /// seconds more, so try the next one if a call fails. Of other [subnets](crate::MeshBuilder::subnet) it knows those
+    /// that a watch, a subscription or a call looks for at present; [`Mesh::find_everywhere`] asks.
     pub fn find_nodes(&self, query: impl Borrow<Predicate>) -> Vec<Found> {
         self.inner.known.read(|known| known.index.find(query.borrow()))
     }
@@ -57,8 +60,17 @@ impl Mesh {
     /// this node does. It begins with all who fit now, so nobody is missed between [`Mesh::find_nodes`] and this.
     ///
     /// It waits for who reads slowly: of several changes of a node the last one is told. Nobody else waits for it.
+    ///
+    /// Nodes of other [subnets](crate::MeshBuilder::subnet) come as soon as a gateway has answered, and go when none does any more:
+    /// [`NodeWatch::missing`] tells where.
     pub fn watch_nodes(&self, query: impl Borrow<Predicate>) -> NodeWatch {
-        NodeWatch(self.inner.known.watch(query.borrow().clone()))
+        let query: &Predicate = query.borrow();
+        self.watch_with(query.clone(), || Want::from(query))
+    }
+
+    /// The same, but of other subnets only these are looked for.
+    pub(crate) fn watch_with(&self, query: Predicate, abroad: impl FnOnce() -> Want) -> NodeWatch {
+        NodeWatch { changes: self.inner.known.watch(query), abroad: self.inner.look_abroad(abroad) }
     }
 
     /// All members of the mesh that this node knows, by id; also those that cannot be reached now.
@@ -96,12 +108,21 @@ impl Mesh {
 /// Who begins and who ceases to fit, from [`Mesh::watch_nodes`]. It does not keep the mesh alive.
 #[derive(Debug)]
 #[must_use]
-pub struct NodeWatch(Watching);
+pub struct NodeWatch {
+    changes: Watching,
+    pub(crate) abroad: Option<Arc<Interest>>,
+}
 
 impl NodeWatch {
     /// Waits for the next change; `None` after the end of the mesh. Dropping the future takes nothing.
     pub async fn next(&mut self) -> Option<Change> {
-        poll_fn(|cx| self.0.poll_next(cx)).await
+        poll_fn(|cx| self.changes.poll_next(cx)).await
+    }
+
+    /// Other [subnets](crate::MeshBuilder::subnet) of which it may lack nodes now: no gateway to them can be reached, none has answered
+    /// yet, or more than 1,000 fit there. It knows the subnets that the gateways of this node's own are in.
+    pub fn missing(&self) -> Vec<String> {
+        self.abroad.as_ref().map(|abroad| abroad.missing()).unwrap_or_default()
     }
 }
 
@@ -109,6 +130,6 @@ impl Stream for NodeWatch {
     type Item = Change;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Change>> {
-        self.0.poll_next(cx)
+        self.changes.poll_next(cx)
     }
 }

@@ -1,4 +1,4 @@
-//! Nodes of other subnets: this one does not hear of them, and asks gateways. `docs/protocol/gateways.md` has what is said.
+//! Nodes of other subnets: what gateways answer, and questions to them that are asked once. `docs/protocol/gateways.md` has what is said.
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,27 +10,31 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use net_proto::handshake::MAX_PATHS;
 use net_proto::identity::{EntityId, Ticket};
-use net_proto::mesh::index::{Found, Number, Predicate};
+use net_proto::mesh::index::{Found, Predicate, Want};
+use net_proto::mesh::inquiry::{Answer, Fitting, GATEWAYS, HOLD, MOST, PATIENCE, Question};
+use net_proto::mesh::{Across, Command, Event, MeshPlane};
 use net_proto::path::{Nick, Path, Way, paths_to};
 use net_proto::time::Duration;
 use net_shell::hub::{Control, PeerShared};
+use net_shell::known::Shared;
+use net_shell::runtime::Runtime;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::mesh::{Inner, call};
+use crate::mesh::{AT_ONCE, FIND, Inner, PAUSE, call};
+use crate::port::Port;
 use crate::{Caller, Error, Mesh, Peer, Refused, Result, Served, places, rt};
 
-/// The services of gateways: who fits in a subnet, and where a node is.
-const FIND: &str = "net/find";
+/// The service of gateways that says where a node is.
 const WHERE: &str = "net/where";
-/// A gateway that is silent for so long is given up,
-const PATIENCE: Duration = Duration::from_secs(2);
-/// and so many are asked about one subnet, one after the other.
-const GATEWAYS: usize = 3;
-/// Most nodes of one answer.
-const MOST: usize = 1000;
-/// So many are looked at in one go: the node waits meanwhile.
-const AT_ONCE: usize = 32;
+/// Questions that a gateway holds at a time.
+const OPEN: u32 = 1 << 16;
+/// Between two looks for one of them is this time for each member, beside the least,
+const EACH_MEMBER: Duration = Duration::from_micros(200);
+/// and this for each node that may fit.
+const EACH_CANDIDATE: Duration = Duration::from_millis(2);
+/// Where the root hides something it is looked so often whether who asks has shown a grant for that.
+const SHOWN: Duration = Duration::from_secs(5);
 
 /// What [`Mesh::find_everywhere`] found.
 #[derive(Clone, Debug, Default)]
@@ -39,24 +43,8 @@ pub struct Everywhere {
     pub nodes: Vec<Found>,
     /// Subnets for which no gateway answered, or that only others have a gateway to: their nodes are missing.
     pub silent: Vec<String>,
-}
-
-/// What a gateway answers.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-struct Answer {
-    nodes: Vec<Told>,
-    /// All subnets of which it hears.
-    subnets: Vec<String>,
-}
-
-/// A node that fits, as a gateway tells of it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-struct Told {
-    id: EntityId,
-    /// The round trip from the gateway, in microseconds.
-    rtt: u64,
-    /// How busy it is, in thousandths.
-    load: i64,
+    /// Subnets in which more nodes match than an answer holds: only their best are here.
+    pub cut: Vec<String>,
 }
 
 /// Where a node is.
@@ -67,32 +55,73 @@ struct Reach {
     ways: Vec<Vec<EntityId>>,
 }
 
+/// A node that answers for its subnets.
+struct Gateway {
+    known: Arc<Shared>,
+    plane: Port<MeshPlane>,
+    runtime: Arc<dyn Runtime>,
+    root: EntityId,
+}
+
+impl Gateway {
+    /// Answers at once, or as soon as there is something new.
+    async fn answer(&self, to: EntityId, question: Question) -> Result<Answer, Refused> {
+        let sieve = question.want.sieve().filter(|_| question.is_modest());
+        let sieve = sieve.ok_or_else(|| Refused::new("that is no question, or too long a one"))?;
+        let (runtime, mut turns) = (&*self.runtime, self.known.turns());
+        let end = runtime.now() + HOLD;
+        loop {
+            let some = self.known.read(|known| known.candidates(&question.subnet, &sieve));
+            let some = some.ok_or_else(|| Refused::new("this gateway reaches nobody else there"))?;
+            if let Some(answer) = question.answer(self.look(to, &question, &some).await?) {
+                let subnets = if question.waits { Vec::new() } else { self.subnets() };
+                return Ok(Answer { subnets, ..answer });
+            }
+            let (members, hides) =
+                self.known.read(|known| (known.nodes().len(), known.hidden(&self.root).next().is_some()));
+            let pause = PAUSE + EACH_MEMBER * members as u32 + EACH_CANDIDATE * some.len() as u32;
+            rt::sleep_until(runtime, end.min(runtime.now() + pause)).await;
+            let again = if hides { end.min(runtime.now() + SHOWN) } else { end };
+            let changed = rt::first(turns.changed(), rt::sleep_until(runtime, again)).await;
+            if changed == Ok(false) || end <= runtime.now() {
+                return Ok(question.nothing_new());
+            }
+        }
+    }
+
+    /// Those of these that fit, by what `to` may see of them.
+    async fn look(&self, to: EntityId, question: &Question, some: &[EntityId]) -> Result<Fitting, Refused> {
+        let mut fit = Fitting::default();
+        for at in some.chunks(AT_ONCE) {
+            let (names, want) = (question.names.clone(), question.want.clone());
+            let ask = Across::Look { to, names, want, at: at.into() };
+            let Event::Told { nodes, .. } = self.plane.call(|call| Command::Across { call, ask }).await?
+            else {
+                return Err(Refused::new("the node ends"));
+            };
+            if !fit.add(nodes) {
+                break;
+            }
+        }
+        Ok(fit)
+    }
+
+    /// The subnets of which it hears.
+    fn subnets(&self) -> Vec<String> {
+        self.known.read(|known| {
+            let all: BTreeSet<_> = known.nodes().flat_map(|(_, node)| node.subnets()).collect();
+            all.into_iter().take(MOST).map(String::from).collect()
+        })
+    }
+}
+
 /// Has a gateway answer nodes of its other subnets.
 pub(crate) async fn answer(mesh: &Mesh) -> Result<[Served; 2]> {
-    let (known, root) = (mesh.inner.known.clone(), EntityId(mesh.mesh_id().0));
-    let find = move |_: Caller, (subnet, query): (String, String)| {
-        let found = query.parse::<Predicate>().map(|query| {
-            let found = known.read(|known| known.find_in(&subnet, &query))?;
-            let mut open = Vec::new();
-            for some in found.chunks(AT_ONCE) {
-                if open.len() < MOST {
-                    open.extend(known.read(|known| known.open(&root, &query, some)));
-                }
-            }
-            Some(open)
-        });
-        let subnets = known.read(|known| {
-            let all: BTreeSet<_> = known.nodes().flat_map(|(_, node)| node.subnets()).collect();
-            all.into_iter().take(MOST).map(String::from).collect::<Vec<_>>()
-        });
-        async move {
-            let tell = |found: Found| {
-                let rtt = u64::try_from(found.rtt.as_micros()).unwrap_or(u64::MAX);
-                Told { id: found.id, rtt, load: found.load.thousandths() }
-            };
-            let found = found?.ok_or_else(|| Refused::new("this gateway reaches nobody else there"))?;
-            Ok::<_, Refused>(Answer { nodes: found.into_iter().take(MOST).map(tell).collect(), subnets })
-        }
+    let (known, plane) = (mesh.inner.known.clone(), Port::new(&mesh.inner.builtin));
+    let gateway = Arc::new(Gateway { known, plane, runtime: mesh.rt(), root: EntityId(mesh.mesh_id().0) });
+    let find = move |caller: Caller, question: Question| {
+        let gateway = gateway.clone();
+        async move { gateway.answer(caller.id(), question).await }
     };
     let known = mesh.inner.known.clone();
     let place = move |_: Caller, id: EntityId| {
@@ -103,7 +132,8 @@ pub(crate) async fn answer(mesh: &Mesh) -> Result<[Served; 2]> {
         });
         async move { Ok::<_, Refused>(place) }
     };
-    Ok([mesh.serve(FIND, find).own().await?, mesh.serve(WHERE, place).own().await?])
+    let find = mesh.serve(FIND, find).limit(OPEN).repeatable();
+    Ok([find.own().await?, mesh.serve(WHERE, place).own().await?])
 }
 
 impl Inner {
@@ -155,14 +185,15 @@ impl Mesh {
     /// missing, as far as this node and the gateways that answered ever heard of them. Dropping the future has no effect.
     pub async fn find_everywhere(&self, query: impl Borrow<Predicate>) -> Everywhere {
         let query: &Predicate = query.borrow();
-        let (mut nodes, text) = (self.find_nodes(query), query.to_string());
+        let (mut nodes, want) = (self.find_nodes(query), Want::from(query));
+        let names = self.inner.known.read(|known| known.index.names().to_vec());
         let gateways = self.inner.gateways();
         let mut heard: BTreeSet<String> = gateways.keys().chain(&self.inner.subnets).cloned().collect();
         let asked = gateways.into_iter().map(|(subnet, gateways)| {
-            let question = (subnet.clone(), text.clone());
+            let question = Question::new(&subnet, &want, &names);
             async move { (subnet, self.ask_one::<Answer>(&gateways, FIND, &question).await) }
         });
-        let mut silent = Vec::new();
+        let (mut silent, mut cut) = (Vec::new(), Vec::new());
         for (subnet, answer) in join_all(asked).await {
             let Some((gateway, _, answer)) = answer else {
                 silent.push(subnet);
@@ -170,16 +201,13 @@ impl Mesh {
             };
             // No gateway leads from here to those of which only this one hears.
             silent.extend(answer.subnets.into_iter().filter(|farther| heard.insert(farther.clone())));
-            nodes.extend(answer.nodes.into_iter().map(|told| Found {
-                id: told.id,
-                rtt: gateway.rtt.saturating_add(Duration::from_micros(told.rtt)),
-                load: Number::from_thousandths(told.load),
-            }));
+            cut.extend((!answer.whole).then_some(subnet));
+            nodes.extend(answer.came.iter().take(MOST).filter_map(|told| told.found(gateway.rtt, query)));
         }
         let mut seen = BTreeSet::new();
         nodes.retain(|found| seen.insert(found.id));
         nodes.sort_by_key(Found::away);
-        Everywhere { nodes, silent }
+        Everywhere { nodes, silent, cut }
     }
 
     /// The first answer of these gateways, and whose it is. Who gives none in time is followed by the next.
@@ -211,7 +239,8 @@ impl Mesh {
         // The gateway over which a silent peer was reached may be gone.
         let is_heard = |peer: &Arc<PeerShared>| inner.runtime.now().since(peer.last_heard()) < PATIENCE;
         let is_here = || inner.hub.peers().iter().any(|peer| peer.entity == entity && is_heard(peer));
-        let is_known = || inner.known.read(|known| known.node(&entity).is_some());
+        let is_known =
+            || inner.known.read(|known| known.node(&entity).is_some() || known.told(&entity).is_some());
         if !to.addrs.is_empty() || !to.names.is_empty() || is_known() || is_here() {
             return None;
         }

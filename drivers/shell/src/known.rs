@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::future::poll_fn;
 use std::task::{Context, Poll};
 
 use net_proto::identity::EntityId;
@@ -41,12 +42,17 @@ impl Shared {
         Watching { shared: self.clone(), watch: Watch::new(query), ready: VecDeque::new(), ticket: None }
     }
 
+    /// Tells from now on when [something changed](Known::turn).
+    pub fn turns(self: &Arc<Self>) -> Turns {
+        Turns { shared: self.clone(), seen: self.read(Known::turn), ticket: None }
+    }
+
     /// Changes it, and wakes who waits for that.
     fn change(&self, what: impl FnOnce(&mut Inside)) {
         let mut inside = lock(&self.0);
-        let before = (inside.known.index.turn(), inside.over);
+        let before = (inside.known.turn(), inside.over);
         what(&mut inside);
-        let changed = before != (inside.known.index.turn(), inside.over);
+        let changed = before != (inside.known.turn(), inside.over);
         let woken = changed.then(|| inside.waiting.call_all());
         drop(inside);
         woken.into_iter().for_each(Wakers::wake);
@@ -103,6 +109,38 @@ impl Watching {
 }
 
 impl Drop for Watching {
+    fn drop(&mut self) {
+        if let Some(ticket) = self.ticket {
+            lock(&self.shared.0).waiting.leave(ticket);
+        }
+    }
+}
+
+/// Who waits for any change, from [`Shared::turns`].
+#[derive(Debug)]
+pub struct Turns {
+    shared: Arc<Shared>,
+    seen: u64,
+    ticket: Option<u64>,
+}
+
+impl Turns {
+    /// Waits until something changed since the last time. `false`: the node has ended. Dropping the future takes nothing.
+    pub async fn changed(&mut self) -> bool {
+        poll_fn(|cx| {
+            let mut inside = lock(&self.shared.0);
+            let turn = inside.known.turn();
+            if inside.over || std::mem::replace(&mut self.seen, turn) != turn {
+                return Poll::Ready(!inside.over);
+            }
+            inside.waiting.enter(&mut self.ticket, cx);
+            Poll::Pending
+        })
+        .await
+    }
+}
+
+impl Drop for Turns {
     fn drop(&mut self) {
         if let Some(ticket) = self.ticket {
             lock(&self.shared.0).waiting.leave(ticket);

@@ -6,6 +6,7 @@
 
 pub mod flood;
 pub mod index;
+pub mod inquiry;
 pub mod overlay;
 mod plane;
 pub mod route;
@@ -17,4 +18,4 @@ pub mod subnets;
 mod town;
 
 pub(crate) use plane::ProofFrame;
-pub use plane::{Ask, Command, Event, Known, MeshPlane, SayError, UNASKED, View, held};
+pub use plane::{Across, Ask, Command, Event, Known, MeshPlane, SayError, UNASKED, View, held};

@@ -1,6 +1,8 @@
 //! What several scenarios share.
 #![allow(dead_code)]
 
+pub mod script;
+
 use std::time::Duration;
 
 use net_proto::node::Command;

@@ -10,7 +10,8 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use net_proto::identity::EntityId;
 use net_proto::lane::Gone;
-use net_proto::mesh::index::Found;
+use net_proto::mesh::Known;
+use net_proto::mesh::index::{Found, Want};
 use net_proto::rpc::services::{NAME, ask, read};
 use net_proto::rpc::{Command, Event, Failure, Ran, Request, Rpc, SILENCE, Status};
 use net_proto::servers::{Attempt, Attempts, Next, Servers, Terms, Took};
@@ -18,7 +19,7 @@ use net_proto::time::{Duration, Instant};
 use net_shell::hub::PeerShared;
 
 use super::{Cause, Lost, Server, USUAL};
-use crate::mesh::{Inner, News};
+use crate::mesh::{Inner, Interest, News};
 use crate::port::Port;
 use crate::{Mesh, offers, places, rt};
 
@@ -152,7 +153,7 @@ impl Search<'_> {
         let (mut told, mut others, mut asked) = ((None, Err(Cause::NoServer)), None, Vec::new());
         // Who is not there yet is looked for here, among others that may be.
         let dial = move |id| async move { self.mesh.connect_now(&places::by_id(id)).await };
-        let (mut dials, mut news) = (FuturesUnordered::new(), News::of(inner));
+        let (mut dials, mut news, mut abroad) = (FuturesUnordered::new(), News::of(inner), None);
         loop {
             if !self.among_peers(&mut attempts, &mut asked, &mut told, &ask).await {
                 return told;
@@ -161,7 +162,7 @@ impl Search<'_> {
             let answered = told.0.is_some() || attempts.avoids();
             let elsewhere = async {
                 let new = others.get_or_insert_with(|| self.others());
-                if self.reach(new, &mut attempts, answered, dial, &mut dials).await {
+                if self.reach(new, &mut attempts, answered, dial, &mut dials, &mut abroad).await {
                     return true;
                 }
                 if answered || !news.wait(inner, self.until).await {
@@ -194,7 +195,7 @@ impl Search<'_> {
     }
 
     /// Connects to the next of these who did not have the call yet, or to one that is being dialled. Whether there is one. `answered`:
-    /// somebody said something, which the caller hears if there is none.
+    /// somebody said something, which the caller hears if there is none. `abroad`: other subnets were asked.
     async fn reach<D: Future<Output = crate::Result<crate::Peer>>>(
         &self,
         others: &mut std::vec::IntoIter<Found>,
@@ -202,6 +203,7 @@ impl Search<'_> {
         answered: bool,
         dial: impl Fn(EntityId) -> D,
         dials: &mut FuturesUnordered<D>,
+        abroad: &mut Option<Arc<Interest>>,
     ) -> bool {
         let inner = &*self.mesh.inner;
         // Who is connected and fails is no news.
@@ -217,7 +219,19 @@ impl Search<'_> {
             let wait = inner.runtime.now() + if is_last { LAST_DIALS } else { NEXT_DIAL };
             dials.extend(next.map(&dial));
             let until = rt::sleep_until(&*inner.runtime, wait.min(self.until));
-            match rt::first(dials.next(), until).await {
+            let answer = rt::first(dials.next(), until).await;
+            // Other subnets come last.
+            if is_last
+                && abroad.is_none()
+                && matches!(answer, Ok(None) | Err(()))
+                && let Some(asked) =
+                    self.mesh.inner.glance_abroad(|| Want::from(&offers::servers(self.service)))
+            {
+                asked.answered(self.until).await;
+                (*others, *abroad) = (self.others(), Some(asked));
+                continue;
+            }
+            match answer {
                 Ok(Some(Ok(peer))) => {
                     // That it did not serve this before counts no more.
                     inner.servers().forget(self.service, peer.id());
@@ -293,8 +307,13 @@ impl Search<'_> {
         let now = inner.runtime.now();
         let silent =
             peers.iter().filter(|peer| now.since(peer.last_heard()) > SILENCE).map(|peer| peer.entity);
-        let lost: BTreeSet<_> =
-            silent.filter(|id| inner.known.read(|known| known.index.has_lost(id))).collect();
+        // Of one in another subnet nothing is known once its gateway has lost it.
+        let is_far = |known: &Known, id: &EntityId| {
+            !inner.subnets.is_empty() && known.node(id).is_none() && known.told(id).is_none()
+        };
+        let lost: BTreeSet<_> = silent
+            .filter(|id| inner.known.read(|known| known.index.has_lost(id) || is_far(known, id)))
+            .collect();
         attempts.put_off(&mut among, |id| lost.contains(id));
         let guesses = inner.servers().guesses(attempts, &among, now);
         let mut guesses: BTreeSet<_> = guesses.into_iter().filter(|id| *id != self.mesh.id()).collect();

@@ -16,7 +16,7 @@ use net_proto::authority::covers;
 use net_proto::bus::Position;
 use net_proto::bus::mesh::{Part, Why};
 use net_proto::identity::EntityId;
-use net_proto::mesh::index::Change;
+use net_proto::mesh::index::{Change, Want};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -72,7 +72,7 @@ impl Subscribing {
             (last, None, _) => Start::Last(last, now),
         };
         let mut all = Subscription {
-            watch: mesh.watch_nodes(offers::publishers()),
+            watch: mesh.watch_with(offers::publishers(), || Want::Channels(names.clone())),
             mesh,
             names,
             start,
@@ -85,6 +85,9 @@ impl Subscribing {
             turn: None,
             items: VecDeque::new(),
         };
+        if let Some(abroad) = &all.watch.abroad {
+            abroad.answered(now + PATIENCE).await;
+        }
         for found in all.mesh.find_nodes(offers::publishers()) {
             all.meet(found.id);
         }
@@ -298,6 +301,11 @@ impl Subscription {
             }
         }
         all
+    }
+
+    /// Other [subnets](crate::MeshBuilder::subnet) in which there may be publishers that it does not know now: as [`NodeWatch::missing`].
+    pub fn missing(&self) -> Vec<String> {
+        self.watch.missing()
     }
 
     /// Waits until a publisher lets this node read, or all that it knows have answered.

@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 
 use super::Issuer;
 use crate::mesh::subnets::Subnets;
-use crate::statement::{Book, Micros, Slot, Statement};
+use crate::statement::{Book, Micros, Slot, Statement, VOID};
 
 /// The statements for one neighbour.
 #[derive(Clone, Copy)]
@@ -18,6 +18,9 @@ pub struct Part<'a> {
 impl<'a> Part<'a> {
     /// Whether a statement is for the neighbour. What the root says always is, and what [stands alone](Book::stands_alone).
     pub fn has(self, said: &Statement) -> bool {
+        if planted!(VoidStays) && said.kind == VOID {
+            return self.of.is_all();
+        }
         self.of.is_all()
             || said.issuer.0 == self.book.mesh().0
             || self.book.stands_alone(said)

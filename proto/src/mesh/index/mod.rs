@@ -23,6 +23,7 @@ mod caps;
 mod parse;
 mod places;
 mod predicate;
+pub(crate) mod summary;
 #[cfg(test)]
 mod tests;
 mod value;
@@ -33,6 +34,7 @@ pub use caps::{Capabilities, CapsError, MAX_TAG, MAX_TAGS, caps};
 #[doc(hidden)]
 pub use parse::Program;
 pub use predicate::{Literal, Predicate, PredicateError, Trace};
+pub use summary::{SUMMARY, Sieve, Want};
 pub use value::{Number, Value};
 pub use views::{Hardware, Model, Software, Storage, Tool, View};
 pub use watch::{Change, Watch};
@@ -58,7 +60,7 @@ use crate::time::Duration;
 pub const TAGS: u8 = 3;
 
 /// The kind under which names are found that a node bears by right.
-const BEARS: &str = "bears:";
+pub(crate) const BEARS: &str = "bears:";
 /// Levels of a name, from the first on, below which all can be asked for.
 const LEVELS: usize = 8;
 /// What a node says of how busy it is, from 0 to 1; and what it says so of one of a kind, as in `nrpc.load:NAME`.
@@ -268,12 +270,6 @@ impl Index {
     pub fn caps(&self, who: &EntityId) -> Option<Capabilities> {
         let node = self.nodes.get(*self.places.get(who)? as usize)?;
         Some(Capabilities::of(self.said(node)))
-    }
-
-    /// The same without what it says only to those who bear a name.
-    pub fn open(&self, who: &EntityId) -> Option<Capabilities> {
-        let node = self.nodes.get(*self.places.get(who)? as usize)?;
-        Some(Capabilities::of(self.said_to(node, |_| false)))
     }
 
     /// Whether a part of this node can say that: all its parts have [`MAX_TAGS`] tags together.

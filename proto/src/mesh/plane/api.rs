@@ -9,6 +9,8 @@ use thiserror::Error;
 
 use crate::authority::{MAX_SHOWN, No, Right};
 use crate::identity::EntityId;
+use crate::mesh::index::Want;
+use crate::mesh::inquiry::Told;
 use crate::statement::{Micros, StatementError};
 use crate::time::Instant;
 
@@ -73,11 +75,18 @@ pub enum Command {
         /// What.
         ask: Ask,
     },
+    /// Something about the nodes of other subnets, after [`Command::Join`].
+    Across {
+        /// The number of the call.
+        call: u64,
+        /// What.
+        ask: Across,
+    },
 }
 
 impl Command {
     /// Bytes that it holds beside itself.
-    pub(super) const fn weight(&self) -> usize {
+    pub(super) fn weight(&self) -> usize {
         match self {
             Self::Say { part, body, .. } => part.len() + body.len(),
             Self::Spread { statement, .. } => statement.len(),
@@ -88,9 +97,43 @@ impl Command {
                 }
                 Ask::Seen(_) | Ask::May(..) | Ask::Offer(..) | Ask::Host(..) => 0,
             },
-            Self::Join { .. } | Self::Here { .. } => 0,
+            Self::Across { ask: Across::Enter { came, .. }, .. } => came.iter().map(Told::weight).sum(),
+            Self::Join { .. } | Self::Here { .. } | Self::Across { .. } => 0,
         }
     }
+}
+
+/// What a gateway is to tell, or has told.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Across {
+    /// At a gateway: which of some nodes fit, by what a connected node may see of them. Answered by [`Event::Told`].
+    Look {
+        /// Who asks.
+        to: EntityId,
+        /// The names that it claims to bear.
+        names: Vec<String>,
+        /// Whom it looks for.
+        want: Want,
+        /// The nodes. All that each says is read, which takes microseconds: ask for some at a time.
+        at: Vec<EntityId>,
+    },
+    /// A gateway told this: it is found here from now on, as far as it counts. Answered by [`Event::Said`].
+    Enter {
+        /// A number for the question. A node is found while any question has it.
+        inquiry: u64,
+        /// Who told it.
+        gateway: EntityId,
+        /// Who is new or different. The signatures of their grants were checked.
+        came: Vec<Told>,
+        /// Who does not fit any more.
+        gone: Vec<EntityId>,
+    },
+    /// A question has nobody any more. Answered by [`Event::Said`].
+    Forget {
+        /// Its number.
+        inquiry: u64,
+    },
 }
 
 /// What is wanted of who may do what.
@@ -177,6 +220,13 @@ pub enum Event {
         /// Their bytes.
         grants: Vec<Vec<u8>>,
     },
+    /// The nodes of which somebody in another subnet may be told.
+    Told {
+        /// The number of the call.
+        call: u64,
+        /// In the order in which they were named.
+        nodes: Vec<Told>,
+    },
 }
 
 impl Event {
@@ -186,6 +236,7 @@ impl Event {
             Self::Said { call, .. }
             | Self::Seen { call, .. }
             | Self::May { call, .. }
+            | Self::Told { call, .. }
             | Self::Joins { call, .. } => *call,
         }
     }

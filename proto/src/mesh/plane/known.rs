@@ -6,16 +6,16 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::net::SocketAddr;
 
-use crate::authority::{Guard, Right, covers};
+use crate::authority::Guard;
 use crate::codec::Wire;
 use crate::identity::EntityId;
-use crate::mesh::index::{ENTERED, Found, Index, Predicate, TAGS};
+use crate::mesh::index::{ENTERED, Index, TAGS};
 use crate::mesh::route::Routes;
 use crate::mesh::says::{LINKS, LinksSay, NODE, NodeSays, part_of};
 use crate::path::{Nick, Path, Way};
 use crate::statement::{GIVEN, GUARD, MAX_BOOK, Micros, Slot, Statement, VOID};
 
-use super::members::offered;
+use super::abroad::Abroad;
 
 /// Most bytes that it takes. Of who says little, there is more to read than the book counts for what he says.
 pub(super) const MOST: usize = 5 * MAX_BOOK + ENTERED;
@@ -32,6 +32,7 @@ pub struct Known {
     nodes: BTreeMap<EntityId, NodeSays>,
     /// What was granted and revoked: where it stands, and when it was said.
     heard: BTreeMap<Slot, Micros>,
+    pub(super) abroad: Abroad,
 }
 
 impl Known {
@@ -43,6 +44,7 @@ impl Known {
             guards: BTreeMap::new(),
             nodes: BTreeMap::new(),
             heard: BTreeMap::new(),
+            abroad: Abroad::default(),
         }
     }
 
@@ -70,48 +72,22 @@ impl Known {
     /// Where a node can be dialled: at its addresses, and over others.
     pub fn places(&self, id: &EntityId) -> (Vec<SocketAddr>, Vec<Path>) {
         // Also of who was never dialled: somebody has to be the first.
-        let addresses = self.nodes.get(id).map(|node| node.addresses.clone());
+        let mut addresses = self.nodes.get(id).map(|node| node.addresses.clone());
         let way = |nodes: Vec<EntityId>| Way::new(nodes.iter().map(Nick::of)).map(Path::via);
         let mut ways = self.routes.ways(id);
         if ways.len() == 1 {
             ways.extend(self.routes.detour(id));
         }
-        (addresses.unwrap_or_default(), ways.into_iter().filter_map(way).collect())
-    }
-
-    /// Who fits in a subnet, by what this node knows. `None`: it reaches nobody else there. Who takes no part there is told of those that are
-    /// [open](Self::open) to him.
-    pub fn find_in(&self, subnet: &str, query: &Predicate) -> Option<Vec<Found>> {
-        let is_there = |node: &NodeSays| node.subnets().any(|at| at == subnet);
-        // To itself a node has a way without any hop.
-        let reaches = |id: &EntityId| self.routes.path(id).is_some_and(|way| !way.is_empty());
-        if !self.nodes.iter().any(|(id, node)| is_there(node) && reaches(id)) {
-            return None;
+        if let Some((told, over)) = self.places_abroad(id).filter(|_| ways.is_empty()) {
+            (addresses, ways) = (addresses.or(Some(told)), over);
         }
-        let mut found = self.index.find(query);
-        found.retain(|found| self.node(&found.id).is_some_and(is_there));
-        Some(found)
-    }
-
-    /// Those of them that fit by what is said to everybody, without offers that the root of the mesh lets only some see. All that each says is
-    /// read for that, which takes microseconds: ask for some at a time.
-    pub fn open(&self, root: &EntityId, query: &Predicate, found: &[Found]) -> Vec<Found> {
-        let hides =
-            |guard: &Guard| guard.speaks_for(Right::See) && !guard.opens().iter().any(String::is_empty);
-        let all = self.guards.iter().filter(|((by, _), (_, guard))| by == root && hides(guard));
-        let hidden: Vec<_> = all.map(|((_, on), _)| on).collect();
-        let is_hidden = |name: &str| hidden.iter().any(|on| covers(on, name) || covers(name, on));
-        let fits = |id: &EntityId| {
-            let Some(mut said) = self.index.open(id) else { return false };
-            said.retain(|key| offered(key).is_none_or(|name| !is_hidden(name)));
-            said.fits(query)
-        };
-        found.iter().filter(|found| fits(&found.id)).copied().collect()
+        (addresses.unwrap_or_default(), ways.into_iter().filter_map(way).collect())
     }
 
     /// A statement came, or does not hold any more.
     pub(super) fn hear(&mut self, said: &Statement, holds: bool) {
         let who = said.issuer;
+        self.abroad.hear(said, holds);
         if matches!(said.kind, GIVEN | VOID) {
             if holds {
                 self.heard.insert(said.slot(), said.serial);
@@ -134,6 +110,7 @@ impl Known {
                         self.nodes.remove(&who);
                     }
                 }
+                self.enter(&who);
             }
             LINKS if self.nodes.contains_key(&who) => {
                 let Some(part) = part_of(&said.key) else { return };

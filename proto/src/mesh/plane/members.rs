@@ -24,7 +24,7 @@ use super::{MeshPlane, SayError};
 /// Kinds of tags by which nodes offer something under a name: calls, events, channels.
 const OFFERS: [&str; 3] = ["nrpc", "log", "chan"];
 /// Before the name of a replicated log, in the tag of who keeps a copy. Nobody founds the log before all of them have answered.
-const COPY: &str = "replica:";
+pub(super) const COPY: &str = "replica:";
 /// Most grants for itself that a node has at hand.
 const MAX_GIVEN: usize = 4;
 /// In a mesh with a root it is looked at so often whose grant is over,
@@ -117,17 +117,29 @@ pub(super) fn allowed(
     let node = book.get(&Slot::of(&said.issuer, NODE, b"")).map(|node| &node.body);
     let proof = node.and_then(|body| NodeSays::decode_exact(body).ok()).map(|node| node.proof);
     let grant = proof.and_then(|proof| Grant::decode_exact(&proof).ok());
+    offers_that_count(authority, wall, me, &said.issuer, grant.as_ref(), &mut says);
+    says.to_vec()
+}
+
+/// The same of what a node says that joined by this grant.
+pub(super) fn offers_that_count(
+    authority: &Authority,
+    wall: Micros,
+    me: &EntityId,
+    who: &EntityId,
+    grant: Option<&Grant>,
+    says: &mut Capabilities,
+) {
     let is_guarded = authority.guards(Right::Host);
-    let may = |name: &str| authority.may(wall, &said.issuer, Right::Host, name, grant.as_ref()).is_ok();
+    let may = |name: &str| authority.may(wall, who, Right::Host, name, grant).is_ok();
     let hosts = |name: &str| !is_guarded || may(name);
-    let sees = |name: &str| said.issuer == *me || authority.sees(wall, me, name);
+    let sees = |name: &str| who == me || authority.sees(wall, me, name);
     // Who did not find the copies that count would found a second log: so only the root's word hides one, and `see` does not.
-    let keeps = |name: &str| authority.offers(wall, &said.issuer, name, grant.as_ref()).is_ok();
+    let keeps = |name: &str| authority.offers(wall, who, name, grant).is_ok();
     says.retain(|key| match key.strip_prefix(COPY) {
         Some(name) => keeps(name),
         None => offered(key).is_none_or(|name| hosts(name) && sees(name)),
     });
-    says.to_vec()
 }
 
 /// Whether most members said who they are at this time or later. What `me` said proves nothing.
@@ -303,6 +315,9 @@ impl MeshPlane {
     /// There may be other rights to host something, or to see it: what nodes offer is looked at again, of one or of all.
     pub(super) fn offer_again(&mut self, fx: &mut dyn Effects, wall: Micros, who: Option<EntityId>) {
         let Some(authority) = judge(self.rooted, GIVEN, fx) else { return };
+        if who.is_none_or(|who| who == self.me) {
+            self.bridge.doubt();
+        }
         let hides = authority.hides();
         if !(hides || core::mem::replace(&mut self.hides_offers, hides)) {
             return;

@@ -3,7 +3,9 @@
 //!
 //! It is silent until [`Command::Join`] comes.
 
+mod abroad;
 mod api;
+mod bridge;
 mod clock;
 mod file;
 mod kept;
@@ -39,7 +41,8 @@ use crate::statement::{Change, GIVEN, Issuer, Micros, Statement};
 use crate::storage::Ticket;
 use crate::time::{Duration, Instant, Reason, WallClock, nanos};
 
-pub use api::{Ask, Command, Event, SayError, UNASKED};
+pub use api::{Across, Ask, Command, Event, SayError, UNASKED};
+use bridge::Bridge;
 use clock::Clock;
 use file::File;
 pub use file::held;
@@ -149,6 +152,7 @@ pub struct MeshPlane {
     closed: bool,
     /// Where it takes part.
     subnets: Subnets,
+    bridge: Bridge,
     peers: BTreeMap<Peer, Neighbour>,
     ids: BTreeMap<EntityId, Peer>,
     lanes: BTreeMap<Lane, Peer>,
@@ -217,6 +221,7 @@ impl MeshPlane {
             bound: None,
             closed: false,
             subnets: Subnets::default(),
+            bridge: Bridge::default(),
             peers: BTreeMap::new(),
             ids: BTreeMap::new(),
             lanes: BTreeMap::new(),
@@ -342,10 +347,11 @@ impl MeshPlane {
             // Who says nothing of itself is not found.
             for (id, rtt) in &moved {
                 if known.node(id).is_some() {
-                    known.index.reach(id, *rtt);
+                    known.reach(id, *rtt);
                 }
             }
         });
+        self.bridge.stir();
         moved.iter().for_each(|(id, rtt)| self.overlay.reach(self.now, id, *rtt));
         self.look_far();
         if self.flood.take_full() {
@@ -409,6 +415,7 @@ impl MeshPlane {
                 links.for_each(|links| known.hear(links, true));
             }
         });
+        self.bridge.hear(&self.me, &said);
         if said.kind == NODE && said.key.is_empty() {
             // No neighbour, if it is elsewhere.
             self.member(&said, stands && !elsewhere);
@@ -625,8 +632,8 @@ impl MeshPlane {
             while let Some(change) = self.flood.poll_news() {
                 self.read(fx, change);
             }
-            // Who is forgotten is news, too.
-            if !self.review(fx, wall) {
+            // Who is forgotten is news, too, and so is a summary.
+            if !self.review(fx, wall) && !self.bridge(fx, wall) {
                 break;
             }
         }
@@ -821,6 +828,7 @@ impl Plane for MeshPlane {
                 self.bear(&names, &grant, hidden);
                 let node = NodeSays { relays, addresses, names, apart, proof: grant, ..NodeSays::default() };
                 self.subnets = Subnets::of(&node);
+                self.bridge.joins(&node, hidden);
                 self.own.here(node, hidden);
                 (self.measure, self.choose) = (now, true);
             }
@@ -848,6 +856,7 @@ impl Plane for MeshPlane {
                 };
                 self.events.push_back(Event::Said { call, result });
             }
+            Command::Across { call, ask } => self.bridge.ask(call, ask),
             Command::Rights { call, ask } => self.proofs.ask(call, ask),
             Command::Say { call, .. } => {
                 self.events.push_back(Event::Said { call, result: Err(SayError::Alone) });
@@ -909,6 +918,7 @@ impl Plane for MeshPlane {
             self.flood.poll_timeout(),
             self.overlay.poll_timeout(),
             self.own.poll_timeout(),
+            self.bridge.poll_timeout(self.now),
             self.plant.filter(|_| !self.grows),
             self.unserved.then_some(self.served + ROUND),
             measure,
@@ -923,7 +933,7 @@ impl Plane for MeshPlane {
     fn ceiling(&self) -> u64 {
         // What all say is kept as statements, and as what others read of them.
         let known = if self.bound.is_some() { self.flood.ceiling() + known::MOST as u64 } else { 0 };
-        known + size_of::<Self>() as u64
+        known + self.bridge.footprint() + size_of::<Self>() as u64
     }
 
     fn leave(&mut self, now: Instant) {

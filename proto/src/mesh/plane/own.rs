@@ -125,6 +125,17 @@ impl Own {
         self.issuer.issue(wall, GIVEN, &grant.to().0, ttl, &grant.to_vec())
     }
 
+    /// Says something for as long as this node says who it is.
+    pub(super) fn issue(
+        &mut self,
+        wall: Micros,
+        kind: u8,
+        key: &[u8],
+        body: &[u8],
+    ) -> Result<Statement, StatementError> {
+        self.issuer.issue(wall, kind, key, TTL, body)
+    }
+
     /// Somebody dialled this node.
     pub(super) fn dialled(&mut self, now: Instant) {
         if !self.node.dialable {

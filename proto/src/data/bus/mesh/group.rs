@@ -439,7 +439,9 @@ impl Groups {
             times = lent.saturating_add(1);
             let open = Open { state: State::Lent, until, reader, who, lent: times, failed };
             group.open.insert(event, open);
-            group.waiting.remove(&event);
+            if !planted!(LentTwice) {
+                group.waiting.remove(&event);
+            }
             held.events.insert(event);
             self.due.insert((until, id, event));
         }
@@ -568,7 +570,7 @@ impl Groups {
         } else if state == State::Waiting {
             group.waiting.insert(event);
             self.back.insert(id);
-        } else if state == State::Failed {
+        } else if state == State::Failed && !planted!(AsideSilent) {
             self.failed.insert((id, event));
         }
         let held = group.readers.get_mut(&reader).filter(|_| then != Then::Begun);

@@ -5,6 +5,9 @@ use std::string::String;
 use super::*;
 use crate::authority::{Guard, Right};
 use crate::mesh::flood::Frame;
+use crate::mesh::index::{Capabilities, SUMMARY, Want};
+use crate::mesh::inquiry::Told;
+use crate::mesh::plane::bridge::Viewer;
 
 const PLACES: [&str; 2] = ["@eu", "@us"];
 
@@ -172,34 +175,163 @@ fn a_neighbour_is_told_what_is_said_in_its_subnets() {
     }
 }
 
+fn says(town: &mut Town, at: usize, said: &Capabilities) {
+    let (now, body) = (town.now(), said.check().unwrap());
+    town.planes[at].command(now, Command::Say { call: 0, part: b"offers".into(), body });
+    town.drain(at);
+    town.run(Duration::from_secs(5));
+}
+
+fn fits(query: &str) -> Want {
+    Want::Fits(query.into())
+}
+
+/// Whether node 1, which bears `@eu/plant`, asks a gateway for this.
+fn asks(town: &Town, want: &Want) -> bool {
+    let (known, mine) = (town.views[1].0.lock().unwrap(), BTreeSet::from(["@eu".into()]));
+    !known.leads(&EntityId([0; 32]), &mine, &want.sieve().unwrap()).is_empty()
+}
+
+#[test]
+fn a_summary_has_what_is_open_and_for_whom_there_is_more() {
+    let mut town = town(None);
+    let channel = |name: &str| caps().tag("chan").tag(&std::format!("chan:{name}"));
+    let names = |names: &str| Want::Channels(names.into());
+    let some = channel("news/*").tag("nrpc:print").only_for("@us", channel("plant/*").tag("nrpc:stop"));
+    says(&mut town, 2, &some);
+    says(&mut town, 3, &caps().tag("gpu"));
+    let all = [names("news/7"), names("*"), fits("nrpc(\"print\")")];
+    assert!(all.iter().all(|want| asks(&town, want)));
+    let none = [names("plant/7"), fits("nrpc(\"stop\")"), fits("gpu")];
+    assert_eq!(none.each_ref().map(|want| asks(&town, want)), [false; 3]);
+    // What a subnet keeps to itself changes nothing in it, and nothing is said again.
+    let summaries = |town: &Town| {
+        let said = town.planes[1].flood.book().of(&town.ids[0]).filter(|said| said.kind == SUMMARY);
+        said.cloned().collect::<Vec<_>>()
+    };
+    let before = summaries(&town);
+    says(&mut town, 4, &caps().only_for("@us/west", channel("dock/*")));
+    town.run(Duration::from_secs(600));
+    assert_eq!((before.len(), summaries(&town)), (2, before));
+    says(&mut town, 4, &caps().only_for("@eu/dock", channel("dock/*")));
+    assert!(none.iter().all(|want| asks(&town, want)), "only the gateway knows what it is, and for whom");
+}
+
+#[test]
+fn summaries_are_said_again_before_they_are_over() {
+    let mut town = Town { subnets: PLACES.into(), ..Town::default() };
+    let gateway = town.add(None);
+    for subnet in ["@eu/plant", "@us"] {
+        town.subnets = vec![subnet];
+        town.add(Some(gateway));
+    }
+    town.run(Duration::from_secs(7 * 3600));
+    assert!(asks(&town, &fits("number")));
+    town.end(2, true);
+    town.run(Duration::from_secs(10));
+    assert!(!asks(&town, &fits("")), "it reaches nobody there");
+}
+
+/// Another gateway is slower to notice that a node is dead.
+#[test]
+fn a_gateway_passes_on_nothing_that_another_one_told_it() {
+    let mut town = town(None);
+    says(&mut town, 2, &caps().tag("gpu"));
+    let told = Told { id: town.ids[2], ..crate::mesh::inquiry::tests::told(0) };
+    let (now, ask) =
+        (town.now(), Across::Enter { inquiry: 1, gateway: town.ids[4], came: vec![told], gone: vec![] });
+    town.planes[0].command(now, Command::Across { call: 0, ask });
+    town.drain(0);
+    assert!(asks(&town, &fits("gpu")));
+    town.end(2, false);
+    town.run(Duration::from_secs(20));
+    assert_eq!((town.finds(0), asks(&town, &fits("gpu"))), (7, false));
+    let now = town.now();
+    town.planes[0].command(now, Command::Across { call: 0, ask: Across::Forget { inquiry: 1 } });
+    town.drain(0);
+    assert_eq!(town.finds(0), 6);
+}
+
 /// What a gateway answers who is in none of its subnets.
 #[test]
-fn others_are_told_what_is_for_everybody() {
-    let [me, root] = [1, 2].map(|n| EntityId([n; 32]));
-    let mut known = Known::new(me);
-    let mut issuer = Issuer::new(MeshId([1; 32]), Identity::from_seed(&[3; 32]));
-    let open = caps().tag("gpu").tag("nrpc:stop").tag("nrpc:print");
-    let body = open.only_for("@us", caps().tag("spare")).check().unwrap();
-    for (kind, body) in [(NODE, node(&["@us"]).to_vec()), (crate::mesh::index::TAGS, body)] {
-        known.hear(&issuer.issue(5, kind, b"", 60, &body).unwrap(), true);
+fn others_are_told_what_is_for_everybody_and_for_their_names() {
+    let [root, there, asks] = [1, 2, 3].map(|n| Identity::from_seed(&[n; 32]));
+    let (mesh, wall, me) = (MeshId(root.id().0), NOON.as_micros() as Micros, EntityId([4; 32]));
+    let grant = |to: &Identity, name| root.grant(to.id()).join().bear(name).issue(NOON).unwrap();
+    let (mut known, mut flood, mut issuer) =
+        (Known::new(me), Flood::new(mesh, me), Issuer::new(mesh, there.clone()));
+    let open = caps().tag("gpu").tag("nrpc:stop").tag("nrpc:print").tag("chan").tag("chan:stop");
+    let body = open.only_for("@us", caps().tag("spare")).only_for("@eu/*", caps().tag("cheap"));
+    let says = NodeSays { proof: grant(&there, "@us").to_vec(), ..node(&["@us"]) };
+    for (kind, body) in [(NODE, says.to_vec()), (crate::mesh::index::TAGS, body.check().unwrap())] {
+        let said = issuer.issue(wall, kind, b"", 60, &body).unwrap();
+        known.hear(&said, true);
+        flood.tell(Instant::ZERO, wall, said);
     }
     known.index.bears(me, ["@us"]);
-    known.index.reach(&issuer.id(), Some(DELAY));
-    let gpu = "gpu".parse().unwrap();
-    assert_eq!(known.find_in("@us", &gpu), None, "no way leads there");
-    known.routes.own(issuer.id(), Some(1));
-    let tree = known.routes.tree();
-    known.routes.plant(&tree);
-    assert_eq!(known.find_in("@eu", &gpu), None);
-    let find = |known: &Known, query: &str| {
-        let query = query.parse().unwrap();
-        let found = known.find_in("@us", &query).unwrap();
-        assert_eq!(found.len(), 1, "it is found here: {query}");
-        known.open(&root, &query, &found).len()
+    let all = fits("").sieve().unwrap();
+    assert_eq!(known.candidates("@us", &all), None, "no way leads there");
+    known.reach(&there.id(), Some(DELAY));
+    assert!(known.candidates("@us", &all).is_some() && known.candidates("@eu", &all).is_none());
+    let mut authority = Authority::new(&mesh).unwrap();
+    authority.show(&asks.id(), grant(&asks, "@eu/plant"));
+    let finds = |authority: &Authority, query: &str| {
+        let viewer = Viewer { authority: Some(authority), wall, id: asks.id() };
+        let names = viewer.names(vec!["@eu/plant".into(), "@us".into()]);
+        viewer.export(flood.book(), &known, &names, &fits(query).sieve().unwrap(), there.id()).is_some()
     };
-    assert_eq!(["gpu", "spare", "nrpc(\"stop\")"].map(|query| find(&known, query)), [1, 0, 1]);
+    let [stop, print] = ["nrpc(\"stop\")", "nrpc(\"print\")"];
+    assert_eq!(
+        ["gpu", "spare", "cheap", stop].map(|query| finds(&authority, query)),
+        [true, false, true, true]
+    );
     let some = Guard::new([Right::See]).open_to("@us");
-    known.guards.insert((root, "stop".into()), (1, some.clone()));
-    known.guards.insert((me, "*".into()), (1, some));
-    assert_eq!(["stop", "print"].map(|name| find(&known, &std::format!("nrpc(\"{name}\")"))), [0, 1]);
+    authority.hear(wall, &some.issue(&root, wall, "stop").unwrap());
+    authority.guard("*", some).unwrap();
+    assert_eq!([stop, "chan", print].map(|query| finds(&authority, query)), [false, false, true]);
+    authority.show(&asks.id(), root.grant(asks.id()).see("stop").issue(NOON).unwrap());
+    assert!(finds(&authority, stop) && finds(&authority, "chan"));
+}
+
+#[test]
+fn the_word_of_a_gateway_gives_no_right() {
+    let [root, there, me] = [1, 2, 3].map(|n| Identity::from_seed(&[n; 32]));
+    let wall = NOON.as_micros() as Micros;
+    let mut authority = Authority::new(&MeshId(root.id().0)).unwrap();
+    authority.hear(wall, &Guard::new([Right::Host]).issue(&root, wall, "*").unwrap());
+    let grant = root.grant(there.id()).join().bear("@us").host("news").issue(NOON).unwrap().to_vec();
+    let tags = caps().tag("chan:news").tag("chan:plant/*").tag("replica:news").to_vec();
+    let names = vec!["@us".into(), "admin".into()];
+    let told = Told { id: there.id(), names, grant, tags, ..crate::mesh::inquiry::tests::told(0) };
+    let believe = |authority: &Authority, told: &Told| {
+        Viewer { authority: Some(authority), wall, id: me.id() }.believe(told)
+    };
+    let counts = Told { names: vec!["@us".into()], tags: caps().tag("chan:news").to_vec(), ..told.clone() };
+    assert_eq!(believe(&authority, &told), Some(counts));
+    assert_eq!(believe(&authority, &Told { grant: Vec::new(), ..told.clone() }), None);
+    authority.hear(wall, &void(&root, wall, Some(there.id())).unwrap());
+    assert_eq!(believe(&authority, &told), None);
+}
+
+/// Which bug is planted is a setting of the process, so one test tries all.
+#[cfg(feature = "planted")]
+#[test]
+#[ignore = "other tests would have the bugs, too: run it alone"]
+fn planted_bugs_of_subnets_are_found() {
+    use crate::planted::{Bug, choose};
+
+    let tests: [(Bug, fn()); 5] = [
+        (Bug::SummaryLeaks, a_summary_has_what_is_open_and_for_whom_there_is_more),
+        (Bug::GatewayLoops, a_gateway_passes_on_nothing_that_another_one_told_it),
+        (Bug::VoidStays, what_the_root_revokes_is_known_in_all_subnets),
+        (Bug::NameUnproven, others_are_told_what_is_for_everybody_and_for_their_names),
+        (Bug::CompleteLies, crate::mesh::inquiry::tests::an_answer_that_is_cut_says_so),
+    ];
+    for (bug, test) in tests {
+        test();
+        choose(bug);
+        let found = std::panic::catch_unwind(test).is_err();
+        choose(Bug::None);
+        assert!(found, "{bug:?}");
+    }
 }

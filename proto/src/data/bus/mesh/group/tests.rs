@@ -352,6 +352,21 @@ fn what_lies_behind_an_event_that_nobody_can_do_is_not_put_aside() {
     assert_eq!(again, [Some(2), Some(3), None]);
 }
 
+#[cfg(feature = "planted")]
+#[test]
+#[ignore = "other tests would have the bugs, too: run it alone"]
+fn planted_bugs_of_groups_are_found() {
+    use crate::planted::{Bug, choose};
+
+    what_lies_behind_an_event_that_nobody_can_do_is_not_put_aside();
+    for bug in [Bug::LentTwice, Bug::AsideSilent] {
+        choose(bug);
+        let found = std::panic::catch_unwind(what_lies_behind_an_event_that_nobody_can_do_is_not_put_aside);
+        choose(Bug::None);
+        assert!(found.is_err(), "{bug:?}");
+    }
+}
+
 #[test]
 fn a_group_whose_readers_were_away_for_long_gives_way() {
     let mut groups = Groups::new();
