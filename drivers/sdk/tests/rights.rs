@@ -599,17 +599,17 @@ async fn who_hides_its_channel_loses_its_readers_with_its_right(_: &str) -> Resu
 
     b.guard_all(&root, "plant/*", Guard::new([Right::Host])).await?;
     plant.publish("plant/7", &2).expect("room");
-    let left = Item::Left { publisher: a.id(), channel: "plant/*".into() };
+    let left = Item::Left { publisher: a.id(), channel: "plant/*".into(), complete: false };
     assert_eq!(soon("an item", items.next()).await, Some(left));
     Ok(())
 }
 
-/// The mesh had named it. What it acknowledges does not count, and goes to the next one.
+/// The mesh had named it. What is written goes to the next one.
 async fn who_may_not_keep_events_any_more_loses_its_writers(_: &str) -> Result<()> {
     let root = identity(1);
     let b = Mesh::builder().root(&root).bind("127.0.0.1:0").start().await?;
     let (a, c) = (joins(&b, 2).start().await?, joins(&b, 3).start().await?);
-    let _first = a.host_events("plant", Hosting::default()).await.expect("a free name");
+    let first = a.host_events("plant", Hosting::default()).await.expect("a free name");
     let bus = soon("a bus", Net::builder().mesh(&b, "plant", []).build()).await.expect("a bus");
     bus.emit(&1).expect("room");
     soon("flush", bus.flush()).await.expect("it is kept");
@@ -620,6 +620,7 @@ async fn who_may_not_keep_events_any_more_loses_its_writers(_: &str) -> Result<(
     bus.emit(&2).expect("room");
     soon("flush", bus.flush()).await.expect("it is kept");
     assert_eq!(next.stats().await.map(|stats| stats.events).ok(), Some(1));
+    assert_eq!(first.stats().await.map(|stats| stats.events).ok(), Some(1), "it got nothing more");
     Ok(())
 }
 

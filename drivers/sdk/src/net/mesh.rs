@@ -22,7 +22,7 @@ use super::awaited::may_come;
 use super::{Result, SdkError};
 use crate::call::CROSSED;
 use crate::port::{Events, Port};
-use crate::{EntityId, Error, Mesh, Ticket, offers, places, rt};
+use crate::{Error, Mesh, Ticket, offers, places, rt};
 
 /// How long a node may take to be reached, and to answer before it is asked whether it is there.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -517,8 +517,11 @@ impl Adapter for MeshAdapter {
             // Told, as questions are.
             ports.tell(Command::Link { link, to: host.entity, name: self.name.clone() });
             let part = PART.min(self.longest.load(Ordering::Relaxed) as usize);
-            let found = self.found.then(|| (self.mesh.clone(), host.entity, self.name.clone()));
-            let acks = Mutex::new(next(Acks { feed, found }));
+            // The mesh named that node, and its root says for how long it may keep them.
+            if self.found && host.entity != self.mesh.id() && self.mesh.mesh_id().root().is_some() {
+                ports.tell(Command::Doubt { link });
+            }
+            let acks = Mutex::new(next(feed));
             Ok(Box::new(MeshLink { ports, link, part, acks }) as Box<dyn Link>)
         })
     }
@@ -582,22 +585,13 @@ impl Drop for MeshAdapter {
 }
 
 /// What a link hears.
-struct Acks {
-    feed: Events<BusPlane>,
-    /// From whom and of which name, if the mesh named that node: its word counts for as long as it may keep them.
-    found: Option<(Mesh, EntityId, String)>,
-}
+type Acks = Events<BusPlane>;
 
 type NextAck = Pin<Box<dyn Future<Output = (Acks, Option<Event>)> + Send>>;
 
 fn next(acks: Acks) -> NextAck {
     Box::pin(async move {
-        let mut event = acks.feed.next().await;
-        if let (Some(Event::Acked { .. }), Some((mesh, keeper, name))) = (&event, &acks.found)
-            && !mesh.lets_host(*keeper, name).await
-        {
-            event = Some(Event::Broken { link: acks.feed.number(), why: Why::NoTopic });
-        }
+        let event = acks.next().await;
         (acks, event)
     })
 }
@@ -649,7 +643,7 @@ impl Link for MeshLink {
     fn poll_ack(&mut self, cx: &mut Context<'_>) -> Poll<Result<Ack, AdapterError>> {
         let acks = self.acks.get_mut().unwrap_or_else(PoisonError::into_inner);
         let Poll::Ready((heard, event)) = acks.as_mut().poll(cx) else { return Poll::Pending };
-        let missed = heard.feed.missed();
+        let missed = heard.missed();
         *acks = next(heard);
         Poll::Ready(match event {
             _ if missed > 0 => Err(AdapterError::Protocol(format!("{missed} acknowledgements too many"))),

@@ -6,8 +6,10 @@ use alloc::vec::Vec;
 
 use super::wire::{Frame, Until, Why, cost, may_get_lost};
 use super::{EACH, Event, PART, Part, Role, Way};
+use crate::authority::{No, Pass, Right};
 use crate::bus::MAX_EVENT;
 use crate::identity::EntityId;
+use crate::lane::Effects;
 use crate::session::Peer;
 use crate::time::Instant;
 
@@ -53,6 +55,8 @@ pub(super) struct Client {
     loose: BTreeMap<Way, Route>,
     /// Links by their number, with where they go.
     links: BTreeMap<u64, Route>,
+    /// Routes of links that last only while their keeper may host the name, and that it may.
+    doubted: BTreeMap<Route, Option<Pass>>,
     calls: BTreeMap<u64, Call>,
     busy: BTreeSet<Route>,
     /// Bytes of events that wait to be sent.
@@ -85,6 +89,30 @@ impl Client {
     /// Nobody uses the link any more.
     pub fn unlink(&mut self, link: u64) {
         self.links.remove(&link);
+        self.doubted.retain(|route, _| self.links.values().any(|used| used == route));
+    }
+
+    /// A link is over as soon as its keeper may not host the name.
+    pub fn doubt(&mut self, link: u64) {
+        if let Some(route) = self.links.get(&link) {
+            self.doubted.entry(route.clone()).or_default();
+        }
+    }
+
+    /// Ends the next route whose keeper has lost that right: its way, if it was open, and why.
+    pub fn bar(&mut self, fx: &dyn Effects) -> Option<(Option<Way>, No)> {
+        let mut unsure =
+            self.doubted.iter_mut().filter(|(_, pass)| !pass.is_some_and(|pass| fx.holds(&pass)));
+        let (route, no) = unsure.find_map(|(route, pass)| {
+            let may = fx.may(&route.0, Right::Host, &route.2);
+            *pass = may.ok();
+            may.err().map(|no| (route.clone(), no))
+        })?;
+        let way = self.way(&route);
+        self.doubted.remove(&route);
+        // To its writers that node does not keep the name any more.
+        self.end(&route, Why::NoTopic);
+        Some((way, no))
     }
 
     /// Asks something; the answer carries the number of the call.

@@ -139,6 +139,11 @@ pub enum Command {
         /// The events.
         run: Run,
     },
+    /// A link to another node breaks as soon as that may not host the name. What has not arrived then is not sent.
+    Doubt {
+        /// Which.
+        link: u64,
+    },
     /// Forget a link.
     Unlink {
         /// Which.
@@ -500,6 +505,11 @@ impl BusPlane {
 
     /// Sends what routes have.
     fn send(&mut self, fx: &mut dyn Effects) {
+        while let Some((way, no)) = self.client.bar(fx) {
+            if let Some(Way::Lane(lane)) = way {
+                self.closing.insert(lane, Why::NoGrant(no));
+            }
+        }
         for route in from_behind(self.client.busy(), self.turn.last.0.as_ref()) {
             let mut sent = false;
             let Some(way) = self.client.way(&route).or_else(|| self.open(fx, &route)) else {
@@ -798,6 +808,7 @@ impl Plane for BusPlane {
             Command::Append { link, shard, first, run } => {
                 self.client.append(Frame::Append { link, shard, first, run });
             }
+            Command::Doubt { link } => self.client.doubt(link),
             Command::Unlink { link } => self.client.unlink(link),
             Command::Read { call, to, name, events, bytes, until, from, names } => {
                 let route = self.route(to, Role::Read, name);
