@@ -112,8 +112,9 @@ impl Printer<'_> {
             Item::Joined { publisher, channel } => {
                 (publisher, channel, json!({"event": "joined"}), "is being followed".to_string())
             }
-            Item::Left { publisher, channel } => {
-                (publisher, channel, json!({"event": "left"}), "is no longer published".to_string())
+            Item::Left { publisher, channel, complete } => {
+                let says = if *complete { "was closed" } else { "is gone; its last events may be missing" };
+                (publisher, channel, json!({"event": "left", "complete": complete}), says.to_string())
             }
             Item::Unreachable { publisher, channel } => {
                 let says = "cannot be reached; still trying".to_string();

@@ -5,7 +5,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use net_proto::lane::{Member, Plane};
-use net_proto::node::Builtin;
+use net_proto::node::{Builtin, BuiltinEvent};
 use net_shell::hub::{Control, Planes};
 use net_shell::ports::{Feed, Stopped};
 
@@ -92,5 +92,10 @@ where
     /// The next event, if there is one now.
     pub(crate) fn try_next(&self) -> Option<P::Event> {
         Builtin::event_of(self.feed.try_next()?)
+    }
+
+    /// Whether the event that came last is still here, and like that.
+    pub(crate) fn ends_with(&self, like: impl FnOnce(&BuiltinEvent) -> bool) -> bool {
+        self.feed.ends_with(like)
     }
 }

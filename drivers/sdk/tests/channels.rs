@@ -232,7 +232,10 @@ async fn publishers_come_and_go(_: &str) -> Result<()> {
         } else {
             soon("shutdown", b.shutdown()).await;
         }
-        assert_eq!(item(&mut items).await, Item::Left { publisher: b.id(), channel: "plant/*".into() });
+        assert_eq!(
+            item(&mut items).await,
+            Item::Left { publisher: b.id(), channel: "plant/*".into(), complete: round == 0 }
+        );
     }
     Ok(())
 }

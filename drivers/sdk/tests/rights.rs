@@ -327,7 +327,10 @@ async fn who_may_not_publish_any_more_is_read_by_nobody(_: &str) -> Result<()> {
         match soon("an item", items.next()).await.expect("the mesh goes on") {
             Item::Event(event) => names.push(event.name),
             other => {
-                assert_eq!(other, Item::Left { publisher: b.id(), channel: "plant/*".into() });
+                assert_eq!(
+                    other,
+                    Item::Left { publisher: b.id(), channel: "plant/*".into(), complete: false }
+                );
                 break;
             }
         }
@@ -574,7 +577,10 @@ async fn what_was_flushed_is_read_after_its_publisher_has_left(_: &str) -> Resul
             Item::Joined { .. } => {}
             Item::Event(event) => events.push(event.json::<u32>().expect("a number")),
             other => {
-                assert_eq!(other, Item::Left { publisher: a.id(), channel: "plant/*".into() });
+                assert_eq!(
+                    other,
+                    Item::Left { publisher: a.id(), channel: "plant/*".into(), complete: false }
+                );
                 break;
             }
         }

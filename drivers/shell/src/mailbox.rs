@@ -82,6 +82,11 @@ impl<T> Mailbox<T> {
         lock(&self.inner).items.pop_front()
     }
 
+    /// Whether the item that came last is still here, and like that. The box is locked meanwhile.
+    pub fn ends_with(&self, like: impl FnOnce(&T) -> bool) -> bool {
+        lock(&self.inner).items.back().is_some_and(like)
+    }
+
     /// How many items did not fit since the last call.
     pub fn missed(&self) -> u64 {
         std::mem::take(&mut lock(&self.inner).missed)

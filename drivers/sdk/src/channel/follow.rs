@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use async_channel::Receiver;
@@ -12,6 +12,7 @@ use net_proto::bus::mesh::{BusPlane, Command, EACH, Event, MAX_NAME, Part, Run, 
 use net_proto::codec::Wire;
 use net_proto::identity::EntityId;
 use net_proto::mesh::{self, Ask};
+use net_proto::node::BuiltinEvent;
 use serde::{Deserialize, Serialize};
 
 use crate::call::CROSSED;
@@ -127,7 +128,8 @@ pub(super) enum Told {
     /// The events of the next part are lent.
     Lent(Lease),
     Joined,
-    Left,
+    /// Whether its publisher said that all was told.
+    Left(bool),
     /// It did not answer for [`PATIENCE`].
     Unreachable,
     Refused(Why),
@@ -165,6 +167,20 @@ pub(super) struct Lease {
     pub lent: u32,
     /// When they came to this node.
     pub came: Instant,
+    /// Of the read that brought them.
+    feed: Weak<Events<BusPlane>>,
+}
+
+impl Lease {
+    /// Whether that read broke since: then its keeper lends to others what was not begun. That is told behind all events, which may wait
+    /// for long. Of a channel that was closed nobody else gets them.
+    pub fn is_broken(&self) -> bool {
+        let broke = |last: &BuiltinEvent| match last {
+            BuiltinEvent::BusPlane(Event::Refused { why, .. }) => *why != Why::NoTopic,
+            _ => false,
+        };
+        self.feed.upgrade().is_none_or(|feed| feed.ends_with(broke))
+    }
 }
 
 #[derive(Debug)]
@@ -204,7 +220,7 @@ pub(super) struct Follower {
 #[derive(Debug)]
 struct Reading {
     ports: Port<BusPlane>,
-    feed: Events<BusPlane>,
+    feed: Arc<Events<BusPlane>>,
     /// What was dealt with and not said yet, in bytes.
     dealt: usize,
     admitted: bool,
@@ -275,7 +291,7 @@ impl Follower {
                     continue;
                 }
                 if self.late.is_none() || self.is_announced() {
-                    return std::mem::take(&mut self.joined).then_some(Told::Left);
+                    return std::mem::take(&mut self.joined).then_some(Told::Left(false));
                 }
                 self.fall_back().await;
                 continue;
@@ -334,9 +350,15 @@ impl Follower {
                 }
                 Some(Event::Lent { group, lent, came, part, .. }) => {
                     reading.dealt += part.cost();
-                    self.told.push_back(Told::Lent(Lease { line: self.line.clone(), group, lent, came }));
+                    let (line, feed) = (self.line.clone(), Arc::downgrade(&reading.feed));
+                    self.told.push_back(Told::Lent(Lease { line, group, lent, came, feed }));
                     // Where it stands is the group's affair.
                     self.told.push_back(Told::Part(part, Default::default()));
+                }
+                // Its publisher closed it, and says that this was all.
+                Some(Event::Page { .. }) => {
+                    self.reading = None;
+                    self.told.extend(std::mem::take(&mut self.joined).then_some(Told::Left(true)));
                 }
                 Some(_) => self.reading = None,
                 None => return None,
@@ -374,7 +396,7 @@ impl Follower {
                 }
             }
         }
-        let feed = self.ports.subscribe(PARTS);
+        let feed = Arc::new(self.ports.subscribe(PARTS));
         let is_new = self.stands.stand().is_none();
         // Who hears that a channel is not read yet gets what is published from then on, as soon as it is.
         if matches!(self.start, Start::At(_)) && (self.refused.is_some() || self.heard.is_none()) {
@@ -497,7 +519,7 @@ impl Follower {
             // Closed. Its node may open it again.
             Why::NoTopic => {
                 if std::mem::take(&mut self.joined) {
-                    self.told.push_back(Told::Left);
+                    self.told.push_back(Told::Left(false));
                 }
             }
             // Somebody else of this node lost a right, and the lane was cut for all.

@@ -114,7 +114,7 @@ impl Jobs {
                     let is_silent = |lease: &Lease| {
                         self.silent.get(&lease.line.to).is_some_and(|since| lease.came <= *since)
                     };
-                    let lease = self.items.lease().filter(|lease| !is_silent(lease));
+                    let lease = self.items.lease().filter(|lease| !is_silent(lease) && !lease.is_broken());
                     self.job = lease.map(|lease| Job { event, lease, mesh, is_over: false });
                 }
                 Item::Lost { from, to, .. } => {

@@ -141,15 +141,19 @@ pub enum Item {
         /// A name, or a pattern that covers names which are wanted.
         channel: Arc<str>,
     },
-    /// Its publisher closed it, lost the right to publish there, or is gone. If it comes back, reading resumes. Of one that died, or whose
-    /// node ended with the channel open, nobody knows what it published last.
+    /// Its publisher closed it, lost the right to publish there, or is gone. If it comes back, reading resumes.
     Left {
         /// Who published there.
         publisher: EntityId,
         /// The channel.
         channel: Arc<str>,
+        /// `true`: its publisher closed it, and each event came before this, or its [`Item::Lost`] did. `false`: **there may be events behind
+        /// the last one that came**, and nobody can say how many. Its publisher died or was cut off, lost the right, or its node ended with the
+        /// channel open; the channel is lossy; or it is durable, and the rest comes when it is opened again.
+        complete: bool,
     },
-    /// Its publisher has not answered for 10 s, although the mesh knows it. It is asked again until it does.
+    /// Its publisher has not answered for 10 s, although the mesh knows it. It is asked again until it does; what it published
+    /// meanwhile is missing until then.
     Unreachable {
         /// Who.
         publisher: EntityId,
@@ -370,7 +374,7 @@ impl Subscription {
             }
             Some(Told::Lent(lease)) => _ = self.leases.insert(key, lease),
             Some(Told::Joined) => self.says(&key, Some(Ok(())), Item::Joined { publisher, channel }),
-            Some(Told::Left) => self.says(&key, None, Item::Left { publisher, channel }),
+            Some(Told::Left(complete)) => self.says(&key, None, Item::Left { publisher, channel, complete }),
             Some(Told::Unreachable) => {
                 self.says(&key, Some(Err(silent(&key))), Item::Unreachable { publisher, channel });
             }

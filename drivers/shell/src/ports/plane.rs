@@ -472,6 +472,11 @@ impl<P: Plane, I> Feed<P, I> {
         self.mailbox.try_take()
     }
 
+    /// Whether the event that came last is still here, and like that. The driver may wait meanwhile.
+    pub fn ends_with(&self, like: impl FnOnce(&P::Event) -> bool) -> bool {
+        self.mailbox.ends_with(like)
+    }
+
     /// How many events did not fit since the last call.
     pub fn missed(&self) -> u64 {
         self.mailbox.missed()

@@ -424,6 +424,12 @@ impl Serving {
         Ok(waits)
     }
 
+    /// Whether events of a name are on their way to the disk.
+    pub(super) fn is_writing(&self, name: &str) -> bool {
+        let shelf = self.disks.all.get(name);
+        shelf.is_some_and(|shelf| shelf.shards.values().any(|disk| disk.came > disk.dealt))
+    }
+
     /// Nobody waits for a flush any more.
     pub(super) fn unflush_disks(&mut self, call: u64) {
         self.disks.all.values_mut().for_each(|shelf| shelf.flushes.retain(|(of, _)| *of != call));

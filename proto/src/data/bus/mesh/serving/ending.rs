@@ -1,4 +1,4 @@
-//! The end of a log: who follows it hears what it will never get.
+//! The end of a log: who follows it hears what it will never get, and that this was all.
 
 use alloc::vec::Vec;
 
@@ -7,33 +7,40 @@ use super::{Frame, Served, Serving, Spot, Topic, Why};
 impl Serving {
     /// Forgets the events of a name, and tells whoever uses them.
     pub fn unhost(&mut self, name: &str) {
+        let is_writing = self.is_writing(name);
         self.close_disk(name);
         let Some(topic) = self.topics.remove(name) else { return };
         self.groups.forget(name);
         // Those that are ending already belong to an earlier log of this name.
         for (way, served) in self.ways.iter_mut().filter(|(_, served)| served.topic == name && !served.ending)
         {
-            served.end(&topic);
+            served.end(&topic, is_writing);
             self.busy.insert(*way);
         }
     }
 }
 
 impl Served {
-    /// Its log is gone. Of a durable one nothing is lost: readers go on when it is kept again.
-    fn end(&mut self, topic: &Topic) {
-        let ends = topic.store.ends();
+    /// Its log is gone. Of a durable one nothing is lost: readers go on when it is kept again, also with what `is_writing` now.
+    fn end(&mut self, topic: &Topic, is_writing: bool) {
+        let (ends, durable) = (topic.store.ends(), topic.hosting.durable);
         let follow = self.reads.values().filter(|asked| asked.follows() && asked.group.is_none());
-        for asked in follow.filter(|_| !topic.hosting.durable) {
-            for (shard, spot) in &asked.spots {
+        for asked in follow {
+            let call = asked.call;
+            for (shard, spot) in asked.spots.iter().filter(|_| !durable) {
                 if let Spot::At(place) = spot
                     && let Some((_, end)) = ends.iter().find(|(of, _)| of == shard)
                     && place.next <= end.minor
                 {
-                    let (call, shard) = (asked.call, *shard);
-                    let lost = Some((topic.store.at(place.next - 1), *end));
+                    let (shard, lost) = (*shard, Some((topic.store.at(place.next - 1), *end)));
                     self.out.push_back(Frame::Part { call, shard, lost, more: false, runs: Vec::new() });
                 }
+            }
+            let is_admitted = asked.spots.iter().all(|(_, spot)| matches!(spot, Spot::At(_)));
+            let is_left = durable && (is_writing || asked.is_behind(&ends));
+            // Nobody knows what arrived of the last events of a lossy log.
+            if is_admitted && !is_left && !topic.store.loses {
+                self.out.push_back(Frame::Done { call });
             }
             // A part may wait there for room, too.
             self.ending = !self.out.is_empty();
