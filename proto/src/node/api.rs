@@ -166,6 +166,9 @@ pub enum Command {
     /// Say goodbye to all peers. [`Event::Drained`] follows when the last one is gone; up to 20 s later if somebody who was answered just
     /// before does not come. Who dials this node from then on gets no answer.
     Shutdown,
+    /// Like [`Shutdown`](Self::Shutdown), but waits for nobody: every association ends now, and [`Event::Drained`] follows at once. For a
+    /// driver whose time for goodbyes is over.
+    Halt,
 }
 
 impl Command {

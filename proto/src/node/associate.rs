@@ -519,7 +519,7 @@ impl Node {
         self.half_open.values().any(|half| self.record(&half.peer, Some(half.incarnation)) <= half.life)
     }
 
-    fn forget_half_open(&mut self, id: HalfOpenId) {
+    pub(super) fn forget_half_open(&mut self, id: HalfOpenId) {
         if let Some(half) = self.half_open.remove(&id) {
             self.indices.release(half.local_index);
         }

@@ -400,6 +400,7 @@ impl Node {
                 let _ = self.handshakes.remove_mesh(&id);
             }
             Command::Shutdown => self.shutdown(now),
+            Command::Halt => self.halt(now),
         }
     }
 
@@ -412,6 +413,20 @@ impl Node {
         let far = self.sessions().any(|session| session.way().is_some());
         self.links.ends = far;
         self.say_goodbye(now, far);
+    }
+
+    fn halt(&mut self, now: Instant) {
+        self.shutdown(now);
+        self.links.ends = false;
+        while let Some(id) = self.half_open.keys().next().copied() {
+            self.forget_half_open(id);
+        }
+        for slot in 0..self.slots.len() as u32 {
+            if let Some(session) = self.slots[slot as usize].session.as_deref_mut() {
+                session.halt();
+                self.touched(now, slot);
+            }
+        }
     }
 
     /// To all peers, or (`far`) to those that are reached over others.

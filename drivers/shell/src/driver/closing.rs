@@ -21,6 +21,8 @@ pub(super) struct Closing {
     goodbye: Option<Instant>,
     /// The last peer is gone.
     done: bool,
+    /// The node was told to wait for no answer any more.
+    halted: bool,
     replies: Vec<Reply<Drained>>,
 }
 
@@ -43,7 +45,8 @@ impl<P: Plane> Driver<P> {
             return;
         }
         let replies = reply.into_iter().collect();
-        self.closing = Some(Closing { until: now + limit, goodbye: None, done: false, replies });
+        self.closing =
+            Some(Closing { until: now + limit, goodbye: None, done: false, halted: false, replies });
         self.hub.refuse();
         self.feeding.port().refuse();
         // Whoever waits for these learns that the node ends, because its answer is dropped.
@@ -70,6 +73,13 @@ impl<P: Plane> Driver<P> {
                 closing.goodbye = Some(now + GOODBYE);
                 self.core.command(now, Command::Shutdown);
                 // The goodbyes leave in the next turn.
+                self.more = true;
+                false
+            }
+            Some(latest) if now >= latest && !closing.done && !closing.halted => {
+                // The node ends the rest itself, in one more turn: so its planes and its record have that end, too.
+                closing.halted = true;
+                self.core.command(now, Command::Halt);
                 self.more = true;
                 false
             }

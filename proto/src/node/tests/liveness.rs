@@ -202,6 +202,24 @@ fn whom_a_node_answered_in_vain_ends_with_the_handshake() {
 }
 
 #[test]
+fn a_node_that_halts_waits_neither_for_the_answer_to_a_goodbye_nor_for_a_handshake() {
+    let mut net = Net::new(3);
+    net.dial(0, 1, 8);
+    net.run(Duration::from_secs(1));
+    net.dial(2, 1, 9);
+    net.run_until(Duration::from_secs(1), |net| !net.nodes[1].half_open.is_empty());
+    cut(&mut net, &[0, 1, 2]);
+    net.wire.clear();
+    net.command(1, Command::Shutdown);
+    net.settle(1);
+    assert!(ends(&net, 1).is_empty() && !net.events[1].contains(&Event::Drained));
+    net.command(1, Command::Halt);
+    net.settle(1);
+    assert_eq!(ends(&net, 1), [DownReason::Shutdown]);
+    assert_eq!(net.events[1].last(), Some(&Event::Drained));
+}
+
+#[test]
 fn an_old_key_says_goodbye_and_nothing_else() {
     let (mut net, peer) = dormant();
     net.run(Duration::from_secs(250));

@@ -450,6 +450,11 @@ impl Session {
         self.close_due = true;
     }
 
+    /// Ends without waiting for the peer's answer.
+    pub fn halt(&mut self) {
+        self.state = State::Gone(self.closing().unwrap_or(DownReason::Shutdown));
+    }
+
     /// The peer answered a dial at `path`. A way over others takes over from a direct path only if that is silent.
     pub fn found_at(&mut self, now: Instant, path: Path) {
         if matches!(path.remote, Remote::Via(_)) && self.way().is_none() {
