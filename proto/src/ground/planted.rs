@@ -161,6 +161,7 @@ bugs! {
     // From here on of the plane that joins the machines of the mesh: see `of_plane`.
     DeadLinksNamed: "a node goes on naming links that are gone",
     ClockTrusted: "a node goes by its own clock, however far that is from all others",
+    TimeFollowed: "a node goes by the time that most neighbours tell, and not by its own",
     LivesMixed: "a node does not take back what an earlier life of it said",
     MeshUnbound: "what is signed for one mesh counts in all",
     KeyUnsigned: "the key of a statement is not signed",

@@ -139,6 +139,14 @@ impl Turns {
         self.waiting.push_back((seat, first));
     }
 
+    /// All is to be compared with a neighbour once more. If it waits it keeps its place, however often that happens.
+    pub fn again(&mut self, seat: Seat) {
+        match self.waiting.iter_mut().find(|(other, _)| *other == seat) {
+            Some((_, first)) => *first = 0,
+            None => self.waiting.push_back((seat, 0)),
+        }
+    }
+
     /// It is gone.
     pub fn gone(&mut self, seat: Seat) {
         self.waiting.retain(|(other, _)| *other != seat);

@@ -235,8 +235,9 @@ pub struct Flood {
     turns: Turns,
     /// There was no room for something.
     full: bool,
-    /// What the clocks said last.
+    /// What the clocks said last, and what is taken off the wall clock for that.
     clock: (Instant, Micros),
+    lag: u64,
 }
 
 impl Flood {
@@ -261,6 +262,7 @@ impl Flood {
             turns: Turns::default(),
             full: false,
             clock: (Instant::ZERO, 0),
+            lag: 0,
         }
     }
 
@@ -269,9 +271,9 @@ impl Flood {
         &self.book
     }
 
-    /// The time of the mesh is so far ahead of this node's own clock: see [`Book::set_lead`].
-    pub const fn set_lead(&mut self, lead: Micros) {
-        self.book.set_lead(lead);
+    /// The right time may be so many microseconds earlier than those that it is given from now on: nothing is over before it is by that.
+    pub const fn set_lag(&mut self, lag: u64) {
+        self.lag = lag;
     }
 
     /// A neighbour is there: its flood lane carries frames both ways. Answers whether there is a place for it; without
@@ -524,7 +526,7 @@ impl Flood {
     /// Time has passed.
     pub fn handle_timeout(&mut self, now: Instant, wall: Micros) {
         self.look_at_clock(now, wall);
-        let changes = self.book.expire(wall);
+        let changes = self.book.expire(self.clock.1);
         self.changed(changes);
         self.release(now, now);
         if self.round.is_some_and(|at| at <= now) {
@@ -556,10 +558,10 @@ impl Flood {
 
     /// If this node's clock was ahead, it took things for over that are not: its neighbours still have them.
     fn look_at_clock(&mut self, now: Instant, wall: Micros) {
-        let (then, before) = self.clock;
+        let ((then, before), wall) = (self.clock, wall.saturating_sub(self.lag));
         let expected = before.saturating_add(now.since(then).as_micros() as u64);
         if before > 0 && wall.saturating_add(SKEW.as_micros() as u64) < expected {
-            self.links.keys().for_each(|seat| self.turns.add(*seat, 0));
+            self.links.keys().for_each(|seat| self.turns.again(*seat));
         }
         self.clock = (now, wall);
     }

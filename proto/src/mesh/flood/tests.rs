@@ -532,6 +532,27 @@ fn a_clock_that_was_ahead_costs_nothing_in_the_end() {
     assert!(flood.next_frame(now, peers[0], LARGE).is_some_and(asks));
 }
 
+/// Each time that the clock may have been ahead, all are compared with again.
+#[test]
+fn who_tells_another_time_again_and_again_keeps_no_neighbour_from_its_turn() {
+    let (mut flood, peers) = flood(3);
+    let mut asked = BTreeSet::new();
+    for _ in 0..4 {
+        for lag in [0, 9 * 3_600_000_000] {
+            flood.set_lag(lag);
+            flood.handle_timeout(NOW, BEGIN);
+        }
+        receive(&mut flood, NOW, peers[0], &Frame::List { next: 256, entries: vec![] }).unwrap();
+        for peer in &peers {
+            if flood.next_frame(NOW, *peer, LARGE).is_some() && asked.insert(*peer) {
+                receive(&mut flood, NOW, *peer, &Frame::List { next: 256, entries: vec![] }).unwrap();
+                break;
+            }
+        }
+    }
+    assert_eq!(asked.len(), 3);
+}
+
 #[test]
 fn who_passes_on_forgeries_is_cut_off() {
     let (mut flood, peers) = flood(1);

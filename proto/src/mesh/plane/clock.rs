@@ -1,5 +1,8 @@
 //! What time it is for the mesh. What nodes say holds for hours, so a clock that is hours off would hide its node from all
 //! others, or all others from it.
+//!
+//! Nobody can tell a wrong clock from neighbours that lie. So a node never trades its time for theirs: it covers both. It keeps what
+//! others say until that is over by the earliest time that may be right, and what it says holds by the latest.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -12,6 +15,8 @@ use crate::time::{Duration, Instant};
 
 /// A clock may be off by so much: what is said holds for longer, and is said again before.
 const MOST: u64 = Duration::from_secs(3600).as_micros() as u64;
+/// So far off any one neighbour may be right; further only most of them. Each hour that is covered keeps what the dead said for longer.
+const DAY: u64 = 24 * MOST;
 /// A clock that is further off than this from most others is told of: what is said for a short time, as grants for a minute, suffers
 /// from it.
 const OFF: u64 = SKEW.as_micros() as u64;
@@ -33,8 +38,13 @@ pub(super) struct Clock {
     /// In a mesh with a root: how many statements the grant of each has, and of whom that is not known yet.
     chains: BTreeMap<Peer, usize>,
     new: BTreeSet<Peer>,
-    /// The one that counts.
+    /// The one that most have.
     mesh: Option<Reading>,
+    /// By how many microseconds the right time may be earlier than this node's, and later.
+    lag: u64,
+    lead: u64,
+    /// The latest time that may be right, when this node last had to say everything again for that.
+    latest: Option<Reading>,
     /// What neighbours know of this node's.
     said: Option<Reading>,
     /// When it last had another time than it should have by the reading before. Somebody set it, or the machine slept, and then all
@@ -50,9 +60,19 @@ impl Clock {
         self.own.map(|own| at(own, now))
     }
 
-    /// The time that counts.
+    /// The time that most have, for neighbours that tell none.
     pub(super) fn mesh(&self, now: Instant) -> Option<Micros> {
         self.mesh.map(|mesh| at(mesh, now))
+    }
+
+    /// By how many microseconds the right time may be earlier than this node's.
+    pub(super) const fn lag(&self) -> u64 {
+        self.lag
+    }
+
+    /// By how many it may be later.
+    pub(super) const fn lead(&self) -> u64 {
+        self.lead
     }
 
     /// This node's clock was read. Answers whether neighbours have to hear what it says: somebody set it, or they heard that long
@@ -98,27 +118,29 @@ impl Clock {
         self.new.remove(&peer);
     }
 
-    /// Decides which time counts: this node's, unless it is far from what most say. Answers whether that moved far.
-    /// `was_said`: whether most members have said something at such a time or later.
-    pub(super) fn set(&mut self, now: Instant, was_said: impl Fn(Micros) -> bool) -> bool {
+    /// Decides which times may be right. Answers whether the latest of them moved far, or the one that most have.
+    pub(super) fn set(&mut self, now: Instant) -> bool {
         let Some(own) = self.own(now) else { return false };
         let mut all: Vec<_> = self.voters().map(|other| at(*other, now)).chain([own]).collect();
         all.sort_unstable();
-        let middle = |at: usize| all.get(at).copied().unwrap_or(own);
-        let (early, late) = (middle((all.len() - 1) / 2), middle(all.len() / 2));
-        // Of two in the middle the earlier one: for whom it is early, nothing is over that others say. But who has one
-        // neighbour and is behind would be over for all others. Whoever is there says who it is within each renewal: if most did
-        // not by the later clock, that one is ahead, and the earlier one only somewhat behind.
-        let since = (early + MOST).max(late.saturating_sub(MOST + RENEWAL.as_micros() as u64));
-        let is_behind = late - early > MOST && was_said(since);
-        let most = if is_behind { late } else { early };
-        let counts = if most.abs_diff(own) > MOST && !planted!(ClockTrusted) { most } else { own };
-        let before = self.mesh.replace((now, counts));
-        before.is_some_and(|before| at(before, now).abs_diff(counts) > MOST)
+        let middle = [(all.len() - 1) / 2, all.len() / 2].map(|at| all.get(at).copied().unwrap_or(own));
+        let near = self.others.values().map(|other| at(*other, now)).filter(|time| time.abs_diff(own) <= DAY);
+        let is_far = |time: &Micros| time.abs_diff(own) > MOST && !planted!(ClockTrusted);
+        let far = near.chain(middle).filter(is_far);
+        let (early, late) = far.fold((own, own), |(early, late), time| (early.min(time), late.max(time)));
+        (self.lag, self.lead) = (own - early, late - own);
+        // Of two in the middle the earlier one: for whom it is early, nothing is over that others say.
+        let most = if is_far(&middle[0]) { middle[0] } else { own };
+        let moved = |from: Reading, to: Micros| at(from, now).abs_diff(to) > MOST;
+        let news = moved(*self.latest.get_or_insert((now, late)), late);
+        if news {
+            self.latest = Some((now, late));
+        }
+        self.mesh.replace((now, most)).is_some_and(|before| moved(before, most)) || news
     }
 
     /// By how many microseconds this clock is ahead, as more than half of all say, itself included. It takes two neighbours, so that
-    /// no single one can make a node believe it.
+    /// no single one can make a node believe it; and where two have the same time as this node, no number of others can.
     fn ahead(&self, now: Instant) -> Option<i64> {
         let signed = |clock: Micros| i64::try_from(clock).unwrap_or(i64::MAX);
         let own = signed(self.own(now)?);
@@ -126,6 +148,9 @@ impl Clock {
         let mut all: Vec<i64> = others.map(|other| own.saturating_sub(signed(at(*other, now)))).collect();
         if all.len() < 2 {
             return None;
+        }
+        if all.iter().filter(|by| by.unsigned_abs() <= OFF / 2).count() >= 2 {
+            return Some(0);
         }
         all.push(0);
         all.sort_unstable();
@@ -152,17 +177,28 @@ mod tests {
     const HOUR: u64 = 3_600_000_000;
     const NOON: Micros = 500_000 * HOUR;
 
-    /// What counts for a node whose clock is off by `own` hours, with neighbours off by `others`.
-    fn counts(own: i64, others: &[i64]) -> i64 {
+    /// The clocks of a node whose own is off by `own` hours, with neighbours off by `others`.
+    fn among(own: i64, others: &[i64]) -> Clock {
         let mut clock = Clock::default();
         let said = |off: i64| NOON.saturating_add_signed(off * HOUR as i64);
         assert!(!clock.read(Instant::ZERO, said(own)));
         for (n, off) in others.iter().enumerate() {
             clock.hear(Instant::ZERO, forge::peer(n as u32, 0), said(*off) / 1000);
         }
-        clock.set(Instant::ZERO, |_| false);
-        let counts = clock.mesh(Instant::ZERO).unwrap_or_default();
+        clock.set(Instant::ZERO);
+        clock
+    }
+
+    /// By how many hours the time is off that most have there.
+    fn counts(own: i64, others: &[i64]) -> i64 {
+        let counts = among(own, others).mesh(Instant::ZERO).unwrap_or_default();
         counts.wrapping_sub(NOON).cast_signed() / HOUR as i64
+    }
+
+    /// The same of the earliest and the latest time that may be right.
+    fn covers(own: i64, others: &[i64]) -> (i64, i64) {
+        let clock = among(own, others);
+        (own - (clock.lag() / HOUR) as i64, own + (clock.lead() / HOUR) as i64)
     }
 
     #[test]
@@ -174,18 +210,17 @@ mod tests {
     }
 
     #[test]
-    fn of_two_clocks_the_later_one_counts_if_most_go_by_it() {
-        let counts = |own: i64, other: i64| {
-            let (mut clock, minute) = (Clock::default(), HOUR as i64 / 60);
-            clock.read(Instant::ZERO, NOON.saturating_add_signed(own * minute));
-            let other = NOON.saturating_add_signed(other * minute);
-            clock.hear(Instant::ZERO, forge::peer(1, 0), other / 1000);
-            // All others said who they are an hour ago.
-            clock.set(Instant::ZERO, |wall| wall <= NOON - HOUR);
-            clock.mesh(Instant::ZERO).unwrap_or_default().wrapping_sub(NOON).cast_signed() / minute
-        };
-        assert_eq!([counts(-540, 0), counts(0, -540), counts(0, 540), counts(540, 0)], [0; 4]);
-        assert_eq!([counts(540, -130), counts(-130, 540)], [-130; 2]);
+    fn a_node_covers_its_own_time_whatever_others_say() {
+        assert_eq!([covers(0, &[900; 5]), covers(0, &[-900; 5])], [(0, 900), (-900, 0)]);
+        assert_eq!([covers(0, &[900]), covers(0, &[-900])], [(0, 900), (-900, 0)], "either may be right");
+    }
+
+    #[test]
+    fn one_neighbour_is_believed_for_a_day_and_only_most_for_more() {
+        assert_eq!([covers(-9, &[-9, -900, -900, 0]), covers(9, &[9, 9, 0])], [(-9, 0), (0, 9)]);
+        assert_eq!([covers(0, &[0, 0, 900, -900]), covers(0, &[1, -1])], [(0, 0); 2]);
+        assert_eq!(covers(-900, &[0, -900 * 2]), (-900, -900));
+        assert_eq!(covers(-900, &[0, 0, 0, -900 * 2]), (-900, 0));
     }
 
     #[test]
@@ -193,7 +228,7 @@ mod tests {
         let mut clock = Clock::default();
         clock.read(Instant::ZERO, NOON);
         (1..4).for_each(|n| clock.hear(Instant::ZERO, forge::peer(n, 0), u64::MAX));
-        clock.set(Instant::ZERO, |_| true);
+        clock.set(Instant::ZERO);
         assert_eq!(clock.mesh(Instant::ZERO), Some(NOON));
     }
 
@@ -202,12 +237,12 @@ mod tests {
         let (mut clock, peer) = (Clock::default(), forge::peer(1, 0));
         let at = |seconds| Instant::ZERO + Duration::from_secs(seconds);
         clock.read(at(0), NOON);
-        assert!(!clock.set(at(0), |_| false));
+        assert!(!clock.set(at(0)));
         clock.hear(at(10), peer, (NOON - 5 * HOUR) / 1000);
-        assert!(clock.set(at(10), |_| false) && !clock.set(at(20), |_| false));
+        assert!(clock.set(at(10)) && !clock.set(at(20)));
         assert_eq!(clock.mesh(at(20)), Some(NOON - 5 * HOUR + 10_000_000));
         clock.forget(peer);
-        assert!(clock.set(at(30), |_| false));
+        assert!(clock.set(at(30)));
         assert!(!clock.read(at(40), NOON + 41_000_000) && clock.read(at(50), NOON + 9 * HOUR));
     }
 
@@ -234,6 +269,8 @@ mod tests {
         // Nobody alone can say so, nor half of all.
         assert_eq!([hear(0, &[900]), hear(0, &[900, 0]), hear(0, &[900, 900, 0])], [None; 3]);
         assert_eq!([hear(0, &[900, -900]), hear(0, &[29, 29])], [None; 2]);
+        // Nor any number, against two that agree with it.
+        assert_eq!(hear(0, &[900, 900, 900, 900, 900, 1, -1]), None);
         assert_eq!([hear(40, &[0, 1]), hear(41, &[0, 0]), hear(20, &[0, 0])], [off(true, 39), None, None]);
         assert_eq!([hear(20, &[0]), hear(9, &[0, 0, 0])], [None, Some(Trouble::ClockRight)]);
         assert_eq!([hear(0, &[31, 60, 0, 90]), hear(0, &[])], [off(false, 31), None]);

@@ -134,7 +134,7 @@ impl MeshPlane {
     pub(super) fn send(&mut self, fx: &mut dyn Effects) {
         let hidden = self.own.is_hidden();
         // Programs beside a node have its clock: they would outvote all other machines.
-        let clocks = [self.clock.own(self.now), self.wall()];
+        let clocks = [self.clock.own(self.now), self.clock.mesh(self.now)];
         let [own, mesh] = clocks.map(|clock| clock.filter(|_| !hidden).map_or(0, |wall| wall / 1000));
         for (lane, peer) in &self.lanes {
             let Some(neighbour) = self.peers.get_mut(peer) else { continue };

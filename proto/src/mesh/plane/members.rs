@@ -5,6 +5,7 @@ use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
+use core::iter::once;
 
 use crate::authority::{Authority, Grant, Right};
 use crate::codec::{Reader, Wire};
@@ -18,6 +19,7 @@ use crate::session::Peer;
 use crate::statement::{Book, GIVEN, GUARD, Micros, SKEW, Slot, Statement, VOID};
 use crate::time::Duration;
 
+use super::clock::Clock;
 use super::file::{self, File};
 use super::{MeshPlane, SayError};
 
@@ -142,17 +144,17 @@ pub(super) fn offers_that_count(
     });
 }
 
-/// Whether most members said who they are at this time or later. What `me` said proves nothing.
-pub(super) fn have_said(book: &Book, me: &EntityId, wall: Micros) -> bool {
-    let others = || book.iter().map(|(_, said)| said).filter(|said| is_node(said) && said.issuer != *me);
-    others().filter(|said| said.serial >= wall).count() * 2 > others().count() + 1
+/// The times at which a grant may let somebody in. One that has not begun by this node's clock may have by a later one that neighbours
+/// tell; no earlier one counts, since that would give it a longer life.
+pub(super) fn times(wall: Micros, clock: &Clock) -> impl Iterator<Item = Micros> + use<> {
+    once(wall).chain((clock.lead() > 0).then(|| wall.saturating_add(clock.lead())))
 }
 
 /// Who says that it is here, and may not be any more.
-pub(super) fn lost(authority: &Authority, wall: Micros, book: &Book, me: &EntityId) -> Vec<EntityId> {
+fn lost(authority: &Authority, wall: Micros, clock: &Clock, book: &Book, me: &EntityId) -> Vec<EntityId> {
     let nodes = book.iter().map(|(_, said)| said).filter(|said| is_node(said));
-    let lost = nodes.filter(|said| admit(authority, wall, book, me, said, true).is_none());
-    lost.map(|said| said.issuer).collect()
+    let is_out = |said, wall| admit(authority, wall, book, me, said, true).is_none();
+    nodes.filter(|said| times(wall, clock).all(|wall| is_out(*said, wall))).map(|said| said.issuer).collect()
 }
 
 /// Voids of those of whom the root revoked all that they gave.
@@ -354,8 +356,8 @@ impl MeshPlane {
             self.reviews += 1;
         }
         (self.turn, self.reviewed, self.choose, self.unkept) = (authority.turn(), self.now, true, true);
-        let (lost, idle) =
-            (lost(authority, wall, self.flood.book(), &self.me), idle(authority, self.flood.book()));
+        let book = self.flood.book();
+        let (lost, idle) = (lost(authority, wall, &self.clock, book, &self.me), idle(authority, book));
         for who in &lost {
             self.kept.forget(who);
             self.flood.forget(who);

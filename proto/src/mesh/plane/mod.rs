@@ -263,21 +263,19 @@ impl MeshPlane {
         self
     }
 
-    /// Microseconds since 1970, once the clock was read.
+    /// Microseconds since 1970 by this node's own clock, once that was read.
     fn wall(&self) -> Option<Micros> {
-        self.clock.mesh(self.now)
+        if planted!(TimeFollowed) { self.clock.mesh(self.now) } else { self.clock.own(self.now) }
     }
 
-    /// Something was heard of the time. If the mesh has another one than this node thought, what it says would be over too
-    /// early for others, or too late.
+    /// Something was heard of the time. If others may have a later one, what this node says would be over too early for them.
     fn set_clock(&mut self) {
-        let (book, me) = (self.flood.book(), &self.me);
-        if self.clock.set(self.now, |wall| members::have_said(book, me, wall)) {
+        if self.clock.set(self.now) {
             self.own.renew();
             self.peers.values_mut().for_each(|neighbour| neighbour.untold |= neighbour.follows);
         }
-        let clocks = self.wall().zip(self.clock.own(self.now));
-        self.flood.set_lead(clocks.map_or(0, |(mesh, own)| mesh.saturating_sub(own)));
+        self.own.set_lead(self.clock.lead());
+        self.flood.set_lag(self.clock.lag());
     }
 
     /// Something is new of a peer: it is looked at now, and again when it has a round trip.
@@ -378,7 +376,8 @@ impl MeshPlane {
         if let Some(authority) = members::judge(self.rooted, said.kind, fx).filter(|_| stands) {
             authority.hear(wall, &said);
             let was_here = was_here || said.issuer == self.me;
-            match members::admit(authority, wall, self.flood.book(), &self.me, &said, was_here) {
+            let admit = |wall| members::admit(authority, wall, self.flood.book(), &self.me, &said, was_here);
+            match members::times(wall, &self.clock).find_map(admit) {
                 Some(body) => said.body = body,
                 None if self.flood.book().stands_alone(&said) => return self.flood.refuse(&slot),
                 // Nobody was told yet.
@@ -397,7 +396,7 @@ impl MeshPlane {
         // As it was said, also what does not count.
         let mine = self.flood.book().get(&slot).filter(|_| stands && said.issuer == self.me).cloned();
         if let Some(mine) = mine.filter(|_| !planted!(LivesMixed)) {
-            let (again, news) = self.own.hear(self.now, wall, &mine);
+            let (again, news) = self.own.hear(self.now, wall.saturating_sub(self.clock.lag()), &mine);
             self.troubles.extend(news);
             again.into_iter().for_each(|again| self.flood.tell(self.now, wall, again));
         }
@@ -750,7 +749,7 @@ impl Plane for MeshPlane {
                 match self.flood.receive(now, wall, peer, frame) {
                     Ok(None) => {}
                     Ok(Some(want)) => {
-                        let is_off = self.clock.own(now) != Some(wall);
+                        let is_off = self.clock.own(now) != self.clock.mesh(now);
                         if let Some((_, neighbour)) = self.neighbour(lane) {
                             // It was told this node's own time.
                             let misled = is_off && want.clock == 0 && !neighbour.follows;

@@ -21,7 +21,7 @@ use crate::time::{Duration, Instant, nanos};
 
 /// What others need to know is told after this time, with all that changed by then.
 const SOON: Duration = Duration::from_millis(250);
-/// Where links change all the time, that is told when the clock of the mesh is at a full second,
+/// Where links change all the time, that is told when the wall clock is at a full second,
 const PACE: Duration = Duration::from_secs(1);
 /// and other links that come and go when it is at a multiple of four. So what many nodes have to say travels together, and the
 /// neighbour of a moment is often gone by then.
@@ -48,8 +48,10 @@ pub(super) struct Own {
     hidden: bool,
     links: OwnLinks,
     says: VecDeque<(u64, Vec<u8>, Vec<u8>)>,
-    /// What the clocks said last: this node's, and that of the mesh.
+    /// What the clocks said last.
     clock: (Instant, Micros),
+    /// What it says holds for so many seconds longer.
+    lead: u32,
     /// What changed is told by then,
     soon: Option<Instant>,
     /// and links were last told then.
@@ -73,6 +75,7 @@ impl Own {
             links: OwnLinks::default(),
             says: VecDeque::new(),
             clock: (Instant::ZERO, 0),
+            lead: 0,
             soon: None,
             told: None,
             renew: None,
@@ -148,6 +151,11 @@ impl Own {
         self.soon = self.soon.into_iter().chain([at]).min();
     }
 
+    /// The right time may be so many microseconds later than this node's: what it says from now on is not over earlier then.
+    pub(super) fn set_lead(&mut self, lead: u64) {
+        self.lead = u32::try_from(lead.div_ceil(1_000_000)).unwrap_or(u32::MAX);
+    }
+
     /// All is to be said again.
     pub(super) const fn renew(&mut self) {
         self.renew = None;
@@ -177,7 +185,7 @@ impl Own {
         self.soon.into_iter().chain(links).min()
     }
 
-    /// When the clock of the mesh is at a multiple of `step` for the first time after `from`.
+    /// When the wall clock is at a multiple of `step` for the first time after `from`.
     fn next_full(&self, from: Instant, step: Duration) -> Instant {
         let ((now, wall), step) = (self.clock, nanos(step));
         let since_full = wall % (step / 1_000) * 1_000;
@@ -229,27 +237,28 @@ impl Own {
             events.extend(refused);
             return due;
         }
+        let [ttl, stands] = [TTL, STANDS.as_secs() as u32].map(|ttl| ttl.saturating_add(self.lead));
         if let Some(question) = self.twin.poll(now) {
-            due.extend(self.issuer.issue(wall, TAGS, &question, STANDS.as_secs() as u32, b""));
+            due.extend(self.issuer.issue(wall, TAGS, &question, stands, b""));
         }
         let renew = self.renew.is_none_or(|at| at <= now);
         if renew || self.changes_at().is_some_and(|at| at <= now) {
             self.soon = None;
             if renew || self.said.as_ref() != Some(&self.node) {
-                due.extend(self.issuer.issue(wall, NODE, b"", TTL, &self.node.to_vec()));
+                due.extend(self.issuer.issue(wall, NODE, b"", ttl, &self.node.to_vec()));
                 self.said = Some(self.node.clone());
             }
             let changed = self.links.poll(now);
             for (part, links) in if renew { self.links.said() } else { changed } {
                 let key = if part == 0 { &[][..] } else { &[part] };
-                due.extend(self.issuer.issue(wall, LINKS, key, TTL, &links.to_vec()));
+                due.extend(self.issuer.issue(wall, LINKS, key, ttl, &links.to_vec()));
                 self.told = Some(now);
             }
         }
         if renew {
             self.renew = Some(now + RENEWAL);
             for (part, body) in &self.parts {
-                due.extend(self.issuer.issue(wall, TAGS, part, TTL, body));
+                due.extend(self.issuer.issue(wall, TAGS, part, ttl, body));
             }
         }
         if self.again.take_if(|at| *at <= now).is_some() {
@@ -257,7 +266,7 @@ impl Own {
             self.says.extend(refused.into_iter().map(|(part, body)| (UNASKED, part, body)));
         }
         while let Some((call, part, body)) = self.says.pop_front() {
-            let said = self.issuer.issue(wall, TAGS, &part, TTL, &body);
+            let said = self.issuer.issue(wall, TAGS, &part, ttl, &body);
             self.refused.remove(&part);
             if call == UNASKED && matches!(said, Err(StatementError::TooMuch { .. })) {
                 self.refused.insert(part.clone(), body.clone());

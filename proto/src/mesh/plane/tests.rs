@@ -3,6 +3,7 @@
 // Who reads what a plane knows does so on threads of its own.
 #![allow(clippy::disallowed_types)]
 
+mod clocks;
 mod gateways;
 mod guests;
 mod rooted;
@@ -23,6 +24,8 @@ use crate::storage::{StoreError, StoreOp};
 
 /// Kind of the frames that bring statements.
 const GIVE: u8 = 1;
+/// Kind of those that tell the time.
+const WANT: u8 = 7;
 const DELAY: Duration = Duration::from_millis(10);
 const NOON: Duration = Duration::from_secs(1_800_000_000);
 
@@ -91,6 +94,8 @@ struct Town {
     troubles: Vec<(usize, Trouble)>,
     /// The clocks of those are so much behind.
     behind: Duration,
+    /// Who tells its neighbours this time, whatever its clock says.
+    liars: BTreeMap<usize, Duration>,
 }
 
 struct Fx<'a> {
@@ -329,8 +334,11 @@ impl Town {
             Happens::Opened(at) if stands(at) => {
                 plane.handle(now, In::Opened(peer(self.lanes[at].ends[0]), lane(at), &self.lanes[at].head));
             }
-            Happens::Msg(on, message) if stands(on) => {
+            Happens::Msg(on, mut message) if stands(on) => {
                 let from = self.lanes[on].ends.into_iter().find(|end| *end != at).unwrap();
+                if let (Some(time), [WANT, _, clock @ ..]) = (self.liars.get(&from), &mut message[..]) {
+                    clock.copy_from_slice(&(time.as_millis() as u64).to_le_bytes());
+                }
                 plane.handle(now, In::Msg(peer(from), lane(on), 0, &message));
             }
             Happens::Opened(_) | Happens::Msg(..) => {}
@@ -731,7 +739,7 @@ fn who_says_much_says_who_it_is_all_the_same_and_names_its_links() {
 /// What many nodes have to say at a time travels together.
 #[test]
 fn links_that_change_at_different_times_are_told_together() {
-    // When a node tells its links, by the clock of the mesh. It began so long before noon, and gets links these milliseconds after.
+    // When a node tells its links, by its wall clock. It began so long before noon, and gets links these milliseconds after.
     let told = |n: u8, before: Duration, links: [u64; 2]| {
         let wall = |now: Instant| (NOON - before + now.since(Instant::ZERO)).as_micros() as Micros;
         let me = Identity::from_seed(&[n; 32]);

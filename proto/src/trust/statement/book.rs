@@ -106,11 +106,6 @@ fn place(slot: Slot, said: &Statement) -> (Stays, Micros, Slot) {
     (stays, said.serial, slot)
 }
 
-/// In which line a statement waits for its end: the second is for what takes rights away.
-fn line(said: &Statement) -> usize {
-    usize::from(matches!(said.kind, VOID | GUARD))
-}
-
 /// All that is known. Nodes that were offered the same statements, in whatever order, know the same.
 #[derive(Clone, Debug)]
 pub struct Book {
@@ -118,9 +113,7 @@ pub struct Book {
     rooted: bool,
     slots: BTreeMap<Slot, Entry>,
     issuers: BTreeMap<EntityId, Account>,
-    ends: [BTreeSet<(Micros, Slot)>; 2],
-    /// For so much longer than they say the statements of each line are kept.
-    longer: [Micros; 2],
+    ends: BTreeSet<(Micros, Slot)>,
     checks: BTreeMap<u64, (Statement, [u8; 32])>,
     next: u64,
     bytes: usize,
@@ -137,8 +130,7 @@ impl Book {
             rooted: mesh.root().is_some(),
             slots: BTreeMap::new(),
             issuers: BTreeMap::new(),
-            ends: [BTreeSet::new(), BTreeSet::new()],
-            longer: [0; 2],
+            ends: BTreeSet::new(),
             checks: BTreeMap::new(),
             next: 0,
             bytes: 0,
@@ -201,15 +193,9 @@ impl Book {
         self.bytes
     }
 
-    /// The times that it is given from now on are so far ahead of this node's own clock. Voids and guards are over only when that says so,
-    /// too: else whoever can make the node believe in a later time would be rid of them.
-    pub const fn set_lead(&mut self, lead: Micros) {
-        self.longer = [0, lead];
-    }
-
     /// A statement came. A signature costs time, so everything else is looked at first.
     pub fn offer(&mut self, now: Micros, statement: Statement) -> Offer {
-        if statement.is_over(now.saturating_sub(self.longer[line(&statement)])) {
+        if statement.is_over(now) {
             return Offer::Over;
         }
         let (slot, rank) = (statement.slot(), statement.rank());
@@ -283,7 +269,7 @@ impl Book {
         let old = self.remove(&slot);
         let (issuer, bytes) = (statement.issuer, statement.to_vec().len());
         self.bytes += bytes;
-        self.ends[line(&statement)].insert((statement.end(), slot));
+        self.ends.insert((statement.end(), slot));
         let account = self.issuers.entry(issuer).or_default();
         account.bytes += bytes;
         account.slots.insert(place(slot, &statement));
@@ -325,11 +311,7 @@ impl Book {
 
     /// What is over next, and when.
     fn first_end(&self) -> Option<(Micros, Slot)> {
-        let firsts = self.ends.iter().zip(self.longer).filter_map(|(ends, longer)| {
-            let (end, slot) = ends.first()?;
-            Some((end.saturating_add(SKEW.as_micros() as u64).saturating_add(longer), *slot))
-        });
-        firsts.min()
+        self.ends.first().map(|(end, slot)| (end.saturating_add(SKEW.as_micros() as u64), *slot))
     }
 
     /// Forgets one issuer: it lost its place, or others need the room. What [stands alone](Self::stands_alone) stays.
@@ -366,7 +348,7 @@ impl Book {
     fn remove(&mut self, slot: &Slot) -> Option<Statement> {
         let entry = self.slots.remove(slot)?;
         self.bytes -= entry.bytes;
-        self.ends[line(&entry.statement)].remove(&(entry.statement.end(), *slot));
+        self.ends.remove(&(entry.statement.end(), *slot));
         let issuer = entry.statement.issuer;
         if let Some(account) = self.issuers.get_mut(&issuer) {
             account.bytes -= entry.bytes;

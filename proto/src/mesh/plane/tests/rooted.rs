@@ -171,10 +171,15 @@ impl Alone {
 
     /// Who has this grant becomes neighbour number `n`, and says that its clock is so far ahead.
     fn meets(&mut self, n: usize, grant: &Grant, ahead: Duration) {
+        self.meets_at(n, grant, self.unix() + ahead);
+    }
+
+    /// The same with any time.
+    fn meets_at(&mut self, n: usize, grant: &Grant, time: Duration) {
         self.desk.authority.show(&grant.to(), grant.clone());
         self.plane.handle(self.now, In::Up(peer(n), grant.to(), Incarnation { epoch: 1, random: 1 }));
         self.plane.handle(self.now, In::Opened(peer(n), lane(n), &[1, 1]));
-        let clock = (self.unix() + ahead).as_millis() as u64;
+        let clock = time.as_millis() as u64;
         self.gets(n, &Want { wants: true, clock }.frame());
     }
 
@@ -338,7 +343,7 @@ fn neighbours_that_tell_a_later_time_keep_no_revocation_from_a_node() {
     node.meets(0, &grant(5), DAY * 800);
     node.meets(1, &grant(6), DAY * 800);
     node.wait(Duration::from_secs(1));
-    assert!(node.plane.wall().is_some_and(|mesh| after.is_over(mesh)), "it is outvoted");
+    assert!(node.plane.clock.mesh(node.now).is_some_and(|mesh| after.is_over(mesh)), "it is outvoted");
     node.gets(1, &[vec![GIVE], after.to_vec()].concat());
     node.wait(Duration::from_secs(60));
     // A new life knows of both, too.
@@ -359,6 +364,48 @@ fn a_member_does_not_outvote_a_clock_with_those_that_it_lets_in() {
     for n in 10..15 {
         let made = liar.grant(identity(n).id()).join().under(&above).issue(NOON).unwrap();
         node.meets(usize::from(n), &made, DAY);
-        assert_eq!(node.plane.wall(), Some(node.unix().as_micros() as Micros));
+        assert_eq!(node.plane.clock.mesh(node.now), Some(node.unix().as_micros() as Micros));
     }
+}
+
+impl Alone {
+    /// Two neighbours tell this time.
+    fn outvoted(&mut self, time: Duration) {
+        for n in [20, 21] {
+            self.meets_at(usize::from(n), &root().grant(identity(n).id()).join().issue(NOON).unwrap(), time);
+        }
+        self.wait(Duration::from_secs(1));
+    }
+
+    fn knows(&self, who: &Identity) -> bool {
+        self.plane.flood.book().of(&who.id()).next().is_some()
+    }
+}
+
+/// By the one time its grant has not begun, by the other it is over.
+#[test]
+fn no_time_that_neighbours_tell_shuts_out_a_member_or_keeps_it_in() {
+    let (root, deputy, member) = (root(), identity(2), identity(4));
+    let above = root.grant(deputy.id()).join().hops(1).issue(NOON).unwrap();
+    let grant = deputy.grant(member.id()).join().ttl(DAY / 24).under(&above).issue(NOON).unwrap();
+    for time in [NOON - DAY * 800, NOON + DAY * 800] {
+        let mut node = Alone::new(3, &root.grant(identity(3).id()).join().issue(NOON).unwrap(), Disk::new());
+        node.outvoted(time);
+        node.joined(&member, &grant);
+        node.wait(Duration::from_secs(120));
+        assert!(node.knows(&member) && node.knows(&identity(3)));
+        node.wait(DAY / 24);
+        assert!(!node.knows(&member));
+    }
+}
+
+#[test]
+fn a_node_whose_clock_is_behind_hears_of_members_whose_grants_begin_later() {
+    let (root, deputy, member) = (root(), identity(2), identity(4));
+    let above = root.grant(deputy.id()).join().hops(1).issue(NOON).unwrap();
+    let mut node = Alone::new(3, &root.grant(identity(3).id()).join().issue(NOON).unwrap(), Disk::new());
+    node.outvoted(NOON + DAY * 2);
+    node.joined(&member, &deputy.grant(member.id()).join().under(&above).issue(NOON + DAY).unwrap());
+    node.wait(Duration::from_secs(120));
+    assert!(node.knows(&member));
 }

@@ -1,0 +1,59 @@
+//! Neighbours that lie about the time.
+
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+const HOUR: Duration = Duration::from_secs(3600);
+
+impl Town {
+    /// So many nodes that say nothing of themselves join by this one, and tell it a time.
+    fn outvote(&mut self, at: usize, liars: usize, time: Duration) {
+        self.hidden = true;
+        for _ in 0..liars {
+            let liar = self.add(Some(at));
+            self.liars.insert(liar, time);
+        }
+        self.hidden = false;
+    }
+}
+
+/// Ids are free, so one machine can be most neighbours of any node. All that was said before is over in the end.
+#[test]
+fn who_is_outvoted_on_the_time_finds_all_and_is_found() {
+    for time in [NOON + HOUR * 9, NOON - HOUR * 9, NOON + HOUR * 20_000, SECOND] {
+        let mut town = Town::default();
+        let first = town.add(None);
+        (0..2).for_each(|_| _ = town.add(Some(first)));
+        town.run(SECOND * 10);
+        town.outvote(first, 5, time);
+        town.run(SECOND * 10);
+        assert_eq!(
+            town.planes[first].clock.mesh(town.now()).map(|mesh| mesh / 3_600_000_000),
+            Some(time.as_secs() / 3600)
+        );
+        let late = town.add(Some(first));
+        for time in [SECOND * 10, HOUR * 7] {
+            town.run(time);
+            assert_eq!([0, 1, 2, late].map(|at| town.finds(at)), [4; 4]);
+            let (now, unix) = (town.now(), NOON + town.now().since(Instant::ZERO));
+            town.planes[first].handle(now, In::Wall(WallClock { unix, max_error: Duration::ZERO }));
+            town.drain(first);
+        }
+        assert_eq!(town.troubles, []);
+    }
+}
+
+/// Most of its neighbours say that its clock is right.
+#[test]
+fn one_honest_neighbour_is_enough_for_a_clock_that_is_hours_off() {
+    for (others, own) in [(Duration::ZERO, HOUR * 9), (HOUR * 9, Duration::ZERO)] {
+        let mut town = Town { behind: others, ..Town::default() };
+        let first = town.add(None);
+        (0..2).for_each(|_| _ = town.add(Some(first)));
+        town.behind = own;
+        let wrong = town.add(Some(first));
+        town.outvote(wrong, 5, NOON - own);
+        town.run(SECOND * 20);
+        assert_eq!([0, 1, 2, wrong].map(|at| town.finds(at)), [4; 4]);
+    }
+}
