@@ -12,6 +12,7 @@
 mod compare;
 mod frame;
 mod link;
+mod load;
 #[cfg(test)]
 mod orders;
 mod part;
@@ -43,6 +44,7 @@ pub use frame::{Entry, Frame, MAX_FRAME, Version, Want};
 use frame::{GIVE, is_same, version};
 use link::Link;
 pub use link::Notes;
+use load::Load;
 use part::Part;
 use seats::{Seat, Seats};
 use speakers::Speakers;
@@ -56,8 +58,7 @@ const FEW: usize = 64;
 pub const LONGEST: usize = 1 + MAX_STATEMENT;
 /// Neighbours that take no message of so many bytes get nothing.
 const MIN_FRAME: usize = 64;
-/// After news a neighbour gets the next ones together, so much later for each neighbour that there is. The first after a quiet
-/// time do not wait.
+/// Under [`Load`] a neighbour that got news gets the next ones together, so much later for each neighbour that there is.
 const EACH: Duration = Duration::from_millis(10);
 /// At least so much later,
 const ROUND: Duration = Duration::from_millis(50);
@@ -227,6 +228,7 @@ pub struct Flood {
     held: BTreeMap<Slot, Held>,
     release: BTreeSet<(Instant, Slot)>,
     speakers: Speakers,
+    load: Load,
     /// Issuers that say nothing any more, and when they have saved up again what they may say.
     spent: BTreeSet<(Instant, EntityId)>,
     /// The next of what gathers for neighbours leaves then, or before.
@@ -256,6 +258,7 @@ impl Flood {
             held: BTreeMap::new(),
             release: BTreeSet::new(),
             speakers: Speakers::new(),
+            load: Load::NONE,
             spent: BTreeSet::new(),
             round: None,
             sums: Sums::default(),
@@ -471,7 +474,7 @@ impl Flood {
         {
             return Some(frame);
         }
-        let (gap, checks) = (self.gap(), self.under_way());
+        let (gap, checks) = (self.gap(now), self.under_way());
         let link = self.links.get_mut(&seat)?;
         let open = link.has_news(now, checks);
         if open && !link.enough.is_empty() {
@@ -573,8 +576,9 @@ impl Flood {
     }
 
     /// Between two rounds of news to one neighbour.
-    fn gap(&self) -> Duration {
-        (EACH * self.links.len() as u32).clamp(ROUND, LONGEST_ROUND)
+    fn gap(&self, now: Instant) -> Duration {
+        let round = (EACH * self.links.len() as u32).clamp(ROUND, LONGEST_ROUND);
+        if self.load.is_high(now) { round } else { Duration::ZERO }
     }
 
     /// Sees to it that what is due is asked for.
@@ -859,6 +863,7 @@ impl Flood {
     fn spread(&mut self, now: Instant, slot: &Slot, has: &Seats, notes: bool) {
         let most = share(MAX_QUEUE, self.links.len());
         let Some(said) = self.book.get(slot) else { return };
+        self.load.add(now);
         let (class, issuer) = (Class::of(said), self.issuers.get(&said.issuer.short()));
         let urgent = class == Class::Urgent && !planted!(UrgentPruned);
         for (seat, link) in self.links.iter_mut().filter(|(seat, _)| !has.has(**seat)) {
@@ -881,7 +886,7 @@ impl Flood {
 
     /// The next statements for a neighbour. Urgent ones go by themselves, each behind the `node` of its issuer.
     fn give(&mut self, now: Instant, seat: Seat, most: usize) -> Option<Vec<u8>> {
-        let gap = self.gap();
+        let gap = self.gap(now);
         let link = self.links.get_mut(&seat)?;
         let urgent = link.gives.first()?.0 == Class::Urgent;
         let mut frame = alloc::vec![0; most];

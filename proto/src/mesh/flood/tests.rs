@@ -36,6 +36,11 @@ fn flood(neighbours: u32) -> (Flood, Vec<Peer>) {
     (flood, peers)
 }
 
+/// Much news came just now.
+fn load(flood: &mut Flood, now: Instant) {
+    (0..100).for_each(|_| flood.load.add(now));
+}
+
 fn receive(flood: &mut Flood, now: Instant, from: Peer, frame: &Frame) -> Result<Option<Want>, DecodeError> {
     let got = flood.receive(now, BEGIN, from, &frame.to_vec());
     while let Some((number, job)) = flood.poll_check().map(|check| (check.number, check.job())) {
@@ -76,6 +81,36 @@ fn news_reach_everybody_about_once() {
         // The first ones find the way.
         assert!(round == 0 || net.tally.copies <= 10 * 99 * 11 / 10, "{round}: {:?}", net.tally);
     }
+}
+
+/// Ten nodes speak at the same moment.
+#[test]
+fn in_a_quiet_mesh_news_take_the_fastest_way() {
+    let mut net = FloodNet::new(1, 100);
+    net.weave(3);
+    net.rest();
+    let fastest = (0..10).map(|node| net.fastest(node * 10)).max().unwrap_or_default();
+    for round in 0..3 {
+        net.run_for(PERIOD * 60);
+        (0..10).for_each(|node| _ = net.say(node * 10, 3, b"app", &[round]));
+        let last = net.rest();
+        assert!(last < fastest + Duration::from_millis(20), "{round}: {last:?} for {fastest:?}");
+    }
+}
+
+#[test]
+fn news_gather_in_rounds_only_while_there_is_much() {
+    let (mut flood, peers) = flood(1);
+    // In how many frames so many statements leave at once that come one after the other.
+    let mut leave = |now: Instant, issuers: Range<u8>| {
+        let each = issuers.map(|n| {
+            flood.tell(now, BEGIN, issue(&mut signer(n), 1, b"", b"here"));
+            frames(&mut flood, now, peers[0]).len()
+        });
+        each.sum::<usize>()
+    };
+    assert_eq!([leave(NOW, 0..16), leave(NOW, 16..100), leave(NOW + ROUND, 100..120)], [16, 1, 1]);
+    assert_eq!(leave(NOW + PERIOD * 2, 120..130), 10);
 }
 
 #[test]
@@ -142,12 +177,13 @@ fn who_has_an_issuers_news_already_is_only_told_of_them() {
     let mut issuer = signer(1);
     let node = issue(&mut issuer, 1, b"", b"here");
     let give = Frame::Give(vec![node.clone()]);
+    load(&mut flood, NOW);
     receive(&mut flood, NOW, peers[0], &give).unwrap();
     assert_eq!(frames(&mut flood, NOW, peers[0]), []);
     assert_eq!(frames(&mut flood, NOW, peers[1]), core::slice::from_ref(&give));
     assert_eq!(frames(&mut flood, NOW, peers[2]), core::slice::from_ref(&give));
     receive(&mut flood, NOW, peers[1], &give).unwrap();
-    // What comes soon after something else waits for the next round.
+    // Under load, what comes soon after something else waits for the next round.
     assert_eq!(frames(&mut flood, NOW, peers[1]), []);
     let enough = Frame::Enough(vec![node.issuer.short()]);
     assert_eq!(frames(&mut flood, NOW + ROUND, peers[1]), core::slice::from_ref(&enough));
@@ -214,6 +250,7 @@ fn what_gathers_for_a_neighbour_leaves_though_nothing_else_happens() {
         ];
         news.sort_by_key(|(at, _)| *at);
         let mut sent = Vec::new();
+        load(&mut flood, at(0));
         for (now, said) in news {
             receive(&mut flood, now, peers[0], &Frame::Give(vec![said])).unwrap();
             sent.extend(frames(&mut flood, now, peers[1]));
@@ -237,6 +274,7 @@ fn what_came_together_goes_on_together() {
     receive(&mut flood, NOW, peers[0], &Frame::Give(vec![node])).unwrap();
     frames(&mut flood, NOW, peers[1]);
     let now = NOW + PERIOD;
+    load(&mut flood, now);
     let given = |frames: Vec<Frame>| match &frames[..] {
         [] => 0,
         [Frame::Give(all)] => all.len(),
