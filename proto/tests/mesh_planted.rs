@@ -2,7 +2,6 @@
 //! `cargo test -p net-proto --features planted,testing --test mesh_planted`.
 #![cfg(feature = "planted")]
 
-#[path = "../examples/mesh/town.rs"]
 #[allow(dead_code)]
 mod town;
 

@@ -13,7 +13,7 @@ pub mod route;
 pub mod says;
 pub mod subnets;
 #[cfg(test)]
-#[path = "../../examples/mesh/town.rs"]
+#[path = "../../tests/town/mod.rs"]
 #[allow(dead_code)]
 mod town;
 

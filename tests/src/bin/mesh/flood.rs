@@ -8,6 +8,7 @@ use net_sim::floodnet::{FloodNet, Tally};
 
 use crate::at_most;
 
+const NODES: usize = 1_000;
 /// Bytes of a note of a statement: its slot and serial.
 const NOTE: f64 = 24.0;
 /// What nodes say of themselves.
@@ -15,15 +16,26 @@ const SAID: [u8; 150] = [7; 150];
 /// An issuer saves up four statements; after this time it may say as much again.
 const PAUSE: Duration = Duration::from_secs(60);
 
-/// The fifth announcement of ten nodes: the ways that news take are found by then.
-fn announcement(loss: u64) {
-    const NODES: usize = 300;
-    const SPEAKERS: usize = 10;
-    let mut net = FloodNet::new(1, NODES);
+/// Every third node says something; all pass it on. Each keeps a copy of its own, so that is what memory allows.
+fn members() -> impl Iterator<Item = usize> {
+    (0..NODES).step_by(3)
+}
+
+/// Nodes that began at once, and know all that was said.
+fn woven(seed: u64, loss: u64) -> FloodNet {
+    let mut net = FloodNet::silent(seed, NODES);
     net.loss = loss;
+    members().for_each(|node| _ = net.say(node, 1, b"", b"here"));
     net.weave(3);
     net.rest();
-    let speakers = || (0..NODES).step_by(NODES / SPEAKERS);
+    net
+}
+
+/// The fifth announcement of ten nodes: the ways that news take are found by then.
+fn announcement(loss: u64) {
+    const SPEAKERS: usize = 10;
+    let mut net = woven(1, loss);
+    let speakers = || members().step_by(members().count() / SPEAKERS).take(SPEAKERS);
     let mut last = Duration::ZERO;
     for round in 1..=5 {
         net.run_for(PAUSE);
@@ -42,20 +54,17 @@ fn announcement(loss: u64) {
         at_most(format!("{late}, {} % loss", loss / 10), round_trips, "RTT", 8.0);
         return;
     }
-    at_most("an announcement, 300 nodes: copies a node", each(net.tally.copies), "", 1.1);
+    at_most("an announcement, 1,000 nodes: copies a node", each(net.tally.copies), "", 1.1);
     at_most("  notes beside it, of its bytes", each(net.tally.notes) * NOTE / statement, "x", 1.0);
     at_most(late, round_trips, "RTT", 1.0);
 }
 
-/// Halves that said three things a node while they were apart.
+/// Halves that said three things a member while they were apart.
 fn halves() {
-    const NODES: usize = 300;
-    let mut net = FloodNet::new(2, NODES);
-    net.weave(3);
-    net.rest();
+    let mut net = woven(2, 0);
     let across: Vec<_> = net.lines().into_iter().filter(|(a, b)| a % 2 != b % 2).collect();
     across.iter().for_each(|(a, b)| net.cut(*a, *b));
-    for node in 0..NODES {
+    for node in members() {
         (0..3).for_each(|key| _ = net.say(node, 3, &[key], &SAID));
     }
     net.rest();
@@ -67,9 +76,9 @@ fn halves() {
     }
     net.rest();
     let statement = net.agree().values().map(Vec::len).max().unwrap_or_default();
-    let missing = 3 * NODES * (NODES / 2) * statement;
+    let missing = 3 * members().count() * (NODES / 2) * statement;
     at_most(
-        "halves of 300 nodes find each other: bytes, of the missing",
+        "halves of 1,000 nodes find each other: bytes, of the missing",
         net.tally.bytes as f64 / missing as f64,
         "x",
         2.5,
@@ -78,7 +87,6 @@ fn halves() {
 
 /// What is revoked goes to everybody in full, and waits for nothing.
 fn revocation() {
-    const NODES: usize = 1_000;
     const VOID: u8 = 5;
     let mut net = FloodNet::silent(3, NODES);
     net.say(0, 1, b"", b"here");
@@ -93,18 +101,16 @@ fn revocation() {
 
 /// Nodes that forgot everything come back, and say anew what they said.
 fn restarted() {
-    const NODES: usize = 300;
     let is_new = |node: usize| node % 10 < 3;
-    let mut net = FloodNet::new(4, NODES);
+    let mut net = woven(4, 0);
     let says = |net: &mut FloodNet, node| (0..3).for_each(|key| _ = net.say(node, 3, &[key], &SAID));
-    net.weave(3);
-    (0..NODES).for_each(|node| says(&mut net, node));
+    members().for_each(|node| says(&mut net, node));
     net.rest();
     net.run_for(PAUSE);
     for node in (0..NODES).filter(|node| is_new(*node)) {
         net.restart(node, 0);
-        says(&mut net, node);
     }
+    members().filter(|node| is_new(*node)).for_each(|node| says(&mut net, node));
     let before = net.known();
     net.tally = Tally::default();
     for (a, b) in net.lines().into_iter().filter(|(a, b)| is_new(*a) || is_new(*b)) {
@@ -119,7 +125,7 @@ fn restarted() {
     };
     let missing: usize = before.iter().map(missing).sum();
     at_most(
-        "30 % of 300 nodes are restarted: bytes, of the missing",
+        "30 % of 1,000 nodes are restarted: bytes, of the missing",
         net.tally.bytes as f64 / missing as f64,
         "x",
         2.5,

@@ -1,16 +1,18 @@
 //! What the mesh costs, and how soon it heals, against its bars.
 //!
 //! ```sh
-//! cargo run --release -p net-tests --bin mesh [PART]   # overlay, flood, index, dead, gap, revoked, rest, relay or channel; all without it
+//! cargo run --release -p net-tests --bin mesh [PART]   # all without it
 //! ```
 //!
-//! Only `index`, `relay` and `channel` depend on the machine; the others count, or read the clock of a simulation.
+//! Parts are `overlay`, `rings`, `ways`, `flood`, `index`, `dead`, `gap`, `revoked`, `rest`, `relay` and `channel`.
+//! Only `ways`, `index`, `relay` and `channel` depend on the machine; the others count, or read the clock of a simulation.
 
 mod channel;
 mod flood;
 mod index;
-#[path = "../../../../proto/examples/mesh/town.rs"]
-#[expect(dead_code, reason = "the example prints more of it")]
+mod overlay;
+#[path = "../../../../proto/tests/town/mod.rs"]
+#[allow(dead_code, reason = "tests use more of it")]
 mod town;
 mod world;
 
@@ -19,9 +21,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use net_sdk::{Mesh, Mode, Peer, Result};
-use town::Town;
 
-const MEMBERS: usize = 10_000;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Prints a line of the table.
@@ -36,17 +36,6 @@ fn at_most(work: impl fmt::Display, measured: f64, unit: &str, bar: f64) {
 
 fn at_least(work: impl fmt::Display, measured: f64, unit: &str, bar: f64) {
     row(&work.to_string(), measured, unit, bar, measured >= bar);
-}
-
-/// Who is cut off when 30 % die at once.
-fn overlay() {
-    let mut town = Town::new(MEMBERS, 1, 0);
-    town.run(SECOND * 60);
-    town.kill((0..MEMBERS).filter(|at| at % 10 < 3));
-    let percent = |town: &Town| 100.0 * town.outside() as f64 / (MEMBERS * 7 / 10) as f64;
-    at_most("30 % of 10,000 die at once: cut off of the others", percent(&town), "%", 0.1);
-    town.run(SECOND * 10);
-    at_most("  after 10 s", percent(&town), "%", 0.0);
 }
 
 /// Megabytes a second that a peer gets.
@@ -98,8 +87,10 @@ async fn main() -> std::result::Result<(), Box<dyn std::error::Error + Send + Sy
     }
     let wants = |part: &str| wanted.as_deref().is_none_or(|wanted| wanted == part);
     println!("{:<64} {:>12} {:>10}", "", "measured", "bar");
-    let parts: [(&str, fn()); 7] = [
-        ("overlay", overlay),
+    let parts: [(&str, fn()); 9] = [
+        ("overlay", overlay::print),
+        ("rings", overlay::rings),
+        ("ways", overlay::ways),
         ("flood", flood::print),
         ("index", index::print),
         ("dead", world::dead),

@@ -1,23 +1,15 @@
 //! What neighbours and ways are worth among thousands of nodes: who is cut off when many die at once, how soon halves find
 //! each other, how far it is to everybody, and what the tree of ways costs.
-//!
-//! `cargo run --release -p net-proto --features testing --example mesh [NODES]`; 10,000 nodes if nothing else is said.
-#![expect(
-    clippy::disallowed_methods,
-    clippy::disallowed_types,
-    reason = "a benchmark reads the clock; the machines do not"
-)]
-
-mod town;
 
 use std::time::Instant as Clock;
 
 use net_proto::mesh::route::{Routes, cost};
 use net_proto::mesh::says::ShortId;
-use net_proto::time::Duration;
-use town::Town;
 
-const SECOND: Duration = Duration::from_secs(1);
+use crate::town::Town;
+use crate::{SECOND, at_most};
+
+const MEMBERS: usize = 10_000;
 
 /// A town that has stood for ten minutes, and in which each node has met the two that are nearest to it.
 fn settled(nodes: usize, seed: u64, hidden: u64) -> Town {
@@ -144,9 +136,24 @@ fn routes(nodes: usize) {
     );
 }
 
-fn main() {
-    let nodes = std::env::args().nth(1).and_then(|count| count.parse().ok()).unwrap_or(10_000);
-    routes(nodes);
-    halves(nodes);
-    deaths(nodes);
+/// Who is cut off when 30 % die at once.
+pub fn print() {
+    let mut town = Town::new(MEMBERS, 1, 0);
+    town.run(SECOND * 60);
+    town.kill((0..MEMBERS).filter(|at| at % 10 < 3));
+    let percent = |town: &Town| 100.0 * town.outside() as f64 / (MEMBERS * 7 / 10) as f64;
+    at_most("30 % of 10,000 die at once: cut off of the others", percent(&town), "%", 0.1);
+    town.run(SECOND * 10);
+    at_most("  after 10 s", percent(&town), "%", 0.0);
+}
+
+/// What has no bar: deaths of several kinds, and halves that find each other.
+pub fn rings() {
+    deaths(MEMBERS / 10);
+    halves(MEMBERS);
+}
+
+/// Nor have these: what the tree of ways costs, and how deep it is.
+pub fn ways() {
+    routes(MEMBERS);
 }
