@@ -70,6 +70,17 @@ fn a_second_relay_is_ready_that_is_on_the_cheapest_way() {
     });
 }
 
+/// The peer has lost its link with the first relay, and hangs on the other one.
+#[test]
+fn the_only_relay_of_the_peer_is_dialled_before_it_is_needed() {
+    check::once_each("the_only_relay_of_the_peer_is_dialled_before_it_is_needed", 2, |s: Sim| {
+        outlives_the_first_relay(&s, |fleet| {
+            behind_routers(fleet);
+            fleet.world().at(secs(10), |world| world.partition(&ENDS[1..], &[0], true));
+        })
+    });
+}
+
 /// It and the peer dialled each other at the same time, and no other member dialled it.
 #[test]
 fn a_second_relay_is_ready_that_is_not_known_to_be_dialable() {

@@ -175,6 +175,8 @@ pub struct Direct {
     pub rtt: Duration,
     /// Whether the peer began the association.
     pub came: bool,
+    /// Where its datagrams come from, if that is an address of IP.
+    pub from: Option<core::net::SocketAddr>,
 }
 
 /// What a plane finds out about its node, for whoever runs it. It is told once, and again when it is over.

@@ -248,7 +248,8 @@ impl Effects for Fx<'_> {
 
     fn direct(&self, peer: Peer) -> Option<Direct> {
         let session = self.node.session(peer).filter(|session| session.is_link())?;
-        Some(Direct { rtt: session.rtt(), came: self.up.get(&peer).copied().unwrap_or_default() })
+        let came = self.up.get(&peer).copied().unwrap_or_default();
+        Some(Direct { rtt: session.rtt(), came, from: session.path().udp_addr() })
     }
 
     fn admits(&self, who: &EntityId) -> bool {

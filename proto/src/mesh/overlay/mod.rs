@@ -198,6 +198,14 @@ impl Overlay {
         self.due = Some(now);
     }
 
+    /// This node cannot dial a member, whatever that said last.
+    pub fn shut(&mut self, now: Instant, id: EntityId) {
+        if self.members.get(&id).is_some_and(|member| member.dialable) {
+            Arc::make_mut(&mut self.members).insert(now, id, false);
+            self.due = Some(now);
+        }
+    }
+
     /// Whether a member passes on what others send each other; unless this is told it does.
     pub fn relays(&mut self, now: Instant, id: EntityId, relays: bool) {
         if relays {
@@ -368,10 +376,13 @@ impl Overlay {
         self.members.iter().filter(|(_, member)| member.silent).map(|(id, _)| *id)
     }
 
-    /// Members to remember over a restart, at most [`MAX_KEPT`]: those nearest in the rings, a quarter of them silent ones
-    /// if there are any, first those that were there for long. All can be dialled; where that are few, there are others whom nobody tried.
+    /// Members to remember over a restart, at most [`MAX_KEPT`]: its neighbours, then those nearest in the rings, a quarter of them silent
+    /// ones if there are any, first those that were there for long. All can be dialled; where that are few, there are others whom nobody tried.
     pub fn kept(&self) -> Vec<EntityId> {
-        let mut kept = Vec::new();
+        // Others may take dials only where they are.
+        let dialable = |id: &&EntityId| self.members.get(id).is_some_and(|member| member.dialable);
+        let neighbours = self.links.iter().filter(|(_, link)| link.ours).map(|(id, _)| id);
+        let mut kept: Vec<_> = neighbours.filter(dialable).take(MAX_KEPT / 2).copied().collect();
         let any =
             [(true, true, false, MAX_KEPT), (true, false, false, MAX_KEPT), (false, false, false, MAX_KEPT)];
         let first = [(true, false, false, MAX_KEPT * 3 / 4), (true, true, true, MAX_KEPT)];

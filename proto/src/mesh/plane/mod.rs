@@ -7,6 +7,7 @@ mod abroad;
 mod api;
 mod bridge;
 mod clock;
+mod dialable;
 mod file;
 mod kept;
 mod known;
@@ -118,6 +119,8 @@ struct Neighbour {
     broke_it: bool,
     /// It is a peer since before this node moved: that it came says nothing about where the node is now.
     from_before: bool,
+    /// Where it is seen, if it dialled this node.
+    from: Option<SocketAddr>,
     /// The round trip of the direct path. `None`: there is none, and so no link.
     rtt: Option<Duration>,
     /// The relays over which it is reached, or would be.
@@ -446,6 +449,7 @@ impl MeshPlane {
         }
         if let Some(peer) = self.ids.get(&id).copied() {
             self.name(peer);
+            self.doubt(peer);
             // It may have dialled this node.
             self.fresh.extend((!self.own.node().dialable).then_some(peer));
         }
@@ -542,15 +546,8 @@ impl MeshPlane {
 
     fn look(&mut self, fx: &mut dyn Effects, peer: Peer, again: bool) {
         let direct = fx.direct(peer);
+        self.came(peer, direct);
         let Some(neighbour) = self.peers.get_mut(&peer) else { return };
-        if direct.is_some_and(|direct| direct.came) && !neighbour.from_before && !self.own.node().dialable {
-            // Who is no member may be a program on this very machine.
-            self.view.with(&mut |known| {
-                if known.node(&neighbour.id).is_some() {
-                    self.own.dialled(self.now);
-                }
-            });
-        }
         let before = core::mem::replace(&mut neighbour.rtt, direct.map(|direct| direct.rtt));
         // What it is exactly is worth no news.
         let changed = before.map(cost) != neighbour.rtt.map(cost);
@@ -696,6 +693,7 @@ impl Plane for MeshPlane {
                     left_alone: false,
                     broke_it: false,
                     from_before: false,
+                    from: None,
                     rtt: None,
                     over: Vec::new(),
                     next: None,

@@ -3,8 +3,9 @@
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
-use core::net::{IpAddr, SocketAddr};
+use core::net::SocketAddr;
 
+use super::dialable::network;
 use super::twin::{STANDS, Twin};
 use super::{Event, MeshPlane, SayError, UNASKED};
 use crate::authority::Grant;
@@ -30,14 +31,6 @@ const LATER: Duration = Duration::from_secs(4);
 const AGAIN: Duration = Duration::from_secs(60);
 /// Another node has the same identity, as after a disk was copied: this one says nothing against it for so long.
 const TWIN: Duration = Duration::from_secs(600);
-
-/// Where an address is: in 256 of the same kind, or in the /64 in which machines change theirs each day.
-fn network(address: &SocketAddr) -> Vec<u8> {
-    match address.ip().to_canonical() {
-        IpAddr::V4(ip) => ip.octets()[..3].to_vec(),
-        IpAddr::V6(ip) => ip.octets()[..8].to_vec(),
-    }
-}
 
 #[derive(Debug)]
 pub(super) struct Own {

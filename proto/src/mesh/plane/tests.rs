@@ -7,6 +7,7 @@ mod clocks;
 mod gateways;
 mod guests;
 mod rooted;
+mod sites;
 mod subnets;
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -82,6 +83,8 @@ struct Town {
     looked: BTreeSet<(usize, usize)>,
     /// Nobody can dial these.
     shut: BTreeSet<usize>,
+    /// These are behind the router with this number, and only who is behind the same can dial them.
+    sites: BTreeMap<usize, u8>,
     /// Who begins from now on lets nobody connect, and says nothing of itself.
     hidden: bool,
     /// Who begins from now on passes on nothing that others send each other.
@@ -112,6 +115,7 @@ struct Fx<'a> {
     wanted: &'a BTreeSet<(usize, usize)>,
     looked: &'a mut BTreeSet<(usize, usize)>,
     shut: &'a BTreeSet<usize>,
+    sites: &'a BTreeMap<usize, u8>,
     troubles: &'a mut Vec<(usize, Trouble)>,
 }
 
@@ -135,12 +139,16 @@ impl Effects for Fx<'_> {
 
     fn direct(&self, peer: Peer) -> Option<Direct> {
         let came = *self.up[self.me].get(&(peer.slot() as usize))?;
-        Some(Direct { rtt: DELAY * 2, came })
+        let with = peer.slot() as usize;
+        let router = self.sites.get(&with).filter(|site| self.sites.get(&self.me) != Some(*site));
+        let from = router.map_or([10, 0, (with >> 8) as u8, with as u8], |site| [198, 18, 0, *site]);
+        Some(Direct { rtt: DELAY * 2, came, from: Some((from, 7).into()) })
     }
 
     fn dial(&mut self, to: EntityId, _: Vec<crate::path::Path>) {
         let hears = |with: &usize| {
-            let open = !self.shut.contains(with) || self.up[self.me].contains_key(with);
+            let is_near = self.sites.get(with).is_none_or(|site| self.sites.get(&self.me) == Some(site));
+            let open = is_near && !self.shut.contains(with) || self.up[self.me].contains_key(with);
             open && self.apart.contains(with) == self.apart.contains(&self.me)
         };
         let Some(with) = self.ids.iter().position(|id| *id == to).filter(hears) else {
@@ -299,6 +307,7 @@ impl Town {
             wanted,
             looked,
             shut,
+            sites: &self.sites,
             troubles,
         };
         act(&mut self.planes[at], &mut fx);

@@ -271,15 +271,14 @@ impl Routes {
     }
 
     /// The relays with which the ways to a peer begin. If there is only one way, also others beside the peer, those that are not on
-    /// it and the nearest first: with a link to one of them there are two.
+    /// it and the nearest first: with a link to one of them there are two, or one that is shorter.
     pub fn relays_to(&self, id: &EntityId) -> (Vec<EntityId>, Vec<EntityId>) {
         let ways = self.ways(id);
         let first: Vec<_> = ways.iter().filter(|way| way.len() > 1).map(|way| way[0]).collect();
         let mut spare = if ways.len() < 2 { self.beside(id) } else { Vec::new() };
-        // The cheapest way may pass all of them, where a link is slow. One alone would be on both ways.
-        let several = spare.len() > 1;
+        // The cheapest way may pass all of them, where a link is slow. One alone is on every way, but those before it need not be.
         let is_passed = |relay: &EntityId| ways.iter().any(|way| way.contains(relay));
-        spare.retain(|relay| !first.contains(relay) && (several || !is_passed(relay)));
+        spare.retain(|relay| !first.contains(relay));
         spare.sort_by_key(is_passed);
         (first, spare)
     }

@@ -334,6 +334,22 @@ fn a_relay_on_the_only_way_makes_a_second_one() {
     assert_eq!(routes.relays_to(&id(3)), (vec![id(2), id(1)], vec![]));
 }
 
+/// Nothing helps when that one dies; but the relay before it may die, too.
+#[test]
+fn the_only_relay_of_a_peer_makes_a_way_of_its_own() {
+    let mut routes = Routes::new(id(0));
+    for (who, named) in [(1, &[2][..]), (2, &[1, 3]), (3, &[2])] {
+        let named: Vec<_> = named.iter().map(|n| (short(*n), 10)).collect();
+        routes.links(id(who), 0, &named);
+    }
+    routes.own(id(1), Some(10));
+    routes.plant(&routes.tree());
+    assert_eq!(routes.relays_to(&id(3)), (vec![id(1)], vec![id(2)]));
+    routes.own(id(2), Some(10));
+    routes.plant(&routes.tree());
+    assert_eq!(routes.relays_to(&id(3)), (vec![id(2)], vec![]));
+}
+
 /// All ways begin with the same relay. Of two behind it one may pass on nothing.
 #[test]
 fn around_a_relay_that_can_be_avoided_there_is_a_detour() {

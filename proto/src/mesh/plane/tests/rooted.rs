@@ -39,7 +39,7 @@ impl Effects for Desk {
     fn watch_for(&mut self, _: u8, _: Peer, _: Duration) {}
 
     fn direct(&self, _: Peer) -> Option<Direct> {
-        Some(Direct { rtt: DELAY, came: false })
+        Some(Direct { rtt: DELAY, came: false, from: None })
     }
 
     fn authority(&mut self) -> Option<&mut Authority> {
