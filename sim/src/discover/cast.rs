@@ -3,20 +3,31 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use net_proto::identity::{Identity, Mesh as MeshSecret, MeshId};
-use net_sdk::{MeshBuilder, rt};
+use net_proto::identity::{Identity, Invite, Mesh as MeshSecret, MeshId, Ticket};
+use net_proto::session::aead::CipherSuite;
+use net_proto::time::Duration;
+use net_sdk::{Mesh, MeshBuilder, rt};
 
 use super::hostile::Hostile;
+use super::misdates::Misdates;
 use crate::checkers::PassedOn;
+use crate::clock::EPOCH;
 use crate::fleet::{Seat, identity};
 use crate::keyed::{Domain, Rng, bytes32, mesh};
 use crate::nat::NatConfig;
-use crate::world::World;
+use crate::null::Null;
+use crate::world::{World, default_addr};
 
 /// Nanoseconds by which a clock is wrong.
 const WRONG: i64 = 9 * 3_600_000_000_000;
 /// Parts per million that every link loses until it is healed.
 const LOSS: [u32; 4] = [0, 0, 50_000, 300_000];
+/// Hours by which the time is off that liars tell.
+const LIES: [i64; 4] = [9, -9, 20_000, -20_000];
+/// So many come only to tell a member the time: more than it has other neighbours.
+const CROWD: u32 = 7;
+/// Where members keep what they remember.
+pub(super) const DIR: &str = "node";
 
 /// Who is there beside those who wish each other well.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,8 +73,17 @@ pub(super) struct Cast {
     ends: Ends,
     /// The mesh has a root, and joining takes a grant.
     rooted: bool,
-    /// The second member relays nothing.
-    closed: bool,
+    /// These relay nothing.
+    closed: Vec<u32>,
+    /// These are behind routers that let nobody in, beside the last two: all behind the same, or each behind its own.
+    inside: Vec<u32>,
+    one_router: bool,
+    /// Members have directories.
+    pub(super) remember: bool,
+    /// Hostile members tell a time that is so many hours off,
+    lie: Option<i64>,
+    /// and so does a crowd around this member.
+    outvoted: Option<u32>,
     loss: u32,
     /// Whose clock is hours off, and by how much.
     wrong: Option<(u32, i64)>,
@@ -95,7 +115,12 @@ impl Cast {
             others,
             ends,
             rooted,
-            closed: one(2) == 0 && ends != Ends::Far,
+            closed: Vec::from_iter((one(2) == 0 && ends != Ends::Far).then_some(1)),
+            inside: Vec::new(),
+            one_router: false,
+            remember: false,
+            lie: None,
+            outvoted: None,
             loss: LOSS[one(4)],
             wrong: (one(2) == 0)
                 .then(|| (one(nodes as usize) as u32, if one(2) == 0 { WRONG } else { -WRONG })),
@@ -106,7 +131,35 @@ impl Cast {
         if ends == Ends::Directly {
             cast.last = honest[one(honest.len())];
         }
+        cast.remember = one(2) == 0;
+        // Nothing is promised to who has only hostile neighbours, so that has to stay rare. The first two are there for all to join by.
+        let is_free = |node: &u32| {
+            *node > 1 && others != Others::Hostile && (ends == Ends::Directly || *node < nodes - 2)
+        };
+        let free: Vec<_> = honest.iter().copied().filter(is_free).collect();
+        let [inside, closed] = [(); 2].map(|()| -> Vec<u32> {
+            let of_three = [0, 2, 3][one(3)];
+            free.iter().copied().filter(|_| one(3) < of_three).collect()
+        });
+        if cast.last == 0 && !(inside.is_empty() && closed.is_empty()) {
+            // It may be the only relay that all can dial.
+            cast.last = nodes - 1;
+        }
+        cast.closed.extend(closed);
+        (cast.inside, cast.one_router) = (inside, one(2) == 0);
+        cast.lie = (one(2) == 0).then(|| LIES[one(LIES.len())]);
+        let public: Vec<_> = honest.into_iter().filter(|node| !cast.is_inside(*node)).collect();
+        cast.outvoted = (cast.lie.is_some() && one(2) == 0).then(|| public[one(public.len())]);
         cast
+    }
+
+    fn is_inside(&self, node: u32) -> bool {
+        self.inside.contains(&node) || self.ends == Ends::Hidden && self.ends().contains(&node)
+    }
+
+    /// The machines of those who only tell the time.
+    pub(super) fn crowd(&self) -> Range<u32> {
+        self.nodes..self.nodes + self.outvoted.map_or(0, |_| CROWD)
     }
 
     /// Members of whom nothing is demanded.
@@ -141,7 +194,8 @@ impl Cast {
 
     /// Whether the last two have a direct path in the end.
     pub(super) fn meets(&self) -> bool {
-        matches!(self.ends, Ends::Directly | Ends::Later)
+        let is_apart = !self.one_router && self.ends().iter().all(|end| self.is_inside(*end));
+        matches!(self.ends, Ends::Directly | Ends::Later) && !is_apart
     }
 
     pub(super) fn root(&self) -> Identity {
@@ -153,26 +207,40 @@ impl Cast {
         if self.rooted { MeshSecret { id: MeshId(self.root().id().0), ..secret } } else { secret }
     }
 
-    /// How a member starts. To be called on its machine.
-    pub(super) fn builder(&self, seat: &Seat) -> MeshBuilder {
+    /// How a member starts; without an invite it has only what it remembers. To be called on its machine.
+    pub(super) fn builder(&self, seat: &Seat, invited: bool) -> MeshBuilder {
         let node = seat.node();
         let copied = self.others == Others::Copies && node == 2;
         let me = identity(self.seed, if copied { 3 } else { node });
         // Who is far from the first one was invited by the second.
         let by = u32::from(self.ends == Ends::Far && node == self.nodes - 1);
-        let mut invite = seat.invite(by);
-        invite.mesh = self.mesh();
-        let mut builder = seat.mesh_builder().join(&invite).relay(!(self.closed && node == 1));
+        let invite = Invite { mesh: self.mesh(), ..seat.invite(by) };
+        let builder = seat.mesh_builder().relay(!self.closed.contains(&node));
+        let builder = if invited { builder.join(&invite) } else { builder.mesh(self.mesh()) };
+        let builder = self.admitted(if self.remember { builder.dir(DIR) } else { builder }, me);
+        if self.others == Others::Hostile && self.strangers().contains(&node) {
+            let hostile = Hostile::new(self.seed, self.mesh().id, &self.identities(), node);
+            return self.lying(builder, Arc::new(hostile));
+        }
+        builder
+    }
+
+    /// With this identity, and a grant for it if that takes one.
+    fn admitted(&self, mut builder: MeshBuilder, me: Identity) -> MeshBuilder {
         if self.rooted {
             let grant = self.root().grant(me.id()).join().issue(rt::unix());
             builder = builder.grant(&grant.expect("a grant of a usual length"));
         }
-        builder = builder.identity(me);
-        if self.others == Others::Hostile && self.strangers().contains(&node) {
-            let hostile = Arc::new(Hostile::new(self.seed, self.mesh().id, &self.identities(), node));
-            builder = builder.config(move |config| config.ciphers = hostile);
+        builder.identity(me)
+    }
+
+    /// With these ciphers, which lie about the time, too, if that was drawn.
+    fn lying(&self, builder: MeshBuilder, mut suite: Arc<dyn CipherSuite>) -> MeshBuilder {
+        if let Some(hours) = self.lie {
+            let clock = (EPOCH.as_millis() as u64).saturating_add_signed(hours * 3_600_000);
+            suite = Arc::new(Misdates { suite, clock });
         }
-        builder
+        builder.config(move |config| config.ciphers = suite)
     }
 
     fn identities(&self) -> Vec<Identity> {
@@ -183,7 +251,7 @@ impl Cast {
     pub(super) fn checker(&self) -> PassedOn {
         let all = self.identities().into_iter().chain(self.rooted.then(|| self.root()));
         let checker = PassedOn::new(self.mesh().id, all.map(|who| who.id()).collect());
-        checker.hostile(self.strangers()).closed(self.closed.then_some(1))
+        checker.hostile(self.strangers()).closed(self.closed.iter().copied())
     }
 
     /// Puts between the members what is between them.
@@ -207,8 +275,33 @@ impl Cast {
                 }
             }
         }
+        let mut router = None;
+        for node in &self.inside {
+            let nat = router.filter(|_| self.one_router).unwrap_or_else(|| world.nat(NatConfig::default()));
+            world.behind(*node, nat);
+            router = Some(nat);
+        }
         if let Some((node, by)) = self.wrong {
             world.set_wall(node, by);
+        }
+        if let Some(member) = self.outvoted {
+            for place in self.crowd() {
+                world.spawn_task(|runtime| rt::enter(runtime, self.clone().outvote(place, member)));
+            }
+        }
+    }
+
+    /// A node that says nothing of itself stays a neighbour of a member.
+    async fn outvote(self, place: u32, member: u32) {
+        let entity = identity(self.seed, member).id();
+        let ticket = Ticket { entity, addrs: vec![default_addr(member)], names: Vec::new() };
+        let invite = Invite { ticket: ticket.clone(), mesh: self.mesh() };
+        let builder = Mesh::builder().bind(default_addr(place)).join(&invite).accept(false);
+        let builder = self.lying(self.admitted(builder, identity(self.seed, place)), Arc::new(Null));
+        let mesh = builder.start().await.expect("the node starts");
+        loop {
+            _ = mesh.connect(ticket.clone()).await;
+            rt::sleep(Duration::from_secs(5)).await;
         }
     }
 

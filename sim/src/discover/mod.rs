@@ -4,10 +4,13 @@
 
 mod cast;
 mod hostile;
+mod misdates;
 pub mod talk;
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
+use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -20,11 +23,11 @@ use crate::View;
 use crate::check::Sim;
 use crate::checkers::{BoundedMemory, Honest};
 use crate::fleet::{Fleet, Seat, identity};
-use crate::plan::Plan;
+use crate::plan::{Fault, Plan, What};
 use crate::run::Failure;
 use crate::topology::Topology;
 use crate::world::World;
-use cast::{Cast, Goes};
+use cast::{Cast, DIR, Goes};
 
 /// In this time it shows who is gone without a word.
 const SETTLED: Duration = Duration::from_secs(40);
@@ -39,6 +42,8 @@ const CONTRADICTED: Duration = Duration::from_secs(620);
 const CALM: Duration = Duration::from_secs(70);
 /// In a calm everybody reaches all others one by one in this time.
 const MET: Duration = Duration::from_secs(15);
+/// The power is off for so long.
+const OUTAGE: Duration = Duration::from_secs(3);
 /// A member says something else of itself so often,
 const SPEAKS: Duration = Duration::from_secs(4);
 /// and so many times in a life.
@@ -179,13 +184,17 @@ fn play(plan: &Plan, cast: &Cast) -> Result<World, Failure> {
     fleet.world().check(Honest);
     fleet.world().check(BoundedMemory::new(256 << 20));
     fleet.world().check(cast.checker());
-    fleet.strangers(cast.strangers());
-    let (seed, all) = (plan.seed, cast.clone());
+    fleet.strangers(cast.strangers().chain(cast.crowd()));
+    let invites = Rc::new(Cell::new(true));
+    let (seed, all, invited) = (plan.seed, cast.clone(), invites.clone());
     fleet.spawn_all(move |seat| {
         let (member, seat, cast) = (Member::default(), seat.clone(), all.clone());
         let asks = cast.asks(seat.node()).map(|other| identity(seed, other).id());
         let honest = cast.honest().map(|node| identity(seed, node).id()).collect();
-        (member.clone(), async move { member.speak(cast.builder(&seat), seat.life(), asks, honest).await })
+        let invited = invited.get();
+        (member.clone(), async move {
+            member.speak(cast.builder(&seat, invited), seat.life(), asks, honest).await
+        })
     });
     cast.lay(fleet.world());
     fleet.run_for(plan.time)?;
@@ -195,6 +204,21 @@ fn play(plan: &Plan, cast: &Cast) -> Result<World, Failure> {
     let honest: Vec<_> = cast.honest().collect();
     let strange = |node: u32| !honest.contains(&node);
     fleet.eventually(CONVERGE, "everybody shown by everybody", |view| agree_but(view, strange, |_| false))?;
+    let is_misled = |fleet: &Fleet<Member>, node: u32| {
+        fleet.view(|view| view.get(node).is_some_and(|member| member.0.misled.load(Ordering::Relaxed)))
+    };
+    let mut misled = honest.iter().copied().find(|node| is_misled(&fleet, *node));
+    if cast.remember {
+        if cast.has_copy() {
+            copy_disk(&mut fleet, plan)?;
+        }
+        invites.set(false);
+        restart(&mut fleet, plan, &honest, |_| {})?;
+        fleet.run_for(SETTLED)?;
+        fleet.eventually(CONVERGE, "everybody found again without an invite", |view| {
+            agree_but(view, strange, |_| false)
+        })?;
+    }
     fleet.eventually(CONVERGE, "everybody known as it is", |view| know(view, &honest))?;
     meet(&mut fleet, &honest)?;
     let answers = |fleet: &Fleet<Member>| {
@@ -212,10 +236,8 @@ fn play(plan: &Plan, cast: &Cast) -> Result<World, Failure> {
             fleet.world().fail(None, "the last two go on over others though they have a direct path");
         }
     }
-    let misled = |node: &u32| {
-        fleet.view(|view| view.get(*node).is_some_and(|member| member.0.misled.load(Ordering::Relaxed)))
-    };
-    if let Some(node) = honest.iter().copied().find(misled) {
+    misled = misled.or(honest.iter().copied().find(|node| is_misled(&fleet, *node)));
+    if let Some(node) = misled {
         fleet.world().fail(Some(node), "somebody was shown here with what it said before");
     }
     go(&mut fleet, cast)?;
@@ -224,12 +246,47 @@ fn play(plan: &Plan, cast: &Cast) -> Result<World, Failure> {
     let parted =
         |member: &Member| member.mesh().is_some_and(|mesh| mesh.peers().iter().all(|peer| peer.id() != id));
     let mourned = if cast.has_copy() { CONTRADICTED } else { MOURNED };
-    fleet.eventually(mourned, "who is gone forgotten", |view| {
+    let is_forgotten = |view: &View<'_, Member>| {
         let left = honest.iter().filter(|node| !gone(**node)).filter_map(|node| view.get(*node));
         agree_but(view, strange, gone) && (cast.goes == Goes::Dies || left.into_iter().all(parted))
-    })?;
+    };
+    fleet.eventually(mourned, "who is gone forgotten", is_forgotten)?;
+    if cast.remember && cast.goes == Goes::Revoked {
+        // It goes on trying, and they have only their disks to know better.
+        fleet.run_for(OUTAGE)?;
+        let left: Vec<_> = (0..plan.nodes).filter(|node| !gone(*node)).collect();
+        restart(&mut fleet, plan, &left, |_| {})?;
+        fleet.run_for(SETTLED)?;
+        fleet.eventually(mourned + CONVERGE, "who was revoked still out", is_forgotten)?;
+    }
     fleet.world().at_end()?;
     Ok(fleet.into_world())
+}
+
+/// These machines lose their power at once, and start again.
+fn restart(
+    fleet: &mut Fleet<Member>,
+    plan: &Plan,
+    nodes: &[u32],
+    meanwhile: impl FnOnce(&World),
+) -> Result<(), Failure> {
+    let faults = nodes.iter().map(|node| Fault::new(Duration::ZERO, OUTAGE, What::Crash(*node))).collect();
+    fleet.world().schedule(&Plan { faults, ..plan.clone() });
+    fleet.run_for(OUTAGE / 2)?;
+    meanwhile(fleet.world());
+    fleet.run_for(OUTAGE)?;
+    fleet.heal();
+    Ok(())
+}
+
+/// Of the two with one identity the first starts from the disk of the second, which runs on.
+fn copy_disk(fleet: &mut Fleet<Member>, plan: &Plan) -> Result<(), Failure> {
+    restart(fleet, plan, &[2], |world| {
+        let [copy, disk] = [2, 3].map(|node| world.disk(node, DIR));
+        for name in ["boot", "grant", "net-members", "net-revoked"] {
+            disk.content(name).into_iter().for_each(|bytes| copy.put(name, &bytes));
+        }
+    })
 }
 
 /// Everybody connects to all others by their ids alone.
