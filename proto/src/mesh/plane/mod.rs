@@ -736,6 +736,10 @@ impl Plane for MeshPlane {
                     neighbour.silent = matches!(input, In::Silent(_));
                     self.linked(peer);
                 }
+                if matches!(input, In::Back(_)) {
+                    // It may be heard over others now, which is no link.
+                    self.renewed(peer);
+                }
             }
             In::Opened(peer, lane, head) if head == PROOFS => self.proofs.opened(peer, lane),
             In::Opened(_, lane, _) if self.bound.is_none() => self.closing.push((lane, APART)),
