@@ -66,7 +66,10 @@ pub fn seeds(name: &str) -> Vec<Vec<u8>> {
         "fold-snapshot" => net_proto::fold::samples().iter().map(Wire::to_vec).collect(),
         "replica-members" => replica::members_samples().iter().map(Wire::to_vec).collect(),
         "replica-kept" => replica::kept_samples().iter().map(Wire::to_vec).collect(),
-        "replica-message" => replica::message_samples().iter().map(|(_, it)| it.to_vec()).collect(),
+        "replica-message" => {
+            let all = replica::message_samples().into_iter().chain(replica::steering_samples());
+            all.map(|(_, it)| it.to_vec()).collect()
+        }
         "replica-frame" => replica::frame_samples().iter().map(|(_, frame)| frame.to_vec()).collect(),
         "log-file" => net_proto::log::file_samples().into(),
         "log-name" => LOG_NAMES.map(|name| name.as_bytes().to_vec()).into(),

@@ -11,7 +11,7 @@ pub use bus::{Bus, BusBench, BusEmit, BusKeep, BusRow, BusStatus, BusTail, Where
 pub use call::{At, Call, Serve, Services};
 pub use channels::{Channels, Pub, Sub};
 pub use db::{Db, DbMemories, DbTasks};
-pub use log::{BenchLog, Log, LogAppend, LogExport, LogTail, LogWork};
+pub use log::{BenchLog, Log, LogAppend, LogExport, LogNamed, LogTail, LogWork};
 pub use nodes::{Grant, Graph, Guard, Hops, Name, Node, Nodes, Revoke, Tag, Why, begins};
 
 use std::net::SocketAddr;
@@ -136,7 +136,7 @@ A pipe does not tell whether its writer failed: what came counts as whole, and r
     /// Write and read events: on Redis Streams, NATS JetStream or nodes of the mesh
     #[command(subcommand)]
     Bus(Bus),
-    /// Read, append and check the records that a program keeps in a folder
+    /// Read, append and check the records that a program keeps in a folder; look after replicated logs
     #[command(subcommand)]
     Log(Log),
     /// Read and change the tasks and memories that a program keeps in a folder

@@ -9,7 +9,7 @@ use std::time::Duration;
 use net_proto::congestion::Algorithm;
 use net_proto::identity::Incarnation;
 use net_proto::node;
-use net_sdk::{Grant, Identity, Invite, MeshBuilder, MeshId, MeshKey, MeshSecret, Place};
+use net_sdk::{EntityId, Grant, Identity, Invite, MeshBuilder, MeshId, MeshKey, MeshSecret, Place};
 use serde::{Deserialize, Deserializer, de};
 
 use crate::args::{self, Name, Tag, Watch};
@@ -30,6 +30,8 @@ pub struct Config {
     pub patience: Option<u64>,
     /// What `net node` is.
     pub node: Node,
+    /// Replicated logs that `net node` keeps.
+    pub log: Vec<KeptLog>,
     /// How nodes behave.
     pub transport: Transport,
     /// What nodes write about themselves: from the command line or the environment only.
@@ -75,6 +77,18 @@ impl Node {
         }
         args
     }
+}
+
+/// A section `[[log]]`: a replicated log, and options of its builder under their names.
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct KeptLog {
+    pub name: String,
+    pub replicas: Option<usize>,
+    #[serde(default, deserialize_with = "each")]
+    pub voters: Vec<EntityId>,
+    #[serde(default)]
+    pub learner: bool,
 }
 
 /// The section `[transport]`: fields of the node's configuration, under their names.
@@ -266,6 +280,11 @@ mod tests {
             subnet = ["@eu"]
             join = "INVITE"
             grant = "GRANT"
+            [[log]]
+            name = "orders"
+            replicas = 3
+            voters = []
+            learner = false
             [transport]
             max_datagram = 1400
             ecn = false

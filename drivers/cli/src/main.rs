@@ -100,7 +100,7 @@ async fn run(
         Some(Command::Send(args)) => transfer::send(args, &config()?, output).await,
         Some(Command::Bus(args)) => bus::run(args, &config()?, output).await,
         Some(Command::Db(args)) => db::run(args, output).await,
-        Some(Command::Log(args)) => log::run(args, output).await,
+        Some(Command::Log(args)) => log::run(args, config, output).await,
         Some(Command::Call(args)) => call::run(args, &config()?, output).await,
         Some(Command::Services(args)) => call::services(args, &config()?, output).await,
         Some(Command::Serve(args)) => call::serve(args, &config()?, output).await,

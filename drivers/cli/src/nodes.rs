@@ -13,7 +13,7 @@ use crate::config::Config;
 use crate::end::End;
 use crate::failure::{Code, Failure, Result};
 use crate::output::{Output, millis, printable, several};
-use crate::{args, invite, member, ping, rights, state, stats, visit};
+use crate::{args, invite, log, member, ping, rights, state, stats, visit};
 
 /// `net node`.
 pub async fn run(args: args::Node, config: &Config, output: Output) -> Result<()> {
@@ -54,6 +54,7 @@ pub async fn run(args: args::Node, config: &Config, output: Output) -> Result<()
     let by = args.listen.join.and_then(|join| join.trim().parse().ok());
     tokio::select! {
         ended = ping::answer(&mesh) => ended?,
+        ended = log::keep(&mesh, &config.log, output) => ended?,
         () = others::tell(&mesh, by.as_ref(), output) => {}
         () = end.asked() => {}
     }

@@ -12,12 +12,13 @@ use crate::output::{Output, printable};
 use crate::{args, member, state, visit};
 
 /// Rights on a name, in the words of the program.
-const RIGHTS: [(Right, &str); 5] = [
+const RIGHTS: [(Right, &str); 6] = [
     (Right::Call, "call"),
     (Right::Read, "read"),
     (Right::Write, "write"),
     (Right::Host, "host"),
     (Right::See, "see"),
+    (Right::Force, "force"),
 ];
 /// Most nodes that are asked.
 pub const ASKED: usize = 16;
@@ -27,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// `net guard`.
 pub async fn guard(args: args::Guard, config: &Config, output: Output) -> Result<()> {
     let root = member::root(&args.root)?;
-    let wanted = [args.call, args.read, args.write, args.host, args.see];
+    let wanted = [args.call, args.read, args.write, args.host, args.see, args.force];
     let rights = RIGHTS.iter().zip(wanted).filter(|(_, wanted)| *wanted).map(|((right, _), _)| *right);
     let guard = args.by.iter().fold(Guard::new(rights), |guard, by| guard.by(*by));
     let guard = if args.open { guard.open() } else { guard };

@@ -477,6 +477,7 @@ impl MeshBuilder {
         let addresses = spot.addresses();
         let port = Port::<MeshPlane>::new(&builtin);
         let discovers = !self.alone;
+        let zone = self.member.names.iter().find(|name| name.starts_with('@')).cloned().unwrap_or_default();
         if hears {
             let (bound, closed) = (bound.clone(), self.hidden);
             let hidden = closed || self.alone;
@@ -491,6 +492,8 @@ impl MeshBuilder {
             keeps: Offers::new(port.clone(), What::Events, &sight),
             replicas: Offers::new(port.clone(), What::Replicas, &sight),
             logs: Mutex::default(),
+            operated: OnceLock::new(),
+            zone,
             channels: Offers::new(port, What::Channels, &sight),
             lines: Lines::default(),
             sight,

@@ -64,6 +64,10 @@ pub(crate) struct Inner {
     pub(crate) replicas: Arc<Offers>,
     /// and the logs.
     pub(crate) logs: Mutex<Vec<Group>>,
+    /// Answers operators about them, once there is one.
+    pub(crate) operated: OnceLock<Served>,
+    /// The first name with `@` that it bears: where it is. Empty if there is none.
+    pub(crate) zone: String,
     /// Channels on which this node publishes.
     pub(crate) channels: Arc<Offers>,
     /// Channels that it reads.
@@ -518,6 +522,7 @@ impl Events {
             Notice::GrantEnds(at) => {
                 MeshEvent::GrantEnds { left: at.since(self.inner.upgrade()?.runtime.now()) }
             }
+            Notice::Leader(log, leader, term) => MeshEvent::Leader { log, leader, term },
             Notice::GrantRenewed => MeshEvent::GrantRenewed,
             Notice::Trouble(Trouble::IdentityInUse) => MeshEvent::IdentityInUse,
             Notice::Trouble(Trouble::IdentityFree) => MeshEvent::IdentityFree,
@@ -585,6 +590,15 @@ pub enum MeshEvent {
     },
     /// The wall clock agrees with theirs again.
     ClockRight,
+    /// A [replicated log](Mesh::log) that is open here has a leader, or another one. Of changes within a moment only the last may be told.
+    Leader {
+        /// The log's name.
+        log: String,
+        /// Who leads.
+        leader: EntityId,
+        /// In which term.
+        term: u64,
+    },
     /// So many events were dropped because this reader is too slow.
     Missed(u64),
 }

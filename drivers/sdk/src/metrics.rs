@@ -3,7 +3,7 @@
 //!
 //! Counters and gauges are the fields of [`NodeStats`], [`PeerStats`] and [`PathStats`] under their own
 //! names, behind `net_node_` and `net_peer_`; times are in seconds. Calls are counted when they end, behind
-//! `net_calls_`. `docs/OBSERVABILITY.md` lists them.
+//! `net_calls_`; replicated logs are behind `net_log_`. `docs/OBSERVABILITY.md` lists them.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,13 +12,14 @@ use std::time::Duration;
 use ::metrics::{Label, counter, gauge, histogram};
 use net_proto::identity::EntityId;
 use net_proto::node::{NodeStats, PathStats, PeerStats};
+use net_proto::replica::Status;
 use net_proto::time::Instant;
 use net_shell::runtime::Runtime;
 
 use crate::{Mesh, Result, rt};
 
 impl Mesh {
-    /// Publishes the node's figures and those of each peer once, labelled with `node` and `peer`.
+    /// Publishes the node's figures and those of each peer and replicated log once, labelled with `node`, `peer` and `log`.
     /// Dropping the future publishes less.
     pub async fn publish_metrics(&self) -> Result<()> {
         let node = self.id().to_string();
@@ -27,6 +28,10 @@ impl Mesh {
             // It may have gone meanwhile.
             let (Ok(stats), Ok(paths)) = (peer.stats().await, peer.paths().await) else { continue };
             publish_peer(&node, &peer.id().to_string(), &stats, paths.first());
+        }
+        let logs = self.inner.logs.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        for log in logs.iter().filter(|log| !log.is_closed()) {
+            publish_log(self.id(), &log.name(), &log.status());
         }
         Ok(())
     }
@@ -152,6 +157,29 @@ fn publish_node(node: &str, s: &NodeStats, ceiling: u64) {
     ];
     for (reason, count) in drops {
         counter!("net_node_drops", "node" => node.to_string(), "reason" => reason).absolute(count);
+    }
+}
+
+fn publish_log(node: EntityId, log: &str, s: &Status) {
+    let labels = [("node", node.to_string()), ("log", log.to_string())];
+    publish! { &labels;
+        gauge "net_log_term" = s.term as f64;
+        gauge "net_log_committed" = s.committed as f64;
+        gauge "net_log_has_leader" = f64::from(s.leader.is_some());
+        gauge "net_log_is_leader" = f64::from(s.leader == Some(node));
+        gauge "net_log_is_full" = f64::from(s.is_full);
+        gauge "net_log_voters" = s.voters().count() as f64;
+        gauge "net_log_voters_heard" = s.members.iter().filter(|it| it.votes && it.is_heard).count() as f64;
+        counter "net_log_leader_changes" = s.leader_changes;
+    }
+    for member in &s.members {
+        let labels =
+            [("node", node.to_string()), ("log", log.to_string()), ("member", member.node.to_string())];
+        // What this node knew when it led must not stay.
+        publish! { &labels;
+            gauge "net_log_lag_records" = member.lag.map_or(f64::NAN, |lag| lag as f64);
+            gauge "net_log_lag_seconds" = member.lag_time.map_or(f64::NAN, |time| time.as_secs_f64());
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use net_proto::authority::{Authority, GrantError, Guard, Right};
 use net_proto::identity::MeshId;
-use net_proto::mesh::index::{Capabilities, Predicate, caps};
+use net_proto::mesh::index::{Capabilities, Predicate, Value, caps};
 use net_proto::mesh::{Command, MeshPlane, UNASKED};
 use net_proto::pred;
 
@@ -81,6 +81,8 @@ pub(crate) struct Offers {
 struct Said {
     /// By name and number: the next one of a name may begin before the last one is over.
     names: BTreeSet<(String, u64)>,
+    /// Those that are said with the value 1.
+    marked: BTreeSet<(String, u64)>,
     /// What each part says.
     parts: Vec<Vec<u8>>,
 }
@@ -93,7 +95,21 @@ impl Offers {
     /// What has this name and number begins, or ends. Whether the mesh is told of all.
     pub(crate) fn change(&self, name: &str, number: u64, begins: bool) -> bool {
         let name = (String::from(name), number);
-        self.say(|names| if begins { names.insert(name) } else { names.remove(&name) })
+        self.say(|said| {
+            said.marked.remove(&name);
+            if begins { said.names.insert(name) } else { said.names.remove(&name) }
+        })
+    }
+
+    /// It begins, or goes on, with a mark: of a replicated log this node has a copy, and events are those of a replicated log.
+    pub(crate) fn mark(&self, name: &str, number: u64) -> bool {
+        let name = (String::from(name), number);
+        self.say(|said| said.marked.insert(name.clone()) | said.names.insert(name))
+    }
+
+    /// Whether a node says this name with a mark; `None`: it does not say it.
+    pub(crate) fn is_marked(&self, said: &Capabilities, name: &str) -> Option<bool> {
+        said.get(&format!("{}:{name}", self.what.said_as().1)).map(|value| *value != Value::Set)
     }
 
     /// Says everything again after a guard changed: it may be for others now.
@@ -101,11 +117,12 @@ impl Offers {
         self.say(|_| true);
     }
 
-    fn say(&self, change: impl FnOnce(&mut BTreeSet<(String, u64)>) -> bool) -> bool {
+    fn say(&self, change: impl FnOnce(&mut Said) -> bool) -> bool {
         let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        change(&mut said.names);
+        change(&mut said);
         let (speaker, kind) = self.what.said_as();
-        let mut parts = parts(kind, &self.sight, said.names.iter().map(|(name, _)| &**name));
+        let names = said.names.iter().map(|name| (&*name.0, said.marked.contains(name)));
+        let mut parts = parts(kind, &self.sight, names);
         let all = parts.len() <= PARTS;
         parts.truncate(PARTS);
         let parts: Vec<_> = parts.into_iter().map(|part| part.check().unwrap_or_default()).collect();
@@ -122,21 +139,24 @@ impl Offers {
     }
 }
 
-/// What is said of these names, in as many parts as it takes.
-fn parts<'a>(kind: &str, sight: &Sight, names: impl Iterator<Item = &'a str>) -> Vec<Capabilities> {
+/// What is said of these names, each with a mark or without, in as many parts as it takes.
+fn parts<'a>(kind: &str, sight: &Sight, names: impl Iterator<Item = (&'a str, bool)>) -> Vec<Capabilities> {
     let (mut parts, mut bytes) = (Vec::new(), 0);
-    for name in names {
+    for (name, is_marked) in names {
         let told = sight.of(name);
-        for to in told.iter().filter(|to| tell(caps(), to, kind, name).check().is_ok()) {
+        for to in told.iter().filter(|to| tell(caps(), to, kind, name, is_marked).check().is_ok()) {
             // Whom it is kept to stands in front of each tag.
-            let len = name.len() + 8 + if to.is_empty() { 0 } else { 2 * to.len() + 8 };
+            let len = name.len()
+                + 8
+                + 2 * usize::from(is_marked)
+                + if to.is_empty() { 0 } else { 2 * to.len() + 8 };
             bytes += len;
             if parts.is_empty() || bytes > MOST {
                 parts.push(caps());
                 bytes = len;
             }
             if let Some(part) = parts.last_mut() {
-                *part = tell(std::mem::take(part), to, kind, name);
+                *part = tell(std::mem::take(part), to, kind, name, is_marked);
             }
         }
     }
@@ -144,9 +164,10 @@ fn parts<'a>(kind: &str, sight: &Sight, names: impl Iterator<Item = &'a str>) ->
 }
 
 /// Adds what is said of one name to those who bear `to`, or to all.
-fn tell(all: Capabilities, to: &str, kind: &str, name: &str) -> Capabilities {
+fn tell(all: Capabilities, to: &str, kind: &str, name: &str, is_marked: bool) -> Capabilities {
     let say = |all: Capabilities| {
-        let all = all.tag(&format!("{kind}:{name}"));
+        let tag = format!("{kind}:{name}");
+        let all = if is_marked { all.number(&tag, 1) } else { all.tag(&tag) };
         // Whoever looks for a pattern looks at all that have a channel.
         if kind == CHANNEL { all.tag(CHANNEL) } else { all }
     };
@@ -188,7 +209,7 @@ mod tests {
         let see = || Guard::new([Right::See]);
         sight.guard("plant/*", see().open_to("@eu").open_to("@us")).expect("a pattern");
         sight.guard("safe", see()).expect("a name");
-        let said = parts(CHANNEL, &sight, ["dock", "plant/7", "safe"].into_iter());
+        let said = parts(CHANNEL, &sight, ["dock", "plant/7", "safe"].into_iter().map(|name| (name, false)));
         let plant = || caps().tag("chan").tag("chan:plant/7");
         let all = caps().tag("chan").tag("chan:dock").only_for("@eu", plant()).only_for("@us", plant());
         assert_eq!(said, [all]);
@@ -203,7 +224,7 @@ mod tests {
             let see = Guard::new([Right::See]);
             let see = if to.is_empty() { see.open() } else { see.open_to(to) };
             sight.guard("*", see).expect("a pattern");
-            let said = parts(CHANNEL, &sight, names.iter().map(String::as_str));
+            let said = parts(CHANNEL, &sight, names.iter().map(|name| (&**name, true)));
             assert!(said.iter().all(|part| part.check().is_ok()), "for `{to}`");
             let channels = |part: &Capabilities| part.len() - 1;
             assert_eq!(said.iter().map(channels).sum::<usize>(), names.len());

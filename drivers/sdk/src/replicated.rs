@@ -1,5 +1,7 @@
 //! A log that several nodes keep: it goes on, and loses nothing, while a majority of its voters is there.
 
+mod operator;
+
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::future::pending;
@@ -10,13 +12,16 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use net_proto::identity::EntityId;
-use net_proto::replica::{MAX_VOTERS, Opening, Status, Voters, Wish};
+use net_proto::replica::{MAX_VOTERS, Opening, Site, Status, Timeouts, Voters, Wish};
 use net_proto::time::Instant;
+use net_shell::hub::Notice;
 use net_shell::log::{Group, LogError, Replicating};
 
 use crate::log::{Log, Refused};
 use crate::mesh::News;
 use crate::{Mesh, offers, places, rt};
+
+pub use operator::RemoteLog;
 
 /// Where a node's directory has its copies.
 const FOLDER: &str = "net-logs";
@@ -45,6 +50,9 @@ impl Mesh {
             name: name.into(),
             voters: Voters::Any(3),
             silence: SILENCE,
+            timeouts: Timeouts::default(),
+            near: None,
+            is_learner: false,
         }
     }
 }
@@ -57,11 +65,15 @@ pub struct ReplicatedLogBuilder {
     name: String,
     voters: Voters,
     silence: Duration,
+    timeouts: Timeouts,
+    near: Option<String>,
+    is_learner: bool,
 }
 
 impl ReplicatedLogBuilder {
     /// If the mesh shows no such log, it is founded as soon as so many nodes have opened it, 1 to 7, and they vote; 3 unless set. Who
-    /// comes later gets all records and may append, but does not vote.
+    /// comes later gets all records and may append. It votes only if the log is safer for that: it takes the place of a voter that shares
+    /// its zone with another one. A node's zone is the first name with `@` that it [bears](crate::MeshBuilder::bear).
     ///
     /// New nodes cannot know of a log whose members are all away or cut off, and would found a second one. [`Self::voters`] rules that out,
     /// as long as one of those that it names has its copy.
@@ -74,6 +86,28 @@ impl ReplicatedLogBuilder {
     /// [`ReplicatedLog::members`] does.
     pub fn voters(mut self, nodes: impl IntoIterator<Item = EntityId>) -> Self {
         self.voters = Voters::These(nodes.into_iter().collect());
+        self
+    }
+
+    /// Votes go to the nodes that have the replicated log of this name open when they open this one, as far as there are some; that counts
+    /// before zones. Say it on all nodes. It changes nothing where the voters are named.
+    pub fn near(mut self, name: &str) -> Self {
+        self.near = Some(name.into());
+        self
+    }
+
+    /// This node has a copy for its own readers, and may append, but gets no vote unless it is named for one: however far away or short-lived
+    /// it is, no other member waits for it. It founds no log.
+    pub fn learner(mut self) -> Self {
+        self.is_learner = true;
+        self
+    }
+
+    /// An election, or a hand-over, gets four times as long as a round trip and a write to the disk were measured to take, and more after each
+    /// attempt in vain. These are the limits of that: 450 ms and 16 s unless set, and never less than 10 ms. A leader waits for a slow disk
+    /// up to `most`, too, or for a second if that is more.
+    pub fn timeouts(mut self, least: Duration, most: Duration) -> Self {
+        self.timeouts = Timeouts::new(least, most);
         self
     }
 
@@ -108,7 +142,7 @@ impl ReplicatedLogBuilder {
     }
 
     async fn open_as(self, opening: Opening) -> Result<ReplicatedLog, LogError> {
-        let Self { mesh, name, silence, .. } = self;
+        let Self { mesh, name, silence, timeouts, near, is_learner, .. } = self;
         let node = &mesh.inner;
         let refuse = |why: String| LogError::Open { folder: format!("the mesh as `{name}`"), why };
         if !(1..=MAX_NAME).contains(&name.len()) || name.contains(|c: char| c == '*' || c.is_control()) {
@@ -133,7 +167,10 @@ impl ReplicatedLogBuilder {
                 group.closed().await;
             }
         }
-        let how = Replicating { me: mesh.id(), name: name.clone(), opening, silence };
+        operator::answer(&mesh).await;
+        let is_near = near.is_some_and(|near| operator::open(&mesh, &near).is_some());
+        let site = Site { is_learner, is_near, zone: node.zone.clone() };
+        let how = Replicating { me: mesh.id(), name: name.clone(), opening, silence, timeouts, site };
         let (inner, group) =
             net_shell::log::Log::open_replicated(mesh.rt(), node.builtin.clone(), &folder, how).await?;
         {
@@ -156,7 +193,8 @@ impl ReplicatedLogBuilder {
             }
             let heard = status.members.iter().filter(|member| member.votes && member.is_heard).count();
             let voters = status.voters().count();
-            tracing::warn!(log = %name, heard, voters, "a replicated log waits for more nodes to open it");
+            let mute = &status.awaited;
+            tracing::warn!(log = %name, heard, voters, ?mute, "a replicated log waits for more nodes to open it");
         }
     }
 }
@@ -197,13 +235,20 @@ async fn pause(mesh: &Mesh, time: Duration) {
 async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
     let node = &*mesh.inner;
     let (query, number) = (offers::replicas(&name), node.hub.number());
-    node.replicas.change(&name, number, true);
     let connect = async {
         let mut changes = mesh.watch_nodes(&query);
         let (mut dials, mut dialled) = (FuturesUnordered::new(), BTreeSet::new());
-        let mut news = Some(News::of(node));
+        let (mut news, mut has_copy, mut led) = (Some(News::of(node)), None, None);
         loop {
             let status = group.status();
+            match (has_copy.replace(status.log.is_some()), status.log) {
+                (None, None) => _ = node.replicas.change(&name, number, true),
+                (None | Some(false), Some(_)) => _ = node.replicas.mark(&name, number),
+                _ => {}
+            }
+            if let Some(leader) = status.leader.filter(|leader| led.replace(*leader) != Some(*leader)) {
+                node.hub.tell(&Notice::Leader(name.clone(), leader, status.term));
+            }
             let shown: BTreeSet<EntityId> = mesh.find_nodes(&query).iter().map(|found| found.id).collect();
             let voters = status.members.iter().filter(|member| member.votes || member.is_to_vote);
             let mut wanted = shown.clone();
@@ -225,7 +270,12 @@ async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
             let is_whole = wanted.iter().all(is_heard);
             group.want(wanted);
             if news.is_none() {
-                group.show(shown);
+                let is_blank = |id: &EntityId| {
+                    status.log.is_none()
+                        && mesh.caps_of(*id).and_then(|it| node.replicas.is_marked(&it, &name)) == Some(false)
+                };
+                let blank = shown.iter().copied().filter(is_blank).collect();
+                group.show(shown, blank);
             }
             let time = async {
                 match &mut news {
@@ -261,7 +311,11 @@ fn is_like(one: &Status, other: &Status) -> bool {
         status.members.iter().map(|it| (it.node, it.votes, it.is_to_vote, it.is_heard)).collect()
     };
     let rest = |status: &Status| (status.leader, status.term, status.is_current, status.is_full);
-    rest(one) == rest(other) && one.strangers == other.strangers && members(one) == members(other)
+    let policy = |status: &Status| (status.log, status.preferred, status.is_placed);
+    policy(one) == policy(other)
+        && rest(one) == rest(other)
+        && one.strangers == other.strangers
+        && members(one) == members(other)
 }
 
 /// A log that several nodes keep. It is a [`Log`], and whatever works on one works on this: receipts, tails, typed records, folds. All
@@ -310,15 +364,18 @@ impl ReplicatedLog {
     }
 
     /// From now on these 1 to 7 nodes are to vote, and no others. Each gets the records up to now before it does, so it has to have the log
-    /// open. Those who voted before go on as members without a vote. The log can be used meanwhile.
+    /// open. Those who voted before go on as members without a vote. The log can be used meanwhile. From then on it
+    /// does not choose its voters itself.
     ///
     /// `Ok`: exactly these vote, and that is committed. It waits for as long as one of them is missing; a later call takes this one's
     /// place. If the future is dropped, the change may go on.
     pub async fn members(&self, voters: impl IntoIterator<Item = EntityId>) -> Result<(), LogError> {
         let voters: Vec<EntityId> = voters.into_iter().collect();
         check_voters(&voters)?;
-        let is_aim =
-            |status: &Status| status.members.iter().filter(|it| it.is_to_vote).map(|it| &it.node).eq(&voters);
+        let is_aim = |status: &Status| {
+            !status.is_placed
+                && status.members.iter().filter(|it| it.is_to_vote).map(|it| &it.node).eq(&voters)
+        };
         self.until_granted(Wish::Voters(voters.clone()), is_aim).await?;
         let is_done = |status: &Status| status.members.iter().all(|it| it.votes == it.is_to_vote);
         self.group.until(|status| is_done(status) || !is_aim(status)).await?;
@@ -330,7 +387,8 @@ impl ReplicatedLog {
         Err(LogError::Members("they were changed again meanwhile: look at the status, and call again".into()))
     }
 
-    /// Hands the lead to this voter, as before the leader's machine is taken away. Records wait for a moment, and none fails.
+    /// Hands the lead to this voter, as before the leader's machine is taken away. Records wait for a moment, and none fails. It keeps the
+    /// lead until it fails, or this or [`Self::prefer`] is called again.
     ///
     /// `Ok`: it leads. It waits while that node cannot be reached. If the future is dropped, the lead may still move.
     pub async fn elect(&self, node: EntityId) -> Result<(), LogError> {
@@ -341,6 +399,31 @@ impl ReplicatedLog {
             Ok(())
         } else {
             Err(LogError::Members(format!("{node} does not vote, so it cannot lead")))
+        }
+    }
+
+    /// From now on this voter leads whenever it can; with `None` the one that is nearest to a majority does, as at first. All members go by it,
+    /// also after restarts, until that node loses its vote.
+    ///
+    /// `Ok`: that is committed, and the lead moves within seconds. It waits while there is no majority. If the future is dropped, it may
+    /// still come about.
+    pub async fn prefer(&self, node: impl Into<Option<EntityId>>) -> Result<(), LogError> {
+        let node = node.into();
+        let unable = |status: &Status| {
+            node.filter(|node| !status.members.iter().any(|it| it.node == *node && it.is_to_vote))
+        };
+        loop {
+            self.until_granted(Wish::Prefer(node), |now| now.preferred == node || unable(now).is_some())
+                .await?;
+            self.latest().await?;
+            let status = self.status();
+            if let Some(node) = unable(&status) {
+                return Err(LogError::Members(format!("{node} does not vote, so it cannot lead")));
+            }
+            // Else a new leader has taken it back.
+            if status.preferred == node {
+                return Ok(());
+            }
         }
     }
 

@@ -120,6 +120,16 @@ async fn figures_of_node_and_peer_reach_the_recorder() -> Result<()> {
     let of = format!("node={} service=other outcome=not_found", a.id());
     assert_eq!(value("net_calls_made", &of), 300.0 - 255.0);
 
+    // A replicated log.
+    let c = net_sdk::Mesh::builder().bind("127.0.0.1:0").dir(common::fresh("metrics-log")).start().await?;
+    let log = soon("open", c.log("orders").replicas(1).open()).await?;
+    let position = soon("a receipt", log.append("one")?).await?;
+    c.publish_metrics().await?;
+    let of = format!("node={} log=orders", c.id());
+    assert_eq!((value("net_log_is_leader", &of), value("net_log_committed", &of)), (1.0, position as f64));
+    assert_eq!(value("net_log_lag_seconds", &format!("{of} member={}", c.id())), 0.0);
+    soon("shutdown", c.shutdown()).await;
+
     // By itself, until the mesh ends.
     b.publish_metrics_every(std::time::Duration::from_millis(1));
     let theirs = format!("node={}", b.id());

@@ -211,6 +211,8 @@ pub enum Notice {
     GrantRenewed,
     /// Something is wrong with this node, or right again.
     Trouble(Trouble),
+    /// The replicated log of this name has this leader in this term.
+    Leader(String, EntityId, u64),
 }
 
 impl Notice {
@@ -518,7 +520,7 @@ impl Hub {
     }
 
     /// Tells applications, unless none wants the peer.
-    pub(crate) fn tell(&self, notice: &Notice) {
+    pub fn tell(&self, notice: &Notice) {
         if let Notice::Connected(peer)
         | Notice::Disconnected(peer, ..)
         | Notice::PathChanged(peer, _)

@@ -58,6 +58,10 @@ impl Effects for Scoped<'_> {
         self.fx.direct(peer)
     }
 
+    fn least_rtt(&self, peer: Peer) -> Option<Duration> {
+        self.fx.least_rtt(peer)
+    }
+
     fn admits(&self, who: &EntityId) -> bool {
         self.fx.admits(who)
     }

@@ -311,6 +311,10 @@ pub trait Effects {
     fn direct(&self, _peer: Peer) -> Option<Direct> {
         None
     }
+    /// The shortest round trip that was measured on the path to a peer, also through others; `None` before the first.
+    fn least_rtt(&self, _peer: Peer) -> Option<Duration> {
+        None
+    }
     /// Who may do what in this mesh, for the plane that keeps it up to date; others ask [`Self::may`]. What revokes something is
     /// [told to it](Authority::hear) by the plane that hears of it; who lost its membership is disconnected then.
     fn authority(&mut self) -> Option<&mut Authority> {

@@ -252,6 +252,10 @@ impl Effects for Fx<'_> {
         Some(Direct { rtt: session.rtt(), came, from: session.path().udp_addr() })
     }
 
+    fn least_rtt(&self, peer: Peer) -> Option<Duration> {
+        self.node.session(peer)?.least_rtt()
+    }
+
     fn admits(&self, who: &EntityId) -> bool {
         self.node.config.accept.as_ref().is_none_or(|accept| accept(who))
     }

@@ -3,6 +3,8 @@
 
 pub mod script;
 
+pub mod machines;
+
 use std::time::Duration;
 
 use net_proto::node::Command;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::RuntimeName;
+use super::call::At;
 
 #[derive(Debug, Subcommand)]
 pub enum Log {
@@ -18,6 +19,65 @@ pub enum Log {
     Verify(LogVerify),
     /// Print all records, or some of them
     Export(LogExport),
+    /// Show who leads a replicated log, and how far behind each member is
+    Status(LogNamed),
+    /// Hand the lead of a replicated log to another voter
+    Elect(LogElect),
+    /// Say which voter leads a replicated log whenever it can; without a node, the one that is nearest to a majority does
+    Prefer(LogPrefer),
+    /// Say which nodes vote in a replicated log; each of them has to have it open
+    Members(LogMembers),
+    /// When a majority is lost for good: go on from the copy of one node. Records that only others had are LOST
+    Recover(LogRecover),
+}
+
+/// A replicated log of a mesh.
+#[derive(Debug, Args)]
+pub struct LogNamed {
+    /// The name of the log
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    #[command(flatten)]
+    pub at: At,
+    /// How long a change may take, in seconds
+    #[arg(long, value_name = "S", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    pub within: u64,
+}
+
+#[derive(Debug, Args)]
+pub struct LogElect {
+    #[command(flatten)]
+    pub log: LogNamed,
+    /// The name of the node, or the beginning of its id
+    #[arg(value_name = "NODE")]
+    pub node: String,
+}
+
+#[derive(Debug, Args)]
+pub struct LogPrefer {
+    #[command(flatten)]
+    pub log: LogNamed,
+    /// The name of the node, or the beginning of its id
+    #[arg(value_name = "NODE")]
+    pub node: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct LogMembers {
+    #[command(flatten)]
+    pub log: LogNamed,
+    /// The names of 1 to 7 nodes, or the beginnings of their ids
+    #[arg(value_name = "NODE", required = true, num_args = 1..=7)]
+    pub voters: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct LogRecover {
+    #[command(flatten)]
+    pub log: LogNamed,
+    /// The node whose copy is kept: the one with most records, as `net log status` shows them
+    #[arg(long, value_name = "NODE")]
+    pub from: String,
 }
 
 #[derive(Debug, Args)]

@@ -186,6 +186,9 @@ pub struct Rights {
     /// Let it find what others offer under this name where that is guarded, may be repeated
     #[arg(long, value_name = "NAME")]
     pub see: Vec<String>,
+    /// Let it recover the replicated log of this name where that is guarded, may be repeated
+    #[arg(long, value_name = "NAME")]
+    pub force: Vec<String>,
 }
 
 impl Rights {
@@ -197,6 +200,7 @@ impl Rights {
             (Right::Call, &self.call),
             (Right::Host, &self.host),
             (Right::See, &self.see),
+            (Right::Force, &self.force),
         ];
         all.into_iter().flat_map(|(right, names)| names.iter().map(move |name| (right, name.as_str())))
     }
@@ -223,8 +227,11 @@ pub struct Guard {
     /// Finding what is offered under this name takes a grant
     #[arg(long, group = "what")]
     pub see: bool,
+    /// Recovering the replicated log of this name takes a grant
+    #[arg(long, group = "what")]
+    pub force: bool,
     /// Remove the guard
-    #[arg(long, group = "what", conflicts_with_all = ["read", "write", "call", "host", "see", "by", "open", "open_to", "open_along"])]
+    #[arg(long, group = "what", conflicts_with_all = ["read", "write", "call", "host", "see", "force", "by", "open", "open_to", "open_along"])]
     pub off: bool,
     /// Also accept grants signed by this key, may be repeated: the id of a node, or of any other key
     #[arg(long, value_name = "ID")]

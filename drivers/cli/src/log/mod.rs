@@ -2,7 +2,9 @@
 
 mod append;
 mod check;
+mod keep;
 mod reader;
+mod replicated;
 mod show;
 
 use std::path::Path;
@@ -15,22 +17,32 @@ use serde_json::json;
 use tokio::task::block_in_place;
 
 use crate::args::Log;
+use crate::config::Config;
 use crate::failure::{Failure, Result};
 use crate::output::Output;
+use replicated::Order;
 
+pub use keep::keep;
 pub use reader::Extent;
 
 /// Between two looks at whether a disk is full.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// The command.
-pub async fn run(args: Log, output: Output) -> Result<()> {
+/// The command. Only those that visit a mesh read the configuration.
+pub async fn run(args: Log, config: impl FnOnce() -> Result<Config>, output: Output) -> Result<()> {
     match args {
         Log::Ls(args) => block_in_place(|| check::ls(&args.folder, output)),
         Log::Tail(args) => show::tail(args, output).await,
         Log::Append(args) => append::run(args, output).await,
         Log::Verify(args) => block_in_place(|| check::verify(&args.folder, output)),
         Log::Export(args) => block_in_place(|| show::export(&args, output)),
+        Log::Status(log) => replicated::run(log, Order::Status, &config()?, output).await,
+        Log::Elect(args) => replicated::run(args.log, Order::Elect(args.node), &config()?, output).await,
+        Log::Prefer(args) => replicated::run(args.log, Order::Prefer(args.node), &config()?, output).await,
+        Log::Members(args) => {
+            replicated::run(args.log, Order::Members(args.voters), &config()?, output).await
+        }
+        Log::Recover(args) => replicated::run(args.log, Order::Recover(args.from), &config()?, output).await,
     }
 }
 

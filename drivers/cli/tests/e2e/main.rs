@@ -13,5 +13,6 @@ mod logs;
 mod nodes;
 mod program;
 mod replay;
+mod replicated;
 mod root;
 mod transfer;

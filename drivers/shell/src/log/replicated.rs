@@ -7,7 +7,7 @@ use std::future::{Future, poll_fn};
 use std::mem;
 use std::path::Path;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll};
 
 use net_proto::identity::EntityId;
@@ -15,7 +15,7 @@ use net_proto::lane::Member;
 use net_proto::log::{Refused, Run, Sizes, Tail};
 use net_proto::node::Builtin;
 use net_proto::replica::plane::{Command, Event, Link, ReplicaPlane};
-use net_proto::replica::{Opening, Outcome, Replicated, Status, Submission, Told, Wish};
+use net_proto::replica::{Opening, Outcome, Replicated, Site, Status, Submission, Timeouts, Told, Wish};
 use net_proto::storage::Storage;
 use net_proto::time::{Duration, Instant};
 
@@ -41,6 +41,10 @@ pub struct Replicating {
     pub opening: Opening,
     /// A member of which nothing is heard for so long counts as gone.
     pub silence: Duration,
+    /// The limits of the time that elections get.
+    pub timeouts: Timeouts,
+    /// What this node tells the others of itself.
+    pub site: Site,
 }
 
 /// What callers and the task share, beside what every log has.
@@ -53,10 +57,16 @@ pub(super) struct Desk {
     pub(super) outcomes: BTreeMap<u64, Option<Result<u64, LogError>>>,
     /// Position of the last record that readers see.
     pub(super) last: u64,
+    name: String,
+    /// How the log stands, and since when.
     status: Status,
+    since: Instant,
     wanted: Option<BTreeSet<EntityId>>,
-    shown: Option<BTreeSet<EntityId>>,
-    wish: Option<Wish>,
+    /// Who has opened it, and who of them has no copy.
+    shown: Option<[BTreeSet<EntityId>; 2]>,
+    wishes: Vec<Wish>,
+    /// The number of the log that is to be given up.
+    recovery: Option<u64>,
 }
 
 impl Desk {
@@ -72,6 +82,14 @@ impl Desk {
         self.conditions.extend(after.map(|after| (first, (records.len() as u32, after))));
         self.outcomes.insert(last, None);
         Ok(last)
+    }
+
+    /// How the log stands. Who lags falls further behind while nothing happens.
+    fn status(&self, now: Instant) -> Status {
+        let mut status = self.status.clone();
+        let lagging = status.members.iter_mut().filter(|member| member.lag > Some(0));
+        lagging.filter_map(|member| member.lag_time.as_mut()).for_each(|time| *time += now.since(self.since));
+        status
     }
 
     /// The next batch, cut where records have a condition.
@@ -108,7 +126,7 @@ impl Desk {
 
 /// The nodes that keep a log, as one of them deals with the others. It does not keep the log open.
 #[derive(Clone)]
-pub struct Group(Arc<Shared>);
+pub struct Group(Arc<Shared>, Weak<Handle>);
 
 impl fmt::Debug for Group {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -127,19 +145,39 @@ impl Group {
         self.tell(|desk| desk.wanted = Some(nodes));
     }
 
-    /// These are all nodes that have opened it. Before this is said, no log is founded whose voters are not named.
-    pub fn show(&self, nodes: BTreeSet<EntityId>) {
-        self.tell(|desk| desk.shown = Some(nodes));
+    /// These are all nodes that have opened it, and those of them that have no copy. Before this is said, no log is founded whose voters are
+    /// not named.
+    pub fn show(&self, nodes: BTreeSet<EntityId>, blank: BTreeSet<EntityId>) {
+        self.tell(|desk| desk.shown = Some([nodes, blank]));
     }
 
     /// Asks the leader for something, once. The status shows whether it was done.
     pub fn wish(&self, wish: Wish) {
-        self.tell(|desk| desk.wish = Some(wish));
+        self.tell(|desk| {
+            desk.wishes.retain(|other| mem::discriminant(other) != mem::discriminant(&wish));
+            desk.wishes.push(wish);
+        });
+    }
+
+    /// Has this copy go on alone as a new log, if it is of the log with this number and has no leader. The status shows whether it does.
+    pub fn recover(&self, log: u64) {
+        self.tell(|desk| desk.recovery = Some(log));
+    }
+
+    /// The log itself, unless all have dropped it.
+    pub fn log(&self) -> Option<Log> {
+        self.1.upgrade().map(Log)
+    }
+
+    /// The log's name in the mesh.
+    pub fn name(&self) -> String {
+        lock(&self.0.state).desk.as_ref().map(|desk| desk.name.clone()).unwrap_or_default()
     }
 
     /// How the log stands; once it is closed, how it stood last.
     pub fn status(&self) -> Status {
-        lock(&self.0.state).desk.as_ref().map(|desk| desk.status.clone()).unwrap_or_default()
+        let now = self.0.runtime.now();
+        lock(&self.0.state).desk.as_ref().map(|desk| desk.status(now)).unwrap_or_default()
     }
 
     /// Waits until the status is so. Fails when the log has ended. Dropping the future has no effect.
@@ -151,7 +189,7 @@ impl Group {
                 return Poll::Ready(Err(error));
             }
             if let Some(desk) = state.desk.as_ref().filter(|desk| is(&desk.status)) {
-                return Poll::Ready(Ok(desk.status.clone()));
+                return Poll::Ready(Ok(desk.status(self.0.runtime.now())));
             }
             state.waiters.enter(&mut waiting.ticket, cx);
             Poll::Pending
@@ -190,6 +228,7 @@ impl Log {
             .map_err(|why| LogError::Open { folder: name.clone(), why: why.to_string() })?;
         let random = || runtime.entropy().first_chunk().copied().map_or(0, u64::from_le_bytes);
         let mut copy = Replicated::new(how.me, how.opening.clone(), Sizes::default(), random());
+        copy = copy.at(how.site.clone(), how.timeouts);
         let number = loop {
             while let Some((ticket, op)) = copy.poll_store() {
                 storage.submit(ticket, op);
@@ -208,10 +247,13 @@ impl Log {
             conditions: BTreeMap::new(),
             outcomes: BTreeMap::new(),
             last: 0,
-            status: Status::default(),
+            name: how.name.clone(),
+            status: copy.status(),
+            since: runtime.now(),
             wanted: None,
             shown: None,
-            wish: None,
+            wishes: Vec::new(),
+            recovery: None,
         };
         let state = State { desk: Some(Box::new(desk)), ..State::new(Tail::new(number, 0, 1, RECENT)) };
         let (bell, state) = (Bell::default(), Mutex::new(state));
@@ -237,7 +279,9 @@ impl Log {
                 task.run().await;
             }),
         );
-        Ok((Self(Arc::new(Handle { shared: shared.clone() })), Group(shared)))
+        let handle = Arc::new(Handle { shared: shared.clone() });
+        let group = Group(shared, Arc::downgrade(&handle));
+        Ok((Self(handle), group))
     }
 }
 
@@ -373,7 +417,8 @@ impl Task {
             (state.asked.pop_front(), mem::take(&mut state.marks), state.is_closing);
         let Some(desk) = state.desk.as_deref_mut() else { return (false, true) };
         let submissions = if self.copy.has_room() { desk.take() } else { Vec::new() };
-        let (wanted, shown, wish) = (desk.wanted.take(), desk.shown.take(), desk.wish.take());
+        let (wanted, shown, recovery) = (desk.wanted.take(), desk.shown.take(), desk.recovery.take());
+        let wishes = mem::take(&mut desk.wishes);
         drop(state);
         let took = asked.is_some() || !submissions.is_empty();
         for (key, value) in marks {
@@ -385,8 +430,12 @@ impl Task {
             self.wanted.clone_from(&nodes);
             self.command(Command::Want { seat, nodes });
         }
-        shown.into_iter().for_each(|nodes| self.copy.handle_shown(now, nodes));
-        wish.into_iter().for_each(|wish| self.copy.wish(now, wish));
+        if let Some([nodes, blank]) = shown {
+            self.copy.handle_blank(blank);
+            self.copy.handle_shown(now, nodes);
+        }
+        recovery.into_iter().for_each(|log| self.copy.recover(now, log));
+        wishes.into_iter().for_each(|wish| self.copy.wish(now, wish));
         asked.into_iter().for_each(|(reader, cursor)| self.copy.read(now, reader, cursor));
         submissions.into_iter().for_each(|submission| self.copy.submit(now, submission));
         if is_closing {
@@ -415,6 +464,9 @@ impl Task {
         let new_leader =
             status.leader.filter(|_| (status.leader, status.term) != (desk.status.leader, desk.status.term));
         let term = status.term;
+        if status != desk.status {
+            desk.since = self.shared.runtime.now();
+        }
         (desk.status, desk.last) = (status, self.copy.last());
         for told in news {
             match told {

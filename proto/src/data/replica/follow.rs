@@ -41,6 +41,8 @@ impl Replica {
             }
             Say::Lead => {
                 if !self.is_leader() && self.is_voter(self.kept.replica) {
+                    // It has time to win.
+                    (self.wake, self.tries) = (None, self.tries.max(1));
                     self.stand(out);
                 }
             }

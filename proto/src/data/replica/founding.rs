@@ -4,6 +4,10 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use crate::identity::EntityId;
+use crate::time::{Duration, Instant};
+
+/// A node that does not answer is waited for so long, though the mesh says that it has no copy: it may have got one a moment ago.
+const GRACE: Duration = Duration::from_secs(10);
 
 /// Who votes in a log, should it be new.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,11 +46,33 @@ pub(super) struct Founding {
     /// Of the last proposal.
     number: u64,
     pub stand: Stand,
+    /// Who wants no vote.
+    pub learners: BTreeSet<EntityId>,
+    /// Who says nothing and has no copy, and until when it is waited for; `None`: no longer.
+    mute: BTreeMap<EntityId, Option<Instant>>,
 }
 
 impl Founding {
     pub const fn new(me: EntityId, voters: Voters, random: u64) -> Self {
-        Self { me, voters, number: random, stand: Stand::Blank }
+        Self {
+            me,
+            voters,
+            number: random,
+            stand: Stand::Blank,
+            learners: BTreeSet::new(),
+            mute: BTreeMap::new(),
+        }
+    }
+
+    /// These nodes have said nothing, and the mesh says that they have no copy.
+    pub fn misses(&mut self, now: Instant, mute: impl Iterator<Item = EntityId>) {
+        let until = |node| self.mute.get(&node).map_or(Some(now + GRACE), |at| at.filter(|at| *at > now));
+        self.mute = mute.map(|node| (node, until(node))).collect();
+    }
+
+    /// When one of them is waited for no longer.
+    pub fn due(&self) -> Option<Instant> {
+        self.mute.values().flatten().min().copied()
     }
 
     /// Takes the next step, by what `others` said last. `shown`: all who the mesh says have opened the name, once that is known.
@@ -74,6 +100,7 @@ impl Founding {
             (Stand::Pledged(log), _) if says(Stand::Proposes(log)) => self.stand,
             (Stand::Proposes(_), first) if first.is_none_or(|(node, _)| node > self.me) => self.stand,
             (_, Some((_, log))) => Stand::Pledged(log),
+            _ if self.learners.contains(&self.me) => Stand::Blank,
             _ if matches!(&self.voters, Voters::These(nodes) if !nodes.contains(&self.me)) => Stand::Blank,
             _ => {
                 self.number = self.number.wrapping_add(1);
@@ -83,15 +110,22 @@ impl Founding {
         let Stand::Proposes(log) = self.stand else { return None };
         let is_pledged = |node: &EntityId| *node == self.me || others.get(node) == Some(&Stand::Pledged(log));
         // Whoever has not answered may keep the log already.
-        let is_new = shown.is_some_and(|shown| shown.iter().chain(others.keys()).all(is_pledged));
+        let is_new = shown.is_some_and(|shown| {
+            let all: BTreeSet<_> = shown.iter().chain(others.keys()).chain([&self.me]).collect();
+            let missing: Vec<_> = all.iter().filter(|node| !is_pledged(node)).collect();
+            // Those who cannot talk to this node may do the same among themselves: only one side has a majority.
+            2 * missing.len() < all.len() && missing.iter().all(|node| self.mute.get(node) == Some(&None))
+        });
         let voters = match &self.voters {
             // One alone may have lost its files, and has nobody who would say so.
             Voters::These(nodes) => {
                 (nodes.iter().all(is_pledged) && (nodes.len() > 1 || is_new)).then(|| nodes.clone())?
             }
             Voters::Any(count) => {
-                let all = is_new && others.len() + 1 >= *count;
-                all.then(|| [&self.me].into_iter().chain(others.keys()).take(*count).copied().collect())?
+                let all = [&self.me].into_iter().chain(others.keys());
+                let able = all.filter(|node| is_pledged(node) && !self.learners.contains(node));
+                let voters: Vec<_> = able.take(*count).copied().collect();
+                (is_new && voters.len() == *count).then_some(voters)?
             }
         };
         Some(Begin { log, voters: Some(voters) })
@@ -153,6 +187,19 @@ mod tests {
     #[test]
     fn too_few_nodes_found_nothing() {
         assert_eq!(run(2, 3, 1), [None, None]);
+    }
+
+    #[test]
+    fn a_majority_goes_on_without_those_who_are_mute_and_have_no_copy() {
+        for (shown, blank, is_founded) in [(3..5, 3..5, true), (3..5, 3..4, false), (3..6, 3..6, false)] {
+            let mut founding = Founding::new(node(0), Voters::Any(3), 7);
+            let others = [1, 2].map(|n| (node(n), Stand::Pledged(8))).into();
+            let shown = shown.map(node).collect();
+            founding.misses(Instant::ZERO, blank.clone().map(node));
+            assert_eq!(founding.step(&others, Some(&shown)), None);
+            founding.misses(founding.due().expect("it waits"), blank.map(node));
+            assert_eq!((founding.step(&others, Some(&shown)).is_some(), founding.due()), (is_founded, None));
+        }
     }
 
     #[test]

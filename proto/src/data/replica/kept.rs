@@ -14,6 +14,8 @@ const MAX_TERMS: usize = 2_048;
 /// Ends of terms that a leader is told to find out where a log leaves its own.
 const TOLD: usize = 64;
 const VERSION: u8 = 1;
+/// Added to the count of an aim whose voters are placed.
+const PLACED: u8 = 128;
 
 /// A position, and the term in which its record was written. Of two logs the one with the greater last place is ahead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -170,6 +172,17 @@ pub struct Members {
     pub list: Vec<Member>,
     /// Which nodes should, and whether they should vote. The first ones lead if they can.
     pub aim: Vec<(EntityId, bool)>,
+    /// What the leader may change by itself.
+    pub policy: Policy,
+}
+
+/// What the members of a log have agreed on about who votes and who leads.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Policy {
+    /// Nobody named the voters: the leader moves them to better places.
+    pub is_placed: bool,
+    /// This voter of the aim leads whenever it can; else the one that is nearest to a majority.
+    pub preferred: Option<EntityId>,
 }
 
 impl Members {
@@ -205,8 +218,8 @@ fn flag(r: &mut Reader<'_>) -> Result<bool, DecodeError> {
 }
 
 /// How many follow. A list may have twice as many members as are allowed while it changes.
-fn count(r: &mut Reader<'_>) -> Result<usize, DecodeError> {
-    let (value, limit) = (usize::from(r.u8("members")?), 2 * MAX_MEMBERS);
+fn count(byte: u8) -> Result<usize, DecodeError> {
+    let (value, limit) = (usize::from(byte), 2 * MAX_MEMBERS);
     if value > limit {
         return Err(DecodeError::TooLarge { what: "members", value: value as u64, limit: limit as u64 });
     }
@@ -218,12 +231,18 @@ impl Wire for Members {
 
     fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let mut members = Self::default();
-        for _ in 0..count(r)? {
+        for _ in 0..count(r.u8("members")?)? {
             let (node, replica) = (EntityId(r.array("node")?), r.u64("replica")?);
             members.list.push(Member { node, replica, votes: flag(r)? });
         }
-        for _ in 0..count(r)? {
-            members.aim.push((EntityId(r.array("node")?), flag(r)?));
+        let aimed = r.u8("members")?;
+        members.policy.is_placed = aimed & PLACED != 0;
+        for _ in 0..count(aimed & !PLACED)? {
+            let (node, role) = (EntityId(r.array("node")?), r.u8("votes")?);
+            if role > 2 || role == 2 && members.policy.preferred.replace(node).is_some() {
+                return Err(DecodeError::Invalid("votes"));
+            }
+            members.aim.push((node, role > 0));
         }
         let is_list = is_unique(members.list.iter().map(|member| &member.node));
         if !is_list || !is_unique(members.aim.iter().map(|(node, _)| node)) {
@@ -239,10 +258,10 @@ impl Wire for Members {
             w.u64(*replica)?;
             w.u8(u8::from(*votes))?;
         }
-        w.u8(self.aim.len() as u8)?;
+        w.u8(self.aim.len() as u8 | if self.policy.is_placed { PLACED } else { 0 })?;
         for (node, votes) in &self.aim {
             w.put(&node.0)?;
-            w.u8(u8::from(*votes))?;
+            w.u8(if self.policy.preferred == Some(*node) { 2 } else { u8::from(*votes) })?;
         }
         Ok(())
     }
@@ -275,7 +294,7 @@ impl Kept {
     /// before they are.
     pub fn founder(replica: u64, me: EntityId, aim: Vec<(EntityId, bool)>) -> Self {
         let list = [Member { node: me, replica, votes: true }].into();
-        Self { settled: (0, Members { list, aim }), ..Self::new(replica) }
+        Self { settled: (0, Members { list, aim, policy: Policy::default() }), ..Self::new(replica) }
     }
 
     /// The number of this copy.

@@ -3,8 +3,8 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use super::kept::{Member, Members, Place};
-use super::{MAX_MEMBERS, Out, PATIENCE, Refused, Replica, Say, wire};
+use super::kept::{Member, Members, Place, Policy};
+use super::{MAX_MEMBERS, Out, Refused, Replica, Say, wire};
 use crate::identity::EntityId;
 use crate::log::Run;
 use crate::time::Instant;
@@ -87,7 +87,19 @@ impl Replica {
         aim: Vec<(EntityId, bool)>,
         out: &mut Vec<Out>,
     ) -> Result<(), Refused> {
+        self.set_aim(now, aim, self.members().policy, out)
+    }
+
+    /// The same with another policy. Only a voter stays preferred.
+    pub(super) fn set_aim(
+        &mut self,
+        now: Instant,
+        aim: Vec<(EntityId, bool)>,
+        mut policy: Policy,
+        out: &mut Vec<Out>,
+    ) -> Result<(), Refused> {
         self.can_lead()?;
+        policy.preferred.take_if(|node| !aim.contains(&(*node, true)));
         if !Members::is_possible(&aim) {
             return Err(Refused::Members);
         }
@@ -95,18 +107,18 @@ impl Replica {
             return Err(Refused::Changing);
         }
         let list = self.members().list.clone();
-        self.change(now, Members { list, aim }, out);
+        self.change(now, Members { list, aim, policy }, out);
         self.settle(now, out);
         Ok(())
     }
 
-    /// Hands the lead over: nothing is appended until that node has everything and stands for election, for 450 ms at most.
+    /// Hands the lead over: nothing is appended until that node has everything and stands for election, or an election would be over.
     pub fn hand_over(&mut self, now: Instant, to: EntityId, out: &mut Vec<Out>) -> Result<(), Refused> {
         self.can_lead()?;
         if to == self.me || !self.hears(&to) || !self.members().voters().any(|voter| voter.node == to) {
             return Err(Refused::NotAble);
         }
-        self.lead.moving = Some(Moving { to, until: now + PATIENCE, is_told: false });
+        self.lead.moving = Some(Moving { to, until: now + self.pace.patience(), is_told: false });
         self.settle(now, out);
         Ok(())
     }
@@ -276,7 +288,7 @@ impl Replica {
     // --- members
 
     /// Whether the members can change: one step is over before the next one begins, also if another leader began it.
-    fn may_change(&self) -> bool {
+    pub(super) fn may_change(&self) -> bool {
         self.lead.moving.is_none() && self.committed >= self.lead.begins.max(self.kept.newest().0)
     }
 
@@ -289,7 +301,7 @@ impl Replica {
 
     /// The next step towards the aim. None changes more than one voter, so any two majorities have a node in common.
     fn next_members(&self) -> Option<Members> {
-        let Members { list, aim } = self.members();
+        let Members { list, aim, policy } = self.members();
         let progress =
             |node: &EntityId| self.lead.progress.get(node).filter(|progress| progress.replica != 0);
         let wanted = |node: &EntityId| aim.iter().find(|(other, _)| other == node).map(|(_, votes)| *votes);
@@ -329,7 +341,7 @@ impl Replica {
                 next.remove(index);
             }
         }
-        Some(Members { list: next, aim: aim.clone() })
+        Some(Members { list: next, aim: aim.clone(), policy: *policy })
     }
 
     // --- the lead

@@ -6,6 +6,8 @@
 //!                                  links ──────┘ └──▶ followers
 //! ```
 
+mod steer;
+
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -20,12 +22,13 @@ use super::message::{Message, Wish};
 use super::plane::Link;
 use super::status::Status;
 use super::writers::{Intake, Outbox, Outcome, Submission};
-use super::{In, Kept, MAX_MEMBERS, Out, Replica, Say};
+use super::{In, Kept, MAX_MEMBERS, Out, Policy, Replica, Say, Site};
 use crate::codec::Wire;
 use crate::identity::EntityId;
 use crate::log::{self, Cursor, Files, FilesError, Gone, Page, Part, Run, Sizes};
 use crate::storage::{StoreOp, StoreResult, Ticket};
 use crate::time::{Duration, Instant};
+use steer::{Standing, Steering};
 
 /// Batches that are under way to a follower, and submissions to the leader. What comes meanwhile goes with the next one.
 const BATCHES: usize = 4;
@@ -98,6 +101,7 @@ pub enum Told {
 struct Other {
     link: u64,
     is_silent: bool,
+    standing: Standing,
     /// What it said last, and what it was told.
     stand: Option<Stand>,
     told: Option<Stand>,
@@ -145,6 +149,7 @@ pub struct Replicated {
     others: BTreeMap<EntityId, Other>,
     /// Who the mesh says has opened the log's name.
     shown: Option<BTreeSet<EntityId>>,
+    steering: Steering,
     outbox: Outbox,
     intake: Intake,
     /// All first voters have a copy.
@@ -166,6 +171,7 @@ impl Replicated {
             disk: Disk::new(Files::new(sizes, random.max(1))),
             others: BTreeMap::new(),
             shown: None,
+            steering: Steering::default(),
             outbox: Outbox::default(),
             intake: Intake::default(),
             is_founded: false,
@@ -212,6 +218,7 @@ impl Replicated {
         let mut status = Status::default();
         if let Phase::Keeping(replica, _) = &self.phase {
             status = Status::of(replica);
+            self.steering.complete(&mut status, replica.is_leader());
             let is_member = replica.members().list.iter().any(|member| member.replica == replica.copy());
             status.is_current = is_member && status.leader.is_some() && self.is_current(replica);
             let is_stranger =
@@ -219,9 +226,15 @@ impl Replicated {
             status
                 .strangers
                 .extend(self.others.iter().filter(|(_, other)| is_stranger(other)).map(|(node, _)| node));
+        } else {
+            status.awaited.extend(self.shown.iter().flatten().filter(|node| self.is_mute(node)));
         }
         status.is_full = self.disk.files.is_full();
         status
+    }
+
+    fn is_mute(&self, node: &EntityId) -> bool {
+        *node != self.me && self.others.get(node).is_none_or(|other| other.stand.is_none())
     }
 
     /// Whether this copy has all that earlier leaders committed, and so knows what became of its submissions to them.
@@ -242,11 +255,15 @@ impl Replicated {
             Link::Up(link) => {
                 self.down(now, node);
                 self.others.insert(node, Other { link, ..Other::default() });
+                if self.steering.site != Site::default() {
+                    self.send(node, &Message::Site(self.steering.site.clone()));
+                }
             }
+            Link::Rtt(rtt) => self.measured(node, rtt),
             Link::Down => self.down(now, node),
             Link::Silent | Link::Back => {
                 let Some(other) = self.others.get_mut(&node) else { return };
-                other.is_silent = what == Link::Silent;
+                (other.is_silent, self.steering.placed) = (what == Link::Silent, None);
                 let input = if other.is_silent { In::Silent(node) } else { In::Back(node) };
                 self.raft(now, input);
             }
@@ -337,8 +354,11 @@ impl Replicated {
 
     /// When to call [`Self::handle_timeout`]. Never while the log rests, and has a leader.
     pub fn poll_timeout(&self) -> Option<Instant> {
+        if let Phase::Blank(founding) = &self.phase {
+            return founding.due();
+        }
         let Phase::Keeping(replica, _) = &self.phase else { return None };
-        replica.poll_timeout().map(|(at, _)| at).into_iter().chain(self.due).min()
+        replica.poll_timeout().map(|(at, _)| at).into_iter().chain(self.due).chain(self.steering.due()).min()
     }
 
     /// The next operation for the storage. All that was handed in before shares a commit.
@@ -416,7 +436,10 @@ impl Replicated {
         let copy = self.disk.files.log();
         let kept = match voters {
             Some(voters) => {
-                Kept::founder(copy, self.me, voters.into_iter().map(|node| (node, true)).collect())
+                let mut kept =
+                    Kept::founder(copy, self.me, voters.into_iter().map(|node| (node, true)).collect());
+                kept.settled.1.policy.is_placed = matches!(self.opening, Opening::Join(Voters::Any(_)));
+                kept
             }
             None => Kept::new(copy),
         };
@@ -452,7 +475,9 @@ impl Replicated {
         let Some(other) = self.others.get_mut(&from) else { return };
         match message {
             Message::Hello(stand) => other.stand = Some(stand),
+            Message::Site(site) => other.standing.site = site,
             _ if !other.is_up => {}
+            Message::Distance(distance) => self.reported(from, distance),
             Message::Frame(frame) => {
                 match frame.say {
                     _ if frame.term != other.feed.term => {}
@@ -506,7 +531,8 @@ impl Replicated {
         let Phase::Keeping(replica, _) = &mut self.phase else { return };
         // Who asked sees that nothing happened, and asks again.
         _ = match wish {
-            Wish::Leader(node) => replica.hand_over(now, node, &mut self.out),
+            Wish::Leader(node) => return self.elect(now, node),
+            Wish::Prefer(node) => return self.prefer(now, node),
             Wish::Voters(voters) => {
                 let mut aim: Vec<_> = voters.iter().map(|node| (*node, true)).collect();
                 let is_there = |node: &EntityId| *node == self.me || replica.peers.contains_key(node);
@@ -515,10 +541,11 @@ impl Replicated {
                     rest.filter(|node| !voters.contains(node) && is_there(node)).map(|node| (node, false)),
                 );
                 aim.truncate(MAX_MEMBERS);
-                if aim == replica.members().aim {
+                let policy = replica.members().policy;
+                if aim == replica.members().aim && !policy.is_placed {
                     return;
                 }
-                replica.set_members(now, aim, &mut self.out)
+                replica.set_aim(now, aim, Policy { is_placed: false, ..policy }, &mut self.out)
             }
         };
     }
@@ -668,6 +695,7 @@ impl Replicated {
                     log::Event::Committed(_) => {}
                 }
             }
+            self.before_founding(now);
             if let Phase::Blank(founding) = &mut self.phase {
                 // Who has said nothing yet may keep the log.
                 let stand = |other: &Other| other.stand.unwrap_or(Stand::Blank);
@@ -686,6 +714,7 @@ impl Replicated {
             self.apply();
             self.forward();
             self.lead(now);
+            self.steer(now);
             moved |= !self.out.is_empty();
             self.carry_out();
             if !(self.feed(now) || moved || self.disk.files.has_event()) {

@@ -2,14 +2,16 @@
 
 use alloc::vec::Vec;
 
-use super::Place;
 use super::founding::Stand;
 use super::kept::{MAX_VOTERS, number};
 use super::wire::{Frame, Say, own_run};
 use super::writers::Submission;
+use super::{Place, Site};
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
+use crate::data::event::name;
 use crate::identity::EntityId;
 use crate::log::{MAX_APPEND, Run};
+use crate::time::Duration;
 
 /// Most bytes of runs in one message, and in one commit; one run may be as large as anything that is appended together.
 pub(super) const MAX_RUNS: usize = MAX_APPEND + 256;
@@ -21,6 +23,10 @@ const SUBMIT: u8 = 10;
 const VOTERS: u8 = 11;
 const ELECT: u8 = 12;
 
+const SITE: u8 = 20;
+const DISTANCE: u8 = 21;
+const PREFER: u8 = 22;
+
 /// What somebody wants of the leader. It is done if it can be now; who asks sees whether it was.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wish {
@@ -28,6 +34,8 @@ pub enum Wish {
     Voters(Vec<EntityId>),
     /// This voter is to lead.
     Leader(EntityId),
+    /// This voter is to lead whenever it can; `None`: the one that is nearest to a majority.
+    Prefer(Option<EntityId>),
 }
 
 /// A message between two copies of a log.
@@ -37,6 +45,10 @@ pub enum Message {
     Frame(Frame),
     /// Which log the sender has under this name. The first message, and again whenever that changes.
     Hello(Stand),
+    /// What the sender is. It comes before the first HELLO, unless there is nothing to say.
+    Site(Site),
+    /// To the leader: the sender's round trip to a majority, in whole microseconds. `None`: it should not lead.
+    Distance(Option<Duration>),
     /// To the leader of this term: append this.
     Submit(u64, Submission),
     /// To the leader.
@@ -58,6 +70,18 @@ impl Wire for Message {
                 3 => Stand::Keeps(r.u64("log")?),
                 _ => return Err(DecodeError::Invalid("stand")),
             }),
+            SITE => {
+                let flags @ 0..4 = r.u8("flags")? else { return Err(DecodeError::Invalid("flags")) };
+                Self::Site(Site {
+                    is_learner: flags & 1 != 0,
+                    is_near: flags & 2 != 0,
+                    zone: name(r, 0)?.into(),
+                })
+            }
+            DISTANCE if r.is_empty() => Self::Distance(None),
+            DISTANCE => Self::Distance(Some(Duration::from_micros(r.u32("distance")?.into()))),
+            PREFER if r.is_empty() => Self::Wish(Wish::Prefer(None)),
+            PREFER => Self::Wish(Wish::Prefer(Some(EntityId(r.array("node")?)))),
             SUBMIT => {
                 let term = number(r, "term")?;
                 let last = match r.u8("condition")? {
@@ -101,6 +125,18 @@ impl Wire for Message {
                 w.put(&[HELLO, kind])?;
                 w.u64(log)
             }
+            Self::Site(Site { is_learner, is_near, zone }) => {
+                w.put(&[SITE, u8::from(*is_learner) | u8::from(*is_near) << 1])?;
+                w.bytes(zone.as_bytes())
+            }
+            Self::Distance(distance) => {
+                w.u8(DISTANCE)?;
+                distance.iter().try_for_each(|time| w.u32(time.as_micros().try_into().unwrap_or(u32::MAX)))
+            }
+            Self::Wish(Wish::Prefer(node)) => {
+                w.u8(PREFER)?;
+                node.iter().try_for_each(|node| w.put(&node.0))
+            }
             Self::Submit(term, Submission { run, last }) => {
                 w.u8(SUBMIT)?;
                 w.u64(*term)?;
@@ -136,6 +172,18 @@ impl Message {
         out.truncate(used);
         out
     }
+}
+
+/// The messages by which a log finds its voters and its leader, for the same use as [`message_samples`].
+#[doc(hidden)]
+pub fn steering_samples() -> [(&'static str, Message); 5] {
+    [
+        ("SITE", Message::Site(Site { is_learner: false, is_near: true, zone: "@eu/1".into() })),
+        ("DISTANCE", Message::Distance(Some(Duration::from_millis(20)))),
+        ("DISTANCE, unfit", Message::Distance(None)),
+        ("PREFER", Message::Wish(Wish::Prefer(Some(EntityId([2; 32]))))),
+        ("PREFER, nobody", Message::Wish(Wish::Prefer(None))),
+    ]
 }
 
 /// One message of each kind that is no frame of Raft, with its name; for tests, fuzzers and the page of test vectors.

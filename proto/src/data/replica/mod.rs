@@ -14,9 +14,12 @@ mod disk;
 mod follow;
 mod founding;
 mod kept;
+mod lag;
 mod lead;
 mod log;
 mod message;
+mod pace;
+mod placement;
 pub mod plane;
 mod status;
 #[cfg(test)]
@@ -34,23 +37,20 @@ use crate::identity::EntityId;
 use crate::log::Run;
 use crate::time::{Duration, Instant, Reason};
 use lead::{Flow, Lead};
+use pace::Pace;
 
 pub use founding::{Stand, Voters};
-pub use kept::{Kept, MAX_MEMBERS, MAX_VOTERS, Member, Members, Place};
+pub use kept::{Kept, MAX_MEMBERS, MAX_VOTERS, Member, Members, Place, Policy};
 pub use log::{Failure, Opening, Replicated, Told};
-pub use message::{Message, Wish, message_samples};
+pub use message::{Message, Wish, message_samples, steering_samples};
+pub use pace::Timeouts;
+pub use placement::Site;
 pub use status::{MemberStatus, Status};
 pub use wire::{Frame, Say, frame_samples, kept_samples, members_samples};
 pub use writers::{Outcome, Submission};
 
-/// So much later than the node before it each one stands for election.
-const STEP: Duration = Duration::from_millis(50);
-/// How long an election or a hand-over may take at first.
-const PATIENCE: Duration = Duration::from_millis(450);
 /// A disk that takes longer to sync hangs.
 const HUNG: Duration = Duration::from_secs(1);
-/// A leader whose disk is known to be slow waits longer for it, up to this time: the others may have no faster ones.
-const SLOWEST: Duration = Duration::from_secs(16);
 
 /// What happens to a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -213,8 +213,7 @@ pub struct Replica {
     /// and this candidate for a vote.
     owes_grant: Option<EntityId>,
     writes: VecDeque<Writing>,
-    /// How long it waits for one of them before it gives up the lead.
-    write_limit: Duration,
+    pace: Pace,
     /// Nodes that can be talked to, and whether they are heard.
     peers: BTreeMap<EntityId, bool>,
     /// When it stands next.
@@ -247,7 +246,7 @@ impl Replica {
             owes_ack: false,
             owes_grant: None,
             writes: VecDeque::new(),
-            write_limit: HUNG,
+            pace: Pace::default(),
             peers: BTreeMap::new(),
             wake: None,
             tries: 0,
@@ -320,9 +319,14 @@ impl Replica {
         planted!(GrantUnsynced) || !self.writes.iter().any(|write| write.is_kept)
     }
 
+    /// How long it waits for a write before it gives up the lead.
+    fn write_limit(&self) -> Duration {
+        self.pace.write_limit(HUNG)
+    }
+
     /// When the disk counts as hanging, unless it answers before.
     fn hangs_at(&self) -> Option<Instant> {
-        let limit = if self.is_leader() { self.write_limit } else { HUNG };
+        let limit = if self.is_leader() { self.write_limit() } else { HUNG };
         self.writes.front().map(|write| write.since + limit)
     }
 
@@ -353,7 +357,7 @@ impl Replica {
             In::Written => {
                 if let Some(write) = self.writes.pop_front() {
                     self.durable = self.durable.max(write.end);
-                    self.write_limit = now.since(write.since).saturating_mul(4).clamp(HUNG, SLOWEST);
+                    self.pace.wrote(now.since(write.since));
                 }
             }
             In::Read { to, term, from, runs } => self.have_read(to, term, from, runs, out),
@@ -385,6 +389,7 @@ impl Replica {
         } else if self.wake.is_some_and(|wake| wake <= now) {
             self.wake = None;
             self.tries += 1;
+            self.pace.lost += u32::from(self.role == Role::Candidate { is_told: true });
             if !self.is_hung(now) {
                 self.ask(now, out);
             }
@@ -418,7 +423,7 @@ impl Replica {
         }
         self.wake = None;
         if self.hears_leader() {
-            self.tries = 0;
+            (self.tries, self.pace.lost) = (0, 0);
         }
     }
 
@@ -426,9 +431,7 @@ impl Replica {
     fn delay(&self) -> Duration {
         let aim = &self.members().aim;
         let place = aim.iter().position(|(node, _)| *node == self.me).unwrap_or(aim.len());
-        let place = STEP * place as u32;
-        // Later rounds are further apart, so that one of them is over before the next one begins.
-        self.tries.checked_sub(1).map_or(place, |tries| (PATIENCE + place) * (1u32 << tries.min(3)))
+        self.pace.delay(place as u32, self.tries)
     }
 
     /// Says what others rely on: not before the disk has it.

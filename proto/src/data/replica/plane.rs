@@ -29,6 +29,8 @@ const PIECE: usize = 64 << 10;
 const MAX_QUEUED: usize = 16 << 20;
 /// After a lane ended, the next one is opened so much later; after each further one twice as late, up to 6.4 s.
 const RETRY: Duration = Duration::from_millis(100);
+/// Round trips are looked at so often, while there is anything else to do.
+const MEASURE: Duration = Duration::from_secs(1);
 
 /// Why a lane is closed: the log is not open here, or there is another lane for it,
 const OVER: u16 = 0;
@@ -85,6 +87,8 @@ pub enum Link {
     Silent,
     /// It is heard again.
     Back,
+    /// The round trip to the node is this long, without queues. Told when it is known, and when it has changed much.
+    Rtt(Duration),
     /// A message came.
     Came(Bytes),
 }
@@ -143,6 +147,9 @@ pub struct ReplicaPlane {
     /// and nodes that got a link or lost one.
     changed: BTreeSet<EntityId>,
     silent: BTreeSet<EntityId>,
+    /// Of the nodes that have a link: the round trip that logs were told, and when those are looked at next.
+    rtts: BTreeMap<EntityId, Option<Duration>>,
+    measures: Instant,
     closing: Vec<(Lane, u16)>,
     events: VecDeque<Event>,
     /// Links so far.
@@ -167,6 +174,8 @@ impl ReplicaPlane {
             dirty: BTreeSet::new(),
             changed: BTreeSet::new(),
             silent: BTreeSet::new(),
+            rtts: BTreeMap::new(),
+            measures: Instant::ZERO,
             closing: Vec::new(),
             events: VecDeque::new(),
             links: 0,
@@ -190,6 +199,9 @@ impl ReplicaPlane {
         self.tell(key, Link::Up(self.links));
         if self.silent.contains(&key.0) {
             self.tell(key, Link::Silent);
+        }
+        if let Some(rtt) = *self.rtts.entry(key.0).or_default() {
+            self.tell(key, Link::Rtt(rtt));
         }
         self.changed.insert(key.0);
     }
@@ -278,10 +290,32 @@ impl ReplicaPlane {
     fn hear(&mut self, peer: Peer, is_heard: bool) {
         let Some(node) = self.nodes.get(&peer).copied() else { return };
         _ = if is_heard { self.silent.remove(&node) } else { self.silent.insert(node) };
+        self.tell_all(node, &if is_heard { Link::Back } else { Link::Silent });
+    }
+
+    /// Tells all logs that have a link with a node.
+    fn tell_all(&mut self, node: EntityId, what: &Link) {
         let up = self.lines_to(node).filter(|(_, line)| line.link.is_some());
         for key in up.map(|(key, _)| *key).collect::<Vec<_>>() {
-            self.tell(key, if is_heard { Link::Back } else { Link::Silent });
+            self.tell(key, what.clone());
         }
+    }
+
+    /// Tells logs of round trips that are new, or differ by an eighth and a millisecond. It has no timer: where all rest, nobody cares.
+    fn measure(&mut self, fx: &dyn Effects) {
+        let is_due = self.measures <= self.now;
+        if is_due {
+            self.measures = self.now + MEASURE;
+        }
+        let mut news = Vec::new();
+        for (node, told) in self.rtts.iter_mut().filter(|(_, told)| is_due || told.is_none()) {
+            let Some(rtt) = self.peers.get(node).and_then(|peer| fx.least_rtt(*peer)) else { continue };
+            if told.is_none_or(|told| told.abs_diff(rtt) > (told / 8).max(Duration::from_millis(1))) {
+                *told = Some(rtt);
+                news.push((*node, rtt));
+            }
+        }
+        news.into_iter().for_each(|(node, rtt)| self.tell_all(node, &Link::Rtt(rtt)));
     }
 
     /// Does what is to be done for a line: checks the right, opens or accepts its lane, and sends.
@@ -339,6 +373,7 @@ impl ReplicaPlane {
         let up = self.lines_to(node).filter(|(_, line)| line.link.is_some());
         let within = up.filter_map(|((_, seat), _)| Some(self.seats.get(seat)?.silence)).min();
         if within.is_none() {
+            self.rtts.remove(&node);
             self.silent.remove(&node);
         }
         if let Some(peer) = self.peers.get(&node) {
@@ -456,6 +491,7 @@ impl Plane for ReplicaPlane {
         for node in mem::take(&mut self.changed) {
             self.watch(fx, node);
         }
+        self.measure(fx);
         for (lane, code) in self.closing.drain(..) {
             fx.close(lane, code);
         }

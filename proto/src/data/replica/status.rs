@@ -2,17 +2,31 @@
 
 use alloc::vec::Vec;
 
+use serde::{Deserialize, Serialize};
+
 use super::Replica;
 use crate::identity::EntityId;
+use crate::time::Duration;
 
 /// How a replicated log stands, as one of its nodes sees it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 #[non_exhaustive]
 pub struct Status {
+    /// The log's number, which is the same on all members; `None` while this node has no copy. A log that is recovered gets another one.
+    pub log: Option<u64>,
     /// Who leads; `None` while nobody is elected, or this node cannot reach who is.
     pub leader: Option<EntityId>,
     /// Rises with each election.
     pub term: u64,
+    /// How often this node saw the lead go to another node, since it opened the log.
+    pub leader_changes: u64,
+    /// The voter that leads whenever it can; `None`: the one that is nearest to a majority does.
+    pub preferred: Option<EntityId>,
+    /// Whether the log chooses its voters itself, as nobody has named them.
+    pub is_placed: bool,
+    /// While there is no log yet: nodes that have opened it, and do not answer.
+    pub awaited: Vec<EntityId>,
     /// The last position that is known to be committed.
     pub committed: u64,
     /// All nodes that keep the log or are about to; those that are to vote come first.
@@ -26,7 +40,7 @@ pub struct Status {
 }
 
 /// A node that keeps a replicated log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MemberStatus {
     /// The node.
@@ -39,6 +53,9 @@ pub struct MemberStatus {
     pub is_heard: bool,
     /// How many committed positions it lacks. The leader knows that of all, others of themselves.
     pub lag: Option<u64>,
+    /// How long ago the first of them was committed; zero if it lacks none. Only the leader knows that, for as far back as it has had the log
+    /// open.
+    pub lag_time: Option<Duration>,
 }
 
 impl Status {
@@ -56,11 +73,15 @@ impl Status {
                 is_to_vote,
                 is_heard: is_me || replica.hears(&node),
                 lag: has.map(|has| replica.committed.saturating_sub(has)),
+                lag_time: None,
             }
         };
         Self {
             leader: replica.leader.filter(|_| replica.hears_leader()),
+            log: Some(replica.log),
             term: replica.term(),
+            preferred: members.policy.preferred,
+            is_placed: members.policy.is_placed,
             committed: replica.committed,
             members: all.map(member).collect(),
             ..Self::default()

@@ -21,6 +21,7 @@ fn members() -> Members {
     Members {
         list: NODES.into_iter().zip(1..).map(member).collect(),
         aim: NODES.map(|node| (node, true)).into(),
+        policy: Policy::default(),
     }
 }
 
@@ -256,6 +257,26 @@ fn a_leader_whose_disk_is_always_slow_keeps_the_lead() {
 }
 
 #[test]
+fn who_is_handed_the_lead_has_a_round_to_win() {
+    let [mut follower, ..] = states();
+    hear(&mut follower, 1, 0, Say::Lead);
+    assert_eq!(follower.poll_timeout().map(|(due, _)| due.since(NOW).as_millis()), Some(450));
+}
+
+#[test]
+fn a_candidate_waits_ever_longer_for_voters_whose_disks_are_slow() {
+    let [_, mut candidate, ..] = states();
+    let (mut now, mut waits) = (NOW, Vec::new());
+    for _ in 0..7 {
+        hear(&mut candidate, 1, 0, Say::Grant { is_asking: true });
+        let (due, _) = candidate.poll_timeout().expect("it tries again");
+        waits.push(due.since(mem::replace(&mut now, due)).as_millis());
+        time(&mut candidate);
+    }
+    assert_eq!(waits, [450, 900, 1_800, 3_600, 7_200, 14_400, 16_000]);
+}
+
+#[test]
 fn a_leader_that_was_cut_off_while_it_gave_up_its_vote_stands_again() {
     let [.., mut leader] = states();
     agree(&mut leader);
@@ -295,11 +316,21 @@ fn frames_are_as_their_page_says() {
     values.push(("kept", hex(&kept.to_vec())));
     values.extend(message_samples().into_iter().map(|(name, message)| (name, hex(&message.bytes()))));
     check("Replicas", &values);
+    let [.., placed] = members_samples();
+    let mut values = alloc::vec![("list", hex(&placed.to_vec()))];
+    values.extend(steering_samples().map(|(name, message)| (name, hex(&message.bytes()))));
+    check("Voters and leaders", &values);
+    for (name, message) in steering_samples() {
+        assert_eq!(Message::decode_exact(&message.to_vec()), Ok(message), "{name}");
+    }
     for (name, message) in message_samples() {
         assert_eq!(Message::decode_exact(&message.to_vec()), Ok(message), "{name}");
     }
     for (name, frame) in frame_samples() {
         assert_eq!(Frame::decode_exact(&frame.to_vec()), Ok(frame), "{name}");
+    }
+    for members in members_samples() {
+        assert_eq!(Members::decode_exact(&members.to_vec()), Ok(members));
     }
     for kept in kept_samples() {
         assert_eq!(Kept::decode_exact(&kept.to_vec()), Ok(kept));

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::kept::{Kept, Member, Members, Place, number};
+use super::kept::{Kept, Member, Members, Place, Policy, number};
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
 use crate::data::event::{EventId, ProducerId};
 use crate::identity::EntityId;
@@ -203,14 +203,16 @@ fn sample_members() -> Members {
     let node = |n| EntityId([n; 32]);
     let list = [(1, 0x11, true), (2, 0x22, false)];
     let list = list.map(|(n, replica, votes)| Member { node: node(n), replica, votes }).into();
-    Members { list, aim: [(node(1), true), (node(2), true)].into() }
+    Members { list, aim: [(node(1), true), (node(2), true)].into(), policy: Policy::default() }
 }
 
 /// Lists of members, for tests and fuzzers.
 #[doc(hidden)]
-pub fn members_samples() -> [Members; 3] {
+pub fn members_samples() -> [Members; 4] {
     let members = sample_members();
-    [Members::default(), Members { aim: Vec::new(), ..members.clone() }, members]
+    let policy = Policy { is_placed: true, preferred: Some(EntityId([2; 32])) };
+    let placed = Members { policy, ..members.clone() };
+    [Members::default(), Members { aim: Vec::new(), ..members.clone() }, members, placed]
 }
 
 /// What replicas keep, for tests and fuzzers.

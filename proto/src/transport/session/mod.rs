@@ -516,6 +516,12 @@ impl Session {
         known.unwrap_or(crate::congestion::INITIAL_RTT)
     }
 
+    /// The shortest round trip on the path in use: what it takes without queues. `None` before the first one.
+    pub fn least_rtt(&self) -> Option<Duration> {
+        let known = self.on_active().filter(|p| p.rtt.samples() > 0).map(|p| p.rtt.min());
+        known.or(self.rested.map(|(rtt, _)| rtt.recall().min()))
+    }
+
     fn pto(&self) -> Duration {
         self.on_active().map_or(crate::congestion::INITIAL_RTT * 3, PathRecovery::pto)
     }

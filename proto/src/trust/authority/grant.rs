@@ -339,6 +339,11 @@ impl<'a> Granting<'a> {
         self.right(Right::See, name)
     }
 
+    /// It may overrule a majority under this name, or pattern, where that is guarded: recover a replicated log.
+    pub fn force(self, name: &str) -> Self {
+        self.right(Right::Force, name)
+    }
+
     /// All that another grant gives to whom it is for. Take only one [that counts](super::Authority::joins).
     pub fn like(mut self, grant: &Grant) -> Self {
         for (rights, on) in grant.says().next().into_iter().flat_map(|says| &says.rights) {

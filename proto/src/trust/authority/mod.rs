@@ -60,12 +60,14 @@ pub enum Right {
     Host = 32,
     /// Find what others offer under a name.
     See = 64,
+    /// Overrule a majority: recover a replicated log from one copy.
+    Force = 128,
 }
 
 impl Right {
     /// All of them.
-    pub const ALL: [Self; 7] =
-        [Self::Join, Self::Bear, Self::Read, Self::Write, Self::Call, Self::Host, Self::See];
+    pub const ALL: [Self; 8] =
+        [Self::Join, Self::Bear, Self::Read, Self::Write, Self::Call, Self::Host, Self::See, Self::Force];
 }
 
 /// Why somebody may not. The number goes over the wire.

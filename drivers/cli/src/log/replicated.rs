@@ -1,0 +1,165 @@
+//! `net log status`, `elect`, `prefer`, `members` and `recover`: replicated logs, through the nodes that have them open.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use net_sdk::call::Cause;
+use net_sdk::log::Status;
+use net_sdk::{EntityId, Mesh, pred};
+use serde_json::{Value, json};
+use tokio::task::JoinSet;
+
+use crate::args::LogNamed;
+use crate::config::Config;
+use crate::failure::{Code, Failure, Result};
+use crate::output::{Output, printable, several};
+use crate::visit;
+
+/// A member that does not answer for so long is left out.
+const PATIENCE: Duration = Duration::from_secs(3);
+/// Most nodes that are asked.
+const ASKED: usize = 64;
+
+/// What is wanted, with nodes as they were named.
+pub enum Order {
+    Status,
+    Elect(String),
+    Prefer(Option<String>),
+    Members(Vec<String>),
+    Recover(String),
+}
+
+/// How the log stands at each node that answered.
+type Answers = BTreeMap<EntityId, Status>;
+
+/// The commands. Each ends with how the log stands.
+pub async fn run(log: LogNamed, order: Order, config: &Config, output: Output) -> Result<()> {
+    let work = async |mesh: &Mesh| {
+        let mut answers = survey(mesh, &log.name).await?;
+        let named = |node: &String| visit::named(mesh, node);
+        let at = async |node| Ok::<_, Failure>(mesh.connect(node).await?.log(&log.name));
+        let asked = best(&answers).map_or_else(|| mesh.id(), |(node, _)| node);
+        let call = match &order {
+            Order::Status => None,
+            Order::Elect(node) => Some(at(asked).await?.elect(named(node)?)),
+            Order::Prefer(node) => Some(at(asked).await?.prefer(node.as_ref().map(named).transpose()?)),
+            Order::Members(nodes) => {
+                Some(at(asked).await?.members(nodes.iter().map(named).collect::<Result<Vec<_>>>()?))
+            }
+            Order::Recover(node) => {
+                let node: EntityId = named(node)?;
+                let log = answers.get(&node).and_then(|status| status.log);
+                // That node may be cut off from a majority that is well.
+                if answers.values().any(|status| status.log == log && status.leader.is_some()) {
+                    return Err(Failure::new(Code::Refused, "the log has a leader, so a majority is there")
+                        .remedy("`net log members` replaces voters that are gone"));
+                }
+                Some(at(node).await?.recover())
+            }
+        };
+        if let Some(call) = call {
+            call.within(Duration::from_secs(log.within)).await.map_err(refused)?;
+            answers = survey(mesh, &log.name).await?;
+        }
+        if matches!(order, Order::Recover(_)) {
+            output.note("Recovered. Remove the log's folder on all other nodes; then `net log members` lets them vote.");
+        }
+        show(mesh, &log.name, &answers, output)
+    };
+    visit::ask(&log.at, config, output, work).await
+}
+
+fn refused(error: net_sdk::CallError) -> Failure {
+    let is_denied = *error.cause() == Cause::NotAllowed;
+    let failure = Failure::from(error);
+    if is_denied {
+        return failure.remedy(
+            "it takes the right to `host` the log's name, and for `recover` to `force` it: see `net grant`",
+        );
+    }
+    failure
+}
+
+/// Asks all who have the log open. At least one has answered.
+async fn survey(mesh: &Mesh, name: &str) -> Result<Answers> {
+    let mut asking = JoinSet::new();
+    for found in mesh.find_nodes(pred!(replica({ name }))).into_iter().take(ASKED) {
+        let (mesh, name) = (mesh.clone(), name.to_string());
+        asking.spawn(tokio::time::timeout(PATIENCE, async move {
+            let status = mesh.connect(found.id).await?.log(&name).status().await.map_err(refused)?;
+            Ok::<_, Failure>((found.id, status))
+        }));
+    }
+    let what = format!("no node answers that has the replicated log `{}` open", printable(name));
+    let mut failure =
+        Failure::new(Code::Unreachable, what).remedy("`net nodes` shows a tag `replica:NAME` for each");
+    let mut answers = Answers::new();
+    for answer in asking.join_all().await.into_iter().flatten() {
+        match answer {
+            Ok((node, status)) => _ = answers.insert(node, status),
+            Err(why) => failure = why,
+        }
+    }
+    if answers.is_empty() { Err(failure) } else { Ok(answers) }
+}
+
+/// Who knows most: the leader, or else who is furthest.
+fn best(answers: &Answers) -> Option<(EntityId, &Status)> {
+    let all = answers.iter().map(|(node, status)| (*node, status));
+    all.max_by_key(|(node, it)| (it.leader.is_some(), it.term, it.leader == Some(*node), it.committed))
+}
+
+fn show(mesh: &Mesh, name: &str, answers: &Answers, output: Output) -> Result<()> {
+    let Some((_, status)) = best(answers) else { return Ok(()) };
+    let mut nodes: Vec<EntityId> = status.members.iter().map(|member| member.node).collect();
+    let rest: Vec<_> = answers.keys().chain(&status.awaited).filter(|node| !nodes.contains(node)).collect();
+    nodes.extend(rest);
+    let (mut rows, mut members) = (Vec::new(), Vec::<Value>::new());
+    for node in nodes {
+        let (member, own) = (status.members.iter().find(|member| member.node == node), answers.get(&node));
+        let role = match member {
+            _ if own.is_some_and(|own| own.log.is_some() && own.log != status.log) => "stranger",
+            _ if status.leader == Some(node) => "leader",
+            Some(member) if member.votes => "voter",
+            Some(_) => "learner",
+            None => "waiting",
+        };
+        let (lag, time) = member.map_or((None, None), |member| (member.lag, member.lag_time));
+        let is_full = own.is_some_and(|own| own.is_full);
+        members.push(json!({
+            "id": node.to_string(), "name": visit::name(mesh, node), "role": role, "answers": own.is_some(),
+            "committed": own.map(|own| own.committed), "full": is_full,
+            "lag_records": lag, "lag_seconds": time.map(|time| time.as_secs_f64()),
+        }));
+        let mut says = vec![match (lag, time, own) {
+            (Some(0), Some(_), _) => "up to date".into(),
+            (Some(lag), Some(time), _) => {
+                format!("{} and {:.1} s behind", several(lag, "record"), time.as_secs_f64())
+            }
+            (.., Some(own)) => format!("committed up to {}", own.committed),
+            _ => "nobody knows how far it is".into(),
+        }];
+        says.extend(own.is_none().then(|| "does not answer".into()));
+        says.extend(is_full.then(|| "its disk is full".into()));
+        says.extend((status.preferred == Some(node)).then(|| "preferred".into()));
+        rows.push((visit::shown(mesh, node), format!("{role:8}  {}", says.join(", "))));
+    }
+    let id = |node: Option<EntityId>| node.map(|node| node.to_string());
+    output.emit(&json!({
+        "event": "status", "log": name, "leader": id(status.leader), "term": status.term, "committed": status.committed,
+        "preferred": id(status.preferred), "placed": status.is_placed, "members": members,
+    }));
+    let rows: Vec<_> = rows.iter().map(|(node, says)| (node.as_str(), says.clone())).collect();
+    output.table(
+        &format!("{}: term {}, committed up to {}", printable(name), status.term, status.committed),
+        &rows,
+    );
+    match (status.leader, status.log) {
+        (Some(_), _) => Ok(()),
+        (None, None) => {
+            Err(Failure::new(Code::Partial, "the log is not founded yet").remedy("open it on more nodes"))
+        }
+        (None, Some(_)) => Err(Failure::new(Code::Partial, "the log has no leader")
+            .remedy("bring a majority of its voters back. If they are lost for good: `net log recover`")),
+    }
+}

@@ -1,0 +1,50 @@
+//! A replicated log that three `net node` keep, as its operator sees it.
+
+use serde_json::{Value, json};
+
+use crate::common::{Running, run, told};
+
+#[test]
+fn an_operator_moves_the_lead_changes_the_voters_and_recovers_the_log() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let path = |name: &str| dir.path().join(name).to_str().expect("UTF-8").to_string();
+    let config = path("config.toml");
+    std::fs::write(&config, "[[log]]\nname = \"orders\"\nreplicas = 3\n").expect("a file");
+    let start = |name: &str, more: &[&str]| {
+        let args =
+            ["node", "--dir", &path(name), "--name", name, "--bind", "127.0.0.1:0", "--config", &config];
+        let mut node = Running::start(&[&args, more].concat());
+        let ready = node.event("ready");
+        (node, ready)
+    };
+    let (mut one, ready) = start("one", &[]);
+    let invite = ready["invite"].as_str().expect("an invite");
+    let [(mut two, second), (mut three, _)] = ["two", "three"].map(|name| start(name, &["--join", invite]));
+    for node in [&mut one, &mut two, &mut three] {
+        assert_eq!(node.event("keeps")["log"], "orders");
+    }
+    let log = |args: &[&str], code| {
+        let done = run(&[&["log"], args, &["--to", invite, "--dir", &path("desk"), "--json"]].concat());
+        assert_eq!(done.status.code(), Some(code), "{args:?}: {done:?}");
+        told(&done).into_iter().find(|line| line["event"] == "status").unwrap_or_default()
+    };
+    let member = |status: &Value, name: &str| {
+        let mut members = status["members"].as_array().expect("a list").iter();
+        members.find(|member| member["name"] == name).unwrap_or_else(|| panic!("{name} in {status}")).clone()
+    };
+
+    let status = log(&["elect", "orders", "two"], 0);
+    assert_eq!((&status["leader"], &member(&status, "one")["role"]), (&second["id"], &json!("voter")));
+    assert!(member(&status, "two")["lag_seconds"].is_number(), "{status}");
+    log(&["recover", "orders", "--from", "one"], 4);
+    let status = log(&["members", "orders", "one", "two"], 0);
+    assert_eq!((&member(&status, "three")["role"], &status["placed"]), (&json!("learner"), &json!(false)));
+
+    two.kill();
+    three.kill();
+    let status = log(&["status", "orders"], 9);
+    assert!(status["leader"].is_null(), "{status}");
+    let status = log(&["recover", "orders", "--from", "one"], 0);
+    assert_eq!((&status["leader"], status["members"].as_array().map(Vec::len)), (&ready["id"], Some(1)));
+    assert_eq!(one.event("leader")["log"], "orders");
+}

@@ -1,0 +1,149 @@
+//! What an operator asks of the replicated logs that are open on another node. `docs/protocol/replica.md` has the calls.
+
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use net_proto::authority::Right;
+use net_proto::identity::EntityId;
+use net_proto::replica::Status;
+use net_shell::log::Group;
+use serde::{Deserialize, Serialize};
+
+use super::{AGAIN, MAX_NAME, ReplicatedLog, pause};
+use crate::log::Log;
+use crate::{Call, Caller, Mesh, Peer, Refused, rt};
+
+/// The service of each node that has opened a replicated log.
+const SERVICE: &str = "net/log";
+/// A log is recovered only if it stays without a leader for so long.
+const LEADERLESS: Duration = Duration::from_secs(3);
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Order {
+    Status,
+    Elect(EntityId),
+    Prefer(Option<EntityId>),
+    Members(Vec<EntityId>),
+    Recover,
+}
+
+impl Peer {
+    /// The replicated log of this name that this peer has open, for who runs the mesh. This node becomes no member by that.
+    pub fn log(&self, name: &str) -> RemoteLog {
+        RemoteLog { peer: self.clone(), name: name.into() }
+    }
+}
+
+/// A replicated log on another node, from [`Peer::log`].
+///
+/// Each method is a [`Call`], with the time limit and the errors of calls; its answer is how the log stands at that node afterwards. The node
+/// refuses if it does not have the log open, and if this one may not [`Host`](Right::Host) its name. What was begun may go on after the
+/// time is over.
+#[derive(Clone, Debug)]
+pub struct RemoteLog {
+    peer: Peer,
+    name: String,
+}
+
+impl RemoteLog {
+    fn ask(&self, order: &Order) -> Call<Status> {
+        self.peer.call(SERVICE, &(&self.name, order))
+    }
+
+    /// As [`ReplicatedLog::status`]; also while that node still waits in `open`. Only the leader knows the lag of others.
+    pub fn status(&self) -> Call<Status> {
+        self.ask(&Order::Status)
+    }
+
+    /// As [`ReplicatedLog::elect`].
+    pub fn elect(&self, node: EntityId) -> Call<Status> {
+        self.ask(&Order::Elect(node))
+    }
+
+    /// As [`ReplicatedLog::prefer`].
+    pub fn prefer(&self, node: impl Into<Option<EntityId>>) -> Call<Status> {
+        self.ask(&Order::Prefer(node.into()))
+    }
+
+    /// As [`ReplicatedLog::members`].
+    pub fn members(&self, voters: impl IntoIterator<Item = EntityId>) -> Call<Status> {
+        self.ask(&Order::Members(voters.into_iter().collect()))
+    }
+
+    /// As [`ReplicatedLogBuilder::recover`](crate::ReplicatedLogBuilder::recover), of the copy that is open there: **records that only other
+    /// nodes had are lost.** The program there goes on with the same handles, and what it appended meanwhile is committed.
+    ///
+    /// It takes the right to [`Force`](Right::Force) the name, too, and is refused if that node has a leader within 3 s. The node logs who
+    /// asked for it, as a warning.
+    pub fn recover(&self) -> Call<Status> {
+        self.ask(&Order::Recover)
+    }
+}
+
+/// The log of this name, if it is open here.
+pub(super) fn open(mesh: &Mesh, name: &str) -> Option<Group> {
+    let logs = mesh.inner.logs.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    logs.into_iter().find(|group| !group.is_closed() && group.name() == name)
+}
+
+/// Has this node answer operators.
+pub(super) async fn answer(mesh: &Mesh) {
+    if mesh.inner.operated.get().is_some() {
+        return;
+    }
+    let node = Arc::downgrade(&mesh.inner);
+    let answer = move |caller: Caller, (name, order): (String, Order)| {
+        let mesh = node.upgrade().map(|inner| Mesh { inner });
+        async move { obey(mesh.ok_or_else(|| Refused::new("the node ends"))?, caller.id(), name, order).await }
+    };
+    // Repeatable, so that a handler ends when nobody waits for it. Who opens two logs at once may have begun it meanwhile.
+    if let Ok(served) = mesh.serve(SERVICE, answer).repeatable().own().await {
+        _ = mesh.inner.operated.set(served);
+    }
+}
+
+async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<Status, Refused> {
+    let rights: &[Right] =
+        if matches!(order, Order::Recover) { &[Right::Host, Right::Force] } else { &[Right::Host] };
+    for right in rights {
+        if name.len() > MAX_NAME || by != mesh.id() && mesh.may(by, *right, &name).await?.is_err() {
+            return Err(Refused::not_allowed());
+        }
+    }
+    let closed = || Refused::new("this node does not have that log open");
+    let group = open(&mesh, &name).ok_or_else(closed)?;
+    let log = ReplicatedLog { log: Log::of(group.log().ok_or_else(closed)?, None), group, mesh };
+    if !matches!(order, Order::Status) {
+        tracing::info!(log = %name, %by, ?order, "an operator asks for a change of a replicated log");
+    }
+    match order {
+        Order::Status => {}
+        Order::Elect(node) => log.elect(node).await?,
+        Order::Prefer(node) => log.prefer(node).await?,
+        Order::Members(voters) => log.members(voters).await?,
+        Order::Recover => recover(&log, by).await?,
+    }
+    Ok(log.status())
+}
+
+async fn recover(ReplicatedLog { group, mesh, .. }: &ReplicatedLog, by: EntityId) -> Result<(), Refused> {
+    let old = group
+        .status()
+        .log
+        .ok_or_else(|| Refused::new("this node has no copy: recover the log on one that has"))?;
+    let led = || group.until(|status| status.leader.is_some());
+    if rt::first(led(), pause(mesh, LEADERLESS)).await.is_err() {
+        let committed = group.status().committed;
+        tracing::warn!(log = %group.name(), %by, committed, "a replicated log is to go on from this copy alone");
+        group.recover(old);
+        while rt::first(led(), pause(mesh, AGAIN)).await.is_err() {
+            group.recover(old);
+        }
+    }
+    if group.status().log == Some(old) {
+        return Err(Refused::new("the log has a leader, so a majority is there: change its members instead"));
+    }
+    group.until(|status| status.is_current).await?;
+    Ok(())
+}

@@ -1,0 +1,280 @@
+//! What a log decides by itself: who votes, and who leads. Nothing here bears on what is committed; it only asks for the changes that
+//! anybody may ask for.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+use super::super::lag::Commits;
+use super::super::{Policy, Site, Timeouts, placement};
+use super::{Feed, Message, Phase, Replica, Replicated, Stand, Status, Wish};
+use crate::identity::EntityId;
+use crate::time::{Duration, Instant};
+
+/// So long a node has to be the better leader before it gets the lead; twice as long after each time that this node gave it away,
+const STEADY: Duration = Duration::from_secs(3);
+/// up to so many times,
+const DOUBLINGS: u32 = 6;
+/// until it has not done so for this time.
+const CALM: Duration = Duration::from_secs(600);
+/// A node is nearer if it saves so much, and a quarter of the leader's time.
+const GAIN: Duration = Duration::from_millis(5);
+
+/// What is known of another node, over its present link.
+#[derive(Debug, Default)]
+pub(super) struct Standing {
+    pub site: Site,
+    rtt: Option<Duration>,
+    /// Its round trip to a majority; `None`: it should not lead, or get a vote.
+    distance: Option<Duration>,
+}
+
+/// A node that should lead instead of this one.
+#[derive(Clone, Copy, Debug)]
+struct Successor {
+    node: EntityId,
+    /// It gets the lead then, if it has the log up to this position.
+    at: Instant,
+    position: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Steering {
+    pub site: Site,
+    timeouts: Timeouts,
+    /// Who the mesh says has opened the name, and has no copy.
+    blank: BTreeSet<EntityId>,
+    /// The distance that a leader was told: in which term, over which link.
+    told: Option<(u64, u64, Option<Duration>)>,
+    /// The term and the list for which no better voters were found.
+    pub placed: Option<(u64, u64)>,
+    /// In this term it leads because somebody asked for that.
+    elected: u64,
+    successor: Option<Successor>,
+    /// How often it gave the lead away, and when last.
+    moves: Option<(u32, Instant)>,
+    commits: Commits,
+    /// The last leader, how often that was another one, and the time of the last input.
+    leader: Option<EntityId>,
+    changes: u64,
+    now: Option<Instant>,
+}
+
+impl Steering {
+    pub fn due(&self) -> Option<Instant> {
+        self.successor.map(|successor| successor.at)
+    }
+
+    /// Adds what it knows.
+    pub fn complete(&self, status: &mut Status, is_leader: bool) {
+        status.leader_changes = self.changes;
+        let Some(now) = self.now.filter(|_| is_leader) else { return };
+        for member in &mut status.members {
+            member.lag_time = member.lag.map(|lag| self.commits.age(now, status.committed - lag));
+        }
+    }
+
+    fn moves(&self, now: Instant) -> u32 {
+        self.moves.filter(|(_, last)| now.since(*last) < CALM).map_or(0, |(moves, _)| moves)
+    }
+}
+
+impl Replicated {
+    /// With what it tells others of itself, and limits for its time-outs.
+    #[must_use]
+    pub fn at(mut self, site: Site, timeouts: Timeouts) -> Self {
+        (self.steering.site, self.steering.timeouts) = (site, timeouts);
+        self
+    }
+
+    /// Of the nodes that are [shown](Self::handle_shown) next, these say that they have no copy.
+    pub fn handle_blank(&mut self, nodes: BTreeSet<EntityId>) {
+        self.steering.blank = nodes;
+    }
+
+    /// As [`Opening::Recover`](super::Opening::Recover), of a copy that is open and has this [number](Status::log). Nothing happens while it
+    /// has a leader, or is being written.
+    pub fn recover(&mut self, now: Instant, log: u64) {
+        let Phase::Keeping(replica, stand) = &mut self.phase else { return };
+        if replica.log != log || replica.hears_leader() || !replica.writes.is_empty() {
+            return;
+        }
+        replica.log = crate::hash::of(&[self.random, log].map(u64::to_le_bytes).concat());
+        replica.kept.alone(self.me, replica.last().position);
+        replica.peers.clear();
+        replica.follow(None);
+        (replica.is_changed, replica.wake, replica.tries) = (true, None, 0);
+        (self.disk.summary.log, *stand) = (replica.log, Stand::Blank);
+        self.others.values_mut().for_each(|other| (other.is_up, other.feed) = (false, Feed::default()));
+        replica.settle(now, &mut self.out);
+        self.settle(now);
+    }
+
+    // --- what it hears
+
+    /// The round trip to a node was measured.
+    pub(super) fn measured(&mut self, node: EntityId, rtt: Duration) {
+        self.others.get_mut(&node).into_iter().for_each(|other| other.standing.rtt = Some(rtt));
+    }
+
+    /// A node says how far it is from a majority.
+    pub(super) fn reported(&mut self, node: EntityId, distance: Option<Duration>) {
+        self.others.get_mut(&node).into_iter().for_each(|other| other.standing.distance = distance);
+        self.steering.placed = None;
+    }
+
+    /// Somebody wants this node to lead. It then keeps the lead, whoever is nearer or preferred.
+    pub(super) fn elect(&mut self, now: Instant, node: EntityId) {
+        let Phase::Keeping(replica, _) = &mut self.phase else { return };
+        if node == self.me {
+            self.steering.elected = replica.term() + u64::from(!replica.is_leader());
+        } else if replica.hand_over(now, node, &mut self.out).is_ok() {
+            self.send(node, &Message::Wish(Wish::Leader(node)));
+        }
+    }
+
+    /// Somebody wants this node to lead whenever it can, or the nearest one.
+    pub(super) fn prefer(&mut self, now: Instant, preferred: Option<EntityId>) {
+        let Phase::Keeping(replica, _) = &mut self.phase else { return };
+        (self.steering.elected, self.steering.moves, self.steering.successor) = (0, None, None);
+        let members = replica.members();
+        let is_voter = preferred.is_none_or(|node| members.aim.contains(&(node, true)));
+        if is_voter && members.policy.preferred != preferred {
+            let (aim, policy) = (members.aim.clone(), Policy { preferred, ..members.policy });
+            // Who asked sees that nothing happened, and asks again.
+            _ = replica.set_aim(now, aim, policy, &mut self.out);
+        }
+    }
+
+    // --- what follows from it
+
+    /// Tells the founding who does not answer, and who wants no vote.
+    pub(super) fn before_founding(&mut self, now: Instant) {
+        if !matches!(self.phase, Phase::Blank(_)) {
+            return;
+        }
+        let mute: Vec<_> = self.steering.blank.iter().copied().filter(|node| self.is_mute(node)).collect();
+        let Phase::Blank(founding) = &mut self.phase else { return };
+        founding.misses(now, mute.into_iter());
+        let sites = self.others.iter().map(|(node, other)| (*node, &other.standing.site));
+        let sites = sites.chain([(self.me, &self.steering.site)]);
+        founding.learners = sites.filter(|(_, site)| site.is_learner).map(|(node, _)| node).collect();
+    }
+
+    pub(super) fn steer(&mut self, now: Instant) {
+        let Phase::Keeping(replica, _) = &self.phase else { return };
+        let (rtt, distance) = (self.rtts(replica).max().unwrap_or_default(), self.distance(now, replica));
+        let (better, aim) = (self.better_leader(replica, distance), self.better_voters(replica));
+        let (Phase::Keeping(replica, _), steering) = (&mut self.phase, &mut self.steering) else { return };
+        (replica.pace.rtt, replica.pace.limits, steering.now) = (rtt, steering.timeouts, Some(now));
+        let (leader, term) = (replica.leader(), replica.term());
+        if leader.is_some() && leader != steering.leader {
+            steering.changes += u64::from(steering.leader.is_some());
+            steering.leader = leader;
+        }
+        // Also as a follower: it may lead next.
+        let had = replica.members().list.iter().filter_map(|member| replica.lead.matched(&member.node));
+        let had = had.fold(replica.durable, u64::min);
+        steering.commits.note(now, replica.committed, had);
+
+        steering.successor.take_if(|successor| Some(successor.node) != better);
+        if let Some(Successor { node, position, .. }) = steering.successor.take_if(|it| it.at <= now)
+            && replica.lead.matched(&node) >= Some(position)
+            && replica.hand_over(now, node, &mut self.out).is_ok()
+        {
+            steering.moves = Some(((steering.moves(now) + 1).min(DOUBLINGS), now));
+        } else if let Some(node) = better {
+            let at = now + STEADY * (1 << steering.moves(now));
+            steering.successor.get_or_insert(Successor { node, at, position: replica.committed });
+        }
+        match aim {
+            Some(Some(aim)) => _ = replica.set_members(now, aim, &mut self.out),
+            Some(None) => steering.placed = Some((term, replica.kept.newest().0)),
+            None => {}
+        }
+        let to = leader.and_then(|leader| Some((leader, self.others.get(&leader)?.link)));
+        if let Some((leader, link)) = to
+            && steering.told.replace((term, link, distance)) != Some((term, link, distance))
+        {
+            self.send(leader, &Message::Distance(distance));
+        }
+    }
+
+    /// The round trips to the other voters that it hears.
+    fn rtts<'a>(&'a self, replica: &'a Replica) -> impl Iterator<Item = Duration> + 'a {
+        let heard = replica.members().voters().filter(|voter| replica.hears(&voter.node));
+        heard.filter_map(|voter| self.others.get(&voter.node)?.standing.rtt)
+    }
+
+    /// The round trip within which a majority would answer this node. `None`: none would, or its disk is not fit for it to lead.
+    fn distance(&self, now: Instant, replica: &Replica) -> Option<Duration> {
+        let hangs = replica.writes.front().is_some_and(|write| write.since + replica.write_limit() <= now);
+        if hangs || self.disk.files.is_full() {
+            return None;
+        }
+        let majority = replica.members().voters().count() / 2 + 1;
+        let needed = majority - usize::from(replica.is_voter(replica.copy()));
+        let reaches = |within: &Duration| self.rtts(replica).filter(|rtt| rtt <= within).count() >= needed;
+        self.rtts(replica).chain([Duration::ZERO]).filter(reaches).min()
+    }
+
+    /// What a node said of its distance, if it is heard.
+    fn distance_of(&self, replica: &Replica, node: &EntityId) -> Option<Duration> {
+        self.others.get(node).filter(|_| replica.hears(node))?.standing.distance
+    }
+
+    /// Who should lead instead of this node, which is so far from a majority.
+    fn better_leader(&self, replica: &Replica, own: Option<Duration>) -> Option<EntityId> {
+        let members = replica.members();
+        let is_chosen = self.steering.elected == replica.term() || members.policy.preferred == Some(self.me);
+        if replica.can_lead().is_err() || is_chosen {
+            return None;
+        }
+        let staying = || members.voters().filter(|voter| members.aim.contains(&(voter.node, true)));
+        let fit = || staying().filter_map(|it| Some((self.distance_of(replica, &it.node)?, it.node)));
+        if let Some((_, node)) = fit().find(|(_, node)| members.policy.preferred == Some(*node)) {
+            return Some(node);
+        }
+        let own = own?;
+        fit().min().filter(|(best, _)| own.saturating_sub(*best) > GAIN.max(own / 4)).map(|(_, node)| node)
+    }
+
+    /// An aim with one voter in a better place, if there is one. `None`: this is not the time to look.
+    fn better_voters(&self, replica: &Replica) -> Option<Option<Vec<(EntityId, bool)>>> {
+        let (listed, members) = replica.kept.newest();
+        let is_new = self.steering.placed != Some((replica.term(), *listed));
+        if !(members.policy.is_placed && is_new && replica.is_leader() && replica.may_change()) {
+            return None;
+        }
+        let site = |node: &EntityId| match self.others.get(node) {
+            _ if *node == self.me => Some(&self.steering.site),
+            other => other.filter(|_| replica.hears(node)).map(|other| &other.standing.site),
+        };
+        let mut voters: Vec<_> = members.voters().map(|voter| voter.node).collect();
+        // The last one of equals goes: the leader only if it must, and the preferred one never.
+        voters.sort_by_key(|node| (members.policy.preferred != Some(*node), *node != self.me));
+        let is_fit = |node: &EntityId| self.distance_of(replica, node).is_some();
+        let others = members.list.iter().filter(|member| !member.votes).map(|member| member.node);
+        let others: Vec<_> =
+            others.filter(|node| members.aim.contains(&(*node, false)) && is_fit(node)).collect();
+        let is_at_aim =
+            members.has_all_voters() && voters.iter().all(|it| members.aim.contains(&(*it, true)));
+        // While a voter is away, nothing is changed.
+        let sites = |nodes: &[EntityId]| nodes.iter().map(site).collect::<Option<Vec<_>>>();
+        let better = || {
+            let fixed = usize::from(members.policy.preferred.is_some());
+            let (old, new) = placement::swap(&sites(&voters)?, fixed, &sites(&others)?)?;
+            let (old, new) = (*voters.get(old)?, *others.get(new)?);
+            let swapped = |node| {
+                if node == old {
+                    new
+                } else if node == new {
+                    old
+                } else {
+                    node
+                }
+            };
+            Some(members.aim.iter().map(|(node, votes)| (swapped(*node), *votes)).collect())
+        };
+        Some(is_at_aim.then(better).flatten())
+    }
+}

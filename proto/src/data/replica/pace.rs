@@ -1,0 +1,94 @@
+//! How long a replica waits for others: as long as round trips and disks take, within limits.
+
+use crate::time::Duration;
+
+/// The limits of the time that an election or a hand-over gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Timeouts {
+    least: Duration,
+    most: Duration,
+}
+
+impl Timeouts {
+    /// Less than 10 ms count as that, and `most` as `least` if it is less.
+    pub fn new(least: Duration, most: Duration) -> Self {
+        let least = least.max(Duration::from_millis(10));
+        Self { least, most: most.max(least) }
+    }
+}
+
+impl Default for Timeouts {
+    /// 450 ms and 16 s.
+    fn default() -> Self {
+        Self { least: Duration::from_millis(450), most: Duration::from_secs(16) }
+    }
+}
+
+/// What was measured, and the times that follow from it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Pace {
+    pub limits: Timeouts,
+    /// To the furthest voter.
+    pub rtt: Duration,
+    /// How long the last write took, and the faster one of the last two: a disk that hung once is no slow disk.
+    last: Duration,
+    sync: Duration,
+    /// Elections in which it stood in vain since it last heard a leader: the disks of others may be slower than its own.
+    pub lost: u32,
+}
+
+impl Pace {
+    /// A write became durable after this time.
+    pub fn wrote(&mut self, took: Duration) {
+        (self.sync, self.last) = (took.min(self.last), took);
+    }
+
+    /// How long a leader waits for its disk: `usual`, or longer for one that is known to be slow, as the others may have no faster ones.
+    pub fn write_limit(&self, usual: Duration) -> Duration {
+        self.last.saturating_mul(4).min(self.limits.most).max(usual)
+    }
+
+    /// How long an election or a hand-over may take at first: twice its two round trips and two writes.
+    pub fn patience(&self) -> Duration {
+        self.rtt.saturating_add(self.sync).saturating_mul(4).clamp(self.limits.least, self.limits.most)
+    }
+
+    /// How long it waits before it stands, at this place in the order and after so many attempts in vain.
+    pub fn delay(&self, place: u32, tries: u32) -> Duration {
+        let Timeouts { least, most } = self.limits;
+        // By then the call for votes of the one before it has come.
+        let step = self.rtt.saturating_mul(2).saturating_add(self.sync).clamp(least / 9, most / 4);
+        let place = step.saturating_mul(place);
+        let Some(tries) = tries.checked_sub(1) else { return place };
+        // Later rounds are further apart, so that one of them is over before the next one begins.
+        let times = 1 << tries.min(3).max(self.lost.min(16));
+        self.patience().saturating_add(place).saturating_mul(times).min(most.saturating_add(place))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn millis(n: u64) -> Duration {
+        Duration::from_millis(n)
+    }
+
+    #[test]
+    fn times_follow_what_was_measured_within_their_limits() {
+        let mut pace = Pace { rtt: millis(1), ..Pace::default() };
+        let delays = |pace: &Pace| [0, 1, 2, 9].map(|tries| pace.delay(1, tries).as_millis());
+        assert_eq!(delays(&pace), [50, 500, 1_000, 4_000]);
+        pace.wrote(millis(9_000));
+        assert_eq!(delays(&pace), [50, 500, 1_000, 4_000], "one slow write");
+        pace.wrote(millis(2_000));
+        assert_eq!(delays(&pace), [2_002, 10_006, 18_002, 18_002]);
+        pace.wrote(millis(0));
+        pace.rtt = millis(200);
+        assert_eq!(delays(&pace), [400, 1_200, 2_400, 9_600]);
+        pace.limits = Timeouts::new(millis(90), millis(400));
+        assert_eq!(delays(&pace), [100, 500, 500, 500]);
+        (pace.rtt, pace.lost) = (millis(1), 2);
+        assert_eq!(delays(&pace), [10, 400, 400, 410]);
+    }
+}

@@ -1,0 +1,228 @@
+//! Who votes in a replicated log, who leads it, and what operators see and do.
+
+use std::collections::BTreeSet;
+
+use net_sdk::call::Cause;
+use net_sdk::log::Status;
+use net_sdk::{CallError, Guard, MeshEvent, RemoteLog, Right, caps, rt};
+use net_sim::Fault;
+use net_sim::plan::{DiskFault, What};
+
+use crate::common::machines::{Machines, id};
+use crate::common::{MS, secs};
+
+fn voters(status: &Status) -> BTreeSet<u32> {
+    (0..8).filter(|host| status.voters().any(|voter| voter == id(*host))).collect()
+}
+
+/// Writes on a machine, twice a second for so many seconds. How the log stands there then.
+fn write(all: &mut Machines, host: u32, seconds: u64) -> Status {
+    for _ in 0..2 * seconds {
+        all.append(host);
+        all.run_for(500 * MS);
+    }
+    all.status(host)
+}
+
+#[test]
+fn voters_spread_over_two_sites_and_a_third_place_until_somebody_names_them() {
+    let mut all = Machines::new(&["@west", "@west", "@west", "@east", "@east", "@cloud", "@far"]);
+    all.open(0..3, |log| log.replicas(3));
+    assert_eq!(voters(&all.status(0)), [0, 1, 2].into());
+    all.open([6], |log| log.learner());
+    assert_eq!(voters(&write(&mut all, 6, 2)), [0, 1, 2].into(), "it wants no vote");
+    all.open(3..6, |log| log.replicas(3));
+    let status = write(&mut all, 6, 4);
+    let spread = Vec::from_iter(voters(&status));
+    assert!(matches!(spread[..], [0..3, 3..5, 5]), "{spread:?}");
+    assert_eq!(voters(&write(&mut all, 6, 5)), voters(&status), "they stay");
+
+    // A whole site goes.
+    (0..3).for_each(|host| all.crash(host));
+    all.append(3);
+    let log = all.log(3);
+    all.on(3, async move { log.members([3, 4].map(id)).await.expect("they vote") });
+    assert_eq!(voters(&write(&mut all, 3, 3)), [3, 4].into());
+}
+
+#[test]
+fn a_log_goes_where_another_one_is() {
+    let mut all = Machines::new(&["@a", "@b", "@c", "@d", "@d"]);
+    let opening = [3, 4].map(|host| {
+        let builder = all.node(host).log("stock").replicas(2);
+        all.begin(host, async { builder.open().await.expect("it opens") })
+    });
+    let _stock = opening.map(|later| all.end(&later));
+    all.open(0..2, |log| log.replicas(2).near("stock"));
+    all.append(0);
+    all.open(2..5, |log| log.replicas(2).near("stock"));
+    assert_eq!(voters(&write(&mut all, 2, 4)), [3, 4].into());
+}
+
+#[test]
+fn a_node_that_never_answers_holds_up_the_founding_only_if_it_has_a_copy() {
+    for has_copy in [false, true] {
+        let mut all = Machines::new(&[""; 4]);
+        let mute = all.node(3);
+        if has_copy {
+            all.open([3], |log| log.replicas(1));
+            all.append(3);
+            // It talks to nobody any more.
+            all.on(3, async move { mute.guard("orders", Guard::new([Right::Host])).await.expect("a name") });
+        } else {
+            all.on(3, async move { mute.announce(caps().tag("replica:orders")).await.expect("it fits") });
+        }
+        all.run_for(secs(4));
+        all.open(0..3, |log| log.replicas(3));
+        all.run_for(secs(9));
+        assert!(!all.is_open(0), "what the mesh says may be a moment old");
+        all.run_for(secs(15));
+        assert_eq!(all.is_open(0), !has_copy);
+        if has_copy {
+            assert_eq!(ask(&mut all, 1, 0, |log| log.status()).expect("an answer").awaited, [id(3)]);
+        }
+    }
+}
+
+#[test]
+fn a_node_near_a_majority_leads_unless_somebody_says_otherwise() {
+    let mut moves = 0;
+    for far in 0..3 {
+        let mut all = Machines::apart(&[""; 3], |a, b| if a == far || b == far { 30 * MS } else { MS });
+        let near = (far + 1) % 3;
+        all.open(0..3, |log| log.voters([far, near, (far + 2) % 3].map(id)));
+        let status = write(&mut all, near, 6);
+        assert!(status.leader.is_some_and(|leader| leader != id(far)), "{status:?}");
+        assert_eq!(write(&mut all, near, 10).term, status.term, "it stays there");
+        moves += status.leader_changes;
+        if far > 0 {
+            continue;
+        }
+        let (log, mut events) = (all.log(near), all.node(near).events());
+        let told = all.on(near, async move {
+            log.elect(id(far)).await.expect("it leads");
+            loop {
+                if let Some(MeshEvent::Leader { log, leader, .. }) = events.next().await {
+                    return (log, leader);
+                }
+            }
+        });
+        assert_eq!(told, ("orders".into(), id(far)));
+        assert_eq!(write(&mut all, near, 10).leader, Some(id(far)), "who was elected keeps the lead");
+        let prefer = |all: &mut Machines, node| {
+            let log = all.log(near);
+            all.on(near, async move { log.prefer(node).await.expect("it is committed") });
+            all.run_for(secs(5));
+            all.status(near).leader
+        };
+        assert!(prefer(&mut all, None).is_some_and(|leader| leader != id(far)));
+        assert_eq!(prefer(&mut all, Some(id(far))), Some(id(far)));
+        all.crash(far);
+        assert_ne!(write(&mut all, near, 2).leader, Some(id(far)));
+        all.start(far);
+        all.open([far], |log| log);
+        let back = write(&mut all, near, 20);
+        assert_eq!((back.leader, back.preferred), (Some(id(far)), Some(id(far))));
+    }
+    assert!(moves > 0, "the far one was never the founder");
+}
+
+#[test]
+fn a_preferred_node_whose_disk_hangs_does_not_get_the_lead_again_and_again() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.replicas(3));
+    let log = all.log(1);
+    all.on(1, async move { log.prefer(id(0)).await.expect("it is committed") });
+    let before = write(&mut all, 1, 5);
+    assert_eq!(before.leader, Some(id(0)));
+    all.world.schedule_fault(Fault::new(MS, secs(40), What::Disk(0, DiskFault::Slow(secs(20)))));
+    let during = write(&mut all, 1, 30);
+    assert_eq!(during.leader_changes, before.leader_changes + 1, "{during:?}");
+    assert_eq!(write(&mut all, 1, 45).leader, Some(id(0)));
+}
+
+#[test]
+fn a_leader_is_elected_where_every_disk_takes_seconds() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.replicas(3));
+    all.append(0);
+    let before = all.status(0);
+    let leader = (0..3).find(|host| before.leader == Some(id(*host))).expect("somebody leads");
+    for host in 0..3 {
+        // A commit is a write and a sync.
+        all.world.schedule_fault(Fault::new(MS, secs(600), What::Disk(host, DiskFault::Slow(1_500 * MS))));
+    }
+    all.run_for(10 * MS);
+    all.crash(leader);
+    let writer = (leader + 1) % 3;
+    all.append(writer);
+    let term = all.status(writer).term;
+    assert_eq!(write(&mut all, writer, 2).term, term);
+}
+
+/// One machine asks another one.
+fn ask(
+    all: &mut Machines,
+    from: u32,
+    to: u32,
+    what: impl FnOnce(RemoteLog) -> net_sdk::Call<Status> + Send + 'static,
+) -> Result<Status, CallError> {
+    let mesh = all.node(from);
+    all.on(from, async move { what(mesh.connect(id(to)).await.expect("it is there").log("orders")).await })
+}
+
+#[test]
+fn an_operator_sees_who_lags_and_recovers_a_log_that_is_open() {
+    let mut all = Machines::new(&[""; 5]);
+    all.open(0..3, |log| log.replicas(3));
+    all.append(0);
+    assert_eq!(ask(&mut all, 3, 1, |log| log.elect(id(0))).expect("it leads").leader, Some(id(0)));
+    all.append(0);
+    all.run_for(secs(1));
+    all.crash(2);
+    all.run_for(secs(3));
+    all.append(0);
+    all.run_for(secs(2));
+    all.append(0);
+    all.run_for(secs(5));
+    let status = ask(&mut all, 3, 0, |log| log.status()).expect("an answer");
+    let lag =
+        |host| status.members.iter().find(|it| it.node == id(host)).and_then(|it| it.lag.zip(it.lag_time));
+    assert_eq!(
+        [1, 2].map(|host| lag(host).map(|(records, time)| (records, time.as_secs()))),
+        [Some((0, 0)), Some((2, 7))]
+    );
+    assert!(ask(&mut all, 3, 1, |log| log.recover()).is_err(), "it has a leader");
+
+    all.crash(0);
+    let (log, mesh) = (all.log(1), all.node(1));
+    let waiting = all.begin(1, async move {
+        mesh.guard("orders", Guard::new([Right::Force]).by(id(3))).await.expect("a name");
+        rt::sleep(secs(1)).await;
+        log.append("meanwhile").expect("room").await
+    });
+    all.run_for(secs(2));
+    assert_eq!(*ask(&mut all, 4, 1, |log| log.recover()).expect_err("it may not").cause(), Cause::NotAllowed);
+    let recovered = ask(&mut all, 3, 1, |log| log.recover()).expect("it may");
+    assert!(voters(&recovered) == [1].into() && recovered.log != status.log, "{recovered:?}");
+    let position = all.end(&waiting).expect("it is committed");
+
+    // It is the new log after a crash, too, and others can join it.
+    all.crash(1);
+    all.start(1);
+    all.open([1, 4], |log| log);
+    let log = all.log(4);
+    assert_eq!(all.on(4, async move { log.latest().await }), Ok(position));
+    assert_eq!(all.status(4).log, recovered.log);
+    assert_eq!(
+        voters(&ask(&mut all, 3, 4, |log| log.members([1, 4].map(id))).expect("they vote")),
+        [1, 4].into()
+    );
+
+    let mesh = all.node(4);
+    all.on(
+        4,
+        async move { mesh.guard("orders", Guard::new([Right::Host]).by(id(1))).await.expect("a name") },
+    );
+    assert_eq!(*ask(&mut all, 3, 4, |log| log.status()).expect_err("it may not").cause(), Cause::NotAllowed);
+}
