@@ -61,6 +61,7 @@ pub fn seeds(name: &str) -> Vec<Vec<u8>> {
         "dedup" => dedups().iter().map(Wire::to_vec).collect(),
         "producer-file" => [0, 1, u64::MAX].map(|n| producer_record(ProducerId(n ^ 5), n)).into(),
         "bus-frame" => frame_samples().iter().map(Wire::to_vec).collect(),
+        "bus-entry" => net_proto::bus::mesh::Entry::samples().iter().map(Wire::to_vec).collect(),
         "bus-run" => frame_samples().iter().flat_map(bus_runs).collect(),
         "log-commit" => net_proto::log::samples().iter().map(Wire::to_vec).collect(),
         "fold-snapshot" => net_proto::fold::samples().iter().map(Wire::to_vec).collect(),

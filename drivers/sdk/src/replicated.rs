@@ -1,5 +1,6 @@
 //! A log that several nodes keep: it goes on, and loses nothing, while a majority of its voters is there.
 
+mod events;
 mod operator;
 
 use std::collections::BTreeSet;

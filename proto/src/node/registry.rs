@@ -81,6 +81,7 @@ pub const fn decoders() -> &'static [Decoder] {
             Decoder::wire::<Record>(),
             Decoder::wire::<Run>(),
             Decoder::wire::<Frame>(),
+            Decoder::wire::<crate::bus::mesh::Entry>(),
             Decoder::wire::<Content>(),
             Decoder::wire::<Snapshot>(),
             Decoder::wire::<replica::Members>(),

@@ -28,6 +28,7 @@ mod error;
 mod follow;
 mod group;
 mod publish;
+mod replicated;
 mod subscribe;
 
 pub use error::ChannelError;
@@ -35,6 +36,7 @@ pub use group::{DeadLetter, DeadLetters, Job, Jobs, Joining};
 /// Why a node does not do what it is asked. `NoGrant` has the same reason as that of calls.
 pub use net_proto::bus::mesh::Why;
 pub use publish::{Channel, Opening};
+pub use replicated::REPLICATED;
 pub use subscribe::{Cursor, Event, Item, Subscribing, Subscription};
 
 use net_proto::identity::EntityId;

@@ -8,7 +8,8 @@ use std::task::{Poll, Waker};
 
 use net_proto::authority::covers;
 use net_proto::bus::mesh::{
-    Access, BusPlane, Command, EACH, Event, Hosting, Limits, MAX_NAME, PART, Run, RunBuilder, Why,
+    Access, BusPlane, Command, EACH, Event, Hosting, Limits, MAX_NAME, MAX_REPLICATED, PART, Run, RunBuilder,
+    Why,
 };
 use net_proto::bus::{EventId, MAX_EVENT, ProducerId};
 use net_proto::identity::EntityId;
@@ -16,7 +17,7 @@ use serde::Serialize;
 
 use super::{ChannelError, Result};
 use crate::port::{Events, Port};
-use crate::{Guard, Mesh, Right, rt};
+use crate::{Guard, Mesh, ReplicatedLog, Right, rt};
 
 /// Bytes that may wait until the node gets round to them.
 const ROOM: usize = 8 << 20;
@@ -31,7 +32,16 @@ impl Mesh {
     /// Opens a channel on which this node publishes: a name, or all names of a pattern such as `plant/*`, up to 64 bytes.
     pub fn channel(&self, names: impl Into<String>) -> Opening {
         let (mesh, name) = (self.clone(), names.into());
-        Opening { mesh, name, limits: LIMITS, loses: false, durable: false, guard: None, producer: None }
+        Opening {
+            mesh,
+            name,
+            limits: LIMITS,
+            loses: false,
+            durable: false,
+            guard: None,
+            producer: None,
+            log: None,
+        }
     }
 }
 
@@ -47,6 +57,7 @@ pub struct Opening {
     guard: Option<Guard>,
     /// Who numbers the events, if somebody does.
     producer: Option<ProducerId>,
+    log: Option<ReplicatedLog>,
 }
 
 impl Opening {
@@ -81,6 +92,23 @@ impl Opening {
         Self { durable: true, ..self }
     }
 
+    /// Keeps the events in a replicated log, so that they outlive the loss of a machine. All nodes that open the channel so are one publisher,
+    /// [`REPLICATED`](super::REPLICATED): each may publish, and a subscriber reads one of them and goes on at another one, without a gap
+    /// or a repetition. Nobody receives an event before a majority has it on disk; [`Channel::stored`] proves that.
+    ///
+    /// ```
+    /// # async fn run(b: net_sdk::Mesh) -> net_sdk::Result<()> {
+    /// let log = b.log("orders").replicas(3).open().await?;
+    /// let orders = b.channel("orders/*").on(&log).open().await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// `open` then reads the whole log, and waits while it has no majority. Events have at most 1 MiB less 256 bytes. Groups are refused. If the
+    /// log fails, or is closed or recovered, the channel says [`ChannelError::Disk`].
+    pub fn on(self, log: &ReplicatedLog) -> Self {
+        Self { log: Some(log.clone()), ..self }
+    }
+
     /// Reading takes a grant from this entity, from the first event on. Call it again for others whose grants count.
     ///
     /// It is short for [`Mesh::guard`] with [`Right::Read`] before `open`: it replaces this node's guard of the same name or pattern, and stays
@@ -112,7 +140,7 @@ impl Opening {
     /// node learns of the guard later); [`ChannelError::Open`] if this node has the channel open already, for a limit of zero, if it is to be durable
     /// and the node has no directory, or if it has more channels than it can announce: open one for a pattern instead.
     pub async fn open(self) -> Result<Channel> {
-        let Self { mesh, name, limits, loses, durable, guard, producer } = self;
+        let Self { mesh, name, limits, loses, durable, guard, producer, log } = self;
         super::error::check(&name)?;
         if mesh.inner.hidden {
             return Err(ChannelError::Hidden { name });
@@ -125,13 +153,17 @@ impl Opening {
         let ports = Port::<BusPlane>::new(&mesh.inner.builtin);
         let (writers, readers) = (Access::Only(Vec::new()), Access::Anyone);
         let hosting = Hosting { limits, loses, writers, readers, durable };
-        let host = |call| Command::Host { call, name: name.clone(), hosting };
-        let hosted = ports.call(host).await;
-        match hosted {
-            Ok(Event::Hosted { refused: None, .. }) => {}
-            Ok(Event::Hosted { refused: Some(why), .. }) => return Err(ChannelError::Open { name, why }),
-            _ => return Err(ChannelError::Shutdown),
+        let hosted = match &log {
+            Some(log) => log.keep_events(&mesh, &mesh.inner.channels, &name, hosting).await,
+            None => match ports.call(|call| Command::Host { call, name: name.clone(), hosting }).await {
+                Ok(Event::Hosted { refused, .. }) => refused.map_or(Ok(()), |why| Err(Some(why))),
+                _ => Err(None),
+            },
+        };
+        if let Err(why) = hosted {
+            return Err(why.map_or(ChannelError::Shutdown, |why| ChannelError::Open { name, why }));
         }
+        let is_replicated = log.is_some();
         let acks = ports.subscribe(ACKS);
         let link = acks.number();
         ports.tell(Command::Link { link, to: mesh.id(), name: name.clone() });
@@ -139,11 +171,11 @@ impl Opening {
         let producer = producer.unwrap_or(ProducerId(u64::from_le_bytes([a, b, c, d, e, f, g, h])));
         let state = Mutex::new(State { next: 1, ..State::default() });
         let (pump, runtime) = (OnceLock::new(), mesh.inner.runtime.clone());
-        let shared = Arc::new(Shared { mesh, ports, name, link, producer, state, pump });
+        let shared = Arc::new(Shared { mesh, ports, name, link, producer, is_replicated, state, pump });
         _ = shared.pump.set(rt::spawn_on(runtime, pump_out(Arc::downgrade(&shared), acks)));
         let channel = Channel { open: Arc::new(Open { shared }) };
         let shared = &channel.open.shared;
-        if shared.mesh.inner.channels.change(&shared.name, link, true) {
+        if is_replicated || shared.mesh.inner.channels.change(&shared.name, link, true) {
             return Ok(channel);
         }
         // Nobody would find it, or another one.
@@ -185,6 +217,7 @@ struct Shared {
     name: String,
     link: u64,
     producer: ProducerId,
+    is_replicated: bool,
     state: Mutex<State>,
     pump: OnceLock<rt::Task<()>>,
 }
@@ -371,7 +404,7 @@ impl Channel {
         if name.is_empty() || name.len() > MAX_NAME || name.ends_with('*') || !covers(&shared.name, name) {
             return Err(ChannelError::Name { name: name.into(), channel: shared.name.clone() });
         }
-        let (mut bytes, limit) = (0, MAX_EVENT as usize);
+        let (mut bytes, limit) = (0, if shared.is_replicated { MAX_REPLICATED } else { MAX_EVENT } as usize);
         for len in bodies.clone().map(<[u8]>::len) {
             if len > limit {
                 return Err(ChannelError::TooLarge { len, limit });
@@ -441,7 +474,8 @@ impl Channel {
     ///
     /// `Ok`: the events are in the memory of these nodes, or [`Item::Lost`](super::Item::Lost) is, for those that were no longer
     /// [kept](Opening::keep). Their programs may not have read them yet. Those of a
-    /// [durable](Opening::durable) channel are on the disk of this node, whether anybody subscribes or not.
+    /// [durable](Opening::durable) channel are on the disk of this node, whether anybody subscribes or not. Of one that is
+    /// [in a replicated log](Opening::on) they are committed, and only subscribers that read at this node are waited for.
     ///
     /// # Errors
     ///
@@ -450,6 +484,9 @@ impl Channel {
     pub async fn flush(&self) -> Result<()> {
         let shared = &self.open.shared;
         shared.give(&mut shared.state());
+        if shared.is_replicated {
+            self.stored().await?;
+        }
         let asking = Asking { ports: &shared.ports, told: shared.ports.subscribe(1) };
         shared.ports.tell(Command::Flush { call: asking.told.number(), name: shared.name.clone() });
         match asking.told.next().await {
@@ -466,7 +503,8 @@ impl Channel {
 
     /// Waits until this node keeps all earlier events, whoever has them by then. Dropping the future only ends the waiting.
     ///
-    /// `Ok`: those of a [durable](Opening::durable) channel are on the disk, those of others in the node's memory.
+    /// `Ok`: those of a [durable](Opening::durable) channel are on the disk, those [in a replicated log](Opening::on) on the
+    /// disks of a majority, those of others in the node's memory.
     ///
     /// # Errors
     ///

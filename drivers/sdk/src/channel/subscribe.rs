@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::follow::{Follower, Lease, Member, PATIENCE, SLACK, Stands, Start, Told, channels_of};
-use super::{ChannelError, Result};
+use super::{ChannelError, REPLICATED, Result, replicated};
 use crate::rt::{self, Instant};
 use crate::{Mesh, NodeWatch, offers};
 
@@ -177,7 +177,7 @@ pub enum Item {
 pub struct Event {
     /// The name under which it was published.
     pub name: Arc<str>,
-    /// Who published it: proven.
+    /// Who published it: proven. [`REPLICATED`] if its channel is in a replicated log.
     pub publisher: EntityId,
     /// Where it lies in what the channel keeps: rises with each event.
     pub position: Position,
@@ -423,9 +423,11 @@ impl Subscription {
                 _ = followed.news.try_send(());
             }
         }
+        let said = self.mesh.caps_of(publisher).unwrap_or_default();
         for channel in channels {
             let all = covers(&self.names, &channel);
-            let key: Key = (publisher, channel.into());
+            let Some(is_replicated) = self.mesh.inner.channels.is_marked(&said, &channel) else { continue };
+            let key: Key = (if is_replicated { REPLICATED } else { publisher }, channel.into());
             if !all && !covers(&key.1, &self.names) || self.followed.contains_key(&key) {
                 continue;
             }
@@ -434,6 +436,10 @@ impl Subscription {
             let begins = (self.start, self.slack, stands);
             let (tells, news) = async_channel::bounded(1);
             self.followed.insert(key.clone(), Followed { news: tells, lets: None });
+            if is_replicated {
+                self.followers.push(replicated::follow(&self.mesh, key.1, names, begins, self.stood.clone()));
+                continue;
+            }
             self.follow(Follower::new(&self.mesh, key, names, begins, news, self.stood.clone()));
         }
     }

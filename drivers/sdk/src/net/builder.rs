@@ -178,7 +178,7 @@ impl NetBuilder {
     /// hosts.len()`. Everybody who uses the name must give the same nodes in the same order. This node may be one of them.
     ///
     /// Without any (`[]`) the mesh is asked which node keeps them, at the start and whenever that node no longer does. It has to
-    /// be a single one, and to be found within 10 s, or [`NetBuilder::adapter_timeout`] if that is less.
+    /// be a single one, or members of a [replicated log](Mesh::host_events_on), and to be found within 10 s, or [`NetBuilder::adapter_timeout`] if that is less.
     pub fn mesh(self, mesh: &Mesh, name: &str, hosts: impl IntoIterator<Item = Ticket>) -> Self {
         self.adapter(MeshAdapter::new(mesh, name, hosts))
     }

@@ -1,9 +1,9 @@
 //! The event bus over the mesh: nodes that keep events, and the adapter that uses them.
 
 use std::fmt;
-use std::future::{Future, poll_fn};
+use std::future::{Future, pending, poll_fn};
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -11,9 +11,10 @@ use std::time::Duration;
 use futures_util::future::{join_all, try_join_all};
 use net_proto::bus::MAX_EVENT;
 use net_proto::bus::mesh::{
-    BusPlane, Command, Counts, Event, Hosting, PART, Part, Run, RunBuilder, Until, Why,
+    BusPlane, Command, Counts, Event, Hosting, MAX_REPLICATED, PART, Part, Run, RunBuilder, Until, Why,
 };
 use net_proto::bus::{Position, Shard};
+use net_proto::replica::MAX_MEMBERS;
 use net_shell::bus::adapter::{
     Ack, Adapter, AdapterCaps, AdapterError, Batch, BoxFut, Extent, Incoming, Link, Page, Setup,
 };
@@ -22,7 +23,7 @@ use super::awaited::may_come;
 use super::{Result, SdkError};
 use crate::call::CROSSED;
 use crate::port::{Events, Port};
-use crate::{Error, Mesh, Ticket, offers, places, rt};
+use crate::{EntityId, Error, Mesh, NodeWatch, ReplicatedLog, Ticket, offers, places, rt};
 
 /// How long a node may take to be reached, and to answer before it is asked whether it is there.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -60,6 +61,40 @@ impl Mesh {
             _ => Err(SdkError::Shutdown),
         }
     }
+
+    /// As [`Self::host_events`], with the events in a replicated log: an acknowledgement proves that a majority has them on disk. All nodes
+    /// that keep the name so have the same events at the same positions. A bus that names no keeper uses the nearest of them, and goes on at
+    /// another one without a gap; what it sends again is kept once.
+    ///
+    /// `Ok`: this node has read the whole log. It waits while that has no majority; dropping the future keeps nothing. Events have at most
+    /// 1 MiB less 256 bytes. If the log fails, or is closed or recovered, the name is not served here any more.
+    pub async fn host_events_on(
+        &self,
+        log: &ReplicatedLog,
+        name: &str,
+        hosting: Hosting,
+    ) -> Result<EventHost> {
+        let kept = log.keep_events(self, &self.inner.keeps, name, hosting).await;
+        kept.map_err(|why| why.map_or(SdkError::Shutdown, SdkError::Host))?;
+        Ok(EventHost { mesh: self.clone(), ports: Ports::new(&self.inner.builtin), name: name.into() })
+    }
+}
+
+/// The nodes that serve the events of a name from a replicated log, the nearest first.
+fn members(mesh: &Mesh, name: &str) -> Vec<EntityId> {
+    mesh.marked(&mesh.inner.keeps, &offers::keepers(name), name)
+}
+
+/// Waits until there are such nodes, and this one is none of them: a connection to a node that died ends much later.
+async fn replaced(mesh: &Mesh, name: &str, host: EntityId, changes: Option<&mut NodeWatch>) {
+    let Some(changes) = changes else { return pending().await };
+    while changes.next().await.is_some() {
+        let all = members(mesh, name);
+        if !all.is_empty() && !all.contains(&host) {
+            return;
+        }
+    }
+    pending().await
 }
 
 /// Events that this node keeps for the mesh. Dropping it forgets them, but for what is on the disk, and tells who uses them.
@@ -132,6 +167,8 @@ pub struct MeshAdapter {
     hosts: Mutex<Arc<[Ticket]>>,
     /// The user named none, so another one may come to keep them.
     found: bool,
+    /// Those that the mesh named have them in a replicated log, so any of them will do.
+    is_replicated: AtomicBool,
     /// The longest event that all nodes take which have answered, in bytes.
     longest: AtomicU32,
 }
@@ -176,7 +213,8 @@ impl MeshAdapter {
         let ports = Ports::new(&mesh.inner.builtin);
         let hosts: Arc<[Ticket]> = hosts.into_iter().collect();
         let (found, longest) = (hosts.is_empty(), AtomicU32::new(MAX_EVENT));
-        Self { mesh: mesh.clone(), ports, name: name.into(), hosts: Mutex::new(hosts), found, longest }
+        let (hosts, is_replicated) = (Mutex::new(hosts), AtomicBool::new(false));
+        Self { mesh: mesh.clone(), ports, name: name.into(), hosts, found, is_replicated, longest }
     }
 
     fn hosts(&self) -> Arc<[Ticket]> {
@@ -191,13 +229,32 @@ impl MeshAdapter {
     /// A host does not answer, or no longer keeps the events. If the mesh names another one by now, that one is asked next.
     fn find_next(&self, gone: &Ticket) {
         let is_asked = self.hosts().iter().any(|host| host.entity == gone.entity);
-        if is_asked
-            && let [found] = self.mesh.find_nodes(offers::keepers(&self.name))[..]
-            && found.id != gone.entity
-        {
-            self.set_host(places::by_id(found.id));
+        // Each has its turn.
+        let next = self.choice().into_iter().min_by_key(|id| (*id <= gone.entity, *id));
+        if let Some(next) = next.filter(|next| is_asked && *next != gone.entity) {
+            self.set_host(places::by_id(next));
             self.ports.tell(Command::Leave { to: gone.entity, name: self.name.clone() });
         }
+    }
+
+    /// Whom the mesh names: the members of a replicated log, the nearest first, or the only keeper.
+    fn choice(&self) -> Vec<EntityId> {
+        let members = members(&self.mesh, &self.name);
+        if !members.is_empty() {
+            self.is_replicated.store(true, Ordering::Relaxed);
+            self.longest.fetch_min(MAX_REPLICATED, Ordering::Relaxed);
+            return members;
+        }
+        // Who died is shown for some seconds, beside who took its place.
+        match self.mesh.find_nodes(offers::keepers(&self.name))[..] {
+            [found] => vec![found.id],
+            _ => Vec::new(),
+        }
+    }
+
+    /// Who comes and goes, if another keeper can take over at any time.
+    fn changes(&self) -> Option<NodeWatch> {
+        self.is_replicated.load(Ordering::Relaxed).then(|| self.mesh.watch_nodes(offers::keepers(&self.name)))
     }
 
     /// Has the mesh say who keeps the events, for at most `limit`.
@@ -206,9 +263,8 @@ impl MeshAdapter {
         let mut changes = self.mesh.watch_nodes(&query);
         let one = async {
             while changes.next().await.is_some() {
-                // Who died is shown for some seconds, beside who took its place.
-                if let [found] = self.mesh.find_nodes(&query)[..] {
-                    return Ok(found.id);
+                if let Some(id) = self.choice().first() {
+                    return Ok(*id);
                 }
             }
             Err(AdapterError::Shutdown)
@@ -265,7 +321,14 @@ impl MeshAdapter {
         wait: Duration,
         make: impl Fn(u64) -> Command,
     ) -> Result<Event, AdapterError> {
-        let mut answer = self.ask_this(host, wait, make).await;
+        let mut changes = self.changes();
+        let replaced = replaced(&self.mesh, &self.name, host.entity, changes.as_mut());
+        let mut answer = match rt::first(self.ask_this(host, wait, make), replaced).await {
+            // It lags behind the member that was read before.
+            Ok(Err(AdapterError::Conflict(why))) if changes.is_some() => Err(AdapterError::Connection(why)),
+            Ok(answer) => answer,
+            Err(()) => Err(failed(Why::NoTopic)),
+        };
         if self.found && answer.is_ok() && !self.mesh.lets_host(host.entity, &self.name).await {
             let (id, name) = (host.entity, &self.name);
             answer = Err(AdapterError::Gone(format!("{id} may no longer keep events of the name `{name}`")));
@@ -521,7 +584,9 @@ impl Adapter for MeshAdapter {
             if self.found && host.entity != self.mesh.id() && self.mesh.mesh_id().root().is_some() {
                 ports.tell(Command::Doubt { link });
             }
-            let acks = Mutex::new(next(feed));
+            let member =
+                self.changes().map(|changes| (self.mesh.clone(), host.entity, self.name.clone(), changes));
+            let acks = Mutex::new(next(Acks { feed, member }));
             Ok(Box::new(MeshLink { ports, link, part, acks }) as Box<dyn Link>)
         })
     }
@@ -532,7 +597,17 @@ impl Adapter for MeshAdapter {
         limit: usize,
         wait: Duration,
     ) -> BoxFut<'a, Result<Vec<Page>, AdapterError>> {
-        Box::pin(self.read_all(from, limit, wait))
+        Box::pin(async move {
+            let mut others = if self.is_replicated.load(Ordering::Relaxed) { MAX_MEMBERS } else { 0 };
+            loop {
+                let asked = self.hosts();
+                match self.read_all(from, limit, wait).await {
+                    // Another member has taken over: the reader need not know.
+                    Err(why) if may_come(&why) && others > 0 && self.hosts() != asked => others -= 1,
+                    pages => return pages,
+                }
+            }
+        })
     }
 
     fn tail<'a>(&'a self, shards: &'a [Shard]) -> BoxFut<'a, Result<Vec<(Shard, Position)>, AdapterError>> {
@@ -585,13 +660,23 @@ impl Drop for MeshAdapter {
 }
 
 /// What a link hears.
-type Acks = Events<BusPlane>;
+struct Acks {
+    feed: Events<BusPlane>,
+    /// From whom and of which name, if another keeper can take over; and who comes and goes.
+    member: Option<(Mesh, EntityId, String, NodeWatch)>,
+}
 
 type NextAck = Pin<Box<dyn Future<Output = (Acks, Option<Event>)> + Send>>;
 
-fn next(acks: Acks) -> NextAck {
+fn next(mut acks: Acks) -> NextAck {
     Box::pin(async move {
-        let event = acks.next().await;
+        let event = match &mut acks.member {
+            None => acks.feed.next().await,
+            Some((mesh, keeper, name, changes)) => {
+                let event = rt::first(acks.feed.next(), replaced(mesh, name, *keeper, Some(changes))).await;
+                event.unwrap_or(Some(Event::Broken { link: acks.feed.number(), why: Why::NoTopic }))
+            }
+        };
         (acks, event)
     })
 }
@@ -643,7 +728,7 @@ impl Link for MeshLink {
     fn poll_ack(&mut self, cx: &mut Context<'_>) -> Poll<Result<Ack, AdapterError>> {
         let acks = self.acks.get_mut().unwrap_or_else(PoisonError::into_inner);
         let Poll::Ready((heard, event)) = acks.as_mut().poll(cx) else { return Poll::Pending };
-        let missed = heard.missed();
+        let missed = heard.feed.missed();
         *acks = next(heard);
         Poll::Ready(match event {
             _ if missed > 0 => Err(AdapterError::Protocol(format!("{missed} acknowledgements too many"))),

@@ -40,6 +40,7 @@ use client::{Client, Route};
 use group::Aside;
 use loose::Loose;
 use serving::Serving;
+pub use serving::{Entry, Keeping, MAX_REPLICATED};
 pub use store::{Access, Counts, Limits, MAX_LIVES};
 #[doc(hidden)]
 pub use wire::samples as frame_samples;
@@ -106,6 +107,15 @@ pub enum Command {
         name: String,
         /// How.
         hosting: Hosting,
+    },
+    /// Keep events under a name that are in a replicated log.
+    Replicated {
+        /// The caller's number, the same for as long as it keeps them.
+        call: u64,
+        /// As for [`Command::Host`].
+        name: String,
+        /// The next step.
+        what: Keeping,
     },
     /// Forget the events of a name.
     Unhost {
@@ -267,6 +277,15 @@ pub enum Event {
         call: u64,
         /// Why not.
         refused: Option<Why>,
+    },
+    /// Append these to the replicated log, in order.
+    Records {
+        /// The call.
+        call: u64,
+        /// The records.
+        records: Vec<bytes::Bytes>,
+        /// The name is not kept any more.
+        is_last: bool,
     },
     /// What is kept, and what came amiss. `None`: nothing of that name.
     Counts {
@@ -565,6 +584,7 @@ impl BusPlane {
 
     /// Goes on with the disk, and tells senders what was dealt with.
     fn store(&mut self, fx: &mut dyn Effects) {
+        self.client.events.extend(core::iter::from_fn(|| self.serving.poll_logs()));
         while let Some((call, refused)) = self.serving.poll_hosted() {
             self.client.events.push_back(Event::Hosted { call, refused });
         }
@@ -796,6 +816,7 @@ impl Plane for BusPlane {
                 };
                 self.client.events.push_back(Event::Hosted { call, refused: done.err() });
             }
+            Command::Replicated { call, name, what } => self.serving.keeping(now, call, name, what),
             Command::Unhost { name } => self.unhost(&name),
             Command::Count { call, name } => {
                 let counts = self.serving.counts(&name);
@@ -929,6 +950,7 @@ impl Plane for BusPlane {
     fn weight(command: &Command) -> usize {
         match command {
             Command::Append { run, .. } => run.bytes(),
+            Command::Replicated { what: Keeping::Keep { record, .. }, .. } => record.len(),
             Command::Read { from, name, names, .. } => {
                 from.len() * size_of::<From>() + name.len() + names.iter().map(String::len).sum::<usize>()
             }
@@ -939,6 +961,7 @@ impl Plane for BusPlane {
     fn addressee(event: &Event) -> Option<u64> {
         Some(match event {
             Event::Hosted { call, .. }
+            | Event::Records { call, .. }
             | Event::Counts { call, .. }
             | Event::Part { call, .. }
             | Event::Lent { call, .. }

@@ -3,6 +3,7 @@
 mod durable;
 mod ending;
 mod lending;
+mod replicated;
 mod rights;
 mod room;
 
@@ -13,6 +14,8 @@ use core::ops::Bound;
 
 use durable::Disks;
 use lending::{Asking, Member};
+use replicated::Logs;
+pub use replicated::{Entry, Keeping, MAX_REPLICATED};
 
 use super::disk::Writer;
 use super::group::Groups;
@@ -379,6 +382,7 @@ pub(super) struct Serving {
     begun: u64,
     topics: BTreeMap<String, Topic>,
     disks: Disks,
+    logs: Logs,
     groups: Groups,
     asking: Vec<Asking>,
     ways: BTreeMap<Way, Served>,
@@ -402,6 +406,7 @@ impl Serving {
             begun: 0,
             topics: BTreeMap::new(),
             disks: Disks::default(),
+            logs: Logs::default(),
             groups: Groups::new().in_life(life),
             asking: Vec::new(),
             ways: BTreeMap::new(),
@@ -674,7 +679,9 @@ impl Serving {
 
     /// Why a peer may not use events, if so.
     fn refuse(&self, who: &EntityId, role: Role, topic: &str) -> Option<Why> {
-        let Some(topic) = self.topics.get(topic) else { return Some(Why::NoTopic) };
+        let Some(topic) = self.topics.get(topic).filter(|_| !self.logs.hides(topic)) else {
+            return Some(Why::NoTopic);
+        };
         let access = match role {
             Role::Write => &topic.hosting.writers,
             Role::Read => &topic.hosting.readers,
@@ -685,6 +692,9 @@ impl Serving {
     /// Whether it waits for the disk.
     fn act(&mut self, now: Instant, way: Way, entity: EntityId, frame: Frame) -> bool {
         let len = if self.holds() { frame.size() } else { 0 };
+        if let Some(waits) = self.for_log(way, &frame, len) {
+            return waits;
+        }
         let served = self.ways.get_mut(&way).filter(|served| served.close.is_none());
         let Some(served) = served else { return false };
         let Some(topic) = self.topics.get_mut(&served.topic) else {

@@ -17,7 +17,7 @@ use super::{Serving, Topic, wake};
 use crate::bus::{MAX_SHARDS, Shard};
 use crate::lane::Lane;
 use crate::storage::{StoreOp, StoreResult, Ticket};
-use crate::time::Instant;
+use crate::time::{Instant, nanos};
 
 /// All of these names.
 #[derive(Debug, Default)]
@@ -100,6 +100,11 @@ impl Disks {
         shards.map(|disk| ROOM + disk.bytes()).sum()
     }
 
+    /// The time since 1970, in nanoseconds, if that is known.
+    pub(super) fn unix(&self, now: Instant) -> Option<u64> {
+        self.wall.map(|(then, unix)| unix.saturating_add(nanos(now.since(then))))
+    }
+
     fn look_at(&mut self, at: Instant) {
         self.look = Some(self.look.map_or(at, |look| look.min(at)));
     }
@@ -140,7 +145,7 @@ impl Serving {
 
     /// Whether messages count as dealt with only when [`Self::poll_dealt`] says so.
     pub fn holds(&self) -> bool {
-        !self.disks.all.is_empty()
+        !self.disks.all.is_empty() || !self.logs.is_empty()
     }
 
     /// Keeps events under a name on the disk, too, with those that are there. [`Self::poll_hosted`] tells from when on.
@@ -299,10 +304,7 @@ impl Serving {
     }
 
     fn learn(&mut self, now: Instant, name: &str, shard: Shard, news: News) {
-        let unix = self.disks.wall.map(|(then, unix)| {
-            let since = u64::try_from(now.since(then).as_nanos()).unwrap_or(u64::MAX);
-            unix.saturating_add(since)
-        });
+        let unix = self.disks.unix(now);
         let Some(shelf) = self.disks.all.get_mut(name) else { return };
         match (&mut shelf.stage, news) {
             (Stage::Opening(opening), News::Was(first, run)) => {
@@ -393,7 +395,7 @@ impl Serving {
     }
 
     /// Tells a writer what became of its events.
-    fn answer(&mut self, writer: Writer, why: Option<Why>) {
+    pub(super) fn answer(&mut self, writer: Writer, why: Option<Why>) {
         let Writer { way, link, upto, len } = writer;
         if let Way::Lane(lane) = way {
             self.disks.dealt.push((lane, len));

@@ -9,6 +9,7 @@ impl Serving {
     pub fn unhost(&mut self, name: &str) {
         let is_writing = self.is_writing(name);
         self.close_disk(name);
+        self.close_log(name);
         let Some(topic) = self.topics.remove(name) else { return };
         self.groups.forget(name);
         // Those that are ending already belong to an earlier log of this name.

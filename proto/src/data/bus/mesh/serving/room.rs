@@ -30,7 +30,7 @@ impl Serving {
     /// Most bytes that it may come to hold for the names of now.
     pub fn ceiling(&self) -> u64 {
         let stores = self.topics.values().map(|topic| topic.store.ceiling());
-        let beside = self.groups.ceiling().saturating_add(self.disks.ceiling());
+        let beside = self.groups.ceiling().saturating_add(self.disks.ceiling() + self.logs.ceiling());
         let stores = stores.fold(beside, u64::saturating_add);
         let peers = (self.reading.len() * MAX_READING) as u64;
         let way = |served: &Served| {

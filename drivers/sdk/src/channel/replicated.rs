@@ -1,0 +1,132 @@
+//! One reader of a channel that is in a replicated log: it follows one member at a time, and goes on at another one where it stood.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use async_channel::Sender;
+use futures_util::stream::{BoxStream, unfold};
+use net_proto::identity::EntityId;
+
+use super::follow::{Follower, Stands, Start, Told};
+use crate::{Mesh, NodeWatch, offers, rt};
+
+/// The publisher of all channels that are [in a replicated log](super::Opening::on): it stands for their members, of which a subscriber
+/// may read any. No node has this id.
+pub const REPLICATED: EntityId = EntityId([0; 32]);
+
+/// After a member was given up, before the next one is asked.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// A publisher, and its channel.
+type Key = (EntityId, Arc<str>);
+
+struct Reader {
+    mesh: Mesh,
+    channel: Arc<str>,
+    names: Vec<String>,
+    /// As a follower takes it, with where the reader stands by now.
+    begins: (Start, Duration, Stands),
+    stood: Arc<OnceLock<Duration>>,
+    watch: NodeWatch,
+    /// The member that is read, and how it hears that the mesh does not show it any more.
+    reading: Option<(Follower, Sender<()>)>,
+    /// Members that were of no use since the last one was.
+    failed: BTreeSet<EntityId>,
+    /// Whether it was told that the channel is read.
+    joined: bool,
+}
+
+/// What a reader learns, as of one publisher. It ends with the mesh.
+pub(super) fn follow(
+    mesh: &Mesh,
+    channel: Arc<str>,
+    names: Vec<String>,
+    begins: (Start, Duration, Stands),
+    stood: Arc<OnceLock<Duration>>,
+) -> BoxStream<'static, (Key, Option<Told>)> {
+    let (mesh, watch, failed) = (mesh.clone(), mesh.watch_nodes(offers::publishers()), BTreeSet::new());
+    let reader = Reader { mesh, channel, names, begins, stood, watch, reading: None, failed, joined: false };
+    Box::pin(unfold(reader, |mut reader| async move {
+        let told = reader.next().await?;
+        Some((((REPLICATED, reader.channel.clone()), Some(told)), reader))
+    }))
+}
+
+/// The members that serve a channel now, the nearest first.
+fn members(mesh: &Mesh, channel: &str) -> Vec<EntityId> {
+    mesh.marked(&mesh.inner.channels, &offers::publishers(), channel)
+}
+
+impl Reader {
+    async fn next(&mut self) -> Option<Told> {
+        loop {
+            let Some((follower, news)) = &mut self.reading else {
+                if self.choose() {
+                    continue;
+                }
+                if std::mem::take(&mut self.joined) {
+                    return Some(Told::Left);
+                }
+                self.watch.next().await?;
+                continue;
+            };
+            let to = follower.to;
+            let replaced = async {
+                loop {
+                    self.watch.next().await?;
+                    match &members(&self.mesh, &self.channel)[..] {
+                        // What it has sent is still read.
+                        [] => _ = news.try_send(()),
+                        all if !all.contains(&to) => return Some(()),
+                        _ => {}
+                    }
+                }
+            };
+            // Who gives up a follower drops it, wherever it is.
+            let told = match rt::first(replaced, follower.next()).await {
+                Ok(replaced) => replaced.map(|()| None)?,
+                Err(told) => told,
+            };
+            match told {
+                Some(Told::Part(part, stands)) => {
+                    self.begins.2 = stands;
+                    return Some(Told::Part(part, stands));
+                }
+                Some(Told::Joined) => {
+                    self.failed.clear();
+                    if !std::mem::replace(&mut self.joined, true) {
+                        return Some(Told::Joined);
+                    }
+                }
+                trouble => {
+                    self.failed.insert(to);
+                    let is_last =
+                        members(&self.mesh, &self.channel).iter().all(|it| self.failed.contains(it));
+                    if is_last && trouble.is_some() {
+                        // This one is asked on.
+                        self.failed.clear();
+                        self.joined = false;
+                        return trouble;
+                    }
+                    self.reading = None;
+                    let runtime = &*self.mesh.inner.runtime;
+                    rt::sleep_until(runtime, runtime.now() + PAUSE).await;
+                }
+            }
+        }
+    }
+
+    /// Begins to read the nearest member, if possible one that has not failed. Whether there is any.
+    fn choose(&mut self) -> bool {
+        let all = members(&self.mesh, &self.channel);
+        let Some(to) = all.into_iter().min_by_key(|member| self.failed.contains(member)) else {
+            return false;
+        };
+        let (tells, news) = async_channel::bounded(1);
+        let (key, names) = ((to, self.channel.clone()), self.names.clone());
+        self.reading =
+            Some((Follower::new(&self.mesh, key, names, self.begins, news, self.stood.clone()), tells));
+        true
+    }
+}

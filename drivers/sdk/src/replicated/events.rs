@@ -1,0 +1,183 @@
+//! Events of the bus, or of a channel, in a replicated log: a task carries records between the log and the plane that serves them.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use net_proto::bus::mesh::{BusPlane, Command, Event, Hosting, Keeping, Why};
+use net_proto::replica::Status;
+
+use super::{ReplicatedLog, pause};
+use crate::log::{Entry, LogError, Receipt, Start, Tail};
+use crate::offers::Offers;
+use crate::port::{Events, Port};
+use crate::{EntityId, Mesh, Predicate, rt};
+
+/// A member that has been without a leader, or without room, for so long sends its users to the others.
+const CUT_OFF: Duration = Duration::from_secs(3);
+/// Between attempts to append while the log has no room.
+const AGAIN: Duration = Duration::from_millis(50);
+
+struct Keeper {
+    log: ReplicatedLog,
+    /// The log's number: positions mean nothing in another one.
+    number: Option<u64>,
+    name: String,
+    ports: Port<BusPlane>,
+    feed: Events<BusPlane>,
+    offers: Arc<Offers>,
+    /// The plane keeps the name, and nobody has a handle yet that would end that.
+    is_opening: bool,
+}
+
+impl Drop for Keeper {
+    fn drop(&mut self) {
+        self.offers.change(&self.name, self.feed.number(), false);
+        if self.is_opening {
+            self.ports.tell(Command::Unhost { name: self.name.clone() });
+        }
+    }
+}
+
+impl Mesh {
+    /// Those of the nodes that a query finds which serve the events of this name from a replicated log, the nearest first.
+    pub(crate) fn marked(&self, offers: &Offers, query: &Predicate, name: &str) -> Vec<EntityId> {
+        let serves =
+            |id: &EntityId| self.caps_of(*id).and_then(|said| offers.is_marked(&said, name)) == Some(true);
+        self.find_nodes(query).into_iter().map(|found| found.id).filter(serves).collect()
+    }
+}
+
+impl ReplicatedLog {
+    /// Has a node keep the events of a name in this log, and say so by `offers`, until it is told `Unhost`. `Ok`: it has all that were confirmed
+    /// before. `Err(None)`: it has ended. Dropping the future leaves nothing.
+    pub(crate) async fn keep_events(
+        &self,
+        mesh: &Mesh,
+        offers: &Arc<Offers>,
+        name: &str,
+        hosting: Hosting,
+    ) -> Result<(), Option<Why>> {
+        let ports = Port::<BusPlane>::new(&mesh.inner.builtin);
+        let (log, number, feed) = (self.clone(), self.status().log, ports.subscribe(4));
+        let (name, offers) = (name.to_string(), offers.clone());
+        let mut keeper = Keeper { log, number, name, ports, feed, offers, is_opening: false };
+        let random = mesh.inner.runtime.entropy().first_chunk().copied().map_or(0, u64::from_le_bytes);
+        let major = (number.unwrap_or_default() >> 2).max(1);
+        keeper.tell(Keeping::Begin { hosting, major, keeper: random }).await.map_err(|_| None)?;
+        match keeper.feed.next().await {
+            Some(Event::Hosted { refused: None, .. }) => keeper.is_opening = true,
+            Some(Event::Hosted { refused, .. }) => return Err(refused),
+            _ => return Err(None),
+        }
+        // Each member counts the events from the first one on.
+        self.inner().hold("events", Some(1));
+        let mut tail = self.tail(Start::At(1));
+        let caught_up = async {
+            let (mut at, end) = (0, self.latest().await?);
+            while at < end {
+                at = keeper.apply(&mut tail, true).await?;
+            }
+            keeper.serve().await
+        };
+        if !caught_up.await.map_err(|why| keeper.complain(&why))? {
+            return Err(Some(Why::Full));
+        }
+        keeper.is_opening = false;
+        drop(rt::spawn_on(mesh.rt(), keeper.run(tail)));
+        Ok(())
+    }
+}
+
+impl Keeper {
+    async fn tell(&self, what: Keeping) -> Result<(), LogError> {
+        let command = Command::Replicated { call: self.feed.number(), name: self.name.clone(), what };
+        self.ports.command(command).await.map_err(|_| LogError::Closed)
+    }
+
+    fn complain(&self, why: &LogError) -> Why {
+        if *why != LogError::Closed {
+            tracing::error!(%why, name = %self.name, "events cannot be kept in their replicated log");
+        }
+        Why::Disk
+    }
+
+    /// Others may use the events here. Whether the mesh is told so.
+    async fn serve(&self) -> Result<bool, LogError> {
+        self.tell(Keeping::Serve(true)).await?;
+        Ok(self.offers.mark(&self.name, self.feed.number()))
+    }
+
+    async fn run(self, tail: Tail) {
+        let (Ok(ended) | Err(Ok(ended) | Err(ended))) =
+            rt::first(self.submit(), rt::first(self.watch(), self.follow(tail))).await;
+        if let Err(why) = ended {
+            self.complain(&why);
+            _ = self.tell(Keeping::Fail).await;
+        }
+    }
+
+    /// Gives the plane all that is committed from now on.
+    async fn follow(&self, mut tail: Tail) -> Result<(), LogError> {
+        loop {
+            self.apply(&mut tail, false).await?;
+        }
+    }
+
+    /// Gives the plane the next record of the log. Its position.
+    async fn apply(&self, tail: &mut Tail, is_old: bool) -> Result<u64, LogError> {
+        match tail.next().await? {
+            Entry::Record(record) => {
+                self.tell(Keeping::Keep { record: record.value, is_old }).await.map(|()| record.position)
+            }
+            Entry::Lost { positions, why } => {
+                Err(LogError::Value { position: positions.start, why: format!("it was {why}") })
+            }
+        }
+    }
+
+    /// Appends what the plane has, until the name is not kept any more. What comes during one commit goes with the next.
+    async fn submit(&self) -> Result<(), LogError> {
+        let mut last: Option<Receipt> = None;
+        loop {
+            let collect = async {
+                if let Some(receipt) = last.take() {
+                    receipt.await?;
+                }
+                self.tell(Keeping::Collect).await?;
+                pending().await
+            };
+            let event =
+                rt::first(self.feed.next(), collect).await.or_else(|failed: Result<_, LogError>| failed)?;
+            let Some(Event::Records { records, is_last, .. }) = event else { return Ok(()) };
+            for record in records {
+                last = loop {
+                    match self.log.append(&record) {
+                        Err(_) if is_last => return Ok(()),
+                        Err(why) if why.is_retryable() => pause(&self.log.mesh, AGAIN).await,
+                        receipt => break Some(receipt?),
+                    }
+                };
+            }
+            if is_last {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Serves others only while this member can go on. Ends when the log is another one.
+    async fn watch(&self) -> Result<(), LogError> {
+        let ReplicatedLog { group, mesh, .. } = &self.log;
+        let is_well = |status: &Status| status.is_current && !status.is_full;
+        while group.until(|status| !is_well(status) || status.log != self.number).await?.log == self.number {
+            if rt::first(group.until(is_well), pause(mesh, CUT_OFF)).await.is_err() {
+                self.offers.change(&self.name, self.feed.number(), false);
+                self.tell(Keeping::Serve(false)).await?;
+                if group.until(is_well).await?.log == self.number {
+                    self.serve().await?;
+                }
+            }
+        }
+        Err(LogError::Members("the log was recovered: open what keeps events in it again".into()))
+    }
+}

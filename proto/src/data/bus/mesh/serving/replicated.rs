@@ -1,0 +1,353 @@
+//! Names whose events are in a replicated log. Each member keeps them in memory, as they come out of the log: so all give them the same
+//! positions, and leave out the same repetitions.
+//!
+//! ```text
+//! APPEND ─▶ Entry ─▶ Collect ─▶ the log ─▶ Keep, on every member ─▶ readers; on this one APPENDED
+//! ```
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::mem;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::super::disk::Writer as Waiter;
+use super::super::{Event, MAX_NAME, Run, RunBuilder};
+use super::{Frame, Hosting, MAX_OUT, Role, Serving, Way, Why, wake};
+use crate::bus::{EventId, MAX_EVENT, ProducerId, Shard};
+use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
+use crate::data::event::name;
+use crate::identity::EntityId;
+use crate::time::Instant;
+
+/// The longest event of a name that is in a replicated log, in bytes: it has to fit into a record.
+pub const MAX_REPLICATED: u32 = MAX_EVENT - 256;
+/// What records of events begin with. The log may have others.
+const MAGIC: [u8; 8] = *b"\0events\x01";
+/// Bytes of records that are collected at once, and one more record.
+const BATCH: usize = 1 << 20;
+/// Bytes that wait for the log, with so many for each record; a lane that brings more is closed.
+const MAX_WAITING: usize = 64 << 20;
+const EACH: usize = 128;
+
+/// What the one who has the log does for its events.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Keeping {
+    /// They are kept here from now on, but not served yet. Answered by [`Event::Hosted`].
+    Begin {
+        /// How.
+        hosting: Hosting,
+        /// The first part of their positions: the same on all members, and not 0.
+        major: u64,
+        /// Random: by that it knows the records that came from here.
+        keeper: u64,
+    },
+    /// It can append more. Answered by [`Event::Records`] as soon as there are any.
+    Collect,
+    /// The next record of the log.
+    Keep {
+        /// The record. One that has no events of this name is ignored.
+        record: Bytes,
+        /// It was there before the name was kept here: its events count as having come when they were made.
+        is_old: bool,
+    },
+    /// Whether other nodes may use them here. While this member is cut off they had better go to another one.
+    Serve(bool),
+    /// The log cannot be used any more.
+    Fail,
+}
+
+/// Events as a record of a replicated log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    name: String,
+    keeper: u64,
+    /// Who wrote them.
+    from: EntityId,
+    shard: Shard,
+    run: Run,
+}
+
+impl Wire for Entry {
+    const NAME: &'static str = "bus-entry";
+
+    fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        if r.array("magic")? != MAGIC {
+            return Err(DecodeError::Invalid("magic"));
+        }
+        let (name, keeper, from) = (name(r, 1)?.into(), r.u64("keeper")?, EntityId(r.array("writer")?));
+        Ok(Self { name, keeper, from, shard: r.u16("shard")?, run: Run::decode(r)? })
+    }
+
+    fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
+        w.put(&MAGIC)?;
+        w.bytes(self.name.as_bytes())?;
+        w.u64(self.keeper)?;
+        w.put(&self.from.0)?;
+        w.u16(self.shard)?;
+        self.run.encode(w)
+    }
+}
+
+impl Entry {
+    /// For tests, fuzzers and the page of test vectors.
+    #[doc(hidden)]
+    pub fn samples() -> [Self; 3] {
+        let id = EventId { producer: ProducerId(0xa7), incarnation: 1, shard: 0, seq: 1 };
+        let mut run = RunBuilder::new(id, 0);
+        run.push(id, 0, b"one");
+        let (run, from) = (run.finish(), EntityId([1; 32]));
+        [("plant", 0), ("plant", 7), ("plant/*", 0)].map(|(name, shard)| Self {
+            name: name.into(),
+            keeper: 9,
+            from,
+            shard,
+            run: run.clone(),
+        })
+    }
+}
+
+/// All of these names.
+#[derive(Debug, Default)]
+pub(super) struct Logs {
+    all: BTreeMap<String, Logged>,
+    told: VecDeque<Event>,
+}
+
+/// One of them.
+#[derive(Debug, Default)]
+struct Logged {
+    call: u64,
+    keeper: u64,
+    is_served: bool,
+    has_failed: bool,
+    is_asked: bool,
+    /// What is not collected yet,
+    records: VecDeque<Bytes>,
+    /// and who waits for all that has not come out of the log, in order, with the bytes of that.
+    waiting: VecDeque<(Waiter, usize)>,
+    bytes: usize,
+}
+
+impl Logged {
+    /// The answer to [`Keeping::Collect`], if it is time for that.
+    fn collected(&mut self) -> Option<Event> {
+        if self.records.is_empty() || !mem::take(&mut self.is_asked) {
+            return None;
+        }
+        let (mut records, mut bytes) = (Vec::new(), 0);
+        while bytes < BATCH
+            && let Some(record) = self.records.pop_front()
+        {
+            bytes += record.len() + EACH;
+            records.push(record);
+        }
+        Some(Event::Records { call: self.call, records, is_last: false })
+    }
+}
+
+impl Logs {
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Whether a name is kept, but not for other nodes.
+    pub fn hides(&self, name: &str) -> bool {
+        self.all.get(name).is_some_and(|logged| !logged.is_served)
+    }
+
+    /// Most bytes that it may come to hold beside the events.
+    pub fn ceiling(&self) -> u64 {
+        self.all.values().map(|logged| logged.bytes.max(MAX_WAITING) as u64).sum()
+    }
+}
+
+impl Serving {
+    /// What is to be told to those who have the logs.
+    pub fn poll_logs(&mut self) -> Option<Event> {
+        self.logs.told.pop_front().or_else(|| self.logs.all.values_mut().find_map(Logged::collected))
+    }
+
+    /// One of them says something. What an earlier keeper of the name says counts for nothing.
+    pub fn keeping(&mut self, now: Instant, call: u64, name: String, what: Keeping) {
+        if let Keeping::Begin { hosting, major, keeper } = what {
+            let fits = if (1..=MAX_NAME).contains(&name.len()) { Ok(()) } else { Err(Why::Limit) };
+            // Nothing is lost when it ends here.
+            let refused =
+                fits.and_then(|()| self.host(name.clone(), Hosting { durable: true, ..hosting })).err();
+            if let Some(topic) = self.topics.get_mut(&name).filter(|_| refused.is_none()) {
+                topic.store.continues(major);
+                self.logs.all.insert(name, Logged { call, keeper, ..Logged::default() });
+            }
+            return self.logs.told.push_back(Event::Hosted { call, refused });
+        }
+        let Some(logged) = self.logs.all.get_mut(&name).filter(|logged| logged.call == call) else { return };
+        match what {
+            Keeping::Begin { .. } => {}
+            Keeping::Collect => logged.is_asked = true,
+            Keeping::Keep { record, is_old } => {
+                let entry = Entry::decode_exact(&record).ok().filter(|entry| entry.name == name);
+                entry.into_iter().for_each(|entry| self.came_out(now, entry, is_old));
+            }
+            Keeping::Serve(true) => logged.is_served = true,
+            Keeping::Serve(false) => self.send_away(&name),
+            Keeping::Fail => {
+                (logged.has_failed, logged.records, logged.bytes) = (true, VecDeque::new(), 0);
+                for (waiter, _) in mem::take(&mut logged.waiting) {
+                    self.answer(waiter, Some(Why::Disk));
+                }
+                self.send_away(&name);
+            }
+        }
+    }
+
+    /// Other nodes are to use another member.
+    fn send_away(&mut self, name: &str) {
+        self.logs.all.get_mut(name).into_iter().for_each(|logged| logged.is_served = false);
+        for (way, served) in self.ways.iter_mut().filter(|(_, it)| it.topic == name && it.peer.is_some()) {
+            served.close.get_or_insert(Why::NoTopic);
+            self.busy.insert(*way);
+        }
+    }
+
+    /// Nobody keeps the name any more. What came for it may still get into the log.
+    pub(super) fn close_log(&mut self, name: &str) {
+        let Some(Logged { call, records, waiting, .. }) = self.logs.all.remove(name) else { return };
+        self.logs.told.push_back(Event::Records { call, records: records.into(), is_last: true });
+        waiting.into_iter().for_each(|(waiter, _)| self.answer(waiter, Some(Why::NoTopic)));
+    }
+
+    /// Deals with a frame if that is other here than for other names. Whether it then waits for the log.
+    pub(super) fn for_log(&mut self, way: Way, frame: &Frame, len: usize) -> Option<bool> {
+        let served = self.ways.get_mut(&way)?;
+        let logged = self.logs.all.get_mut(&served.topic)?;
+        let (link, shard, first, run) = match (frame, served.role) {
+            (Frame::Append { link, shard, first, run }, Role::Write) => (*link, *shard, *first, run),
+            // What is done in a group only this member would know.
+            (Frame::Take { call, .. }, Role::Read) => {
+                served.out.push_back(Frame::Refused { call: *call, why: Why::NotAllowed });
+                served.close = served.close.or((served.out.len() > MAX_OUT).then_some(Why::Full));
+                return Some(false);
+            }
+            _ => return None,
+        };
+        let shards = self.topics.get(&served.topic)?.hosting.limits.shards;
+        let (name, keeper, from) = (served.topic.clone(), logged.keeper, served.who);
+        let record = Bytes::from(Entry { name, keeper, from, shard, run: run.clone() }.to_vec());
+        if logged.has_failed || shard >= shards || record.len() > MAX_EVENT as usize {
+            let why = if logged.has_failed { Why::Disk } else { Why::Limit };
+            served.links.insert((link, true), Frame::Failed { link, why });
+            return Some(false);
+        }
+        let cost = record.len() + EACH;
+        if served.peer.is_some() && logged.bytes + cost > MAX_WAITING {
+            // Nothing behind it may be taken: this would count as a repetition when it comes again.
+            served.close = Some(Why::Full);
+            return Some(false);
+        }
+        let upto = first.saturating_add(run.len().into()).saturating_sub(1);
+        logged.bytes += cost;
+        logged.records.push_back(record);
+        logged.waiting.push_back((Waiter { way, link, upto, len }, cost));
+        Some(true)
+    }
+
+    /// Events are committed: readers get those that are new, and their writer hears of it if it wrote here.
+    fn came_out(&mut self, now: Instant, Entry { name, keeper, from, shard, run }: Entry, is_old: bool) {
+        let (Some(topic), Some(logged)) = (self.topics.get_mut(&name), self.logs.all.get_mut(&name)) else {
+            return;
+        };
+        let taken = topic.store.take(&from, shard, &run);
+        let why = taken.as_ref().err().copied();
+        if let Ok(Some(new)) = taken {
+            if is_old {
+                let end = topic.store.ends().into_iter().find(|(of, _)| *of == shard);
+                let first = end.map_or(1, |(_, end)| end.minor + 1);
+                topic.store.restore(now, self.disks.unix(now), shard, (first, new));
+            } else {
+                topic.store.keep(now, shard, new);
+            }
+            wake(&mut topic.waiting, &mut self.ways, &mut self.busy, shard);
+        }
+        // The log has the records of one member once, and in their order.
+        if keeper == logged.keeper
+            && let Some((waiter, cost)) = logged.waiting.pop_front()
+        {
+            logged.bytes -= cost;
+            self.answer(waiter, why);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::super::PART;
+    use super::*;
+    use crate::vectors::{check, hex};
+
+    const NOW: Instant = Instant::ZERO;
+    const WAY: Way = Way::Local(1);
+
+    fn member(keeper: u64) -> Serving {
+        let mut serving = Serving::new(keeper);
+        serving.keeping(
+            NOW,
+            1,
+            "plant".into(),
+            Keeping::Begin { hosting: Hosting::default(), major: 5, keeper },
+        );
+        assert_eq!(serving.poll_logs(), Some(Event::Hosted { call: 1, refused: None }));
+        serving.opened_here(WAY, EntityId([1; 32]), Role::Write, "plant");
+        serving
+    }
+
+    #[test]
+    fn what_a_writer_sends_to_two_members_is_confirmed_by_the_log_and_kept_once() {
+        let (mut members, [entry, ..]) = ([member(1), member(2)], Entry::samples());
+        let mut log = Vec::new();
+        for member in &mut members {
+            assert!(member.received(
+                NOW,
+                WAY,
+                Some(Frame::Append { link: 3, shard: 0, first: 1, run: entry.run.clone() })
+            ));
+            assert_eq!(member.poll_logs(), None);
+            member.keeping(NOW, 1, "plant".into(), Keeping::Collect);
+            let Some(Event::Records { records, .. }) = member.poll_logs() else { panic!("it has one") };
+            log.extend(records);
+        }
+        for (own, member) in members.iter_mut().enumerate() {
+            for (n, record) in log.iter().enumerate() {
+                member.keeping(
+                    NOW,
+                    1,
+                    "plant".into(),
+                    Keeping::Keep { record: record.clone(), is_old: false },
+                );
+                assert_eq!(
+                    member.poll(NOW, WAY, PART),
+                    (n == own).then_some(Frame::Appended { link: 3, upto: 1 })
+                );
+            }
+            assert_eq!(member.counts("plant").map(|counts| (counts.events, counts.duplicates)), Some((1, 1)));
+        }
+    }
+
+    #[test]
+    fn the_longest_event_fits_into_a_record() {
+        let id = EventId { producer: ProducerId(1), incarnation: 1, shard: 0, seq: 1 << 60 };
+        let (mut run, [entry, ..]) = (RunBuilder::new(id, 0).named(&"n".repeat(64)), Entry::samples());
+        assert!(run.push(id, 1 << 60, &alloc::vec![0; MAX_REPLICATED as usize]));
+        assert!(
+            Entry { name: "n".repeat(64), run: run.finish(), ..entry }.to_vec().len() <= MAX_EVENT as usize
+        );
+    }
+
+    #[test]
+    fn an_entry_is_as_its_page_says() {
+        let [entry, ..] = Entry::samples();
+        check("Events in a replicated log", &[("entry", hex(&entry.to_vec()))]);
+    }
+}
