@@ -161,6 +161,7 @@ fn a_leader_is_elected_where_every_disk_takes_seconds() {
 }
 
 /// One machine asks another one.
+#[allow(clippy::result_large_err, reason = "it is the error of calls")]
 fn ask(
     all: &mut Machines,
     from: u32,
