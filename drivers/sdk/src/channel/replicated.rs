@@ -66,7 +66,7 @@ impl Reader {
                     continue;
                 }
                 if std::mem::take(&mut self.joined) {
-                    return Some(Told::Left);
+                    return Some(Told::Left(false));
                 }
                 self.watch.next().await?;
                 continue;
