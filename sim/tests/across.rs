@@ -230,3 +230,44 @@ fn only_what_is_for_a_node_is_found_in_another_subnet() {
         Ok(())
     });
 }
+
+/// It is in another subnet than the server, and what it granted does not rest on the grant by which it joined.
+#[test]
+fn what_a_guard_revokes_that_may_pass_on_its_grant_is_over_in_all_subnets() {
+    check("what_a_guard_revokes_that_may_pass_on_its_grant_is_over_in_all_subnets", 1, |s: Sim| {
+        let (world, root) = (&mut world(&s), identity(9));
+        let (middle, gateway) = node(world, placed(1, &["@eu", "@us"]).root(&root))?;
+        let joins = |n, name: &str| {
+            let grant = root.grant(identity(n).id()).join().bear(name).hops(1).issue(EPOCH).unwrap();
+            placed(n, &[name]).grant(&grant).join(&gateway.invite())
+        };
+        let given = identity(2).grant(identity(4).id()).in_mesh(gateway.mesh_id()).call("life").issue(EPOCH);
+        let given = given.unwrap();
+        let (us, chief) = node(world, joins(2, "@us"))?;
+        let (eu, server) = node(world, joins(3, "@eu"))?;
+        let (beside, caller) = node(world, joins(4, "@eu").show(&given))?;
+        let says = gateway.clone();
+        on(world, middle, "the root names a guard", async move {
+            says.guard_all(&identity(9), "life", Guard::new([Right::Call]).by(identity(2).id()))
+                .await
+                .unwrap();
+        })?;
+        works(world, eu, server.clone(), 1);
+        world.run_for(secs(10))?;
+        let is_served = |world: &mut World| {
+            let (caller, id) = (caller.clone(), server.id());
+            on(world, beside, "it calls", async move {
+                let peer = caller.connect(id).await.unwrap();
+                rt::sleep(secs(1)).await;
+                peer.call::<u32>("life", &()).await.is_ok()
+            })
+        };
+        let (before, revokes) = (is_served(world)?, chief.clone());
+        on(world, us, "the guard revokes", async move {
+            drop(revokes.revoke_grant(&identity(2), &given).await.unwrap());
+        })?;
+        world.run_for(secs(5))?;
+        let after = is_served(world)?;
+        ensure(world, before && !after, || format!("served before: {before}, and after: {after}"))
+    });
+}

@@ -137,6 +137,9 @@ impl Mesh {
     /// A key that a [guard](Guard::by) names can revoke what it granted. If it is the key of a node, the whole mesh learns of it.
     /// Otherwise only this node does, and only until it restarts: repeat it on each node that has the guard, and after each
     /// restart.
+    ///
+    /// **Other [subnets](crate::MeshBuilder::subnet) than that node's learn of it only if it joined by a grant with `hops`**, and
+    /// [`Revoked`] does not wait for them. Otherwise have the root revoke the grant.
     pub async fn revoke_grant(&self, by: &Identity, grant: &Grant) -> Result<Revoked> {
         // The root's clock may have been ahead, and then the grant ends later, too. Nobody goes by a time ahead that others sign.
         let given = grant.signed_by(&EntityId(self.mesh_id().0));
@@ -153,6 +156,12 @@ impl Mesh {
             grant.void(by, now, over)
         } else {
             return Err(Error::NotTheirs { by: id, node: grant.to(), granted: Some(grant.by()) });
+        };
+        // Only what brings a grant of the root reaches other subnets, and outlasts who says it. Any that may be passed on will do.
+        let is_member = self.mesh_id().root().is_some_and(|root| root != id);
+        let said = match (said, self.grant_of(id).filter(|own| is_member && own.hops() > 0)) {
+            (Ok(said), Some(own)) if said.body.is_empty() => own.void(by, now, over),
+            (said, _) => said,
         };
         let said = said.map_err(|why| Error::Say(why.into()))?;
         let is_node = || id == self.id() || self.inner.known.read(|known| known.node(&id).is_some());
