@@ -271,3 +271,31 @@ fn what_a_guard_revokes_that_may_pass_on_its_grant_is_over_in_all_subnets() {
         ensure(world, before && !after, || format!("served before: {before}, and after: {after}"))
     });
 }
+
+/// The gateway knows nothing of what the asking node guards itself, and tells the offer.
+#[test]
+fn who_asks_once_goes_by_rights_and_not_by_the_word_of_the_gateway() {
+    check("who_asks_once_goes_by_rights_and_not_by_the_word_of_the_gateway", 1, |s: Sim| {
+        let (world, root) = (&mut world(&s), identity(9));
+        let (_, gateway) = node(world, placed(1, &["@eu", "@us"]).root(&root))?;
+        let joins = |n, name: &str| {
+            let grant = root.grant(identity(n).id()).join().bear(name).issue(EPOCH).unwrap();
+            placed(n, &[name]).grant(&grant).join(&gateway.invite())
+        };
+        let (us, far) = node(world, joins(2, "@us"))?;
+        let (eu, near) = node(world, joins(3, "@eu"))?;
+        let there = far.clone();
+        let _open =
+            on(world, us, "it publishes", async move { there.channel("news").open().await.unwrap() })?;
+        world.run_for(secs(10))?;
+        let here = near.clone();
+        let found = on(world, eu, "it asks", async move {
+            let name = "news";
+            let before = here.find_everywhere(pred!(chan({ name }))).await;
+            here.guard(name, Guard::new([Right::Host])).await.unwrap();
+            let after = here.find_everywhere(pred!(chan({ name }))).await;
+            [before.nodes.len(), after.nodes.len(), after.silent.len()]
+        })?;
+        ensure(world, found == [1, 0, 0], || format!("{found:?}"))
+    });
+}

@@ -11,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use net_proto::handshake::MAX_PATHS;
 use net_proto::identity::{EntityId, Ticket};
 use net_proto::mesh::index::{Found, Predicate, Want};
-use net_proto::mesh::inquiry::{Answer, Fitting, GATEWAYS, HOLD, MOST, PATIENCE, Question};
+use net_proto::mesh::inquiry::{Answer, Fitting, GATEWAYS, HOLD, Inquiry, MOST, PATIENCE, Question};
 use net_proto::mesh::{Across, Command, Event, MeshPlane};
 use net_proto::path::{Nick, Path, Way, paths_to};
 use net_proto::time::Duration;
@@ -191,23 +191,40 @@ impl Mesh {
         let mut heard: BTreeSet<String> = gateways.keys().chain(&self.inner.subnets).cloned().collect();
         let asked = gateways.into_iter().map(|(subnet, gateways)| {
             let question = Question::new(&subnet, &want, &names);
-            async move { (subnet, self.ask_one::<Answer>(&gateways, FIND, &question).await) }
+            async move { (subnet, self.ask_once(&gateways, &question).await) }
         });
         let (mut silent, mut cut) = (Vec::new(), Vec::new());
         for (subnet, answer) in join_all(asked).await {
-            let Some((gateway, _, answer)) = answer else {
+            let Some((gateway, answer)) = answer else {
                 silent.push(subnet);
                 continue;
             };
             // No gateway leads from here to those of which only this one hears.
-            silent.extend(answer.subnets.into_iter().filter(|farther| heard.insert(farther.clone())));
+            silent.extend(
+                answer.subnets.into_iter().take(MOST).filter(|farther| heard.insert(farther.clone())),
+            );
             cut.extend((!answer.whole).then_some(subnet));
-            nodes.extend(answer.came.iter().take(MOST).filter_map(|told| told.found(gateway.rtt, query)));
+            nodes.extend(answer.came.iter().filter_map(|told| told.found(gateway.rtt, query)));
         }
         let mut seen = BTreeSet::new();
         nodes.retain(|found| seen.insert(found.id));
         nodes.sort_by_key(Found::away);
         Everywhere { nodes, silent, cut }
+    }
+
+    /// Who of these gateways answered, and what counts of that: the word of a gateway gives no right.
+    async fn ask_once(&self, gateways: &[Found], question: &Question) -> Option<(Found, Answer)> {
+        let (gateway, _, answer) = self.ask_one::<Answer>(gateways, FIND, question).await?;
+        let mut inquiry = Inquiry::new(self.mesh_id(), question.subnet.clone(), question.want.clone());
+        let mut answer = inquiry.hear(gateway.id, Some(answer))?;
+        let (plane, told) = (Port::<MeshPlane>::new(&self.inner.builtin), std::mem::take(&mut answer.came));
+        for some in told.chunks(AT_ONCE) {
+            let ask = Across::Believe { came: some.to_vec() };
+            let event = plane.call(|call| Command::Across { call, ask }).await;
+            let Ok(Event::Told { nodes, .. }) = event else { return None };
+            answer.came.extend(nodes);
+        }
+        Some((gateway, answer))
     }
 
     /// The first answer of these gateways, and whose it is. Who gives none in time is followed by the next.

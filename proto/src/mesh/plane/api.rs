@@ -97,7 +97,9 @@ impl Command {
                 }
                 Ask::Seen(_) | Ask::May(..) | Ask::Offer(..) | Ask::Host(..) => 0,
             },
-            Self::Across { ask: Across::Enter { came, .. }, .. } => came.iter().map(Told::weight).sum(),
+            Self::Across { ask: Across::Enter { came, .. } | Across::Believe { came }, .. } => {
+                came.iter().map(Told::weight).sum()
+            }
             Self::Join { .. } | Self::Here { .. } | Self::Across { .. } => 0,
         }
     }
@@ -133,6 +135,11 @@ pub enum Across {
     Forget {
         /// Its number.
         inquiry: u64,
+    },
+    /// What counts of that which a gateway told. Nothing is entered. Answered by [`Event::Told`].
+    Believe {
+        /// The nodes. The signatures of their grants were checked.
+        came: Vec<Told>,
     },
 }
 

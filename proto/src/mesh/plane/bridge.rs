@@ -287,6 +287,11 @@ impl MeshPlane {
                     }
                     self.events.push_back(Event::Said { call, result: Ok(()) });
                 }
+                Across::Believe { came } => {
+                    let viewer = Viewer { authority, wall, id: self.me };
+                    let nodes = came.iter().filter_map(|told| viewer.believe(told)).collect();
+                    self.events.push_back(Event::Told { call, nodes });
+                }
                 Across::Forget { inquiry } => {
                     let keys = self.bridge.told.keys().filter(|(_, of)| *of == inquiry);
                     for key in keys.copied().collect::<Vec<_>>() {
