@@ -92,6 +92,11 @@ impl Sieve {
         self.keys.iter().map(String::as_str)
     }
 
+    /// Whether it asks who has a channel with some names: then any pattern above them fits, too.
+    pub(crate) const fn wants_channels(&self) -> bool {
+        self.query.is_none()
+    }
+
     /// Whether a node fits that says this.
     pub(crate) fn fits(&self, said: &Capabilities) -> bool {
         let meets = |key: &str, wanted: &str| {

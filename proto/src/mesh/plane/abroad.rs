@@ -154,7 +154,9 @@ impl Known {
     ) -> BTreeMap<String, Vec<EntityId>> {
         // No summary has what the root hides, and a grant may show it.
         let asked = || sieve.keys().filter_map(|key| if key == CHANNEL { Some("*") } else { offered(key) });
-        let is_hidden = self.hidden(root).any(|on| asked().any(|name| covers(on, name) || covers(name, on)));
+        let meets = |on: &str| asked().any(|name| covers(on, name) || covers(name, on));
+        // Nor a pattern that has a hidden name in it, and the channel `*` has all.
+        let is_hidden = self.hidden(root).any(|on| sieve.wants_channels() || meets(on));
         let mut leads = BTreeMap::<String, Vec<EntityId>>::new();
         for (subnet, gateway, summary) in self.summaries(mine) {
             let has = |mark: Mark| mark.is_in(summary);

@@ -313,6 +313,16 @@ fn the_word_of_a_gateway_gives_no_right() {
     assert_eq!(believe(&authority, &told), None);
 }
 
+/// `plant/7` may be published on `plant/*`, which no summary has then.
+#[test]
+fn channels_are_asked_for_if_the_root_hides_a_name_beside_them() {
+    let (town, want) = (town(None), Want::Channels("plant/7".into()));
+    assert!(!asks(&town, &want));
+    let (on, guard) = ((EntityId([0; 32]), "plant/secret".into()), Guard::new([Right::See]).open_to("@eu/*"));
+    town.views[1].0.lock().unwrap().guards.insert(on, (0, guard));
+    assert!(asks(&town, &want) && !asks(&town, &fits("gpu")));
+}
+
 /// Which bug is planted is a setting of the process, so one test tries all.
 #[cfg(feature = "planted")]
 #[test]
