@@ -4,6 +4,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 use core::mem::take;
 
 use super::members::{COPY, judge, offered, offers_that_count};
@@ -12,7 +13,7 @@ use crate::authority::{Authority, Grant, Right, covers};
 use crate::codec::Wire;
 use crate::identity::EntityId;
 use crate::lane::Effects;
-use crate::mesh::index::summary::{CHANNEL, Mark, Marks, Parts, channel, summary};
+use crate::mesh::index::summary::{CHANNEL, Mark, Marks, Parts, channel, summary, top};
 use crate::mesh::index::{BEARS, Capabilities, Index, SUMMARY, Sieve, TAGS};
 use crate::mesh::inquiry::Told;
 use crate::mesh::says::{NODE, NodeSays};
@@ -109,10 +110,19 @@ impl Bridge {
         self.bytes -= before.map_or(0, |(.., told)| told.weight());
     }
 
-    /// What was told last of a node, and by whom.
-    fn newest(&self, id: EntityId) -> Option<(EntityId, &Told)> {
-        let all = self.told.range((id, 0)..=(id, u64::MAX)).map(|(_, told)| told);
-        all.max_by_key(|(count, ..)| *count).map(|(_, gateway, told)| (*gateway, told))
+    /// What counts of a node, and who told it: the newest. Gateways to a subnet whose name it bears go first, or one to any other subnet
+    /// could take its offers away.
+    fn best(&self, id: EntityId, viewer: &Viewer<'_>, known: &Known) -> Option<(EntityId, Told)> {
+        let mut all: Vec<_> = self.told.range((id, 0)..=(id, u64::MAX)).map(|(_, told)| told).collect();
+        all.sort_unstable_by_key(|told| Reverse(told.0));
+        let mut counts =
+            all.into_iter().filter_map(|(_, gateway, told)| Some((*gateway, viewer.believe(told)?)));
+        let is_its = |(gateway, told): &(EntityId, Told)| {
+            let bears = |subnet: &str| told.names.iter().any(|name| top(name) == subnet);
+            known.node(gateway).is_some_and(|node| node.subnets().any(bears))
+        };
+        let newest = counts.next()?;
+        if is_its(&newest) { Some(newest) } else { counts.find(is_its).or(Some(newest)) }
     }
 
     /// Finds the marks of those that changed.
@@ -304,9 +314,10 @@ impl MeshPlane {
         }
         let viewer = Viewer { authority, wall, id: self.me };
         for id in anew {
-            let newest = self.bridge.newest(id);
-            let mut told = newest.and_then(|(gateway, told)| Some((gateway, viewer.believe(told)?)));
-            self.view.with(&mut |known| known.tell(id, told.take()));
+            self.view.with(&mut |known| {
+                let told = self.bridge.best(id, &viewer, known);
+                known.tell(id, told);
+            });
         }
         true
     }

@@ -323,6 +323,20 @@ fn channels_are_asked_for_if_the_root_hides_a_name_beside_them() {
     assert!(asks(&town, &want) && !asks(&town, &fits("gpu")));
 }
 
+#[test]
+fn what_a_gateway_tells_of_its_subnet_is_not_undone_by_one_that_is_not_there() {
+    let mut town = town(None);
+    let (id, gpu) = (town.ids[2], caps().tag("gpu").to_vec());
+    for (inquiry, by, tags) in [(1, 0, gpu.clone()), (2, 3, Vec::new())] {
+        let told = Told { id, names: vec!["@us".into()], tags, ..crate::mesh::inquiry::tests::told(0) };
+        let (now, gateway) = (town.now(), town.ids[by]);
+        let ask = Across::Enter { inquiry, gateway, came: vec![told], gone: vec![] };
+        town.planes[1].command(now, Command::Across { call: 0, ask });
+        town.drain(1);
+        assert_eq!(town.views[1].0.lock().unwrap().told(&id).map(|told| &told.tags), Some(&gpu));
+    }
+}
+
 /// Which bug is planted is a setting of the process, so one test tries all.
 #[cfg(feature = "planted")]
 #[test]
