@@ -149,6 +149,7 @@ fn every_command_is_documented() {
         ("args.rs", "Command", "net "),
         ("args.rs", "Bench", "net bench "),
         ("args/bus.rs", "Bus", "net bus "),
+        ("args/daemon.rs", "Daemon", "net daemon "),
         ("args/db.rs", "Db", "net db "),
         ("args/log.rs", "Log", "net log "),
     ];

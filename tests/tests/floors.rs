@@ -22,6 +22,8 @@ const NEIGHBOURS: &[(&str, &str)] = &[
     ("authority", "statement"),
     ("clerk", "rpc"),
     ("servers", "rpc"),
+    ("handover", "daemon"),
+    ("placement", "handover"),
     ("identity", "codec"),
     // Events are kept and sent in the runs of which logs are made.
     ("bus", "log"),

@@ -3,6 +3,7 @@
 mod bus;
 mod call;
 mod channels;
+mod daemon;
 mod db;
 mod log;
 mod nodes;
@@ -10,6 +11,7 @@ mod nodes;
 pub use bus::{Bus, BusBench, BusEmit, BusKeep, BusRow, BusStatus, BusTail, Where};
 pub use call::{At, Call, Serve, Services};
 pub use channels::{Channels, Pub, Sub};
+pub use daemon::{Daemon, DaemonMove};
 pub use db::{Db, DbMemories, DbTasks};
 pub use log::{BenchLog, Log, LogAppend, LogExport, LogNamed, LogTail, LogWork};
 pub use nodes::{Grant, Graph, Guard, Hops, Name, Node, Nodes, Revoke, Tag, Why, begins};
@@ -142,6 +144,9 @@ A pipe does not tell whether its writer failed: what came counts as whole, and r
     /// Read and change the tasks and memories that a program keeps in a folder
     #[command(subcommand)]
     Db(Db),
+    /// List the daemons of a mesh, move them and stop them
+    #[command(subcommand)]
+    Daemon(Daemon),
     /// Forward UDP datagrams to an address and drop some of them, to simulate a bad link
     Relay(Relay),
     /// Check this machine: socket buffers, batches, ECN, clocks, ciphers

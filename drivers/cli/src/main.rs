@@ -7,6 +7,7 @@ mod bus;
 mod call;
 mod channels;
 mod config;
+mod daemon;
 mod db;
 mod demo;
 mod doctor;
@@ -99,6 +100,7 @@ async fn run(
         Some(Command::Recv(args)) => transfer::recv(args, &config()?, output).await,
         Some(Command::Send(args)) => transfer::send(args, &config()?, output).await,
         Some(Command::Bus(args)) => bus::run(args, &config()?, output).await,
+        Some(Command::Daemon(args)) => daemon::run(args, &config()?, output).await,
         Some(Command::Db(args)) => db::run(args, output).await,
         Some(Command::Log(args)) => log::run(args, config, output).await,
         Some(Command::Call(args)) => call::run(args, &config()?, output).await,

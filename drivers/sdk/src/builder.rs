@@ -523,6 +523,7 @@ impl MeshBuilder {
             subnets,
             interests: Interests::default(),
             hosts,
+            daemons: crate::Roster::new(Identity::from_seed(&seed), incarnation.random),
             gateway: OnceLock::new(),
         };
         let mesh = Mesh { inner: Arc::new(inner) };

@@ -52,6 +52,7 @@ pub use builder::{AcceptPolicy, IntoAddrs, IntoTicket, MeshBuilder};
 pub use bytes::Bytes;
 pub use call::{Call, CallError, Caller, Items, ItemsCall, Refused, Served};
 pub use channel::{Channel, ChannelError};
+pub(crate) use daemon::Roster;
 pub use daemon::{Daemon, DaemonError};
 pub use error::{Error, Result, SystemError};
 pub use fold::FoldError;

@@ -99,8 +99,10 @@ pub(crate) struct Inner {
     pub(crate) subnets: BTreeSet<String>,
     /// Whom it looks for in the others.
     pub(crate) interests: Interests,
-    /// Daemons that it runs.
+    /// Where it keeps the state of daemons,
     pub(crate) hosts: Hosts,
+    /// and those that it runs.
+    pub(crate) daemons: crate::Roster,
     /// Answers nodes of other subnets about them, if there are several.
     pub(crate) gateway: OnceLock<[Served; 2]>,
 }
@@ -479,6 +481,7 @@ impl Mesh {
         let (answer, wait) = reply();
         self.inner.hub.inbox.control(Control::Shutdown(limit, Some(answer)));
         let drained = wait.recv().await.unwrap_or_default();
+        self.inner.daemons.close();
         self.inner.hosts.close().await;
         // They end with the driver.
         let logs = self.inner.logs.lock().unwrap_or_else(PoisonError::into_inner).clone();

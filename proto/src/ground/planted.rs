@@ -189,6 +189,15 @@ bugs! {
     PanicKeepsState: "what a daemon's code did before it panicked stays",
     OutboxRenumbers: "a daemon that starts again says the same under new numbers",
     TimerLost: "a timer that is due while other events are handled never rings",
+    // From here on of their hand-over: see `of_moves`.
+    OldRoot: "a daemon is given away with an image that was ready before it froze",
+    FrozenRuns: "a daemon goes on while its last image travels",
+    LiveWhenReady: "a node runs a daemon as soon as it has its image",
+    SentUnsynced: "a node tells another that it owns a daemon before its own disk knows it",
+    StartsGiven: "a node that restarts runs a daemon which it has given away",
+    ForgetsEarly: "a node forgets a daemon before its new owner runs it",
+    TakenTwice: "a node takes a daemon again by a statement that it has used",
+    MemoryIgnored: "a node takes a daemon that was given to it before it lost its memory",
 }
 
 impl Bug {
@@ -246,6 +255,11 @@ impl Bug {
     /// Whether it is one of daemons.
     pub const fn of_daemons(self) -> bool {
         self as u8 >= Self::EmitsEarly as u8
+    }
+
+    /// Whether it is one of how daemons move.
+    pub const fn of_moves(self) -> bool {
+        self as u8 >= Self::OldRoot as u8 && self as u8 <= Self::MemoryIgnored as u8
     }
 }
 

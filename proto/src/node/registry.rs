@@ -16,6 +16,7 @@ use crate::codec::{Reader, Wire, Writer, check_canonical};
 use crate::daemon::Image;
 use crate::exchange;
 use crate::fold::Snapshot;
+use crate::handover;
 use crate::handshake::{Hello, Welcome};
 use crate::identity::{EntityId, Invite, Ticket};
 use crate::log::{Content, Inspector, Part};
@@ -91,6 +92,9 @@ pub const fn decoders() -> &'static [Decoder] {
             Decoder::with("log-file", check_log_file),
             Decoder::with("log-name", check_log_name),
             Decoder::wire::<Image>(),
+            Decoder::wire::<handover::Title>(),
+            Decoder::wire::<handover::Request>(),
+            Decoder::wire::<handover::Answer>(),
             Decoder::wire::<exchange::List>(),
             Decoder::with("exchange-frame", exchange::check_frame),
             Decoder::wire::<exchange::Record>(),

@@ -7,6 +7,7 @@ mod calls;
 #[cfg(unix)]
 mod channels;
 mod common;
+mod daemons;
 #[cfg(target_os = "linux")]
 mod ends;
 mod logs;

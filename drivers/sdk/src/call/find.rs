@@ -34,6 +34,8 @@ const NEXT_DIAL: Duration = Duration::from_millis(250);
 /// Whoever has an answer already, if not a good one, waits so long for the last nodes that are dialled. Without one he looks after this time
 /// whether others serve it by now.
 const LAST_DIALS: Duration = Duration::from_secs(1);
+/// Pauses before a daemon that moves is called again: the first, and the longest.
+pub(crate) const FOLLOW: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(250));
 
 /// A call under way at a server. Dropping it gives the call up there.
 struct Asked<'a, W> {
@@ -71,7 +73,7 @@ fn judge<R>(outcome: &Result<R, Cause>) -> (Took, Ran) {
         Cause::Refused(..) | Cause::BadRequest(_) => Took::Answered,
         Cause::NotFound => Took::NotThere,
         // Each server decides for itself who may.
-        Cause::Busy(_) | Cause::NotAllowed | Cause::NoGrant(_, Ran::No) => Took::Refused,
+        Cause::Busy(_) | Cause::Moved | Cause::NotAllowed | Cause::NoGrant(_, Ran::No) => Took::Refused,
         Cause::Server(status) => match Status(*status) {
             Status::ONCE => Took::Once,
             Status::INTERNAL | Status::TOO_LARGE => Took::Hopeless,
@@ -137,9 +139,25 @@ pub(super) struct Search<'a> {
 }
 
 impl Search<'_> {
+    /// As [`Self::run`], and again while it is a daemon that moves: the mesh may not show yet where to.
+    pub async fn follow<R, W: Future<Output = Result<R, Cause>>>(
+        &self,
+        ask: impl Fn(Server, bool) -> W,
+    ) -> (Option<EntityId>, Result<R, Cause>) {
+        let (runtime, mut pause) = (&*self.mesh.inner.runtime, FOLLOW.0);
+        loop {
+            match self.run(&ask).await {
+                (_, Err(Cause::Moved)) if runtime.now() + pause < self.until => {}
+                told => return told,
+            }
+            rt::sleep_until(runtime, runtime.now() + pause).await;
+            pause = FOLLOW.1.min(pause * 2);
+        }
+    }
+
     /// Has `ask` ask servers as [`Attempts`] says: those who are connected, then one after the other who says to the mesh that it
     /// serves this. `ask` is told whether the call may run elsewhere, too. Whose answer counts, and what it is.
-    pub async fn run<R, W: Future<Output = Result<R, Cause>>>(
+    async fn run<R, W: Future<Output = Result<R, Cause>>>(
         &self,
         ask: impl Fn(Server, bool) -> W,
     ) -> (Option<EntityId>, Result<R, Cause>) {

@@ -55,6 +55,7 @@ use crate::port::Port;
 use crate::{Error, Mesh, Peer, rt};
 
 pub use clerk::ClerkHandle;
+pub(crate) use find::FOLLOW;
 use find::Search;
 pub use items::{Items, ItemsCall};
 #[doc(hidden)]
@@ -94,6 +95,9 @@ pub enum Cause {
     /// The service has as many calls as it takes. Try again after this time.
     #[error("it has as many calls as it takes; try again in {0:?}")]
     Busy(Duration),
+    /// It is a [daemon](crate::daemon) that is on its way to another node, or there by now. [`Mesh::call`] follows it while it has time.
+    #[error("it is a daemon that moves to another node")]
+    Moved,
     /// This node lacks the right to call it, or lost it meanwhile: [`No`] says what to do. [`Mesh::show`] shows a grant.
     #[error("this node may not call it: {0}")]
     NoGrant(No, Ran),
@@ -131,7 +135,7 @@ impl Cause {
     pub(crate) const fn ran(&self) -> Ran {
         match self {
             Self::NoServer | Self::NotFound | Self::Busy(_) | Self::NotAllowed => Ran::No,
-            Self::Request(_) | Self::BadRequest(_) => Ran::No,
+            Self::Moved | Self::Request(_) | Self::BadRequest(_) => Ran::No,
             Self::Refused(..) | Self::Answer(_) => Ran::Yes,
             Self::Server(status) => Status(*status).ran(),
             Self::Failed(failure) => failure.ran(),
@@ -145,6 +149,7 @@ impl Cause {
         Some(match self {
             Self::NotFound => Status::NOT_FOUND,
             Self::Busy(_) => Status::BUSY,
+            Self::Moved => Status::MOVED,
             Self::NotAllowed | Self::NoGrant(_, Ran::No) => Status::UNAUTHORIZED,
             Self::NoGrant(..) => Status::REVOKED,
             Self::BadRequest(_) => Status::BAD_REQUEST,
@@ -422,7 +427,9 @@ impl<A> Call<A> {
                 let (service, terms) = (&*self.service, self.terms);
                 let search = Search { mesh, service, terms, until, here };
                 search
-                    .run(|server, repeatable| ask(server, until, Request { repeatable, ..request.clone() }))
+                    .follow(|server, repeatable| {
+                        ask(server, until, Request { repeatable, ..request.clone() })
+                    })
                     .await
             }
         };
@@ -531,6 +538,7 @@ fn answered(answer: Answer) -> Result<Vec<u8>, Cause> {
         Status::UNAUTHORIZED => no.map_or(Cause::NotAllowed, |no| Cause::NoGrant(no, Ran::No)),
         Status::REVOKED => Cause::NoGrant(no.unwrap_or(No::Revoked), Ran::Maybe),
         Status::BUSY => Cause::Busy(Duration::from_millis(answer.wait)),
+        Status::MOVED => Cause::Moved,
         Status::BAD_REQUEST => Cause::BadRequest(text()),
         Status(status) if status > Status::BAD_REQUEST.0 => Cause::Refused(status, text()),
         Status(status) => Cause::Server(status),

@@ -82,11 +82,12 @@ impl<A> Call<A> {
 
 impl Cause {
     /// One word for logs and figures: `not_found`, `busy`, `not_allowed`, `bad_request`, `refused`, `failed`, `timed_out`,
-    /// `gone`, `not_sent`, `bad_answer`.
+    /// `gone`, `not_sent`, `bad_answer`, `moved`.
     pub const fn name(&self) -> &'static str {
         match self {
             Self::NoServer | Self::NotFound => "not_found",
             Self::Busy(_) => "busy",
+            Self::Moved => "moved",
             Self::NotAllowed | Self::NoGrant(..) => "not_allowed",
             Self::BadRequest(_) => "bad_request",
             Self::Refused(..) => "refused",
@@ -105,6 +106,7 @@ pub(super) const fn outcome(status: Status) -> &'static str {
     match status {
         Status::OK => "ok",
         Status::UNAUTHORIZED => "not_allowed",
+        Status::MOVED => "moved",
         Status::TIMEOUT => "timed_out",
         Status::CANCELLED => "cancelled",
         Status::BAD_REQUEST => "bad_request",

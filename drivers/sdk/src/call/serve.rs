@@ -127,6 +127,11 @@ impl Refused {
         Self { status: Status::BUSY, text: String::new() }
     }
 
+    /// Nothing happened, and the daemon is not here.
+    pub(crate) fn moved() -> Self {
+        Self { status: Status::MOVED, text: String::new() }
+    }
+
     /// The handler was dropped where it waited.
     pub(crate) fn ended() -> Self {
         Self { status: Status::CANCELLED, text: String::new() }

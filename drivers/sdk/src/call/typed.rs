@@ -1,11 +1,12 @@
 //! What the code of [`net_sdk::service`](crate::service) stands on.
 
+use net_proto::identity::EntityId;
 use net_proto::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{Call, Served, Server};
-use crate::{Mesh, Peer};
+use crate::{Mesh, Peer, rt};
 
 /// Whom a client asks: one peer, or of a mesh whoever serves it.
 #[derive(Clone, Debug)]
@@ -22,6 +23,21 @@ impl Callee {
         request: &(impl Serialize + ?Sized),
     ) -> Call<A> {
         Call::typed(self.clone(), service, request)
+    }
+
+    /// The same with bytes as they are.
+    pub(crate) fn call_bytes(&self, service: &str, request: Vec<u8>) -> Call<Vec<u8>> {
+        Call::new(self.clone(), service, Ok(request), Ok)
+    }
+
+    /// One node: this one, or another that answers within so long.
+    pub(crate) async fn node(mesh: &Mesh, node: EntityId, within: Duration) -> Option<Self> {
+        if node == mesh.id() {
+            return Some(Self { mesh: mesh.clone(), to: Some(Server::here(mesh)) });
+        }
+        let runtime = &*mesh.inner.runtime;
+        let peer = rt::first(mesh.connect(node), rt::sleep_until(runtime, runtime.now() + within)).await;
+        Some(Self::from(&peer.ok()?.ok()?))
     }
 }
 

@@ -1,9 +1,13 @@
 //! Why a daemon does not run.
 
+use net_proto::handover::{DaemonId, Failure};
+use net_proto::identity::EntityId;
+
+use crate::call::CallError;
 use crate::channel::ChannelError;
 use crate::log::LogError;
 
-/// Why a daemon cannot run, has ended, or was not told something.
+/// Why a daemon cannot run, has ended, did not move, or was not told something.
 ///
 /// `Debug` gives the same text as `Display`: it is what a program prints whose `main` returns the error.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
@@ -76,9 +80,51 @@ pub enum DaemonError {
     /// The value cannot be written as JSON.
     #[error("JSON: {0}")]
     Json(String),
+    /// Something that was said of a daemon, or of a kind of them, is impossible.
+    #[error("{0}")]
+    Settings(String),
+    /// It is on another node.
+    #[error("the daemon has moved to {to}: reach it with `Mesh::daemon`")]
+    Moved {
+        /// To which this one gave it. It may have gone on since.
+        to: EntityId,
+    },
+    /// It did not go to a node.
+    #[error("cannot move the daemon to {to}: {why}")]
+    Move {
+        /// Which.
+        to: EntityId,
+        /// Why not.
+        why: Failure,
+    },
+    /// No other node takes it: each one that is known, and why not.
+    #[error("no other node takes the daemon{}", reasons(.0))]
+    Unplaced(Vec<(EntityId, Failure)>),
+    /// No node that answers runs it.
+    #[error("no node that answers runs the daemon {0}: it was stopped, or its host is away")]
+    NotFound(DaemonId),
+    /// This node may not move or stop it.
+    #[error(
+        "only the creator of a daemon, its host and its operators may do that: name this node with `operator`"
+    )]
+    NotOperator,
+    /// A call to it, or to its host, has failed.
+    #[error(transparent)]
+    Call(Box<CallError>),
     /// It was stopped, or its node has ended.
     #[error("the daemon has ended")]
     Ended,
+}
+
+impl From<CallError> for DaemonError {
+    fn from(error: CallError) -> Self {
+        Self::Call(Box::new(error))
+    }
+}
+
+/// The first few.
+fn reasons(nodes: &[(EntityId, Failure)]) -> String {
+    nodes.iter().take(8).map(|(node, why)| format!("; {node}: {why}")).collect()
 }
 
 impl std::fmt::Debug for DaemonError {
@@ -93,6 +139,8 @@ impl DaemonError {
         match self {
             Self::Channel(error) => error.is_retryable(),
             Self::Log(error) => error.is_retryable(),
+            Self::Move { why, .. } => why.is_retryable(),
+            Self::Unplaced(_) | Self::NotFound(_) => true,
             _ => false,
         }
     }

@@ -23,6 +23,28 @@ const MUCH: usize = 1 << 20;
 pub(super) type Answer = Result<Vec<u8>, Refused>;
 
 /// What a daemon can do about an event. All of it happens when the step is committed, and nothing if it is not.
+///
+/// It leads to no node and to no other daemon. So the code of a daemon can publish and answer,
+///
+/// ```
+/// fn handle(cx: &mut net_sdk::daemon::Cx, node: net_sdk::EntityId) {
+///     cx.answer(&node);
+/// }
+/// ```
+///
+/// but cannot place, move or stop a daemon, itself included, nor find out where daemons run:
+///
+/// ```compile_fail,E0599
+/// fn handle(cx: &mut net_sdk::daemon::Cx, node: net_sdk::EntityId) {
+///     cx.move_to(node);
+/// }
+/// ```
+///
+/// ```compile_fail,E0599
+/// fn handle(cx: &mut net_sdk::daemon::Cx, node: net_sdk::EntityId) {
+///     cx.mesh().daemons_of(node);
+/// }
+/// ```
 #[derive(Debug)]
 pub struct Cx {
     now: Duration,

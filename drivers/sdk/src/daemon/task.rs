@@ -1,33 +1,36 @@
 //! The task that drives the cell of a daemon: it does what the cell wants done, one thing after the other.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::future::{pending, poll_fn};
 use std::mem;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Poll, Waker};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::task::Poll;
 use std::time::Duration;
 
-use async_channel::{Receiver, Sender};
+use async_channel::Receiver;
 use bytes::Bytes;
 use futures_core::Stream;
 use futures_util::FutureExt;
 use net_proto::authority::covers;
-use net_proto::bus::MAX_EVENT;
-use net_proto::daemon::{Aside, Cell, Effect, Image, Origin, Output, Source};
+use net_proto::bus::{MAX_EVENT, ProducerId};
+use net_proto::daemon::{Aside, Effect, Image, Origin, Output, Phase, Source};
+use net_proto::handover::Terms;
 use net_proto::storage::Ticket;
 use net_shell::log::record_value;
-use net_shell::runtime::Runtime;
 
+use super::shared::Shared;
 use super::step::{Answer, Progress, Step};
 use super::{Daemon, DaemonError, Event};
-use crate::channel::{Channel, ChannelError, Item, Subscription};
+use crate::channel::{Channel, ChannelError, Cursor, Item, Subscription};
 use crate::fold::Old;
 use crate::hosts::Store;
-use crate::log::LogError;
-use crate::{Refused, Served, rt};
+use crate::rt::Instant;
+use crate::{Caller, Error, Mesh, Refused, Served, rt};
 
+/// The header by which a caller says which daemon of a name it means.
+pub(super) const MEANT: &str = "net-daemon";
 /// How long a step may take at one event.
 const BUDGET: Duration = Duration::from_secs(5);
 /// Steps that may hang on a node at a time.
@@ -38,82 +41,6 @@ const SLICES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_s
 const GATHER: usize = 4096;
 /// How long a daemon that ends waits until subscribers have what it said.
 const DRAIN: Duration = Duration::from_secs(10);
-
-/// A daemon, as those see it who tell it something.
-pub(super) struct Shared {
-    pub(super) runtime: Arc<dyn Runtime>,
-    state: Mutex<State>,
-    /// There may be something to do.
-    bell: Sender<()>,
-}
-
-pub(super) struct State {
-    pub(super) cell: Cell<Event>,
-    /// Callers who wait, by the number of their call in the cell.
-    callers: BTreeMap<u64, Sender<Answer>>,
-    /// Who waits for room.
-    wakers: Vec<Waker>,
-    /// It takes nothing more, and why.
-    pub(super) end: Option<DaemonError>,
-}
-
-impl Shared {
-    pub(super) fn new(runtime: Arc<dyn Runtime>, cell: Cell<Event>) -> (Arc<Self>, Receiver<()>) {
-        let (bell, rings) = async_channel::bounded(1);
-        let state = State { cell, callers: BTreeMap::new(), wakers: Vec::new(), end: None };
-        (Arc::new(Self { runtime, state: Mutex::new(state), bell }), rings)
-    }
-
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Microseconds since 1970.
-    fn now(&self) -> u64 {
-        u64::try_from(self.runtime.wall().unix.as_micros()).unwrap_or(u64::MAX)
-    }
-
-    /// Gives the daemon an event of so many bytes, as soon as there is room; for a call with the way back.
-    pub(super) async fn put(
-        &self,
-        event: Event,
-        bytes: usize,
-        mut caller: Option<Sender<Answer>>,
-    ) -> Result<(), DaemonError> {
-        let (len, limit) = (bytes, MAX_EVENT as usize);
-        if len > limit {
-            return Err(DaemonError::TooLarge { len, limit });
-        }
-        let mut event = Some(event);
-        poll_fn(|cx| {
-            let state = &mut *self.state();
-            if let Some(end) = &state.end {
-                return Poll::Ready(Err(end.clone()));
-            }
-            // Room for an event of a channel always stays: those come from the task alone.
-            if !state.cell.has_room(len + limit) {
-                state.wakers.push(cx.waker().clone());
-                return Poll::Pending;
-            }
-            if let Some(event) = event.take()
-                && let Ok(number) = state.cell.handle_told(self.now(), event, len)
-            {
-                state.callers.extend(caller.take().map(|caller| (number, caller)));
-            }
-            Poll::Ready(Ok(()))
-        })
-        .await?;
-        // If it has rung already, the task looks all the same.
-        _ = self.bell.try_send(());
-        Ok(())
-    }
-
-    /// Wakes all who wait for room.
-    fn wake(&self) {
-        let wakers = mem::take(&mut self.state().wakers);
-        wakers.into_iter().for_each(Waker::wake);
-    }
-}
 
 /// Makes the value of a daemon from its state.
 pub(super) fn revive<D: Daemon>(name: &str, state: &[u8]) -> Result<D, DaemonError> {
@@ -131,33 +58,31 @@ pub(super) fn revive<D: Daemon>(name: &str, state: &[u8]) -> Result<D, DaemonErr
 }
 
 pub(super) struct Task<D: Daemon> {
-    pub(super) name: Arc<str>,
+    pub(super) mesh: Mesh,
     pub(super) shared: Arc<Shared>,
-    pub(super) rings: Receiver<()>,
+    rings: Receiver<()>,
     /// Closed when nobody wants the daemon any more.
     pub(super) wanted: Receiver<()>,
-    /// Where its images are kept, and under which number; `None`: in memory.
-    pub(super) store: Option<(Arc<Store>, u64)>,
-    /// Threads that hang in the code of daemons of this node.
-    pub(super) hanging: Arc<AtomicUsize>,
-    pub(super) publishes: Arc<[String]>,
+    /// Where its images are kept; `None`: in memory.
+    pub(super) store: Option<Arc<Store>>,
+    publishes: Arc<[String]>,
     /// `None` while its code runs.
     pub(super) value: Option<D>,
     /// What came of the last step.
-    pub(super) pace: Pace,
+    pace: Pace,
     /// What it reads, each with its names.
     pub(super) sources: Vec<(String, Subscription)>,
+    /// It takes nothing from those.
+    pub(super) is_paused: bool,
     /// Where it says something.
-    pub(super) channels: Vec<Channel>,
+    channels: Vec<Channel>,
     /// Takes the calls of others.
     pub(super) served: Option<Served>,
-    /// Another daemon of this name may begin when this is gone, which is the last of all.
-    pub(super) _running: Sender<()>,
 }
 
 /// What a task notes from step to step.
 #[derive(Default)]
-pub(super) struct Pace {
+struct Pace {
     /// How long the next step may take.
     slice: Duration,
     /// Answers that wait for the commit.
@@ -168,66 +93,109 @@ pub(super) struct Pace {
     turn: usize,
 }
 
-impl<D: Daemon> Drop for Task<D> {
-    /// However it ends, somebody may wait.
-    fn drop(&mut self) {
-        {
-            let mut state = self.shared.state();
-            state.end.get_or_insert(DaemonError::Ended);
-            // Nobody answers them any more.
-            state.callers.clear();
-        }
-        self.shared.wake();
-    }
-}
-
 impl<D: Daemon> Task<D> {
-    /// Drives the cell until nobody wants the daemon, or it cannot go on.
-    pub(super) async fn run(mut self) {
-        self.pace.slice = SLICES.0;
-        let why = self.live().await;
-        if why == DaemonError::Ended {
-            for channel in &self.channels {
-                // Of a channel that is closed nobody reads the rest.
-                _ = rt::timeout(DRAIN, channel.flush()).await;
-            }
-        } else {
-            tracing::error!(daemon = %self.name, %why, "a daemon has ended");
+    pub(super) fn new(
+        mesh: Mesh,
+        (shared, rings): (Arc<Shared>, Receiver<()>),
+        wanted: Receiver<()>,
+        store: Option<Arc<Store>>,
+    ) -> Self {
+        Self {
+            mesh,
+            shared,
+            rings,
+            wanted,
+            store,
+            publishes: Arc::default(),
+            value: None,
+            pace: Pace { slice: SLICES.0, ..Pace::default() },
+            sources: Vec::new(),
+            is_paused: false,
+            channels: Vec::new(),
+            served: None,
         }
-        self.shared.state().end = Some(why);
     }
 
-    /// Makes the value from the last image. `Err`: that is impossible, and the daemon cannot begin.
+    /// Opens the channels on which the daemon publishes. Those that are open from an earlier stay go on.
+    pub(super) async fn open(&mut self, terms: &Terms) -> Result<(), DaemonError> {
+        self.channels.retain(|channel| terms.publishes.iter().any(|names| names == channel.name()));
+        for names in &terms.publishes {
+            if !self.channels.iter().any(|channel| channel.name() == names) {
+                let opening = self.mesh.channel(names.clone()).numbered(ProducerId(self.shared.id.number()));
+                let opening = if terms.is_durable { opening.durable() } else { opening };
+                self.channels.push(opening.open().await?);
+            }
+        }
+        self.publishes = terms.publishes.clone().into();
+        Ok(())
+    }
+
+    /// Subscribes to what it reads, behind what an image has. It may go on with a later image: the cell takes no event twice.
+    pub(super) async fn subscribe(&mut self, terms: &Terms, image: &Image) -> Result<(), DaemonError> {
+        for part in terms.reads.iter().skip(self.sources.len()) {
+            let own = image.cursors.iter().filter(|(source, _)| source.part == *part);
+            let last = Cursor::behind(own.map(|(source, at)| (source.by, source.name.clone(), *at)));
+            let source = self.mesh.subscribe(part.clone()).after(last).await?;
+            self.sources.push((part.clone(), source));
+        }
+        Ok(())
+    }
+
+    /// Takes calls, if the daemon is to.
+    pub(super) async fn serve(&mut self, terms: &Terms) -> Result<(), DaemonError> {
+        if !terms.serves {
+            self.served = None;
+        } else if self.served.is_none() {
+            let to = Arc::downgrade(&self.shared);
+            let served =
+                self.mesh.serve_bytes(&self.shared.name, move |caller, body| ask(to.clone(), caller, body));
+            self.served = Some(served.await.map_err(|why| match why {
+                Error::Shutdown => DaemonError::Ended,
+                why => DaemonError::Service(why.to_string()),
+            })?);
+        }
+        Ok(())
+    }
+
+    /// Waits a while for subscribers to get what the daemon said.
+    pub(super) async fn flush(&mut self) {
+        for channel in &self.channels {
+            // Of a channel that is closed nobody reads the rest.
+            _ = rt::timeout(DRAIN, channel.flush()).await;
+        }
+    }
+
+    /// Gives a new cell its value: the one that is there, or one from its image. `Err`: that is impossible, and the daemon cannot begin.
     pub(super) async fn begin(&mut self) -> Result<(), DaemonError> {
-        match self.next()? {
-            Some(Effect::Restore(ticket, state)) => self.restore(ticket, state).await,
-            _ => Ok(()),
+        let effect = self.shared.state().cell.poll_effect();
+        match effect {
+            Some(Effect::Restore(ticket, state)) if self.value.is_none() => {
+                self.restore(ticket, state).await?
+            }
+            Some(Effect::Restore(ticket, _)) => {
+                self.shared.state().cell.handle_restored(self.shared.now(), ticket)
+            }
+            _ => {}
         }
+        Ok(())
     }
 
-    async fn live(&mut self) -> DaemonError {
-        loop {
-            let done = match self.next() {
-                Err(why) => return why,
-                Ok(Some(Effect::Run(ticket, events))) => self.step(ticket, events).await,
-                Ok(Some(Effect::Commit(ticket, image))) => self.commit(ticket, image).await,
-                Ok(Some(Effect::Restore(ticket, state))) => self.restore(ticket, state).await,
-                Ok(Some(Effect::Send(output))) => self.send(output).await,
-                Ok(Some(Effect::Aside(aside))) => {
-                    self.aside(&aside);
-                    Ok(())
-                }
-                Ok(None) => self.wait().await,
-            };
-            match done {
-                Ok(()) => {}
-                // The mesh has ended.
-                Err(DaemonError::Log(LogError::Closed) | DaemonError::Channel(ChannelError::Shutdown)) => {
-                    return DaemonError::Ended;
-                }
-                Err(why) => return why,
-            }
+    /// Does one thing that the cell wants done. `false`: there is none. `Err`: the daemon is over.
+    pub(super) async fn work(&mut self) -> Result<bool, DaemonError> {
+        match self.next()? {
+            Some(Effect::Run(ticket, events)) => self.step(ticket, events).await?,
+            Some(Effect::Commit(ticket, image)) => self.commit(ticket, image).await?,
+            Some(Effect::Restore(ticket, state)) => self.restore(ticket, state).await?,
+            Some(Effect::Send(output)) => self.send(output).await?,
+            Some(Effect::Aside(aside)) => self.aside(&aside),
+            None => return Ok(false),
         }
+        Ok(true)
+    }
+
+    /// Whether the cell is frozen, and its channels keep all that it said. Ask when there is no work.
+    pub(super) fn is_still(&self) -> bool {
+        self.shared.state().cell.phase() == Phase::Frozen && self.pace.leaving.is_empty()
     }
 
     /// What the cell wants done. `Err`: it is over.
@@ -250,7 +218,7 @@ impl<D: Daemon> Task<D> {
         events: Vec<net_proto::daemon::Event<Event>>,
     ) -> Result<(), DaemonError> {
         let Some(value) = self.value.take() else { return Ok(()) };
-        let progress = Progress::new(&self.hanging);
+        let progress = Progress::new(&self.mesh.inner.hosts.hanging);
         let (publishes, slice) = (self.publishes.clone(), self.pace.slice);
         let (runtime, seen) = (self.shared.runtime.clone(), progress.clone());
         let step = Step { value, events, publishes, slice, runtime, progress };
@@ -260,30 +228,35 @@ impl<D: Daemon> Task<D> {
         let why = match done {
             Ok(Ok(Ok(done))) => {
                 (self.value, self.pace.answers) = (Some(done.value), done.answers);
-                self.shared.state().cell.handle_ran(now, ticket, done.ran);
+                let mut state = self.shared.state();
+                state.steps += 1;
+                state.events += done.ran.events as u64;
+                state.cell.handle_ran(now, ticket, done.ran);
                 return Ok(());
             }
             Ok(Ok(Err(why))) => why,
             Ok(Err(rt::Gone)) => "it panicked when its value was dropped".into(),
             Err(rt::Elapsed) => {
                 seen.leave();
-                if self.hanging.load(Ordering::Acquire) >= HANGING {
+                if self.mesh.inner.hosts.hanging.load(Ordering::Acquire) >= HANGING {
                     return Err(DaemonError::Hangs);
                 }
                 "it took more than 5 s".into()
             }
         };
-        tracing::warn!(daemon = %self.name, %why, "the code of a daemon failed at an event");
-        self.shared.state().cell.handle_failed(now, ticket, seen.at(), &why);
+        tracing::warn!(daemon = %self.shared.name, %why, "the code of a daemon failed at an event");
+        let mut state = self.shared.state();
+        state.errors += 1;
+        state.cell.handle_failed(now, ticket, seen.at(), &why);
         Ok(())
     }
 
     async fn restore(&mut self, ticket: Ticket, state: Bytes) -> Result<(), DaemonError> {
         self.pace.answers.clear();
-        let name = self.name.clone();
+        let name = self.shared.name.clone();
         let value = rt::blocking(move || revive::<D>(&name, &state)).await;
         let panicked = |rt::Gone| DaemonError::State {
-            name: String::from(&*self.name),
+            name: String::from(&*self.shared.name),
             why: "the code that reads it panicked".into(),
         };
         self.value = Some(value.map_err(panicked)??);
@@ -293,8 +266,8 @@ impl<D: Daemon> Task<D> {
 
     async fn commit(&mut self, ticket: Ticket, image: Arc<Image>) -> Result<(), DaemonError> {
         let begin = self.shared.runtime.now();
-        if let Some((store, id)) = &self.store {
-            store.commit(&self.name, *id, &image).await?;
+        if let Some(store) = &self.store {
+            store.commit(self.shared.id, &image).await?;
         }
         let took = self.shared.runtime.now().since(begin);
         self.pace.slice = (took * 9).clamp(SLICES.0, SLICES.1);
@@ -322,7 +295,7 @@ impl<D: Daemon> Task<D> {
         let at = self.channels.iter().position(|channel| covers(channel.name(), &output.to));
         let Some((at, channel)) = at.and_then(|at| Some((at, self.channels.get(at)?))) else {
             // Both the step and the start of the daemon look for that.
-            return Err(DaemonError::Unsent { name: String::from(&*self.name), to: output.to });
+            return Err(DaemonError::Unsent { name: String::from(&*self.shared.name), to: output.to });
         };
         loop {
             match channel.publish_numbered(output.sequence, &output.to, &output.body) {
@@ -348,7 +321,7 @@ impl<D: Daemon> Task<D> {
 
     fn aside(&self, aside: &Aside) {
         let Aside { from, why } = aside;
-        tracing::error!(daemon = %self.name, ?from, %why, "a daemon goes on without an event");
+        tracing::error!(daemon = %self.shared.name, ?from, %why, "a daemon goes on without an event");
         let Origin::Told(number) = from else { return };
         let caller = self.shared.state().callers.remove(number);
         if let Some(caller) = caller {
@@ -356,11 +329,11 @@ impl<D: Daemon> Task<D> {
         }
     }
 
-    /// Waits until there may be something to do.
-    async fn wait(&mut self) -> Result<(), DaemonError> {
+    /// Waits until there may be something to do, and no longer than this.
+    pub(super) async fn wait(&mut self, until: Option<Instant>) -> Result<(), DaemonError> {
         let (due, has_room) = {
             let state = self.shared.state();
-            (state.cell.poll_timeout(), state.cell.has_room(MAX_EVENT as usize))
+            (state.cell.poll_timeout(), !self.is_paused && state.cell.has_room(MAX_EVENT as usize))
         };
         let Self { shared, rings, wanted, sources, channels, pace, .. } = self;
         let (runtime, now) = (&*shared.runtime, shared.now());
@@ -374,10 +347,10 @@ impl<D: Daemon> Task<D> {
             };
             _ = rt::first(rings.recv(), ended).await;
         };
+        let due = due.map(|due| runtime.now() + Duration::from_micros(due.saturating_sub(now)));
         let timer = async {
-            let Some(due) = due else { return pending().await };
-            let left = Duration::from_micros(due.saturating_sub(now));
-            rt::sleep_until(runtime, runtime.now() + left).await;
+            let Some(due) = due.into_iter().chain(until).min() else { return pending().await };
+            rt::sleep_until(runtime, due).await;
         };
         let oldest = pace.leaving.front().copied();
         let kept = async {
@@ -406,9 +379,12 @@ impl<D: Daemon> Task<D> {
     }
 
     /// Takes what the channels have by now.
-    fn gather(&mut self) -> Result<(), DaemonError> {
+    pub(super) fn gather(&mut self) -> Result<(), DaemonError> {
         for _ in 0..GATHER {
-            if self.wanted.is_closed() || !self.shared.state().cell.has_room(MAX_EVENT as usize) {
+            if self.is_paused
+                || self.wanted.is_closed()
+                || !self.shared.state().cell.has_room(MAX_EVENT as usize)
+            {
                 break;
             }
             let next = next_item(&mut self.sources, &mut self.pace.turn).now_or_never();
@@ -431,7 +407,7 @@ impl<D: Daemon> Task<D> {
                 (publisher, channel.clone(), to, Event::Lost { publisher, channel }, 0)
             }
             other => {
-                tracing::debug!(daemon = %self.name, ?other, "news of what a daemon reads");
+                tracing::debug!(daemon = %self.shared.name, ?other, "news of what a daemon reads");
                 return Ok(());
             }
         };
@@ -441,6 +417,26 @@ impl<D: Daemon> Task<D> {
         let taken = state.cell.handle_event(self.shared.now(), (from, position), event, len);
         taken.map_err(|_| DaemonError::Sources)
     }
+}
+
+/// Has a daemon answer a call.
+async fn ask(to: Weak<Shared>, caller: Caller, body: Vec<u8>) -> Answer {
+    let (back, answer) = async_channel::bounded(1);
+    let len = body.len();
+    let daemon = to.upgrade().ok_or_else(Refused::busy)?;
+    if caller.header(MEANT).is_some_and(|meant| meant != daemon.id.0) {
+        return Err(Refused::moved());
+    }
+    let told = daemon.put(Event::Called { from: caller.id(), bytes: body.into() }, len, Some(back)).await;
+    told.map_err(|why| match why {
+        DaemonError::TooLarge { .. } => Refused::new(why.to_string()),
+        DaemonError::Moved { .. } => Refused::moved(),
+        // Nothing happened, and the daemon may be elsewhere.
+        _ => Refused::busy(),
+    })?;
+    drop(daemon);
+    // The daemon ended, and nobody knows whether it had dealt with this.
+    answer.recv().await.unwrap_or_else(|_| Err(Refused::ended()))
 }
 
 /// What one of the sources has next, and which; `None`: the mesh has ended. Dropping the future takes nothing.

@@ -1,4 +1,4 @@
-//! The images of all durable daemons of a node, in one log: so one sync serves many. `docs/protocol/daemon.md` has the records.
+//! The images and titles of all durable daemons of a node, in one log: so one sync serves many. `docs/protocol/daemon.md` has the records.
 //!
 //! An image is kept in chunks, and those that the log has are not written again. What is needed and old is moved to the end of the log now
 //! and then, so that the rest can go.
@@ -8,17 +8,23 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use net_proto::codec::Wire;
 use net_proto::daemon::Image;
 use net_proto::exchange::List;
+use net_proto::handover::{DaemonId, Standing, Title};
 
 use crate::log::{Entry, Log, LogError, Receipt, Refused, Start};
 use crate::rt;
 
 /// What a record is, by its first byte: a chunk, with its hash;
 const CHUNK: u8 = 0;
-/// or an image, by the chunks that it has.
-const IMAGE: u8 = 1;
+/// an image, by the chunks that it has;
+const IMAGE: u8 = 2;
+/// what this node is to a daemon;
+const TITLE: u8 = 3;
+/// or the number that tells this log from any other.
+const MEMORY: u8 = 4;
 /// Under which name the log keeps what is needed.
 const HOLD: &str = "daemons";
 /// Bytes that are kept though nobody needs them, beside twice as many as are needed.
@@ -39,19 +45,45 @@ struct Place {
     len: u64,
 }
 
-/// The newest image of a daemon.
-#[derive(Clone, Debug)]
-struct Newest {
-    /// The daemon's own number.
-    id: u64,
-    list: List,
-    place: Place,
+/// An image as bytes, and the list of their chunks.
+#[derive(Debug)]
+pub(crate) struct Blob {
+    pub(crate) list: List,
+    pub(crate) bytes: Bytes,
+}
+
+impl Blob {
+    pub(crate) async fn of(image: Arc<Image>) -> Result<Self, LogError> {
+        let (list, bytes) = if image.state.len() < LARGE {
+            image.blob()
+        } else {
+            rt::blocking(move || image.blob()).await.map_err(|rt::Gone| LogError::Closed)?
+        };
+        Ok(Self { list, bytes: bytes.into() })
+    }
+}
+
+/// Of the records with one key only the newest counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Key {
+    Image(DaemonId),
+    Title(DaemonId),
+    Memory,
 }
 
 /// What the log has, and what of it counts.
 #[derive(Debug, Default)]
 struct Index {
-    images: BTreeMap<String, Newest>,
+    /// The records that count, but for chunks.
+    newest: BTreeMap<Key, (Vec<u8>, Place)>,
+    /// The chunks of each newest image,
+    images: BTreeMap<DaemonId, List>,
+    /// and of those that are on their way here.
+    staged: BTreeMap<DaemonId, List>,
+    /// Titles that are durable.
+    titles: BTreeMap<DaemonId, Arc<Title>>,
+    /// Nobody knows whether a title is durable, and so who owns a daemon.
+    broken: Option<LogError>,
     chunks: BTreeMap<[u8; 32], Place>,
     /// Bytes of all records,
     bytes: u64,
@@ -69,23 +101,37 @@ impl Index {
     /// Notes a record of the log. `None`: it is not one of ours.
     fn read(&mut self, position: u64, record: &[u8]) -> Option<()> {
         let place = self.place(position, record);
-        match record.split_first()? {
-            (&CHUNK, rest) => _ = self.chunks.insert(*rest.first_chunk()?, place),
-            (&IMAGE, rest) => {
-                let (id, rest) = rest.split_first_chunk()?;
-                let (len, rest) = rest.split_first()?;
-                let (name, list) = rest.split_at_checked((*len).into())?;
-                let (name, list) = (std::str::from_utf8(name).ok()?, List::decode_exact(list).ok()?);
-                self.images.insert(name.into(), Newest { id: u64::from_le_bytes(*id), list, place });
+        let key = match record.split_first()? {
+            (&CHUNK, rest) => {
+                self.chunks.insert(*rest.first_chunk()?, place);
+                return Some(());
             }
+            (&IMAGE, rest) => {
+                let (id, list) = rest.split_first_chunk()?;
+                self.images.insert(DaemonId(*id), List::decode_exact(list).ok()?);
+                Key::Image(DaemonId(*id))
+            }
+            (&TITLE, rest) => {
+                let title = Title::decode_exact(rest).ok()?;
+                let id = title.chain.id();
+                self.titles.insert(id, Arc::new(title));
+                Key::Title(id)
+            }
+            (&MEMORY, _) => Key::Memory,
             _ => return None,
-        }
+        };
+        self.newest.insert(key, (record.into(), place));
         Some(())
+    }
+
+    fn forget_image(&mut self, id: DaemonId) {
+        self.images.remove(&id);
+        self.newest.remove(&Key::Image(id));
     }
 
     /// Forgets chunks that no image has. Answers the first position that is needed.
     fn tidy(&mut self) -> u64 {
-        let lists = self.images.values().map(|image| &image.list);
+        let lists = self.images.values().chain(self.staged.values());
         let used: BTreeSet<[u8; 32]> = lists
             .flat_map(|list| (1..=list.count()).filter_map(move |item| list.hash(item).copied()))
             .collect();
@@ -94,7 +140,7 @@ impl Index {
     }
 
     fn places(&self) -> impl Iterator<Item = &Place> {
-        self.chunks.values().chain(self.images.values().map(|image| &image.place))
+        self.chunks.values().chain(self.newest.values().map(|(_, place)| place))
     }
 
     /// Whether too much lies between what is needed; then, before which byte that is to be moved.
@@ -103,10 +149,6 @@ impl Index {
         let needed: u64 = self.places().map(|place| place.len).sum();
         (self.bytes - first > SLACK + 2 * needed).then_some(first + (self.bytes - first) / 2)
     }
-}
-
-fn image_record(name: &str, id: u64, list: &List) -> Vec<u8> {
-    [&[IMAGE][..], &id.to_le_bytes(), &[name.len() as u8], name.as_bytes(), &list.to_vec()].concat()
 }
 
 fn missing(position: u64, why: impl Into<String>) -> LogError {
@@ -118,6 +160,8 @@ fn missing(position: u64, why: impl Into<String>) -> LogError {
 pub(crate) struct Store {
     log: Log,
     index: Mutex<Index>,
+    /// See [`Deed::memory`](net_proto::handover::Deed::memory).
+    pub(crate) memory: u64,
 }
 
 impl Store {
@@ -138,8 +182,20 @@ impl Store {
                 }
             }
         }
+        // The title behind such an image was not written any more, or the daemon is gone.
+        let is_kept =
+            |id: &DaemonId| index.titles.get(id).is_some_and(|title| title.standing != Standing::Gone);
+        let stale: Vec<_> = index.images.keys().copied().filter(|id| !is_kept(id)).collect();
+        stale.into_iter().for_each(|id| index.forget_image(id));
         log.inner().hold(HOLD, Some(index.tidy()));
-        Ok(Self { log, index: Mutex::new(index) })
+        let known = index.newest.get(&Key::Memory).and_then(|(record, _)| record.last_chunk().copied());
+        let memory = known.or_else(|| rt::rng().first_chunk().copied()).unwrap_or_default();
+        let store = Self { log, index: Mutex::new(index), memory: u64::from_le_bytes(memory) };
+        if known.is_none() {
+            let record = [&[MEMORY][..], &memory].concat();
+            store.write(|index| store.note(index, Key::Memory, &record)).await?.await?;
+        }
+        Ok(store)
     }
 
     pub(super) async fn close(&self) {
@@ -150,20 +206,33 @@ impl Store {
         self.index.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The newest image of a daemon and its number, if there is one.
-    pub(crate) async fn load(&self, name: &str) -> Result<Option<(u64, Image)>, LogError> {
-        let Some(Newest { id, list, place }) = self.index().images.get(name).cloned() else {
-            return Ok(None);
+    /// What this node is to a daemon, as far as that is durable.
+    pub(crate) fn title(&self, id: &DaemonId) -> Option<Arc<Title>> {
+        self.index().titles.get(id).cloned()
+    }
+
+    /// All such titles of which something is so.
+    pub(crate) fn titles(&self, is: impl Fn(&Title) -> bool) -> Vec<Arc<Title>> {
+        self.index().titles.values().filter(|title| is(title)).cloned().collect()
+    }
+
+    /// The newest image of a daemon that is not gone.
+    pub(crate) async fn load(&self, id: DaemonId) -> Result<(Blob, Image), LogError> {
+        let (list, at) = {
+            let index = self.index();
+            index.broken.clone().map_or(Ok(()), Err)?;
+            let at = index.newest.get(&Key::Image(id)).map_or(0, |(_, place)| place.position);
+            (index.images.get(&id).cloned().ok_or_else(|| missing(at, "the image of a daemon is gone"))?, at)
         };
         let mut bytes = Vec::new();
         for item in 1..=list.count() {
             let hash = list.hash(item).copied().unwrap_or_default();
             let chunk = self.index().chunks.get(&hash).copied();
-            let chunk = chunk.ok_or_else(|| missing(place.position, "a chunk of this image is gone"))?;
+            let chunk = chunk.ok_or_else(|| missing(at, "a chunk of this image is gone"))?;
             bytes.extend_from_slice(self.read(chunk).await?.get(1 + hash.len()..).unwrap_or_default());
         }
-        let image = Image::decode_exact(&bytes).map_err(|why| missing(place.position, why.to_string()))?;
-        Ok(Some((id, image)))
+        let image = Image::decode_exact(&bytes).map_err(|why| missing(at, why.to_string()))?;
+        Ok((Blob { list, bytes: bytes.into() }, image))
     }
 
     async fn read(&self, place: Place) -> Result<Vec<u8>, LogError> {
@@ -173,21 +242,46 @@ impl Store {
         }
     }
 
-    /// Keeps an image of a daemon instead of the last one. `Ok`: it is durable. While the disk is full, this waits.
-    pub(crate) async fn commit(&self, name: &str, id: u64, image: &Arc<Image>) -> Result<(), LogError> {
-        let (list, bytes) = if image.state.len() < LARGE {
-            image.blob()
-        } else {
-            let image = image.clone();
-            rt::blocking(move || image.blob()).await.map_err(|rt::Gone| LogError::Closed)?
-        };
-        let receipt = loop {
-            match self.append(name, id, &list, &bytes) {
-                Ok(receipt) => break receipt,
-                Err(why) => self.wait(why).await?,
-            }
-        };
-        receipt.await?;
+    /// Keeps an image of a daemon instead of the last one. `Ok`: it is durable. While the disk is full, this waits, here and below.
+    pub(crate) async fn commit(&self, id: DaemonId, image: &Arc<Image>) -> Result<(), LogError> {
+        let blob = Blob::of(image.clone()).await?;
+        self.write(|index| self.image(index, id, &blob)).await?.await?;
+        self.tidy_now_and_then().await
+    }
+
+    /// Keeps a title instead of the last one, with the image that it names if that is not here yet. `Ok`: both are durable. The future has to
+    /// run to its end.
+    pub(crate) async fn entitle(&self, title: &Arc<Title>, blob: Option<&Blob>) -> Result<(), LogError> {
+        let (id, record) = (title.chain.id(), [&[TITLE][..], &title.to_vec()].concat());
+        if let Some(blob) = blob {
+            // It is durable when the record behind it is.
+            drop(self.write(|index| self.image(index, id, blob)).await?);
+        }
+        let receipt = self.write(|index| self.note(index, Key::Title(id), &record)).await?;
+        let stored = receipt.await;
+        let mut index = self.index();
+        stored.inspect_err(|why| index.broken = Some(why.clone()))?;
+        index.titles.insert(id, title.clone());
+        if title.standing == Standing::Gone {
+            index.forget_image(id);
+        }
+        Ok(())
+    }
+
+    /// Keeps the chunks of an image that may become that of a daemon, until the next one or [`Self::unstage`]. `Ok`: they are durable.
+    pub(crate) async fn stage(&self, id: DaemonId, blob: &Blob) -> Result<(), LogError> {
+        self.index().staged.insert(id, blob.list.clone());
+        self.write(|index| self.chunks(index, blob).and_then(|()| self.log.append_all::<&[u8]>(&[])))
+            .await?
+            .await?;
+        self.tidy_now_and_then().await
+    }
+
+    pub(crate) fn unstage(&self, id: &DaemonId) {
+        self.index().staged.remove(id);
+    }
+
+    async fn tidy_now_and_then(&self) -> Result<(), LogError> {
         let is_due = {
             let mut index = self.index();
             let is_due = index.bytes - index.looked > LOOK;
@@ -202,10 +296,23 @@ impl Store {
         Ok(())
     }
 
-    /// Appends what the log does not have of an image, then the image itself. What came so far stays if there is no room for more.
-    fn append(&self, name: &str, id: u64, list: &List, bytes: &[u8]) -> Result<Receipt, LogError> {
-        // Nobody may forget a chunk before the image is there.
-        let mut index = self.index();
+    /// Appends something, and again until there is room. Nobody forgets a chunk meanwhile.
+    async fn write<T>(&self, append: impl Fn(&mut Index) -> Result<T, LogError>) -> Result<T, LogError> {
+        loop {
+            let appended = {
+                let mut index = self.index();
+                index.broken.clone().map_or(Ok(()), Err)?;
+                append(&mut index)
+            };
+            match appended {
+                Ok(done) => return Ok(done),
+                Err(why) => self.wait(why).await?,
+            }
+        }
+    }
+
+    /// Appends the chunks that the log does not have. What came so far stays if there is no room for more.
+    fn chunks(&self, index: &mut Index, Blob { list, bytes }: &Blob) -> Result<(), LogError> {
         for item in 1..=list.count() {
             let (Some(hash), Some(range)) = (list.hash(item), list.place(item)) else { continue };
             if !index.chunks.contains_key(hash) {
@@ -216,10 +323,22 @@ impl Store {
                 index.chunks.insert(*hash, place);
             }
         }
-        let record = image_record(name, id, list);
-        let receipt = self.log.append(&record)?;
-        let place = index.place(receipt.position(), &record);
-        index.images.insert(name.into(), Newest { id, list: list.clone(), place });
+        Ok(())
+    }
+
+    /// The same, then the image itself.
+    fn image(&self, index: &mut Index, id: DaemonId, blob: &Blob) -> Result<Receipt, LogError> {
+        self.chunks(index, blob)?;
+        let receipt =
+            self.note(index, Key::Image(id), &[&[IMAGE][..], &id.0, &blob.list.to_vec()].concat())?;
+        index.images.insert(id, blob.list.clone());
+        Ok(receipt)
+    }
+
+    fn note(&self, index: &mut Index, key: Key, record: &[u8]) -> Result<Receipt, LogError> {
+        let receipt = self.log.append(record)?;
+        let place = index.place(receipt.position(), record);
+        index.newest.insert(key, (record.into(), place));
         Ok(receipt)
     }
 
@@ -248,17 +367,8 @@ impl Store {
         if let Some(before) = old {
             self.move_up(before).await?;
         }
-        let (first, last) = loop {
-            let tidied = {
-                let mut index = self.index();
-                let first = index.tidy();
-                self.log.append_all::<&[u8]>(&[]).map(|last| (first, last))
-            };
-            match tidied {
-                Ok(tidied) => break tidied,
-                Err(why) => self.wait(why).await?,
-            }
-        };
+        let (first, last) =
+            self.write(|index| Ok((index.tidy(), self.log.append_all::<&[u8]>(&[])?))).await?;
         // What counts now is there after a crash once the last record is.
         last.await?;
         self.log.inner().hold(HOLD, Some(first));
@@ -274,42 +384,23 @@ impl Store {
         };
         for (hash, place) in old {
             let record = self.read(place).await?;
-            loop {
-                let moved = {
-                    let mut index = self.index();
-                    // Who needed it may have another image by now.
-                    if !index.chunks.contains_key(&hash) {
-                        break;
-                    }
-                    self.log.append(&record).map(|receipt| {
-                        let place = index.place(receipt.position(), &record);
-                        index.chunks.insert(hash, place);
-                    })
-                };
-                match moved {
-                    Ok(()) => break,
-                    Err(why) => self.wait(why).await?,
+            let append = |index: &mut Index| {
+                // Who needed it may have another image by now.
+                if index.chunks.contains_key(&hash) {
+                    let place = index.place(self.log.append(&record)?.position(), &record);
+                    index.chunks.insert(hash, place);
                 }
-            }
+                Ok(())
+            };
+            self.write(append).await?;
         }
-        let names: Vec<String> = self.index().images.keys().cloned().collect();
-        for name in names {
-            loop {
-                let moved = {
-                    let mut index = self.index();
-                    let newest = index.images.get(&name).filter(|image| image.place.before < before);
-                    let Some(Newest { id, list, .. }) = newest.cloned() else { break };
-                    let record = image_record(&name, id, &list);
-                    self.log.append(&record).map(|receipt| {
-                        let place = index.place(receipt.position(), &record);
-                        index.images.insert(name.clone(), Newest { id, list, place });
-                    })
-                };
-                match moved {
-                    Ok(()) => break,
-                    Err(why) => self.wait(why).await?,
-                }
-            }
+        let keys: Vec<Key> = self.index().newest.keys().copied().collect();
+        for key in keys {
+            let append = |index: &mut Index| {
+                let old = index.newest.get(&key).filter(|(_, place)| place.before < before).cloned();
+                old.map_or(Ok(()), |(record, _)| self.note(index, key, &record).map(drop))
+            };
+            self.write(append).await?;
         }
         Ok(())
     }

@@ -62,6 +62,8 @@ impl Status {
     pub const UNKNOWN_VERSION: Self = Self(7);
     /// It was asked before, and what was answered is forgotten.
     pub const EXPIRED: Self = Self(9);
+    /// The daemon that is called is on its way to another node, or there by now.
+    pub const MOVED: Self = Self(10);
     /// The answer is longer than the caller takes.
     pub const TOO_LARGE: Self = Self(12);
     /// The service runs each call once, and this one may run elsewhere, too.
@@ -77,7 +79,7 @@ impl Status {
     pub const fn ran(self) -> Ran {
         match self {
             Self::NOT_FOUND | Self::UNAUTHORIZED | Self::TIMEOUT | Self::BUSY => Ran::No,
-            Self::UNKNOWN_VERSION | Self::ONCE | Self::BAD_REQUEST => Ran::No,
+            Self::UNKNOWN_VERSION | Self::ONCE | Self::MOVED | Self::BAD_REQUEST => Ran::No,
             Self::CANCELLED | Self::INTERNAL | Self::EXPIRED | Self::REVOKED => Ran::Maybe,
             _ => Ran::Yes,
         }

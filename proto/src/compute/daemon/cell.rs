@@ -152,7 +152,7 @@ pub struct Cell<E> {
 }
 
 impl<E: Clone> Cell<E> {
-    /// Goes on from an image, or begins with [`Image::default`]. `epoch` is higher than any before. To have it ready and inert, freeze it
+    /// Goes on from an image, or begins with [`Image::default`]. `epoch` is that of the owner. To have it ready and inert, freeze it
     /// at once.
     pub fn new(epoch: u64, mut image: Image) -> Self {
         if planted!(OutboxRenumbers) {
@@ -191,6 +191,11 @@ impl<E: Clone> Cell<E> {
     /// The newest image that is durable. While the cell is frozen, it stays that.
     pub const fn image(&self) -> &Arc<Image> {
         &self.image
+    }
+
+    /// Whether each event that it took is committed.
+    pub const fn is_drained(&self) -> bool {
+        self.waiting == 0
     }
 
     /// What was told and is not committed: whoever runs the daemon next does not get it from a source.

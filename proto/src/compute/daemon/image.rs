@@ -28,7 +28,7 @@ pub const MAX_OUTPUTS: usize = 4 << 20;
 /// What an output counts beside its bytes.
 const AROUND: usize = 64;
 /// Longest chunk of an image: with what a log notes of it, it fits into a record.
-const CHUNK: usize = MAX_CHUNK - AROUND;
+pub(crate) const CHUNK: usize = MAX_CHUNK - AROUND;
 
 /// What a daemon gets events from.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -82,7 +82,7 @@ pub struct Aside {
 /// All that a daemon is between two steps. What is in one image was committed together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Image {
-    /// Rises with each owner and each start.
+    /// That of the owner who committed it.
     pub epoch: u64,
     /// Number of the last output.
     pub sequence: u64,
@@ -152,7 +152,7 @@ impl Image {
     }
 }
 
-fn text(r: &mut Reader<'_>, limit: usize, what: &'static str) -> Result<String, DecodeError> {
+pub(crate) fn text(r: &mut Reader<'_>, limit: usize, what: &'static str) -> Result<String, DecodeError> {
     let text = core::str::from_utf8(r.bytes(limit, what)?);
     text.map(Into::into).map_err(|_| DecodeError::Invalid(what))
 }
@@ -180,7 +180,7 @@ fn write_position(position: Position, w: &mut Writer<'_>) -> Result<(), BufferTo
 }
 
 /// A count of at most `limit`.
-fn count(r: &mut Reader<'_>, limit: usize, what: &'static str) -> Result<u64, DecodeError> {
+pub(crate) fn count(r: &mut Reader<'_>, limit: usize, what: &'static str) -> Result<u64, DecodeError> {
     let (value, limit) = (r.varint(what)?, limit as u64);
     if value > limit { Err(DecodeError::TooLarge { what, value, limit }) } else { Ok(value) }
 }

@@ -110,7 +110,7 @@ pub struct Statement {
 
 impl Statement {
     /// Signs what its parts say.
-    fn signed(mut self, mesh: &MeshId, by: &Identity) -> Self {
+    pub(crate) fn signed(mut self, mesh: &MeshId, by: &Identity) -> Self {
         self.signature = by.sign(LABEL, &self.message(mesh));
         self
     }

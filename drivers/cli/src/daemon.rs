@@ -1,0 +1,175 @@
+//! `net daemon`: where daemons run, and orders for them.
+
+use net_sdk::daemon::{About, DaemonError, Failure as Unmoved};
+use net_sdk::{EntityId, Mesh, pred};
+use serde_json::{Value, json};
+
+use crate::args::{self, Daemon};
+use crate::config::Config;
+use crate::failure::{Code, Failure, Result};
+use crate::invite::Way;
+use crate::output::{Output, printable, several, size};
+use crate::{state, visit};
+
+/// So many letters of an id stand for it.
+const SHORT: usize = 8;
+
+pub async fn run(args: Daemon, config: &Config, output: Output) -> Result<()> {
+    match args {
+        Daemon::Ls(args) => visit::ask(&args.at, config, output, async |mesh| ls(mesh, output).await).await,
+        Daemon::Stats(args) => {
+            visit::ask(&args.at, config, output, async |mesh| stats(mesh, &args.daemon, output).await).await
+        }
+        Daemon::Why(args) => {
+            visit::ask(&args.at, config, output, async |mesh| why(mesh, &args.daemon, output).await).await
+        }
+        Daemon::Move(args) => {
+            let mesh = operator(&args.which.at, config, output).await?;
+            let moved = move_to(&mesh, &args, output).await;
+            mesh.shutdown_within(visit::GOODBYE).await;
+            moved
+        }
+        Daemon::Stop(args) => {
+            let mesh = operator(&args.at, config, output).await?;
+            let stopped = stop(&mesh, &args.daemon, output).await;
+            mesh.shutdown_within(visit::GOODBYE).await;
+            stopped
+        }
+    }
+}
+
+/// Visits the mesh as the node of the state directory: hosts have to know who gives an order.
+async fn operator(at: &args::At, config: &Config, output: Output) -> Result<Mesh> {
+    let dir = state::of(&at.state, config)?;
+    let door = visit::door(Way::new(at.to.as_deref()).through.as_deref(), &dir, output).await?;
+    let mesh =
+        config.apply(at.state.builder().mesh(door.mesh.clone()).accept(false)).dir(&dir).start().await?;
+    mesh.connect(&door).await?;
+    visit::learn(&mesh).await?;
+    Ok(mesh)
+}
+
+/// All daemons that this node may see, by name, each with its host.
+async fn all(mesh: &Mesh, output: Output) -> Vec<(About, EntityId)> {
+    let ask = |host| {
+        let mesh = mesh.clone();
+        (host, tokio::spawn(async move { mesh.daemons_of(host).await }))
+    };
+    let asked: Vec<_> = mesh.find_nodes(pred!(daemons)).into_iter().map(|found| ask(found.id)).collect();
+    let mut all = Vec::new();
+    for (host, answer) in asked {
+        match answer.await.unwrap_or(Err(DaemonError::Ended)) {
+            Ok(daemons) => all.extend(daemons.into_iter().map(|about| (about, host))),
+            Err(why) => output.note(printable(&format!("without {}: {why}", visit::shown(mesh, host)))),
+        }
+    }
+    all.sort_by(|(one, _), (other, _)| (&one.name, one.id).cmp(&(&other.name, other.id)));
+    all
+}
+
+/// The daemon that is called so, or whose id begins so. Where two could be meant, none is.
+async fn named(mesh: &Mesh, text: &str, output: Output) -> Result<(About, EntityId)> {
+    let mut all = all(mesh, output).await;
+    all.retain(|(it, _)| it.name == text || text.len() >= SHORT && it.id.to_string().starts_with(text));
+    match (all.pop(), all.len()) {
+        (Some(only), 0) => Ok(only),
+        (Some(_), more) => Err(Failure::usage(format_args!("{} daemons are called `{text}`", more + 1))
+            .remedy("say its id, which `net daemon ls` shows")),
+        (None, _) => Err(Failure::new(Code::Unreachable, format_args!("no daemon `{text}` is found"))
+            .remedy("`net daemon ls` lists those that run")),
+    }
+}
+
+fn told(it: &About, host: EntityId) -> Value {
+    json!({
+        "event": "daemon", "id": it.id.to_string(), "name": it.name, "kind": it.kind, "host": host.to_string(),
+        "durable": it.is_durable, "moves": it.moves, "bytes": it.size,
+        "events": it.events, "steps": it.steps, "errors": it.errors,
+    })
+}
+
+async fn ls(mesh: &Mesh, output: Output) -> Result<()> {
+    let mut rows = Vec::new();
+    for (it, host) in all(mesh, output).await {
+        output.emit(&told(&it, host));
+        let durable = if it.is_durable { ", durable" } else { "" };
+        let says = format!("{} ({}{durable}) on {}", it.name, it.kind, visit::shown(mesh, host));
+        rows.push((it.id.to_string(), printable(&says)));
+    }
+    let rows: Vec<_> = rows.iter().map(|(id, says)| (&id[..SHORT], says.clone())).collect();
+    output.table(&several(rows.len() as u64, "daemon"), &rows);
+    Ok(())
+}
+
+async fn stats(mesh: &Mesh, daemon: &str, output: Output) -> Result<()> {
+    let (it, host) = named(mesh, daemon, output).await?;
+    output.emit(&told(&it, host));
+    let rows = [
+        ("id", it.id.to_string()),
+        ("host", format!("{}, after {}", visit::shown(mesh, host), several(it.moves, "move"))),
+        ("state", size(it.size)),
+        ("events", format!("{} in {}", it.events, several(it.steps, "step"))),
+        ("errors", it.errors.to_string()),
+    ];
+    output.table(&printable(&it.name), &rows);
+    Ok(())
+}
+
+async fn why(mesh: &Mesh, daemon: &str, output: Output) -> Result<()> {
+    let (it, host) = named(mesh, daemon, output).await?;
+    let mut rows = Vec::new();
+    for (node, verdict) in mesh.daemon(it.id).why().await.map_err(failure)? {
+        let (free, why) = (verdict.as_ref().ok(), verdict.as_ref().err().map(ToString::to_string));
+        output.emit(&json!({"event": "verdict", "node": node.to_string(), "runs": node == host, "free": free, "why": why}));
+        let says = match verdict {
+            _ if node == host => "runs it".into(),
+            Ok(free) => format!("could run it, and {} % would stay free", free / 10),
+            Err(why) => printable(&why.to_string()),
+        };
+        rows.push((visit::shown(mesh, node), says));
+    }
+    let rows: Vec<_> = rows.iter().map(|(node, says)| (node.as_str(), says.clone())).collect();
+    output.table(&printable(&it.name), &rows);
+    Ok(())
+}
+
+async fn move_to(mesh: &Mesh, args: &args::DaemonMove, output: Output) -> Result<()> {
+    let (it, _) = named(mesh, &args.which.daemon, output).await?;
+    let daemon = mesh.daemon(it.id);
+    let moved = match &args.node {
+        Some(node) => {
+            let node = visit::named(mesh, node)?;
+            daemon.move_to(node).await.map(|()| node)
+        }
+        None => daemon.move_away().await,
+    };
+    let host = moved.map_err(failure)?;
+    output.emit(&json!({"event": "moved", "id": it.id.to_string(), "host": host.to_string()}));
+    output.say(printable(&format!("{} runs on {}.", it.name, visit::shown(mesh, host))));
+    Ok(())
+}
+
+async fn stop(mesh: &Mesh, daemon: &str, output: Output) -> Result<()> {
+    let (it, _) = named(mesh, daemon, output).await?;
+    mesh.daemon(it.id).stop().await.map_err(failure)?;
+    output.emit(&json!({"event": "stopped", "id": it.id.to_string()}));
+    output.say(printable(&format!("{} has ended.", it.name)));
+    Ok(())
+}
+
+fn failure(error: DaemonError) -> Failure {
+    let what = printable(&error.to_string());
+    match error {
+        DaemonError::Call(error) => (*error).into(),
+        DaemonError::NotFound(_) | DaemonError::Move { why: Unmoved::Unreachable, .. } => {
+            Failure::new(Code::Unreachable, what)
+        }
+        DaemonError::NotOperator => {
+            Failure::new(Code::Refused, what).remedy("`net id` prints who this command is")
+        }
+        DaemonError::Unplaced(_) | DaemonError::Move { why: Unmoved::Refused(_) | Unmoved::Barred, .. } => {
+            Failure::new(Code::Refused, what).remedy("`net daemon why` says which nodes could run it")
+        }
+        _ => Failure::failed(what),
+    }
+}

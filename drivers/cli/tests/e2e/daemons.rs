@@ -1,0 +1,45 @@
+//! Daemons from a terminal.
+
+use net_sdk::Mesh;
+use net_sdk::daemon::{Cx, Daemon, Event};
+use serde::{Deserialize, Serialize};
+
+use crate::common::{last, run, told};
+
+#[derive(Default, Serialize, Deserialize)]
+struct Count(u64);
+
+impl Daemon for Count {
+    fn handle(&mut self, cx: &mut Cx, _: Event) {
+        self.0 += 1;
+        cx.answer(&self.0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn anybody_sees_a_daemon_and_its_operator_moves_and_stops_it() -> net_sdk::Result<()> {
+    let dir = tempfile::tempdir().expect("a folder");
+    let [ops, other] =
+        ["ops", "other"].map(|name| dir.path().join(name).to_str().expect("UTF-8").to_string());
+    let operator =
+        last(&run(&["id", "--dir", &ops, "--json"]))["id"].as_str().expect("an id").parse().expect("an id");
+    let a = Mesh::builder().bind("127.0.0.1:0").start().await?;
+    let b = Mesh::builder().bind("127.0.0.1:0").join(&a.invite()).start().await?;
+    let host = b.hosts::<Count>().await?;
+    let count = a.host::<Count>("count").serves().operator(operator).spawn().await?;
+    assert_eq!(b.daemon(count.id()).call::<u64>(&()).await?, 1);
+    let invite = a.invite().to_string();
+    let net = |dir: &str, args: &[&str]| {
+        run(&[&["daemon"], args, &["--to", &invite, "--dir", dir, "--json"]].concat())
+    };
+
+    let listed = last(&net(&other, &["ls"]));
+    assert_eq!((&listed["host"], &listed["events"]), (&a.id().to_string().into(), &1.into()), "{listed}");
+    let best = told(&net(&other, &["why", "count"])).remove(0);
+    assert_eq!((&best["node"], &best["free"]), (&b.id().to_string().into(), &999.into()), "{best}");
+    assert_eq!(net(&other, &["stop", "count"]).status.code(), Some(4));
+    assert_eq!(last(&net(&ops, &["move", "count"]))["host"], b.id().to_string());
+    assert_eq!(last(&net(&other, &["stats", &count.id().to_string()[..8]]))["moves"], 1);
+    assert_eq!((net(&ops, &["stop", "count"]).status.code(), host.daemons().len()), (Some(0), 0));
+    Ok(())
+}

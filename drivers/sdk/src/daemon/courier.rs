@@ -1,0 +1,113 @@
+//! Questions to another host, and images on their way there.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use async_channel::Sender;
+use net_proto::authority::Right;
+use net_proto::codec::Wire;
+use net_proto::handover::{Answer, DaemonId, Failure, Offer, Progress, Refusal, Request, SERVICE, batch};
+use net_proto::identity::EntityId;
+
+use super::DaemonError;
+use crate::Mesh;
+use crate::call::{Callee, Cause};
+use crate::hosts::Blob;
+
+/// How long a host has to answer, and as long to be reached before;
+pub(super) const SOON: Duration = Duration::from_secs(5);
+/// and to answer when it gets chunks: it may have to wait for those whom the daemon reads.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Asks a host once.
+pub(super) async fn ask(
+    mesh: &Mesh,
+    to: EntityId,
+    request: &Request,
+    within: Duration,
+) -> Result<Answer, Failure> {
+    let host = Callee::node(mesh, to, within.min(SOON)).await.ok_or(Failure::Unreachable)?;
+    match host.call_bytes(SERVICE, request.to_vec()).within(within).await {
+        Ok(answer) => Answer::decode_exact(&answer).map_err(|why| Refusal::Cannot(why.to_string()).into()),
+        Err(error) => Err(match error.cause() {
+            Cause::NotFound => Refusal::NoKind.into(),
+            Cause::Busy(_) => Refusal::Busy.into(),
+            Cause::NoGrant(..) => Refusal::NoRight(SERVICE.into()).into(),
+            Cause::Refused(_, why) => Refusal::Cannot(why.clone()).into(),
+            _ => Failure::Unreachable,
+        }),
+    }
+}
+
+/// Offers a daemon to a node, if that may have it.
+pub(super) async fn offer(mesh: &Mesh, to: EntityId, offer: Offer) -> Result<Answer, Failure> {
+    // Only a peer shows its grants.
+    Callee::node(mesh, to, SOON).await.ok_or(Failure::Unreachable)?;
+    if !matches!(mesh.may(to, Right::Host, offer.chain.name()).await, Ok(Ok(_))) {
+        return Err(Failure::Barred);
+    }
+    ask(mesh, to, &Request::Offer(offer), SOON).await
+}
+
+/// What has travelled in a move.
+#[derive(Default)]
+struct Carried {
+    /// The chunks of the last image that arrived.
+    there: BTreeSet<[u8; 32]>,
+    bytes: u64,
+}
+
+/// Brings the images of one move to its target.
+#[derive(Clone, Default)]
+pub(super) struct Courier {
+    carried: Arc<Mutex<Carried>>,
+    /// Who hears how far it is.
+    tells: Option<Sender<Result<Progress, DaemonError>>>,
+}
+
+impl Courier {
+    pub(super) fn new(tells: Sender<Result<Progress, DaemonError>>) -> Self {
+        Self { carried: Arc::default(), tells: Some(tells) }
+    }
+
+    fn carried(&self) -> MutexGuard<'_, Carried> {
+        self.carried.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends what the target does not have of an image: without being asked what was not in the last one, so that a small change takes one
+    /// round trip.
+    pub(super) async fn carry(
+        &self,
+        mesh: &Mesh,
+        (to, attempt): (EntityId, u64),
+        daemon: DaemonId,
+        Blob { list, bytes }: &Blob,
+    ) -> Result<Answer, Failure> {
+        let hashes = || (1..=list.count()).filter_map(|item| Some((item, *list.hash(item)?)));
+        let there = std::mem::take(&mut self.carried().there);
+        let mut lacks: Vec<_> =
+            hashes().filter(|(_, hash)| !there.contains(hash)).map(|(item, _)| item).collect();
+        let mut most = usize::MAX;
+        loop {
+            let chunks = batch(list, bytes, lacks);
+            let size: usize = chunks.iter().map(|(_, chunk)| chunk.len()).sum();
+            let answer =
+                ask(mesh, to, &Request::Image { daemon, attempt, list: list.clone(), chunks }, PATIENCE)
+                    .await?;
+            let mut carried = self.carried();
+            carried.bytes += size as u64;
+            if let Some(tells) = &self.tells {
+                _ = tells.try_send(Ok(Progress::Transfer { sent: carried.bytes, size: list.size() }));
+            }
+            match answer {
+                // Who lacks as much as before would do so for ever.
+                Answer::Lacks(items) if items.len() < most => (most, lacks) = (items.len(), items),
+                answer => {
+                    carried.there = hashes().map(|(_, hash)| hash).collect();
+                    return Ok(answer);
+                }
+            }
+        }
+    }
+}

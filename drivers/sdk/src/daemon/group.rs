@@ -1,0 +1,223 @@
+//! Replicas: so many daemons of one name, each on another node.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::future::pending;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use async_channel::{Receiver, Sender};
+use futures_util::{FutureExt, StreamExt, stream};
+use net_proto::handover::DaemonId;
+use net_proto::identity::EntityId;
+use net_proto::pred;
+
+use super::reference::AT_ONCE;
+use super::{Daemon, DaemonError, DaemonRef, Result, Spawning};
+use crate::Mesh;
+use crate::mesh::News;
+use crate::rt::{self, Instant};
+
+/// Most replicas of a group.
+const MOST: usize = 256;
+/// Pauses before a group that is not as it should be is tried again, unless a host says something new: the first, and the longest.
+const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+/// News of hosts that come within so long are looked at together.
+const CALM: Duration = Duration::from_millis(100);
+
+/// How a [`Group`] is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Health {
+    /// All replicas run.
+    Healthy,
+    /// So many lack.
+    Degraded(usize),
+    /// None runs.
+    Dead,
+}
+
+/// What was seen of a group last.
+struct Seen {
+    /// Each replica with its host, the oldest first.
+    members: Vec<(DaemonId, EntityId)>,
+    /// Why the last one that lacked could not be spawned.
+    trouble: Option<DaemonError>,
+    /// Closed, and made anew, whenever the hosts were asked.
+    news: (Sender<()>, Receiver<()>),
+    has_looked: bool,
+    is_over: bool,
+}
+
+struct Watched {
+    wanted: usize,
+    seen: Mutex<Seen>,
+}
+
+impl Watched {
+    fn seen(&self) -> MutexGuard<'_, Seen> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn tell(&self, change: impl FnOnce(&mut Seen)) {
+        let mut seen = self.seen();
+        change(&mut seen);
+        seen.news = async_channel::bounded(1);
+    }
+
+    fn health(&self, seen: &Seen) -> Health {
+        match seen.members.len() {
+            0 => Health::Dead,
+            running if running < self.wanted => Health::Degraded(self.wanted - running),
+            _ => Health::Healthy,
+        }
+    }
+
+    /// Waits until something is so. `Err`: the mesh has ended.
+    async fn until<T>(&self, is: impl Fn(&Seen) -> Option<T>) -> Result<T> {
+        loop {
+            let news = {
+                let seen = self.seen();
+                match is(&seen) {
+                    Some(found) => return Ok(found),
+                    None if seen.is_over => return Err(DaemonError::Ended),
+                    None => seen.news.1.clone(),
+                }
+            };
+            _ = news.recv().await;
+        }
+    }
+}
+
+impl<D: Daemon> Spawning<D> {
+    /// Keeps so many of it running, 1 to 256, each on another node that [hosts](Mesh::hosts) its kind, and none on this one. Each has a
+    /// state of its own. A call by name goes to any of them; each gets all events that it reads. One that is lost is replaced by a new one.
+    ///
+    /// `Ok`: as many run as could be placed now: see [`Group::health`]. Those that this node had spawned under this name before count, also
+    /// from before a restart. Dropping the future leaves those that it has spawned.
+    ///
+    /// # Errors
+    ///
+    /// [`DaemonError::Settings`] for a daemon that is [durable](Self::durable): its replacement would not have its state.
+    pub async fn replicas(self, count: usize) -> Result<Group> {
+        self.check()?;
+        if !(1..=MOST).contains(&count) || self.terms.is_durable {
+            return Err(DaemonError::Settings(format!(
+                "a group has 1 to {MOST} replicas, which are not durable"
+            )));
+        }
+        let (news, (wants, wanted)) = (async_channel::bounded(1), async_channel::bounded::<()>(1));
+        let seen = Seen { members: Vec::new(), trouble: None, news, has_looked: false, is_over: false };
+        let (mesh, watched) =
+            (self.mesh.clone(), Arc::new(Watched { wanted: count, seen: Mutex::new(seen) }));
+        let kept = watched.clone();
+        let task = rt::spawn_on(mesh.rt(), async move {
+            Box::pin(keep(self, &kept, wanted)).await;
+            kept.tell(|seen| seen.is_over = true);
+        });
+        watched.until(|seen| seen.has_looked.then_some(())).await?;
+        Ok(Group { mesh, watched, wants, task })
+    }
+}
+
+/// Looks after a group whenever a host of its kind comes, goes, or has more or less room. If nobody wants it any more, this ends behind
+/// a look: so none runs that it has not seen.
+async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()>) {
+    let mesh = &like.mesh;
+    // A node that has just started would not find those of its earlier life.
+    let mut news = News::of(&mesh.inner);
+    while news.wait(&mesh.inner, Instant::FAR).await {}
+    let (mut hosts, mut pause) = (mesh.watch_nodes(pred!(host({ D::kind() }))), PAUSES.0);
+    loop {
+        while let Some(Some(_)) = hosts.next().now_or_never() {}
+        let (mut members, mut is_sure) = look(&like).await;
+        if group.seen().has_looked {
+            group.tell(|seen| seen.members.clone_from(&members));
+        }
+        let mut trouble = None;
+        while members.len() < group.wanted && trouble.is_none() && !wanted.is_closed() {
+            match like.clone().spawn_elsewhere().await {
+                Ok(daemon) => members.extend(daemon.last_host().map(|host| (daemon.id(), host))),
+                Err(why) => trouble = Some(why),
+            }
+        }
+        for (daemon, _) in members.split_off(group.wanted.min(members.len())) {
+            is_sure &= mesh.daemon(daemon).stop().await.is_ok();
+        }
+        let is_settled = is_sure && trouble.is_none();
+        group.tell(|seen| (seen.members, seen.trouble, seen.has_looked) = (members, trouble, true));
+        let again = async { if is_settled { pending().await } else { rt::sleep(pause).await } };
+        if let Ok(_) | Err(Ok(None)) = rt::first(wanted.recv(), rt::first(hosts.next(), again)).await {
+            return;
+        }
+        pause = if is_settled { PAUSES.0 } else { PAUSES.1.min(pause * 2) };
+        rt::sleep(CALM).await;
+    }
+}
+
+/// Asks all hosts of its kind for the replicas of a group, the oldest first. And whether all have answered.
+async fn look<D: Daemon>(like: &Spawning<D>) -> (Vec<(DaemonId, EntityId)>, bool) {
+    let mesh = &like.mesh;
+    let hosts: Vec<_> = mesh.find_nodes(pred!(host({ D::kind() }))).iter().map(|found| found.id).collect();
+    let ask = |host| async move { (host, mesh.daemons_of(host).await) };
+    let mut answers = stream::iter(hosts).map(ask).buffer_unordered(AT_ONCE);
+    let (mut found, mut is_sure) = (BTreeMap::new(), true);
+    while let Some((host, daemons)) = answers.next().await {
+        is_sure &= daemons.is_ok();
+        // A node has one of a name, whatever it says.
+        let own = daemons.into_iter().flatten().find(|it| it.name == like.name && it.creator == mesh.id());
+        found.extend(own.map(|it| (it.id, (it.since, host))));
+    }
+    let mut members: Vec<_> = found.into_iter().collect();
+    members.sort_by_key(|(_, (since, _))| *since);
+    (members.into_iter().map(|(daemon, (_, host))| (daemon, host)).collect(), is_sure)
+}
+
+/// Replicas of a daemon, from [`Spawning::replicas`]. It keeps this node running. When it is dropped they run on, and none is replaced any
+/// more.
+#[must_use = "no replica is replaced after this is dropped"]
+pub struct Group {
+    mesh: Mesh,
+    watched: Arc<Watched>,
+    /// Closed when nobody is to look after them any more.
+    wants: Sender<()>,
+    task: rt::Task<()>,
+}
+
+impl fmt::Debug for Group {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Group").field("health", &self.health()).finish_non_exhaustive()
+    }
+}
+
+impl Group {
+    /// How it was when its hosts were last asked. A replica counts as lost when the mesh has lost its host, which takes some seconds.
+    pub fn health(&self) -> Health {
+        self.watched.health(&self.watched.seen())
+    }
+
+    /// Waits until its health is another one than this. Fails once the mesh has ended. Dropping the future loses nothing.
+    pub async fn changed(&self, since: Health) -> Result<Health> {
+        self.watched.until(|seen| Some(self.watched.health(seen)).filter(|now| *now != since)).await
+    }
+
+    /// Why a replica that lacks could not be spawned, the last time that this was tried.
+    pub fn trouble(&self) -> Option<DaemonError> {
+        self.watched.seen().trouble.clone()
+    }
+
+    /// Each replica with its host, the oldest first.
+    pub fn members(&self) -> Vec<(DaemonRef, EntityId)> {
+        self.watched.seen().members.iter().map(|(daemon, host)| (self.mesh.daemon(*daemon), *host)).collect()
+    }
+
+    /// Stops all replicas that it knows. `Ok`: they have ended; one on a host that is cut off runs on. Dropping the future leaves the rest.
+    pub async fn stop(mut self) -> Result<()> {
+        self.wants.close();
+        _ = (&mut self.task).await;
+        let mut stopped = Ok(());
+        for (daemon, _) in self.members() {
+            stopped = stopped.and(daemon.stop().await);
+        }
+        stopped
+    }
+}

@@ -1,0 +1,288 @@
+//! The handle of a daemon on the node where it runs.
+
+use std::fmt;
+use std::future::{Future, IntoFuture, poll_fn};
+use std::pin::Pin;
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use async_channel::{Receiver, Sender};
+use bytes::Bytes;
+use futures_core::Stream;
+use net_proto::codec::Wire;
+use net_proto::handover::{DaemonId, Failure, Progress, Terms};
+use net_proto::identity::EntityId;
+use net_proto::mesh::index::Predicate;
+use net_proto::placement::place;
+use serde::Serialize;
+
+use super::shared::{Gate, Mail, Mover, Shared};
+use super::{Aside, DaemonError, Event, Result};
+use crate::Mesh;
+use crate::mesh::{Inner, News};
+
+/// Most nodes that are offered a daemon, one after the other.
+const OFFERS: usize = 16;
+/// How long a node that has just started waits to hear of hosts.
+const HEARS: Duration = Duration::from_secs(10);
+
+/// Each node of the mesh, the best host for a daemon first: with the smallest share that would stay free there of all that the daemon needs,
+/// in thousandths, or with why it is out.
+pub type Verdicts = Vec<(EntityId, Result<u32, Failure>)>;
+
+/// What the index says of each node. `key` stands for the daemon.
+pub(super) async fn verdicts(mesh: &Mesh, key: u64, name: &str, terms: &Terms) -> Verdicts {
+    let mut nodes = Vec::new();
+    for node in mesh.nodes() {
+        let said = mesh.caps_of(node).filter(|_| mesh.trace_node(node, Predicate::default()).fits);
+        let is_barred = said.is_some() && !mesh.lets_host(node, name).await;
+        nodes.push((node, if is_barred { Err(Failure::Barred) } else { said.ok_or(Failure::Unreachable) }));
+    }
+    place(key, terms, nodes)
+}
+
+pub(super) struct Handle {
+    /// Its task keeps the node running.
+    pub(super) mesh: Weak<Inner>,
+    pub(super) shared: Arc<Shared>,
+    /// The daemon ends when this is closed, or gone.
+    pub(super) life: Sender<()>,
+    /// These are only closed: when it has begun, or failed to; and when it is gone.
+    pub(super) begun: Receiver<()>,
+    pub(super) running: Receiver<()>,
+}
+
+/// A daemon on this node, from [`Spawning::spawn`](super::Spawning::spawn) or a [`Host`](super::Host). Clones share it. When the last is
+/// dropped it ends as with [`Hosted::stop`].
+///
+/// After the daemon has moved away, the handle keeps its channels open here, for subscribers who are behind. It works again when the daemon
+/// comes back.
+#[derive(Clone)]
+#[must_use = "the daemon ends when this is dropped"]
+pub struct Hosted {
+    pub(super) handle: Arc<Handle>,
+}
+
+impl fmt::Debug for Hosted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Hosted").field("name", &self.name()).field("id", &self.id()).finish_non_exhaustive()
+    }
+}
+
+impl Hosted {
+    /// Its name.
+    pub fn name(&self) -> &str {
+        &self.handle.shared.name
+    }
+
+    /// Its id, which is the same on each node and after each restart: [`Mesh::daemon`] finds it by that.
+    pub fn id(&self) -> DaemonId {
+        self.handle.shared.id
+    }
+
+    /// Whether it runs on this node now.
+    pub fn is_here(&self) -> bool {
+        self.handle.shared.about().is_some()
+    }
+
+    /// Tells it a value, as JSON of at most 1 MiB: [`Event::Told`]. Waits while 3 MiB wait for the daemon, and while it pauses for a move.
+    ///
+    /// `Ok`: it is in memory, and the daemon will deal with it, unless this program crashes or the mesh ends before. To know that it has,
+    /// [call](super::Spawning::serves) it instead. After [`DaemonError::Moved`] it was not told. Dropping the future before tells nothing.
+    pub async fn tell(&self, value: &(impl Serialize + ?Sized)) -> Result<()> {
+        let json = serde_json::to_vec(value).map_err(|why| DaemonError::Json(why.to_string()))?;
+        self.tell_bytes(json).await
+    }
+
+    /// The same with bytes as they are.
+    pub async fn tell_bytes(&self, bytes: impl Into<Bytes>) -> Result<()> {
+        let bytes = bytes.into();
+        if self.handle.life.is_closed() {
+            return Err(DaemonError::Ended);
+        }
+        let len = bytes.len();
+        self.handle.shared.put(Event::Told(bytes), len, None).await
+    }
+
+    /// The newest events without which it goes on, as its code failed at them three times: up to 64, with those of earlier runs if it is
+    /// [durable](super::Spawning::durable), and of earlier hosts.
+    pub fn aside(&self) -> Vec<Aside> {
+        self.handle.shared.state().cell.image().aside.iter().cloned().collect()
+    }
+
+    /// Its last committed image: state, timers, and how far it has read. Keep it anywhere, and start another daemon
+    /// [from it](super::Spawning::from_image).
+    ///
+    /// A node that has given the daemon away has the image until the new owner runs it; then this fails with [`DaemonError::Moved`].
+    pub fn image(&self) -> Result<Bytes> {
+        let state = self.handle.shared.state();
+        if let Gate::Moved(to) = state.gate {
+            return state.frozen.as_ref().map(|blob| blob.bytes.clone()).ok_or(DaemonError::Moved { to });
+        }
+        let image = state.cell.image().clone();
+        drop(state);
+        Ok(image.to_vec().into())
+    }
+
+    /// Moves it to a node that [hosts](Mesh::hosts) its kind. The move begins at once; await it, or read how far it is.
+    pub fn move_to(&self, node: EntityId) -> Moving {
+        let ((tells, news), (wants, wanted)) = (async_channel::unbounded(), async_channel::bounded(1));
+        self.handle.shared.post(Mail::Move(node, Mover { tells, wanted }));
+        Moving { daemon: self.clone(), news: Box::pin(news), wants, outcome: None }
+    }
+
+    /// Where it could run, as far as this node knows now. It asks nobody: a host may still refuse.
+    pub async fn why(&self) -> Result<Verdicts> {
+        let title = self.handle.shared.title();
+        Ok(verdicts(&self.mesh()?, self.id().number(), self.name(), &title.terms).await)
+    }
+
+    /// Moves it to the best other node that takes it: see [`Self::why`]. `Ok`: it runs on that one. Dropping the future is as for a [`Moving`].
+    ///
+    /// # Errors
+    ///
+    /// [`DaemonError::Unplaced`] has the reason of each node. The daemon runs on here.
+    pub async fn move_away(&self) -> Result<EntityId> {
+        let mesh = self.mesh()?;
+        let (mut news, until) = (News::of(&mesh.inner), mesh.inner.runtime.now() + HEARS);
+        let mut out: Vec<(EntityId, Failure)> = Vec::new();
+        loop {
+            let mut nodes = self.why().await?;
+            nodes.retain(|(node, _)| *node != mesh.id() && !out.iter().any(|(tried, _)| tried == node));
+            match nodes.first() {
+                Some((node, Ok(_))) if out.len() < OFFERS => match self.move_to(*node).await {
+                    Err(DaemonError::Move {
+                        to,
+                        why: why @ (Failure::Refused(_) | Failure::Unreachable | Failure::Barred),
+                    }) => {
+                        out.push((to, why));
+                    }
+                    moved => return moved.map(|()| *node),
+                },
+                _ if out.is_empty() && news.wait(&mesh.inner, until).await => {}
+                _ => {
+                    out.extend(nodes.into_iter().filter_map(|(node, verdict)| Some((node, verdict.err()?))));
+                    return Err(DaemonError::Unplaced(out));
+                }
+            }
+        }
+    }
+
+    /// Ends it, once it has dealt with what it was told. `Ok`: its name is free, and a durable one can be spawned again and goes on. Subscribers
+    /// have 10 s to get what it published last. Dropping the future leaves it ending.
+    ///
+    /// Fails if the daemon had ended by itself, and says why; or with [`DaemonError::Moved`] if it is elsewhere, where it runs on.
+    pub async fn stop(&self) -> Result<()> {
+        self.handle.shared.state().is_stopped = true;
+        self.handle.life.close();
+        _ = self.handle.running.recv().await;
+        match self.why_not_here() {
+            DaemonError::Ended => Ok(()),
+            why => Err(why),
+        }
+    }
+
+    /// Waits until it does not run here, and says why: [`DaemonError::Ended`] if it was stopped, or the mesh was; [`DaemonError::Moved`] if
+    /// it has left. Dropping the future has no effect.
+    pub async fn ended(&self) -> DaemonError {
+        let stay = self.handle.shared.state().stay.clone();
+        _ = stay.recv().await;
+        if self.handle.shared.state().is_over {
+            _ = self.handle.running.recv().await;
+            return self.why_not_here();
+        }
+        // It may even be back by now.
+        let chain = &self.handle.shared.title().chain;
+        DaemonError::Moved { to: if self.is_here() { chain.giver() } else { chain.deed().owner } }
+    }
+
+    fn why_not_here(&self) -> DaemonError {
+        let state = self.handle.shared.state();
+        match (state.gate, state.end.clone().unwrap_or(DaemonError::Ended)) {
+            (Gate::Moved(to), DaemonError::Ended) => DaemonError::Moved { to },
+            (_, why) => why,
+        }
+    }
+
+    /// Waits until its seat has begun. After `Err` its name is free.
+    pub(super) async fn begun(&self) -> Result<()> {
+        _ = self.handle.begun.recv().await;
+        if !self.handle.shared.state().is_over {
+            return Ok(());
+        }
+        _ = self.handle.running.recv().await;
+        Err(self.handle.shared.state().end.clone().unwrap_or(DaemonError::Ended))
+    }
+
+    fn mesh(&self) -> Result<Mesh> {
+        self.handle.mesh.upgrade().map(|inner| Mesh { inner }).ok_or(DaemonError::Ended)
+    }
+}
+
+/// A move under way, from [`Hosted::move_to`]: a stream of how far it is. Await it for its outcome.
+///
+/// `Ok`: the daemon runs on the other node. [`DaemonError::Move`]: it runs on here, as if nothing had happened, but for [`Failure::Lost`].
+/// From [`Progress::Cutover`] on it belongs to the other node, and this waits for that for as long as it takes. Dropping it
+/// [cancels](Self::cancel) the move.
+#[must_use = "the move is cancelled when this is dropped"]
+pub struct Moving {
+    daemon: Hosted,
+    news: Pin<Box<Receiver<Result<Progress>>>>,
+    /// Closed to cancel it.
+    wants: Sender<()>,
+    outcome: Option<Result<()>>,
+}
+
+impl fmt::Debug for Moving {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Moving").field("daemon", &self.daemon).finish_non_exhaustive()
+    }
+}
+
+impl Moving {
+    /// Waits until it has come further; `None` when it is over, whichever way. Dropping the future takes nothing.
+    pub async fn next(&mut self) -> Option<Progress> {
+        poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
+    }
+
+    /// Gives the move up, unless it is committed. Its outcome says which: [`Failure::Cancelled`], or `Ok`.
+    pub fn cancel(&self) {
+        self.wants.close();
+        self.daemon.handle.shared.ring();
+    }
+}
+
+impl Drop for Moving {
+    fn drop(&mut self) {
+        self.cancel();
+    }
+}
+
+impl Stream for Moving {
+    type Item = Progress;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Progress>> {
+        if self.outcome.is_some() {
+            return Poll::Ready(None);
+        }
+        let news =
+            ready!(self.news.as_mut().poll_next(cx)).unwrap_or_else(|| Err(self.daemon.why_not_here()));
+        if matches!(news, Ok(Progress::Complete) | Err(_)) {
+            self.outcome = Some(news.clone().map(drop));
+        }
+        Poll::Ready(news.ok())
+    }
+}
+
+impl IntoFuture for Moving {
+    type Output = Result<()>;
+    type IntoFuture = Pin<Box<dyn Future<Output = Result<()>> + Send>>;
+
+    fn into_future(mut self) -> Self::IntoFuture {
+        Box::pin(async move {
+            while self.next().await.is_some() {}
+            self.outcome.take().unwrap_or(Err(DaemonError::Ended))
+        })
+    }
+}

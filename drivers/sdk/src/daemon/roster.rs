@@ -1,0 +1,160 @@
+//! The daemons of a node, by name; the kinds that it hosts; and what it remembers of volatile daemons that have moved.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use async_channel::{Receiver, Sender};
+use net_proto::handover::{DaemonId, Standing, Title};
+use net_proto::identity::Identity;
+use net_proto::mesh::index::Capabilities;
+use net_proto::mesh::{Command, MeshPlane, UNASKED};
+
+use super::host::Kind;
+use super::hosted::{Handle, Hosted};
+use crate::port::Port;
+use crate::{Mesh, Served};
+
+/// Who has a name.
+#[derive(Clone)]
+struct Tenant {
+    handle: Weak<Handle>,
+    /// Closed when nobody wants it any more,
+    wanted: Receiver<()>,
+    /// and when it is gone.
+    running: Receiver<()>,
+}
+
+impl Tenant {
+    fn hosted(&self) -> Option<Hosted> {
+        self.handle.upgrade().map(|handle| Hosted { handle })
+    }
+}
+
+/// A name that nobody else gets while this is there: both ends of the channels of a [`Tenant`].
+pub(super) struct Claim {
+    pub(super) life: (Sender<()>, Receiver<()>),
+    pub(super) running: (Sender<()>, Receiver<()>),
+}
+
+#[derive(Default)]
+struct Lists {
+    tenants: BTreeMap<String, Tenant>,
+    kinds: BTreeMap<String, Weak<Kind>>,
+    /// So that none is taken twice.
+    titles: BTreeMap<DaemonId, Arc<Title>>,
+}
+
+pub(crate) struct Roster {
+    /// Signs that a daemon belongs to another node.
+    pub(super) identity: Identity,
+    /// That of volatile daemons: another one in each run of the program.
+    pub(super) memory: u64,
+    lists: Mutex<Lists>,
+    /// Answers other nodes, from the first daemon or kind on.
+    pub(super) served: async_lock::Mutex<Option<[Served; 2]>>,
+    is_closed: AtomicBool,
+}
+
+impl Roster {
+    pub(crate) fn new(identity: Identity, memory: u64) -> Self {
+        let (served, is_closed) = (async_lock::Mutex::new(None), AtomicBool::new(false));
+        Self { identity, memory, lists: Mutex::default(), served, is_closed }
+    }
+
+    fn lists(&self) -> MutexGuard<'_, Lists> {
+        self.lists.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes a name. Who has it and ends is waited for; a daemon that has moved away gives it up, unless it is `meant`. `Err`: who has it,
+    /// unless that is only beginning.
+    pub(super) async fn claim(&self, name: &str, meant: Option<DaemonId>) -> Result<Claim, Option<Hosted>> {
+        loop {
+            let earlier = {
+                let tenants = &mut self.lists().tenants;
+                tenants.retain(|_, tenant| !tenant.running.is_closed());
+                let Some(earlier) = tenants.get(name).cloned() else {
+                    let claim = Claim { life: async_channel::bounded(1), running: async_channel::bounded(1) };
+                    let (wanted, running) = (claim.life.1.clone(), claim.running.1.clone());
+                    tenants.insert(name.into(), Tenant { handle: Weak::new(), wanted, running });
+                    return Ok(claim);
+                };
+                earlier
+            };
+            if let Some(other) = earlier.hosted().filter(|other| Some(other.id()) != meant) {
+                // It cannot begin to come back meanwhile.
+                let state = other.handle.shared.state();
+                if state.is_away {
+                    earlier.wanted.close();
+                }
+            }
+            if !earlier.wanted.is_closed() {
+                return Err(earlier.hosted());
+            }
+            _ = earlier.running.recv().await;
+        }
+    }
+
+    /// Notes who has claimed a name.
+    pub(super) fn enter(&self, hosted: &Hosted) {
+        if let Some(tenant) = self.lists().tenants.get_mut(hosted.name()) {
+            tenant.handle = Arc::downgrade(&hosted.handle);
+        }
+        if self.is_closed() {
+            hosted.handle.life.close();
+        }
+    }
+
+    /// All daemons that somebody wants, by name: also those that are on their way here, or have left.
+    pub(super) fn all(&self) -> Vec<Hosted> {
+        let lists = self.lists();
+        lists.tenants.values().filter(|it| !it.wanted.is_closed()).filter_map(Tenant::hosted).collect()
+    }
+
+    pub(super) fn find(&self, id: DaemonId) -> Option<Hosted> {
+        self.all().into_iter().find(|hosted| hosted.id() == id)
+    }
+
+    pub(super) fn kind(&self, name: &str) -> Option<Arc<Kind>> {
+        self.lists().kinds.get(name)?.upgrade()
+    }
+
+    /// `false`: it has a kind of this name already.
+    pub(super) fn add_kind(&self, name: &str, kind: Weak<Kind>) -> bool {
+        let kinds = &mut self.lists().kinds;
+        kinds.retain(|_, kind| kind.strong_count() > 0);
+        !kinds.contains_key(name) && kinds.insert(name.into(), kind).is_none()
+    }
+
+    pub(super) fn remove_kind(&self, name: &str) {
+        self.lists().kinds.remove(name);
+    }
+
+    pub(super) fn title(&self, id: &DaemonId) -> Option<Arc<Title>> {
+        self.lists().titles.get(id).cloned()
+    }
+
+    /// Notes the epoch of a volatile daemon. Its image ends with its task, so whoever reads this finds it gone.
+    pub(super) fn entitle(&self, title: &Title) {
+        if title.chain.deed().epoch > 1 {
+            let gone = Title { standing: Standing::Gone, ..title.clone() };
+            self.lists().titles.insert(title.chain.id(), Arc::new(gone));
+        }
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::Acquire)
+    }
+
+    /// The node has ended: no daemon goes on.
+    pub(crate) fn close(&self) {
+        self.is_closed.store(true, Ordering::Release);
+        self.lists().tenants.values().for_each(|tenant| _ = tenant.wanted.close());
+    }
+}
+
+/// Announces tags as a part of the node, instead of those that it had.
+pub(super) fn announce(mesh: &Mesh, part: &str, tags: &Capabilities) {
+    let say = Command::Say { call: UNASKED, part: part.into(), body: tags.check().unwrap_or_default() };
+    Port::<MeshPlane>::new(&mesh.inner.builtin).tell(say);
+}

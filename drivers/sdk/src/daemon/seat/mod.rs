@@ -1,0 +1,376 @@
+//! The seat of a daemon on a node: one task, which drives its hand-over, and its cell while it is here.
+//!
+//! A seat is there before the daemon arrives, and stays after it has left, for as long as it has a handle: subscribers may not have all that
+//! the daemon said here. `source` has what it does to pass the daemon on, `target` what it does to get it.
+
+mod source;
+mod target;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_channel::Sender;
+use net_proto::authority::covers;
+use net_proto::codec::Wire;
+use net_proto::daemon::{Cell, Image};
+use net_proto::handover::{Effect, Handover, Standing, Title};
+use net_proto::identity::EntityId;
+use net_proto::mesh::index::caps;
+
+use super::courier::Courier;
+use super::hosted::{Handle, Hosted};
+use super::roster::{Claim, announce};
+use super::shared::{Gate, Mail, Mover, Shared};
+use super::task::Task;
+use super::{Daemon, DaemonError, Result};
+use crate::Mesh;
+use crate::channel::ChannelError;
+use crate::hosts::{Blob, Store};
+use crate::log::LogError;
+use crate::rt::{self, Instant};
+
+/// For so long after a daemon has left, its callers are told so: the mesh may not show its new host yet.
+const REDIRECTS: Duration = Duration::from_secs(5);
+/// For so long a host keeps the channels of a daemon that has left.
+pub(super) const LINGERS: Duration = Duration::from_secs(600);
+/// For so long a seat without handles goes on telling the new owner.
+const OWES: Duration = Duration::from_secs(60);
+
+/// What a seat begins with.
+pub(super) struct Plan {
+    pub(super) title: Arc<Title>,
+    pub(super) past: Past,
+    /// `None`: nothing is kept on disk.
+    pub(super) store: Option<Arc<Store>>,
+    /// The daemon is to begin on another node.
+    pub(super) is_passing: bool,
+}
+
+/// What the node knows of a daemon.
+pub(super) enum Past {
+    /// It is new, with this image.
+    Born(Box<Image>),
+    /// Its title is stored, or one with the same chain.
+    Known,
+    /// Nothing but that it is offered.
+    Offered,
+}
+
+/// Starts the seat of a daemon. [`Hosted::begun`] says how that went.
+pub(super) fn start<D: Daemon>(mesh: &Mesh, claim: Claim, plan: Plan) -> Hosted {
+    let (Claim { life: (life, wanted), running: (alive, running) }, runtime) = (claim, mesh.rt());
+    let Plan { title, past, store, is_passing } = plan;
+    let memory = store.as_ref().map_or(mesh.inner.daemons.memory, |store| store.memory);
+    let stored = (!matches!(past, Past::Offered)).then(|| (title.chain.deed(), title.standing));
+    let (shared, rings) = Shared::new(runtime.clone(), title);
+    let (beginning, begun) = async_channel::bounded(1);
+    let handle = Handle { mesh: Arc::downgrade(&mesh.inner), shared: shared.clone(), life, begun, running };
+    let hosted = Hosted { handle: Arc::new(handle) };
+    mesh.inner.daemons.enter(&hosted);
+    let seat = Seat::<D> {
+        task: Task::new(mesh.clone(), (shared, rings), wanted, store),
+        handover: Handover::new(memory, stored),
+        is_passing,
+        is_freezing: false,
+        stay: None,
+        mover: None,
+        courier: Courier::default(),
+        errand: None,
+        stage: None,
+        left: None,
+        unwanted: None,
+        beginning: Some(beginning),
+        _running: alive,
+    };
+    drop(rt::spawn_on(runtime, Box::pin(seat.run(past))));
+    hosted
+}
+
+struct Seat<D: Daemon> {
+    task: Task<D>,
+    handover: Handover,
+    /// The daemon does not run here: its cell is frozen from the start.
+    is_passing: bool,
+    /// The hand-over waits for the daemon to stand still.
+    is_freezing: bool,
+    /// There while the daemon is here.
+    stay: Option<Sender<()>>,
+    mover: Option<Mover>,
+    courier: Courier,
+    /// The question under way.
+    errand: Option<rt::Task<()>>,
+    stage: Option<Box<target::Stage<D>>>,
+    /// When the daemon left, unless that is long ago.
+    left: Option<Instant>,
+    /// Since when it has no handle.
+    unwanted: Option<Instant>,
+    /// There until it has begun.
+    beginning: Option<Sender<()>>,
+    /// Another daemon of this name may begin when this is gone, which is the last of all.
+    _running: Sender<()>,
+}
+
+impl<D: Daemon> Drop for Seat<D> {
+    /// However it ends, somebody may wait.
+    fn drop(&mut self) {
+        {
+            let mut state = self.task.shared.state();
+            state.end.get_or_insert(DaemonError::Ended);
+            state.is_over = true;
+            // Nobody answers them any more.
+            state.callers.clear();
+            state.mail.clear();
+        }
+        self.task.shared.wake();
+        self.errand.iter().for_each(rt::Task::abort);
+        self.withdraw_tags();
+        self.vacate();
+        self.dismiss();
+    }
+}
+
+impl<D: Daemon> Seat<D> {
+    async fn run(mut self, past: Past) {
+        let mut done = self.begin(past).await;
+        let has_begun = done.is_ok();
+        if has_begun {
+            self.beginning = None;
+        }
+        while done.is_ok() {
+            done = self.turn().await;
+        }
+        match done {
+            // The mesh has ended.
+            Ok(())
+            | Err(DaemonError::Log(LogError::Closed) | DaemonError::Channel(ChannelError::Shutdown)) => {}
+            Err(DaemonError::Ended) => {
+                if let Err(why) = self.note_stop().await {
+                    self.task.shared.state().end = Some(why);
+                }
+                self.task.flush().await;
+            }
+            Err(why) => {
+                if has_begun {
+                    tracing::error!(daemon = %self.task.shared.name, %why, "a daemon has ended");
+                }
+                self.task.shared.state().end = Some(why);
+            }
+        }
+    }
+
+    /// A daemon that came from elsewhere and was told to stop does not begin again with its node.
+    async fn note_stop(&mut self) -> Result<()> {
+        let (title, is_stopped) = (self.task.shared.title(), self.task.shared.state().is_stopped);
+        if is_stopped && title.standing == Standing::Here && title.chain.deed().epoch > 1 {
+            self.entitle(Title { standing: Standing::Stopped, ..(*title).clone() }, None).await?;
+        }
+        Ok(())
+    }
+
+    async fn begin(&mut self, past: Past) -> Result<()> {
+        let (shared, store) = (self.task.shared.clone(), self.task.store.clone());
+        let (title, is_born) = (shared.title(), matches!(past, Past::Born(_)));
+        let (blob, image) = match (past, &store) {
+            (Past::Offered, _) => return Ok(()),
+            (Past::Born(image), _) => (None, *image),
+            (Past::Known, Some(store)) if title.standing != Standing::Gone => {
+                store.load(shared.id).await.map(|(blob, image)| (Some(blob), image))?
+            }
+            (Past::Known, _) => (None, Image::default()),
+        };
+        if !self.handover.may_run() {
+            shared.state().frozen = blob.map(Arc::new);
+            self.left = Some(shared.runtime.now());
+            // Nothing else depends on that.
+            if let Err(why) = self.task.open(&title.terms).await {
+                tracing::warn!(daemon = %shared.name, %why, "what a daemon said before it left cannot be read");
+            }
+            return Ok(());
+        }
+        let has_way = |to: &str| title.terms.publishes.iter().any(|names| covers(names, to));
+        if let Some(output) = image.outbox.iter().find(|output| !has_way(&output.to)) {
+            return Err(DaemonError::Unsent { name: title.chain.name().into(), to: output.to.clone() });
+        }
+        // What it has said here leaves from here.
+        self.is_passing &= image.outbox.is_empty();
+        if !self.is_passing {
+            self.task.open(&title.terms).await?;
+            self.task.subscribe(&title.terms, &image).await?;
+        }
+        Title::decode_exact(&title.to_vec())
+            .map_err(|why| DaemonError::Settings(format!("too much is said of the daemon: {why}")))?;
+        self.settle(image).await?;
+        if !self.is_passing {
+            self.task.serve(&title.terms).await?;
+        }
+        if self.task.wanted.is_closed() {
+            return Err(DaemonError::Ended);
+        }
+        if let Some(store) = store.filter(|store| store.title(&shared.id).as_ref() != Some(&title)) {
+            let first = shared.state().cell.image().clone();
+            let blob = if is_born { Some(Blob::of(first).await?) } else { None };
+            store.entitle(&title, blob.as_ref()).await?;
+        }
+        self.open_up();
+        Ok(())
+    }
+
+    /// The daemon is here from now on, with this image.
+    async fn settle(&mut self, image: Image) -> Result<()> {
+        let (stays, stay) = async_channel::bounded(1);
+        (self.stay, self.left, self.task.is_paused) = (Some(stays), None, self.is_passing);
+        {
+            let mut state = self.task.shared.state();
+            state.cell = Cell::new(state.title.chain.deed().epoch, image);
+            (state.stay, state.events, state.steps, state.errors) = (stay, 0, 0, 0);
+            if self.is_passing {
+                state.cell.freeze(0);
+            }
+        }
+        self.task.begin().await
+    }
+
+    /// Lets in what the daemon is told, and says its tags.
+    fn open_up(&self) {
+        let tags = &self.task.shared.title().terms.tags;
+        if !self.is_passing {
+            self.task.shared.set_gate(Gate::Open);
+            if !tags.is_empty() {
+                announce(&self.task.mesh, &self.part(), tags);
+            }
+        }
+    }
+
+    fn withdraw_tags(&self) {
+        if self.stay.is_some() && !self.is_passing && !self.task.shared.title().terms.tags.is_empty() {
+            announce(&self.task.mesh, &self.part(), &caps());
+        }
+    }
+
+    /// The part of the node that says its tags. It comes behind all others, so it overrules none.
+    fn part(&self) -> String {
+        format!("tenant {}", self.task.shared.id)
+    }
+
+    /// Does one thing, or waits for one. `Err`: it is over.
+    async fn turn(&mut self) -> Result<()> {
+        let now = self.task.shared.runtime.now();
+        self.tend(now).await?;
+        if self.task.wanted.is_closed() && !self.handover.may_run() {
+            let since = *self.unwanted.get_or_insert(now);
+            if !self.handover.is_given() || now >= since + OWES || self.task.mesh.inner.daemons.is_closed() {
+                return Err(DaemonError::Ended);
+            }
+        }
+        if self.handover.may_run() {
+            if self.is_freezing {
+                let mut state = self.task.shared.state();
+                if state.cell.is_drained() {
+                    state.cell.freeze(self.task.shared.now());
+                }
+            }
+            if self.task.work().await? {
+                return Ok(());
+            }
+            if self.is_freezing && self.task.is_still() {
+                return self.frozen().await;
+            }
+        }
+        let lingers = self.linger(now);
+        self.task.wait(self.handover.poll_timeout().into_iter().chain(lingers).min()).await
+    }
+
+    /// Gives up what a daemon that has left needs no longer. Answers when to look again.
+    fn linger(&mut self, now: Instant) -> Option<Instant> {
+        let left = self.left.filter(|_| self.handover.is_away())?;
+        if now < left + REDIRECTS {
+            return Some(left + REDIRECTS);
+        }
+        self.task.served = None;
+        if now < left + LINGERS {
+            return Some(left + LINGERS);
+        }
+        self.left = None;
+        self.dismiss();
+        None
+    }
+
+    /// Gives the hand-over what has happened, and does what it wants.
+    async fn tend(&mut self, now: Instant) -> Result<()> {
+        if self.task.wanted.is_closed() || self.mover.as_ref().is_some_and(|mover| mover.wanted.is_closed()) {
+            self.handover.handle_cancel();
+        }
+        loop {
+            self.drive().await?;
+            let mail = self.task.shared.state().mail.pop_front();
+            let Some(mail) = mail else { break };
+            let now = self.task.shared.runtime.now();
+            match mail {
+                Mail::Move(to, mover) => self.begin_move(to, mover),
+                Mail::Answered(from, attempt, answer) => match *answer {
+                    Ok(answer) => self.answered(now, from, attempt, answer),
+                    Err(why) => self.handover.handle_silence(now, attempt, why),
+                },
+                Mail::Asked { from, request, is_allowed, back } => {
+                    // Its future is large, and most seats never need it.
+                    let answer = Box::pin(self.asked(from, *request, is_allowed)).await?;
+                    _ = back.try_send(answer);
+                }
+            }
+        }
+        self.handover.handle_timeout(now);
+        self.drive().await?;
+        self.task.shared.state().is_away = self.handover.is_away();
+        Ok(())
+    }
+
+    async fn drive(&mut self) -> Result<()> {
+        while let Some(effect) = self.handover.poll_effect() {
+            match effect {
+                Effect::Ask(to, attempt, question) => self.ask(to, attempt, question),
+                Effect::Cancel(to, attempt) => self.cancel(to, attempt),
+                Effect::Freeze => self.freeze()?,
+                Effect::Thaw => self.thaw(),
+                Effect::Give(deed) => Box::pin(self.give(deed)).await?,
+                Effect::Release => Box::pin(self.release()).await?,
+                Effect::Progress(progress) => self.tell(Ok(progress)),
+                Effect::Failed(to, why) => self.tell(Err(DaemonError::Move { to, why })),
+                Effect::Take(_) => Box::pin(self.take()).await?,
+                Effect::Start => Box::pin(self.arrive()).await?,
+                Effect::Discard => self.discard(),
+            }
+        }
+        Ok(())
+    }
+
+    /// Keeps a title, with the image that it names. `Ok`: that of a durable daemon is durable.
+    async fn entitle(&mut self, title: Title, blob: Option<&Blob>) -> Result<()> {
+        let title = Arc::new(title);
+        match &self.task.store {
+            Some(store) => store.entitle(&title, blob).await?,
+            None => self.task.mesh.inner.daemons.entitle(&title),
+        }
+        self.task.shared.state().title = title;
+        Ok(())
+    }
+
+    fn me(&self) -> EntityId {
+        self.task.mesh.id()
+    }
+
+    /// The daemon takes no room here any more.
+    fn vacate(&self) {
+        let id = self.task.shared.id;
+        self.task.store.iter().for_each(|store| store.unstage(&id));
+        if let Some(kind) = self.task.mesh.inner.daemons.kind(D::kind()) {
+            kind.give_back(&id);
+        }
+    }
+
+    /// The host of its kind keeps this seat no longer.
+    fn dismiss(&self) {
+        if let Some(kind) = self.task.mesh.inner.daemons.kind(D::kind()) {
+            kind.dismiss(&self.task.shared.id);
+        }
+    }
+}

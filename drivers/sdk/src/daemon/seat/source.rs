@@ -1,0 +1,155 @@
+//! What a seat does to pass its daemon on.
+
+use std::sync::Arc;
+
+use net_proto::daemon::Image;
+use net_proto::handover::{
+    Answer, Deed, Failure, Offer, Progress, Question, Refusal, Request, Standing, Title,
+};
+use net_proto::identity::EntityId;
+
+use super::Seat;
+use crate::daemon::courier::{self, Courier, SOON};
+use crate::daemon::shared::{Gate, Mail, Mover, no_cell};
+use crate::daemon::{Daemon, DaemonError, Result};
+use crate::hosts::Blob;
+use crate::rt::{self, Instant};
+
+impl<D: Daemon> Seat<D> {
+    pub(super) fn begin_move(&mut self, to: EntityId, mover: Mover) {
+        let may_grow = self.task.shared.title().chain.may_grow();
+        let gate = self.task.shared.state().gate;
+        let over = match gate {
+            Gate::Moved(to) => Err(DaemonError::Moved { to }),
+            _ if self.task.wanted.is_closed() => Err(DaemonError::Ended),
+            _ if mover.wanted.is_closed() => Err(DaemonError::Move { to, why: Failure::Cancelled }),
+            _ if to == self.me() && self.mover.is_none() => Ok(Progress::Complete),
+            _ if !may_grow => Err(DaemonError::Move { to, why: Failure::Worn }),
+            _ => match self.handover.handle_move(to) {
+                Err(why) => Err(DaemonError::Move { to, why }),
+                Ok(()) => {
+                    (self.courier, self.mover) = (Courier::new(mover.tells.clone()), Some(mover));
+                    return;
+                }
+            },
+        };
+        _ = mover.tells.try_send(over);
+    }
+
+    /// Tells who waits for the move how far it is.
+    pub(super) fn tell(&mut self, news: Result<Progress>) {
+        let is_over = matches!(news, Ok(Progress::Complete) | Err(_));
+        if let Some(mover) = &self.mover {
+            _ = mover.tells.try_send(news);
+        }
+        if is_over {
+            (self.mover, self.courier) = (None, Courier::default());
+        }
+    }
+
+    /// Asks in a task of its own, while the daemon runs on.
+    pub(super) fn ask(&mut self, to: EntityId, attempt: u64, question: Question) {
+        let (mesh, shared, courier) =
+            (self.task.mesh.clone(), self.task.shared.clone(), self.courier.clone());
+        let (Title { chain, mut terms, .. }, frozen, image) = {
+            let state = shared.state();
+            ((*state.title).clone(), state.frozen.clone(), state.cell.image().clone())
+        };
+        terms.version = terms.version.max(D::VERSION);
+        let errand = async move {
+            let offer = Offer { attempt, chain, terms };
+            let answer = match (question, frozen) {
+                (Question::Offer, _) => courier::offer(&mesh, to, offer).await,
+                (Question::Own, _) => courier::ask(&mesh, to, &Request::Own(offer), SOON).await,
+                (Question::Image, Some(blob)) => courier.carry(&mesh, (to, attempt), shared.id, &blob).await,
+                (Question::Image, None) => match Blob::of(portable(&image)).await {
+                    Ok(blob) => courier.carry(&mesh, (to, attempt), shared.id, &blob).await,
+                    Err(_) => Err(Failure::Unreachable),
+                },
+            };
+            shared.post(Mail::Answered(to, attempt, Box::new(answer)));
+        };
+        self.errand.replace(rt::spawn(Box::pin(errand))).iter().for_each(rt::Task::abort);
+    }
+
+    pub(super) fn answered(&mut self, now: Instant, from: EntityId, attempt: u64, answer: Answer) {
+        if let Answer::Refused(why) = &answer
+            && self.handover.is_given()
+            && *why != Refusal::Busy
+        {
+            tracing::warn!(daemon = %self.task.shared.name, owner = %from, %why, "a daemon waits for its new owner");
+        }
+        self.handover.handle_answer(now, from, attempt, answer);
+    }
+
+    pub(super) fn cancel(&mut self, to: EntityId, attempt: u64) {
+        self.errand.take().iter().for_each(rt::Task::abort);
+        let (mesh, daemon) = (self.task.mesh.clone(), self.task.shared.id);
+        drop(rt::spawn(
+            async move { courier::ask(&mesh, to, &Request::Cancel { daemon, attempt }, SOON).await },
+        ));
+    }
+
+    pub(super) fn freeze(&mut self) -> Result<()> {
+        // A publisher may have closed its channel since this node got these.
+        self.task.gather()?;
+        (self.is_freezing, self.task.is_paused) = (true, true);
+        self.task.shared.set_gate(Gate::Closed);
+        Ok(())
+    }
+
+    /// The daemon stands still.
+    pub(super) async fn frozen(&mut self) -> Result<()> {
+        let shared = &self.task.shared;
+        let image = portable(shared.state().cell.image());
+        let blob = Blob::of(image).await?;
+        self.is_freezing = false;
+        self.handover.handle_frozen(shared.runtime.now(), blob.list.id());
+        shared.state().frozen = Some(Arc::new(blob));
+        Ok(())
+    }
+
+    pub(super) fn thaw(&mut self) {
+        let shared = &self.task.shared;
+        self.is_freezing = false;
+        shared.state().frozen = None;
+        if !self.is_passing {
+            self.task.is_paused = false;
+            shared.state().cell.thaw(shared.now());
+            shared.set_gate(Gate::Open);
+        }
+    }
+
+    /// The commit of a move.
+    pub(super) async fn give(&mut self, deed: Deed) -> Result<()> {
+        let (mesh, shared) = (self.task.mesh.clone(), self.task.shared.clone());
+        let (title, frozen) = (shared.title(), shared.state().frozen.clone());
+        let chain = title.chain.give(&mesh.mesh_id(), &mesh.inner.daemons.identity, shared.now(), deed);
+        let given = Title { chain, terms: title.terms.clone(), standing: Standing::Given };
+        self.entitle(given, frozen.as_deref()).await?;
+        self.handover.handle_stored();
+        self.withdraw_tags();
+        shared.state().cell = no_cell();
+        shared.set_gate(Gate::Moved(deed.owner));
+        self.task.sources.clear();
+        (self.task.value, self.stay, self.is_passing) = (None, None, false);
+        Ok(())
+    }
+
+    /// The new owner has run it.
+    pub(super) async fn release(&mut self) -> Result<()> {
+        self.errand.take().iter().for_each(rt::Task::abort);
+        let gone = Title { standing: Standing::Gone, ..(*self.task.shared.title()).clone() };
+        self.entitle(gone, None).await?;
+        self.left = Some(self.task.shared.runtime.now());
+        self.vacate();
+        let mut state = self.task.shared.state();
+        (state.frozen, state.is_away) = (None, self.handover.is_away());
+        Ok(())
+    }
+}
+
+/// An image as it goes to another node. What the daemon said here is kept here, and is not said again there.
+fn portable(image: &Image) -> Arc<Image> {
+    Arc::new(Image { outbox: Default::default(), ..image.clone() })
+}

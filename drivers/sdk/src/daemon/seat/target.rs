@@ -1,0 +1,199 @@
+//! What a seat does to get its daemon.
+
+use std::mem;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use net_proto::codec::Wire;
+use net_proto::daemon::Image;
+use net_proto::exchange::List;
+use net_proto::handover::{Answer, Offer, Parts, Refusal, Request, Standing, Title};
+use net_proto::identity::EntityId;
+
+use super::Seat;
+use crate::channel::ChannelError;
+use crate::daemon::task::revive;
+use crate::daemon::{Daemon, DaemonError, Result};
+use crate::hosts::Blob;
+use crate::rt;
+
+/// A daemon that is on its way here.
+pub(super) struct Stage<D> {
+    /// What was said of it last.
+    offer: Offer,
+    parts: Parts,
+    /// The last image that came, and the value that was made of it. Nothing runs it.
+    ready: Option<(Blob, Image, D)>,
+    /// Counts those that are on their way.
+    _place: Arc<()>,
+}
+
+fn cannot(why: impl ToString) -> Refusal {
+    Refusal::Cannot(why.to_string())
+}
+
+impl<D: Daemon> Seat<D> {
+    /// Answers another host. `Err`: the seat is over.
+    pub(super) async fn asked(
+        &mut self,
+        from: EntityId,
+        request: Request,
+        is_allowed: bool,
+    ) -> Result<Answer> {
+        let now = self.task.shared.runtime.now();
+        let is_wanted = {
+            let mut state = self.task.shared.state();
+            state.is_away = false;
+            !self.task.wanted.is_closed()
+        };
+        let (offer, answer) = match request {
+            _ if !is_wanted => return Ok(Answer::Refused(Refusal::Busy)),
+            Request::Offer(offer) => {
+                let answer = self.handover.handle_offer(now, from, offer.attempt, offer.chain.deed().epoch);
+                (offer, answer)
+            }
+            Request::Own(offer) => loop {
+                if let Some(answer) = self.handover.handle_own(now, from, offer.attempt, offer.chain.deed()) {
+                    break (offer, answer);
+                }
+                self.stage.iter_mut().for_each(|stage| stage.offer.chain = offer.chain.clone());
+                self.drive().await?;
+            },
+            Request::Image { attempt, list, chunks, .. } => {
+                let answer = match self.handover.handle_image(now, from, attempt) {
+                    Ok(()) => self.image(list, chunks).await,
+                    Err(why) => Err(why),
+                };
+                if answer.is_err() {
+                    self.handover.handle_withdrawn(from, attempt);
+                    self.drive().await?;
+                }
+                return Ok(answer.unwrap_or_else(Answer::Refused));
+            }
+            Request::Cancel { attempt, .. } => {
+                self.handover.handle_withdrawn(from, attempt);
+                self.drive().await?;
+                return Ok(Answer::Refused(Refusal::Unknown));
+            }
+            Request::Where(_) => return Ok(Answer::Refused(Refusal::Unknown)),
+        };
+        self.drive().await?;
+        let attempt = offer.attempt;
+        if matches!(answer, Answer::Take { .. })
+            && let Err(why) = self.admit(from, offer, is_allowed).await
+        {
+            self.handover.handle_withdrawn(from, attempt);
+            self.drive().await?;
+            return Ok(Answer::Refused(why));
+        }
+        Ok(answer)
+    }
+
+    /// Makes sure of all that the daemon needs here: whatever may fail should do so while it can stay where it is.
+    async fn admit(&mut self, from: EntityId, offer: Offer, is_allowed: bool) -> Result<(), Refusal> {
+        if self.stage.as_ref().is_some_and(|stage| stage.offer.terms == offer.terms) {
+            return Ok(());
+        }
+        self.stage = None;
+        self.task.sources.clear();
+        let (mesh, terms) = (self.task.mesh.clone(), &offer.terms);
+        let kind =
+            mesh.inner.daemons.kind(D::kind()).filter(|_| terms.kind == D::kind()).ok_or(Refusal::NoKind)?;
+        if terms.is_durable != self.task.store.is_some() {
+            return Err(Refusal::NoDirectory);
+        }
+        if !is_allowed {
+            kind.allows(from, &offer).await?;
+        }
+        let place =
+            kind.reserve(mesh.inner.daemons.find(self.task.shared.id).ok_or(Refusal::Busy)?, terms)?;
+        mesh.inner
+            .known
+            .read(|known| known.index.check(self.part().as_bytes(), &terms.tags))
+            .map_err(cannot)?;
+        self.task.open(terms).await.map_err(cannot)?;
+        // Callers find this node by the time that the daemon is here.
+        self.task.serve(terms).await.map_err(cannot)?;
+        self.task.is_paused = true;
+        self.stage = Some(Box::new(Stage { offer, parts: Parts::default(), ready: None, _place: place }));
+        Ok(())
+    }
+
+    /// Takes chunks of an image. Once that is whole, the daemon could go on with it.
+    async fn image(&mut self, list: List, chunks: Vec<(u32, Bytes)>) -> Result<Answer, Refusal> {
+        let stage = self.stage.as_mut().ok_or(Refusal::Unknown)?;
+        let (mut parts, name) = (mem::take(&mut stage.parts), self.task.shared.name.clone());
+        stage.ready = None;
+        let read = rt::blocking(move || {
+            let lacks = parts.take(&list, chunks)?;
+            if !lacks.is_empty() {
+                return Ok((parts, Err(lacks)));
+            }
+            let bytes = Bytes::from(parts.whole(&list));
+            let image = Image::decode_exact(&bytes).map_err(cannot)?;
+            if !image.outbox.is_empty() || image.sequence > u64::MAX / 2 {
+                return Err(cannot("that is no image of a daemon that moves"));
+            }
+            let value = revive::<D>(&name, &image.state).map_err(cannot)?;
+            Ok((parts, Ok((Blob { list, bytes }, image, value))))
+        });
+        let (parts, ready) =
+            read.await.map_err(|rt::Gone| cannot("the code that reads its state panicked"))??;
+        stage.parts = parts;
+        let (blob, image, value) = match ready {
+            Ok(ready) => ready,
+            Err(lacks) => return Ok(Answer::Lacks(lacks)),
+        };
+        if let Some(store) = self.task.store.clone() {
+            store.stage(self.task.shared.id, &blob).await.map_err(cannot)?;
+        }
+        // From now on a publisher that flushes waits for this node, too.
+        self.task.subscribe(&stage.offer.terms, &image).await.map_err(cannot)?;
+        for (_, source) in &self.task.sources {
+            if let Err(why @ ChannelError::Refused { .. }) = source.admitted() {
+                return Err(cannot(why));
+            }
+        }
+        let root = blob.list.id();
+        stage.ready = Some((blob, image, value));
+        self.handover.handle_ready(root);
+        Ok(Answer::Ready(root))
+    }
+
+    /// Stores that the daemon belongs to this node.
+    pub(super) async fn take(&mut self) -> Result<()> {
+        let stage = self.stage.take().ok_or(DaemonError::Ended)?;
+        let (Offer { chain, terms, .. }, ready) = (&stage.offer, &stage.ready);
+        let title = Title { chain: chain.clone(), terms: terms.clone(), standing: Standing::Here };
+        let blob = ready.as_ref().map(|(blob, ..)| blob).ok_or(DaemonError::Ended)?;
+        self.entitle(title, Some(blob)).await?;
+        self.stage = Some(stage);
+        self.handover.handle_stored();
+        Ok(())
+    }
+
+    /// Runs it.
+    pub(super) async fn arrive(&mut self) -> Result<()> {
+        let (_, image, value) = self.stage.take().and_then(|stage| stage.ready).ok_or(DaemonError::Ended)?;
+        let id = self.task.shared.id;
+        self.task.store.iter().for_each(|store| store.unstage(&id));
+        self.task.value = Some(value);
+        self.settle(image).await?;
+        self.open_up();
+        if let Some(kind) = self.task.mesh.inner.daemons.kind(D::kind()) {
+            kind.has_arrived(id);
+        }
+        Ok(())
+    }
+
+    /// It does not come, or from another node than was expected.
+    pub(super) fn discard(&mut self) {
+        self.stage = None;
+        self.task.sources.clear();
+        self.task.served = None;
+        self.vacate();
+        if self.left.is_none() {
+            self.dismiss();
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! What a node with daemons answers others: hosts, who pass daemons on; and whoever looks at daemons or operates them.
+
+use std::sync::{Arc, Weak};
+
+use net_proto::authority::Right;
+use net_proto::codec::Wire;
+use net_proto::handover::{Answer, DaemonId, Failure, Offer, Refusal, Request, SERVICE, Standing, Title};
+use net_proto::identity::EntityId;
+use net_proto::mesh::index::caps;
+use serde::{Deserialize, Serialize};
+
+use super::roster::announce;
+use super::seat::{Past, Plan};
+use super::shared::Mail;
+use super::{About, DaemonError, Hosted, Result, Verdicts};
+use crate::mesh::Inner;
+use crate::{Caller, Mesh, Refused, rt};
+
+/// The service for those who look at daemons or operate them. `docs/protocol/handover.md` has the JSON.
+pub(super) const ORDERS: &str = "net/daemons/1";
+/// The tag of a node that answers both services.
+const TAG: &str = "daemons";
+/// Longer requests are read and checked where that holds nobody up.
+const LONG: usize = 4 << 10;
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Order {
+    List,
+    Why(DaemonId),
+    /// To the best node, if none is named.
+    Move(DaemonId, Option<EntityId>),
+    Stop(DaemonId),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Outcome {
+    Daemons(Vec<About>),
+    Verdicts(Verdicts),
+    Moved(EntityId),
+    Stopped,
+    /// Nothing happened: it does not run here.
+    Elsewhere,
+    NotOperator,
+    Failed(EntityId, Failure),
+    Unplaced(Vec<(EntityId, Failure)>),
+}
+
+/// From now on this node answers.
+pub(super) async fn begin(mesh: &Mesh) -> Result<()> {
+    let mut served = mesh.inner.daemons.served.lock().await;
+    if served.is_none() {
+        // They do not keep the node running.
+        let (node, same) = (Arc::downgrade(&mesh.inner), Arc::downgrade(&mesh.inner));
+        let hosts =
+            mesh.serve_bytes(SERVICE, move |caller: Caller, body| host(node.clone(), caller.id(), body));
+        let orders = mesh.serve(ORDERS, move |caller: Caller, order| obey(same.clone(), caller.id(), order));
+        let ended = |_| DaemonError::Ended;
+        *served = Some([hosts.own().await.map_err(ended)?, orders.own().await.map_err(ended)?]);
+        announce(mesh, TAG, &caps().tag(TAG));
+    }
+    Ok(())
+}
+
+fn mesh_of(node: &Weak<Inner>) -> Result<Mesh, Refused> {
+    node.upgrade().map(|inner| Mesh { inner }).ok_or_else(Refused::busy)
+}
+
+async fn host(node: Weak<Inner>, from: EntityId, body: Vec<u8>) -> Result<Vec<u8>, Refused> {
+    let mesh = mesh_of(&node)?;
+    let (id, me, is_long) = (mesh.mesh_id(), mesh.id(), body.len() > LONG);
+    let read = move || Request::decode_exact(&body).map(|it| it.is_proven(&id, from, me).then_some(it));
+    let request = if is_long { rt::blocking(read).await? } else { read() }?;
+    let answer = match request {
+        Some(request) => answer(&mesh, from, request).await,
+        None => Err(Refusal::NotOwner),
+    };
+    Ok(answer.unwrap_or_else(Answer::Refused).to_vec())
+}
+
+async fn answer(mesh: &Mesh, from: EntityId, request: Request) -> Result<Answer, Refusal> {
+    let (daemon, roster) = (request.daemon(), &mesh.inner.daemons);
+    let (seat, is_allowed) = match (&request, roster.find(daemon)) {
+        (Request::Where(_), seat) => return owner(mesh, from, daemon, seat).await,
+        (_, Some(seat)) => (seat, false),
+        (Request::Offer(offer) | Request::Own(offer), None) => {
+            let store = if offer.terms.is_durable { mesh.inner.hosts.store().await } else { Ok(None) };
+            store.map_err(|why| Refusal::Cannot(why.to_string()))?;
+            // That is owed whether the daemon can run here now or not.
+            let epoch = title(mesh, daemon).await.map_or(0, |title| title.chain.deed().epoch);
+            if matches!(request, Request::Own(_)) && offer.chain.deed().epoch <= epoch {
+                return Ok(Answer::Live);
+            }
+            (seat_for(mesh, from, offer).await?, true)
+        }
+        (Request::Image { .. } | Request::Cancel { .. }, None) => return Err(Refusal::Unknown),
+    };
+    let (back, answer) = async_channel::bounded(1);
+    seat.handle.shared.post(Mail::Asked { from, request: Box::new(request), is_allowed, back });
+    // The seat has ended. This handle kept it until now, if nothing else did.
+    answer.recv().await.map_err(|_| Refusal::Busy)
+}
+
+/// What this node has stored of a daemon, durable or not.
+async fn title(mesh: &Mesh, daemon: DaemonId) -> Option<Arc<Title>> {
+    let durable = mesh.inner.hosts.open_store().await.and_then(|store| store.title(&daemon));
+    durable.or_else(|| mesh.inner.daemons.title(&daemon))
+}
+
+async fn owner(
+    mesh: &Mesh,
+    from: EntityId,
+    daemon: DaemonId,
+    seat: Option<Hosted>,
+) -> Result<Answer, Refusal> {
+    let running = seat.filter(Hosted::is_here).map(|seat| seat.handle.shared.title());
+    let runs = running.is_some();
+    let title = if runs { running } else { title(mesh, daemon).await };
+    match title {
+        Some(title) if may_see(mesh, from, &title).await => {
+            Ok(Answer::Owned { chain: title.chain.clone(), runs })
+        }
+        _ => Err(Refusal::Unknown),
+    }
+}
+
+/// Makes a seat for a daemon that is offered, if its owner may bring it.
+async fn seat_for(mesh: &Mesh, from: EntityId, offer: &Offer) -> Result<Hosted, Refusal> {
+    let (Offer { chain, terms, .. }, roster) = (offer, &mesh.inner.daemons);
+    let kind = roster.kind(&terms.kind).ok_or(Refusal::NoKind)?;
+    kind.allows(from, offer).await?;
+    let claim = match roster.claim(chain.name(), Some(chain.id())).await {
+        Ok(claim) => claim,
+        Err(Some(same)) if same.id() == chain.id() => return Ok(same),
+        Err(Some(_)) => return Err(Refusal::NameTaken),
+        Err(None) => return Err(Refusal::Busy),
+    };
+    // Only now nobody changes what is stored under this name.
+    let store = mesh.inner.hosts.open_store().await;
+    let is_in_the_way = |it: &Title| it.chain.name() == chain.name() && it.standing.owns();
+    if store.as_ref().is_some_and(|store| !store.titles(is_in_the_way).is_empty()) {
+        return Err(Refusal::NameTaken);
+    }
+    let (title, past) = match title(mesh, chain.id()).await {
+        Some(title) if title.terms.is_durable != terms.is_durable => return Err(Refusal::NotOwner),
+        Some(title) => (title, Past::Known),
+        None => (
+            Arc::new(Title { chain: chain.clone(), terms: terms.clone(), standing: Standing::Gone }),
+            Past::Offered,
+        ),
+    };
+    let store = store.filter(|_| terms.is_durable);
+    Ok((kind.start)(mesh, claim, Plan { title, past, store, is_passing: false }))
+}
+
+fn operates(mesh: &Mesh, who: EntityId, Title { chain, terms, .. }: &Title) -> bool {
+    who == mesh.id() || who == chain.creator() || terms.operators.contains(&who)
+}
+
+async fn may_see(mesh: &Mesh, who: EntityId, title: &Title) -> bool {
+    operates(mesh, who, title) || matches!(mesh.may(who, Right::See, title.chain.name()).await, Ok(Ok(_)))
+}
+
+async fn obey(node: Weak<Inner>, from: EntityId, order: Order) -> Result<Outcome, Refused> {
+    let mesh = mesh_of(&node)?;
+    let (Order::Why(daemon) | Order::Move(daemon, _) | Order::Stop(daemon)) = order else {
+        let mut all = Vec::new();
+        for seat in mesh.inner.daemons.all() {
+            if may_see(&mesh, from, &seat.handle.shared.title()).await {
+                all.extend(seat.handle.shared.about());
+            }
+        }
+        return Ok(Outcome::Daemons(all));
+    };
+    let Some(seat) = mesh.inner.daemons.find(daemon).filter(Hosted::is_here) else {
+        return Ok(Outcome::Elsewhere);
+    };
+    let (title, only_looks) = (seat.handle.shared.title(), matches!(order, Order::Why(_)));
+    if !(operates(&mesh, from, &title) || only_looks && may_see(&mesh, from, &title).await) {
+        return Ok(Outcome::NotOperator);
+    }
+    let done = match order {
+        Order::Move(_, Some(to)) => seat.move_to(to).await.map(|()| Outcome::Moved(to)),
+        Order::Move(_, None) => seat.move_away().await.map(Outcome::Moved),
+        Order::Stop(_) => seat.stop().await.map(|()| Outcome::Stopped),
+        Order::Why(_) | Order::List => seat.why().await.map(Outcome::Verdicts),
+    };
+    match done {
+        Err(DaemonError::Moved { .. }) => Ok(Outcome::Elsewhere),
+        Err(DaemonError::Move { to, why }) => Ok(Outcome::Failed(to, why)),
+        Err(DaemonError::Unplaced(nodes)) => Ok(Outcome::Unplaced(nodes)),
+        done => Ok(done?),
+    }
+}

@@ -1,0 +1,241 @@
+//! A daemon on one node, as those see it who want something of it: its handles, its callers, and other hosts.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::future::poll_fn;
+use std::mem;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Poll, Waker};
+
+use async_channel::{Receiver, Sender};
+use net_proto::bus::MAX_EVENT;
+use net_proto::daemon::{Cell, Image};
+use net_proto::handover::{self, DaemonId, Failure, Progress, Request, Title};
+use net_proto::identity::EntityId;
+use net_shell::runtime::Runtime;
+use serde::{Deserialize, Serialize};
+
+use super::step::Answer;
+use super::{DaemonError, Event};
+use crate::hosts::Blob;
+
+/// A daemon that runs on a node, from [`Mesh::daemons_of`](crate::Mesh::daemons_of).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct About {
+    /// Its id.
+    pub id: DaemonId,
+    /// Its name.
+    pub name: String,
+    /// Its [kind](super::Daemon::kind).
+    pub kind: String,
+    /// The node that spawned it.
+    pub creator: EntityId,
+    /// How often it has moved,
+    pub moves: u64,
+    /// and when it last did so, or was born, in microseconds since 1970.
+    pub since: u64,
+    /// Whether its state is kept on disk.
+    pub is_durable: bool,
+    /// Bytes of its state.
+    pub size: u64,
+    /// Events that its code has dealt with since it began there,
+    pub events: u64,
+    /// in so many steps;
+    pub steps: u64,
+    /// and steps that failed.
+    pub errors: u64,
+}
+
+/// Who waits for a move.
+pub(super) struct Mover {
+    pub(super) tells: Sender<Result<Progress, DaemonError>>,
+    /// Closed when the move is not wanted any more.
+    pub(super) wanted: Receiver<()>,
+}
+
+/// What concerns the hand-over.
+pub(super) enum Mail {
+    Move(EntityId, Mover),
+    /// Another host asks, and has proved what it claims. `is_allowed`: rights and rule were checked.
+    Asked {
+        from: EntityId,
+        request: Box<Request>,
+        is_allowed: bool,
+        back: Sender<handover::Answer>,
+    },
+    /// What came of a question to this node, in this attempt.
+    Answered(EntityId, u64, Box<Result<handover::Answer, Failure>>),
+}
+
+/// Whether the daemon takes what it is told.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Gate {
+    Open,
+    /// That waits until it is known where the daemon goes on.
+    Closed,
+    /// It is not here; this node had it last, as far as is known.
+    Moved(EntityId),
+}
+
+pub(super) struct Shared {
+    pub(super) id: DaemonId,
+    pub(super) name: Arc<str>,
+    pub(super) runtime: Arc<dyn Runtime>,
+    state: Mutex<State>,
+    /// There may be something to do.
+    bell: Sender<()>,
+}
+
+pub(super) struct State {
+    /// An empty one while the daemon is not here.
+    pub(super) cell: Cell<Event>,
+    pub(super) title: Arc<Title>,
+    pub(super) gate: Gate,
+    /// This node has nothing to do with it at present but to keep its channels open.
+    pub(super) is_away: bool,
+    /// Closed when the daemon leaves, or ends.
+    pub(super) stay: Receiver<()>,
+    /// Its last image here, from when it is frozen until another node runs it.
+    pub(super) frozen: Option<Arc<Blob>>,
+    pub(super) mail: VecDeque<Mail>,
+    /// Callers who wait, by the number of their call in the cell.
+    pub(super) callers: BTreeMap<u64, Sender<Answer>>,
+    /// Who waits for room.
+    wakers: Vec<Waker>,
+    /// It takes nothing more, and why.
+    pub(super) end: Option<DaemonError>,
+    /// Nobody reads its mail any more.
+    pub(super) is_over: bool,
+    /// It ends because somebody said so, and not only with its handles.
+    pub(super) is_stopped: bool,
+    /// See [`About`].
+    pub(super) events: u64,
+    pub(super) steps: u64,
+    pub(super) errors: u64,
+}
+
+/// The cell of a daemon that is not here. Nobody drives it.
+pub(super) fn no_cell() -> Cell<Event> {
+    Cell::new(0, Image::default())
+}
+
+impl Shared {
+    /// With what rings when there may be something to do.
+    pub(super) fn new(runtime: Arc<dyn Runtime>, title: Arc<Title>) -> (Arc<Self>, Receiver<()>) {
+        let (bell, rings) = async_channel::bounded(1);
+        let (id, name) = (title.chain.id(), title.chain.name().into());
+        let state = State {
+            cell: no_cell(),
+            gate: if title.standing.owns() { Gate::Closed } else { Gate::Moved(title.chain.deed().owner) },
+            title,
+            is_away: false,
+            stay: async_channel::bounded(1).1,
+            frozen: None,
+            mail: VecDeque::new(),
+            callers: BTreeMap::new(),
+            wakers: Vec::new(),
+            end: None,
+            is_over: false,
+            is_stopped: false,
+            events: 0,
+            steps: 0,
+            errors: 0,
+        };
+        (Arc::new(Self { id, name, runtime, state: Mutex::new(state), bell }), rings)
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn title(&self) -> Arc<Title> {
+        self.state().title.clone()
+    }
+
+    /// Microseconds since 1970.
+    pub(super) fn now(&self) -> u64 {
+        u64::try_from(self.runtime.wall().unix.as_micros()).unwrap_or(u64::MAX)
+    }
+
+    /// `None`: it does not run here.
+    pub(super) fn about(&self) -> Option<About> {
+        let state = self.state();
+        let Title { chain, terms, standing } = &*state.title;
+        (standing.owns() && state.end.is_none()).then(|| About {
+            id: self.id,
+            name: chain.name().into(),
+            kind: terms.kind.clone(),
+            creator: chain.creator(),
+            since: chain.since(),
+            moves: chain.deed().epoch - 1,
+            is_durable: terms.is_durable,
+            size: state.cell.image().state.len() as u64,
+            events: state.events,
+            steps: state.steps,
+            errors: state.errors,
+        })
+    }
+
+    /// Gives the daemon an event of so many bytes, as soon as there is room; for a call with the way back.
+    pub(super) async fn put(
+        &self,
+        event: Event,
+        bytes: usize,
+        mut caller: Option<Sender<Answer>>,
+    ) -> Result<(), DaemonError> {
+        let (len, limit) = (bytes, MAX_EVENT as usize);
+        if len > limit {
+            return Err(DaemonError::TooLarge { len, limit });
+        }
+        let mut event = Some(event);
+        poll_fn(|cx| {
+            let state = &mut *self.state();
+            if let Gate::Moved(to) = state.gate {
+                return Poll::Ready(Err(DaemonError::Moved { to }));
+            }
+            if let Some(end) = &state.end {
+                return Poll::Ready(Err(end.clone()));
+            }
+            // Room for an event of a channel always stays: those come from the task alone.
+            if state.gate == Gate::Closed || !state.cell.has_room(len + limit) {
+                state.wakers.push(cx.waker().clone());
+                return Poll::Pending;
+            }
+            if let Some(event) = event.take()
+                && let Ok(number) = state.cell.handle_told(self.now(), event, len)
+            {
+                state.callers.extend(caller.take().map(|caller| (number, caller)));
+            }
+            Poll::Ready(Ok(()))
+        })
+        .await?;
+        self.ring();
+        Ok(())
+    }
+
+    /// If the task is over, the mail is dropped, and with it the way back.
+    pub(super) fn post(&self, mail: Mail) {
+        let mut state = self.state();
+        if !state.is_over {
+            state.mail.push_back(mail);
+        }
+        drop(state);
+        self.ring();
+    }
+
+    pub(super) fn ring(&self) {
+        // If it has rung already, the task looks all the same.
+        _ = self.bell.try_send(());
+    }
+
+    pub(super) fn set_gate(&self, gate: Gate) {
+        self.state().gate = gate;
+        self.wake();
+    }
+
+    /// Wakes all who wait for room.
+    pub(super) fn wake(&self) {
+        let wakers = mem::take(&mut self.state().wakers);
+        wakers.into_iter().for_each(Waker::wake);
+    }
+}

@@ -1,0 +1,235 @@
+//! How a daemon begins.
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use net_proto::authority::covers;
+use net_proto::bus::mesh::MAX_NAME;
+use net_proto::codec::Wire;
+use net_proto::daemon::Image;
+use net_proto::handover::{Chain, Standing, Terms, Title};
+use net_proto::hash;
+use net_proto::identity::EntityId;
+use net_proto::mesh::index::{Capabilities, Predicate};
+use net_proto::rpc::services::OWN;
+
+use super::hosted::verdicts;
+use super::seat::{self, Past, Plan};
+use super::task::HANGING;
+use super::{Daemon, DaemonError, DaemonRef, Hosted, Result, Verdicts, service};
+use crate::hosts::Store;
+use crate::{Mesh, rt};
+
+impl Mesh {
+    /// Runs a daemon on this node. A node has one of a name at a time.
+    pub fn host<D: Daemon>(&self, name: impl Into<String>) -> Spawning<D> {
+        let terms = Terms { kind: D::kind().into(), version: D::VERSION, ..Terms::default() };
+        Spawning { mesh: self.clone(), name: name.into(), terms, image: None, of: PhantomData }
+    }
+}
+
+/// A daemon that is about to start, from [`Mesh::host`]. What is said here goes with it when it moves.
+#[must_use = "nothing happens before `spawn`"]
+pub struct Spawning<D> {
+    pub(super) mesh: Mesh,
+    pub(super) name: String,
+    pub(super) terms: Terms,
+    image: Option<Bytes>,
+    of: PhantomData<fn() -> D>,
+}
+
+impl<D> Clone for Spawning<D> {
+    fn clone(&self) -> Self {
+        let Self { mesh, name, terms, image, of } = self;
+        Self { mesh: mesh.clone(), name: name.clone(), terms: terms.clone(), image: image.clone(), of: *of }
+    }
+}
+
+impl<D> fmt::Debug for Spawning<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Spawning").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+impl<D: Daemon> Spawning<D> {
+    /// It gets what is published under a name, or under all names of a pattern such as `plant/*`, whoever publishes there: everything that
+    /// publishers still keep, then what comes. Call it again for other names.
+    pub fn reads(mut self, names: impl Into<String>) -> Self {
+        self.terms.reads.push(names.into());
+        self
+    }
+
+    /// It publishes under a name, or under all names of a pattern, with [`Cx::emit`](super::Cx::emit). This opens a [channel](Mesh::channel),
+    /// which is durable if the daemon is.
+    pub fn publishes(mut self, names: impl Into<String>) -> Self {
+        self.terms.publishes.push(names.into());
+        self
+    }
+
+    /// Others may [call](Mesh::call) it, as a service that has its name, or [by its id](Mesh::daemon).
+    pub fn serves(mut self) -> Self {
+        self.terms.serves = true;
+        self
+    }
+
+    /// Keeps its state in the directory of its node ([`MeshBuilder::dir`](crate::MeshBuilder::dir)). Whoever spawns a durable daemon of the same
+    /// name there again goes on with it. Without this the state ends with the daemon.
+    pub fn durable(mut self) -> Self {
+        self.terms.is_durable = true;
+        self
+    }
+
+    /// The node on which it runs says these tags, beside its own: [`Mesh::find_nodes`] finds the daemon by them.
+    pub fn announces(mut self, tags: Capabilities) -> Self {
+        self.terms.tags = tags;
+        self
+    }
+
+    /// It goes only to nodes that fit this.
+    pub fn on(mut self, nodes: Predicate) -> Self {
+        self.terms.on = nodes.to_string();
+        self
+    }
+
+    /// It goes only to nodes that have so much of something free, and takes that there: see [`Hosting::offers`](super::Hosting::offers).
+    pub fn needs(mut self, what: impl Into<String>, amount: u32) -> Self {
+        self.terms.needs.insert(what.into(), amount);
+        self
+    }
+
+    /// This node may [move and stop](DaemonRef) it, as the one that spawns it may, and its host. Call it again for others, up to 64.
+    pub fn operator(mut self, node: EntityId) -> Self {
+        self.terms.operators.push(node);
+        self
+    }
+
+    /// If it is new, it begins with what [`Hosted::image`] gave, instead of the default. It is another daemon than that one, with an id of its
+    /// own.
+    pub fn from_image(mut self, image: impl Into<Bytes>) -> Self {
+        self.image = Some(image.into());
+        self
+    }
+
+    /// Where it could run, as far as this node knows now. It asks nobody: a host may still refuse.
+    pub async fn why(&self) -> Verdicts {
+        verdicts(&self.mesh, hash::of(self.name.as_bytes()), &self.name, &self.terms).await
+    }
+
+    /// Starts it. `Ok`: it has its last state, and gets events from now on. Waits until publishers have answered, for 10 s at most. Dropping the
+    /// future starts nothing.
+    ///
+    /// A durable daemon that was spawned here and has moved is not started a second time: its handle says whether it
+    /// [is here](Hosted::is_here). So a program can spawn the same at each of its starts.
+    pub async fn spawn(self) -> Result<Hosted> {
+        rt::enter(self.mesh.rt(), Box::pin(self.begin(false))).await
+    }
+
+    /// Starts it on another node, which [hosts](Mesh::hosts) its kind. `Ok`: it was given to that node, and runs there until it is
+    /// [stopped](DaemonRef::stop), whatever becomes of this one. Dropping the future is as for a [`Moving`](super::Moving).
+    ///
+    /// A node with a directory remembers a durable daemon by its name, as with [`Self::spawn`], and answers the same one again, wherever it is.
+    pub async fn spawn_on(self, node: EntityId) -> Result<DaemonRef> {
+        if node == self.mesh.id() {
+            return Err(DaemonError::Settings(
+                "`spawn_on` is for other nodes: use `spawn` for this one".into(),
+            ));
+        }
+        self.pass(Some(node)).await
+    }
+
+    /// The same on the best other node that takes it: see [`Self::why`]. [`DaemonError::Unplaced`] has the reason of each node.
+    pub async fn spawn_elsewhere(self) -> Result<DaemonRef> {
+        self.pass(None).await
+    }
+
+    async fn pass(self, to: Option<EntityId>) -> Result<DaemonRef> {
+        let mesh = self.mesh.clone();
+        let hosted = rt::enter(mesh.rt(), Box::pin(self.begin(true))).await?;
+        let title = || hosted.handle.shared.title();
+        if title().chain.deed().epoch == 1 {
+            match to {
+                Some(node) => hosted.move_to(node).await?,
+                None => _ = hosted.move_away().await?,
+            }
+        }
+        Ok(DaemonRef::at(&mesh, title().chain.clone()))
+    }
+
+    pub(super) fn check(&self) -> Result<()> {
+        let Self { mesh, name, terms, .. } = self;
+        if !(1..=MAX_NAME).contains(&name.len()) || name.starts_with(OWN) {
+            return Err(DaemonError::Name(name.clone()));
+        }
+        if let Some((one, other)) = overlap(&terms.reads) {
+            return Err(DaemonError::Overlap { one: one.clone(), other: other.clone() });
+        }
+        if mesh.inner.hosts.hanging.load(Ordering::Acquire) >= HANGING {
+            return Err(DaemonError::Hangs);
+        }
+        terms.tags.check().map(drop).map_err(|why| DaemonError::Settings(why.to_string()))
+    }
+
+    async fn begin(self, is_passing: bool) -> Result<Hosted> {
+        self.check()?;
+        let Self { mesh, name, terms, image, .. } = self;
+        let store = if terms.is_durable { mesh.inner.hosts.store().await? } else { None };
+        if terms.is_durable && store.is_none() && !is_passing {
+            return Err(DaemonError::NoDirectory { name });
+        }
+        service::begin(&mesh).await?;
+        let roster = &mesh.inner.daemons;
+        let known = || store.as_ref().and_then(|store| by_name(store, &name, mesh.id()));
+        let meant = known().map(|title| title.chain.id());
+        let claim = match roster.claim(&name, meant).await {
+            Ok(claim) => claim,
+            // It has a seat because it has moved, or the host of its kind has gone on with it.
+            Err(Some(same))
+                if Some(same.id()) == meant && same.handle.shared.title().chain.deed().epoch > 1 =>
+            {
+                return same.begun().await.map(|()| same);
+            }
+            Err(_) => return Err(DaemonError::InUse { name }),
+        };
+        // Only now nobody changes it.
+        let (title, past) = match known() {
+            Some(title) if title.standing.owns() => {
+                (Arc::new(Title { chain: title.chain.clone(), terms, standing: Standing::Here }), Past::Known)
+            }
+            Some(title) => (title, Past::Known),
+            None => {
+                let image = image.map_or_else(|| Ok(Image::default()), |image| first_image(&name, &image))?;
+                let (now, memory) =
+                    (rt::unix().as_micros() as u64, store.as_ref().map_or(roster.memory, |it| it.memory));
+                let chain = Chain::born(&mesh.mesh_id(), &roster.identity, now, &name, memory, rt::rng());
+                (Arc::new(Title { chain, terms, standing: Standing::Here }), Past::Born(Box::new(image)))
+            }
+        };
+        let is_passing = is_passing && title.chain.deed().epoch == 1;
+        let hosted = seat::start::<D>(&mesh, claim, Plan { title, past, store, is_passing });
+        hosted.begun().await.map(|()| hosted)
+    }
+}
+
+/// The daemon that a node means by a name: the one that it owns, or else the one that it spawned.
+fn by_name(store: &Store, name: &str, me: EntityId) -> Option<Arc<Title>> {
+    let titles =
+        store.titles(|it| it.chain.name() == name && (it.standing.owns() || it.chain.creator() == me));
+    titles.into_iter().max_by_key(|title| title.standing.owns())
+}
+
+/// What a new daemon makes of the image of another one: it has said nothing yet.
+fn first_image(name: &str, bytes: &[u8]) -> Result<Image> {
+    let wrong = |why| DaemonError::State { name: name.into(), why: format!("that is no image: {why}") };
+    let Image { cursors, timers, state, .. } = Image::decode_exact(bytes).map_err(wrong)?;
+    Ok(Image { cursors, timers, state, ..Image::default() })
+}
+
+/// Two that have names in common.
+fn overlap(all: &[String]) -> Option<(&String, &String)> {
+    let mut pairs =
+        all.iter().enumerate().flat_map(|(at, one)| all.iter().skip(at + 1).map(move |other| (one, other)));
+    pairs.find(|(one, other)| covers(one, other) || covers(other, one))
+}

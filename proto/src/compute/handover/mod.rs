@@ -1,0 +1,81 @@
+//! How a daemon goes from one node to another: never with two copies that run, and never without one that can.
+//! `docs/protocol/handover.md` has the states, the bytes and the reasons.
+//!
+//! ```text
+//! source  runs ──────────────▶ frozen ─────▶ ■ given ──────────▶ away
+//!           │ offer  │ image     │ image     │ own        ▲ live
+//!           ▼        ▼           ▼           ▼            │
+//! target  expects ───────────────▶ ready ───▶ ■ taken ──▶ runs         ■ durable
+//! ```
+//!
+//! A [`Chain`] proves who owns a daemon. Each node has one [`Handover`] for it, which is source and target in turn. Whoever drives that
+//! checks signatures, carries images, and keeps [`Title`]s.
+
+mod chain;
+mod machine;
+mod parts;
+mod refusal;
+mod terms;
+#[cfg(test)]
+mod tests;
+mod wire;
+
+pub use chain::{Chain, DaemonId, Deed, MAX_OWNERS, OWNER};
+pub use machine::{AGAIN, Effect, FREEZE, Handover, Progress, Question, RESERVED};
+pub use parts::{MAX_BATCH, Parts, batch};
+pub use refusal::{Failure, Refusal};
+pub use terms::{Standing, Terms, Title};
+pub use wire::{Answer, Offer, Request, SERVICE};
+
+/// Titles, requests and answers for tests and fuzzers: one of each kind.
+#[doc(hidden)]
+pub fn samples() -> ([Title; 3], [Request; 5], [Answer; 7]) {
+    use crate::exchange::{BlobId, List};
+    use crate::identity::{Identity, MeshId};
+
+    let (mesh, [a, b]) = (MeshId([7; 32]), [1, 2].map(|n| Identity::from_seed(&[n; 32])));
+    let born = Chain::born(&mesh, &a, 5, "total", 9, [3; 32]);
+    let deed = Deed { epoch: 2, owner: b.id(), memory: 8, root: BlobId([4; 32]) };
+    let given = born.give(&mesh, &a, 6, deed);
+    let few = Terms { kind: "Total".into(), version: 1, ..Terms::default() };
+    let all = Terms {
+        is_durable: true,
+        serves: true,
+        reads: ["plant/*".into()].into(),
+        publishes: ["total".into()].into(),
+        tags: crate::mesh::index::caps().tag("sums"),
+        on: "gpu".into(),
+        needs: [("memory_mb".into(), 512)].into(),
+        operators: [b.id()].into(),
+        ..few.clone()
+    };
+    let title = |chain: &Chain, terms: &Terms, standing| Title {
+        chain: chain.clone(),
+        terms: terms.clone(),
+        standing,
+    };
+    let titles = [
+        title(&born, &few, Standing::Here),
+        title(&given, &all, Standing::Given),
+        title(&given, &few, Standing::Gone),
+    ];
+    let (daemon, mut list) = (born.id(), List::new());
+    _ = list.add(b"three");
+    let requests = [
+        Request::Offer(Offer { attempt: 1, chain: born, terms: few }),
+        Request::Image { daemon, attempt: 1, list, chunks: [(1, b"three".to_vec().into())].into() },
+        Request::Own(Offer { attempt: 1, chain: given.clone(), terms: all }),
+        Request::Cancel { daemon, attempt: 1 },
+        Request::Where(daemon),
+    ];
+    let answers = [
+        Answer::Take { memory: 8 },
+        Answer::Lacks([1, 3].into()),
+        Answer::Ready(deed.root),
+        Answer::Live,
+        Answer::Owned { chain: given, runs: true },
+        Answer::Refused(Refusal::NoKind),
+        Answer::Refused(Refusal::NoRoom("memory_mb".into())),
+    ];
+    (titles, requests, answers)
+}

@@ -1,0 +1,144 @@
+//! What goes with a daemon beside its image, and what a node remembers of it.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::chain::Chain;
+use crate::bus::mesh::MAX_NAME;
+use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
+use crate::daemon::{count, text};
+use crate::identity::EntityId;
+use crate::mesh::index::Capabilities;
+use crate::statement::MAX_BODY;
+
+/// Most names that a daemon reads, and most that it publishes.
+const MAX_NAMES: usize = 1024;
+/// Most things that it needs, and most operators.
+const MAX_FEW: usize = 64;
+
+/// How a daemon is run, wherever that is.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Terms {
+    /// Names its code, in at most 64 bytes.
+    pub kind: String,
+    /// The version of that code on the node that says this.
+    pub version: u8,
+    /// Whether its state is kept on disk.
+    pub is_durable: bool,
+    /// Whether others may call it.
+    pub serves: bool,
+    /// Names and patterns that it reads,
+    pub reads: Vec<String>,
+    /// and under which it publishes.
+    pub publishes: Vec<String>,
+    /// What its host announces while it runs there.
+    pub tags: Capabilities,
+    /// A predicate that a host has to fit; empty: any does.
+    pub on: String,
+    /// What it takes of a host, by names and in units that the application chooses.
+    pub needs: BTreeMap<String, u32>,
+    /// Who may move and stop it, beside its creator and its host.
+    pub operators: Vec<EntityId>,
+}
+
+fn read_names(r: &mut Reader<'_>) -> Result<Vec<String>, DecodeError> {
+    (0..count(r, MAX_NAMES, "names")?).map(|_| text(r, MAX_NAME, "name")).collect()
+}
+
+fn write_names(names: &[String], w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
+    w.varint(names.len() as u64)?;
+    names.iter().try_for_each(|name| w.bytes(name.as_bytes()))
+}
+
+impl Terms {
+    pub(super) fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let (kind, version, flags) = (text(r, MAX_NAME, "kind")?, r.u8("version")?, r.u8("flags")?);
+        if flags > 3 {
+            return Err(DecodeError::Invalid("flags"));
+        }
+        let (reads, publishes) = (read_names(r)?, read_names(r)?);
+        let tags = Capabilities::decode_exact(r.bytes(MAX_BODY, "tags")?)?;
+        let (on, mut needs) = (text(r, MAX_BODY, "predicate")?, BTreeMap::<String, u32>::new());
+        for _ in 0..count(r, MAX_FEW, "needs")? {
+            let what = text(r, MAX_NAME, "need")?;
+            if needs.last_key_value().is_some_and(|(last, _)| *last >= what) {
+                return Err(DecodeError::NotCanonical("needs"));
+            }
+            needs.insert(what, r.u32("amount")?);
+        }
+        let operators = (0..count(r, MAX_FEW, "operators")?).map(|_| r.array("operator").map(EntityId));
+        let operators = operators.collect::<Result<_, _>>()?;
+        let (is_durable, serves) = (flags & 1 != 0, flags & 2 != 0);
+        Ok(Self { kind, version, is_durable, serves, reads, publishes, tags, on, needs, operators })
+    }
+
+    pub(super) fn write(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
+        w.bytes(self.kind.as_bytes())?;
+        w.u8(self.version)?;
+        w.u8(u8::from(self.is_durable) | u8::from(self.serves) << 1)?;
+        write_names(&self.reads, w)?;
+        write_names(&self.publishes, w)?;
+        w.bytes(&self.tags.to_vec())?;
+        w.bytes(self.on.as_bytes())?;
+        w.varint(self.needs.len() as u64)?;
+        for (what, amount) in &self.needs {
+            w.bytes(what.as_bytes())?;
+            w.u32(*amount)?;
+        }
+        w.varint(self.operators.len() as u64)?;
+        self.operators.iter().try_for_each(|operator| w.put(&operator.0))
+    }
+}
+
+/// What a node is to a daemon.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Standing {
+    /// It owns it, and runs it.
+    Here,
+    /// It owns it, and was told to stop it.
+    Stopped,
+    /// It has given it away, and keeps the image until the new owner runs it.
+    Given,
+    /// Another node has run it since.
+    Gone,
+}
+
+impl Standing {
+    /// Whether the node owns the daemon.
+    pub const fn owns(self) -> bool {
+        matches!(self, Self::Here | Self::Stopped)
+    }
+}
+
+/// What a node remembers of a daemon, for ever once it has owned it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Title {
+    /// The newest that it has taken or signed.
+    pub chain: Chain,
+    /// How the daemon is run.
+    pub terms: Terms,
+    /// What the node is to it.
+    pub standing: Standing,
+}
+
+impl Wire for Title {
+    const NAME: &'static str = "daemon-title";
+
+    fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let standing = match r.u8("standing")? {
+            0 => Standing::Here,
+            1 => Standing::Stopped,
+            2 => Standing::Given,
+            3 => Standing::Gone,
+            _ => return Err(DecodeError::Invalid("standing")),
+        };
+        Ok(Self { standing, chain: Chain::read(r)?, terms: Terms::read(r)? })
+    }
+
+    fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
+        w.u8(self.standing as u8)?;
+        self.chain.write(w)?;
+        self.terms.write(w)
+    }
+}

@@ -1,0 +1,156 @@
+use alloc::string::ToString;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::*;
+use crate::codec::{Reader, Wire};
+use crate::daemon::Image;
+use crate::entropy::Entropy;
+use crate::exchange::{BlobId, List};
+use crate::identity::{EntityId, Identity, MeshId};
+use crate::time::{Duration, Instant};
+
+const MESH: MeshId = MeshId([7; 32]);
+const NOW: Instant = Instant::ZERO;
+const ROOT: BlobId = BlobId([4; 32]);
+
+fn node(n: u8) -> Identity {
+    Identity::from_seed(&[n; 32])
+}
+
+fn pass(chain: &Chain, from: u8, to: u8) -> Chain {
+    let deed = Deed { epoch: chain.deed().epoch + 1, owner: node(to).id(), memory: 0, root: ROOT };
+    chain.give(&MESH, &node(from), 6, deed)
+}
+
+/// As another node reads it.
+fn shown(chain: &Chain) -> Option<Chain> {
+    Chain::read(&mut Reader::new(&Answer::Owned { chain: chain.clone(), runs: true }.to_vec()[1..])).ok()
+}
+
+#[test]
+fn a_chain_does_not_grow_while_its_daemon_goes_round() {
+    let born = Chain::born(&MESH, &node(1), 5, "total", 0, [3; 32]);
+    let (mut chain, mut lens) = (born.clone(), Vec::new());
+    for (from, to) in [(1, 2), (2, 3), (3, 4), (4, 2), (2, 3), (3, 4), (4, 2), (2, 1), (1, 2)] {
+        chain = pass(&chain, from, to);
+        assert_eq!((shown(&chain).as_ref(), chain.check(&MESH)), (Some(&chain), Ok(())));
+        assert_eq!((chain.id(), chain.giver(), chain.creator()), (born.id(), node(from).id(), node(1).id()));
+        lens.push(Answer::Owned { chain: chain.clone(), runs: true }.to_vec().len());
+    }
+    assert_eq!((chain.deed().epoch, &lens[1..4], lens[8]), (10, &lens[4..7], lens[0]));
+    assert_eq!(born.id().to_string().parse(), Ok(born.id()));
+    assert_ne!(born.id(), Chain::born(&MESH, &node(1), 5, "total", 0, [4; 32]).id());
+}
+
+#[test]
+fn only_an_owner_can_offer_or_give_a_daemon() {
+    let born = Chain::born(&MESH, &node(1), 5, "total", 0, [3; 32]);
+    assert_eq!(shown(&pass(&born, 9, 2)), None, "a stranger signs");
+    assert_eq!(shown(&born.give(&MESH, &node(1), 6, born.deed())), None, "the epoch stays");
+    let offer = |chain: &Chain| Offer { attempt: 1, chain: chain.clone(), terms: Terms::default() };
+    let proven = |request: &Request, from, me| request.is_proven(&MESH, node(from).id(), node(me).id());
+    let (offered, given) = (Request::Offer(offer(&born)), Request::Own(offer(&pass(&born, 1, 2))));
+    assert!(proven(&offered, 1, 2) && proven(&given, 1, 2));
+    assert!(!proven(&offered, 9, 2) && !proven(&given, 9, 2), "who only saw the chain");
+    assert!(!proven(&given, 1, 3), "it was given to another");
+    assert!(!proven(&Request::Own(offer(&born)), 1, 1), "a birth gives nothing");
+    assert!(!given.is_proven(&MeshId([8; 32]), node(1).id(), node(2).id()), "in another mesh");
+    // Whatever byte of the chain is changed.
+    let (bytes, terms) = (given.to_vec(), 10);
+    for at in (9..bytes.len() - terms).step_by(5) {
+        let mut forged = bytes.clone();
+        forged[at] ^= 1;
+        assert!(!Request::decode_exact(&forged).is_ok_and(|forged| proven(&forged, 1, 2)), "byte {at}");
+    }
+}
+
+#[test]
+fn what_is_written_is_read() {
+    let (titles, requests, answers) = samples();
+    assert!(titles.iter().all(|it| Title::decode_exact(&it.to_vec()).as_ref() == Ok(it)));
+    assert!(requests.iter().all(|it| Request::decode_exact(&it.to_vec()).as_ref() == Ok(it)));
+    assert!(answers.iter().all(|it| Answer::decode_exact(&it.to_vec()).as_ref() == Ok(it)));
+    let long = Answer::Refused(Refusal::Rule("é".repeat(300))).to_vec();
+    assert!(matches!(Answer::decode_exact(&long), Ok(Answer::Refused(Refusal::Rule(_)))));
+}
+
+/// Sends an image until it is whole; how many bytes of chunks that took.
+fn carry(parts: &mut Parts, state: &[u8]) -> usize {
+    let (list, bytes) = Image { state: Bytes::copy_from_slice(state), ..Image::default() }.blob();
+    let (bytes, mut chunks, mut sent) = (Bytes::from(bytes), Vec::new(), 0);
+    loop {
+        let lacks = parts.take(&list, chunks).unwrap();
+        if lacks.is_empty() {
+            assert!(parts.whole(&list) == bytes);
+            return sent;
+        }
+        chunks = batch(&list, &bytes, lacks);
+        let size: usize = chunks.iter().map(|(_, chunk)| chunk.len()).sum();
+        assert!((1..=MAX_BATCH).contains(&size));
+        sent += size;
+    }
+}
+
+#[test]
+fn only_changed_chunks_travel_again() {
+    let (mut parts, mut state) = (Parts::default(), alloc::vec![0; 5 << 20]);
+    Entropy::new(&[1; 32], "state").fill(&mut state);
+    assert!(carry(&mut parts, &state) > state.len());
+    assert_eq!(carry(&mut parts, &state), 0);
+    state.insert(3 << 20, 7);
+    assert!((1..1 << 20).contains(&carry(&mut parts, &state)));
+}
+
+#[test]
+fn a_list_cannot_lie_about_a_chunk() {
+    let (mut parts, mut list, mut liar) = (Parts::default(), List::new(), List::new());
+    assert!(list.add(b"three") && liar.push(*list.hash(1).unwrap(), 4));
+    let chunk = |item, bytes| Vec::from([(item, Bytes::from_static(bytes))]);
+    assert!(parts.take(&list, chunk(1, b"seven")).is_err() && parts.take(&list, chunk(2, b"three")).is_err());
+    assert_eq!(parts.take(&list, chunk(1, b"three")), Ok(Vec::new()));
+    assert_eq!(parts.take(&liar, Vec::new()), Ok([1].into()), "it has other bytes than these");
+    assert!(parts.take(&liar, chunk(1, b"three")).is_err());
+}
+
+fn effects(machine: &mut Handover) -> Vec<Effect> {
+    core::iter::from_fn(|| machine.poll_effect()).collect()
+}
+
+/// A source whose offer was taken.
+fn copying(to: EntityId) -> Handover {
+    let born = Deed { epoch: 1, owner: EntityId([1; 32]), memory: 0, root: ROOT };
+    let mut machine = Handover::new(0, Some((born, Standing::Here)));
+    assert_eq!([machine.handle_move(to), machine.handle_move(to)], [Ok(()), Err(Failure::Moving)]);
+    machine.handle_answer(NOW, to, 1, Answer::Take { memory: 8 });
+    effects(&mut machine);
+    machine
+}
+
+#[test]
+fn copies_go_on_while_they_get_shorter_and_a_long_pause_is_given_up() {
+    let to = EntityId([2; 32]);
+    for rounds in [&[100][..], &[3_000, 800, 90], &[3_000, 800, 700]] {
+        let (mut machine, mut now) = (copying(to), NOW);
+        for (round, took) in rounds.iter().enumerate() {
+            now += Duration::from_millis(*took);
+            machine.handle_answer(now, to, 1, Answer::Ready(ROOT));
+            assert_eq!(
+                effects(&mut machine).contains(&Effect::Freeze),
+                round + 1 == rounds.len(),
+                "{rounds:?}"
+            );
+        }
+        machine.handle_frozen(now, ROOT);
+        assert_eq!(machine.poll_timeout(), Some(now + FREEZE));
+        effects(&mut machine);
+        machine.handle_timeout(now + FREEZE);
+        assert_eq!(
+            effects(&mut machine),
+            [Effect::Thaw, Effect::Cancel(to, 1), Effect::Failed(to, Failure::TooSlow)]
+        );
+        machine.handle_answer(now, to, 1, Answer::Ready(ROOT));
+        assert!(machine.may_run() && effects(&mut machine).is_empty(), "that comes too late");
+    }
+}

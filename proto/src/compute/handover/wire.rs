@@ -1,0 +1,189 @@
+//! The bodies of calls between the hosts of daemons.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::chain::{Chain, DaemonId};
+use super::parts::MAX_ITEMS;
+use super::refusal::Refusal;
+use super::terms::Terms;
+use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
+use crate::daemon::count;
+use crate::exchange::{BlobId, List, MAX_CHUNK};
+use crate::identity::{EntityId, MeshId};
+
+/// The service of each node that has daemons, or hosts a kind of them.
+pub const SERVICE: &str = "net/host/1";
+
+/// A daemon, as it is shown to a node that is to run it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Offer {
+    /// Tells this move from others of the same source.
+    pub attempt: u64,
+    /// Who owns it.
+    pub chain: Chain,
+    /// How it is run.
+    pub terms: Terms,
+}
+
+/// What a host is asked.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Request {
+    /// Would you take this daemon, which I own?
+    Offer(Offer),
+    /// Have this image ready.
+    Image {
+        /// Of which daemon.
+        daemon: DaemonId,
+        /// In which move.
+        attempt: u64,
+        /// All its chunks,
+        list: List,
+        /// and some of them, by their place in the list.
+        chunks: Vec<(u32, Bytes)>,
+    },
+    /// It is yours.
+    Own(Offer),
+    /// It stays here.
+    Cancel {
+        /// Which daemon.
+        daemon: DaemonId,
+        /// Which move is given up.
+        attempt: u64,
+    },
+    /// Who owns it?
+    Where(DaemonId),
+}
+
+impl Request {
+    /// Which daemon it is about.
+    pub const fn daemon(&self) -> DaemonId {
+        match self {
+            Self::Offer(offer) | Self::Own(offer) => offer.chain.id(),
+            Self::Image { daemon, .. } | Self::Cancel { daemon, .. } | Self::Where(daemon) => *daemon,
+        }
+    }
+
+    /// Whether it proves what it claims: that the node `from` owns the daemon, or has given it to `me`. Checks signatures.
+    pub fn is_proven(&self, mesh: &MeshId, from: EntityId, me: EntityId) -> bool {
+        match self {
+            Self::Offer(Offer { chain, .. }) => {
+                from != me && chain.deed().owner == from && chain.may_grow() && chain.check(mesh).is_ok()
+            }
+            Self::Own(Offer { chain, .. }) => {
+                from != me && chain.giver() == from && chain.deed().owner == me && chain.check(mesh).is_ok()
+            }
+            Self::Image { .. } | Self::Cancel { .. } | Self::Where(_) => true,
+        }
+    }
+}
+
+/// What a host answers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Answer {
+    /// Send the image.
+    Take {
+        /// See [`Deed::memory`](super::Deed::memory).
+        memory: u64,
+    },
+    /// Send these chunks of it, too.
+    Lacks(Vec<u32>),
+    /// This image is whole and stored, and the daemon could go on with it.
+    Ready(BlobId),
+    /// The daemon runs here, or has done so.
+    Live,
+    /// This is the newest that is known here.
+    Owned {
+        /// Who owns it.
+        chain: Chain,
+        /// Whether it runs on the node that answers.
+        runs: bool,
+    },
+    /// No.
+    Refused(Refusal),
+}
+
+impl Wire for Request {
+    const NAME: &'static str = "host-request";
+
+    fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let offer = |r: &mut Reader<'_>| -> Result<Offer, DecodeError> {
+            Ok(Offer { attempt: r.u64("attempt")?, chain: Chain::read(r)?, terms: Terms::read(r)? })
+        };
+        Ok(match r.u8("request")? {
+            1 => Self::Offer(offer(r)?),
+            2 => {
+                let (daemon, attempt) = (DaemonId(r.array("daemon")?), r.u64("attempt")?);
+                let (list, mut chunks) = (List::decode_exact(r.bytes(MAX_CHUNK, "list")?)?, Vec::new());
+                for _ in 0..count(r, MAX_ITEMS, "chunks")? {
+                    chunks.push((r.u32("item")?, Bytes::copy_from_slice(r.bytes(MAX_CHUNK, "chunk")?)));
+                }
+                Self::Image { daemon, attempt, list, chunks }
+            }
+            3 => Self::Own(offer(r)?),
+            4 => Self::Cancel { daemon: DaemonId(r.array("daemon")?), attempt: r.u64("attempt")? },
+            5 => Self::Where(DaemonId(r.array("daemon")?)),
+            _ => return Err(DecodeError::Invalid("request")),
+        })
+    }
+
+    fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
+        match self {
+            Self::Offer(offer) | Self::Own(offer) => {
+                w.u8(if matches!(self, Self::Offer(_)) { 1 } else { 3 })?;
+                w.u64(offer.attempt)?;
+                offer.chain.write(w)?;
+                offer.terms.write(w)
+            }
+            Self::Image { daemon, attempt, list, chunks } => {
+                w.u8(2)?;
+                w.put(&daemon.0)?;
+                w.u64(*attempt)?;
+                w.bytes(&list.to_vec())?;
+                w.varint(chunks.len() as u64)?;
+                chunks.iter().try_for_each(|(item, chunk)| w.u32(*item).and_then(|()| w.bytes(chunk)))
+            }
+            Self::Cancel { daemon, attempt } => {
+                w.u8(4)?;
+                w.put(&daemon.0)?;
+                w.u64(*attempt)
+            }
+            Self::Where(daemon) => w.u8(5).and_then(|()| w.put(&daemon.0)),
+        }
+    }
+}
+
+impl Wire for Answer {
+    const NAME: &'static str = "host-answer";
+
+    fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(match r.u8("answer")? {
+            1 => Self::Take { memory: r.u64("memory")? },
+            2 => {
+                let items = (0..count(r, MAX_ITEMS, "chunks")?).map(|_| r.u32("item"));
+                Self::Lacks(items.collect::<Result<_, _>>()?)
+            }
+            3 => Self::Ready(BlobId(r.array("root")?)),
+            4 => Self::Live,
+            kind @ (5 | 6) => Self::Owned { chain: Chain::read(r)?, runs: kind == 5 },
+            7 => Self::Refused(Refusal::read(r)?),
+            _ => return Err(DecodeError::Invalid("answer")),
+        })
+    }
+
+    fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
+        match self {
+            Self::Take { memory } => w.u8(1).and_then(|()| w.u64(*memory)),
+            Self::Lacks(items) => {
+                w.u8(2)?;
+                w.varint(items.len() as u64)?;
+                items.iter().try_for_each(|item| w.u32(*item))
+            }
+            Self::Ready(root) => w.u8(3).and_then(|()| w.put(&root.0)),
+            Self::Live => w.u8(4),
+            Self::Owned { chain, runs } => w.u8(if *runs { 5 } else { 6 }).and_then(|()| chain.write(w)),
+            Self::Refused(why) => w.u8(7).and_then(|()| why.write(w)),
+        }
+    }
+}
