@@ -35,6 +35,8 @@ enum Body {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Message {
     from: usize,
+    /// Of who asks: an answer belongs to its call, and reaches no later life.
+    life: u8,
     to: usize,
     attempt: u64,
     body: Body,
@@ -43,6 +45,7 @@ struct Message {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Node {
     machine: Handover,
+    life: u8,
     /// These three survive a crash.
     memory: u64,
     title: Option<(Deed, Standing)>,
@@ -72,9 +75,9 @@ fn root(image: u8) -> BlobId {
 }
 
 impl Node {
-    fn start(memory: u64, title: Option<(Deed, Standing)>, image: Option<u8>) -> Self {
+    fn start(life: u8, memory: u64, title: Option<(Deed, Standing)>, image: Option<u8>) -> Self {
         let machine = Handover::new(memory, title);
-        Self { machine, memory, title, image, ready: None, storing: None, asked: None }
+        Self { machine, life, memory, title, image, ready: None, storing: None, asked: None }
     }
 }
 
@@ -103,13 +106,13 @@ impl World {
                         (Question::Own, Some((deed, _))) => Body::Own(deed),
                         (Question::Own, _) => Body::Own(node.title.expect("it gave it").0),
                     };
-                    let message = Message { from: at, to: to.0[0].into(), attempt, body };
+                    let message = Message { from: at, life: node.life, to: to.0[0].into(), attempt, body };
                     node.asked = Some(message);
                     self.sent.insert(message);
                 }
                 Effect::Cancel(to, attempt) => {
                     node.asked = None;
-                    self.sent.insert(Message { from: at, to: to.0[0].into(), attempt, body: Body::Cancel });
+                    self.sent.insert(Message { from: at, life: node.life, to: to.0[0].into(), attempt, body: Body::Cancel });
                 }
                 Effect::Give(deed) => node.storing = Some((deed, Standing::Given)),
                 Effect::Take(deed) => node.storing = Some((deed, Standing::Here)),
@@ -123,7 +126,7 @@ impl World {
         }
     }
 
-    fn deliver(&mut self, Message { from, to, attempt, body }: Message) -> Option<Answer> {
+    fn deliver(&mut self, Message { from, to, attempt, body, .. }: Message) -> Option<Answer> {
         let (node, from) = (&mut self.nodes[to], id(from));
         let answer = match body {
             Body::Offer(epoch) => Some(node.machine.handle_offer(NOW, from, attempt, epoch)),
@@ -154,7 +157,7 @@ impl World {
             // Even the answer to an earlier question of the same attempt may be taken for that to the last one.
             let waits = self.nodes[from]
                 .asked
-                .is_some_and(|asked| (asked.to, asked.attempt) == (message.to, message.attempt));
+                .is_some_and(|asked| (asked.life, asked.to, asked.attempt) == (message.life, message.to, message.attempt));
             let is_fresh = self.nodes[from].asked == Some(*message);
             if let Some(answer) = answer.filter(|_| waits) {
                 let heard = world.after(from, |world| {
@@ -200,13 +203,13 @@ impl World {
             if self.left.crashes > 0 {
                 with(&|world| {
                     world.left.crashes -= 1;
-                    world.nodes[at] = Node::start(node.memory, node.title, node.image);
+                    world.nodes[at] = Node::start(node.life + 1, node.memory, node.title, node.image);
                 });
             }
             if self.left.wipes > 0 {
                 with(&|world| {
                     world.left.wipes -= 1;
-                    world.nodes[at] = Node::start(node.memory + 1, None, None);
+                    world.nodes[at] = Node::start(node.life + 1, node.memory + 1, None, None);
                 });
             }
         }
@@ -234,8 +237,8 @@ impl World {
 /// each leads to one in which the daemon runs and all is over, without another move or crash.
 fn explore(nodes: usize, left: Budget) -> Result<usize, &'static str> {
     let born = Deed { epoch: 1, owner: id(0), memory: 0, root: root(0) };
-    let mut nodes: Vec<_> = (0..nodes).map(|_| Node::start(0, None, None)).collect();
-    nodes[0] = Node::start(0, Some((born, Standing::Here)), Some(0));
+    let mut nodes: Vec<_> = (0..nodes).map(|_| Node::start(0, 0, None, None)).collect();
+    nodes[0] = Node::start(0, 0, Some((born, Standing::Here)), Some(0));
     let first = World { nodes, sent: BTreeSet::new(), steps: 0, left };
     let (mut seen, mut open) = (BTreeMap::from([(first.clone(), 0)]), Vec::from([(first, 0)]));
     let mut before: Vec<Vec<usize>> = Vec::from([Vec::new()]);
