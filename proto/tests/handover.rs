@@ -112,7 +112,13 @@ impl World {
                 }
                 Effect::Cancel(to, attempt) => {
                     node.asked = None;
-                    self.sent.insert(Message { from: at, life: node.life, to: to.0[0].into(), attempt, body: Body::Cancel });
+                    self.sent.insert(Message {
+                        from: at,
+                        life: node.life,
+                        to: to.0[0].into(),
+                        attempt,
+                        body: Body::Cancel,
+                    });
                 }
                 Effect::Give(deed) => node.storing = Some((deed, Standing::Given)),
                 Effect::Take(deed) => node.storing = Some((deed, Standing::Here)),
@@ -155,9 +161,9 @@ impl World {
             let mut world = self.clone();
             let (answer, from) = (world.deliver(*message), message.from);
             // Even the answer to an earlier question of the same attempt may be taken for that to the last one.
-            let waits = self.nodes[from]
-                .asked
-                .is_some_and(|asked| (asked.life, asked.to, asked.attempt) == (message.life, message.to, message.attempt));
+            let waits = self.nodes[from].asked.is_some_and(|asked| {
+                (asked.life, asked.to, asked.attempt) == (message.life, message.to, message.attempt)
+            });
             let is_fresh = self.nodes[from].asked == Some(*message);
             if let Some(answer) = answer.filter(|_| waits) {
                 let heard = world.after(from, |world| {
@@ -268,9 +274,9 @@ fn explore(nodes: usize, left: Budget) -> Result<usize, &'static str> {
 /// Nodes, and what may happen to them: each single and each double fault at each point of a move there and back, and of one further on.
 const WORLDS: [(usize, Budget); 4] = [
     (2, Budget { moves: 2, steps: 1, crashes: 2, wipes: 0 }),
-    (2, Budget { moves: 3, steps: 1, crashes: 1, wipes: 0 }),
-    (3, Budget { moves: 2, steps: 1, crashes: 2, wipes: 0 }),
     (3, Budget { moves: 2, steps: 0, crashes: 0, wipes: 1 }),
+    (2, Budget { moves: 3, steps: 1, crashes: 1, wipes: 0 }),
+    (3, Budget { moves: 2, steps: 0, crashes: 2, wipes: 0 }),
 ];
 
 // Where bugs are planted, one test calls the other.

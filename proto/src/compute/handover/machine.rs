@@ -269,13 +269,14 @@ impl Handover {
     /// A node has proved that it owns the daemon in this epoch, and offers it. If this node does not want it after [`Answer::Take`], call
     /// [`Self::handle_withdrawn`].
     pub fn handle_offer(&mut self, now: Instant, from: EntityId, attempt: u64, epoch: u64) -> Answer {
-        self.expect(now, from, attempt, epoch + 1)
+        self.look_for(now, from, attempt, epoch + 1)
     }
 
     /// A node has proved that it gave the daemon to this one. `None`: call again when that is stored. After [`Answer::Take`] the image
     /// is not here, and all is as after an offer.
     pub fn handle_own(&mut self, now: Instant, from: EntityId, attempt: u64, deed: Deed) -> Option<Answer> {
-        if deed.epoch <= self.epoch && !(planted!(TakenTwice) && self.is_away()) {
+        let forgets = planted!(TakenTwice) && matches!(self.phase, Phase::Away | Phase::Expecting { .. });
+        if deed.epoch <= self.epoch && !forgets {
             return Some(Answer::Live);
         }
         if deed.memory != self.memory && !planted!(MemoryIgnored) {
@@ -288,7 +289,7 @@ impl Handover {
                 None
             }
             Phase::Taking(_) => None,
-            _ => Some(self.expect(now, from, attempt, deed.epoch)),
+            _ => Some(self.look_for(now, from, attempt, deed.epoch)),
         }
     }
 
@@ -371,7 +372,7 @@ impl Handover {
     }
 
     /// The daemon may come, to run here in this epoch.
-    fn expect(&mut self, now: Instant, from: EntityId, attempt: u64, epoch: u64) -> Answer {
+    fn look_for(&mut self, now: Instant, from: EntityId, attempt: u64, epoch: u64) -> Answer {
         let is_news = epoch > self.epoch || planted!(TakenTwice);
         match self.phase {
             Phase::Away if is_news => {}

@@ -81,6 +81,7 @@ impl Request {
 
 /// What a host answers.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::large_enum_variant, reason = "there is one for each call")]
 pub enum Answer {
     /// Send the image.
     Take {
