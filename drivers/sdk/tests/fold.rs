@@ -22,6 +22,7 @@ on_every_runtime! {
     a_log_in_memory_has_what_a_state_needs
     a_state_goes_on_from_its_snapshot
     damaged_snapshots_cost_no_data
+    records_that_a_backup_brings_back_are_applied
     a_log_that_ends_before_its_snapshot_is_told
     a_state_that_cannot_be_read_again_gets_no_snapshot
     another_version_is_migrated_or_computed_anew
@@ -270,6 +271,53 @@ async fn damaged_snapshots_cost_no_data(on: &str) -> Result<()> {
         let found = live::<Sum>(&folder, 0).await?;
         assert!(found.sum == 30 && found.added.iter().copied().eq(1..=30), "{files:?}: {found:?}");
     }
+    std::fs::remove_dir_all(&folder).unwrap();
+    Ok(())
+}
+
+/// The same as [`Sum`], and content with what the disk has.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Lenient(Sum);
+
+impl Fold for Lenient {
+    type Record = Change;
+    const NAME: &'static str = "lenient";
+    const VERSION: u8 = 1;
+
+    fn apply(&mut self, position: u64, time: Duration, change: Change) -> Result<(), String> {
+        self.0.apply(position, time, change)
+    }
+
+    fn can_miss(&self, _: &Range<u64>, _: Gone) -> bool {
+        true
+    }
+}
+
+async fn records_that_a_backup_brings_back_are_applied(on: &str) -> Result<()> {
+    let folder = fresh(&format!("fold-restored-{on}"));
+    live::<Sum>(&folder, 6).await?;
+    let mut files = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
+    let file = files.find(|path| path.is_file() && !path.ends_with("lock")).expect("a file with records");
+    // Damages the commit of a record, or mends it.
+    let flip = |position: u64| {
+        let mut bytes = std::fs::read(&file).unwrap();
+        let begins = |head: &[u8]| head.starts_with(b"nlg") && head[8..] == position.to_le_bytes();
+        let at = bytes.windows(16).rposition(begins).expect("its commit");
+        bytes[at + 41] ^= 1;
+        std::fs::write(&file, bytes).unwrap();
+    };
+    let open = async |count| live::<Lenient>(&folder, count).await.map(|Lenient(sum)| (sum.added, sum.here));
+    flip(4);
+    // Both snapshots come to lack it. While it is damaged, they are used.
+    assert_eq!(open(1).await?, (vec![1, 2, 3, 5, 6], 5));
+    assert_eq!(open(1).await?, (vec![1, 2, 3, 5, 6, 7], 0));
+    // What only they have is not given up for it.
+    flip(4);
+    flip(2);
+    assert_eq!(open(0).await?, (vec![1, 2, 3, 5, 6, 7, 8], 0));
+    flip(2);
+    assert_eq!(open(0).await?, ((1..=8).collect(), 8));
+    assert_eq!(open(0).await?, ((1..=8).collect(), 0), "once");
     std::fs::remove_dir_all(&folder).unwrap();
     Ok(())
 }

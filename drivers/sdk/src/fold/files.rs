@@ -12,7 +12,7 @@ use net_shell::log::value_record;
 use net_shell::runtime::Runtime;
 use net_shell::storage::state::{Files, StateError};
 
-use super::{Fold, FoldError, Held, Old};
+use super::{Fold, FoldError, Held, Old, restored};
 use crate::log::{Log, LogError};
 use crate::rt;
 
@@ -142,14 +142,18 @@ pub(super) async fn load<F: Fold>(
     drop(storage);
     let size = files[0].len().max(files[1].len());
     let (number, last) = (log.inner().number(), log.last());
+    let of_log = move |bytes: Vec<u8>| Snapshot::decode_exact(&bytes).ok().filter(|it| it.log == number);
+    let mut found = rt::blocking(move || files.map(of_log)).await.map_err(|rt::Gone| LogError::Closed)?;
+    if found.iter().flatten().all(|snapshot| snapshot.belongs(number, last)) {
+        restored::pass_over(&mut found, log, F::VERSION).await?;
+    }
     // If the code that reads a state panics, it is computed from the log.
-    let loaded = rt::blocking(move || newest(files, number, last)).await;
+    let loaded = rt::blocking(move || newest(found, number, last)).await;
     Ok((loaded.unwrap_or_else(|rt::Gone| Ok(Loaded::default())).map_err(|why| wrong(folder, why))?, size))
 }
 
 /// `Err`: why nobody may go on from here.
-fn newest<F: Fold>(files: [Vec<u8>; 2], log: u64, last: u64) -> Result<Loaded<F>, String> {
-    let found = files.map(|bytes| Snapshot::decode_exact(&bytes).ok().filter(|snapshot| snapshot.log == log));
+fn newest<F: Fold>(found: [Option<Snapshot>; 2], log: u64, last: u64) -> Result<Loaded<F>, String> {
     let through = found.each_ref().map(|found| Some(found.as_ref()?.progress.through()));
     // It may be all that is left of confirmed records. And once the log had others at their positions, it would count for those.
     if let Some(slot) = found.iter().position(|found| found.as_ref().is_some_and(|it| !it.belongs(log, last)))

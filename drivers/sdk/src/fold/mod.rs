@@ -49,6 +49,7 @@
 //! `docs/STATE.md` is the guide.
 
 mod files;
+mod restored;
 mod table;
 mod task;
 
@@ -118,7 +119,7 @@ pub trait Fold: Clone + Default + Serialize + DeserializeOwned + Send + Sync + '
     }
 
     /// Whether the state makes sense without these records, which the log has lost. If so, they are skipped. If not, as it is unless you
-    /// write it, there is no state but [`FoldError::Gap`].
+    /// write it, there is no state but [`FoldError::Gap`]. Damaged records that a backup brings back are applied when the state is next opened.
     fn can_miss(&self, _positions: &Range<u64>, _why: Gone) -> bool {
         false
     }

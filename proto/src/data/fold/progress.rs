@@ -81,6 +81,17 @@ impl Progress {
         self.skipped.iter()
     }
 
+    /// Whether it is known that none of these records is in the state.
+    pub fn has_skipped(&self, positions: &Range<u64>) -> bool {
+        let mut next = positions.start;
+        for skipped in &self.skipped {
+            if skipped.positions.contains(&next) {
+                next = skipped.positions.end;
+            }
+        }
+        next >= positions.end
+    }
+
     /// What became of the record at this position.
     pub fn outcome(&self, position: u64) -> Outcome {
         if position > self.through.saturating_add(planted!(FoldEarly).into()) {

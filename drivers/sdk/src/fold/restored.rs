@@ -1,0 +1,73 @@
+//! Snapshots that were taken without damaged records, when the log has those again.
+
+use std::ops::Range;
+
+use net_proto::fold::{Progress, Snapshot};
+
+use super::Old;
+use crate::log::{Entry, Gone, Log, LogError, Start};
+
+/// Takes away the snapshots that lack records which can be read again, if the state can be computed without them and loses nothing by that.
+/// All belong to the log. A state can begin with one of this `version`.
+pub(super) async fn pass_over(
+    found: &mut [Option<Snapshot>; 2],
+    log: &Log,
+    version: u8,
+) -> Result<(), LogError> {
+    let (mut lacking, mut newest, mut from) = ([false; 2], None::<&Progress>, 1);
+    for (snapshot, lacks) in found.iter().zip(&mut lacking) {
+        let Some(Snapshot { progress, state, .. }) = snapshot else { continue };
+        *lacks = is_restored(log, progress).await?;
+        if *lacks && newest.is_none_or(|other| other.through() < progress.through()) {
+            newest = Some(progress);
+        } else if !*lacks && Old(state).version() == version {
+            from = from.max(progress.next());
+        }
+    }
+    let Some(newest) = newest else { return Ok(()) };
+    let is_missed =
+        |entry: &Entry| matches!(entry, Entry::Lost { positions, .. } if !newest.has_skipped(positions));
+    if finds(log, from..newest.next(), is_missed).await? {
+        tracing::warn!(
+            "damaged records are back, but the state stays without them: the log has lost others that it has"
+        );
+        return Ok(());
+    }
+    tracing::info!(from, "damaged records are back: the state is computed again");
+    found.iter_mut().zip(lacking).filter(|(_, lacks)| *lacks).for_each(|(snapshot, _)| *snapshot = None);
+    Ok(())
+}
+
+/// Whether the log has a record that was skipped as damaged.
+async fn is_restored(log: &Log, progress: &Progress) -> Result<bool, LogError> {
+    let why = Gone::Damaged.to_string();
+    let damaged: Vec<_> = progress.skipped().filter(|skipped| skipped.why == why).collect();
+    for skipped in damaged {
+        if finds(log, skipped.positions.clone(), |entry| matches!(entry, Entry::Record(_))).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Whether the log has such an entry at these positions, which are all durable.
+async fn finds(log: &Log, positions: Range<u64>, is_it: impl Fn(&Entry) -> bool) -> Result<bool, LogError> {
+    let (mut tail, mut next) = (log.tail(Start::At(positions.start)), positions.start);
+    while next < positions.end {
+        let mut entry = tail.next().await?;
+        let first = match &mut entry {
+            Entry::Record(record) => {
+                next = record.position + 1;
+                record.position
+            }
+            Entry::Lost { positions: lost, .. } => {
+                (next, lost.end) = (lost.end, lost.end.min(positions.end));
+                lost.start
+            }
+        };
+        if first < positions.end && is_it(&entry) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
