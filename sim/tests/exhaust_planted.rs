@@ -79,7 +79,7 @@ fn planted_bugs_are_found() {
         find(*bug, name, |seed| storms.into_iter().any(|storm| catch_unwind(|| storm(seed)).is_err()));
     }
     for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_fold()) {
-        let storms: [fn(u64); 2] = [fold::storm, fold::watched_and_lacking];
+        let storms: [fn(u64); 3] = [fold::storm, fold::watched_and_lacking, fold::closed_early];
         find(*bug, name, |seed| storms.into_iter().any(|storm| catch_unwind(|| storm(seed)).is_err()));
     }
     for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_writers()) {

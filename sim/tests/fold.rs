@@ -188,6 +188,42 @@ fn a_state_outlasts_a_disk_that_cannot_be_read_for_a_moment() {
     assert_eq!(is_over.load(Relaxed), 1, "somebody waits for ever");
 }
 
+/// A snapshot is written while a record waits for a full disk, which never gets it. Another record has its position later.
+pub fn closed_early(seed: u64) {
+    let is_over = Arc::new(AtomicU64::new(0));
+    let mut world = Sim::new(seed).world();
+    let (host, over) = (world.host(), is_over.clone());
+    let (disk, snapshots) = (world.disk(host, "log"), world.disk(host, "log/fold-seen"));
+    let work = async move {
+        let log = Log::folder("log").open().await?;
+        let seen = log.fold::<Seen>().await?;
+        let first = seen.append(&1)?.await?;
+        drop(seen.after(first).await?);
+        disk.worsen(0, &DiskFault::Full);
+        // Longer than the zeros at the end of the file.
+        let lost = log.append(vec![0u8; 1 << 20])?;
+        seen.close().await;
+        assert!(snapshots.content("0").is_some(), "there is no snapshot");
+        log.close().await;
+        assert!(lost.await.is_err(), "there was room");
+        disk.mend(0);
+
+        let log = Log::folder("log").open().await?;
+        let second = log.typed::<u64>(1).append(&2)?.await?;
+        assert_eq!(log.fold::<Seen>().await?.read().await?.0, [first, second]);
+        over.store(1, Relaxed);
+        Ok::<_, FoldError>(())
+    };
+    world.start_task(host, |runtime| rt::enter(runtime, async { work.await.expect("nothing fails") }));
+    world.run_plan(&Plan::quiet("fold", seed, 1, millis(10_000))).unwrap();
+    assert_eq!(is_over.load(Relaxed), 1, "somebody waits for ever");
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_snapshot_has_only_durable_records() {
+    (0..5).for_each(closed_early);
+}
+
 /// What is confirmed of each task.
 type Confirmed = Arc<Mutex<BTreeMap<u64, Status>>>;
 

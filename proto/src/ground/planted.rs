@@ -139,6 +139,7 @@ bugs! {
     FoldRepeats: "a fold that goes on from a snapshot applies the last record of it again",
     FoldSkipBlocks: "who waits for a record behind a skipped one waits for ever",
     FoldGapIgnored: "a fold goes on without records that it needs",
+    FoldSnapshotAhead: "a snapshot counts records that are not durable yet",
     FoldRemovalUntold: "who watches a table is not told that a row was removed",
     // From here on of the exchange: see `of_exchange`.
     ChunkUnchecked: "a chunk counts whatever its hash is",

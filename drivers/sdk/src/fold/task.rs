@@ -328,10 +328,13 @@ impl<F: Fold> Task<F> {
         };
         let held = self.now.read_arc().await;
         let through = held.progress.through();
-        let snapshot = match files::encode(held, self.shared.log.inner().number()).await {
+        let mut snapshot = match files::encode(held, self.shared.log.inner().number()).await {
             Ok(snapshot) => snapshot,
             Err(why) => return tracing::warn!(fold = F::NAME, %why, "there is no new snapshot"),
         };
+        if net_proto::planted!(FoldSnapshotAhead) {
+            snapshot.progress.applied(self.shared.log.last());
+        }
         self.pace = Pace::after(snapshot.state.len() as u64);
         let (slot, runtime) = (self.slots.begin(), self.runtime.clone());
         let written = rt::spawn(async move {
