@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::args::{Db, DbMemories, DbTasks};
 use crate::failure::{Failure, Result};
-use crate::log::{Extent, patiently};
+use crate::log::{Extent, patiently, with_room};
 use crate::output::{Output, printable, several};
 
 /// The command.
@@ -22,10 +22,12 @@ pub async fn run(args: Db, output: Output) -> Result<()> {
     let folder = folder.display().to_string();
     let work = async {
         damage(&db, &folder, output).await?;
-        match args {
-            Db::Tasks(args) => tasks(&db, args, output).await,
-            Db::Memories(args) => memories(&db, args, output).await,
-        }
+        // Opening may have written something, and found the disk full.
+        let done = match &args {
+            Db::Tasks(args) => with_room(|| tasks(&db, args, output)).await,
+            Db::Memories(args) => with_room(|| memories(&db, args, output)).await,
+        };
+        done.map_err(Failure::from)
     };
     let done = patiently(db.fold().log(), output, work).await;
     db.close().await;
@@ -45,7 +47,7 @@ async fn damage(db: &NetDb, folder: &str, output: Output) -> Result<()> {
     Ok(())
 }
 
-async fn tasks(db: &NetDb, args: DbTasks, output: Output) -> Result<()> {
+async fn tasks(db: &NetDb, args: &DbTasks, output: Output) -> std::result::Result<(), FoldError> {
     let tasks = db.tasks();
     let (id, did) = match args {
         DbTasks::Ls { all, .. } => {
@@ -79,7 +81,7 @@ fn strs(tags: &[String]) -> Vec<&str> {
     tags.iter().map(String::as_str).collect()
 }
 
-async fn memories(db: &NetDb, args: DbMemories, output: Output) -> Result<()> {
+async fn memories(db: &NetDb, args: &DbMemories, output: Output) -> std::result::Result<(), FoldError> {
     let memories = db.memories();
     let (id, did) = match args {
         DbMemories::Ls { tag, source, pinned, .. } => {
@@ -103,13 +105,13 @@ async fn memories(db: &NetDb, args: DbMemories, output: Output) -> Result<()> {
             return Ok(());
         }
         DbMemories::Store { content, tag, source, .. } => {
-            (memories.store(content, &strs(&tag), source).await?, "stored")
+            (memories.store(content, &strs(tag), source).await?, "stored")
         }
         DbMemories::Rewrite { row, content } => {
             (memories.rewrite(row.id, content).await.map(|()| row.id)?, "rewritten")
         }
         DbMemories::Retag { row, tags } => {
-            (memories.retag(row.id, &strs(&tags)).await.map(|()| row.id)?, "retagged")
+            (memories.retag(row.id, &strs(tags)).await.map(|()| row.id)?, "retagged")
         }
         DbMemories::Pin(row) => (memories.pin(row.id).await.map(|()| row.id)?, "pinned"),
         DbMemories::Unpin(row) => (memories.unpin(row.id).await.map(|()| row.id)?, "unpinned"),

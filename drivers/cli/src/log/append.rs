@@ -1,11 +1,13 @@
 //! `net log append`: the standard input becomes records.
 
+use std::future::ready;
 use std::io::Read;
 
 use net_sdk::log::Log;
 use net_sdk::net::MAX_EVENT;
 use serde_json::json;
 
+use super::with_room;
 use crate::args::LogAppend;
 use crate::bus::lines::{self, Line};
 use crate::end::End;
@@ -44,11 +46,11 @@ struct Done {
 async fn lines(log: &Log, done: &mut Done) -> Result<()> {
     let (mut lines, end) = (lines::read(std::io::stdin()), End::new());
     while let Some(some) = lines.next_until(&end).await {
-        // What came together is written together, and is less than may wait for the disk.
+        // What came together is written together, and is less than may wait for the disk. That may be found full between two lines.
         let mut last = None;
         for line in some? {
             match line {
-                Line::Event(record) => last = Some(log.append(record)?),
+                Line::Event(record) => last = Some(with_room(|| ready(log.append(&record))).await?),
                 Line::TooLong => done.skipped += 1,
             }
         }

@@ -12,7 +12,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use net_proto::log::FilesError;
-use net_sdk::LogError;
+use net_sdk::{FoldError, LogError};
 use serde_json::json;
 use tokio::task::block_in_place;
 
@@ -59,6 +59,22 @@ pub async fn patiently<T>(log: &net_sdk::Log, output: Output, work: impl Future<
     work.await
 }
 
+/// Appends, and does so again for as long as the log refuses that because its disk is full.
+pub async fn with_room<T, E, F>(mut append: impl FnMut() -> F) -> std::result::Result<T, E>
+where
+    E: Clone + Into<FoldError>,
+    F: Future<Output = std::result::Result<T, E>>,
+{
+    loop {
+        match append().await {
+            Err(why) if why.clone().into() == FoldError::Log(LogError::NoRoom) => {
+                tokio::time::sleep(LOOK).await;
+            }
+            done => return done,
+        }
+    }
+}
+
 impl From<LogError> for Failure {
     fn from(error: LogError) -> Self {
         match &error {
@@ -81,6 +97,17 @@ fn unusable(folder: &Path, why: &FilesError) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn what_a_full_log_refuses_is_appended_when_there_is_room() {
+        let mut answers = [Err(LogError::NoRoom), Ok(7), Err(LogError::Closed)].into_iter();
+        for last in [Ok(7), Err(LogError::Closed)] {
+            assert_eq!(
+                with_room(|| std::future::ready(answers.next().expect("no further attempt"))).await,
+                last
+            );
+        }
+    }
 
     #[test]
     fn who_finds_a_log_open_hears_what_is_possible() {
