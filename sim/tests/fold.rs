@@ -199,14 +199,14 @@ pub fn closed_early(seed: u64) {
         let seen = log.fold::<Seen>().await?;
         let first = seen.append(&1)?.await?;
         drop(seen.after(first).await?);
-        disk.worsen(0, &DiskFault::Full);
+        disk.resize(100 << 10);
         // Longer than the zeros at the end of the file.
         let lost = log.append(vec![0u8; 1 << 20])?;
         seen.close().await;
         assert!(snapshots.content("0").is_some(), "there is no snapshot");
         log.close().await;
         assert!(lost.await.is_err(), "there was room");
-        disk.mend(0);
+        disk.resize(u64::MAX);
 
         let log = Log::folder("log").open().await?;
         let second = log.typed::<u64>(1).append(&2)?.await?;
