@@ -19,6 +19,8 @@ mod repeatable;
 mod replicated;
 #[path = "rights.rs"]
 mod rights;
+#[path = "snapshots.rs"]
+mod snapshots;
 
 use std::panic::catch_unwind;
 
@@ -84,6 +86,9 @@ fn planted_bugs_are_found() {
     }
     for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_writers()) {
         find(*bug, name, |seed| catch_unwind(|| replicated::storm(seed)).is_err());
+    }
+    for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_upkeep()) {
+        find(*bug, name, |_| snapshots::BREAKERS.into_iter().any(|test| catch_unwind(test).is_err()));
     }
     for bug in [Bug::GuardUnchecked, Bug::ShownUnsigned, Bug::LeafOnly, Bug::WiderChild] {
         choose(bug);

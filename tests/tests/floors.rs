@@ -30,6 +30,8 @@ const NEIGHBOURS: &[(&str, &str)] = &[
     ("bus", "event"),
     ("log", "event"),
     ("replica", "event"),
+    // Snapshots of folds are blobs.
+    ("replica", "exchange"),
     ("replica", "log"),
     ("timers", "time"),
     ("recovery", "congestion"),

@@ -25,6 +25,8 @@
 //!
 //! Values of your own types are records, too ([`Log::typed`]).
 
+pub(crate) mod shelf;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::marker::PhantomData;
@@ -38,13 +40,14 @@ use async_channel::Receiver;
 use bytes::Bytes;
 pub use net_proto::log::{Gone, Refused};
 use net_proto::log::{Part, Sizes};
-pub use net_proto::replica::{Failure as ReplicaFailure, MemberStatus, Status};
+pub use net_proto::replica::{Failure as ReplicaFailure, MemberStatus, Status, WhenFull};
 pub use net_shell::log::{LogError, Receipt};
 use net_shell::log::{Reader, record_value, value_record};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::rt;
+use shelf::Shelf;
 
 /// Bytes that a log in memory keeps unless told otherwise.
 const MEMORY: u64 = 64 << 20;
@@ -90,6 +93,8 @@ pub struct Log {
     folder: Option<Arc<Path>>,
     /// By the name of the state that they compute.
     followers: Arc<Mutex<BTreeMap<&'static str, Follower>>>,
+    /// If it is replicated.
+    shelf: Option<Shelf>,
 }
 
 /// Whoever computes a state from a log, as others see it.
@@ -103,7 +108,16 @@ pub(crate) struct Follower {
 
 impl Log {
     pub(crate) fn of(inner: net_shell::log::Log, folder: Option<PathBuf>) -> Self {
-        Self { inner, folder: folder.map(Into::into), followers: Arc::default() }
+        Self { inner, folder: folder.map(Into::into), followers: Arc::default(), shelf: None }
+    }
+
+    /// The same log, whose folds share their snapshots with other nodes.
+    pub(crate) fn with(self, shelf: Shelf) -> Self {
+        Self { shelf: Some(shelf), ..self }
+    }
+
+    pub(crate) const fn shelf(&self) -> Option<&Shelf> {
+        self.shelf.as_ref()
     }
 
     /// In a folder, which is made if it is missing. One handle at a time may have it open.

@@ -3,6 +3,10 @@
 mod events;
 mod operator;
 
+mod keeping;
+mod snapshots;
+mod store;
+
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::future::pending;
@@ -13,7 +17,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use net_proto::identity::EntityId;
-use net_proto::replica::{MAX_VOTERS, Opening, Site, Status, Timeouts, Voters, Wish};
+use net_proto::replica::{Keeping, MAX_VOTERS, Opening, Site, Status, Timeouts, Voters, Wish};
 use net_proto::time::Instant;
 use net_shell::hub::Notice;
 use net_shell::log::{Group, LogError, Replicating};
@@ -49,6 +53,7 @@ impl Mesh {
         ReplicatedLogBuilder {
             mesh: self.clone(),
             name: name.into(),
+            keeping: Keeping::default(),
             voters: Voters::Any(3),
             silence: SILENCE,
             timeouts: Timeouts::default(),
@@ -64,6 +69,7 @@ impl Mesh {
 pub struct ReplicatedLogBuilder {
     mesh: Mesh,
     name: String,
+    keeping: Keeping,
     voters: Voters,
     silence: Duration,
     timeouts: Timeouts,
@@ -143,7 +149,7 @@ impl ReplicatedLogBuilder {
     }
 
     async fn open_as(self, opening: Opening) -> Result<ReplicatedLog, LogError> {
-        let Self { mesh, name, silence, timeouts, near, is_learner, .. } = self;
+        let Self { mesh, name, keeping, silence, timeouts, near, is_learner, .. } = self;
         let node = &mesh.inner;
         let refuse = |why: String| LogError::Open { folder: format!("the mesh as `{name}`"), why };
         if !(1..=MAX_NAME).contains(&name.len()) || name.contains(|c: char| c == '*' || c.is_control()) {
@@ -171,7 +177,7 @@ impl ReplicatedLogBuilder {
         operator::answer(&mesh).await;
         let is_near = near.is_some_and(|near| operator::open(&mesh, &near).is_some());
         let site = Site { is_learner, is_near, zone: node.zone.clone() };
-        let how = Replicating { me: mesh.id(), name: name.clone(), opening, silence, timeouts, site };
+        let how = Replicating { me: mesh.id(), name: name.clone(), opening, keeping, silence, timeouts, site };
         let (inner, group) =
             net_shell::log::Log::open_replicated(mesh.rt(), node.builtin.clone(), &folder, how).await?;
         {
@@ -180,7 +186,8 @@ impl ReplicatedLogBuilder {
             open.push(group.clone());
         }
         drop(rt::spawn_on(mesh.rt(), tend(mesh.clone(), name.clone(), named, group.clone())));
-        let log = ReplicatedLog { log: Log::of(inner, Some(folder)), group, mesh };
+        let shelf = snapshots::start(&mesh, &group, &folder, inner.number(), keeping);
+        let log = ReplicatedLog { log: Log::of(inner, Some(folder)).with(shelf), group, mesh };
         loop {
             if let Ok(status) =
                 rt::first(log.group.until(|status| status.is_current), pause(&log.mesh, LONG)).await

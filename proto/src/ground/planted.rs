@@ -159,6 +159,10 @@ bugs! {
     // From here on of what members of such logs append: see `of_writers`.
     SubmittedTwice: "a leader appends again what a writer sends again over a new link",
     SubmittedEarly: "a writer turns to a new leader before it knows what the old one committed",
+    // From here on of what they keep on their disks: see `of_upkeep`.
+    TrimmedAlone: "a copy removes records because it has a snapshot of them, and nobody else",
+    BaseBare: "a copy begins behind records that are gone, and counts before it has the snapshots",
+    ForgetfulVotes: "a copy whose files have lost their end votes as if they had not",
     // From here on of the plane that joins the machines of the mesh: see `of_plane`.
     DeadLinksNamed: "a node goes on naming links that are gone",
     ClockTrusted: "a node goes by its own clock, however far that is from all others",
@@ -240,7 +244,12 @@ impl Bug {
 
     /// Whether it is one of how records get to the leader of a replicated log.
     pub const fn of_writers(self) -> bool {
-        self as u8 >= Self::SubmittedTwice as u8 && (self as u8) < Self::DeadLinksNamed as u8
+        self as u8 >= Self::SubmittedTwice as u8 && (self as u8) < Self::TrimmedAlone as u8
+    }
+
+    /// Whether it is one of what the copies of a replicated log keep on their disks.
+    pub const fn of_upkeep(self) -> bool {
+        self as u8 >= Self::TrimmedAlone as u8 && (self as u8) < Self::DeadLinksNamed as u8
     }
 
     /// Whether it is one of the mesh that only whole nodes show.

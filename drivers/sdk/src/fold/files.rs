@@ -182,7 +182,7 @@ fn newest<F: Fold>(found: [Option<Snapshot>; 2], log: u64, last: u64) -> Result<
     Ok((Slots::new(counts), newest))
 }
 
-fn revive<F: Fold>(state: &[u8]) -> Option<F> {
+pub(super) fn revive<F: Fold>(state: &[u8]) -> Option<F> {
     let old = Old(state);
     if old.version() == F::VERSION { old.read() } else { F::migrate(old) }
 }

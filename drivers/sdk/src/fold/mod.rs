@@ -69,6 +69,7 @@ use net_shell::log::{record_value, value_record};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::log::shelf::Ask;
 use crate::log::{Follower, Gone, Log, LogError, Receipt};
 use crate::rt;
 
@@ -306,6 +307,7 @@ impl Log {
             // It writes its last snapshot.
             _ = earlier.running.recv().await;
         }
+        self.shelf().inspect(|shelf| shelf.ask(Ask::Need(F::NAME.into())));
         let (tells, told) = async_channel::bounded(1);
         let news = Mutex::new(News { now: None, end: None, tells, told });
         let shared = Arc::new(Shared { log: self.clone(), news });
@@ -317,8 +319,9 @@ impl Log {
     }
 
     /// Keeps no more records for the fold with this [name](Fold::NAME), which is not used any more. Should it be opened again, it may find
-    /// a [gap](FoldError::Gap).
+    /// a [gap](FoldError::Gap). In a replicated log call it on each member that had the fold: the others hear of it.
     pub fn forget_fold(&self, name: &str) {
+        self.shelf().inspect(|shelf| shelf.ask(Ask::Forget(name.into(), self.last())));
         self.inner().hold(&files::mark(name), None);
     }
 }

@@ -1,5 +1,7 @@
 //! The task that follows a log and applies its records.
 
+mod leap;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::mem;
@@ -179,6 +181,10 @@ impl<F: Fold> Task<F> {
             {
                 batch.push_back(entry);
             }
+            if let Some(further) = self.leap(&batch).await {
+                (through, tail) = (further, self.shared.log.tail(Start::At(further + 1)));
+                continue;
+            }
             while !batch.is_empty() {
                 through = match self.apply(&mut batch).await {
                     Ok(through) => through,
@@ -311,7 +317,8 @@ impl<F: Fold> Task<F> {
 
     /// Whether a snapshot is to begin.
     fn is_due(&self) -> bool {
-        self.saving.is_none() && self.pace.is_due()
+        let every = self.shared.log.shelf().and_then(|shelf| shelf.every);
+        self.saving.is_none() && every.map_or(self.pace.is_due(), |bytes| self.pace.is_due_after(bytes))
     }
 
     /// Begins to write a snapshot. No record is applied while the state is encoded.
@@ -337,8 +344,14 @@ impl<F: Fold> Task<F> {
         }
         self.pace = Pace::after(snapshot.state.len() as u64);
         let (slot, runtime) = (self.slots.begin(), self.runtime.clone());
+        let shelf = self.shared.log.shelf().filter(|shelf| shelf.every.is_some()).cloned();
         let written = rt::spawn(async move {
-            files::write(&*runtime, &folder, slot, files::checked::<F>(snapshot).await?).await
+            let offer = shelf.map(|shelf| (shelf, snapshot.clone()));
+            files::write(&*runtime, &folder, slot, files::checked::<F>(snapshot).await?).await?;
+            if let Some((shelf, snapshot)) = offer {
+                shelf.offer(F::NAME, snapshot).await;
+            }
+            Ok(())
         });
         self.saving = Some(Saving { slot, through, written });
     }

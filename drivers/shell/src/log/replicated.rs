@@ -12,10 +12,12 @@ use std::task::{Context, Poll};
 
 use net_proto::identity::EntityId;
 use net_proto::lane::Member;
-use net_proto::log::{Refused, Run, Sizes, Tail};
+use net_proto::log::{Refused, Run, Tail};
 use net_proto::node::Builtin;
 use net_proto::replica::plane::{Command, Event, Link, ReplicaPlane};
-use net_proto::replica::{Opening, Outcome, Replicated, Site, Status, Submission, Timeouts, Told, Wish};
+use net_proto::replica::{
+    Keeping, Offers, Opening, Outcome, Replicated, Saved, Site, Timeouts, Status, Submission, Told, Wish,
+};
 use net_proto::storage::Storage;
 use net_proto::time::{Duration, Instant};
 
@@ -39,6 +41,8 @@ pub struct Replicating {
     pub name: String,
     /// What becomes of the folder.
     pub opening: Opening,
+    /// How much stays in it.
+    pub keeping: Keeping,
     /// A member of which nothing is heard for so long counts as gone.
     pub silence: Duration,
     /// The limits of the time that elections get.
@@ -59,6 +63,9 @@ pub(super) struct Desk {
     pub(super) last: u64,
     name: String,
     /// How the log stands, and since when.
+    /// Which snapshots this copy should hold, and which it does if that is news.
+    offers: Offers,
+    saved: Option<Vec<Saved>>,
     status: Status,
     since: Instant,
     wanted: Option<BTreeSet<EntityId>>,
@@ -94,20 +101,7 @@ impl Desk {
 
     /// The next batch, cut where records have a condition.
     fn take(&mut self) -> Vec<Submission> {
-        let (mut rest, mut all) = (self.outbox.take().map(|batch| batch.finish()), Vec::new());
-        while let Some(run) = rest.filter(|run| !run.is_empty()) {
-            let (count, last) = self.conditions.remove(&run.seq).map_or_else(
-                || {
-                    let next =
-                        self.conditions.first_key_value().map_or(u64::MAX, |(first, _)| first - run.seq);
-                    (next.min(run.len().into()) as u32, None)
-                },
-                |(count, last)| (count, Some(last)),
-            );
-            all.push(Submission { run: run.part(0, count, usize::MAX), last });
-            rest = (count < run.len()).then(|| run.part(count, u32::MAX, usize::MAX));
-        }
-        all
+        cut(self.outbox.take().map(|batch| batch.finish()), &mut self.conditions)
     }
 
     fn settle(&mut self, run: Run, outcome: Outcome) {
@@ -122,6 +116,23 @@ impl Desk {
         // It makes room for more.
         self.outbox.committed(run);
     }
+}
+
+/// Cuts a run where records have a condition, and takes those conditions. Each record is passed twice, however many they are.
+fn cut(mut rest: Option<Run>, conditions: &mut BTreeMap<u64, (u32, u64)>) -> Vec<Submission> {
+    let mut all = Vec::new();
+    while let Some(run) = rest.filter(|run| !run.is_empty()) {
+        let (count, last) = conditions.remove(&run.seq).map_or_else(
+            || {
+                let next = conditions.first_key_value().map_or(u64::MAX, |(first, _)| first - run.seq);
+                (next.min(run.len().into()) as u32, None)
+            },
+            |(count, last)| (count, Some(last)),
+        );
+        all.push(Submission { run: run.part(0, count, usize::MAX), last });
+        rest = (count < run.len()).then(|| run.rest(count.into(), 0));
+    }
+    all
 }
 
 /// The nodes that keep a log, as one of them deals with the others. It does not keep the log open.
@@ -197,6 +208,29 @@ impl Group {
         .await
     }
 
+    /// This is durable in the log's folder of each fold. Before that is said, the log removes nothing.
+    pub fn saved(&self, saved: Vec<Saved>) {
+        self.tell(|desk| desk.saved = Some(saved));
+    }
+
+    /// Waits until the snapshots that this copy should fetch are others than these. Fails when the log has ended. Dropping the future has
+    /// no effect.
+    pub async fn offers(&self, known: &Offers) -> Result<Offers, LogError> {
+        let mut waiting = Waiting { shared: &self.0, ticket: None };
+        poll_fn(|cx| {
+            let mut state = lock(&waiting.shared.state);
+            if let Some(error) = state.end() {
+                return Poll::Ready(Err(error));
+            }
+            if let Some(desk) = state.desk.as_ref().filter(|desk| desk.offers != *known) {
+                return Poll::Ready(Ok(desk.offers.clone()));
+            }
+            state.waiters.enter(&mut waiting.ticket, cx);
+            Poll::Pending
+        })
+        .await
+    }
+
     /// Waits until the log has let go of its files.
     pub async fn closed(&self) {
         self.0.closed().await;
@@ -227,7 +261,8 @@ impl Log {
             .storage(folder)
             .map_err(|why| LogError::Open { folder: name.clone(), why: why.to_string() })?;
         let random = || runtime.entropy().first_chunk().copied().map_or(0, u64::from_le_bytes);
-        let mut copy = Replicated::new(how.me, how.opening.clone(), Sizes::default(), random());
+        let mut copy = Replicated::new(how.me, how.opening.clone(), how.keeping.sizes(), random())
+            .when_full(how.keeping.when_full);
         copy = copy.at(how.site.clone(), how.timeouts);
         let number = loop {
             while let Some((ticket, op)) = copy.poll_store() {
@@ -247,6 +282,8 @@ impl Log {
             conditions: BTreeMap::new(),
             outcomes: BTreeMap::new(),
             last: 0,
+            offers: Offers::new(),
+            saved: None,
             name: how.name.clone(),
             status: copy.status(),
             since: runtime.now(),
@@ -352,6 +389,14 @@ impl Task {
             self.copy.seal();
         }
         self.tell();
+        // Their receipts say so, but nobody may look at those.
+        let unsure = lock(&self.shared.state)
+            .desk
+            .as_ref()
+            .map_or(0, |desk| desk.outbox.last() - desk.outbox.durable());
+        if unsure > 0 {
+            tracing::warn!(log = %self.how.name, records = unsure, "a replicated log ends with records that are not confirmed");
+        }
     }
 
     fn command(&self, command: Command) {
@@ -416,6 +461,7 @@ impl Task {
         let (asked, marks, is_closing) =
             (state.asked.pop_front(), mem::take(&mut state.marks), state.is_closing);
         let Some(desk) = state.desk.as_deref_mut() else { return (false, true) };
+        let saved = desk.saved.take();
         let submissions = if self.copy.has_room() { desk.take() } else { Vec::new() };
         let (wanted, shown, recovery) = (desk.wanted.take(), desk.shown.take(), desk.recovery.take());
         let wishes = mem::take(&mut desk.wishes);
@@ -436,6 +482,7 @@ impl Task {
         }
         recovery.into_iter().for_each(|log| self.copy.recover(now, log));
         wishes.into_iter().for_each(|wish| self.copy.wish(now, wish));
+        saved.into_iter().for_each(|saved| self.copy.handle_saved(now, saved));
         asked.into_iter().for_each(|(reader, cursor)| self.copy.read(now, reader, cursor));
         submissions.into_iter().for_each(|submission| self.copy.submit(now, submission));
         if is_closing {
@@ -453,6 +500,9 @@ impl Task {
                     self.command(Command::Send { seat, to, link, message });
                 }
                 (Told::Send { .. }, None) => {}
+                (Told::Renewed, _) => {
+                    tracing::warn!(log = %self.how.name, "this copy may be older than its promises, and goes on as a new one");
+                }
                 (told, _) => news.push(told),
             }
         }
@@ -467,6 +517,12 @@ impl Task {
         if status != desk.status {
             desk.since = self.shared.runtime.now();
         }
+        if status.is_full && !desk.status.is_full {
+            tracing::warn!(log = %self.how.name, "the disk of a replicated log is full");
+        }
+        if let Some(positions) = status.damaged.first().filter(|_| desk.status.damaged.is_empty()) {
+            tracing::warn!(log = %self.how.name, ?positions, "records are damaged, and are taken from other members");
+        }
         (desk.status, desk.last) = (status, self.copy.last());
         for told in news {
             match told {
@@ -475,7 +531,8 @@ impl Task {
                 Told::Settled(run, outcome) => desk.settle(run, outcome),
                 // Unless its reader is gone.
                 Told::Page(page) => _ = state.pages.get_mut(&page.reader).map(|waits| *waits = Some(page)),
-                Told::Send { .. } => {}
+                Told::Offers(offers) => desk.offers = offers,
+                Told::Send { .. } | Told::Renewed => {}
             }
         }
         let failure = self.copy.failure().filter(|_| state.error.is_none());
@@ -494,5 +551,22 @@ impl Task {
             tracing::info!(log = %self.how.name, %leader, term, "a replicated log has a leader");
         }
         has_news
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// It takes minutes if each cut passes all records behind it.
+    #[test]
+    fn a_batch_is_cut_at_each_of_many_conditions() {
+        let mut outbox = Tail::new(1, 1, 1, 0);
+        outbox.append(&vec![[7u8]; 65_536], None, 0).unwrap();
+        let mut conditions = (3..=65_535).map(|seq| (seq, (1, seq))).collect();
+        let all = cut(outbox.take().map(|batch| batch.finish()), &mut conditions);
+        let found = all.iter().map(|it| (it.run.seq, it.run.events().count(), it.last));
+        let single = (3..=65_535).map(|seq| (seq, 1, Some(seq)));
+        assert!(found.eq([(1, 2, None)].into_iter().chain(single).chain([(65_536, 1, None)])));
     }
 }

@@ -149,6 +149,11 @@ impl Pace {
 
     /// Whether it is time for a snapshot.
     pub fn is_due(&self) -> bool {
-        self.since >= self.size.max(BETWEEN)
+        self.is_due_after(BETWEEN)
+    }
+
+    /// The same for a log that keeps little, so that one is needed after so many bytes of records.
+    pub fn is_due_after(&self, bytes: u64) -> bool {
+        self.since >= self.size.max(bytes)
     }
 }

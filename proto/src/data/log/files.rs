@@ -207,6 +207,8 @@ pub struct Files {
     held: Option<u64>,
     /// Nobody needs a record before this position.
     released: u64,
+    /// Its owner needs those from this one on.
+    protected: u64,
     /// Where the next commit goes in the newest file.
     used: u64,
     /// It begins a new file instead.
@@ -242,6 +244,7 @@ impl Files {
             changed: Marks::new(),
             held: None,
             released: 0,
+            protected: u64::MAX,
             used: 0,
             begins: true,
             commit: None,
@@ -618,6 +621,11 @@ impl Files {
         }
     }
 
+    /// While it [is free](Self::is_free): the number of the newest file, and where the last commit ends in it. No crash makes that less.
+    pub fn reached(&self) -> (u32, u64) {
+        (self.files.last().map_or(0, |file| file.name.number), self.used)
+    }
+
     /// Whether nothing is under way.
     pub fn is_idle(&self) -> bool {
         self.pending.is_empty()
@@ -633,6 +641,19 @@ impl Files {
         }
     }
 
+    /// The same for the oldest file, unless one is being removed.
+    pub fn release_oldest(&mut self) {
+        let next = self.files.iter().skip(1).map(|file| file.name.first).min();
+        next.filter(|_| self.removing.is_none()).into_iter().for_each(|next| self.release(next));
+    }
+
+    /// From now on the files with records from this position on stay, as for a hold; but no disk knows it.
+    pub fn protect(&mut self, from: u64) {
+        if mem::replace(&mut self.protected, from) < from {
+            self.release(0);
+        }
+    }
+
     /// Removes the oldest file if the log is too large, or it was released, and nobody needs it.
     fn trim(&mut self) {
         // One at a time, so that a crash leaves no gap.
@@ -644,7 +665,7 @@ impl Files {
         let later = self.files.iter().take(newest + 1).skip(1).map(|file| file.name.first);
         let Some(end) = later.min() else { return };
         let others: u64 = self.files.iter().skip(1).map(|file| file.size).sum();
-        if others < self.sizes.all && end > self.released {
+        if others < self.sizes.all && end > self.released || end > self.protected {
             return;
         }
         // A hold that moved on counts when that is durable, a new one at once.

@@ -106,8 +106,8 @@ impl Run {
     }
 
     /// What is left of it without its first events: so many, and so many bytes at least, but never the newest one. It shares the memory
-    /// of the whole.
-    pub(crate) fn rest(&self, events: u64, bytes: u64) -> Self {
+    /// of the whole, and takes as long as there are events to leave out.
+    pub fn rest(&self, events: u64, bytes: u64) -> Self {
         let (mut all, mut gone) = (self.events(), 0);
         while gone + 1 < self.count
             && (u64::from(gone) < events || (all.offset(self) as u64) < bytes)

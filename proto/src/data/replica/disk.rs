@@ -98,12 +98,26 @@ pub(super) struct Disk {
     pub start: u64,
     /// What those take that are applied.
     held: usize,
+    /// The last position that the newest summary calls committed, and that a durable one does.
+    marked: u64,
+    pub settled: u64,
 }
 
 impl Disk {
     pub fn new(files: Files) -> Self {
         let (summary, queue, recent) = (Summary::default(), VecDeque::new(), Runs::default());
-        Self { files, summary, queue, writing: 0, is_marked: false, recent, start: 1, held: 0 }
+        Self {
+            files,
+            summary,
+            queue,
+            writing: 0,
+            is_marked: false,
+            recent,
+            start: 1,
+            held: 0,
+            marked: 0,
+            settled: 0,
+        }
     }
 
     /// The files are open: reads their marks. `None`: they have none of a replica.
@@ -123,8 +137,17 @@ impl Disk {
         }
         self.files.go_on_at(end + 1);
         kept.take_back(end);
+        (self.marked, self.settled) = (summary.applied, summary.applied);
         (self.summary, self.start) = (Summary { end, ..summary }, summary.applied + 1);
         Ok(Some(kept))
+    }
+
+    /// This is in the very next commit, which may come before that of the first write.
+    pub fn keep_first(&mut self, kept: &Kept) -> Result<(), Unsound> {
+        let kept = kept.to_vec();
+        self.summary.kept = crate::hash::of(&kept);
+        self.files.mark(REPLICA, &kept).then_some(()).ok_or(Unsound)?;
+        self.mark_summary()
     }
 
     /// Takes a write. Its records can be read at once.
@@ -190,6 +213,7 @@ impl Disk {
     fn mark_summary(&mut self) -> Result<(), Unsound> {
         let Summary { applied, visible, gone, .. } = self.summary;
         let summary = Summary { applied: applied.max(gone), visible: visible.max(gone), ..self.summary };
+        self.marked = summary.applied;
         self.files.mark(SUMMARY, &summary.bytes()).then_some(()).ok_or(Unsound)
     }
 
@@ -211,6 +235,7 @@ impl Disk {
         if !self.files.is_free() {
             return 0;
         }
+        self.settled = self.marked;
         if self.summary.gone > 0 {
             self.files.release(self.summary.gone + 1);
         }

@@ -103,9 +103,7 @@ impl Replica {
             return;
         }
         // What is committed is the same everywhere.
-        let is_known =
-            before.position <= self.committed || self.kept.outline.at(before.position) == Some(before);
-        if !is_known && !planted!(PlaceIgnored) {
+        if !self.has(before) && !planted!(PlaceIgnored) {
             if let Some(leader) = self.leader {
                 self.say(leader, Say::Fork { ends: self.kept.outline.ends() }, out);
             }
@@ -134,8 +132,52 @@ impl Replica {
         self.commit(committed.min(self.matched), out);
     }
 
-    fn begin_anew(&mut self, now: Instant, at: Place, settled: (u64, Members), out: &mut Vec<Out>) {
-        if at.position <= self.committed || self.kept.outline.at(at.position) == Some(at) {
+    /// Whether its records up to this place of a leader's are the same.
+    pub(super) fn has(&self, place: Place) -> bool {
+        place.position <= self.committed || self.kept.outline.at(place.position) == Some(place)
+    }
+
+    /// Follows the leader of this term, as after a frame of it, and answers nothing. False: the term is over.
+    pub(super) fn heed(&mut self, now: Instant, leader: EntityId, term: u64, out: &mut Vec<Out>) -> bool {
+        if term > self.kept.term {
+            self.adopt(term, out);
+        }
+        let is_leader = term == self.kept.term && !self.is_leader();
+        if is_leader {
+            self.follow(Some(leader));
+            self.settle(now, out);
+        }
+        is_leader
+    }
+
+    /// Takes the committed records that follow those that it knows to be, of terms that the leader has forgotten: the first record of each
+    /// one names it. Nothing is acknowledged, as the leader waits for the answer to its BASE.
+    pub(super) fn learn(&mut self, now: Instant, runs: Vec<Run>, out: &mut Vec<Out>) {
+        let promised = (self.matched, self.owes_ack);
+        for runs in runs.chunk_by(|_, next| !wire::is_own(next)) {
+            let Some(before) = self.kept.outline.at(self.committed) else { break };
+            let term =
+                runs.first().filter(|run| wire::is_own(run)).map_or(before.term, |run| run.incarnation);
+            let end = before.position + runs.iter().map(|run| u64::from(run.len())).sum::<u64>();
+            if (before.term.max(1)..=self.kept.term).contains(&term) {
+                self.batch(now, before, end, term, runs.to_vec(), out);
+            }
+            if self.committed < end {
+                break;
+            }
+        }
+        (self.matched, self.owes_ack) = promised;
+        self.settle(now, out);
+    }
+
+    pub(super) fn begin_anew(
+        &mut self,
+        now: Instant,
+        at: Place,
+        settled: (u64, Members),
+        out: &mut Vec<Out>,
+    ) {
+        if self.has(at) {
             self.owes_ack = true;
         } else {
             self.take_back(0);

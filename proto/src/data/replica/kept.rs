@@ -308,6 +308,12 @@ impl Kept {
         self.later.retain(|(listed, _)| *listed <= position);
     }
 
+    /// From now on it is another copy with the same records, which has promised nothing. `random` is new with each opening.
+    pub(super) fn renew(&mut self, random: u64) {
+        let number = crate::hash::of(&[random.to_le_bytes(), self.replica.to_le_bytes()].concat());
+        (self.replica, self.vote) = (number.max(1), 0);
+    }
+
     /// From this position on, at which its records end, this copy is the only member.
     pub(super) fn alone(&mut self, me: EntityId, position: u64) {
         let (_, members) = Self::founder(self.replica, me, [(me, true)].into()).settled;

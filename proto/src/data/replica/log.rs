@@ -8,6 +8,9 @@
 
 mod steer;
 
+mod mend;
+mod trim;
+
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -16,11 +19,14 @@ use core::mem;
 use bytes::Bytes;
 use thiserror::Error;
 
+use super::beside::Beside;
 use super::disk::{Disk, Runs, Unsound};
 use super::founding::{Begin, Founding, Stand, Voters};
 use super::message::{Message, Wish};
 use super::plane::Link;
+use super::saved::Offers;
 use super::status::Status;
+use super::upkeep::Room;
 use super::writers::{Intake, Outbox, Outcome, Submission};
 use super::{In, Kept, MAX_MEMBERS, Out, Policy, Replica, Say, Site};
 use crate::codec::Wire;
@@ -29,6 +35,8 @@ use crate::log::{self, Cursor, Files, FilesError, Gone, Page, Part, Run, Sizes};
 use crate::storage::{StoreOp, StoreResult, Ticket};
 use crate::time::{Duration, Instant};
 use steer::{Standing, Steering};
+use mend::Mending;
+use trim::Trimming;
 
 /// Batches that are under way to a follower, and submissions to the leader. What comes meanwhile goes with the next one.
 const BATCHES: usize = 4;
@@ -45,6 +53,8 @@ pub enum Opening {
     Join(Voters),
     /// As the only copy of a new log, with all the records that it has.
     Recover,
+    /// As a new copy of the same log, with the records that it has: it comes from a backup, of this node or another one.
+    Restore,
 }
 
 /// Why a copy of a replicated log cannot be used.
@@ -63,7 +73,12 @@ pub enum Failure {
     /// What it promised is not there any more.
     #[error("this copy is damaged: remove the folder, and the records come from the other members")]
     Damaged,
-    /// There is no copy to [recover](Opening::Recover) from.
+    /// It is older than what it promised, and no other voter could bring it up to date.
+    #[error(
+        "this copy of the only voter may lack confirmed records: recover the log on the node that has most of it"
+    )]
+    Alone,
+    /// There is no copy to [recover](Opening::Recover) or to restore from.
     #[error("this node has no copy of the log: recover it on the node that has most of it")]
     Empty,
 }
@@ -94,6 +109,10 @@ pub enum Told {
     Settled(Run, Outcome),
     /// An answer to [`Replicated::read`].
     Page(Page),
+    /// Others hold these snapshots, and this copy should; then [`Replicated::handle_saved`]. In the place of what was told before.
+    Offers(Offers),
+    /// It may have forgotten what it promised, and goes on as a new copy: without a vote until it has caught up.
+    Renewed,
 }
 
 /// Another node that has the log open.
@@ -108,6 +127,11 @@ struct Other {
     /// The replica knows of it.
     is_up: bool,
     feed: Feed,
+    /// What it said of its disk, and which word of this node's it has had.
+    room: Room,
+    said: u64,
+    /// The last answer to its records was an ACK.
+    fits: bool,
 }
 
 /// Records on their way to a follower.
@@ -146,6 +170,9 @@ pub struct Replicated {
     random: u64,
     phase: Phase,
     disk: Disk,
+    beside: Beside,
+    trimming: Trimming,
+    mending: Mending,
     others: BTreeMap<EntityId, Other>,
     /// Who the mesh says has opened the log's name.
     shown: Option<BTreeSet<EntityId>>,
@@ -163,12 +190,17 @@ pub struct Replicated {
 impl Replicated {
     /// The copy in the folder that the storage serves. `random` was never used before.
     pub fn new(me: EntityId, opening: Opening, sizes: Sizes, random: u64) -> Self {
+        let mut files = Files::new(sizes, random.max(1));
+        files.protect(1);
         Self {
             me,
             opening,
             random,
             phase: Phase::Opening,
-            disk: Disk::new(Files::new(sizes, random.max(1))),
+            disk: Disk::new(files),
+            beside: Beside::default(),
+            trimming: Trimming::default(),
+            mending: Mending::default(),
             others: BTreeMap::new(),
             shown: None,
             steering: Steering::default(),
@@ -210,7 +242,7 @@ impl Replicated {
 
     /// Whether the storage has answered everything.
     pub fn is_idle(&self) -> bool {
-        self.disk.files.is_idle()
+        self.disk.files.is_idle() && self.beside.is_idle()
     }
 
     /// Who leads, who keeps the log, and how far they are.
@@ -229,7 +261,9 @@ impl Replicated {
         } else {
             status.awaited.extend(self.shown.iter().flatten().filter(|node| self.is_mute(node)));
         }
-        status.is_full = self.disk.files.is_full();
+        (status.full, status.damaged) = (self.full(), self.damaged());
+        status.is_full = status.full.contains(&self.me);
+        status.is_current &= !self.mending.is_renewed;
         status
     }
 
@@ -307,7 +341,7 @@ impl Replicated {
 
     /// Reads committed records from the disk; the answer is a [`Told::Page`]. `reader` is below 2^63.
     pub fn read(&mut self, now: Instant, reader: u64, from: Cursor) {
-        let first = self.disk.summary.gone + 1;
+        let first = self.gone() + 1;
         if from.at < first {
             let parts = Ok([Part::Lost { positions: from.at..first, why: Gone::Expired }].into());
             return self.told.push_back(Told::Page(Page { reader, parts, next: Cursor::new(first) }));
@@ -318,6 +352,7 @@ impl Replicated {
 
     /// The result of the operation under `ticket`.
     pub fn handle_stored(&mut self, now: Instant, ticket: Ticket, result: StoreResult) {
+        let Some(result) = self.beside.handle_stored(ticket, result) else { return self.settle(now) };
         self.disk.files.handle_stored(ticket, result);
         for _ in 0..self.disk.written() {
             self.due = None;
@@ -358,7 +393,8 @@ impl Replicated {
             return founding.due();
         }
         let Phase::Keeping(replica, _) = &self.phase else { return None };
-        replica.poll_timeout().map(|(at, _)| at).into_iter().chain(self.due).chain(self.steering.due()).min()
+        let due = [self.due, self.steering.due(), self.mending.due];
+        replica.poll_timeout().map(|(at, _)| at).into_iter().chain(due.into_iter().flatten()).min()
     }
 
     /// The next operation for the storage. All that was handed in before shares a commit.
@@ -371,7 +407,7 @@ impl Replicated {
             self.phase = Phase::Failed(why.into());
             return None;
         }
-        self.disk.files.poll_store()
+        self.disk.files.poll_store().or_else(|| self.beside.poll_store())
     }
 
     /// What happened.
@@ -385,13 +421,17 @@ impl Replicated {
     fn opened(&mut self) -> Result<(), Failure> {
         match (self.disk.opened()?, &self.opening) {
             (None, _) if self.disk.files.next() > 1 => Err(Failure::NotReplicated),
-            (None, Opening::Recover) => Err(Failure::Empty),
+            (None, Opening::Recover | Opening::Restore) => Err(Failure::Empty),
             (None, Opening::Join(voters)) => {
                 self.phase = Phase::Blank(Founding::new(self.me, voters.clone(), self.random));
                 self.told.push_back(Told::From(1));
                 Ok(())
             }
-            (Some(_), _) if self.disk.summary.owner != crate::hash::of(&self.me.0) => Err(Failure::Foreign),
+            (Some(_), how)
+                if *how != Opening::Restore && self.disk.summary.owner != crate::hash::of(&self.me.0) =>
+            {
+                Err(Failure::Foreign)
+            }
             (Some(kept), _) => {
                 self.phase = Phase::Loading(kept);
                 self.told.push_back(Told::From(self.disk.start));
@@ -402,22 +442,28 @@ impl Replicated {
 
     fn loaded(&mut self, page: Page) -> Result<(), Failure> {
         for part in page.parts.map_err(FilesError::from)? {
-            let Part::Records { first, run } = part else { return Err(Failure::Damaged) };
-            self.disk.recent.0.push_back((first, run));
+            match part {
+                Part::Records { first, run } => self.disk.recent.0.push_back((first, run)),
+                // Nobody may have them any more, and nobody can say whether they count.
+                Part::Lost { positions, .. } => {
+                    (self.disk.summary.end, self.mending.is_cut) = (positions.start - 1, true);
+                    break;
+                }
+            }
         }
         self.load(page.next)
     }
 
     /// Reads on, or goes on with the copy when all is read.
     fn load(&mut self, from: Cursor) -> Result<(), Failure> {
-        let summary = &mut self.disk.summary;
-        if from.at <= summary.end {
+        if from.at <= self.disk.summary.end {
             self.disk.files.read(OWN, from);
             return Ok(());
         }
         let Phase::Loading(mut kept) = mem::replace(&mut self.phase, Phase::Opening) else { return Ok(()) };
-        let is_new = self.opening == Opening::Recover;
-        if is_new {
+        let is_new = self.renew(&mut kept)? || self.opening == Opening::Recover;
+        let summary = &mut self.disk.summary;
+        if self.opening == Opening::Recover {
             // With another number it is another log: those who were lost cannot take part with what they remember.
             summary.log = self.random;
             kept.alone(self.me, summary.end);
@@ -433,7 +479,8 @@ impl Replicated {
     }
 
     fn begin(&mut self, Begin { log, voters }: Begin, stand: Stand) -> Result<(), Failure> {
-        let copy = self.disk.files.log();
+        // Not the number of the files: they may be what is left of a copy that has promised something.
+        let copy = self.random.max(1);
         let kept = match voters {
             Some(voters) => {
                 let mut kept =
@@ -466,6 +513,7 @@ impl Replicated {
     }
 
     fn down(&mut self, now: Instant, node: EntityId) {
+        self.trimming.snapshots.heard.remove(&node);
         if self.others.remove(&node).is_some_and(|other| other.is_up) {
             self.raft(now, In::Down(node));
         }
@@ -485,8 +533,9 @@ impl Replicated {
                     Say::Fork { .. } => other.feed.sent.clear(),
                     _ => {}
                 }
-                self.raft(now, In::Frame { from, frame });
+                self.frame(now, from, frame);
             }
+            Message::Upkeep(message) => self.upkeep(now, from, message),
             Message::Submit(term, submission) => self.take(from, term, submission),
             Message::Wish(wish) => self.grant(now, wish),
         }
@@ -622,7 +671,14 @@ impl Replicated {
     fn carry_out(&mut self) {
         for out in mem::take(&mut self.out) {
             match out {
-                Out::Send { to, frame } => self.send(to, &Message::Frame(frame)),
+                Out::Send { to, frame } => {
+                    if let (Some(other), Say::Ack { .. } | Say::Fork { .. }) =
+                        (self.others.get_mut(&to), &frame.say)
+                    {
+                        other.fits = matches!(frame.say, Say::Ack { .. });
+                    }
+                    self.send(to, &Message::Frame(frame));
+                }
                 Out::Write(write) => self.disk.write(write),
                 Out::Read { to, term, from, through } => {
                     let Some(Other { feed, .. }) = self.others.get_mut(&to) else { continue };
@@ -662,7 +718,12 @@ impl Replicated {
         else {
             return;
         };
-        let link = self.others.get(&leader).map_or(0, |other| other.link);
+        let other = self.others.get(&leader);
+        // This copy may have to begin behind records, and would not know whether these are among them.
+        if other.is_some_and(|other| other.is_silent || !other.fits) {
+            return;
+        }
+        let link = other.map_or(0, |other| other.link);
         while let Some(submission) = self.outbox.next(term, link) {
             if leader == self.me {
                 self.take(leader, term, submission);
@@ -688,14 +749,17 @@ impl Replicated {
             while let Some(event) = self.disk.files.poll_event() {
                 moved = true;
                 match event {
-                    log::Event::Opened { .. } => self.opened()?,
+                    log::Event::Opened { log, .. } => self.beside.open(log),
                     log::Event::Page(page) if page.reader == OWN => self.loaded(page)?,
-                    log::Event::Page(page) if page.reader > OWN => self.have_read(page.reader - OWN, page),
-                    log::Event::Page(page) => self.told.push_back(Told::Page(page)),
+                    log::Event::Page(page) => self.paged(page),
                     log::Event::Committed(_) => {}
                 }
             }
             self.before_founding(now);
+            while let Some(event) = self.beside.events.pop_front() {
+                moved = true;
+                self.beside(event)?;
+            }
             if let Phase::Blank(founding) = &mut self.phase {
                 // Who has said nothing yet may keep the log.
                 let stand = |other: &Other| other.stand.unwrap_or(Stand::Blank);
@@ -712,6 +776,7 @@ impl Replicated {
             self.greet(now);
             self.carry_out();
             self.apply();
+            moved |= self.trim(now) | self.mend(now);
             self.forward();
             self.lead(now);
             self.steer(now);

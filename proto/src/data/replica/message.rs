@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 
 use super::founding::Stand;
 use super::kept::{MAX_VOTERS, number};
+use super::upkeep::{FORGOT, HOLDS, Upkeep};
 use super::wire::{Frame, Say, own_run};
 use super::writers::Submission;
 use super::{Place, Site};
@@ -43,6 +44,8 @@ pub enum Wish {
 pub enum Message {
     /// Of Raft.
     Frame(Frame),
+    /// About the disk of a copy.
+    Upkeep(Upkeep),
     /// Which log the sender has under this name. The first message, and again whenever that changes.
     Hello(Stand),
     /// What the sender is. It comes before the first HELLO, unless there is nothing to say.
@@ -63,6 +66,7 @@ impl Wire for Message {
             return Frame::decode(r).map(Self::Frame);
         }
         Ok(match r.u8("kind")? {
+            kind @ HOLDS..=FORGOT => Self::Upkeep(Upkeep::decode(kind, r)?),
             HELLO => Self::Hello(match r.u8("stand")? {
                 0 => Stand::Blank,
                 1 => Stand::Proposes(r.u64("log")?),
@@ -115,6 +119,7 @@ impl Wire for Message {
     fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
         match self {
             Self::Frame(frame) => frame.encode(w),
+            Self::Upkeep(upkeep) => upkeep.encode(w),
             Self::Hello(stand) => {
                 let (kind, log) = match *stand {
                     Stand::Blank => return w.put(&[HELLO, 0]),
@@ -161,6 +166,7 @@ impl Message {
     pub(super) fn bytes(&self) -> Vec<u8> {
         let runs = match self {
             Self::Frame(Frame { say: Say::Batch { runs, .. }, .. }) => runs.iter().map(Run::size).sum(),
+            Self::Upkeep(Upkeep::Pulled { runs, .. }) => runs.iter().map(Run::size).sum(),
             Self::Submit(_, submission) => submission.run.size(),
             _ => return self.to_vec(),
         };
@@ -191,11 +197,14 @@ pub fn steering_samples() -> [(&'static str, Message); 5] {
 pub fn message_samples() -> Vec<(&'static str, Message)> {
     let run = crate::log::samples().into_iter().flat_map(|content| content.runs).next();
     let run = run.unwrap_or_else(|| own_run(0xa7, Place::default(), None));
+    let upkeep = Upkeep::samples(run.clone()).map(|(name, it)| (name, Message::Upkeep(it)));
     [
         ("HELLO", Message::Hello(Stand::Keeps(0xa7))),
         ("SUBMIT", Message::Submit(5, Submission { run, last: Some(9) })),
         ("VOTERS", Message::Wish(Wish::Voters([EntityId([1; 32])].into()))),
         ("ELECT", Message::Wish(Wish::Leader(EntityId([2; 32])))),
     ]
-    .into()
+    .into_iter()
+    .chain(upkeep)
+    .collect()
 }

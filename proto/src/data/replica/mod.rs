@@ -10,6 +10,7 @@
 //! [`Replica`] is one node's part in Raft. It knows positions and terms; records are in the log, which writes and reads them as it is
 //! told. [`Replicated`] is both together, with what lets any member append, and the [`plane`] carries its messages.
 
+mod beside;
 mod disk;
 mod follow;
 mod founding;
@@ -21,9 +22,11 @@ mod message;
 mod pace;
 mod placement;
 pub mod plane;
+mod saved;
 mod status;
 #[cfg(test)]
 mod tests;
+mod upkeep;
 mod wire;
 mod writers;
 
@@ -45,7 +48,9 @@ pub use log::{Failure, Opening, Replicated, Told};
 pub use message::{Message, Wish, message_samples, steering_samples};
 pub use pace::Timeouts;
 pub use placement::Site;
+pub use saved::{Form, MAX_FOLDS, Offers, Saved};
 pub use status::{MemberStatus, Status};
+pub use upkeep::{Keeping, Room, Upkeep, WhenFull};
 pub use wire::{Frame, Say, frame_samples, kept_samples, members_samples};
 pub use writers::{Outcome, Submission};
 
@@ -85,6 +90,8 @@ pub enum In {
     },
     /// The log removed the records up to this position. Only committed ones.
     Trimmed(u64),
+    /// Whether the copy is being mended. Meanwhile it votes, but does not stand.
+    Unfit(bool),
 }
 
 /// What a replica wants.
@@ -214,6 +221,7 @@ pub struct Replica {
     owes_grant: Option<EntityId>,
     writes: VecDeque<Writing>,
     pace: Pace,
+    is_unfit: bool,
     /// Nodes that can be talked to, and whether they are heard.
     peers: BTreeMap<EntityId, bool>,
     /// When it stands next.
@@ -247,6 +255,7 @@ impl Replica {
             owes_grant: None,
             writes: VecDeque::new(),
             pace: Pace::default(),
+            is_unfit: false,
             peers: BTreeMap::new(),
             wake: None,
             tries: 0,
@@ -298,7 +307,8 @@ impl Replica {
     /// Who is losing its vote may until that is committed: it may be the only one with that list, and then votes for nobody else.
     fn may_stand(&self) -> bool {
         let mut lists = self.kept.later.iter().chain([&self.kept.settled]);
-        lists.any(|(_, members)| members.voters().any(|voter| voter.replica == self.kept.replica))
+        !self.is_unfit
+            && lists.any(|(_, members)| members.voters().any(|voter| voter.replica == self.kept.replica))
     }
 
     fn hears(&self, node: &EntityId) -> bool {
@@ -361,6 +371,7 @@ impl Replica {
                 }
             }
             In::Read { to, term, from, runs } => self.have_read(to, term, from, runs, out),
+            In::Unfit(is_unfit) => self.is_unfit = is_unfit,
             In::Trimmed(upto) => {
                 if upto <= self.committed {
                     self.is_changed |= self.kept.outline.trim(upto);

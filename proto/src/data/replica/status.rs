@@ -1,6 +1,7 @@
 //! How a replicated log stands, as one of its nodes sees it.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
@@ -35,6 +36,10 @@ pub struct Status {
     pub is_current: bool,
     /// Whether its disk has no room, or may not be written. Others go on without it.
     pub is_full: bool,
+    /// The members of which that is so, among this one and those that it can talk to.
+    pub full: Vec<EntityId>,
+    /// Positions whose records its disk has lost, and for which somebody waits until another member has sent them.
+    pub damaged: Vec<Range<u64>>,
     /// Nodes that keep another log under the same name.
     pub strangers: Vec<EntityId>,
 }

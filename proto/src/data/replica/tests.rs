@@ -298,6 +298,32 @@ fn a_leader_that_was_cut_off_while_it_gave_up_its_vote_stands_again() {
 }
 
 #[test]
+fn a_copy_that_is_being_mended_votes_but_does_not_stand() {
+    let mut replica = member();
+    run(&mut replica, |it, out| it.handle(NOW, In::Unfit(true), out));
+    assert_eq!(replica.poll_timeout(), None);
+    let out = hear(&mut replica, 1, 1, Say::Vote { is_asking: false, last: place(2, 3) });
+    assert_eq!(told(&replica, 1, out), "follower GRANT");
+    run(&mut replica, |it, out| it.handle(NOW, In::Unfit(false), out));
+    let out = time(&mut replica);
+    assert_eq!(told(&replica, 1, out), "asking VOTE");
+}
+
+#[test]
+fn committed_records_say_their_terms_and_replace_what_was_not_committed() {
+    let mut replica = member();
+    let first = |term, position| [wire::own_run(7, place(term, position), None)].into();
+    let runs: [Vec<Run>; 5] = [first(1, 1), record(), first(4, 3), record(), first(6, 5)];
+    let out = run(&mut replica, |it, out| {
+        assert!(it.heed(NOW, NODES[1], 9, out));
+        it.learn(NOW, runs[..3].concat(), out);
+        it.learn(NOW, runs[3..].concat(), out);
+    });
+    assert_eq!(replica.kept.outline.ends(), [place(0, 0), place(1, 2), place(4, 4), place(6, 5)]);
+    assert_eq!((replica.committed(), told(&replica, 1, out).as_str()), (5, "follower"));
+}
+
+#[test]
 fn a_copy_that_lost_records_is_not_opened() {
     let mut kept = Kept::new(1);
     kept.outline.push(1, 5);

@@ -45,6 +45,8 @@ pub(super) struct Outbox {
     /// So many of them went to the leader of this term, over this link.
     sent: usize,
     to: (u64, u64),
+    /// So many went to any leader.
+    gone_out: usize,
 }
 
 impl Outbox {
@@ -63,6 +65,7 @@ impl Outbox {
         }
         let next = self.pending.get(self.sent).filter(|_| self.sent < UNDER_WAY)?.clone();
         self.sent += 1;
+        self.gone_out = self.gone_out.max(self.sent);
         Some(next)
     }
 
@@ -79,8 +82,9 @@ impl Outbox {
         self.pop().map(|own| (own, outcome))
     }
 
-    /// Gives up the oldest one.
+    /// Gives up the oldest one, if a leader may have it.
     pub fn pop(&mut self) -> Option<Run> {
+        self.gone_out = self.gone_out.checked_sub(1)?;
         self.sent = self.sent.saturating_sub(1);
         self.pending.pop_front().map(|submission| submission.run)
     }

@@ -1,0 +1,33 @@
+//! What a member keeps on its disk: how much, what it does when that is full, and a copy that comes from a backup.
+
+use net_proto::replica::{Opening, WhenFull};
+
+use super::{ReplicatedLog, ReplicatedLogBuilder};
+use crate::log::LogError;
+
+impl ReplicatedLogBuilder {
+    /// This member keeps this many bytes of the newest records, and removes older ones; unless set, it keeps everything. It removes whole
+    /// files of a quarter of that size, from 64 KiB to 64 MiB, so it may take that much more. Tell all members the same.
+    ///
+    /// What a [state](crate::fold) on any member needs stays until this member and a majority of the voters have a snapshot of it. A member
+    /// that lacks records which are gone fetches these snapshots, and its readers are told what is [lost](crate::log::Entry::Lost).
+    pub fn keep(mut self, bytes: u64) -> Self {
+        self.keeping.bytes = bytes;
+        self
+    }
+
+    /// What this member does when its disk is full; unless set, it waits for room.
+    pub fn when_full(mut self, what: WhenFull) -> Self {
+        self.keeping.when_full = what;
+        self
+    }
+
+    /// As [`Self::open`], for a folder that was put back from a backup, or with a machine's snapshot; also one of another member. It becomes
+    /// a new copy with the records that it has, and has no vote until it has caught up: the old one made promises that it has forgotten.
+    ///
+    /// `Ok`: the others have taken it in, and from now on it is opened as any other. It waits for a majority of the voters without this one.
+    /// If there will be none, [`Self::recover`] is the way out. If the future is dropped, or the program ends before, call it again.
+    pub async fn restore(self) -> Result<ReplicatedLog, LogError> {
+        self.open_as(Opening::Restore).await
+    }
+}

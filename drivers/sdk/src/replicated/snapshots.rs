@@ -1,0 +1,321 @@
+//! The task that keeps one snapshot of each fold of a replicated log: it takes those of this node's folds, fetches what the copy says others
+//! have better, and gives what it has to them. `docs/protocol/replica.md` has the rules.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::path::Path;
+use std::time::Duration;
+
+use async_channel::{Receiver, Sender};
+use net_proto::codec::Wire;
+use net_proto::exchange::{BlobId, Command, Exchange, List, Readers};
+use net_proto::fold::Snapshot;
+use net_proto::identity::EntityId;
+use net_proto::replica::{Form, Keeping, Offers, Saved};
+use net_shell::log::Group;
+use net_shell::storage::state::StateError;
+
+use super::store::{Store, list_of};
+use crate::blob::{EVENTS, On};
+use crate::log::shelf::{Ask, Shelf};
+use crate::port::Port;
+use crate::{Mesh, rt};
+
+/// After so long what the disk or the exchange refused is tried again.
+const AGAIN: Duration = Duration::from_secs(1);
+
+/// Starts the task for the copy in this folder, whose files have the number `log`. It ends with the copy.
+pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping: Keeping) -> Shelf {
+    let ((asks, asked), (tells, told)) = (async_channel::unbounded(), async_channel::unbounded());
+    let keeper = Keeper {
+        store: Store::new(mesh.rt(), folder, log),
+        port: Port::new(&mesh.inner.builtin),
+        group: group.clone(),
+        tells,
+        held: BTreeMap::new(),
+        fetching: BTreeMap::new(),
+        offers: Offers::new(),
+        own: Vec::new(),
+        loads: Vec::new(),
+    };
+    let group = group.clone();
+    drop(rt::spawn_on(mesh.rt(), async move {
+        _ = rt::first(group.closed(), keeper.run(&asked, &told)).await;
+        // Nobody waits for an answer.
+        asked.close();
+        while asked.try_recv().is_ok() {}
+    }));
+    Shelf { asks, every: keeping.trims().then(|| keeping.sizes().file) }
+}
+
+/// A blob that is given or fetched, until this is dropped.
+struct Running {
+    on: On,
+    task: rt::Task<()>,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// What became of that.
+enum News {
+    /// The snapshot is durable, with these chunks; `None`: its fetch failed.
+    Fetched(Saved, Option<List>),
+    Damaged(Saved),
+}
+
+struct Keeper {
+    store: Store,
+    port: Port<Exchange>,
+    group: Group,
+    tells: Sender<News>,
+    /// By the name of the fold: what is durable,
+    held: BTreeMap<String, (Saved, Option<Running>)>,
+    /// and what is to take its place.
+    fetching: BTreeMap<String, (Saved, Running)>,
+    offers: Offers,
+    /// That this node's folds are needed, or forgotten, until the folder says so.
+    own: Vec<Saved>,
+    /// Folds that wait for a snapshot through a position.
+    loads: Vec<(String, u64, Sender<Snapshot>)>,
+}
+
+impl Keeper {
+    async fn run(mut self, asked: &Receiver<Ask>, told: &Receiver<News>) {
+        while let Err(why) = self.open().await {
+            tracing::warn!(%why, "the snapshots of a replicated log cannot be read now");
+            rt::sleep(AGAIN).await;
+        }
+        self.say();
+        loop {
+            let is_settled =
+                self.settle().await.inspect_err(|why| tracing::debug!(%why, "tried again soon")).is_ok();
+            let again =
+                async { if is_settled { std::future::pending().await } else { rt::sleep(AGAIN).await } };
+            let others = rt::first(self.group.offers(&self.offers), again);
+            let next = rt::first(rt::first(told.recv(), asked.recv()), others).await;
+            match next {
+                Ok(Ok(Ok(news))) => self.heard(news).await,
+                Ok(Err(Ok(ask))) => self.asked(ask).await,
+                Err(Ok(Ok(offers))) => self.offers = offers,
+                Err(Err(())) => {}
+                Ok(Ok(Err(_)) | Err(Err(_))) | Err(Ok(Err(_))) => return,
+            }
+        }
+    }
+
+    /// Finds the newest of each fold that is whole.
+    async fn open(&mut self) -> Result<(), StateError> {
+        for saved in self.store.list().await?.into_iter().rev() {
+            match saved.form {
+                _ if self
+                    .held(&saved.name)
+                    .is_some_and(|held| self.store.file(held) == self.store.file(&saved)) => {}
+                _ if self.held.contains_key(&saved.name) => self.store.remove(self.store.file(&saved)).await,
+                Form::Blob { version, .. } => match self.store.load(&saved).await? {
+                    Some((_, list)) => {
+                        self.hold(Saved { form: Form::Blob { version, id: list.id() }, ..saved }, Some(list))
+                    }
+                    None => self.lose(saved).await,
+                },
+                Form::Needed | Form::Forgotten => self.hold(saved, None),
+            }
+        }
+        Ok(())
+    }
+
+    fn held(&self, name: &str) -> Option<&Saved> {
+        self.held.get(name).map(|(saved, _)| saved)
+    }
+
+    fn is_better(&self, saved: &Saved) -> bool {
+        self.held(&saved.name).is_none_or(|held| saved.replaces(held))
+    }
+
+    fn say(&self) {
+        self.group.saved(self.held.values().map(|(saved, _)| saved.clone()).collect());
+    }
+
+    /// This is durable. Whoever knows its id may fetch it: only members of the log are told that.
+    fn hold(&mut self, saved: Saved, list: Option<List>) {
+        let giving = list.map(|list| {
+            let (store, port, tells, saved) =
+                (self.store.clone(), self.port.clone(), self.tells.clone(), saved.clone());
+            let events = port.subscribe(EVENTS);
+            let on = On { port: port.clone(), shelf: events.number() };
+            port.tell(Command::Share {
+                shelf: on.shelf,
+                blob: list.id(),
+                count: list.count(),
+                readers: Readers::Members,
+            });
+            let task = rt::spawn(async move {
+                if store.give(&saved, &list, &port, &events).await {
+                    _ = tells.try_send(News::Damaged(saved));
+                }
+            });
+            Running { on, task }
+        });
+        self.held.insert(saved.name.clone(), (saved, giving));
+    }
+
+    /// The same for what takes the place of another.
+    async fn replace(&mut self, saved: Saved, list: Option<List>) {
+        let old = self
+            .held(&saved.name)
+            .map(|old| self.store.file(old))
+            .filter(|old| *old != self.store.file(&saved));
+        self.hold(saved, list);
+        self.say();
+        if let Some(old) = old {
+            self.store.remove(old).await;
+        }
+    }
+
+    /// A snapshot is damaged. The fold is still needed, so it is fetched again.
+    async fn lose(&mut self, saved: Saved) {
+        tracing::warn!(fold = %saved.name, "a snapshot is damaged, and is fetched from other members");
+        let needed = Saved { name: saved.name.clone(), through: 0, form: Form::Needed };
+        // Else the damaged file stays, and says the same at the next start.
+        if self.store.write(&needed, Vec::new()).await.is_ok() {
+            self.store.remove(self.store.file(&saved)).await;
+        }
+        self.hold(needed, None);
+    }
+
+    async fn heard(&mut self, news: News) {
+        match news {
+            News::Fetched(saved, list) => {
+                self.fetching.retain(|_, (fetched, _)| *fetched != saved);
+                if list.is_some() && self.is_better(&saved) {
+                    self.replace(saved, list).await;
+                } else if list.is_some() && self.held(&saved.name) != Some(&saved) {
+                    self.store.remove(self.store.file(&saved)).await;
+                }
+            }
+            News::Damaged(saved) if self.held(&saved.name) == Some(&saved) => {
+                self.lose(saved).await;
+                self.say();
+            }
+            News::Damaged(_) => {}
+        }
+    }
+
+    async fn asked(&mut self, ask: Ask) {
+        match ask {
+            Ask::Need(name) => {
+                let forgotten = self.held(&name).filter(|held| held.form == Form::Forgotten);
+                let through = forgotten.map_or(0, |forgotten| forgotten.through + 1);
+                self.own.push(Saved { name, through, form: Form::Needed });
+            }
+            Ask::Forget(name, last) if Saved::is_name(&name) => {
+                let through = self.held(&name).map_or(0, |held| held.through).max(last);
+                self.own.push(Saved { name, through, form: Form::Forgotten });
+            }
+            Ask::Forget(..) => {}
+            Ask::Load(name, through, answer) => self.loads.push((name, through, answer)),
+            Ask::Offer(name, snapshot, _done) => {
+                let (through, version) =
+                    (snapshot.progress.through(), snapshot.state.first().copied().unwrap_or(0));
+                let listed = rt::blocking(move || {
+                    // Without the number of a copy, equal states are one blob on all members.
+                    let bytes = Snapshot { log: 0, ..snapshot }.to_vec();
+                    list_of(&bytes).map(|list| (bytes, list))
+                });
+                let Ok(Some((bytes, list))) = listed.await else { return };
+                let saved = Saved { name, through, form: Form::Blob { version, id: list.id() } };
+                if self.is_better(&saved) {
+                    match self.store.write(&saved, bytes).await {
+                        Ok(()) => self.replace(saved, Some(list)).await,
+                        Err(why) => {
+                            tracing::warn!(fold = %saved.name, %why, "there is no new snapshot for others")
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// Does what follows from what is held, offered and asked for. `Err`: some of it is left.
+    async fn settle(&mut self) -> Result<(), StateError> {
+        let offers: Offers =
+            self.offers.clone().into_iter().filter(|(saved, _)| self.is_better(saved)).collect();
+        // A fetch goes on as long as it can, also if there is something better by now.
+        self.fetching.retain(|_, (saved, _)| offers.contains_key(saved));
+        let best: BTreeMap<&String, &Saved> = offers.keys().map(|saved| (&saved.name, saved)).collect();
+        let mut notes = self.own.clone();
+        for (name, saved) in best {
+            match (self.fetching.get(name), saved.form) {
+                (Some((saved, running)), _) => {
+                    let from = offers.get(saved).cloned().unwrap_or_default();
+                    self.port.tell(Command::From { shelf: running.on.shelf, from });
+                }
+                (None, Form::Blob { id, .. }) => {
+                    self.fetch(saved, id, offers.get(saved).cloned().unwrap_or_default())
+                }
+                (None, Form::Needed | Form::Forgotten) => notes.push(saved.clone()),
+            }
+        }
+        let answered = self.answer().await;
+        for saved in notes {
+            if self.is_better(&saved) {
+                self.store.write(&saved, Vec::new()).await?;
+                self.replace(saved, None).await;
+            }
+        }
+        self.own.clear();
+        answered
+    }
+
+    fn fetch(&mut self, saved: &Saved, blob: BlobId, from: Vec<EntityId>) {
+        let (store, port, tells, wanted) =
+            (self.store.clone(), self.port.clone(), self.tells.clone(), saved.clone());
+        let events = port.subscribe(EVENTS);
+        let on = On { port: port.clone(), shelf: events.number() };
+        port.tell(Command::Fetch { shelf: on.shelf, blob, readers: Readers::Nobody, from });
+        let task = rt::spawn(async move {
+            let taken = store.take(&wanted, &port, &events).await;
+            let list = taken.inspect_err(
+                |why| tracing::warn!(fold = %wanted.name, %why, "a snapshot cannot be fetched now"),
+            );
+            let list = list.ok().flatten();
+            if list.is_none() {
+                rt::sleep(AGAIN).await;
+            }
+            _ = tells.try_send(News::Fetched(wanted, list));
+        });
+        self.fetching.insert(saved.name.clone(), (saved.clone(), Running { on, task }));
+    }
+
+    /// Gives folds what they wait for. Those for which nothing is coming hear that.
+    async fn answer(&mut self) -> Result<(), StateError> {
+        let mut result = Ok(());
+        for (name, through, answer) in mem::take(&mut self.loads) {
+            let held = self.held(&name).filter(|held| held.covers() >= through).cloned();
+            let mut waits = self.offers.keys().any(|saved| saved.name == name && saved.covers() >= through);
+            if let Some(saved) = held {
+                match self.store.load(&saved).await {
+                    Ok(Some((snapshot, _))) => {
+                        _ = answer.try_send(snapshot);
+                        continue;
+                    }
+                    Ok(None) => {
+                        self.lose(saved).await;
+                        self.say();
+                        // The copy needs a moment to say who else has one.
+                        let offers = rt::timeout(AGAIN, self.group.offers(&self.offers)).await;
+                        waits |= matches!(offers, Ok(Ok(_)));
+                    }
+                    Err(why) => (result, waits) = (Err(why), true),
+                }
+            }
+            if waits && !answer.is_closed() {
+                self.loads.push((name, through, answer));
+            }
+        }
+        result
+    }
+}

@@ -1,0 +1,228 @@
+//! The files with the snapshots that the members of a log pass on, and how one is given to the exchange and taken from it.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use net_proto::codec::Wire;
+use net_proto::exchange::{BlobId, Command, Event, Exchange, Has, List, State};
+use net_proto::fold::Snapshot;
+use net_proto::replica::{Form, Saved};
+use net_proto::storage::{StoreOp, Stored};
+use net_shell::runtime::Runtime;
+use net_shell::storage::state::{Files, StateError};
+
+use crate::port::{Events, Port};
+use crate::rt;
+
+/// Bytes of a chunk. All cut alike, so whoever has a snapshot can make its list.
+const CHUNK: usize = 256 << 10;
+
+/// The chunks of a snapshot; `None` if it is larger than 7 GiB.
+pub(super) fn list_of(bytes: &[u8]) -> Option<List> {
+    let mut list = List::new();
+    bytes.chunks(CHUNK).all(|chunk| list.add(chunk)).then_some(list)
+}
+
+/// The folder with the snapshots of one copy. It is open only while it is used.
+#[derive(Clone)]
+pub(super) struct Store {
+    runtime: Arc<dyn Runtime>,
+    folder: PathBuf,
+    /// Of the number of the log's files: snapshots that lay beside others may be of another log.
+    log: u32,
+}
+
+impl Store {
+    pub fn new(runtime: Arc<dyn Runtime>, log_folder: &Path, log: u64) -> Self {
+        Self { runtime, folder: log_folder.join("snapshots"), log: log as u32 }
+    }
+
+    /// Its name has room for three bytes of its id.
+    pub fn file(&self, Saved { name, through, form }: &Saved) -> String {
+        let form = match form {
+            Form::Needed => "needed".into(),
+            Form::Blob { version, id: BlobId([a, b, c, ..]) } => {
+                format!("{version:02x}-{a:02x}{b:02x}{c:02x}")
+            }
+            Form::Forgotten => "forgotten".into(),
+        };
+        format!("{:08x}.{name}.{through:x}.{form}", self.log)
+    }
+
+    /// What is written of a fold's next snapshot: by a fetch, or by the fold.
+    fn part(&self, name: &str, is_fetched: bool) -> String {
+        format!("{:08x}.{name}.{}", self.log, if is_fetched { "part" } else { "new" })
+    }
+
+    fn parse(&self, file: &str) -> Option<Saved> {
+        let [_, name, through, form] = file.split('.').collect::<Vec<_>>()[..] else { return None };
+        let form = match form.split_once('-') {
+            Some((version, first)) => {
+                let mut id = BlobId([0; 32]);
+                id.0[..3].copy_from_slice(&u32::from_str_radix(first, 16).ok()?.to_be_bytes()[1..]);
+                Form::Blob { version: u8::from_str_radix(version, 16).ok()?, id }
+            }
+            None if form == "needed" => Form::Needed,
+            None => Form::Forgotten,
+        };
+        let saved = Saved { name: name.into(), through: u64::from_str_radix(through, 16).ok()?, form };
+        (Saved::is_name(name) && self.file(&saved) == file).then_some(saved)
+    }
+
+    /// The result of the last of these operations.
+    async fn run(&self, ops: impl IntoIterator<Item = StoreOp>) -> Result<Stored, StateError> {
+        let (folder, ops) = (self.folder.display().to_string(), Vec::from_iter(ops));
+        let storage = self.runtime.storage(&self.folder);
+        let mut storage = storage.map_err(|why| StateError::Open(folder.clone(), why.to_string()))?;
+        let (mut files, mut last) = (Files::new(&mut *storage), Stored::Done);
+        for op in ops {
+            last = files.run(&folder, op).await?;
+        }
+        Ok(last)
+    }
+
+    /// What the folder has, by name, the newest of each last; of ids only the first bytes. What is of no use is removed; parts stay, for the next fetch.
+    pub async fn list(&self) -> Result<Vec<Saved>, StateError> {
+        let Stored::Names(files) = self.run([StoreOp::List]).await? else { return Ok(Vec::new()) };
+        let mut found = Vec::new();
+        for file in files {
+            match self.parse(&file) {
+                Some(saved) => found.push(saved),
+                None if file.split('.').nth(1).is_some_and(|name| self.part(name, true) == file) => {}
+                None => self.remove(file).await,
+            }
+        }
+        found.sort_unstable();
+        Ok(found)
+    }
+
+    /// Should that fail, it is found at the next start.
+    pub async fn remove(&self, file: String) {
+        _ = self.run([StoreOp::Remove { file }]).await;
+    }
+
+    async fn len(&self, file: &str) -> Result<u64, StateError> {
+        let Stored::Opened { len } = self.run([open(file)]).await? else { return Ok(0) };
+        Ok(len)
+    }
+
+    async fn read(&self, file: &str, offset: u64, len: u64) -> Result<Vec<u8>, StateError> {
+        let read = StoreOp::Read { file: file.into(), offset, len };
+        let Stored::Data(bytes) = self.run([open(file), read]).await? else { return Ok(Vec::new()) };
+        Ok(bytes)
+    }
+
+    /// A snapshot with its chunks; `None`: it is damaged.
+    pub async fn load(&self, saved: &Saved) -> Result<Option<(Snapshot, List)>, StateError> {
+        let file = self.file(saved);
+        let bytes = self.read(&file, 0, self.len(&file).await?).await?;
+        let checked = rt::blocking(move || Snapshot::decode_exact(&bytes).ok().zip(list_of(&bytes)));
+        Ok(checked.await.ok().flatten())
+    }
+
+    /// Makes a file. It has its name when it is durable.
+    pub async fn write(&self, saved: &Saved, data: Vec<u8>) -> Result<(), StateError> {
+        let (file, len) = (self.part(&saved.name, false), data.len() as u64);
+        if len == 0 {
+            return self.len(&self.file(saved)).await.map(drop);
+        }
+        let write = StoreOp::Write { file: file.clone(), offset: 0, data };
+        let written = self.run([open(&file), write].into_iter().chain(self.finish(&file, len, saved))).await;
+        if written.is_err() {
+            // The log may need the room.
+            self.remove(file).await;
+        }
+        written.map(drop)
+    }
+
+    fn finish(&self, file: &str, len: u64, saved: &Saved) -> [StoreOp; 3] {
+        [
+            StoreOp::Truncate { file: file.into(), len },
+            StoreOp::Sync { file: file.into() },
+            StoreOp::Rename { from: file.into(), to: self.file(saved) },
+        ]
+    }
+
+    /// Reads for others until the node ends, or the file turns out to be damaged: then true.
+    pub async fn give(
+        &self,
+        saved: &Saved,
+        list: &List,
+        port: &Port<Exchange>,
+        events: &Events<Exchange>,
+    ) -> bool {
+        let (file, encoded) = (self.file(saved), Bytes::from(list.to_vec()));
+        let mut last = (0, encoded.clone());
+        while let Some(event) = events.next().await {
+            let Event::Wanted { ticket, item, offset, len, .. } = event else { continue };
+            if item != last.0 {
+                let whole = match list.place(item) {
+                    None => Ok(encoded.clone()),
+                    Some(place) => {
+                        self.read(&file, place.start, place.end - place.start).await.map(Bytes::from)
+                    }
+                };
+                match whole {
+                    // Who gives other bytes than it listed counts as a liar.
+                    Ok(chunk) if list.hash(item).is_some() && !list.is(item, &chunk) => return true,
+                    Ok(chunk) => last = (item, chunk),
+                    Err(_) => {}
+                }
+            }
+            let start = last.1.len().min(offset as usize);
+            let piece = last.1.slice(start..last.1.len().min(start + len as usize));
+            port.tell(Command::Read { ticket, bytes: (item == last.0).then_some(piece) });
+        }
+        false
+    }
+
+    /// Writes what a fetch brings, beside what earlier ones of the same fold left. `Ok(Some)`: the snapshot is durable under its name.
+    pub async fn take(
+        &self,
+        saved: &Saved,
+        port: &Port<Exchange>,
+        events: &Events<Exchange>,
+    ) -> Result<Option<List>, StateError> {
+        let (file, shelf, mut list) = (self.part(&saved.name, true), events.number(), List::new());
+        while let Some(event) = events.next().await {
+            match event {
+                Event::Came { item: 0, bytes, .. } => {
+                    let (Ok(came), len) = (List::decode_exact(&bytes), self.len(&file).await?) else { break };
+                    list = came;
+                    // The exchange checks each before it counts.
+                    let there =
+                        Has::new(list.count(), |item| list.place(item).is_some_and(|at| at.end <= len));
+                    port.tell(Command::There { shelf, there });
+                    port.tell(Command::Stored { shelf, item: 0, ok: true });
+                }
+                Event::Came { item, bytes, .. } => {
+                    let write = |offset| StoreOp::Write { file: file.clone(), offset, data: bytes.to_vec() };
+                    let mut ops = vec![open(&file)];
+                    ops.extend(list.places(item).map(|place| write(place.start)));
+                    ops.push(StoreOp::Sync { file: file.clone() });
+                    self.run(ops).await?;
+                    port.tell(Command::Stored { shelf, item, ok: true });
+                }
+                Event::Wanted { ticket, item, offset, len, .. } => {
+                    let mut bytes = None;
+                    if let Some(place) = list.place(item) {
+                        bytes = self.read(&file, place.start + u64::from(offset), len.into()).await.ok();
+                    }
+                    port.tell(Command::Read { ticket, bytes: bytes.map(Bytes::from) });
+                }
+                Event::Now { state: State::Whole, .. } => {
+                    self.run([open(&file)].into_iter().chain(self.finish(&file, list.size(), saved))).await?;
+                    return Ok(Some(list));
+                }
+                Event::Now { state: State::Failed(_), .. } => break,
+                Event::Now { .. } | Event::Refused { .. } => {}
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn open(file: &str) -> StoreOp {
+    StoreOp::Open { file: file.into(), exclusive: false }
+}

@@ -1,0 +1,198 @@
+//! The files of a copy beside those of its log: a note of how far those have reached, and patches with records that they have lost.
+//!
+//! Nothing waits for them to be durable, and what goes wrong with them is not told: each has a check, and one that fails it is not there.
+
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::message::MAX_MESSAGE;
+use crate::codec::Wire;
+use crate::log::{Content, Marks, Run};
+use crate::storage::{StoreOp, StoreResult, Stored, Ticket};
+use crate::time::{Duration, Instant};
+
+const REACHED: &str = "reached";
+/// While records come, the note is written so often.
+const EVERY: Duration = Duration::from_millis(100);
+/// Tickets from here on are not those of the log.
+const TICKETS: u64 = 1 << 62;
+const CHECK: usize = 16;
+
+/// What was asked of the storage.
+#[derive(Debug)]
+enum What {
+    List,
+    Reached,
+    Note,
+    /// The patch that begins at the first position, for the record at the second.
+    Patch(u64, u64),
+    Other,
+}
+
+/// What became of the files.
+#[derive(Debug)]
+pub(super) enum Event {
+    /// The note and the names of the patches were read.
+    Opened,
+    /// The patch that was read for the record at `at`; without records if it was of no use.
+    Patch { at: u64, first: u64, runs: Vec<Run> },
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Beside {
+    /// The number in the names of the log's files.
+    log: u64,
+    ops: VecDeque<(Ticket, StoreOp)>,
+    pending: BTreeMap<Ticket, What>,
+    asked: u64,
+    /// What the note says: the number of a file, and where a durable commit ends in it.
+    pub reached: (u32, u64),
+    noted: Option<Instant>,
+    /// Where each patch begins, and the position behind it.
+    patches: BTreeMap<u64, u64>,
+    pub events: VecDeque<Event>,
+}
+
+impl Beside {
+    fn ask(&mut self, what: What, op: StoreOp) {
+        let ticket = Ticket(TICKETS + self.asked);
+        self.asked += 1;
+        self.pending.insert(ticket, what);
+        self.ops.push_back((ticket, op));
+    }
+
+    /// Begins, once the log's files are locked.
+    pub fn open(&mut self, log: u64) {
+        self.log = log;
+        self.ask(What::List, StoreOp::List);
+    }
+
+    pub fn poll_store(&mut self) -> Option<(Ticket, StoreOp)> {
+        self.ops.pop_front()
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// Takes the result of an operation, or gives it back if that is not one of its own.
+    pub fn handle_stored(&mut self, ticket: Ticket, result: StoreResult) -> Option<StoreResult> {
+        let Some(what) = self.pending.remove(&ticket) else { return Some(result) };
+        let (names, bytes) = match result {
+            Ok(Stored::Names(names)) => (names, Vec::new()),
+            Ok(Stored::Data(bytes)) => (Vec::new(), bytes),
+            _ => (Vec::new(), Vec::new()),
+        };
+        match what {
+            What::List => {
+                names.into_iter().for_each(|name| self.found(name));
+                self.read(What::Reached, REACHED.into());
+            }
+            What::Reached => {
+                let note = self.checked(REACHED, &bytes).and_then(<[u8]>::split_first_chunk::<4>);
+                if let Some((file, end)) = note
+                    && let Ok(end) = end.try_into()
+                {
+                    self.reached = (u32::from_le_bytes(*file), u64::from_le_bytes(end));
+                }
+                self.events.push_back(Event::Opened);
+            }
+            What::Patch(first, at) => {
+                let name = self.patches.get(&first).map(|end| patch_name(first..*end));
+                let content = name.and_then(|name| Content::decode_exact(self.checked(&name, &bytes)?).ok());
+                let runs = content.unwrap_or_default().runs;
+                if runs.is_empty() {
+                    self.remove(first);
+                }
+                self.events.push_back(Event::Patch { at, first, runs });
+            }
+            What::Note | What::Other => {}
+        }
+        None
+    }
+
+    fn read(&mut self, what: What, file: String) {
+        self.ask(What::Other, StoreOp::Open { file: file.clone(), exclusive: false });
+        self.ask(what, StoreOp::Read { file, offset: 0, len: MAX_MESSAGE as u64 });
+    }
+
+    fn write(&mut self, what: What, file: String, mut data: Vec<u8>) {
+        data.extend(self.check(&file, &data));
+        self.ask(what, StoreOp::Write { file, offset: 0, data });
+    }
+
+    /// Ties bytes to their file, and to this copy.
+    fn check(&self, file: &str, bytes: &[u8]) -> [u8; CHECK] {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(&self.log.to_le_bytes()).update(file.as_bytes()).update(bytes);
+        hasher.finalize().as_bytes().first_chunk().copied().unwrap_or_default()
+    }
+
+    fn checked<'a>(&self, file: &str, bytes: &'a [u8]) -> Option<&'a [u8]> {
+        let (bytes, check) = bytes.split_last_chunk::<CHECK>()?;
+        (self.check(file, bytes) == *check).then_some(bytes)
+    }
+
+    // --- the note
+
+    /// The log's files are durable up to here. `rests`: no more may come for a long time.
+    pub fn note(&mut self, now: Instant, reached: (u32, u64), rests: bool) {
+        let is_due = rests || self.noted.is_none_or(|noted| noted + EVERY <= now);
+        if is_due && reached != self.reached && !self.pending.values().any(|what| matches!(what, What::Note))
+        {
+            (self.reached, self.noted) = (reached, Some(now));
+            let data = [&reached.0.to_le_bytes()[..], &reached.1.to_le_bytes()].concat();
+            self.write(What::Note, REACHED.into(), data);
+        }
+    }
+
+    // --- patches
+
+    fn found(&mut self, name: String) {
+        let number = |digits| u64::from_str_radix(digits, 16).ok();
+        let numbers = name.strip_prefix("patch-").and_then(|rest| rest.split_once('-'));
+        if let Some((first, end)) = numbers.and_then(|(first, end)| number(first).zip(number(end))) {
+            self.remove(first);
+            self.patches.insert(first, end);
+        }
+    }
+
+    /// Keeps the records at these positions.
+    pub fn patch(&mut self, positions: Range<u64>, runs: Vec<Run>) {
+        self.remove(positions.start);
+        self.patches.insert(positions.start, positions.end);
+        let file = patch_name(positions);
+        self.ask(What::Other, StoreOp::Open { file: file.clone(), exclusive: false });
+        self.write(What::Other, file.clone(), Content { marks: Marks::new(), runs }.to_vec());
+        self.ask(What::Other, StoreOp::Sync { file });
+    }
+
+    /// Reads a patch with the record at this position, if there is one: then [`Event::Patch`] follows.
+    pub fn look_for(&mut self, at: u64) -> bool {
+        let Some((&first, &end)) = self.patches.range(..=at).rev().find(|(_, end)| at < **end) else {
+            return false;
+        };
+        self.read(What::Patch(first, at), patch_name(first..end));
+        true
+    }
+
+    /// The records up to this position are gone.
+    pub fn trim(&mut self, gone: u64) {
+        while let Some((&first, _)) = self.patches.first_key_value().filter(|(_, end)| **end <= gone + 1) {
+            self.remove(first);
+        }
+    }
+
+    fn remove(&mut self, first: u64) {
+        if let Some(end) = self.patches.remove(&first) {
+            self.ask(What::Other, StoreOp::Remove { file: patch_name(first..end) });
+        }
+    }
+}
+
+fn patch_name(positions: Range<u64>) -> String {
+    format!("patch-{:016x}-{:016x}", positions.start, positions.end)
+}

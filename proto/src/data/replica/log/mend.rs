@@ -1,0 +1,325 @@
+//! What a copy does about damage: it fetches the records that its disk has lost, gives others theirs, and becomes a new copy if it has
+//! forgotten what it promised.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::mem;
+use core::ops::Range;
+
+use super::{Failure, OWN, Opening, Phase, REST, Replicated, Told};
+use crate::identity::EntityId;
+use crate::log::{Cursor, Gone, Page, Part, Run};
+use crate::replica::disk::Runs;
+use crate::replica::message::Message;
+use crate::replica::upkeep::Upkeep;
+use crate::replica::{Frame, In, Kept, Say, Stand, beside};
+use crate::time::Instant;
+
+/// Readers with these bits read for a PULL that came over the link with the rest of the number.
+const PULLS: u64 = OWN | 1 << 62;
+/// After so many seconds without an answer the next member is asked: the disk of that one may hang.
+const PATIENCE: u8 = 5;
+
+#[derive(Debug, Default)]
+pub(super) struct Mending {
+    /// By the first position.
+    damaged: BTreeMap<u64, Damage>,
+    /// Links whose followers need what nobody could give.
+    starved: Vec<u64>,
+    /// When both are tried again.
+    pub due: Option<Instant>,
+    /// Records that were not known to be committed are damaged, and were given up.
+    pub is_cut: bool,
+    /// It has become a new copy, and does not have all that was committed before that yet.
+    pub is_renewed: bool,
+}
+
+/// Committed records that the files do not give.
+#[derive(Debug, Default)]
+struct Damage {
+    /// The position behind them.
+    end: u64,
+    /// What the files said, to each who waits.
+    pages: Vec<Page>,
+    /// A patch is being read,
+    is_reading: bool,
+    /// or this node is asked, over this link, since so many seconds.
+    asked: Option<(EntityId, u64)>,
+    waited: u8,
+    /// Who lacks them, and whether for good: others have not come so far yet.
+    lacking: BTreeMap<EntityId, bool>,
+}
+
+fn start_of(part: &Part) -> u64 {
+    match part {
+        Part::Records { first, .. } => *first,
+        Part::Lost { positions, .. } => positions.start,
+    }
+}
+
+/// Runs in a row with their positions, and the position behind them.
+fn placed(first: u64, runs: impl IntoIterator<Item = Run>) -> (Runs, u64) {
+    let mut end = first;
+    let runs = runs.into_iter().map(|run| {
+        let first = end;
+        end += u64::from(run.len());
+        (first, run)
+    });
+    (Runs(runs.collect()), end)
+}
+
+impl Replicated {
+    /// The positions for which somebody waits, as the disk has lost their records.
+    pub(super) fn damaged(&self) -> Vec<Range<u64>> {
+        self.mending.damaged.iter().map(|(first, damage)| *first..damage.end).collect()
+    }
+
+    /// A message about the disk of a copy came.
+    pub(super) fn upkeep(&mut self, now: Instant, node: EntityId, message: Upkeep) {
+        let (gone, applied) = (self.gone(), self.disk.summary.applied);
+        let Some(other) = self.others.get_mut(&node) else { return };
+        match message {
+            Upkeep::Holds(room, saved) => {
+                other.room = room;
+                self.trimming.snapshots.heard.insert(node, saved);
+            }
+            Upkeep::Pull { from, through } if gone < from && from <= through.min(applied) => {
+                self.disk.files.read_before(PULLS | other.link, Cursor::new(from), through.min(applied) + 1);
+            }
+            Upkeep::Pull { from, .. } => {
+                self.send(node, &Message::Upkeep(Upkeep::Pulled { from, applied, runs: Vec::new() }));
+            }
+            Upkeep::Pulled { from, applied, runs } => {
+                if let Some(runs) = self.before_base(now, node, from, runs) {
+                    self.pulled(node, from, applied >= from, runs);
+                }
+            }
+            Upkeep::Forgot(copy) => {
+                if let Phase::Keeping(replica, _) = &mut self.phase
+                    && replica.copy() == copy
+                    && replica.leader() == Some(node)
+                    && !planted!(ForgetfulVotes)
+                {
+                    replica.kept.renew(self.random);
+                    (replica.is_changed, replica.owes_grant, self.mending.is_renewed) = (true, None, true);
+                    // The leader hears of the new copy when that is durable.
+                    replica.owes_ack = true;
+                    replica.settle(now, &mut self.out);
+                    self.told.push_back(Told::Renewed);
+                }
+            }
+        }
+    }
+
+    // --- records
+
+    /// The files answer a reader. What they have lost is looked for elsewhere first.
+    pub(super) fn paged(&mut self, mut page: Page) {
+        let is_damaged = |part: &Part| matches!(part, Part::Lost { why: Gone::Damaged, .. });
+        let positions = match &mut page.parts {
+            // Nobody knows how far that goes.
+            Err(_) => Some(page.next.at..self.disk.summary.applied + 1),
+            Ok(parts) => match parts.iter().enumerate().find(|(_, part)| is_damaged(part)) {
+                Some((0, Part::Lost { positions, .. })) => {
+                    let positions = positions.clone();
+                    // More damage may follow.
+                    parts.truncate(1);
+                    page.next = Cursor::new(positions.end);
+                    Some(positions)
+                }
+                Some((index, part)) => {
+                    page.next = Cursor::new(start_of(part));
+                    parts.truncate(index);
+                    None
+                }
+                None => None,
+            },
+        };
+        let Some(Range { start, end }) = positions else { return self.hand_out(page) };
+        let new = || Damage { end, is_reading: self.beside.look_for(start), ..Damage::default() };
+        self.mending.damaged.entry(start).or_insert_with(new).pages.push(page);
+    }
+
+    fn hand_out(&mut self, page: Page) {
+        if page.reader < OWN {
+            return self.told.push_back(Told::Page(page));
+        }
+        if page.reader < PULLS {
+            return self.have_read(page.reader - OWN, page);
+        }
+        let link = page.reader - PULLS;
+        let Some(node) = self.others.iter().find(|(_, other)| other.link == link).map(|(node, _)| *node)
+        else {
+            return;
+        };
+        let (parts, applied) = (page.parts.unwrap_or_default(), self.disk.summary.applied);
+        let from = parts.first().map_or(page.next.at, start_of);
+        let whole = parts.into_iter().map_while(|part| match part {
+            Part::Records { run, .. } => Some(run),
+            Part::Lost { .. } => None,
+        });
+        let runs = placed(from, whole).0.between(from, applied);
+        self.send(node, &Message::Upkeep(Upkeep::Pulled { from, applied, runs }));
+    }
+
+    /// Something became of the files beside the log.
+    pub(super) fn beside(&mut self, event: beside::Event) -> Result<(), Failure> {
+        match event {
+            beside::Event::Opened => return self.opened(),
+            beside::Event::Patch { at, first, runs } => {
+                if let Some(damage) = self.mending.damaged.get_mut(&at) {
+                    damage.is_reading = false;
+                }
+                self.found(first, runs);
+            }
+        }
+        Ok(())
+    }
+
+    /// A node that was asked for damaged records answers. `is_there`: it has come so far.
+    fn pulled(&mut self, node: EntityId, from: u64, is_there: bool, runs: Vec<Run>) {
+        let Some(damage) = self.mending.damaged.get_mut(&from) else { return };
+        damage.asked.take_if(|(asked, _)| *asked == node);
+        if runs.is_empty() {
+            damage.lacking.insert(node, is_there);
+            return;
+        }
+        let count: u64 = runs.iter().map(|run| u64::from(run.len())).sum();
+        self.beside.patch(from..from + count, runs.clone());
+        self.found(from, runs);
+    }
+
+    /// Whoever waits for one of these records goes on.
+    fn found(&mut self, first: u64, runs: Vec<Run>) {
+        let (runs, end) = placed(first, runs);
+        let end = end.min(self.disk.summary.applied + 1).max(first);
+        for at in self.mending.damaged.range(first..end).map(|(at, _)| *at).collect::<Vec<_>>() {
+            let (Runs(runs), next) = placed(at, runs.between(at, end - 1));
+            let parts: Vec<Part> =
+                runs.into_iter().map(|(first, run)| Part::Records { first, run }).collect();
+            for Page { reader, .. } in self.mending.damaged.remove(&at).unwrap_or_default().pages {
+                self.hand_out(Page { reader, parts: Ok(parts.clone()), next: Cursor::new(next) });
+            }
+        }
+    }
+
+    /// Does what follows from the state that it is in. Whether the replica was told something.
+    pub(super) fn mend(&mut self, now: Instant) -> bool {
+        if self.mending.due.take_if(|due| *due <= now).is_some() {
+            for link in mem::take(&mut self.mending.starved) {
+                if let Some(other) = self.others.values_mut().find(|other| other.link == link) {
+                    (other.feed.asked, other.feed.is_reading) = (None, false);
+                }
+            }
+            for damage in self.mending.damaged.values_mut() {
+                damage.lacking.retain(|_, for_good| *for_good);
+                damage.waited = damage.waited.saturating_add(1);
+                let late = damage.asked.take_if(|_| damage.waited > PATIENCE);
+                damage.lacking.extend(late.map(|(node, _)| (node, false)));
+            }
+        }
+        for (first, mut damage) in mem::take(&mut self.mending.damaged) {
+            self.ask_for(first, &mut damage);
+            if !damage.pages.is_empty() {
+                self.mending.damaged.insert(first, damage);
+            }
+        }
+        let Mending { damaged, starved, due, is_renewed, .. } = &mut self.mending;
+        *due = due.or(Some(now + REST)).filter(|_| !damaged.is_empty() || !starved.is_empty());
+        let Phase::Keeping(replica, stand) = &mut self.phase else { return false };
+        let files = &self.disk.files;
+        // Not before it is durable that a copy is new: the old note is what shows that it has to be.
+        if files.is_free() && matches!(stand, Stand::Keeps(_)) {
+            self.beside.note(now, files.reached(), !files.is_open_ended());
+        }
+        let (listed, members) = &replica.kept.settled;
+        let is_listed = || members.list.iter().any(|member| member.replica == replica.copy());
+        *is_renewed = *is_renewed && !(*listed <= self.disk.summary.applied && is_listed());
+        let is_unfit = damaged.values().any(|damage| damage.asked.is_some())
+            || self.opening == Opening::Recover && self.trimming.snapshots.own.is_none();
+        let is_news = replica.is_unfit != is_unfit;
+        if is_news {
+            self.raft(now, In::Unfit(is_unfit));
+        }
+        is_news
+    }
+
+    /// Asks the next member for damaged records. If none is left, those who wait hear of it; readers only when no voter can have them.
+    fn ask_for(&mut self, first: u64, damage: &mut Damage) {
+        if damage.is_reading {
+            return;
+        }
+        let next = self.gone() + 1;
+        for page in mem::take(&mut damage.pages) {
+            if first < next {
+                let parts = Ok([Part::Lost { positions: first..next, why: Gone::Expired }].into());
+                self.hand_out(Page { reader: page.reader, parts, next: Cursor::new(next) });
+            } else if page.reader >= PULLS {
+                // Else two copies with the same damage would wait for each other.
+                self.hand_out(page);
+            } else {
+                damage.pages.push(page);
+            }
+        }
+        let Phase::Keeping(replica, _) = &self.phase else { return };
+        let mut heard =
+            self.others.iter().filter(|(node, _)| replica.hears(node)).map(|(node, it)| (*node, it.link));
+        if damage.pages.is_empty() || damage.asked.is_some_and(|asked| heard.clone().any(|it| it == asked)) {
+            return;
+        }
+        (damage.asked, damage.waited) = (heard.find(|(node, _)| !damage.lacking.contains_key(node)), 0);
+        if let Some((node, _)) = damage.asked {
+            return self.send(node, &Message::Upkeep(Upkeep::Pull { from: first, through: damage.end - 1 }));
+        }
+        let lacks = |node: EntityId| node == self.me || damage.lacking.get(&node) == Some(&true);
+        let is_lost = replica.members().voters().all(|voter| lacks(voter.node));
+        for page in mem::take(&mut damage.pages) {
+            if page.reader > OWN {
+                self.mending.starved.push(page.reader - OWN);
+            } else if is_lost || page.parts.is_err() {
+                self.hand_out(page);
+            } else {
+                damage.pages.push(page);
+            }
+        }
+    }
+
+    // --- promises
+
+    /// Makes the copy that is being opened a new one if it may have forgotten something. Whether it did.
+    pub(super) fn renew(&mut self, kept: &mut Kept) -> Result<bool, Failure> {
+        let is_short = self.mending.is_cut || self.disk.files.reached() < self.beside.reached;
+        kept.take_back(self.disk.summary.end);
+        if !(is_short && !planted!(ForgetfulVotes) || self.opening == Opening::Restore) {
+            return Ok(false);
+        }
+        if self.opening != Opening::Recover {
+            // Nobody could give it back what it lacks, nor its vote.
+            if kept.newest().1.voters().map(|voter| voter.replica).eq([kept.replica]) {
+                return Err(Failure::Alone);
+            }
+            self.mending.is_renewed = true;
+            self.told.push_back(Told::Renewed);
+        }
+        kept.renew(self.random);
+        self.disk.summary.owner = crate::hash::of(&self.me.0);
+        self.disk.keep_first(kept)?;
+        Ok(true)
+    }
+
+    /// Gives a frame to the replica. A leader tells a copy whose log ends before what it acknowledged: links keep the order, so that
+    /// is no older word.
+    pub(super) fn frame(&mut self, now: Instant, from: EntityId, frame: Frame) {
+        let Some(frame) = self.put_off(now, from, frame) else { return };
+        let end =
+            if let Say::Fork { ends } = &frame.say { ends.last().map(|end| end.position) } else { None };
+        let (copy, term) = (frame.replica, frame.term);
+        self.raft(now, In::Frame { from, frame });
+        if let (Phase::Keeping(replica, _), Some(end)) = (&self.phase, end)
+            && replica.term() == term
+            && replica.lead.matched(&from).is_some_and(|matched| end < matched)
+        {
+            self.send(from, &Message::Upkeep(Upkeep::Forgot(copy)));
+        }
+    }
+}

@@ -1,0 +1,225 @@
+//! How much a copy keeps: it trims below snapshots, begins behind what the leader has trimmed, and makes room on a full disk.
+
+use alloc::vec::Vec;
+
+use super::{Opening, Phase, Replicated, Told};
+use crate::identity::EntityId;
+use crate::log::Run;
+use crate::replica::message::Message;
+use crate::replica::saved::{MAX_FOLDS, Offers, Saved, Snapshots};
+use crate::replica::upkeep::{Room, Upkeep, WhenFull};
+use crate::replica::{Frame, In, Place, Say};
+use crate::time::{Duration, Instant};
+
+/// A disk that is full for no longer costs nobody the vote.
+const SHORTAGE: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Default)]
+pub(super) struct Trimming {
+    pub snapshots: Snapshots,
+    /// What was told last.
+    offers: Offers,
+    when_full: WhenFull,
+    full_since: Option<Instant>,
+    room: Room,
+    /// Counts what this copy has had to say of itself; 0: nothing yet.
+    said: u64,
+    base: Option<Base>,
+}
+
+/// A BASE that waits: the records before it may still be there, and else snapshots have to stand in for them.
+#[derive(Debug)]
+struct Base {
+    leader: EntityId,
+    link: u64,
+    frame: Frame,
+    at: Place,
+    /// From where on the leader is asked for records,
+    asked: Option<u64>,
+    /// and whether it lacks them.
+    is_gone: bool,
+}
+
+impl Replicated {
+    /// The same copy, which does this when its disk is full.
+    #[must_use]
+    pub fn when_full(mut self, what: WhenFull) -> Self {
+        self.trimming.when_full = what;
+        self
+    }
+
+    /// This is durable here of each fold, in the place of what was before; [`Told::Offers`] says what should be. Until it is told for the
+    /// first time, the copy trims nothing, and does not begin behind records that the leader lacks.
+    pub fn handle_saved(&mut self, now: Instant, mut saved: Vec<Saved>) {
+        saved.truncate(MAX_FOLDS);
+        let position = saved.iter().map(Saved::covers).max().unwrap_or(0);
+        let is_first = self.trimming.snapshots.own.replace(saved).is_none();
+        self.trimming.said += 1;
+        // It was catching up when the others were lost. No position that is in a snapshot may get another record.
+        if let Phase::Keeping(replica, _) = &mut self.phase
+            && is_first
+            && self.opening == Opening::Recover
+            && position > replica.last().position
+        {
+            let (at, members) = (Place { position, ..replica.last() }, replica.members().clone());
+            replica.begin_anew(now, at, (position, members), &mut self.out);
+        }
+        self.settle(now);
+    }
+
+    /// The last position that this copy does not have any more, or never had.
+    pub(super) fn gone(&self) -> u64 {
+        self.disk.summary.gone.max(self.disk.files.oldest() - 1)
+    }
+
+    /// The members that have no room.
+    pub(super) fn full(&self) -> Vec<EntityId> {
+        let others =
+            self.others.iter().filter(|(_, other)| other.room != Room::Enough).map(|(node, _)| *node);
+        self.trimming.full_since.map(|_| self.me).into_iter().chain(others).collect()
+    }
+
+    /// Does what follows from the state that it is in. Whether the replica was told something.
+    pub(super) fn trim(&mut self, now: Instant) -> bool {
+        let Phase::Keeping(replica, _) = &self.phase else { return false };
+        let voters: Vec<EntityId> = replica.members().voters().map(|voter| voter.node).collect();
+        let (base, committed) = (replica.kept.outline.base.position, replica.committed);
+        // After a crash the copy reads all records again of which its disk does not say that they are committed.
+        let unneeded = self.trimming.snapshots.bound(self.me, &voters).max(self.disk.summary.gone);
+        self.disk.files.protect(unneeded.min(self.disk.settled) + 1);
+        self.make_room(now);
+        self.say_what_it_holds();
+        let gone = self.gone();
+        self.beside.trim(gone);
+        let is_trimmed = base < gone && gone <= committed;
+        if is_trimmed {
+            self.raft(now, In::Trimmed(gone));
+        }
+        let has_begun = self.approach_base(now);
+        let wanted =
+            self.trimming.base.as_ref().filter(|base| base.is_gone).map_or(gone, |base| base.at.position);
+        let offers = self.trimming.snapshots.offers(self.disk.summary.applied, wanted);
+        if offers != self.trimming.offers {
+            self.trimming.offers.clone_from(&offers);
+            self.told.push_back(Told::Offers(offers));
+        }
+        self.relieve(now);
+        is_trimmed || has_begun
+    }
+
+    fn say_what_it_holds(&mut self) {
+        let Trimming { snapshots: Snapshots { own: Some(own), .. }, room, said, .. } = &self.trimming else {
+            return;
+        };
+        for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up && other.said != *said) {
+            other.said = *said;
+            let message = Message::Upkeep(Upkeep::Holds(*room, own.clone())).bytes().into();
+            self.told.push_back(Told::Send { to: *node, link: other.link, message });
+        }
+    }
+
+    // --- a full disk
+
+    fn make_room(&mut self, now: Instant) {
+        let (files, trimming) = (&mut self.disk.files, &mut self.trimming);
+        if files.is_full() {
+            trimming.full_since.get_or_insert(now);
+            if trimming.when_full == WhenFull::Trim {
+                files.release_oldest();
+            }
+        } else if files.is_free() {
+            trimming.full_since = None;
+        }
+        let room = match trimming.full_since {
+            None => Room::Enough,
+            Some(since) if trimming.when_full == WhenFull::StepAside && since + SHORTAGE <= now => {
+                Room::StepsAside
+            }
+            Some(_) => Room::Full,
+        };
+        trimming.said += u64::from(core::mem::replace(&mut trimming.room, room) != room);
+    }
+
+    /// The leader gives the vote of a member that steps aside to the learner that has most, among those with room.
+    fn relieve(&mut self, now: Instant) {
+        let Phase::Keeping(replica, _) = &mut self.phase else { return };
+        let room =
+            |node: &EntityId| self.others.get(node).filter(|_| replica.hears(node)).map(|other| other.room);
+        let aim = &replica.members().aim;
+        let full = aim.iter().position(|(node, votes)| *votes && room(node) == Some(Room::StepsAside));
+        let Some(full) = full.filter(|_| replica.is_leader()) else { return };
+        let able =
+            aim.iter().enumerate().filter(|(_, (node, votes))| !votes && room(node) == Some(Room::Enough));
+        let Some((other, _)) = able.max_by_key(|(_, (node, _))| replica.lead.matched(node)) else { return };
+        let mut aim = aim.clone();
+        aim.swap(full, other);
+        for (_, (_, votes)) in aim.iter_mut().enumerate().filter(|(n, _)| [full, other].contains(n)) {
+            *votes = !*votes;
+        }
+        // If not now, then when the step before is committed.
+        _ = replica.set_members(now, aim, &mut self.out);
+    }
+
+    // --- beginning behind what is gone
+
+    /// Gives a frame back, unless it is a BASE that would make this copy do without records.
+    pub(super) fn put_off(&mut self, now: Instant, leader: EntityId, frame: Frame) -> Option<Frame> {
+        let (Phase::Keeping(replica, _), Some(other), &Say::Base { at, .. }) =
+            (&mut self.phase, self.others.get(&leader), &frame.say)
+        else {
+            return Some(frame);
+        };
+        if frame.log != replica.log
+            || replica.has(at)
+            || !replica.heed(now, leader, frame.term, &mut self.out)
+        {
+            return Some(frame);
+        }
+        let earlier = self.trimming.base.take().filter(|base| base.link == other.link);
+        let (asked, is_gone) = earlier.map_or((None, false), |base| (base.asked, base.is_gone));
+        self.trimming.base = Some(Base { leader, link: other.link, frame, at, asked, is_gone });
+        None
+    }
+
+    /// Asks the leader for the next records before the base, or begins there. Whether it did that.
+    fn approach_base(&mut self, now: Instant) -> bool {
+        let (Phase::Keeping(replica, _), Some(mut base)) = (&self.phase, self.trimming.base.take()) else {
+            return false;
+        };
+        if base.frame.term != replica.term()
+            || self.others.get(&base.leader).is_none_or(|it| it.link != base.link)
+        {
+            return false;
+        }
+        let is_covered = self.trimming.snapshots.cover(base.at.position, &base.leader) || planted!(BaseBare);
+        if replica.has(base.at) || base.is_gone && is_covered {
+            self.raft(now, In::Frame { from: base.leader, frame: base.frame });
+            return true;
+        }
+        // No faster than the disk takes them.
+        if !base.is_gone && base.asked.is_none() && replica.durable >= replica.committed {
+            let (from, through) = (replica.committed + 1, base.at.position);
+            base.asked = Some(from);
+            self.send(base.leader, &Message::Upkeep(Upkeep::Pull { from, through }));
+        }
+        self.trimming.base = Some(base);
+        false
+    }
+
+    /// An answer to a PULL. Gives the records back unless they were asked for to reach a base.
+    pub(super) fn before_base(
+        &mut self,
+        now: Instant,
+        node: EntityId,
+        from: u64,
+        runs: Vec<Run>,
+    ) -> Option<Vec<Run>> {
+        let base = self.trimming.base.as_mut().filter(|base| base.leader == node && base.asked == Some(from));
+        let (Phase::Keeping(replica, _), Some(base)) = (&mut self.phase, base) else { return Some(runs) };
+        (base.asked, base.is_gone) = (None, runs.is_empty());
+        if from == replica.committed + 1 && base.frame.term == replica.term() {
+            replica.learn(now, runs, &mut self.out);
+        }
+        None
+    }
+}

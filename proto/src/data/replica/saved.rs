@@ -1,0 +1,170 @@
+//! Snapshots of folds, as the copies of a log know them: who holds which, which ones a copy should fetch, and how far that lets it trim.
+//!
+//! Nobody decides anything here. Each copy holds one snapshot of each fold, says so, and fetches any that [replaces](Saved::replaces) it.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use crate::exchange::BlobId;
+use crate::identity::EntityId;
+
+/// Most folds of which the copies of a log know.
+pub const MAX_FOLDS: usize = 255;
+
+/// What a copy holds of a fold.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Saved {
+    /// The fold's name: 1 to 64 letters, digits, `-` and `_`.
+    pub name: String,
+    /// Position of the last record in the snapshot. Without one it only says what is newer.
+    pub through: u64,
+    /// What there is.
+    pub form: Form,
+}
+
+/// What there is of a fold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Form {
+    /// No snapshot: it needs all records.
+    Needed,
+    /// A snapshot.
+    Blob {
+        /// The version of the state.
+        version: u8,
+        /// By which it is fetched and checked.
+        id: BlobId,
+    },
+    /// It is not used any more, and needs nothing.
+    Forgotten,
+}
+
+impl Saved {
+    /// Whether a fold can have this name.
+    pub fn is_name(name: &str) -> bool {
+        (1..=64).contains(&name.len())
+            && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+    }
+
+    /// Whether a copy that holds `other` of the same fold takes this one instead. An older program's snapshot replaces no newer one's.
+    pub fn replaces(&self, other: &Self) -> bool {
+        let is_older = matches!(
+            (self.form, other.form),
+            (Form::Blob { version, .. }, Form::Blob { version: theirs, .. }) if version < theirs
+        );
+        !is_older && (self.through, self.form) > (other.through, other.form)
+    }
+
+    /// The last position for which it stands in; 0 if it is no snapshot.
+    pub const fn covers(&self) -> u64 {
+        if let Form::Blob { .. } = self.form { self.through } else { 0 }
+    }
+}
+
+/// What a copy should hold in the place of what it does, and who holds that; by name, and for each name the best one last.
+pub type Offers = BTreeMap<Saved, Vec<EntityId>>;
+
+/// What this copy and those that it can talk to hold.
+#[derive(Debug, Default)]
+pub(super) struct Snapshots {
+    /// `None`: its folder was not read yet.
+    pub own: Option<Vec<Saved>>,
+    pub heard: BTreeMap<EntityId, Vec<Saved>>,
+}
+
+fn covered(list: Option<&Vec<Saved>>, name: &str) -> u64 {
+    list.into_iter().flatten().find(|saved| saved.name == name).map_or(0, Saved::covers)
+}
+
+impl Snapshots {
+    /// What others hold that replaces what this copy does.
+    fn better(&self) -> impl Iterator<Item = (EntityId, &Saved)> {
+        let all = self.heard.iter().flat_map(|(node, list)| list.iter().map(|saved| (*node, saved)));
+        all.filter(|(_, saved)| {
+            let Some(own) = &self.own else { return false };
+            let same = own.iter().find(|own| own.name == saved.name);
+            same.map_or(own.len() < MAX_FOLDS, |own| saved.replaces(own))
+        })
+    }
+
+    /// What a copy should fetch that has the records up to `applied`, and is to do without those up to `gone`. A snapshot that is ahead
+    /// of its records is among them only if it needs one.
+    pub fn offers(&self, applied: u64, gone: u64) -> Offers {
+        let mut offers = Offers::new();
+        for (node, saved) in self.better() {
+            if saved.covers() <= applied || covered(self.own.as_ref(), &saved.name) < gone {
+                offers.entry(saved.clone()).or_default().push(node);
+            }
+        }
+        offers
+    }
+
+    /// Whether this copy has all that it can get to do without the records up to this position, which `leader` does not have.
+    pub fn cover(&self, position: u64, leader: &EntityId) -> bool {
+        let lacks = |saved: &Saved| covered(self.own.as_ref(), &saved.name) < saved.covers().min(position);
+        self.own.is_some() && self.heard.contains_key(leader) && !self.better().any(|(_, saved)| lacks(saved))
+    }
+
+    /// The last position that no fold needs: this copy and a majority of the voters have snapshots that go so far.
+    pub fn bound(&self, me: EntityId, voters: &[EntityId]) -> u64 {
+        let Some(own) = &self.own else { return 0 };
+        let all = own.iter().chain(self.better().map(|(_, saved)| saved));
+        let bound = |saved: &Saved| {
+            let of = |node: &EntityId| {
+                covered(if *node == me { Some(own) } else { self.heard.get(node) }, &saved.name)
+            };
+            let mut held: Vec<u64> = voters.iter().map(of).collect();
+            held.sort_unstable_by(|a, b| b.cmp(a));
+            let majority = held.get(voters.len() / 2).copied().unwrap_or(0);
+            if planted!(TrimmedAlone) { of(&me) } else { majority.min(of(&me)) }
+        };
+        all.filter(|saved| saved.form != Form::Forgotten).map(bound).min().unwrap_or(u64::MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NODES: [EntityId; 3] = [EntityId([1; 32]), EntityId([2; 32]), EntityId([3; 32])];
+
+    fn saved(through: u64, form: Form) -> Saved {
+        Saved { name: "sum".into(), through, form }
+    }
+
+    fn blob(through: u64, version: u8) -> Saved {
+        saved(through, Form::Blob { version, id: BlobId([7; 32]) })
+    }
+
+    fn known(own: &[Saved], others: &[&[Saved]]) -> Snapshots {
+        let heard = NODES[1..].iter().zip(others).map(|(node, list)| (*node, list.to_vec())).collect();
+        Snapshots { own: Some(own.into()), heard }
+    }
+
+    #[test]
+    fn a_copy_trims_below_what_it_and_a_majority_hold() {
+        let bound = |own: &[Saved], others: &[&[Saved]]| known(own, others).bound(NODES[0], &NODES);
+        assert_eq!(Snapshots::default().bound(NODES[0], &NODES), 0, "it does not know its folds yet");
+        assert_eq!(bound(&[], &[]), u64::MAX);
+        assert_eq!(bound(&[], &[&[saved(0, Form::Needed)]]), 0, "another member has a fold");
+        assert_eq!(bound(&[blob(9, 1)], &[]), 0);
+        assert_eq!(bound(&[blob(9, 1)], &[&[blob(5, 1)], &[blob(7, 1)]]), 7);
+        assert_eq!(bound(&[blob(3, 1)], &[&[blob(5, 1)], &[blob(7, 1)]]), 3);
+        assert_eq!(bound(&[saved(9, Form::Forgotten)], &[&[blob(9, 1)]]), u64::MAX);
+        assert_eq!(bound(&[saved(9, Form::Forgotten)], &[&[saved(10, Form::Needed)]]), 0);
+    }
+
+    #[test]
+    fn a_copy_fetches_what_is_better_and_waits_only_for_that() {
+        let behind = known(&[blob(3, 1)], &[&[blob(8, 1)], &[blob(8, 1)]]);
+        let offers = Offers::from([(blob(8, 1), NODES[1..].to_vec())]);
+        assert_eq!(
+            [behind.offers(8, 0), behind.offers(4, 6), behind.offers(4, 0)],
+            [offers.clone(), offers, Offers::new()]
+        );
+        assert!(behind.cover(3, &NODES[1]) && !behind.cover(4, &NODES[1]));
+        assert!(!known(&[], &[]).cover(4, &NODES[1]), "the leader has not said what it holds");
+        let newer = known(&[blob(3, 2)], &[&[blob(8, 1)]]);
+        assert!(newer.offers(8, 6).is_empty() && newer.cover(6, &NODES[1]));
+    }
+}

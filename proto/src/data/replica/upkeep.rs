@@ -1,0 +1,172 @@
+//! What copies say to each other about their disks: which snapshots they hold, whether they have room, and which records they miss.
+
+use alloc::vec::Vec;
+
+use super::kept::number;
+use super::saved::{Form, Saved};
+use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
+use crate::exchange::BlobId;
+use crate::log::{Run, Sizes};
+
+pub(super) const HOLDS: u8 = 13;
+const PULL: u8 = 14;
+const PULLED: u8 = 15;
+pub(super) const FORGOT: u8 = 16;
+
+/// What a member of a replicated log does when its disk is full. In any case it says so, gives up the lead, and goes on when there is room.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum WhenFull {
+    /// Nothing else.
+    #[default]
+    Wait,
+    /// It removes its oldest records, a file at a time, until there is room; none that a fold needs.
+    Trim,
+    /// After 5 s it asks the leader to give its vote to a member that has none, and has room.
+    StepAside,
+}
+
+/// How much a copy keeps.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Keeping {
+    /// Bytes of the newest records.
+    pub bytes: u64,
+    /// What it does if they do not fit.
+    pub when_full: WhenFull,
+}
+
+impl Default for Keeping {
+    /// Everything.
+    fn default() -> Self {
+        Self { bytes: u64::MAX, when_full: WhenFull::Wait }
+    }
+}
+
+impl Keeping {
+    /// How large its files get: a quarter of what it keeps, from 64 KiB to 64 MiB.
+    pub fn sizes(self) -> Sizes {
+        Sizes { file: (self.bytes / 4).clamp(64 << 10, Sizes::default().file), all: self.bytes }
+    }
+
+    /// Whether it ever removes records.
+    pub fn trims(self) -> bool {
+        self.bytes < u64::MAX || self.when_full == WhenFull::Trim
+    }
+}
+
+/// Whether a copy's disk has room.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Room {
+    /// It has.
+    #[default]
+    Enough,
+    /// It has none.
+    Full,
+    /// It has none, and another member should vote in its place.
+    StepsAside,
+}
+
+/// A message about the disk of a copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Upkeep {
+    /// What the sender has durable of each fold. Said first, and again whenever it changes.
+    Holds(Room, Vec<Saved>),
+    /// Send me committed records.
+    Pull {
+        /// Position of the first.
+        from: u64,
+        /// Of the last one that may be in the answer.
+        through: u64,
+    },
+    /// The answer.
+    Pulled {
+        /// As it was asked.
+        from: u64,
+        /// The last position that the sender knows to be committed and has had on its disk.
+        applied: u64,
+        /// The records from there on, as many as fit. None: it does not have the first.
+        runs: Vec<Run>,
+    },
+    /// The leader: the copy with this number lacks what it acknowledged.
+    Forgot(u64),
+}
+
+impl Upkeep {
+    pub(super) fn decode(kind: u8, r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(match kind {
+            HOLDS => {
+                let rooms = [Room::Enough, Room::Full, Room::StepsAside];
+                let room = *rooms.get(usize::from(r.u8("room")?)).ok_or(DecodeError::Invalid("room"))?;
+                Self::Holds(room, (0..r.u8("folds")?).map(|_| saved(r)).collect::<Result<_, _>>()?)
+            }
+            PULL => Self::Pull { from: number(r, "from")?, through: number(r, "through")? },
+            PULLED => {
+                let (from, applied, mut runs) = (number(r, "from")?, number(r, "applied")?, Vec::new());
+                while !r.is_empty() {
+                    runs.push(Run::decode(r)?);
+                }
+                Self::Pulled { from, applied, runs }
+            }
+            FORGOT => Self::Forgot(r.u64("copy")?),
+            kind => return Err(DecodeError::UnknownCritical(kind.into())),
+        })
+    }
+
+    pub(super) fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
+        match self {
+            Self::Holds(room, list) => {
+                w.put(&[HOLDS, *room as u8, list.len() as u8])?;
+                list.iter().try_for_each(|Saved { name, through, form }| {
+                    w.bytes(name.as_bytes())?;
+                    w.u64(*through)?;
+                    match form {
+                        Form::Needed => w.u8(0),
+                        Form::Blob { version, id } => w.put(&[1, *version]).and_then(|()| w.put(&id.0)),
+                        Form::Forgotten => w.u8(2),
+                    }
+                })
+            }
+            Self::Pull { from, through } => {
+                w.u8(PULL)?;
+                w.u64(*from)?;
+                w.u64(*through)
+            }
+            Self::Pulled { from, applied, runs } => {
+                w.u8(PULLED)?;
+                w.u64(*from)?;
+                w.u64(*applied)?;
+                runs.iter().try_for_each(|run| run.encode(w))
+            }
+            Self::Forgot(copy) => {
+                w.u8(FORGOT)?;
+                w.u64(*copy)
+            }
+        }
+    }
+
+    /// One of each kind, with its name.
+    pub(super) fn samples(run: Run) -> [(&'static str, Self); 4] {
+        let saved = |name: &str, through, form| Saved { name: name.into(), through, form };
+        let blob = Form::Blob { version: 1, id: BlobId([7; 32]) };
+        let list = [saved("new", 0, Form::Needed), saved("old", 3, Form::Forgotten), saved("sum", 7, blob)];
+        [
+            ("HOLDS", Self::Holds(Room::Full, list.into())),
+            ("PULL", Self::Pull { from: 3, through: 7 }),
+            ("PULLED", Self::Pulled { from: 3, applied: 9, runs: [run].into() }),
+            ("FORGOT", Self::Forgot(0x22)),
+        ]
+    }
+}
+
+fn saved(r: &mut Reader<'_>) -> Result<Saved, DecodeError> {
+    // It becomes part of a file's name.
+    let name = core::str::from_utf8(r.bytes(64, "name")?).ok().filter(|name| Saved::is_name(name));
+    let (name, through) = (name.ok_or(DecodeError::Invalid("name"))?.into(), number(r, "through")?);
+    let form = match r.u8("form")? {
+        0 => Form::Needed,
+        1 => Form::Blob { version: r.u8("version")?, id: BlobId(r.array("blob")?) },
+        2 => Form::Forgotten,
+        _ => return Err(DecodeError::Invalid("form")),
+    };
+    Ok(Saved { name, through, form })
+}
