@@ -3,12 +3,14 @@
 use std::path::Path;
 
 use net_sdk::db::NetDb;
+use net_sdk::log::{Entry, Start};
 use net_sdk::{Invite, LogError, Mesh, ReplicatedLog, Result, rt};
 
-use crate::common::{fresh, identity, soon};
+use crate::common::{fresh, identity, soon, until};
 
 on_every_runtime! {
     a_database_goes_on_without_its_leader_who_then_catches_up
+    a_new_member_gets_a_database_whose_first_records_are_gone
     what_cannot_be_opened_says_why
 }
 
@@ -49,6 +51,35 @@ async fn a_database_goes_on_without_its_leader_who_then_catches_up(on: &str) -> 
     drop(state);
     all.push((back, log, db));
     for (mesh, _, db) in all {
+        soon("close", db.close()).await;
+        soon("shutdown", mesh.shutdown()).await;
+    }
+    std::fs::remove_dir_all(&dir).unwrap();
+    Ok(())
+}
+
+async fn a_new_member_gets_a_database_whose_first_records_are_gone(on: &str) -> Result<()> {
+    let dir = fresh(&format!("replicated-trimmed-{on}"));
+    let open = |mesh: &Mesh| mesh.log("tasks").voters([identity(0).id()]).keep(128 << 10).open();
+    let first = node(&dir, 0, None).await?;
+    let log = soon("open", open(&first)).await?;
+    let db = NetDb::on(&log).await?;
+    let has_first_file = || {
+        let mut files = std::fs::read_dir(dir.join("0/net-logs/tasks")).unwrap();
+        files.any(|file| file.unwrap().file_name().to_string_lossy().starts_with("00000001-"))
+    };
+    for _ in 0..40 {
+        soon("a task", db.tasks().create("x".repeat(16 << 10))).await?;
+    }
+    until("it trims", || !has_first_file()).await;
+
+    let second = node(&dir, 1, Some(&first.invite())).await?;
+    let new = soon("open", open(&second)).await?;
+    let copy = soon("the database", NetDb::on(&new)).await?;
+    let latest = soon("the latest", new.latest()).await?;
+    assert_eq!(soon("the state", copy.fold().after(latest)).await?.tasks.len(), 40);
+    assert!(matches!(new.tail(Start::At(1)).next().await?, Entry::Lost { .. }));
+    for (mesh, db) in [(second, copy), (first, db)] {
         soon("close", db.close()).await;
         soon("shutdown", mesh.shutdown()).await;
     }
