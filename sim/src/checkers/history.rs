@@ -167,6 +167,10 @@ pub enum LogOp {
     Append(u64),
     /// Reads at an offset; the answer is the value, or `u64::MAX` beyond the end.
     Read(u64),
+    /// Appends a value (the second) if the log has so many (the first); the answer is how many it had.
+    AppendIf(u64, u64),
+    /// The answer is how many values the log has.
+    Length,
 }
 
 /// A log: appends answer offsets, reads answer values.
@@ -182,7 +186,11 @@ impl Model for LogModel {
     }
     fn step(&self, state: &Vec<u64>, input: &LogOp) -> (Vec<u64>, u64) {
         match input {
-            LogOp::Append(value) => {
+            LogOp::AppendIf(length, _) if *length != state.len() as u64 => {
+                (state.clone(), state.len() as u64)
+            }
+            LogOp::Length => (state.clone(), state.len() as u64),
+            LogOp::Append(value) | LogOp::AppendIf(_, value) => {
                 let mut next = state.clone();
                 next.push(*value);
                 (next, state.len() as u64)
@@ -197,8 +205,14 @@ impl Model for LogModel {
 pub struct Log {
     /// Appends that were acknowledged: value, offset, call, return.
     pub acked: Vec<(u64, u64, Duration, Duration)>,
-    /// Appends that were called; the value may appear though nobody acknowledged it.
-    pub called: BTreeSet<u64>,
+    /// Appends that were called, and when; the value may appear though nobody acknowledged it.
+    pub called: BTreeMap<u64, Duration>,
+    /// Of those that had a condition: the only offset at which the value may stand.
+    pub conditions: BTreeMap<u64, u64>,
+    /// Values whose condition was said not to hold.
+    pub refused: BTreeSet<u64>,
+    /// Answers that say how many values the log has, refusals among them: that number, call, return.
+    pub lengths: Vec<(u64, Duration, Duration)>,
     /// What each replica holds at the end.
     pub replicas: BTreeMap<u32, Vec<u64>>,
 }
@@ -206,8 +220,9 @@ pub struct Log {
 impl Log {
     /// In linear time (up to sorting): replicas are prefixes of the longest; every acknowledged value
     /// stands once, at its offset, in every replica that is long enough and in the longest; nothing
-    /// stands that nobody appended; and of two appends the one that returned before the other was
-    /// called has the lower offset.
+    /// stands that nobody appended, that was refused, or whose condition did not hold; and of two
+    /// operations the one that returned before the other was called comes first in the log. As the log
+    /// shows the only order that there can be, that is linearizability.
     pub fn check(&self) -> Result<(), String> {
         let Some((who, longest)) = self.replicas.iter().max_by_key(|(node, log)| (log.len(), **node)) else {
             return if self.acked.is_empty() {
@@ -229,8 +244,14 @@ impl Log {
             if let Some(before) = at.insert(*value, offset) {
                 return Err(format!("{value} stands at {before} and at {offset}"));
             }
-            if !self.called.is_empty() && !self.called.contains(value) {
+            if !self.called.is_empty() && !self.called.contains_key(value) {
                 return Err(format!("{value} at {offset} was never appended"));
+            }
+            if self.refused.contains(value) {
+                return Err(format!("{value} was refused and stands at {offset}"));
+            }
+            if let Some(only) = self.conditions.get(value).filter(|only| **only != offset as u64) {
+                return Err(format!("{value} stands at {offset}, though its condition was {only}"));
             }
         }
         for (value, offset, ..) in &self.acked {
@@ -242,18 +263,31 @@ impl Log {
                 Some(_) => {}
             }
         }
-        // By offset: the latest call so far may not lie after a later offset's return.
-        let mut by_offset = self.acked.clone();
-        by_offset.sort_by_key(|(_, offset, ..)| *offset);
-        let mut latest: Option<(u64, Duration)> = None;
-        for (value, _, call, ret) in by_offset {
-            if let Some((before, called)) = latest
+        if let Some((length, ..)) = self.lengths.iter().find(|(length, ..)| *length > longest.len() as u64) {
+            return Err(format!("the log had {length} values, and has {} now", longest.len()));
+        }
+        // In the order of the log: no operation may have returned before an earlier one was called. Who was told a length
+        // stands before the value with that offset, and those who were told the same stand in the order of their calls.
+        let told = self.lengths.iter().map(|(length, call, ret)| (*length, None, *call, *ret));
+        let acked = self.acked.iter().map(|(value, offset, call, ret)| (*offset, Some(*value), *call, *ret));
+        let called = self.called.iter().filter_map(|(value, call)| {
+            at.get(value).map(|offset| (*offset as u64, Some(*value), *call, Duration::MAX))
+        });
+        let mut order: Vec<_> = told.chain(acked).chain(called).collect();
+        order.sort_unstable();
+        let name = |offset: u64, value: Option<u64>| {
+            value.map_or_else(|| format!("the length {offset}"), |value| value.to_string())
+        };
+        let mut latest: Option<(u64, Option<u64>, Duration)> = None;
+        for (offset, value, call, ret) in order {
+            if let Some((earlier, other, called)) = latest
                 && ret < called
             {
-                return Err(format!("{value} returned before {before} was called, and stands after it"));
+                let (this, before) = (name(offset, value), name(earlier, other));
+                return Err(format!("{this} returned before {before} was called, and stands after it"));
             }
-            if latest.is_none_or(|(_, called)| call > called) {
-                latest = Some((value, call));
+            if latest.is_none_or(|(.., called)| call > called) {
+                latest = Some((offset, value, call));
             }
         }
         Ok(())
@@ -345,7 +379,10 @@ mod tests {
     fn logs_in_linear_time() {
         let good = Log {
             acked: vec![(5, 0, ms(0), ms(10)), (6, 1, ms(5), ms(20)), (7, 2, ms(21), ms(30))],
-            called: BTreeSet::from([5, 6, 7, 8]),
+            called: BTreeMap::from([(5, ms(0)), (6, ms(5)), (7, ms(21)), (8, ms(1))]),
+            conditions: BTreeMap::from([(7, 2), (8, 0)]),
+            refused: BTreeSet::from([8]),
+            lengths: vec![(1, ms(1), ms(12)), (2, ms(22), ms(40)), (3, ms(23), ms(24))],
             replicas: BTreeMap::from([(0, vec![5, 6, 7]), (1, vec![5, 6]), (2, vec![])]),
         };
         assert_eq!(good.check(), Ok(()));
@@ -361,5 +398,46 @@ mod tests {
         assert!(broken(|l| l.replicas.get_mut(&0).unwrap().push(99)).contains("never appended"));
         assert!(broken(|l| l.acked[0].1 = 1).contains("stands at 0"));
         assert!(broken(|l| (l.acked[0].2, l.acked[1].3) = (ms(40), ms(20))).contains("returned before"));
+        assert!(broken(|l| _ = l.refused.insert(6)).contains("6 was refused"));
+        assert!(broken(|l| _ = l.conditions.insert(7, 1)).contains("its condition was 1"));
+        assert!(broken(|l| l.lengths[2].0 = 4).contains("had 4 values"));
+        // A stale answer; one from the future; and new, then old again, where each alone would be fine.
+        assert!(broken(|l| l.lengths[1].0 = 1).contains("6 returned before the length 1"));
+        assert!(broken(|l| l.lengths[0].0 = 3).contains("the length 3 returned before"));
+        assert!(broken(|l| l.lengths[1].1 = ms(25)).contains("the length 3 returned before the length 2"));
+        // What nobody acknowledged does not happen before its call either.
+        let early = |log: &mut Log| _ = (log.acked.remove(0), log.called.insert(5, ms(21)));
+        assert!(broken(early).contains("returned before 5"));
+    }
+
+    /// Histories of a log that really was one, in which some operations are moved in time.
+    #[test]
+    fn the_check_in_linear_time_agrees_with_the_search() {
+        let mut broken = 0;
+        for seed in 0..500 {
+            let mut rng = Rng::new(seed, Domain::Plan, 2);
+            let (mut state, mut ops, mut log) = (Vec::new(), Vec::new(), Log::default());
+            for value in 0..10 {
+                let only = (state.len() as u64).saturating_sub(rng.below(2));
+                let input = [LogOp::Append(value), LogOp::AppendIf(only, value), LogOp::Length];
+                let input = input[rng.below(3) as usize];
+                let (next, length) = LogModel.step(&state, &input);
+                let at = 100 + 10 * if rng.chance(100_000) { rng.below(10) } else { value };
+                let op = op(at - rng.below(30), at + rng.below(30), input, length);
+                let (call, ret) = (op.call, op.ret.unwrap());
+                if next == state {
+                    log.lengths.push((length, call, ret));
+                } else {
+                    log.acked.push((value, length, call, ret));
+                }
+                ops.push(op);
+                state = next;
+            }
+            log.replicas.insert(0, state);
+            let found = log.check();
+            assert_eq!(found.is_ok(), linearizable(&LogModel, &ops).is_ok(), "seed {seed}: {found:?}");
+            broken += u32::from(found.is_err());
+        }
+        assert!((50..450).contains(&broken), "{broken} were broken");
     }
 }
