@@ -65,6 +65,8 @@ pub(crate) const BEARS: &str = "bears:";
 const LEVELS: usize = 8;
 /// What a node says of how busy it is, from 0 to 1; and what it says so of one of a kind, as in `nrpc.load:NAME`.
 const LOAD: &str = "load";
+/// Of a node that says more bytes than this, a watch looks up what it asks for.
+const MOST_READ: usize = 256;
 /// Most different tags that are entered, all nodes together,
 const MAX_ENTERED: usize = 1 << 20;
 /// and bytes that they take.
@@ -295,8 +297,13 @@ impl Index {
     /// Whether who has this place is found.
     fn fits(&self, place: u32, query: &Predicate) -> Option<Found> {
         let node = self.nodes.get(place as usize).filter(|node| node.rtt.is_some())?;
-        let caps = Capabilities::of(self.said(node));
-        self.found(place, &loads(query)).filter(|_| caps.fits(query))
+        // A node with a thousand logs has as many tags, and its neighbours as many watches: not each can read them all.
+        let fits = if node.parts.values().map(Vec::len).sum::<usize>() > MOST_READ && !self.missing {
+            query.fold(|test| self.who(test), Bits::joined).is_none_or(|fits| fits.has(place))
+        } else {
+            Capabilities::of(self.said(node)).fits(query)
+        };
+        self.found(place, &loads(query)).filter(|_| fits)
     }
 
     /// `keys`: under which it may say how busy what is asked for is there.

@@ -63,6 +63,10 @@ impl Bits {
         }
     }
 
+    pub fn has(&self, place: u32) -> bool {
+        self.0.get(place as usize / 64).is_some_and(|word| word >> (place % 64) & 1 == 1)
+    }
+
     /// What a sign of a predicate makes of one or two.
     pub fn joined(sign: &Step, mut left: Self, right: Option<Self>) -> Self {
         match right {
