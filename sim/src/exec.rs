@@ -671,7 +671,7 @@ impl Runtime for HostRuntime {
     fn timer(&self) -> Box<dyn Timer> {
         let mut state = self.exec.state();
         state.next_timer += 1;
-        Box::new(HostTimer { runtime: self.same(), id: state.next_timer, at: None })
+        Box::new(HostTimer { runtime: self.same(), id: state.next_timer, at: None, rang: (0, 0) })
     }
 
     fn spawn(&self, name: &'static str, task: BoxFuture) {
@@ -811,9 +811,14 @@ struct HostTimer {
     runtime: HostRuntime,
     id: u64,
     at: Option<u64>,
+    /// When it was due last, and how often then.
+    rang: (u64, u32),
 }
 
 impl HostTimer {
+    /// Who finds it due so often at one instant would do so for ever, and no time would pass.
+    const SPINS: u32 = 100_000;
+
     fn clear(&mut self, state: &mut State) {
         if let Some(at) = self.at.take() {
             state.host(self.runtime.host).timers.remove(&(at, self.id));
@@ -836,6 +841,12 @@ impl Timer for HostTimer {
         self.clear(&mut state);
         let Some(at) = at else { return Poll::Pending };
         if at <= state.now {
+            self.rang = (state.now, if self.rang.0 == state.now { self.rang.1 + 1 } else { 0 });
+            drop(state);
+            assert!(
+                self.rang.1 < Self::SPINS,
+                "a task spins: it waits again and again for a time that is over"
+            );
             return Poll::Ready(());
         }
         state.set_timer(host, at, self.id, Due::Wake(cx.waker().clone()));
