@@ -186,6 +186,11 @@ impl<R: Recipe> Server<R> {
         self.process.is_some()
     }
 
+    /// The id of its process, while it runs.
+    pub fn process(&self) -> Option<u32> {
+        self.process.as_ref().map(Child::id)
+    }
+
     /// Ends it as a crash would: SIGKILL. Its data stay. Nothing happens if it does not run.
     pub fn kill(&mut self) {
         if let Some(mut process) = self.process.take() {
