@@ -277,6 +277,7 @@ pub const ALL: &[(&str, Scenario)] = &[
     ("calls", grammar::calls::live),
     ("storm", grammar::calls::storm),
     ("channels", grammar::channels::live),
+    ("replicas", grammar::replicas::live),
     ("tunnels", tunnels::live),
     ("watchers", watchers::live),
     ("discover", discover::live),
@@ -302,6 +303,9 @@ pub const REQUIRED_OF_CALLS: &[&str] = grammar::calls::REQUIRED;
 /// Those that the scenario `channels` must reach.
 pub const REQUIRED_OF_CHANNELS: &[&str] = grammar::channels::REQUIRED;
 
+/// Those that the scenario `replicas` must reach.
+pub const REQUIRED_OF_REPLICAS: &[&str] = grammar::replicas::REQUIRED;
+
 /// The scenario of a plan.
 pub fn named(name: &str) -> Option<Scenario> {
     ALL.iter().find(|(known, _)| *known == name).map(|(_, f)| *f)
@@ -318,6 +322,9 @@ pub fn swarm(name: &str, nodes: u32, time: Duration) -> Swarm {
     if name == "storm" {
         // What breaks there is drawn with the rest.
         return Swarm::new(name, nodes, time).only(&[]);
+    }
+    if name == "replicas" {
+        return grammar::replicas::swarm(name, nodes, time);
     }
     if name == "tunnels" {
         // Sixty times as long as others: little happens.

@@ -15,18 +15,17 @@ mod fold;
 mod log;
 #[path = "repeatable.rs"]
 mod repeatable;
-#[path = "replicated.rs"]
-mod replicated;
 #[path = "rights.rs"]
 mod rights;
 #[path = "snapshots.rs"]
 mod snapshots;
 
 use std::panic::catch_unwind;
+use std::time::Duration;
 
 use net_proto::planted::{ALL, Bug, choose};
 use net_sim::exhaust::{Limits, named, search};
-use net_sim::{Sim, floodnet};
+use net_sim::{Plan, Sim, check, floodnet, scenario};
 
 /// Plants a bug, and tries seeds until one fails.
 fn find(bug: Bug, name: &str, fails: impl Fn(u64) -> bool) {
@@ -85,7 +84,9 @@ fn planted_bugs_are_found() {
         find(*bug, name, |seed| storms.into_iter().any(|storm| catch_unwind(|| storm(seed)).is_err()));
     }
     for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_writers()) {
-        find(*bug, name, |seed| catch_unwind(|| replicated::storm(seed)).is_err());
+        let live = scenario::named("replicas").expect("a scenario of this name");
+        let swarm = scenario::swarm("replicas", 4, Duration::from_secs(20));
+        find(*bug, name, |seed| check::caught(|| live(&Plan::random(seed, &swarm))).is_err());
     }
     for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_upkeep()) {
         find(*bug, name, |_| snapshots::BREAKERS.into_iter().any(|test| catch_unwind(test).is_err()));

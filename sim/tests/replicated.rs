@@ -1,20 +1,15 @@
-//! Whole nodes keep a log together, while machines, links and disks fail.
-// Where bugs are planted, `exhaust_planted` calls these, one after the other.
-#![cfg_attr(feature = "planted", allow(dead_code))]
+//! Whole nodes keep a log together. The storms of faults are in `replicas`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use net_proto::storage::{StoreOp, Stored};
 use net_sdk::log::{Entry, LogError, Refused, Start};
 use net_sdk::{EntityId, Guard, Identity, Invite, Mesh, ReplicatedLog, Right, rt};
-use net_sim::keyed::mix;
-use net_sim::plan::{DiskFault, LinkFault, Moment, Nodes, What};
+use net_sim::plan::What;
 use net_sim::{Failure, Fault, Sim, World};
 
-const FOLDER: &str = "node/net-logs/orders";
 const LONG: Duration = Duration::from_secs(90);
 
 const fn millis(n: u64) -> Duration {
@@ -176,8 +171,8 @@ fn install<F: Future<Output = ()> + Send + 'static>(
     host
 }
 
-/// A member that reads and writes. If it `meddles`, it also moves the lead, changes the voters and ends associations.
-async fn member(board: Board, host: u32, meddles: bool) {
+/// A member that reads and writes.
+async fn member(board: Board, host: u32) {
     board.get().stopped.remove(&host);
     board.get().count.remove(&host);
     let mesh = board.node(host).await;
@@ -188,83 +183,14 @@ async fn member(board: Board, host: u32, meddles: bool) {
     let (reader, writer) = ((board.clone(), log.clone()), (board.clone(), log.clone()));
     let _reads = rt::spawn(async move { reader.0.read(host, &reader.1).await });
     let _writes = rt::spawn(async move { writer.0.write(host, &writer.1).await.expect("it is written") });
-    while meddles && !board.get().is_over {
-        let draw = mix(rt::unix().as_nanos() as u64);
-        rt::sleep(millis(300 + draw % 1_500)).await;
-        let other = (draw >> 16) as u32 % 4;
-        match (draw >> 32) % 8 {
-            0 => _ = rt::timeout(millis(600), log.elect(id(other))).await,
-            1 => _ = rt::timeout(millis(600), log.members((0..4).filter(|n| *n != other).map(id))).await,
-            _ => {
-                if let Some(peer) = mesh.peers().into_iter().find(|peer| peer.id() == id(other)) {
-                    peer.disconnect(0).await;
-                }
-            }
-        }
-    }
     pending().await
 }
 
-/// A machine that is down loses its copy.
-fn wipe(world: &World, host: u32) {
-    let mut disk = world.disk(host, FOLDER).hold();
-    let Ok(Stored::Names(names)) = disk.run(StoreOp::List) else { panic!("it has names") };
-    for file in names {
-        disk.run(StoreOp::Remove { file }).expect("it is removed");
-    }
-}
-
-/// Four nodes, of which three vote, and twenty seconds of faults. Panics if the log breaks a promise.
-pub fn storm(seed: u64) {
-    let (mut world, board) = (Sim::new(seed).world(), Board::default());
-    for _ in 0..4 {
-        install(&mut world, &board, |board, host| member(board, host, true));
-    }
-    world.eventually(LONG, "all have opened the log", |_| board.get().count.len() == 4).unwrap();
-    let wiped = (seed % 4) as u32;
-    world.schedule_fault(Fault::new(millis(500), millis(700), What::Crash(wiped)));
-    world.run_for(millis(800)).unwrap();
-    wipe(&world, wiped);
-    board.get().reached.remove(&wiped);
-    for n in 0..12 {
-        let draw = mix(mix(seed) + n);
-        let (host, lasting) = ((draw >> 8) as u32 % 4, millis(100 + (draw >> 16) % 2_500));
-        let fault = |what| Fault::new(millis(1_000 + n * 1_500), lasting, what);
-        world.schedule_fault(match draw % 8 {
-            0 | 1 => fault(What::Crash(host)).on(Moment::Disk(1 + (draw >> 40) % 9)),
-            2 => fault(What::Pause(host)),
-            3 => fault(What::partition(Nodes::one(host), Nodes::of((0..4).filter(|n| *n != host)))),
-            4 => fault(What::link(host, (host + 1) % 4, LinkFault::Cut)),
-            5 => fault(What::link(host, (host + 2) % 4, LinkFault::Lose(200_000))),
-            6 => fault(What::Disk(host, DiskFault::Slow(millis(700)))),
-            _ => fault(What::Disk(host, DiskFault::Full)),
-        });
-    }
-    world.run_for(millis(22_000)).unwrap();
-    world.heal();
-    board.settle(&mut world, 4).unwrap();
-    let truth = board.get();
-    assert!(
-        truth.promised.len() > 100 && truth.terms > 1,
-        "{} records in {} terms",
-        truth.promised.len(),
-        truth.terms
-    );
-}
-
-#[cfg_attr(not(feature = "planted"), test)]
-fn each_record_is_there_once_whatever_breaks() {
-    net_sim::check::once_each("each_record_is_there_once_whatever_breaks", 4, |sim| {
-        storm(sim.seed());
-        Ok(())
-    });
-}
-
-#[cfg_attr(not(feature = "planted"), test)]
+#[test]
 fn writes_go_on_within_a_second_after_the_leader_died() {
     let (mut world, board) = (Sim::new(1).world(), Board::default());
     for _ in 0..3 {
-        install(&mut world, &board, |board, host| member(board, host, false));
+        install(&mut world, &board, member);
     }
     world.eventually(LONG, "records", |_| board.get().promised.len() > 20).unwrap();
     for _ in 0..3 {
@@ -280,11 +206,11 @@ fn writes_go_on_within_a_second_after_the_leader_died() {
     board.settle(&mut world, 3).unwrap();
 }
 
-#[cfg_attr(not(feature = "planted"), test)]
+#[test]
 fn a_follower_that_crashed_opens_with_all_that_it_had_shown() {
     let (mut world, board) = (Sim::new(1).world(), Board::default());
     for _ in 0..3 {
-        install(&mut world, &board, |board, host| member(board, host, false));
+        install(&mut world, &board, member);
     }
     world.eventually(LONG, "records", |_| board.get().promised.len() > 20).unwrap();
     for _ in 0..6 {
@@ -339,7 +265,7 @@ async fn values(log: &ReplicatedLog) -> Vec<Vec<u8>> {
     }
 }
 
-#[cfg_attr(not(feature = "planted"), test)]
+#[test]
 fn who_comes_later_gets_more_than_is_in_memory_and_can_take_a_voters_place() {
     story(async |nodes| {
         let logs = open_all(&nodes[..3], "orders").await;
@@ -359,7 +285,7 @@ fn who_comes_later_gets_more_than_is_in_memory_and_can_take_a_voters_place() {
     });
 }
 
-#[cfg_attr(not(feature = "planted"), test)]
+#[test]
 fn without_a_majority_nothing_is_confirmed_until_somebody_recovers_the_log() {
     story(async |nodes| {
         let logs = open_all(&nodes[..3], "orders").await;
@@ -385,7 +311,7 @@ fn without_a_majority_nothing_is_confirmed_until_somebody_recovers_the_log() {
     });
 }
 
-#[cfg_attr(not(feature = "planted"), test)]
+#[test]
 fn who_is_named_alone_founds_no_second_log() {
     story(async |nodes| {
         let open = |node: &Mesh| node.log("orders").voters([nodes[0].id()]).open();
@@ -402,7 +328,7 @@ fn who_is_named_alone_founds_no_second_log() {
     });
 }
 
-#[cfg_attr(not(feature = "planted"), test)]
+#[test]
 fn thousands_of_conditions_at_once_are_answered_by_one_leader() {
     story(async |nodes| {
         let logs = open_all(&nodes[..3], "orders").await;
@@ -418,7 +344,7 @@ fn thousands_of_conditions_at_once_are_answered_by_one_leader() {
     });
 }
 
-#[cfg_attr(not(feature = "planted"), test)]
+#[test]
 fn a_log_that_was_dropped_can_be_opened_again_at_once() {
     story(async |nodes| {
         let logs = open_all(&nodes[..3], "orders").await;
@@ -431,7 +357,7 @@ fn a_log_that_was_dropped_can_be_opened_again_at_once() {
     });
 }
 
-#[cfg_attr(not(feature = "planted"), test)]
+#[test]
 fn who_may_not_host_a_name_gets_nothing_of_its_log() {
     story(async |nodes| {
         nodes[0].guard("secret", Guard::new([Right::Host])).await.expect("a name");
@@ -443,7 +369,7 @@ fn who_may_not_host_a_name_gets_nothing_of_its_log() {
     });
 }
 
-#[cfg_attr(not(feature = "planted"), test)]
+#[test]
 fn logs_at_rest_cost_no_more_than_one() {
     let datagrams = [1, 30].map(|count| {
         let mut world = story(async move |nodes| {

@@ -177,7 +177,8 @@ impl ReplicatedLogBuilder {
         operator::answer(&mesh).await;
         let is_near = near.is_some_and(|near| operator::open(&mesh, &near).is_some());
         let site = Site { is_learner, is_near, zone: node.zone.clone() };
-        let how = Replicating { me: mesh.id(), name: name.clone(), opening, keeping, silence, timeouts, site };
+        let how =
+            Replicating { me: mesh.id(), name: name.clone(), opening, keeping, silence, timeouts, site };
         let (inner, group) =
             net_shell::log::Log::open_replicated(mesh.rt(), node.builtin.clone(), &folder, how).await?;
         {
@@ -353,6 +354,9 @@ impl ReplicatedLog {
     ///
     /// It takes as long as a record does, and waits while there is no majority. Dropping the future has no effect.
     pub async fn latest(&self) -> Result<u64, LogError> {
+        if net_proto::planted!(LatestLocal) {
+            return Ok(self.last());
+        }
         // No log ends there, so the leader says where it does.
         match self.append_if(u64::MAX, [])?.await {
             Ok(last) | Err(LogError::Refused(Refused::Changed(last))) => Ok(last),

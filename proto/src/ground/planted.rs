@@ -163,6 +163,18 @@ bugs! {
     TrimmedAlone: "a copy removes records because it has a snapshot of them, and nobody else",
     BaseBare: "a copy begins behind records that are gone, and counts before it has the snapshots",
     ForgetfulVotes: "a copy whose files have lost their end votes as if they had not",
+    // From here on of what stands between a replica and its files, lanes and callers: see `of_copies`.
+    WrittenEarly: "a replica takes the first answer of its disk for the last",
+    ReplacedStay: "records that a leader replaced stay in memory",
+    OpenedEarly: "a copy opens before it knows how far its readers had come",
+    FullStays: "a replica whose disk was full never tries again",
+    LinkIgnored: "a writer does not send again what was lost with a link",
+    OpeningsMixed: "a leader takes what a writer appends after opening anew for what it has already",
+    ConditionStale: "a condition is judged by what is committed, not by what is appended",
+    ConditionSwallowed: "a record with a condition goes with the records before it, which have none",
+    LatestLocal: "the latest record is the last one that this node has",
+    FoundedAlone: "a named voter founds a log without the others",
+    SilenceStays: "a node that was silent when its association ended is silent in the next one",
     // From here on of the plane that joins the machines of the mesh: see `of_plane`.
     DeadLinksNamed: "a node goes on naming links that are gone",
     ClockTrusted: "a node goes by its own clock, however far that is from all others",
@@ -249,7 +261,12 @@ impl Bug {
 
     /// Whether it is one of what the copies of a replicated log keep on their disks.
     pub const fn of_upkeep(self) -> bool {
-        self as u8 >= Self::TrimmedAlone as u8 && (self as u8) < Self::DeadLinksNamed as u8
+        self as u8 >= Self::TrimmedAlone as u8 && (self as u8) < Self::WrittenEarly as u8
+    }
+
+    /// Whether it is one of what stands between a replica and its files, lanes and callers.
+    pub const fn of_copies(self) -> bool {
+        self as u8 >= Self::WrittenEarly as u8 && (self as u8) < Self::DeadLinksNamed as u8
     }
 
     /// Whether it is one of the mesh that only whole nodes show.

@@ -118,6 +118,8 @@ pub struct Swarm {
     pub spared: Vec<u32>,
     /// Marks that crashes and pauses may wait for.
     pub marks: Vec<&'static str>,
+    /// Changes the faults that were drawn, or adds some that belong together.
+    pub shape: Option<fn(&mut Plan)>,
 }
 
 impl Swarm {
@@ -133,6 +135,7 @@ impl Swarm {
             pairs: Vec::new(),
             spared: Vec::new(),
             marks: Vec::new(),
+            shape: None,
         }
     }
 
@@ -200,6 +203,9 @@ impl Plan {
             let mut rng = Rng::new(seed, Domain::Plan, 0x0063_7261_7368);
             // Nodes that are spared may be drawn, but not for ever.
             plan.faults.extend((0..64).find_map(|_| one(&mut rng, swarm, Kind::Crash, 20)));
+        }
+        if let Some(shape) = swarm.shape {
+            shape(&mut plan);
         }
         plan.faults.sort_by_key(|f| f.at);
         plan

@@ -16,7 +16,7 @@ use net_proto::log::{Refused, Run, Tail};
 use net_proto::node::Builtin;
 use net_proto::replica::plane::{Command, Event, Link, ReplicaPlane};
 use net_proto::replica::{
-    Keeping, Offers, Opening, Outcome, Replicated, Saved, Site, Timeouts, Status, Submission, Told, Wish,
+    Keeping, Offers, Opening, Outcome, Replicated, Saved, Site, Status, Submission, Timeouts, Told, Wish,
 };
 use net_proto::storage::Storage;
 use net_proto::time::{Duration, Instant};
@@ -124,7 +124,8 @@ fn cut(mut rest: Option<Run>, conditions: &mut BTreeMap<u64, (u32, u64)>) -> Vec
     while let Some(run) = rest.filter(|run| !run.is_empty()) {
         let (count, last) = conditions.remove(&run.seq).map_or_else(
             || {
-                let next = conditions.first_key_value().map_or(u64::MAX, |(first, _)| first - run.seq);
+                let next = conditions.first_key_value().filter(|_| !net_proto::planted!(ConditionSwallowed));
+                let next = next.map_or(u64::MAX, |(first, _)| first - run.seq);
                 (next.min(run.len().into()) as u32, None)
             },
             |(count, last)| (count, Some(last)),

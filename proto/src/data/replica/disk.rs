@@ -157,7 +157,9 @@ impl Disk {
             recent.clear();
             (self.start, self.held) = (write.after + 1, 0);
         }
-        while let Some((first, run)) = recent.pop_back() {
+        while !planted!(ReplacedStay)
+            && let Some((first, run)) = recent.pop_back()
+        {
             if first <= write.after {
                 let kept = u32::try_from(write.after + 1 - first).unwrap_or(u32::MAX);
                 recent.push_back((first, run.part(0, kept, usize::MAX)));
@@ -232,7 +234,7 @@ impl Disk {
 
     /// After an answer of the storage: how many writes became durable by it.
     pub fn written(&mut self) -> usize {
-        if !self.files.is_free() {
+        if !self.files.is_free() && !planted!(WrittenEarly) {
             return 0;
         }
         self.settled = self.marked;

@@ -108,7 +108,9 @@ impl Founding {
             }
         };
         let Stand::Proposes(log) = self.stand else { return None };
-        let is_pledged = |node: &EntityId| *node == self.me || others.get(node) == Some(&Stand::Pledged(log));
+        let is_pledged = |node: &EntityId| {
+            *node == self.me || others.get(node) == Some(&Stand::Pledged(log)) || planted!(FoundedAlone)
+        };
         // Whoever has not answered may keep the log already.
         let is_new = shown.is_some_and(|shown| {
             let all: BTreeSet<_> = shown.iter().chain(others.keys()).chain([&self.me]).collect();

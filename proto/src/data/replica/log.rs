@@ -34,8 +34,8 @@ use crate::identity::EntityId;
 use crate::log::{self, Cursor, Files, FilesError, Gone, Page, Part, Run, Sizes};
 use crate::storage::{StoreOp, StoreResult, Ticket};
 use crate::time::{Duration, Instant};
-use steer::{Standing, Steering};
 use mend::Mending;
+use steer::{Standing, Steering};
 use trim::Trimming;
 
 /// Batches that are under way to a follower, and submissions to the leader. What comes meanwhile goes with the next one.
@@ -43,6 +43,8 @@ const BATCHES: usize = 4;
 const SUBMISSIONS: usize = 2;
 /// How long a full disk is left alone, and how long a log rests before it is sealed.
 const REST: Duration = Duration::from_secs(1);
+/// While it waits for its disk it looks so often whether it runs itself.
+const LOOK: Duration = Duration::from_millis(250);
 /// Readers with this bit read for the link with the rest of the number; link 0 is this node.
 const OWN: u64 = 1 << 63;
 
@@ -185,6 +187,8 @@ pub struct Replicated {
     told: VecDeque<Told>,
     /// When a full disk is tried again, or the log is sealed.
     due: Option<Instant>,
+    /// When it looks whether it runs.
+    look: Option<Instant>,
 }
 
 impl Replicated {
@@ -210,6 +214,7 @@ impl Replicated {
             out: Vec::new(),
             told: VecDeque::new(),
             due: None,
+            look: None,
         }
     }
 
@@ -277,7 +282,7 @@ impl Replicated {
         let is_in_term =
             applied.is_some_and(|place| place.term == replica.term()) || planted!(SubmittedEarly);
         // After a crash the disk may not say how far readers had come. The first batch that fits does.
-        let is_told = replica.is_leader() || replica.matched > 0;
+        let is_told = replica.is_leader() || replica.matched > 0 || planted!(OpenedEarly);
         self.is_founded && is_in_term && is_told && replica.leader().is_some()
     }
 
@@ -369,6 +374,9 @@ impl Replicated {
     /// The time came that [`Self::poll_timeout`] named.
     pub fn handle_timeout(&mut self, now: Instant) {
         if let Phase::Keeping(replica, _) = &mut self.phase {
+            if let Some(look) = self.look.take_if(|look| *look <= now) {
+                replica.excuse(now, now.since(look));
+            }
             replica.handle_timeout(now, &mut self.out);
         }
         if self.due.take_if(|due| *due <= now).is_some() {
@@ -394,7 +402,13 @@ impl Replicated {
         }
         let Phase::Keeping(replica, _) = &self.phase else { return None };
         let due = [self.due, self.steering.due(), self.mending.due];
-        replica.poll_timeout().map(|(at, _)| at).into_iter().chain(due.into_iter().flatten()).min()
+        replica
+            .poll_timeout()
+            .map(|(at, _)| at)
+            .into_iter()
+            .chain(due.into_iter().flatten())
+            .chain(self.look)
+            .min()
     }
 
     /// The next operation for the storage. All that was handed in before shares a commit.
@@ -608,7 +622,9 @@ impl Replicated {
         if replica.can_lead().is_err() || self.disk.summary.applied < replica.lead.begins {
             return;
         }
+        // It may find that it hears no majority of the voters that it has just named.
         while self.intake.term == replica.term()
+            && replica.is_leader()
             && let Some(run) = self.intake.next(self.disk.summary.visible, replica.last().position)
         {
             let appended = replica.append(now, [run].into(), &mut self.out);
@@ -786,8 +802,10 @@ impl Replicated {
                 break;
             }
         }
-        let waits = self.disk.files.is_full() || self.disk.is_open_ended();
+        let waits = self.disk.files.is_full() && !planted!(FullStays) || self.disk.is_open_ended();
         self.due = self.due.or(Some(now + REST)).filter(|_| waits);
+        let is_writing = matches!(&self.phase, Phase::Keeping(replica, _) if replica.hangs_at().is_some());
+        self.look = self.look.or(Some(now + LOOK)).filter(|_| is_writing);
         Ok(())
     }
 }

@@ -344,6 +344,11 @@ impl Replica {
         self.hangs_at().is_some_and(|at| at <= now)
     }
 
+    /// This node did not run for so long, as its machine was busy or suspended. That says nothing about its disk.
+    fn excuse(&mut self, now: Instant, late: Duration) {
+        self.writes.iter_mut().for_each(|write| write.since = now.min(write.since + late));
+    }
+
     // --- what happens
 
     /// Something happened.

@@ -238,7 +238,9 @@ impl ReplicaPlane {
         for key in self.lines_to(node).map(|(key, _)| *key).collect::<Vec<_>>() {
             self.remove(key, None);
         }
-        self.silent.remove(&node);
+        if !planted!(SilenceStays) {
+            self.silent.remove(&node);
+        }
     }
 
     /// A lane is to be opened, if the node is connected and there is none.
@@ -372,7 +374,7 @@ impl ReplicaPlane {
     fn watch(&mut self, fx: &mut dyn Effects, node: EntityId) {
         let up = self.lines_to(node).filter(|(_, line)| line.link.is_some());
         let within = up.filter_map(|((_, seat), _)| Some(self.seats.get(seat)?.silence)).min();
-        if within.is_none() {
+        if within.is_none() && !planted!(SilenceStays) {
             self.rtts.remove(&node);
             self.silent.remove(&node);
         }

@@ -60,6 +60,7 @@ impl Outbox {
 
     /// The next one for the leader of this term. Over a new link all go again.
     pub fn next(&mut self, term: u64, link: u64) -> Option<Submission> {
+        let link = if planted!(LinkIgnored) { 0 } else { link };
         if self.to != (term, link) {
             (self.to, self.sent) = ((term, link), 0);
         }
@@ -109,7 +110,9 @@ impl Intake {
     /// Takes a submission, unless it has done so before.
     pub fn take(&mut self, from: EntityId, submission: Submission) {
         let run = &submission.run;
-        let is_old = |(life, seq): &(u64, u64)| *life == run.incarnation && run.seq <= *seq;
+        let is_old = |(life, seq): &(u64, u64)| {
+            (*life == run.incarnation || planted!(OpeningsMixed)) && run.seq <= *seq
+        };
         if !self.taken.get(&from).is_some_and(is_old) || planted!(SubmittedTwice) {
             self.taken.insert(from, (run.incarnation, end_of(run)));
             self.waiting.push_back(submission);
@@ -120,7 +123,8 @@ impl Intake {
     pub fn next(&mut self, before: u64, end: u64) -> Option<Run> {
         let Submission { run, last } = self.waiting.pop_front()?;
         let now = self.last.get_or_insert(before);
-        if last.is_none_or(|last| (*now..=end).contains(&last)) {
+        let from = if planted!(ConditionStale) { before } else { *now };
+        if last.is_none_or(|last| (from..=end).contains(&last)) {
             *now = end + u64::from(run.len());
             return Some(run);
         }

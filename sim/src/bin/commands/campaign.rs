@@ -10,7 +10,7 @@ use super::live;
 use super::workload::{self, Ciphers};
 
 /// Scenarios of a campaign: name, nodes, seeds for each thousand asked for.
-const SCENARIOS: [(&str, u32, u64); 12] = [
+const SCENARIOS: [(&str, u32, u64); 13] = [
     ("mesh", 8, 850),
     ("pair", 2, 850),
     ("ciphers", 2, 500),
@@ -20,6 +20,7 @@ const SCENARIOS: [(&str, u32, u64); 12] = [
     ("calls", 4, 60),
     ("storm", 4, 500),
     ("channels", 5, 100),
+    ("replicas", 4, 200),
     ("tunnels", 2, 100),
     ("watchers", 4, 100),
     ("discover", 7, 100),
@@ -79,6 +80,7 @@ pub fn run(args: &[String]) -> Result<ExitCode, String> {
             scenario::REQUIRED_OF_BUS,
             scenario::REQUIRED_OF_CALLS,
             scenario::REQUIRED_OF_CHANNELS,
+            scenario::REQUIRED_OF_REPLICAS,
         ]
         .concat();
         missing.extend(required.into_iter().filter(|name| !reached(name)).map(|n| format!("mark {n}")));

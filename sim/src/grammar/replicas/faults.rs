@@ -1,0 +1,147 @@
+//! What breaks around a replicated log. Faults that are drawn one by one rarely do what a majority has to fear, so plans get
+//! some that belong together.
+
+use net_proto::time::{Duration, nanos};
+
+use super::truth::Truth;
+use super::work::Work;
+use crate::grammar::work::{magnitude, ms};
+use crate::keyed::{Domain, Rng};
+use crate::plan::{DiskFault, Fault, Kind, LinkFault, Moment, Nodes, Plan, Swarm, What};
+use crate::sometimes;
+use crate::world::World;
+
+pub(super) const LEADS: &str = "a node begins to lead";
+pub(super) const CONFIRMED: &str = "a record is confirmed";
+pub(super) const ELECTS: &str = "the lead is to move";
+pub(super) const CHANGES: &str = "the voters are to change";
+pub(super) const REFUSED: &str = "a condition did not hold";
+pub(super) const UNSURE: &str = "a receipt is unsure";
+const LOST: &str = "a copy is lost";
+
+/// Marks that a campaign must reach.
+pub const REQUIRED: &[&str] = &[LEADS, CONFIRMED, ELECTS, CHANGES, REFUSED, LOST];
+/// Those that faults wait for.
+const MOMENTS: [&str; 4] = [LEADS, CONFIRMED, ELECTS, CHANGES];
+/// A kind that stands here twice is drawn twice as often.
+const KINDS: [Kind; 16] = {
+    use Kind::*;
+    [Cut, Cut, Cut, Clog, Lose, Slow, Reorder, Duplicate, Crash, Crash, Pause, Jump, Drift, Wall, Disk, Disk]
+};
+/// Keeps these draws apart from those of others.
+const KEY: u64 = 0x7374_6f72;
+
+/// The faults that fit the scenario. A run is half as long as others, and has five nodes at most: more would only learn.
+pub fn swarm(name: &str, nodes: u32, time: Duration) -> Swarm {
+    let swarm = Swarm::new(name, nodes.min(5), time / 2).only(&KINDS).aimed_at(&MOMENTS);
+    Swarm { longest: ms(3_000), shape: Some(shape), ..swarm }
+}
+
+fn shape(plan: &mut Plan) {
+    let (rng, nodes) = (&mut Rng::new(plan.seed, Domain::Plan, KEY), plan.nodes);
+    for fault in &mut plan.faults {
+        match &mut fault.what {
+            // The mesh finds a way around one link.
+            What::Link { from, to, does: LinkFault::Cut | LinkFault::Clog, .. } => {
+                if let (Some(a), Some(b)) = (from.single(), to.single()) {
+                    match rng.below(3) {
+                        0 => *from = all_but(b, nodes),
+                        1 => *to = all_but(a, nodes),
+                        _ => {}
+                    }
+                }
+            }
+            // Nothing is promised of a disk that lies. It hangs instead, or is full.
+            What::Disk(_, does @ DiskFault::Misdirected(_)) => {
+                *does = DiskFault::Slow(ms(rng.range(500, 4_000)))
+            }
+            What::Disk(_, does @ DiskFault::Rot) => {
+                (*does, fault.lasting) = (DiskFault::Full, Some(ms(3_000)))
+            }
+            _ => {}
+        }
+    }
+    for _ in 0..rng.below(4) {
+        let at = ms(rng.below((nanos(plan.time) / 1_000_000).max(1)));
+        plan.faults.extend(story(rng, nodes, at));
+    }
+}
+
+fn all_but(node: u32, nodes: u32) -> Nodes {
+    Nodes::of((0..nodes).filter(|other| *other != node))
+}
+
+/// Faults that belong together.
+fn story(rng: &mut Rng, nodes: u32, at: Duration) -> Vec<Fault> {
+    if nodes < 3 {
+        return Vec::new();
+    }
+    // Most often these vote.
+    let (a, step) = (rng.below(3) as u32, rng.range(1, 2) as u32);
+    let (b, c) = ((a + step) % 3, (a + 2 * step) % 3);
+    let alone = |node| What::partition(Nodes::one(node), all_but(node, nodes));
+    let (long, mut all) = (ms(rng.range(700, 2_500)), Vec::new());
+    match rng.below(4) {
+        // All lose their power at once, when something was just promised and not all disks have it.
+        0 => {
+            let is_election = rng.chance(500_000);
+            if is_election {
+                all.push(Fault::new(at, ms(700), What::partition(Nodes::All, Nodes::All)));
+            }
+            let mark = Moment::Mark(if is_election { LEADS } else { CONFIRMED }.into(), 1);
+            for node in 0..nodes {
+                // Of a record there is one fast copy, and that comes back last.
+                let is_fast = node == a && !is_election;
+                let slow = What::Disk(node, DiskFault::Slow(ms(rng.range(100, 300))));
+                all.extend((!is_fast).then(|| Fault::new(at, ms(2_000), slow)));
+                let away = ms(if is_fast { 3_000 } else { magnitude(rng, 1_000) });
+                all.push(Fault::new(at + ms(700), away, What::Crash(node)).on(mark.clone()));
+            }
+        }
+        // One falls behind. Then one of those who have more is away, and the other one loses its disk.
+        1 => {
+            all.push(Fault::new(at, long, alone(a)));
+            all.push(Fault::new(at + long, ms(3_000), What::Crash(b)));
+            all.push(Fault::new(at + long, ms(100), What::Disk(c, DiskFault::Lost(1_000_000))));
+        }
+        // One is cut off, perhaps with those who only learn. It crashes while it gives up what it wrote meanwhile.
+        2 => {
+            let apart =
+                What::partition(Nodes::of([b, c]), Nodes::of((0..nodes).filter(|n| ![b, c].contains(n))));
+            all.push(Fault::new(at, long, if rng.chance(500_000) { apart } else { alone(a) }));
+            let crash = Fault::new(at + long, ms(magnitude(rng, 500)), What::Crash(a));
+            all.push(crash.on(Moment::Disk(rng.range(1, 8))));
+        }
+        // One is away at the moment when it may be wanted as leader, or as voter.
+        _ => {
+            let mark = if rng.chance(700_000) { ELECTS } else { CHANGES };
+            let what = if rng.chance(500_000) { What::Crash(a) } else { alone(a) };
+            all.push(Fault::new(at, long, what).on(Moment::Mark(mark.into(), 1)));
+        }
+    }
+    all
+}
+
+/// Lets the faults of a plan happen. A disk that is `lost` is so as a whole: its machine crashes, and starts with an empty one. That happens
+/// only while the log can bear it.
+pub(super) fn schedule(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) {
+    for fault in plan.faults.iter().filter(|fault| fault.at < plan.time).cloned() {
+        match fault.what {
+            What::Disk(_, DiskFault::Lost(_)) if work.least < 3 => {}
+            What::Disk(node, DiskFault::Lost(_)) => {
+                let truth = truth.clone();
+                world.at(world.now() + fault.at, move |world| {
+                    if truth.loses_disk(node) {
+                        sometimes!(LOST);
+                        world.schedule_fault(Fault { at: Duration::ZERO, what: What::Crash(node), ..fault });
+                    }
+                });
+            }
+            What::Disk(node, DiskFault::Errors(_) | DiskFault::Full) => {
+                truth.of(node, |it| it.may_fail = true);
+                world.schedule_fault(fault);
+            }
+            _ => world.schedule_fault(fault),
+        }
+    }
+}

@@ -1,0 +1,313 @@
+//! What all nodes of a run have asked, were told and have read. It outlives their crashes, and says when that does not fit together.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use net_proto::identity::EntityId;
+use net_proto::time::Duration;
+use net_sdk::log::Status;
+
+use crate::checkers::history::Log;
+use crate::checkers::{Broken, Checker, Seen, Wants};
+use crate::keyed::mix;
+
+/// A rule holds, or how it is broken.
+pub(super) type Verdict = Result<(), String>;
+
+/// What everybody does now.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Phase {
+    /// They append and read,
+    #[default]
+    Calm,
+    /// and meddle, too.
+    Errands,
+    /// The first one chooses the voters and the leader.
+    Orders,
+    /// That is done, and nobody appends any more.
+    Over,
+}
+
+/// What is known of a node.
+#[derive(Debug, Default)]
+pub(super) struct Member {
+    /// How many disks it has lost,
+    pub disk: u32,
+    /// whether the present one may fail,
+    pub may_fail: bool,
+    /// and the furthest position that was read from it; `None` until the log was open there.
+    pub reached: Option<u64>,
+    /// How often it has opened the log.
+    pub openings: u32,
+    /// What went wrong last.
+    pub error: Option<String>,
+    // All that follows is of the present opening.
+    pub status: Status,
+    /// The last position that it has read, and the one that its state goes through.
+    pub read: u64,
+    pub folded: u64,
+    /// When the last round of calls began that were all answered.
+    pub served: Duration,
+    /// It does not meddle; it appends no more.
+    pub is_calm: bool,
+    pub is_done: bool,
+}
+
+impl Member {
+    /// Its log is closed, or its machine has crashed.
+    pub fn closed(&mut self) {
+        let Self { disk, may_fail, reached, openings, .. } = *self;
+        *self = Self { disk, may_fail, reached, openings, error: self.error.take(), ..Self::default() };
+    }
+}
+
+/// What a call was answered.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Answer {
+    /// This record is at that position.
+    At(u64, u64),
+    /// The last record is at this position.
+    Last(u64),
+}
+
+#[derive(Debug, Default)]
+struct Book {
+    ids: Vec<EntityId>,
+    phase: Phase,
+    members: Vec<Member>,
+    /// Rises with everything that begins or ends: the order in real time.
+    clock: Duration,
+    /// By a record's number: who appended it in which opening, when, and behind which position alone.
+    calls: Vec<((u32, u32), Duration, Option<u64>)>,
+    refused: Vec<u64>,
+    /// Each with the time of its call and its own.
+    answers: Vec<(Answer, Duration, Duration)>,
+    /// The furthest position in them.
+    told: u64,
+    /// By position: the record that was read there, and the [`sum`] up to it.
+    records: BTreeMap<u64, (u64, u64)>,
+    /// The last record of each opening among them.
+    newest: BTreeMap<(u32, u32), u64>,
+    /// By term: who leads, and in which of its openings if it has said so itself.
+    leaders: BTreeMap<u64, (EntityId, Option<u32>)>,
+    broken: Option<Broken>,
+}
+
+impl Book {
+    fn tick(&mut self) -> Duration {
+        self.clock += Duration::from_nanos(1);
+        self.clock
+    }
+
+    /// The history, with offsets in place of positions.
+    fn history(&self) -> Result<Log, String> {
+        let mut lengths: BTreeMap<u64, u64> = self.records.keys().copied().zip(1..).collect();
+        lengths.insert(0, 0);
+        let length = |position: u64| {
+            let length = lengths.get(&position).copied();
+            length.ok_or_else(|| format!("a call was told of a record at {position}, which is lost"))
+        };
+        let mut log = Log { refused: self.refused.iter().copied().collect(), ..Log::default() };
+        for (record, (_, call, after)) in (0..).zip(&self.calls) {
+            log.called.insert(record, *call);
+            log.conditions.extend(after.map(length).transpose()?.map(|offset| (record, offset)));
+        }
+        for (answer, call, ret) in self.answers.iter().copied() {
+            match answer {
+                Answer::At(record, at) => log.acked.push((record, length(at)?.wrapping_sub(1), call, ret)),
+                Answer::Last(at) => log.lengths.push((length(at)?, call, ret)),
+            }
+        }
+        log.replicas.insert(0, self.records.values().map(|(record, _)| *record).collect());
+        Ok(log)
+    }
+}
+
+/// What a state makes of one more record: any other records, order or positions give another number.
+pub(super) const fn sum(before: u64, position: u64, record: u64) -> u64 {
+    mix(mix(before ^ position) ^ record)
+}
+
+/// All clones are the same one.
+#[derive(Clone, Debug)]
+pub(super) struct Truth(Arc<Mutex<Book>>);
+
+impl Truth {
+    pub fn new(ids: Vec<EntityId>) -> Self {
+        let members = ids.iter().map(|_| Member::default()).collect();
+        Self(Arc::new(Mutex::new(Book { ids, members, ..Book::default() })))
+    }
+
+    fn book(&self) -> MutexGuard<'_, Book> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn id(&self, node: u32) -> EntityId {
+        self.book().ids[node as usize]
+    }
+
+    pub fn enter(&self, phase: Phase) {
+        self.book().phase = phase;
+    }
+
+    pub fn is(&self, phase: Phase) -> bool {
+        self.book().phase == phase
+    }
+
+    /// Later than all that has happened, and earlier than all that will.
+    pub fn now(&self) -> Duration {
+        self.book().tick()
+    }
+
+    pub fn of<T>(&self, node: u32, with: impl FnOnce(&mut Member) -> T) -> T {
+        with(&mut self.book().members[node as usize])
+    }
+
+    pub fn all(&self, is: impl Fn(&Member) -> bool) -> bool {
+        self.book().members.iter().all(is)
+    }
+
+    /// A rule is broken. The run ends with the next note.
+    pub fn breaks(&self, node: u32, what: String) {
+        self.book().broken.get_or_insert(Broken::at(node, what));
+    }
+
+    /// The leader and the term, if all name the same, and hear all voters.
+    pub fn lead(&self) -> Option<(u32, u64)> {
+        let book = self.book();
+        let Status { leader, term, .. } = book.members.first()?.status;
+        let follows = |status: &Status| {
+            let hears_all = status.members.iter().all(|it| it.is_heard || !it.is_to_vote);
+            (status.leader, status.term) == (leader, term) && hears_all
+        };
+        let leader = book.ids.iter().position(|id| Some(*id) == leader)?;
+        book.members.iter().all(|it| follows(&it.status)).then_some((leader as u32, term))
+    }
+
+    /// The latest term in which somebody led.
+    pub fn term(&self) -> Option<u64> {
+        self.book().leaders.last_key_value().map(|(term, _)| *term)
+    }
+
+    /// A node gets an empty disk, if all have a copy and none was lost before: else it might take the majority with it.
+    pub fn loses_disk(&self, node: u32) -> bool {
+        let may = self.all(|it| it.disk == 0 && it.reached.is_some());
+        if may {
+            self.of(node, |it| (it.disk, it.reached) = (1, None));
+        }
+        may
+    }
+
+    /// A node has another status. Answers whether it has just begun to lead.
+    pub fn sees(&self, node: u32, status: &Status) -> Result<bool, String> {
+        let Book { ids, members, leaders, .. } = &mut *self.book();
+        let (member, term) = (&mut members[node as usize], status.term);
+        member.status = status.clone();
+        let Some(leader) = status.leader else { return Ok(false) };
+        let (first, opening) = leaders.entry(term).or_insert((leader, None));
+        if *first != leader {
+            return Err(format!("leader: two nodes lead in term {term}"));
+        }
+        if leader != ids[node as usize] {
+            return Ok(false);
+        }
+        match opening.replace(member.openings) {
+            Some(before) if before != member.openings => Err(format!("leader: elected twice in term {term}")),
+            before => Ok(before.is_none()),
+        }
+    }
+
+    /// A node appends a record, perhaps only behind this position. Answers its number.
+    pub fn appends(&self, node: u32, after: Option<u64>) -> u64 {
+        let mut book = self.book();
+        let (writer, now) = ((node, book.members[node as usize].openings), book.tick());
+        book.calls.push((writer, now, after));
+        book.calls.len() as u64 - 1
+    }
+
+    /// A call that began then is answered.
+    pub fn answers(&self, call: Duration, answer: Answer) {
+        let mut book = self.book();
+        let now = book.tick();
+        let (Answer::At(_, position) | Answer::Last(position)) = answer;
+        book.told = book.told.max(position);
+        book.answers.push((answer, call, now));
+    }
+
+    /// This record will never be in the log.
+    pub fn refuses(&self, record: u64) {
+        self.book().refused.push(record);
+    }
+
+    /// A node reads the record that follows the one at `before`.
+    pub fn reads(&self, before: u64, position: u64, record: u64) -> Verdict {
+        let Book { calls, records, newest, .. } = &mut *self.book();
+        match records.range(before + 1..).next().map(|(at, (record, _))| (*at, *record)) {
+            Some(next) if next == (position, record) => return Ok(()),
+            Some((at, other)) => {
+                return Err(format!("same: read record {record} at {position}, others {other} at {at}"));
+            }
+            None => {}
+        }
+        let (writer, ..) = calls.get(record as usize).ok_or("same: read what nobody appended")?;
+        if let Some(later) = newest.insert(*writer, record).filter(|later| *later >= record) {
+            return Err(format!("once: record {record} is at {position}, behind record {later} of its node"));
+        }
+        let before = records.last_key_value().map_or(0, |(_, (_, sum))| *sum);
+        records.insert(position, (record, sum(before, position, record)));
+        Ok(())
+    }
+
+    /// The sum of the records up to this position, once somebody has read that far.
+    pub fn sum_through(&self, position: u64) -> Option<u64> {
+        let records = &self.book().records;
+        let sum = records.range(..=position).next_back().map_or(0, |(_, (_, sum))| *sum);
+        (position == 0 || records.range(position..).next().is_some()).then_some(sum)
+    }
+
+    /// Whether nobody appends any more, and all have read and folded all that anybody has, or was told of.
+    pub fn is_read(&self) -> bool {
+        let Book { records, told, members, .. } = &*self.book();
+        let last = records.last_key_value().map_or(0, |(position, _)| *position).max(*told);
+        members.iter().all(|it| it.is_done && it.read == last && it.folded >= last)
+    }
+}
+
+impl fmt::Display for Truth {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let book = self.book();
+        let node = |id: EntityId| book.ids.iter().position(|other| *other == id).unwrap_or(usize::MAX);
+        for (number, Member { disk, openings, error, status, read, .. }) in book.members.iter().enumerate() {
+            let (term, leader, committed) = (status.term, status.leader.map(node), status.committed);
+            let voters: Vec<_> = status.voters().map(node).collect();
+            let heard: Vec<_> =
+                status.members.iter().filter(|it| it.is_heard).map(|it| node(it.node)).collect();
+            writeln!(
+                f,
+                "node {number}: disk {disk}, opening {openings}, term {term}, leader {leader:?}, voters {voters:?}, \
+                 hears {heard:?}, committed {committed}, read {read}, last error {error:?}"
+            )?;
+        }
+        Ok(())
+    }
+}
+
+impl Checker for Truth {
+    fn name(&self) -> &'static str {
+        "replicas"
+    }
+
+    fn wants(&self) -> Wants {
+        Wants::NOTES
+    }
+
+    fn see(&mut self, _at: Duration, _seen: &Seen<'_>) -> Result<(), Broken> {
+        self.book().broken.clone().map_or(Ok(()), Err)
+    }
+
+    fn at_end(&mut self, _at: Duration) -> Result<(), Broken> {
+        let checked = self.book().history().and_then(|history| history.check());
+        checked.map_err(|what| Broken::somewhere(format!("linearizable: {what}")))
+    }
+}

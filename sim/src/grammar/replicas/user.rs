@@ -1,0 +1,324 @@
+//! An application on the whole SDK that keeps the log, and does everything that one can do with it.
+
+use std::fmt::Display;
+use std::future::pending;
+
+use net_proto::identity::EntityId;
+use net_proto::time::Duration;
+use net_sdk::fold::{Fold, Folded};
+use net_sdk::log::{Entry, LogError, Refused, Start};
+use net_sdk::{Mesh, ReplicatedLog, rt};
+
+use super::faults::{CHANGES, CONFIRMED, ELECTS, LEADS, REFUSED, UNSURE};
+use super::truth::{Answer, Phase, Truth, Verdict, sum};
+use super::work::Work;
+use crate::fleet::Seat;
+use crate::grammar::work::{magnitude, ms};
+use crate::keyed::{Domain, Rng};
+use crate::sometimes;
+
+/// Two looks at what all do now.
+const LOOK: Duration = ms(100);
+/// So long it waits for other voters or another leader, while things break.
+const PATIENCE: Duration = ms(600);
+
+/// A record is its number, again and again.
+fn body(record: u64, words: u64) -> Vec<u8> {
+    record.to_le_bytes().repeat(words as usize)
+}
+
+fn number(bytes: &[u8]) -> Option<u64> {
+    let record = u64::from_le_bytes(*bytes.first_chunk()?);
+    (body(record, bytes.len() as u64 / 8) == bytes).then_some(record)
+}
+
+/// The state that is computed from the log.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Sum(u64);
+
+impl Fold for Sum {
+    type Record = u64;
+    const NAME: &'static str = "sum";
+    const VERSION: u8 = 1;
+
+    fn apply(&mut self, position: u64, _time: Duration, record: u64) -> Result<(), String> {
+        self.0 = sum(self.0, position, record);
+        Ok(())
+    }
+
+    fn decode(record: &[u8]) -> Result<u64, String> {
+        number(record).ok_or_else(|| "nobody appended this".into())
+    }
+}
+
+/// Why a part of the application has ended.
+type Ended = Result<(), Box<dyn std::error::Error + Send + Sync>>;
+
+/// The application of one life of a machine.
+#[derive(Clone)]
+pub(super) struct User {
+    work: Work,
+    truth: Truth,
+    seat: Seat,
+    node: u32,
+    disk: u32,
+}
+
+impl User {
+    pub fn new(work: &Work, truth: &Truth, seat: &Seat) -> Self {
+        let node = seat.node();
+        truth.of(node, |it| it.closed());
+        let disk = truth.of(node, |it| it.disk);
+        Self { work: work.clone(), truth: truth.clone(), seat: seat.clone(), node, disk }
+    }
+
+    fn judge(&self, verdict: Verdict) {
+        if let Err(what) = verdict {
+            self.truth.breaks(self.node, what);
+            self.seat.note("broken", 0);
+        }
+    }
+
+    /// Only a disk that fails may make anything else fail.
+    fn fails(&self, error: impl Display) {
+        let may_fail = self.truth.of(self.node, |it| {
+            it.error = Some(error.to_string());
+            it.may_fail
+        });
+        self.judge(may_fail.then_some(()).ok_or_else(|| format!("error: {error}")));
+    }
+
+    /// Draws for one part of the present opening.
+    fn rng(&self, part: u64) -> Rng {
+        let opening = self.truth.of(self.node, |it| it.openings);
+        Rng::new(
+            self.work.seed,
+            Domain::Application,
+            u64::from(self.node) << 40 | u64::from(opening) << 8 | part,
+        )
+    }
+
+    fn ids(&self, nodes: impl IntoIterator<Item = u32>) -> Vec<EntityId> {
+        nodes.into_iter().map(|node| self.truth.id(node % self.work.nodes)).collect()
+    }
+
+    /// Lives until its machine crashes.
+    pub async fn live(self) {
+        let Work { nodes, voters, is_named, silence, .. } = self.work;
+        let mesh = loop {
+            let builder = self.seat.mesh_builder().dir(format!("disk-{}", self.disk));
+            match builder.join(&self.seat.invite((self.node + 1) % nodes)).start().await {
+                Ok(mesh) => break mesh,
+                Err(error) => self.fails(error),
+            }
+            rt::sleep(LOOK).await;
+        };
+        while !is_named && self.node >= voters && self.truth.all(|it| it.openings == 0) {
+            rt::sleep(LOOK).await;
+        }
+        loop {
+            let log = mesh.log("orders").replicas(voters as usize);
+            let log = if is_named { log.voters(self.ids(0..voters)) } else { log };
+            let log = if let Some(time) = silence { log.silence(time) } else { log };
+            match log.open().await {
+                Ok(log) => self.keeps(&mesh, &log).await,
+                Err(error) => self.fails(error),
+            }
+            rt::sleep(LOOK).await;
+        }
+    }
+
+    /// Uses the log until something fails, or it feels like closing it.
+    async fn keeps(&self, mesh: &Mesh, log: &ReplicatedLog) {
+        let reached = self.truth.of(self.node, |it| {
+            it.openings += 1;
+            *it.reached.get_or_insert(0)
+        });
+        // Else a fold could have a snapshot of records that are not there.
+        if log.last() < reached {
+            self.judge(Err(format!("kept: it had read {reached}, and now the log ends at {}", log.last())));
+        }
+        let fold = match log.fold::<Sum>().await {
+            Ok(fold) => fold,
+            Err(error) => {
+                self.fails(error);
+                return log.close().await;
+            }
+        };
+        let mut parts = [
+            rt::spawn(self.clone().watches(log.clone())),
+            rt::spawn(self.clone().reads(log.clone())),
+            rt::spawn(self.clone().writes(log.clone())),
+            rt::spawn(self.clone().asks(log.clone(), fold.clone())),
+        ];
+        let mut rng = self.rng(0);
+        loop {
+            rt::sleep(LOOK).await;
+            if let Some(part) = parts.iter_mut().find(|part| part.is_finished()) {
+                self.fails(format!("{:?}", part.await));
+                break;
+            }
+            let is_calm = !self.truth.is(Phase::Errands);
+            self.truth.of(self.node, |it| it.is_calm = is_calm);
+            if self.node == 0 && self.truth.is(Phase::Orders) {
+                self.orders(log, &mut rng).await;
+            }
+            let is_due = self.work.meddles.is_some_and(|pause| rng.below(pause) < LOOK.as_millis() as u64);
+            if is_due && !is_calm && !self.meddles(mesh, log, &mut rng).await {
+                break;
+            }
+        }
+        self.truth.of(self.node, |it| it.is_calm = false);
+        fold.close().await;
+        log.close().await;
+        // They hear that it is closed, and what became of their calls.
+        rt::sleep(LOOK).await;
+        parts.iter().for_each(rt::Task::abort);
+        self.truth.of(self.node, |it| it.closed());
+    }
+
+    /// Some nodes in a row, as many as may vote.
+    fn voters(&self, rng: &mut Rng) -> Vec<EntityId> {
+        let Work { nodes, least, .. } = self.work;
+        let (first, count) = (rng.below(nodes.into()) as u32, rng.range(least.into(), nodes.into()) as u32);
+        self.ids(first..first + count)
+    }
+
+    /// Moves the lead, changes the voters or ends an association. `false`: it is to close the log instead.
+    async fn meddles(&self, mesh: &Mesh, log: &ReplicatedLog, rng: &mut Rng) -> bool {
+        let other = self.truth.id(rng.below(self.work.nodes.into()) as u32);
+        match rng.below(8) {
+            0..3 => {
+                sometimes!(ELECTS);
+                _ = rt::timeout(PATIENCE, log.elect(other)).await;
+            }
+            3 | 4 => {
+                sometimes!(CHANGES);
+                _ = rt::timeout(PATIENCE, log.members(self.voters(rng))).await;
+            }
+            5 | 6 => {
+                if let Some(peer) = mesh.peers().into_iter().find(|peer| peer.id() == other) {
+                    peer.disconnect(0).await;
+                }
+            }
+            _ => return false,
+        }
+        true
+    }
+
+    /// Nothing is wrong any more, and nobody else meddles: so this has to work.
+    async fn orders(&self, log: &ReplicatedLog, rng: &mut Rng) {
+        let voters = self.voters(rng);
+        let done = async {
+            log.members(voters.iter().copied()).await?;
+            log.elect(voters[0]).await
+        };
+        match done.await {
+            Ok(()) => self.truth.enter(Phase::Over),
+            // A wish of somebody else was still on its way.
+            Err(LogError::Members(_)) => {}
+            Err(error) => self.fails(error),
+        }
+    }
+
+    async fn watches(self, log: ReplicatedLog) -> Ended {
+        let mut status = log.status();
+        loop {
+            match self.truth.sees(self.node, &status) {
+                Ok(true) => {
+                    self.seat.note("leads", status.term);
+                    sometimes!(LEADS);
+                }
+                verdict => self.judge(verdict.map(drop)),
+            }
+            status = log.changed(&status).await?;
+        }
+    }
+
+    /// Reads the log from its beginning.
+    async fn reads(self, log: ReplicatedLog) -> Ended {
+        let (mut tail, mut before) = (log.tail(Start::Oldest), 0);
+        loop {
+            let (position, record) = match tail.next().await? {
+                Entry::Record(record) => (record.position, number(&record.value).unwrap_or(u64::MAX)),
+                Entry::Lost { positions, why } => {
+                    self.judge(Err(format!("kept: {positions:?} are lost: {why}")));
+                    continue;
+                }
+            };
+            self.judge(self.truth.reads(before, position, record));
+            before = position;
+            self.truth.of(self.node, |it| {
+                it.read = position;
+                if it.disk == self.disk {
+                    it.reached = it.reached.max(Some(position));
+                }
+            });
+        }
+    }
+
+    /// Appends in rounds of several calls, some with a condition, and waits for their receipts.
+    async fn writes(self, log: ReplicatedLog) -> Ended {
+        let mut rng = self.rng(1);
+        while !self.truth.is(Phase::Over) {
+            let (began, mut receipts) = (self.truth.now(), Vec::new());
+            for _ in 0..magnitude(&mut rng, self.work.calls) {
+                let after = rng.chance(300_000).then(|| log.last());
+                let (call, record) = (self.truth.now(), self.truth.appends(self.node, after));
+                let most = if rng.chance(100_000) { self.work.size / 8 } else { 4 };
+                let body = body(record, magnitude(&mut rng, most));
+                let receipt = after.map_or_else(|| log.append(&body), |last| log.append_if(last, &body))?;
+                receipts.push((call, record, after, receipt));
+                if rng.chance(200_000) {
+                    rt::sleep(ms(rng.below(5))).await;
+                }
+            }
+            for (call, record, after, receipt) in receipts {
+                match receipt.await {
+                    Ok(position) => {
+                        self.truth.answers(call, Answer::At(record, position));
+                        sometimes!(CONFIRMED);
+                    }
+                    Err(LogError::Refused(Refused::Changed(last))) => {
+                        if after.is_none_or(|after| after == last) {
+                            self.judge(Err(format!("condition: record {record} is refused for no reason")));
+                        }
+                        self.truth.refuses(record);
+                        self.truth.answers(call, Answer::Last(last));
+                        sometimes!(REFUSED);
+                    }
+                    Err(error) => {
+                        sometimes!(UNSURE, error == LogError::Unsure);
+                        return Err(error.into());
+                    }
+                }
+            }
+            self.truth.of(self.node, |it| it.served = began);
+            rt::sleep(ms(rng.below(self.work.pace))).await;
+        }
+        self.truth.of(self.node, |it| it.is_done = true);
+        pending().await
+    }
+
+    /// Asks for the latest record, and looks at the state that has it.
+    async fn asks(self, log: ReplicatedLog, fold: Folded<Sum>) -> Ended {
+        let mut rng = self.rng(2);
+        loop {
+            let pause = if self.truth.is(Phase::Over) { 100 } else { 3 * self.work.pace };
+            rt::sleep(ms(rng.below(pause))).await;
+            let (call, latest) = (self.truth.now(), log.latest().await?);
+            self.truth.answers(call, Answer::Last(latest));
+            if log.last() < latest {
+                self.judge(Err(format!("latest: it is {latest}, but this copy ends at {}", log.last())));
+            }
+            let (through, found) = fold.through(latest).await.map(|state| (state.through(), state.0))?;
+            while self.truth.sum_through(through).is_none() {
+                rt::sleep(LOOK).await;
+            }
+            if through < latest || self.truth.sum_through(through) != Some(found) {
+                self.judge(Err(format!("state: through {through} it is not what the records give")));
+            }
+            self.truth.of(self.node, |it| it.folded = through);
+        }
+    }
+}

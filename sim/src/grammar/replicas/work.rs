@@ -1,0 +1,97 @@
+//! What a run of replicas is about, drawn from its seed: who votes, what they append, and how much they meddle.
+
+use net_proto::time::Duration;
+
+use crate::LinkConfig;
+use crate::grammar::work::{magnitude, ms};
+use crate::keyed::{Domain, Rng};
+
+/// Bytes of the largest records: several pieces on a lane.
+pub(super) const LARGE: u64 = 200_000;
+/// Keeps these draws apart from those of others.
+const KEY: u64 = 0x7265_706c;
+
+/// One fault in a group that is well.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Trial {
+    /// A machine stands still for a second, and no election follows: that of a follower,
+    FollowerBusy,
+    /// that of the leader, if the others were told to wait longer,
+    LeaderBusy,
+    /// or all of them, as on one busy host.
+    AllBusy,
+    /// The same if the leader's clock jumps by a second.
+    LeaderSuspended,
+    /// Another one leads soon if the leader crashes,
+    LeaderDies,
+    /// if nothing of it arrives,
+    LeaderUnheard,
+    /// if nothing arrives at it,
+    LeaderDeaf,
+    /// or if its disk does not answer.
+    DiskHangs,
+}
+
+impl Trial {
+    const ALL: [Self; 8] = [
+        Self::FollowerBusy,
+        Self::LeaderDies,
+        Self::LeaderBusy,
+        Self::LeaderUnheard,
+        Self::AllBusy,
+        Self::LeaderDeaf,
+        Self::LeaderSuspended,
+        Self::DiskHangs,
+    ];
+
+    pub const fn moves_lead(self) -> bool {
+        matches!(self, Self::LeaderDies | Self::LeaderUnheard | Self::LeaderDeaf | Self::DiskHangs)
+    }
+}
+
+/// What a run is about.
+#[derive(Clone, Debug)]
+pub(super) struct Work {
+    pub seed: u64,
+    pub nodes: u32,
+    pub link: LinkConfig,
+    pub trial: Option<Trial>,
+    /// The first so many nodes found the log. Unless they are named, the others open it only when it is there.
+    pub voters: u32,
+    pub is_named: bool,
+    /// There are never fewer voters. With less than three no disk is lost.
+    pub least: u32,
+    pub silence: Option<Duration>,
+    /// Longest pause between two rounds of calls, and between two times that a node meddles, if it does; in milliseconds.
+    pub pace: u64,
+    pub meddles: Option<u64>,
+    /// Most calls of a round, and most bytes of a record. Few come near it.
+    pub calls: u64,
+    pub size: u64,
+}
+
+impl Work {
+    pub fn draw(seed: u64, nodes: u32) -> Self {
+        let rng = &mut Rng::new(seed, Domain::Application, KEY);
+        let link =
+            LinkConfig { delay: ms(magnitude(rng, 30)), jitter: ms(rng.below(3)), ..LinkConfig::default() };
+        let trial = (seed % 5 == 4 && nodes >= 3).then(|| Trial::ALL[(seed / 5) as usize % Trial::ALL.len()]);
+        let least = if rng.chance(150_000) && trial.is_none() { 1 } else { 3 }.min(nodes);
+        let voters = if rng.chance(700_000) { least } else { rng.range(least.into(), nodes.into()) as u32 };
+        Self {
+            seed,
+            nodes,
+            link,
+            trial,
+            voters,
+            // Nodes that take any number of voters would found two logs if twice as many began at once.
+            is_named: rng.chance(600_000) || 2 * voters <= nodes,
+            least,
+            silence: (trial == Some(Trial::LeaderBusy)).then(|| ms(2_000)),
+            pace: rng.range(150, 600),
+            meddles: rng.chance(750_000).then(|| rng.range(500, 5_000)),
+            calls: if rng.chance(100_000) { 100 } else { 4 },
+            size: if rng.chance(100_000) { LARGE } else { 100 },
+        }
+    }
+}

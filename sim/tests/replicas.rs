@@ -1,0 +1,114 @@
+//! Replicated logs whatever breaks, which is the scenario `replicas`; and a great many of them.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use net_proto::log::Sizes;
+use net_proto::replica::{Opening, Replicated, Voters};
+use net_proto::time::Instant;
+use net_sdk::{EntityId, Mesh, rt};
+use net_sim::disk::Disk;
+use net_sim::{Failure, Plan, Topology, WorldConfig, check, ensure, scenario};
+
+fn live(plan: &Plan) -> Result<(), Failure> {
+    scenario::named("replicas").expect("a scenario of this name")(plan).map(drop)
+}
+
+#[test]
+fn each_record_is_there_once_whatever_breaks() {
+    check::once_each("each_record_is_there_once_whatever_breaks", 12, |sim| {
+        sim.require(scenario::REQUIRED_OF_REPLICAS);
+        live(&sim.plan(&scenario::swarm("replicas", 4, sim.time(Duration::from_secs(20)))))
+    });
+}
+
+/// Every fifth seed begins with one of eight trials.
+#[test]
+fn a_leader_that_fails_is_replaced_and_a_busy_machine_causes_no_election() {
+    for seed in (4..40).step_by(5) {
+        let plan = Plan::quiet("replicas", seed, 4, Duration::ZERO);
+        live(&plan).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
+    }
+}
+
+#[test]
+fn a_leader_that_was_suspended_does_not_blame_its_disk() {
+    let (me, begin, second) = (EntityId([1; 32]), Instant::ZERO, Duration::from_secs(1));
+    let mut copy = Replicated::new(me, Opening::Join(Voters::These(vec![me])), Sizes::default(), 7);
+    let mut disk = Disk::new(1, 1).hold();
+    copy.handle_shown(begin, [].into());
+    // Until it leads. Its first record is never written.
+    while copy.status().leader.is_none() {
+        match copy.poll_store() {
+            Some((ticket, op)) => copy.handle_stored(begin, ticket, disk.run(op)),
+            None => copy.handle_timeout(begin),
+        }
+    }
+    let mut now = begin + 10 * second;
+    copy.handle_timeout(now);
+    assert_eq!(copy.status().leader, Some(me), "neither it nor its disk ran for ten seconds");
+    while copy.status().leader.is_some() {
+        now = copy.poll_timeout().expect("it watches the disk");
+        assert!(now <= begin + 11 * second, "now the disk does hang");
+        copy.handle_timeout(now);
+    }
+}
+
+/// How many records a node has appended, and how many logs it led at first.
+#[derive(Default)]
+struct Counts {
+    done: AtomicUsize,
+    led: AtomicUsize,
+}
+
+/// Opens a log, and appends a record each time that the test goes on.
+async fn keep(mesh: Mesh, name: usize, turn: Arc<AtomicUsize>, counts: Arc<Counts>) {
+    let log = mesh.log(&format!("log {name}")).open().await.expect("it opens");
+    counts.led.fetch_add(usize::from(log.status().leader == Some(mesh.id())), Relaxed);
+    for mine in 0..2 {
+        while turn.load(Relaxed) < mine {
+            rt::sleep(Duration::from_secs(1)).await;
+        }
+        log.append("a record").expect("room").await.expect("it is committed");
+        counts.done.fetch_add(1, Relaxed);
+    }
+    pending().await
+}
+
+#[test]
+fn three_nodes_keep_a_thousand_logs_and_two_go_on_with_them() {
+    const LOGS: usize = 1_000;
+    let secs = Duration::from_secs;
+    check::once_each("three_nodes_keep_a_thousand_logs_and_two_go_on_with_them", 1, |sim| {
+        let config = WorldConfig { invariants_every: 64, ..sim.config() };
+        let (mut fleet, turn) = (sim.fleet_with(Topology::Full(3), config), Arc::<AtomicUsize>::default());
+        let its = turn.clone();
+        fleet.spawn_all(move |seat| {
+            let (counts, turn) = (Arc::<Counts>::default(), its.clone());
+            let node = seat.mesh_builder().dir("node").join(&seat.invite(0));
+            (counts.clone(), async move {
+                let mesh = node.start().await.expect("the node starts");
+                (0..LOGS)
+                    .for_each(|name| _ = rt::spawn(keep(mesh.clone(), name, turn.clone(), counts.clone())));
+            })
+        });
+        fleet.run_for(secs(1))?;
+        fleet.eventually(secs(60), "all are open", |view| view.all(|it| it.done.load(Relaxed) == LOGS))?;
+        fleet.run_for(secs(5))?;
+        let before = fleet.world().link_stats().offered;
+        fleet.run_for(secs(5))?;
+        let sent = fleet.world().link_stats().offered - before;
+        // Three pairs, of which each asks and answers nine times a second.
+        ensure(fleet.world(), sent < 400, || format!("{sent} datagrams in 5 s of rest"))?;
+        let busiest = fleet
+            .view(|view| view.running().max_by_key(|(_, it)| it.led.load(Relaxed)).map(|(node, _)| node));
+        fleet.world().crash_host(busiest.expect("there are three"));
+        turn.store(1, Relaxed);
+        fleet.eventually(secs(10), "two go on", |view| {
+            view.running().all(|(_, it)| it.done.load(Relaxed) == 2 * LOGS)
+        })?;
+        Ok(())
+    });
+}
