@@ -10,7 +10,8 @@ use net_proto::replica::{Opening, Replicated, Voters};
 use net_proto::time::Instant;
 use net_sdk::{EntityId, Mesh, rt};
 use net_sim::disk::Disk;
-use net_sim::{Failure, Plan, Topology, WorldConfig, check, ensure, scenario};
+use net_sim::plan::{DiskFault, What};
+use net_sim::{Failure, Fault, Plan, Topology, WorldConfig, check, ensure, scenario};
 
 fn live(plan: &Plan) -> Result<(), Failure> {
     scenario::named("replicas").expect("a scenario of this name")(plan).map(drop)
@@ -18,9 +19,12 @@ fn live(plan: &Plan) -> Result<(), Failure> {
 
 #[test]
 fn each_record_is_there_once_whatever_breaks() {
-    check::once_each("each_record_is_there_once_whatever_breaks", 12, |sim| {
+    check::once_each("each_record_is_there_once_whatever_breaks", 8, |sim| {
         sim.require(scenario::REQUIRED_OF_REPLICAS);
-        live(&sim.plan(&scenario::swarm("replicas", 4, sim.time(Duration::from_secs(20)))))
+        let plan = sim.plan(&scenario::swarm("replicas", 4, sim.time(Duration::from_secs(20))));
+        // Few seeds draw this by themselves.
+        let lost = What::Disk((sim.seed() % 4) as u32, DiskFault::Lost(1_000_000));
+        live(&plan.with(Fault::new(Duration::from_secs(3), Duration::from_millis(700), lost)))
     });
 }
 

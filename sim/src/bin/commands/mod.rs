@@ -216,7 +216,10 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
     // Calls of these scenarios run once; `exhaust_planted` tries what is wrong with the others. Machines of the mesh have
     // tests of their own.
     let elsewhere = |bug: &Bug| {
-        let rare = matches!(bug, Bug::RepeatableEverywhere | Bug::HedgesUnbounded | Bug::RoomForOne);
+        let rare = matches!(
+            bug,
+            Bug::RepeatableEverywhere | Bug::HedgesUnbounded | Bug::RoomForOne | Bug::OldTermCounted
+        );
         bug.of_mesh() && !bug.of_plane() && !bug.of_channels() && !of_replicas(*bug) || rare
     };
     let mut bugs: Vec<_> = ALL.iter().filter(|(bug, ..)| !elsewhere(bug)).collect();
