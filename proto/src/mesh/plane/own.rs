@@ -129,7 +129,7 @@ impl Own {
         key: &[u8],
         body: &[u8],
     ) -> Result<Statement, StatementError> {
-        self.issuer.issue(wall, kind, key, TTL, body)
+        self.issuer.issue(wall, kind, key, TTL.saturating_add(self.lead), body)
     }
 
     /// Somebody dialled this node.

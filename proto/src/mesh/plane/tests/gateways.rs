@@ -232,6 +232,24 @@ fn summaries_are_said_again_before_they_are_over() {
     assert!(!asks(&town, &fits("")), "it reaches nobody there");
 }
 
+/// Only its neighbours hear what its clock says: all others go by their own.
+#[test]
+fn summaries_of_a_gateway_whose_clock_is_hours_behind_hold_as_long_as_others() {
+    let hour = Duration::from_secs(3600);
+    let mut town = Town { subnets: PLACES.into(), behind: hour * 9, ..Town::default() };
+    let gateway = town.add(None);
+    town.behind = Duration::ZERO;
+    for subnet in ["@eu/plant", "@us"] {
+        town.subnets = vec![subnet];
+        town.add(Some(gateway));
+    }
+    town.run(Duration::from_secs(20));
+    assert!(asks(&town, &fits("number")));
+    let later = (NOON + hour * 5).as_micros() as Micros;
+    let mut said = town.planes[1].flood.book().of(&town.ids[gateway]).filter(|said| said.kind == SUMMARY);
+    assert!(said.all(|said| !said.is_over(later)));
+}
+
 /// Another gateway is slower to notice that a node is dead.
 #[test]
 fn a_gateway_passes_on_nothing_that_another_one_told_it() {
