@@ -274,7 +274,7 @@ impl MeshPlane {
     /// Something was heard of the time. If others may have a later one, what this node says would be over too early for them.
     fn set_clock(&mut self) {
         if self.clock.set(self.now) {
-            self.own.renew();
+            self.own.retime(self.now);
             self.peers.values_mut().for_each(|neighbour| neighbour.untold |= neighbour.follows);
         }
         self.own.set_lead(self.clock.lead());

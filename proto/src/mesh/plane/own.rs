@@ -31,6 +31,10 @@ const LATER: Duration = Duration::from_secs(4);
 const AGAIN: Duration = Duration::from_secs(60);
 /// Another node has the same identity, as after a disk was copied: this one says nothing against it for so long.
 const TWIN: Duration = Duration::from_secs(600);
+/// Any neighbour can tell another time with each message. All is said again for that once in this time,
+const RETIMED: Duration = Duration::from_secs(60);
+/// and so much of it can be saved up.
+const SAVED: u32 = 8;
 
 #[derive(Debug)]
 pub(super) struct Own {
@@ -50,6 +54,8 @@ pub(super) struct Own {
     /// and links were last told then.
     told: Option<Instant>,
     renew: Option<Instant>,
+    /// When it has saved up again how often it may do that for another time.
+    saved: Instant,
     parts: BTreeMap<Vec<u8>, Vec<u8>>,
     /// Parts that found no room and nobody waits for, and when they are tried again.
     refused: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -72,6 +78,7 @@ impl Own {
             soon: None,
             told: None,
             renew: None,
+            saved: Instant::ZERO,
             parts: BTreeMap::new(),
             refused: BTreeMap::new(),
             again: None,
@@ -152,6 +159,14 @@ impl Own {
     /// All is to be said again.
     pub(super) const fn renew(&mut self) {
         self.renew = None;
+    }
+
+    /// The same because another time may be right: at once, unless that happens all the time.
+    pub(super) fn retime(&mut self, now: Instant) {
+        let at = now.max(self.saved - RETIMED * (SAVED - 1));
+        if self.renew.is_some_and(|due| at < due) {
+            (self.renew, self.saved) = (Some(at), self.saved.max(now) + RETIMED);
+        }
     }
 
     pub(super) fn say(&mut self, call: u64, part: Vec<u8>, body: Vec<u8>) {

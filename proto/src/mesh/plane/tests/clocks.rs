@@ -1,6 +1,8 @@
 //! Neighbours that lie about the time.
 
 use super::*;
+use crate::mesh::flood::Want;
+use crate::statement::Slot;
 
 const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3600);
@@ -56,4 +58,28 @@ fn one_honest_neighbour_is_enough_for_a_clock_that_is_hours_off() {
         town.run(SECOND * 20);
         assert_eq!([0, 1, 2, wrong].map(|at| town.finds(at)), [4; 4]);
     }
+}
+
+/// Each time would cost a signature for all that the node says, and all others would have to check these.
+#[test]
+fn who_tells_another_time_with_each_message_does_not_have_all_said_again_as_often() {
+    let mut town = Town::default();
+    let first = town.add(None);
+    let liar = town.add(Some(first));
+    town.run(SECOND * 10);
+    let on = town.lanes.iter().position(|joined| joined.open).unwrap();
+    let slot = Slot::of(&town.ids[first], NODE, b"");
+    let said = |town: &Town| town.planes[first].flood.book().get(&slot).cloned().unwrap();
+    let mut serials = BTreeSet::new();
+    for time in [NOON, NOON + HOUR * 20].repeat(50) {
+        town.liars.insert(liar, time);
+        let (now, want) = (town.now(), Want { wants: true, clock: time.as_millis() as u64 });
+        town.planes[first].handle(now, In::Msg(peer(liar), lane(on), 0, &want.frame()));
+        town.drain(first);
+        town.run(SECOND / 10);
+        serials.insert(said(&town).serial);
+    }
+    assert!((2..=10).contains(&serials.len()), "{}", serials.len());
+    town.run(SECOND * 60);
+    assert!(said(&town).ttl > 25 * 3600, "the last time that was told is covered");
 }
