@@ -192,6 +192,7 @@ impl Command {
             Self::AddMesh(_) => "add mesh",
             Self::RemoveMesh(_) => "remove mesh",
             Self::Shutdown => "shutdown",
+            Self::Halt => "halt",
         }
     }
 }
