@@ -329,8 +329,8 @@ async fn another_daemon_starts_from_an_image(_: &str) -> Result<()> {
     let image = total.image()?;
     total.stop().await?;
     plant.publish("plant/7", &2)?;
-    assert!(matches!(spawning().from_image("nothing").spawn().await, Err(DaemonError::State { .. })));
-    let again = spawning().from_image(image).spawn().await?;
+    assert!(matches!(spawning().starting_from("nothing").spawn().await, Err(DaemonError::State { .. })));
+    let again = spawning().starting_from(image).spawn().await?;
     while sum(&a, &again).await? < 7 {}
     assert_eq!(
         (sum(&a, &again).await?, again.id() == total.id()),

@@ -112,7 +112,7 @@ impl Hosted {
     }
 
     /// Its last committed image: state, timers, and how far it has read. Keep it anywhere, and start another daemon
-    /// [from it](super::Spawning::from_image).
+    /// [from it](super::Spawning::starting_from).
     ///
     /// A node that has given the daemon away has the image until the new owner runs it; then this fails with [`DaemonError::Moved`].
     pub fn image(&self) -> Result<Bytes> {

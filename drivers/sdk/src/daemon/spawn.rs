@@ -108,7 +108,7 @@ impl<D: Daemon> Spawning<D> {
 
     /// If it is new, it begins with what [`Hosted::image`] gave, instead of the default. It is another daemon than that one, with an id of its
     /// own.
-    pub fn from_image(mut self, image: impl Into<Bytes>) -> Self {
+    pub fn starting_from(mut self, image: impl Into<Bytes>) -> Self {
         self.image = Some(image.into());
         self
     }
