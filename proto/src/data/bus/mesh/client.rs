@@ -95,7 +95,8 @@ impl Client {
     /// A link is over as soon as its keeper may not host the name.
     pub fn doubt(&mut self, link: u64) {
         if let Some(route) = self.links.get(&link) {
-            self.doubted.entry(route.clone()).or_default();
+            // An answer that is still here may be of an earlier association.
+            self.doubted.insert(route.clone(), None);
         }
     }
 
@@ -457,6 +458,20 @@ mod tests {
         client.cancel(1);
         assert_eq!(client.unused(&route.0, "plant"), [way]);
         assert!(client.busy().is_empty() && !client.has(way));
+    }
+
+    /// What its keeper showed may have been revoked in between, which raises no turn.
+    #[test]
+    fn a_new_link_goes_by_no_answer_of_an_earlier_association() {
+        let mut client = Client::default();
+        let route: Route = (EntityId([1; 32]), Role::Write, "plant".into());
+        client.link(1, route.clone());
+        client.doubted.insert(route.clone(), Some(Pass::FREE));
+        client.end(&route, Why::Down);
+        client.link(2, route.clone());
+        client.doubt(2);
+        client.unlink(1);
+        assert_eq!(client.doubted.get(&route), Some(&None));
     }
 
     /// Its program does not look for a while, and then wants the newest.
