@@ -234,11 +234,21 @@ fn only_what_is_for_a_node_is_found_in_another_subnet() {
 /// It is in another subnet than the server, and what it granted does not rest on the grant by which it joined.
 #[test]
 fn what_a_guard_revokes_that_may_pass_on_its_grant_is_over_in_all_subnets() {
-    check("what_a_guard_revokes_that_may_pass_on_its_grant_is_over_in_all_subnets", 1, |s: Sim| {
+    a_guard_revokes("what_a_guard_revokes_that_may_pass_on_its_grant_is_over_in_all_subnets", 1);
+}
+
+/// Only its `node` proves that it is a member.
+#[test]
+fn what_any_guard_revokes_is_over_in_all_subnets() {
+    a_guard_revokes("what_any_guard_revokes_is_over_in_all_subnets", 0);
+}
+
+fn a_guard_revokes(test: &'static str, hops: u8) {
+    check(test, 1, move |s: Sim| {
         let (world, root) = (&mut world(&s), identity(9));
         let (middle, gateway) = node(world, placed(1, &["@eu", "@us"]).root(&root))?;
         let joins = |n, name: &str| {
-            let grant = root.grant(identity(n).id()).join().bear(name).hops(1).issue(EPOCH).unwrap();
+            let grant = root.grant(identity(n).id()).join().bear(name).hops(hops).issue(EPOCH).unwrap();
             placed(n, &[name]).grant(&grant).join(&gateway.invite())
         };
         let given = identity(2).grant(identity(4).id()).in_mesh(gateway.mesh_id()).call("life").issue(EPOCH);

@@ -138,8 +138,7 @@ impl Mesh {
     /// Otherwise only this node does, and only until it restarts: repeat it on each node that has the guard, and after each
     /// restart.
     ///
-    /// **Other [subnets](crate::MeshBuilder::subnet) than that node's learn of it only if it joined by a grant with `hops`**, and
-    /// [`Revoked`] does not wait for them. Otherwise have the root revoke the grant.
+    /// Other [subnets](crate::MeshBuilder::subnet) learn of it, too, but [`Revoked`] does not wait for them.
     pub async fn revoke_grant(&self, by: &Identity, grant: &Grant) -> Result<Revoked> {
         // The root's clock may have been ahead, and then the grant ends later, too. Nobody goes by a time ahead that others sign.
         let given = grant.signed_by(&EntityId(self.mesh_id().0));
@@ -157,7 +156,7 @@ impl Mesh {
         } else {
             return Err(Error::NotTheirs { by: id, node: grant.to(), granted: Some(grant.by()) });
         };
-        // Only what brings a grant of the root reaches other subnets, and outlasts who says it. Any that may be passed on will do.
+        // Only what brings a grant of the root outlasts who says it. Any that may be passed on will do.
         let is_member = self.mesh_id().root().is_some_and(|root| root != id);
         let said = match (said, self.grant_of(id).filter(|own| is_member && own.hops() > 0)) {
             (Ok(said), Some(own)) if said.body.is_empty() => own.void(by, now, over),

@@ -33,7 +33,7 @@ use crate::mesh::says::{LINKS, NODE};
 use crate::mesh::subnets::Subnets;
 use crate::session::Peer;
 use crate::statement::{
-    self, Book, Change, MAX_BOOK, MAX_ROOTED, MAX_STATEMENT, Micros, Offer, SKEW, Slot, Statement,
+    self, Book, Change, MAX_BOOK, MAX_ROOTED, MAX_STATEMENT, Micros, Offer, SKEW, Slot, Statement, VOID,
 };
 use crate::time::{Duration, Instant};
 
@@ -722,6 +722,12 @@ impl Flood {
         while let Some(change) = changes.pop_front() {
             self.sums.changed(&change.slot);
             self.links.values_mut().for_each(|link| link.sums.changed(&change.slot));
+            let said = change.old.as_ref().or_else(|| self.book.get(&change.slot));
+            if let Some(void) = said.filter(|said| said.kind == VOID) {
+                // The `node` of its issuer may be for other neighbours now.
+                let node = Slot::of(&void.issuer, NODE, b"");
+                self.links.values_mut().for_each(|link| link.sums.changed(&node));
+            }
             if change.stands {
                 self.place(&change.slot);
             }

@@ -2,7 +2,7 @@
 
 use alloc::collections::BTreeMap;
 
-use super::Issuer;
+use super::{Class, Issuer};
 use crate::mesh::subnets::Subnets;
 use crate::statement::{Book, Micros, Slot, Statement, VOID};
 
@@ -16,15 +16,16 @@ pub struct Part<'a> {
 }
 
 impl<'a> Part<'a> {
-    /// Whether a statement is for the neighbour. What the root says always is, and what [stands alone](Book::stands_alone).
+    /// Whether a statement is for the neighbour. What the root says always is, each void, and the `node` without which one would not count.
     pub fn has(self, said: &Statement) -> bool {
         if planted!(VoidStays) && said.kind == VOID {
             return self.of.is_all();
         }
         self.of.is_all()
             || said.issuer.0 == self.book.mesh().0
-            || self.book.stands_alone(said)
+            || said.kind == VOID
             || self.issuers.get(&said.issuer.short()).is_none_or(|issuer| issuer.of.meets(self.of))
+            || Class::of(said) == Class::Node && self.book.revokes(&said.issuer)
     }
 
     /// The slots of a bucket from `first` on, with the ranks of what stands there. It looks at no other bucket: of all that is known next to

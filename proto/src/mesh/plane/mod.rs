@@ -8,6 +8,7 @@ mod api;
 mod bridge;
 mod clock;
 mod dialable;
+mod far;
 mod file;
 mod kept;
 mod known;
@@ -358,6 +359,7 @@ impl MeshPlane {
         if self.flood.take_full() {
             let silent: Vec<_> = self.overlay.silent().collect();
             silent.iter().for_each(|id| self.flood.forget(id));
+            self.forget_far();
         }
     }
 
@@ -370,12 +372,10 @@ impl MeshPlane {
         let said = if stands { self.flood.book().get(&slot).cloned() } else { old };
         let (Some(mut said), Some(wall)) = (said, self.wall()) else { return };
         let elsewhere = stands && self.is_elsewhere(&said);
-        // What the root of the mesh says is for all, wherever its own node is.
-        if elsewhere && said.issuer.0 != self.flood.book().mesh().0 {
-            // It moved there, or whoever brought this is wrong.
-            self.kept.forget(&said.issuer);
-            return self.flood.forget(&said.issuer);
+        if stands && self.refuses_far(&slot, &said) {
+            return;
         }
+        let is_far = stands && (self.is_far(&said) || self.only_revokes(&said));
         if let Some(authority) = members::judge(self.rooted, said.kind, fx).filter(|_| stands) {
             authority.hear(wall, &said);
             let was_here = was_here || said.issuer == self.me;
@@ -389,6 +389,9 @@ impl MeshPlane {
                     return self.flood.forget(&said.issuer);
                 }
             }
+        }
+        if is_far {
+            return self.keep_far(&said);
         }
         if stands && said.kind == GIVEN && said.key == self.me.0 {
             self.get(&said.body);
@@ -429,6 +432,9 @@ impl MeshPlane {
             let whose =
                 if said.kind == NODE { Ok(said.issuer) } else { said.key[..].try_into().map(EntityId) };
             whose.into_iter().for_each(|who| self.offer_again(fx, wall, Some(who)));
+        }
+        if stands && said.kind != NODE {
+            self.place_again(fx, &said.issuer);
         }
     }
 

@@ -150,6 +150,25 @@ impl Book {
         self.rooted && said.kind == VOID && !said.body.is_empty() && said.issuer.0 != self.mesh.0
     }
 
+    /// Whether a void of somebody stands here that counts only while its `node` does.
+    pub fn revokes(&self, issuer: &EntityId) -> bool {
+        let voids = (Stays::Long, 0, Slot([0; 16]))..(Stays::Longer, 0, Slot([0; 16]));
+        self.issuers.get(issuer).is_some_and(|account| {
+            account
+                .slots
+                .range(voids)
+                .filter_map(|(.., slot)| self.get(slot))
+                .any(|said| !self.stands_alone(said))
+        })
+    }
+
+    /// The same, or one is being checked.
+    pub fn may_revoke(&self, issuer: &EntityId) -> bool {
+        let is_one =
+            |said: &Statement| said.kind == VOID && said.issuer == *issuer && !self.stands_alone(said);
+        self.revokes(issuer) || self.checks.values().any(|(said, _)| is_one(said))
+    }
+
     /// Whether the mesh has a root.
     pub const fn is_rooted(&self) -> bool {
         self.rooted

@@ -8,6 +8,7 @@ use crate::mesh::flood::Frame;
 use crate::mesh::index::{Capabilities, SUMMARY, Want};
 use crate::mesh::inquiry::Told;
 use crate::mesh::plane::bridge::Viewer;
+use crate::statement::VOID;
 
 const PLACES: [&str; 2] = ["@eu", "@us"];
 
@@ -127,6 +128,34 @@ fn what_the_root_revoked_stays_so_where_its_own_node_takes_no_part() {
     town.drain(2);
     town.run(Duration::from_secs(5));
     all_know(&town, &said);
+}
+
+/// Also by who comes later, and by who hears only what its neighbour does.
+#[test]
+fn what_a_member_revokes_is_known_in_all_subnets_and_nothing_else_of_it() {
+    let (mut town, mut seed) = (town(None), [7; 32]);
+    seed[..8].copy_from_slice(&2u64.to_le_bytes());
+    let (now, id) = (town.now(), town.ids[2]);
+    let wall = (NOON + now.since(Instant::ZERO)).as_micros() as Micros;
+    let mut issuer = Issuer::new(MeshId([1; 32]), Identity::from_seed(&seed));
+    let said = issuer.issue(wall, VOID, &[9; 16], 86_400, &[]).unwrap();
+    town.planes[2].command(now, Command::Spread { call: 0, statement: said.to_vec() });
+    town.drain(2);
+    town.run(Duration::from_secs(5));
+    all_know(&town, &said);
+    assert_eq!(found(&town), [7, 4, 4, 4, 4, 4, 4]);
+    town.subnets = vec!["@eu"];
+    let later = town.add(Some(1));
+    town.run(Duration::from_secs(20));
+    (town.subnets, town.hidden) = (Vec::new(), true);
+    let visitor = town.add(Some(1));
+    town.run(Duration::from_secs(20));
+    all_know(&town, &said);
+    for at in [1, 3, 5, later, visitor] {
+        let kinds: Vec<_> = town.planes[at].flood.book().of(&id).map(|said| said.kind).collect();
+        assert_eq!(kinds, [VOID, NODE], "node {at}");
+        assert!(town.views[at].0.lock().unwrap().node(&id).is_none(), "node {at}");
+    }
 }
 
 fn node(names: &[&str]) -> NodeSays {
