@@ -3,7 +3,7 @@
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures_util::StreamExt;
 use futures_util::future::join_all;
@@ -14,7 +14,7 @@ use net_proto::mesh::index::{Found, Predicate, Want};
 use net_proto::mesh::inquiry::{Answer, Fitting, GATEWAYS, HOLD, Inquiry, MOST, PATIENCE, Question};
 use net_proto::mesh::{Across, Command, Event, MeshPlane};
 use net_proto::path::{Nick, Path, Way, paths_to};
-use net_proto::time::Duration;
+use net_proto::time::{Duration, Instant};
 use net_shell::hub::{Control, PeerShared};
 use net_shell::known::Shared;
 use net_shell::runtime::Runtime;
@@ -35,6 +35,12 @@ const EACH_MEMBER: Duration = Duration::from_micros(200);
 const EACH_CANDIDATE: Duration = Duration::from_millis(2);
 /// Where the root hides something it is looked so often whether who asks has shown a grant for that.
 const SHOWN: Duration = Duration::from_secs(5);
+/// The looks for one caller are together as often as for so many questions that wait,
+const SHARE: u32 = 32;
+/// and each takes this of its time at least.
+const EACH_LOOK: Duration = Duration::from_millis(1);
+/// So much of that time can be saved up.
+const SAVED: Duration = Duration::from_secs(10);
 
 /// What [`Mesh::find_everywhere`] found.
 #[derive(Clone, Debug, Default)]
@@ -55,32 +61,83 @@ struct Reach {
     ways: Vec<Vec<EntityId>>,
 }
 
+/// A caller, and whether its questions wait: those that do keep no new one from its answer.
+type Asker = (EntityId, bool);
+
+/// How much of a gateway's time its callers have used.
+#[derive(Debug, Default)]
+struct Shares {
+    /// When each has saved up all of it again.
+    full: BTreeMap<Asker, Instant>,
+    /// When those are forgotten next that have.
+    sweep: Option<Instant>,
+}
+
+impl Shares {
+    fn has_time(&self, now: Instant, who: Asker) -> bool {
+        self.full.get(&who).is_none_or(|full| *full <= now + SAVED)
+    }
+
+    /// There was a look for it, which is worth a pause of this length.
+    fn spend(&mut self, now: Instant, who: Asker, pause: Duration) {
+        if self.sweep.is_none_or(|at| at <= now) {
+            self.full.retain(|_, full| *full > now);
+            self.sweep = Some(now + SAVED);
+        }
+        let full = self.full.entry(who).or_insert(now);
+        *full = now.max(*full) + EACH_LOOK + pause / SHARE;
+    }
+}
+
 /// A node that answers for its subnets.
 struct Gateway {
     known: Arc<Shared>,
     plane: Port<MeshPlane>,
     runtime: Arc<dyn Runtime>,
     root: EntityId,
+    shares: Mutex<Shares>,
 }
 
 impl Gateway {
+    fn shares(&self) -> MutexGuard<'_, Shares> {
+        self.shares.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Waits until a caller may have another look, at most until `end`.
+    async fn turn(&self, who: Asker, end: Instant) -> Result<(), Refused> {
+        loop {
+            let now = self.runtime.now();
+            if self.shares().has_time(now, who) {
+                return Ok(());
+            }
+            if end <= now {
+                return Err(Refused::new("this node asks the gateway more than its share"));
+            }
+            rt::sleep_until(&*self.runtime, end.min(now + PAUSE)).await;
+        }
+    }
+
     /// Answers at once, or as soon as there is something new.
     async fn answer(&self, to: EntityId, question: Question) -> Result<Answer, Refused> {
         let sieve = question.want.sieve().filter(|_| question.is_modest());
         let sieve = sieve.ok_or_else(|| Refused::new("that is no question, or too long a one"))?;
         let (runtime, mut turns) = (&*self.runtime, self.known.turns());
-        let end = runtime.now() + HOLD;
+        let end = runtime.now() + if question.waits { HOLD } else { PATIENCE };
+        let who = (to, question.waits);
         loop {
+            self.turn(who, end).await?;
             let some = self.known.read(|known| known.candidates(&question.subnet, &sieve));
+            let (members, hides) =
+                self.known.read(|known| (known.nodes().len(), known.hidden(&self.root).next().is_some()));
+            let pause =
+                EACH_MEMBER * members as u32 + EACH_CANDIDATE * some.as_ref().map_or(0, Vec::len) as u32;
+            self.shares().spend(runtime.now(), who, pause);
             let some = some.ok_or_else(|| Refused::new("this gateway reaches nobody else there"))?;
             if let Some(answer) = question.answer(self.look(to, &question, &some).await?) {
                 let subnets = if question.waits { Vec::new() } else { self.subnets() };
                 return Ok(Answer { subnets, ..answer });
             }
-            let (members, hides) =
-                self.known.read(|known| (known.nodes().len(), known.hidden(&self.root).next().is_some()));
-            let pause = PAUSE + EACH_MEMBER * members as u32 + EACH_CANDIDATE * some.len() as u32;
-            rt::sleep_until(runtime, end.min(runtime.now() + pause)).await;
+            rt::sleep_until(runtime, end.min(runtime.now() + PAUSE + pause)).await;
             let again = if hides { end.min(runtime.now() + SHOWN) } else { end };
             let changed = rt::first(turns.changed(), rt::sleep_until(runtime, again)).await;
             if changed == Ok(false) || end <= runtime.now() {
@@ -118,7 +175,8 @@ impl Gateway {
 /// Has a gateway answer nodes of its other subnets.
 pub(crate) async fn answer(mesh: &Mesh) -> Result<[Served; 2]> {
     let (known, plane) = (mesh.inner.known.clone(), Port::new(&mesh.inner.builtin));
-    let gateway = Arc::new(Gateway { known, plane, runtime: mesh.rt(), root: EntityId(mesh.mesh_id().0) });
+    let (root, shares) = (EntityId(mesh.mesh_id().0), Mutex::default());
+    let gateway = Arc::new(Gateway { known, plane, runtime: mesh.rt(), root, shares });
     let find = move |caller: Caller, question: Question| {
         let gateway = gateway.clone();
         async move { gateway.answer(caller.id(), question).await }
@@ -278,5 +336,31 @@ impl Mesh {
             Some(Err(why)) => Err(why.into()),
             None => Err(Error::Shutdown),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn who_asks_without_end_has_its_share_and_takes_nothing_from_others() {
+        let (mut shares, now) = (Shares::default(), Instant::ZERO);
+        let [greedy, other] = [1, 2].map(|n| (EntityId([n; 32]), true));
+        // Each look takes a second of its time.
+        let pause = (Duration::from_secs(1) - EACH_LOOK) * SHARE;
+        let looks = |shares: &mut Shares, now: Instant, who: Asker| {
+            let mut looks = 0;
+            while looks < 100 && shares.has_time(now, who) {
+                shares.spend(now, who, pause);
+                looks += 1;
+            }
+            looks
+        };
+        assert_eq!(looks(&mut shares, now, greedy), 11);
+        assert_eq!(looks(&mut shares, now + Duration::from_secs(3), greedy), 3);
+        assert!(shares.has_time(now, other) && shares.has_time(now, (greedy.0, false)));
+        assert_eq!(looks(&mut shares, now + HOLD, other), 11);
+        assert_eq!(shares.full.len(), 1, "who has saved up everything is forgotten");
     }
 }
