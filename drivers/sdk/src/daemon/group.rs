@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
 use futures_util::{FutureExt, StreamExt, stream};
-use net_proto::handover::DaemonId;
-use net_proto::identity::EntityId;
+use net_proto::handover::{Answer, Chain, DaemonId, Request};
+use net_proto::identity::{EntityId, MeshId};
 use net_proto::pred;
 
+use super::courier::{self, SOON};
 use super::reference::AT_ONCE;
 use super::{Daemon, DaemonError, DaemonRef, Result, Spawning};
 use crate::Mesh;
@@ -156,20 +157,41 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
 
 /// Asks all hosts of its kind for the replicas of a group, the oldest first. And whether all have answered.
 async fn look<D: Daemon>(like: &Spawning<D>) -> (Vec<(DaemonId, EntityId)>, bool) {
-    let mesh = &like.mesh;
+    let (mesh, name) = (&like.mesh, like.name.as_str());
     let hosts: Vec<_> = mesh.find_nodes(pred!(host({ D::kind() }))).iter().map(|found| found.id).collect();
-    let ask = |host| async move { (host, mesh.daemons_of(host).await) };
+    let ask = |host| async move { (host, replica(mesh, name, host).await) };
     let mut answers = stream::iter(hosts).map(ask).buffer_unordered(AT_ONCE);
     let (mut found, mut is_sure) = (BTreeMap::new(), true);
-    while let Some((host, daemons)) = answers.next().await {
-        is_sure &= daemons.is_ok();
-        // A node has one of a name, whatever it says.
-        let own = daemons.into_iter().flatten().find(|it| it.name == like.name && it.creator == mesh.id());
-        found.extend(own.map(|it| (it.id, (it.since, host))));
+    while let Some((host, chain)) = answers.next().await {
+        is_sure &= chain.is_ok();
+        found.extend(chain.ok().flatten().map(|it| (it.id(), (it.since(), host))));
     }
     let mut members: Vec<_> = found.into_iter().collect();
     members.sort_by_key(|(_, (since, _))| *since);
     (members.into_iter().map(|(daemon, (_, host))| (daemon, host)).collect(), is_sure)
+}
+
+/// The replica that a host runs, if any. Its word is not enough: it could name any daemon of this node, and have that stopped as one too
+/// many.
+async fn replica(mesh: &Mesh, name: &str, host: EntityId) -> Result<Option<Chain>> {
+    let daemons = mesh.daemons_of(host).await?;
+    // A node has one of a name, whatever it says.
+    let own = daemons.into_iter().find(|it| it.name == name && it.creator == mesh.id()).map(|it| it.id);
+    let Some(id) = own else { return Ok(None) };
+    let answer = courier::ask(mesh, host, &Request::Where(id), SOON).await;
+    match answer {
+        Ok(Answer::Owned { chain, runs: true })
+            if proves(&chain, &mesh.mesh_id(), (mesh.id(), name), host) =>
+        {
+            Ok(Some(chain))
+        }
+        _ => Err(DaemonError::NotFound(id)),
+    }
+}
+
+/// Whether a chain is that of a daemon with this creator and name, which was given to this host.
+fn proves(chain: &Chain, mesh: &MeshId, group: (EntityId, &str), host: EntityId) -> bool {
+    (chain.creator(), chain.name()) == group && chain.deed().owner == host && chain.check(mesh).is_ok()
 }
 
 /// Replicas of a daemon, from [`Spawning::replicas`]. It keeps this node running. When it is dropped they run on, and none is replaced any
@@ -219,5 +241,29 @@ impl Group {
             stopped = stopped.and(daemon.stop().await);
         }
         stopped
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use net_proto::handover::Deed;
+    use net_proto::identity::Identity;
+
+    use super::*;
+
+    #[test]
+    fn a_host_cannot_pass_another_daemon_off_as_its_replica() {
+        let (mesh, [me, host, liar]) = (MeshId([7; 32]), [1, 2, 3].map(|n| Identity::from_seed(&[n; 32])));
+        let given = |creator: &Identity, name: &str| {
+            let born = Chain::born(&mesh, creator, 5, name, 0, [3; 32]);
+            born.give(&mesh, creator, 6, Deed { epoch: 2, owner: host.id(), ..born.deed() })
+        };
+        let counts = |chain: Chain, at: &Identity| proves(&chain, &mesh, (me.id(), "resize"), at.id());
+        assert!(counts(given(&me, "resize"), &host));
+        assert!(!counts(given(&me, "resize"), &liar), "it was given to another");
+        assert!(!counts(given(&me, "ledger"), &host), "it has another name");
+        assert!(!counts(given(&liar, "resize"), &host), "it has another creator");
+        let chain = given(&me, "resize");
+        assert!(!proves(&chain, &MeshId([8; 32]), (me.id(), "resize"), host.id()), "it is not signed here");
     }
 }
