@@ -307,8 +307,11 @@ async fn a_host_goes_on_with_what_it_was_given_unless_that_was_stopped(on: &str)
             total.tell(&7).await?;
             soon("a move", total.move_to(b.id())).await?;
         }
-        let stopped =
-            if life == 2 { Some(b.host::<Total>("total").serves().durable().spawn().await?) } else { None };
+        // Who means a daemon of its own does not get that of another node, whether that runs or not.
+        let same = b.host::<Total>("total").serves().durable();
+        let own = soon("spawn", same.clone().spawn()).await;
+        assert!(matches!(own, Err(DaemonError::Settings(_))), "{own:?}");
+        let stopped = if life == 2 { Some(same.operator(a.id()).spawn().await?) } else { None };
         assert_eq!(sum(a, &total).await?, 7);
         if life == 1 {
             soon("a stop", a.daemon(total.id()).stop()).await?;

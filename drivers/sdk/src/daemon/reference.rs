@@ -142,7 +142,8 @@ impl DaemonRef {
         }
     }
 
-    /// Has its host [stop](super::Hosted::stop) it. A durable daemon stays there, and goes on only if it is spawned there by its name.
+    /// Has its host [stop](super::Hosted::stop) it. A durable daemon stays there, and goes on only if it is
+    /// [spawned](super::Spawning::spawn) there by its name.
     pub async fn stop(&self) -> Result<()> {
         self.order(Order::Stop(self.id)).await.map(drop)
     }

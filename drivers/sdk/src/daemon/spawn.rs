@@ -122,7 +122,8 @@ impl<D: Daemon> Spawning<D> {
     /// future starts nothing.
     ///
     /// A durable daemon that was spawned here and has moved is not started a second time: its handle says whether it
-    /// [is here](Hosted::is_here). So a program can spawn the same at each of its starts.
+    /// [is here](Hosted::is_here). So a program can spawn the same at each of its starts. With one that another node has spawned and that has
+    /// come here, this goes on only if that node is named as an [operator](Self::operator); else it fails with [`DaemonError::Settings`].
     pub async fn spawn(self) -> Result<Hosted> {
         rt::enter(self.mesh.rt(), Box::pin(self.begin(false))).await
     }
@@ -181,8 +182,16 @@ impl<D: Daemon> Spawning<D> {
         }
         service::begin(&mesh).await?;
         let roster = &mesh.inner.daemons;
-        let known = || store.as_ref().and_then(|store| by_name(store, &name, mesh.id()));
-        let meant = known().map(|title| title.chain.id());
+        let known = || match store.as_ref().and_then(|store| by_name(store, &name, mesh.id())) {
+            Some(title) if is_foreign(&title.chain, &terms, mesh.id()) => {
+                let creator = title.chain.creator();
+                Err(DaemonError::Settings(format!(
+                    "`{name}` is a daemon of {creator}: take another name, or name that node with `operator` to go on with it"
+                )))
+            }
+            title => Ok(title),
+        };
+        let meant = known()?.map(|title| title.chain.id());
         let claim = match roster.claim(&name, meant).await {
             Ok(claim) => claim,
             // It has a seat because it has moved, or the host of its kind has gone on with it.
@@ -194,7 +203,7 @@ impl<D: Daemon> Spawning<D> {
             Err(_) => return Err(DaemonError::InUse { name }),
         };
         // Only now nobody changes it.
-        let (title, past) = match known() {
+        let (title, past) = match known()? {
             Some(title) if title.standing.owns() => {
                 (Arc::new(Title { chain: title.chain.clone(), terms, standing: Standing::Here }), Past::Known)
             }
@@ -218,6 +227,11 @@ fn by_name(store: &Store, name: &str, me: EntityId) -> Option<Arc<Title>> {
     let titles =
         store.titles(|it| it.chain.name() == name && (it.standing.owns() || it.chain.creator() == me));
     titles.into_iter().max_by_key(|title| title.standing.owns())
+}
+
+/// Whether a daemon came from a creator whom these terms do not trust. That could move it away with all that it is told and reads here.
+fn is_foreign(chain: &Chain, terms: &Terms, me: EntityId) -> bool {
+    chain.deed().epoch > 1 && chain.creator() != me && !terms.operators.contains(&chain.creator())
 }
 
 /// What a new daemon makes of the image of another one: it has said nothing yet.
