@@ -13,6 +13,7 @@ use net_sim::keyed::mix;
 use net_sim::{Sim, World, check, ensure};
 use serde::{Deserialize, Serialize};
 
+use crate::common::script::{node, on};
 use crate::common::secs;
 
 const HOSTS: [u32; 3] = [1, 2, 3];
@@ -347,5 +348,44 @@ fn replicas_are_replaced_and_those_too_many_end() {
         until(&mut world, "one host is left", 1, Health::Degraded(1))?;
         start(&mut world, cut);
         until(&mut world, "another one is back", 2, Health::Healthy)
+    });
+}
+
+#[test]
+fn a_group_goes_on_if_a_host_dies_as_it_is_given_a_replica() {
+    check("a_group_goes_on_if_a_host_dies_as_it_is_given_a_replica", 1, |s: Sim| {
+        let world = &mut s.world();
+        let (here, mesh) = node(world, Mesh::builder())?;
+        let (first, dies) = node(world, Mesh::builder().join(&mesh.invite()))?;
+        let (second, stays) = node(world, Mesh::builder().join(&mesh.invite()))?;
+        let hosts = async move {
+            let _host = dies.hosts::<Total>().await.unwrap();
+            pending::<()>().await;
+        };
+        world.start_task(first, |runtime| rt::enter(runtime, hosts));
+        world.run_for(secs(10))?;
+        let like = mesh.host::<Total>("total");
+        let asks = async move {
+            let _group = like.replicas(1).await.unwrap();
+            pending::<()>().await;
+        };
+        world.start_task(here, |runtime| rt::enter(runtime, asks));
+        // A replica is shown where it is born until its move is committed.
+        on(world, here, "the commit", async move {
+            let mut was_here = false;
+            for _ in 0..10_000 {
+                let is_here = !mesh.daemons_of(mesh.id()).await.unwrap().is_empty();
+                if was_here && !is_here {
+                    break;
+                }
+                was_here = is_here;
+                rt::sleep(millis(1)).await;
+            }
+        })?;
+        world.crash_host(first);
+        on(world, second, "another host gets one", async move {
+            let host = stays.hosts::<Total>().await.unwrap();
+            assert_eq!(host.arrival().await.name(), "total");
+        })
     });
 }

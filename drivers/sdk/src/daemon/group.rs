@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
 use futures_util::{FutureExt, StreamExt, stream};
-use net_proto::handover::{Answer, Chain, DaemonId, Request};
+use net_proto::handover::{Answer, Chain, DaemonId, Failure, Request};
 use net_proto::identity::{EntityId, MeshId};
 use net_proto::pred;
 
@@ -25,6 +25,8 @@ const MOST: usize = 256;
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 /// News of hosts that come within so long are looked at together.
 const CALM: Duration = Duration::from_millis(100);
+/// So often it is looked whether a new replica only waits for its host to say that it runs it.
+const OWED: Duration = Duration::from_secs(10);
 
 /// How a [`Group`] is doing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,7 +138,7 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
         }
         let mut trouble = None;
         while members.len() < group.wanted && trouble.is_none() && !wanted.is_closed() {
-            match like.clone().spawn_elsewhere().await {
+            match add(&like).await {
                 Ok(daemon) => members.extend(daemon.last_host().map(|host| (daemon.id(), host))),
                 Err(why) => trouble = Some(why),
             }
@@ -153,6 +155,22 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
         pause = if is_settled { PAUSES.0 } else { PAUSES.1.min(pause * 2) };
         rt::sleep(CALM).await;
     }
+}
+
+/// Spawns a replica. A move waits for ever for a host that dies right after the commit, and a group must not. If the host has it after all,
+/// a later look finds it.
+async fn add<D: Daemon>(like: &Spawning<D>) -> Result<DaemonRef> {
+    let (roster, name) = (&like.mesh.inner.daemons, like.name.as_str());
+    let silent = async {
+        loop {
+            rt::sleep(OWED).await;
+            if let Some(seat) = roster.all().into_iter().find(|seat| seat.name() == name && !seat.is_here()) {
+                let to = seat.handle.shared.title().chain.deed().owner;
+                break DaemonError::Move { to, why: Failure::Unreachable };
+            }
+        }
+    };
+    rt::first(Box::pin(like.clone().spawn_elsewhere()), silent).await?
 }
 
 /// Asks all hosts of its kind for the replicas of a group, the oldest first. And whether all have answered.
