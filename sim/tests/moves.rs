@@ -10,7 +10,7 @@ use net_sdk::channel::{Cursor, Item};
 use net_sdk::daemon::{Cx, Daemon, DaemonError, DaemonId, Event, Failure, Health, Hosted, Progress};
 use net_sdk::{EntityId, Identity, Invite, Mesh, rt};
 use net_sim::keyed::mix;
-use net_sim::{Sim, World, check, ensure};
+use net_sim::{LinkConfig, Sim, World, check, ensure};
 use serde::{Deserialize, Serialize};
 
 use crate::common::script::{node, on};
@@ -387,5 +387,24 @@ fn a_group_goes_on_if_a_host_dies_as_it_is_given_a_replica() {
             let host = stays.hosts::<Total>().await.unwrap();
             assert_eq!(host.arrival().await.name(), "total");
         })
+    });
+}
+
+#[test]
+fn a_daemon_is_found_by_its_id_from_another_subnet() {
+    check("a_daemon_is_found_by_its_id_from_another_subnet", 1, |s: Sim| {
+        let world = &mut World::new(s.config().link(LinkConfig::default()));
+        let placed = |n: u8, subnet: &str| {
+            Mesh::builder().identity(Identity::from_seed(&[n; 32])).bind("0.0.0.0:777").subnet(subnet)
+        };
+        let (_, gateway) = node(world, placed(1, "@eu").subnet("@us"))?;
+        let (eu, near) = node(world, placed(2, "@eu").join(&gateway.invite()))?;
+        let (us, far) = node(world, placed(3, "@us").join(&gateway.invite()))?;
+        let spawning = far.host::<Total>("total").serves();
+        let total = on(world, us, "it is spawned", async move { spawning.spawn().await.unwrap() })?;
+        world.run_for(secs(10))?;
+        let daemon = near.daemon(total.id());
+        let answer = on(world, eu, "it is called", async move { daemon.call::<u64>(&()).await })?;
+        ensure(world, answer == Ok(1), || format!("{answer:?}"))
     });
 }

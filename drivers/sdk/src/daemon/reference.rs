@@ -9,6 +9,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use net_proto::handover::{Answer, Chain, DaemonId, Request};
 use net_proto::identity::EntityId;
+use net_proto::mesh::index::Want;
 use net_proto::pred;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -232,7 +233,11 @@ impl DaemonRef {
                         .push(async move { (node, courier::ask(&self.mesh, node, request, QUICKLY).await) });
                 }
             }
-            let Some((node, answer)) = answers.next().await else { return };
+            let Some((node, answer)) = answers.next().await else {
+                // Other subnets come last: a later look has those of which their gateways tell.
+                drop(self.mesh.inner.glance_abroad(|| Want::from(&pred!(daemons))));
+                return;
+            };
             let Ok(Answer::Owned { chain, runs }) = answer else { continue };
             if chain.id() != self.id || chain.check(&self.mesh.mesh_id()).is_err() {
                 continue;
