@@ -327,6 +327,15 @@ impl Replica {
             None => is_complete || !member.votes && list.len() > MAX_MEMBERS,
             Some(votes) => is_complete && member.votes && !votes,
         };
+        // Without a majority of the voters that are left nothing could be committed any more, not even another aim. Who has died a moment
+        // ago is still heard, but lacks the newest list.
+        let is_there = |node: &EntityId| {
+            *node == self.me || self.hears(node) && progress(node).is_some_and(|now| now.matched >= listed)
+        };
+        let may_go = |member: &Member| {
+            let rest = list.iter().filter(|other| other.votes && other.node != member.node);
+            !member.votes || 2 * rest.clone().filter(|other| is_there(&other.node)).count() > rest.count()
+        };
         if let Some(index) = list.iter().position(is_gone) {
             next.remove(index);
         } else if let Some((node, replica)) = new {
@@ -334,7 +343,7 @@ impl Replica {
         } else if let Some(index) = list.iter().position(is_ready) {
             next.get_mut(index)?.votes = true;
         } else {
-            let index = list.iter().position(is_surplus)?;
+            let index = list.iter().position(|member| is_surplus(member) && may_go(member))?;
             if wanted(&list.get(index)?.node).is_some() {
                 next.get_mut(index)?.votes = false;
             } else {

@@ -240,6 +240,22 @@ fn learners_that_come_and_go_leave_room_for_more() {
 }
 
 #[test]
+fn no_voter_goes_unless_a_majority_of_the_others_is_there() {
+    // The third one has died, and nobody has noticed yet.
+    let cases: [(&[u8], &[u8]); 2] = [(&[1], &[1]), (&[1, 3], &[1, 2, 3])];
+    for (named, left) in cases {
+        let [.., mut leader] = states();
+        agree(&mut leader);
+        let aim = named.iter().map(|n| (node(*n), true)).collect();
+        run(&mut leader, |it, out| it.set_members(NOW, aim, out).expect("it leads"));
+        agree(&mut leader);
+        let voters: Vec<u8> = leader.members().voters().map(|voter| voter.node.0[0]).collect();
+        assert_eq!(voters, left);
+        assert_eq!(leader.committed(), leader.last().position);
+    }
+}
+
+#[test]
 fn a_leader_whose_disk_is_always_slow_keeps_the_lead() {
     let [_, mut slow, ..] = states();
     let (mut out, took) = (Vec::new(), Duration::from_millis(1_200));
@@ -283,6 +299,7 @@ fn a_leader_that_was_cut_off_while_it_gave_up_its_vote_stands_again() {
     let aim = [(node(2), true), (node(3), true)].into();
     run(&mut leader, |it, out| it.set_members(NOW, aim, out).expect("it leads"));
     ack(&mut leader, 2, 5);
+    ack(&mut leader, 3, 5);
     for input in [In::Down(node(2)), In::Up(node(2))] {
         run(&mut leader, |it, out| it.handle(NOW, input, out));
     }
