@@ -5,7 +5,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::super::lag::Commits;
-use super::super::{Policy, Site, Timeouts, placement};
+use super::super::{Place, Policy, Saved, Site, Timeouts, placement};
 use super::{Feed, Message, Phase, Replica, Replicated, Stand, Status, Wish};
 use crate::identity::EntityId;
 use crate::time::{Duration, Instant};
@@ -92,9 +92,11 @@ impl Replicated {
     }
 
     /// As [`Opening::Recover`](super::Opening::Recover), of a copy that is open and has this [number](Status::log). Nothing happens while it
-    /// has a leader, or is being written.
+    /// has a leader, is being written, or does not know its snapshots yet.
     pub fn recover(&mut self, now: Instant, log: u64) {
         let Phase::Keeping(replica, stand) = &mut self.phase else { return };
+        let Some(saved) = &self.trimming.snapshots.own else { return };
+        let position = saved.iter().map(Saved::covers).max().unwrap_or(0);
         if replica.log != log || replica.hears_leader() || !replica.writes.is_empty() {
             return;
         }
@@ -105,6 +107,12 @@ impl Replicated {
         (replica.is_changed, replica.wake, replica.tries) = (true, None, 0);
         (self.disk.summary.log, *stand) = (replica.log, Stand::Blank);
         self.others.values_mut().for_each(|other| (other.is_up, other.feed) = (false, Feed::default()));
+        // What others hold is of the old log, and no position that is in a snapshot here may get another record.
+        self.trimming.snapshots.heard.clear();
+        if position > replica.last().position {
+            let (at, members) = (Place { position, ..replica.last() }, replica.members().clone());
+            replica.begin_anew(now, at, (position, members), &mut self.out);
+        }
         replica.settle(now, &mut self.out);
         self.settle(now);
     }
@@ -276,5 +284,54 @@ impl Replicated {
             Some(members.aim.iter().map(|(node, votes)| (swapped(*node), *votes)).collect())
         };
         Some(is_at_aim.then(better).flatten())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::boxed::Box;
+
+    use super::*;
+    use crate::exchange::BlobId;
+    use crate::log::Sizes;
+    use crate::replica::plane::Link;
+    use crate::replica::{Form, Kept, Opening, Voters};
+
+    const NOW: Instant = Instant::ZERO;
+    const ME: EntityId = EntityId([1; 32]);
+    const OTHER: EntityId = EntityId([2; 32]);
+
+    fn snapshot(through: u64) -> Vec<Saved> {
+        [Saved { name: "sum".into(), through, form: Form::Blob { version: 1, id: BlobId([7; 32]) } }].into()
+    }
+
+    fn hello(copy: &mut Replicated, log: u64) {
+        copy.handle_link(NOW, OTHER, Link::Came(Message::Hello(Stand::Keeps(log)).bytes().into()));
+    }
+
+    fn replica_of(copy: &Replicated) -> &Replica {
+        let Phase::Keeping(replica, _) = &copy.phase else { panic!("it has no copy") };
+        replica
+    }
+
+    /// A copy of log 7 without records, which talks to one that has a snapshot. Its disk never answers.
+    fn beside_another() -> Replicated {
+        let mut copy = Replicated::new(ME, Opening::Join(Voters::Any(3)), Sizes::default(), 5);
+        let replica = Replica::open(7, ME, Kept::new(5), 0, 0).expect("a whole log");
+        copy.phase = Phase::Keeping(Box::new(replica), Stand::Keeps(7));
+        copy.handle_link(NOW, OTHER, Link::Up(1));
+        hello(&mut copy, 7);
+        copy.trimming.snapshots.heard.insert(OTHER, snapshot(12));
+        copy
+    }
+
+    #[test]
+    fn a_copy_that_is_recovered_while_it_is_open_goes_on_behind_its_snapshots_and_takes_no_others() {
+        let mut copy = beside_another();
+        copy.handle_saved(NOW, snapshot(9));
+        copy.recover(NOW, 7);
+        assert_ne!(replica_of(&copy).log, 7);
+        assert_eq!(replica_of(&copy).last().position, 9);
+        assert!(copy.trimming.snapshots.offers(12, 9).is_empty());
     }
 }
