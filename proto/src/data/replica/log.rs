@@ -536,6 +536,13 @@ impl Replicated {
     fn came(&mut self, now: Instant, from: EntityId, message: Message) {
         let Some(other) = self.others.get_mut(&from) else { return };
         match message {
+            // It was recovered, and has another log now.
+            Message::Hello(stand) if other.is_up && other.stand != Some(stand) => {
+                (other.stand, other.is_up) = (Some(stand), false);
+                (other.feed, other.room) = (Feed::default(), Room::Enough);
+                self.trimming.snapshots.heard.remove(&from);
+                self.raft(now, In::Down(from));
+            }
             Message::Hello(stand) => other.stand = Some(stand),
             Message::Site(site) => other.standing.site = site,
             _ if !other.is_up => {}

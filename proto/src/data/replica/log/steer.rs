@@ -334,4 +334,13 @@ mod tests {
         assert_eq!(replica_of(&copy).last().position, 9);
         assert!(copy.trimming.snapshots.offers(12, 9).is_empty());
     }
+
+    #[test]
+    fn a_node_that_goes_over_to_another_log_is_heard_no_more() {
+        let mut copy = beside_another();
+        assert!(replica_of(&copy).hears(&OTHER));
+        hello(&mut copy, 8);
+        assert!(!replica_of(&copy).hears(&OTHER) && copy.trimming.snapshots.heard.is_empty());
+        assert_eq!(copy.status().strangers, [OTHER]);
+    }
 }
