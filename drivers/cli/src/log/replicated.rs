@@ -48,9 +48,8 @@ pub async fn run(log: LogNamed, order: Order, config: &Config, output: Output) -
             }
             Order::Recover(node) => {
                 let node: EntityId = named(node)?;
-                let log = answers.get(&node).and_then(|status| status.log);
                 // That node may be cut off from a majority that is well.
-                if answers.values().any(|status| status.log == log && status.leader.is_some()) {
+                if is_led(&answers, node) {
                     return Err(Failure::new(Code::Refused, "the log has a leader, so a majority is there")
                         .remedy("`net log members` replaces voters that are gone"));
                 }
@@ -67,6 +66,12 @@ pub async fn run(log: LogNamed, order: Order, config: &Config, output: Output) -
         show(mesh, &log.name, &answers, output)
     };
     visit::ask(&log.at, config, output, work).await
+}
+
+/// Whether anybody knows of a leader of the log that this node has; of any log, if the node has not said which one that is.
+fn is_led(answers: &Answers, node: EntityId) -> bool {
+    let own = answers.get(&node);
+    answers.values().any(|status| status.leader.is_some() && own.is_none_or(|own| own.log == status.log))
 }
 
 fn refused(error: net_sdk::CallError) -> Failure {
@@ -161,5 +166,21 @@ fn show(mesh: &Mesh, name: &str, answers: &Answers, output: Output) -> Result<()
         }
         (None, Some(_)) => Err(Failure::new(Code::Partial, "the log has no leader")
             .remedy("bring a majority of its voters back. If they are lost for good: `net log recover`")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_did_not_answer_is_not_recovered_beside_a_leader() {
+        let [leader, stranger, mute] = [1, 2, 3].map(|n| EntityId([n; 32]));
+        let mut answers = Answers::new();
+        for (node, log, leader) in [(leader, 7, Some(leader)), (stranger, 8, None)] {
+            let status = answers.entry(node).or_default();
+            (status.log, status.leader) = (Some(log), leader);
+        }
+        assert_eq!([leader, stranger, mute].map(|node| is_led(&answers, node)), [true, false, true]);
     }
 }
