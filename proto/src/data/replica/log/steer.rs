@@ -295,7 +295,7 @@ mod tests {
     use crate::exchange::BlobId;
     use crate::log::Sizes;
     use crate::replica::plane::Link;
-    use crate::replica::{Form, Kept, Opening, Voters};
+    use crate::replica::{Form, In, Kept, Opening, Room, Voters};
 
     const NOW: Instant = Instant::ZERO;
     const ME: EntityId = EntityId([1; 32]);
@@ -342,5 +342,30 @@ mod tests {
         hello(&mut copy, 8);
         assert!(!replica_of(&copy).hears(&OTHER) && copy.trimming.snapshots.heard.is_empty());
         assert_eq!(copy.status().strangers, [OTHER]);
+    }
+
+    #[test]
+    fn who_wants_no_vote_does_not_get_that_of_a_full_member() {
+        let full = EntityId([3; 32]);
+        for is_learner in [false, true] {
+            let mut copy = Replicated::new(ME, Opening::Join(Voters::Any(3)), Sizes::default(), 5);
+            let kept = Kept::founder(5, ME, [(ME, true), (full, true), (OTHER, false)].into());
+            let replica = Replica::open(7, ME, kept, 0, 0).expect("a whole log");
+            copy.phase = Phase::Keeping(Box::new(replica), Stand::Keeps(7));
+            for (link, node) in [(1, OTHER), (2, full)] {
+                copy.handle_link(NOW, node, Link::Up(link));
+                copy.came(NOW, node, Message::Site(Site { is_learner, ..Site::default() }));
+                copy.came(NOW, node, Message::Hello(Stand::Keeps(7)));
+                copy.settle(NOW);
+            }
+            // It stands; its vote becomes durable, and then its first record.
+            copy.handle_timeout(NOW);
+            copy.raft(NOW, In::Written);
+            copy.raft(NOW, In::Written);
+            assert!(replica_of(&copy).is_leader());
+            copy.others.get_mut(&full).expect("it has a link").room = Room::StepsAside;
+            copy.settle(NOW);
+            assert!(replica_of(&copy).members().aim.contains(&(OTHER, !is_learner)));
+        }
     }
 }

@@ -150,6 +150,9 @@ impl Replicated {
         let Some(full) = full.filter(|_| replica.is_leader()) else { return };
         let able =
             aim.iter().enumerate().filter(|(_, (node, votes))| !votes && room(node) == Some(Room::Enough));
+        let is_willing =
+            |node: &EntityId| self.others.get(node).is_some_and(|it| !it.standing.site.is_learner);
+        let able = able.filter(|(_, (node, _))| is_willing(node));
         let Some((other, _)) = able.max_by_key(|(_, (node, _))| replica.lead.matched(node)) else { return };
         let mut aim = aim.clone();
         aim.swap(full, other);
