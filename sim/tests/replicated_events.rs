@@ -113,6 +113,27 @@ fn nothing_is_stored_or_read_without_a_majority() {
 }
 
 #[test]
+fn members_that_do_not_serve_the_events_trim_none_of_them() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(256 << 10));
+    let first = channel(&mut all, 0);
+    all.run_for(secs(1));
+    let plant = first.clone();
+    all.on(0, async move {
+        for _ in 0..200 {
+            plant.publish_bytes("plant/7", vec![7u8; 8 << 10]).expect("room");
+            plant.stored().await.expect("it is committed");
+        }
+    });
+    all.run_for(secs(2));
+    // Then it has only what is on its disk, and to open the channel it reads all of them.
+    all.crash(1);
+    all.start(1);
+    all.open([1], |log| log.keep(256 << 10));
+    let _second = channel(&mut all, 1);
+}
+
+#[test]
 fn what_a_bus_sends_again_to_another_member_is_kept_once() {
     for dies in [true, false] {
         let mut all = machines();

@@ -8,6 +8,7 @@ use net_proto::bus::mesh::{BusPlane, Command, Event, Hosting, Keeping, Why};
 use net_proto::replica::Status;
 
 use super::{ReplicatedLog, pause};
+use crate::log::shelf::Ask;
 use crate::log::{Entry, LogError, Receipt, Start, Tail};
 use crate::offers::Offers;
 use crate::port::{Events, Port};
@@ -17,6 +18,9 @@ use crate::{EntityId, Mesh, Predicate, rt};
 const CUT_OFF: Duration = Duration::from_secs(3);
 /// Between attempts to append while the log has no room.
 const AGAIN: Duration = Duration::from_millis(50);
+/// To the log the events are a fold of this name that never has a snapshot, so no member removes any record. Its mark is that of such a fold.
+const FOLD: &str = "net-events";
+const MARK: &str = "fold/net-events";
 
 struct Keeper {
     log: ReplicatedLog,
@@ -71,16 +75,23 @@ impl ReplicatedLog {
             _ => return Err(None),
         }
         // Each member counts the events from the first one on.
-        self.inner().hold("events", Some(1));
+        self.inner().hold(MARK, Some(1));
         let mut tail = self.tail(Start::At(1));
         let caught_up = async {
             let (mut at, end) = (0, self.latest().await?);
             while at < end {
                 at = keeper.apply(&mut tail, true).await?;
             }
+            // Also those that do not serve the events: they count for the majority, and a new member gets its records from them.
+            self.shelf().inspect(|shelf| shelf.ask(Ask::Need(FOLD.into())));
             keeper.serve().await
         };
-        if !caught_up.await.map_err(|why| keeper.complain(&why))? {
+        let is_told = caught_up.await;
+        if matches!(is_told, Err(LogError::Value { .. })) {
+            // The first records are gone: it is of no use to keep the others.
+            self.inner().hold(MARK, None);
+        }
+        if !is_told.map_err(|why| keeper.complain(&why))? {
             return Err(Some(Why::Full));
         }
         keeper.is_opening = false;
