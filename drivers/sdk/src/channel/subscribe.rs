@@ -149,7 +149,7 @@ pub enum Item {
         channel: Arc<str>,
         /// `true`: its publisher closed it, and each event came before this, or its [`Item::Lost`] did. `false`: **there may be events behind
         /// the last one that came**, and nobody can say how many. Its publisher died or was cut off, lost the right, or its node ended with the
-        /// channel open; the channel is lossy; or it is durable, and the rest comes when it is opened again.
+        /// channel open; the channel is lossy, or in a replicated log; or it is durable, and the rest comes when it is opened again.
         complete: bool,
     },
     /// Its publisher has not answered for 10 s, although the mesh knows it. It is asked again until it does; what it published

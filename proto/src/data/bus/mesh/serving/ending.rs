@@ -7,7 +7,8 @@ use super::{Frame, Served, Serving, Spot, Topic, Why};
 impl Serving {
     /// Forgets the events of a name, and tells whoever uses them.
     pub fn unhost(&mut self, name: &str) {
-        let is_writing = self.is_writing(name);
+        // A replicated log may have more than came out of it here, or get more.
+        let is_writing = self.is_writing(name) || self.logs.has(name);
         self.close_disk(name);
         self.close_log(name);
         let Some(topic) = self.topics.remove(name) else { return };

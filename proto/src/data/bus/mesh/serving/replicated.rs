@@ -153,6 +153,10 @@ impl Logs {
         self.all.is_empty()
     }
 
+    pub fn has(&self, name: &str) -> bool {
+        self.all.contains_key(name)
+    }
+
     /// Whether a name is kept, but not for other nodes.
     pub fn hides(&self, name: &str) -> bool {
         self.all.get(name).is_some_and(|logged| !logged.is_served)
@@ -284,6 +288,7 @@ impl Serving {
 #[cfg(test)]
 mod tests {
     use super::super::super::PART;
+    use super::super::{Stand, Until};
     use super::*;
     use crate::vectors::{check, hex};
 
@@ -333,6 +338,21 @@ mod tests {
             }
             assert_eq!(member.counts("plant").map(|counts| (counts.events, counts.duplicates)), Some((1, 1)));
         }
+    }
+
+    #[test]
+    fn a_member_that_ends_does_not_say_that_this_was_all() {
+        let (mut serving, way) = (member(1), Way::Local(2));
+        serving.opened_here(way, EntityId([1; 32]), Role::Read, "plant");
+        let (until, from, names) = (Until::Cancelled, alloc::vec![(0, Stand::Oldest)], Vec::new());
+        serving.received(
+            NOW,
+            way,
+            Some(Frame::Read { call: 1, events: 1, bytes: 1 << 20, until, from, names }),
+        );
+        assert!(matches!(serving.poll(NOW, way, PART), Some(Frame::Part { call: 1, .. })));
+        serving.unhost("plant");
+        assert_eq!((serving.poll(NOW, way, PART), serving.poll_close(way)), (None, Some(Why::NoTopic)));
     }
 
     #[test]
