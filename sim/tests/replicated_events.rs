@@ -134,6 +134,19 @@ fn members_that_do_not_serve_the_events_trim_none_of_them() {
 }
 
 #[test]
+fn a_channel_waits_to_be_opened_while_its_log_takes_no_more() {
+    let mut all = machines();
+    let (mesh, log) = (all.node(0), all.log(0));
+    (1..3).for_each(|host| all.crash(host));
+    all.on(0, async move {
+        for len in [1 << 16, 1 << 8, 0] {
+            while log.append(vec![0u8; len]).is_ok() {}
+        }
+        assert!(rt::timeout(secs(5), mesh.channel("plant/*").on(&log).open()).await.is_err());
+    });
+}
+
+#[test]
 fn what_a_bus_sends_again_to_another_member_is_kept_once() {
     for dies in [true, false] {
         let mut all = machines();

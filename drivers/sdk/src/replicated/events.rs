@@ -78,7 +78,13 @@ impl ReplicatedLog {
         self.inner().hold(MARK, Some(1));
         let mut tail = self.tail(Start::At(1));
         let caught_up = async {
-            let (mut at, end) = (0, self.latest().await?);
+            let end = loop {
+                match self.latest().await {
+                    Err(why) if why.is_retryable() => pause(mesh, AGAIN).await,
+                    end => break end?,
+                }
+            };
+            let mut at = 0;
             while at < end {
                 at = keeper.apply(&mut tail, true).await?;
             }
