@@ -37,15 +37,16 @@ struct Reader {
     joined: bool,
 }
 
-/// What a reader learns, as of one publisher. It ends with the mesh.
+/// What a reader learns, as of one publisher. It ends with the mesh. `watch` tells of those who publish.
 pub(super) fn follow(
     mesh: &Mesh,
+    watch: NodeWatch,
     channel: Arc<str>,
     names: Vec<String>,
     begins: (Start, Duration, Stands),
     stood: Arc<OnceLock<Duration>>,
 ) -> BoxStream<'static, (Key, Option<Told>)> {
-    let (mesh, watch, failed) = (mesh.clone(), mesh.watch_nodes(offers::publishers()), BTreeSet::new());
+    let (mesh, failed) = (mesh.clone(), BTreeSet::new());
     let reader = Reader { mesh, channel, names, begins, stood, watch, reading: None, failed, joined: false };
     Box::pin(unfold(reader, |mut reader| async move {
         let told = reader.next().await?;

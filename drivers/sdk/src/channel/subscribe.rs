@@ -437,7 +437,16 @@ impl Subscription {
             let (tells, news) = async_channel::bounded(1);
             self.followed.insert(key.clone(), Followed { news: tells, lets: None });
             if is_replicated {
-                self.followers.push(replicated::follow(&self.mesh, key.1, names, begins, self.stood.clone()));
+                // Gateways get no other question than that of the subscription.
+                let watch = self.mesh.watch_with(offers::publishers(), || Want::Channels(self.names.clone()));
+                self.followers.push(replicated::follow(
+                    &self.mesh,
+                    watch,
+                    key.1,
+                    names,
+                    begins,
+                    self.stood.clone(),
+                ));
                 continue;
             }
             self.follow(Follower::new(&self.mesh, key, names, begins, news, self.stood.clone()));
