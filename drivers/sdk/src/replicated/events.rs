@@ -54,7 +54,7 @@ impl Mesh {
 
 impl ReplicatedLog {
     /// Has a node keep the events of a name in this log, and say so by `offers`, until it is told `Unhost`. `Ok`: it has all that were confirmed
-    /// before. `Err(None)`: it has ended. Dropping the future leaves nothing.
+    /// before. `Err(None)`: it has ended. Dropping the future leaves nothing, once the plane has answered.
     pub(crate) async fn keep_events(
         &self,
         mesh: &Mesh,
