@@ -15,6 +15,7 @@ mod link;
 mod load;
 #[cfg(test)]
 mod orders;
+mod outlived;
 mod part;
 mod seats;
 mod speakers;
@@ -274,7 +275,8 @@ impl Flood {
         &self.book
     }
 
-    /// The right time may be so many microseconds earlier than those that it is given from now on: nothing is over before it is by that.
+    /// The right time may be so many microseconds earlier than those that it is given from now on: nothing is over before it is by that,
+    /// but for what its issuer has stopped saying.
     pub const fn set_lag(&mut self, lag: u64) {
         self.lag = lag;
     }
@@ -457,7 +459,9 @@ impl Flood {
         if let Some(link) = self.links.get_mut(&brought.by).filter(|_| brought.has.has(brought.by)) {
             link.bad = if good { link.bad.saturating_sub(1) } else { link.bad.saturating_add(1) };
         }
-        let changes = self.book.checked(number, good);
+        // A newer `node` of its issuer may have come meanwhile.
+        let outlived = self.book.check(number).is_some_and(|said| self.is_outlived(said));
+        let changes = self.book.checked(number, good && !outlived);
         if self.changed(changes).is_some() {
             self.accept(now, brought);
         }
@@ -613,6 +617,9 @@ impl Flood {
             self.wait(now, seat, said, why);
             return;
         }
+        if self.is_outlived(&said) {
+            return;
+        }
         match self.book.offer(self.clock.1, said) {
             Offer::Check { number, admit } => {
                 let (has, again) = (Seats::of(seat), Seats::default());
@@ -730,6 +737,7 @@ impl Flood {
             }
             if change.stands {
                 self.place(&change.slot);
+                changes.extend(self.outlive(&change.slot));
             }
             if let Some(old) = change.old.as_ref().filter(|_| !change.stands) {
                 // Who is no member any more says nothing.

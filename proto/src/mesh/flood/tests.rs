@@ -591,6 +591,36 @@ fn who_tells_another_time_again_and_again_keeps_no_neighbour_from_its_turn() {
     assert_eq!(asked.len(), 3);
 }
 
+/// Its withdrawal is over, and nobody has that any more. The liar may begin with a `node` that is as old.
+#[test]
+fn an_earlier_time_brings_back_nothing_that_a_member_has_stopped_saying() {
+    const HOUR: Micros = 3_600_000_000;
+    let mut issuer = signer(1);
+    let mut said = |ago: u64, kind: u8, key: &[u8]| {
+        issuer.issue(BEGIN - ago * HOUR, kind, key, 21_600, b"here").expect("within the limits")
+    };
+    let (tags, old, new) = (said(9, 3, b"app"), said(7, 1, b""), said(2, 1, b""));
+    let give = |all: &[&Statement]| Frame::Give(all.iter().copied().cloned().collect());
+    let ((mut flood, peers), (mut raced, _)) = (flood(1), flood(1));
+    for flood in [&mut flood, &mut raced] {
+        flood.set_lag(24 * HOUR);
+        receive(flood, NOW, peers[0], &give(&[&old])).unwrap();
+    }
+    receive(&mut flood, NOW, peers[0], &give(&[&tags])).unwrap();
+    assert_eq!(flood.book().get(&tags.slot()), Some(&tags), "the clock of its issuer may be behind");
+    receive(&mut flood, NOW, peers[0], &give(&[&new])).unwrap();
+    assert_eq!(flood.book().get(&tags.slot()), None);
+    // Who still lists it is asked once.
+    let entries = vec![(tags.slot(), version(tags.rank()))];
+    receive(&mut flood, NOW, peers[0], &Frame::List { next: 256, entries }).unwrap();
+    assert!(frames(&mut flood, NOW, peers[0]).contains(&Frame::Ask(vec![tags.slot()])));
+    receive(&mut flood, NOW, peers[0], &give(&[&tags])).unwrap();
+    assert_eq!((flood.book().get(&tags.slot()), flood.wanted.len()), (None, 0));
+    // Both are checked at the same time.
+    receive(&mut raced, NOW, peers[0], &give(&[&new, &tags])).unwrap();
+    assert_eq!([&new, &tags].map(|said| raced.book().get(&said.slot())), [Some(&new), None]);
+}
+
 #[test]
 fn who_passes_on_forgeries_is_cut_off() {
     let (mut flood, peers) = flood(1);
