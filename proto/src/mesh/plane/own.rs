@@ -136,7 +136,7 @@ impl Own {
         key: &[u8],
         body: &[u8],
     ) -> Result<Statement, StatementError> {
-        self.issuer.issue(wall, kind, key, TTL.saturating_add(self.lead), body)
+        self.issuer.replace(wall, kind, key, TTL.saturating_add(self.lead), body)
     }
 
     /// Somebody dialled this node.
@@ -266,7 +266,7 @@ impl Own {
         if renew {
             self.renew = Some(now + RENEWAL);
             for (part, body) in &self.parts {
-                due.extend(self.issuer.issue(wall, TAGS, part, ttl, body));
+                due.extend(self.issuer.replace(wall, TAGS, part, ttl, body));
             }
         }
         if self.again.take_if(|at| *at <= now).is_some() {
@@ -274,7 +274,7 @@ impl Own {
             self.says.extend(refused.into_iter().map(|(part, body)| (UNASKED, part, body)));
         }
         while let Some((call, part, body)) = self.says.pop_front() {
-            let said = self.issuer.issue(wall, TAGS, &part, ttl, &body);
+            let said = self.issuer.replace(wall, TAGS, &part, ttl, &body);
             self.refused.remove(&part);
             if call == UNASKED && matches!(said, Err(StatementError::TooMuch { .. })) {
                 self.refused.insert(part.clone(), body.clone());

@@ -92,10 +92,25 @@ impl Issuer {
         Ok(statement)
     }
 
+    /// The same, for at least as long as what it takes the place of: anybody could show that again afterwards.
+    pub fn replace(
+        &mut self,
+        now: Micros,
+        kind: u8,
+        key: &[u8],
+        ttl: u32,
+        body: &[u8],
+    ) -> Result<Statement, StatementError> {
+        let end = self.own.get(&Slot::of(&self.id(), kind, key)).map_or(0, Statement::end);
+        let left = end.saturating_sub(now.max(self.last.saturating_add(1))).div_ceil(1_000_000);
+        self.issue(now, kind, key, ttl.max(u32::try_from(left).unwrap_or(u32::MAX)), body)
+    }
+
     /// Somebody brings a valid statement in this node's name. What came of a full node is left as it is.
     pub fn hear(&mut self, now: Micros, said: &Statement) -> Heard {
         let slot = said.slot();
-        let mine = self.own.get(&slot);
+        // A withdrawal that is over stands against nothing any more.
+        let mine = self.own.get(&slot).filter(|mine| !mine.body.is_empty() || !mine.is_over(now));
         if said.is_over(now) || mine.is_some_and(|mine| mine.rank() >= said.rank()) {
             return Heard::Mine;
         }

@@ -314,3 +314,16 @@ proptest! {
         prop_assert_eq!(straight.bytes(), mixed.bytes(), "{}", format!("{straight:?}"));
     }
 }
+
+/// An earlier life said it for longer than this one, which never heard of that.
+#[test]
+fn what_outlasts_its_withdrawal_is_withdrawn_again() {
+    const HOUR: Micros = 3_600_000_000;
+    let life = || Issuer::new(MeshId([1; 32]), Identity::from_seed(&[1; 32]));
+    let offer = life().issue(HOUR, 3, b"app", 30 * 3600, b"gpu").unwrap();
+    let mut issuer = life();
+    issuer.issue(2 * HOUR, 3, b"app", 6 * 3600, b"").unwrap();
+    assert_eq!(issuer.hear(7 * HOUR, &offer), Heard::Mine);
+    let Heard::Again(again) = issuer.hear(9 * HOUR, &offer) else { panic!("it is believed everywhere") };
+    assert!(again.body.is_empty() && again.end() >= offer.end());
+}

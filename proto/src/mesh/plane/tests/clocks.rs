@@ -83,3 +83,25 @@ fn who_tells_another_time_with_each_message_does_not_have_all_said_again_as_ofte
     town.run(SECOND * 60);
     assert!(said(&town).ttl > 25 * 3600, "the last time that was told is covered");
 }
+
+/// The offer was said while a later time was told. Who kept it could show it to all when its withdrawal is over.
+#[test]
+fn a_withdrawal_holds_as_long_as_the_offer_whatever_time_was_told_in_between() {
+    let mut town = Town::default();
+    let first = town.add(None);
+    let liar = town.add(Some(first));
+    town.liars.insert(liar, NOON + HOUR * 20);
+    town.run(SECOND * 10);
+    let slot = Slot::of(&town.ids[first], TAGS, b"app");
+    let said = |town: &Town| town.planes[first].flood.book().get(&slot).cloned().unwrap();
+    let offer = said(&town);
+    assert!(offer.ttl > 25 * 3600);
+    town.part(vec![liar]);
+    town.run(SECOND * 10);
+    assert_eq!(town.planes[first].clock.lead(), 0);
+    let now = town.now();
+    town.planes[first].command(now, Command::Say { call: 1, part: b"app".to_vec(), body: Vec::new() });
+    town.drain(first);
+    let withdrawal = said(&town);
+    assert!(withdrawal.body.is_empty() && withdrawal.end() >= offer.end());
+}
