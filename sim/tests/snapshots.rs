@@ -611,6 +611,41 @@ fn a_reader_waits_for_damaged_records_until_no_voter_can_have_them() {
     assert_eq!(net.end(&reads), ((0..20).filter(|n| *n != 9).collect(), vec![Gone::Damaged]));
 }
 
+/// Counts the records that are left.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Tally(u64);
+
+impl Fold for Tally {
+    type Record = (usize, String);
+    const NAME: &'static str = "tally";
+    const VERSION: u8 = 1;
+
+    fn apply(&mut self, _: u64, _: Duration, _: Self::Record) -> Result<(), String> {
+        self.0 += 1;
+        Ok(())
+    }
+
+    fn can_miss(&self, _: &std::ops::Range<u64>, _: Gone) -> bool {
+        true
+    }
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_state_that_skipped_damage_opens_while_a_voter_is_away() {
+    let mut net = damaged(|net| (0..3).for_each(|host| net.damage(host, 9)));
+    let count = |net: &mut Net| {
+        net.on(0, async |member| {
+            let tally = member.log.fold::<Tally>().await.expect("there is a state");
+            let count = Tally::clone(&tally.read().await.expect("there is a state")).0;
+            tally.close().await;
+            count
+        })
+    };
+    assert_eq!(count(&mut net), 19);
+    net.crash(2);
+    assert_eq!(count(&mut net), 19);
+}
+
 /// Only the machines 0 and 1 have the records from 20 on, and all are down. A backup of 1 from before them.
 fn confirmed_by_two() -> (Net, Vec<(String, Vec<u8>)>) {
     let mut net = Net::new(1, [Setup { keep: Some(4 * KEEP), ..TRIMS }; 3]);

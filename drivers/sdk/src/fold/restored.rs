@@ -1,11 +1,16 @@
 //! Snapshots that were taken without damaged records, when the log has those again.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use net_proto::fold::{Progress, Snapshot};
 
 use super::Old;
 use crate::log::{Entry, Gone, Log, LogError, Start};
+use crate::rt;
+
+/// How long the other members of a replicated log are waited for. Whether a voter that is away has the records, nobody can say.
+const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Takes away the snapshots that lack records which can be read again, if the state can be computed without them and loses nothing by that.
 /// All belong to the log. A state can begin with one of this `version`.
@@ -17,7 +22,11 @@ pub(super) async fn pass_over(
     let (mut lacking, mut newest, mut from) = ([false; 2], None::<&Progress>, 1);
     for (snapshot, lacks) in found.iter().zip(&mut lacking) {
         let Some(Snapshot { progress, state, .. }) = snapshot else { continue };
-        *lacks = is_restored(log, progress).await?;
+        *lacks = if log.shelf().is_some() {
+            rt::timeout(PATIENCE, is_restored(log, progress)).await.unwrap_or(Ok(false))?
+        } else {
+            is_restored(log, progress).await?
+        };
         if *lacks && newest.is_none_or(|other| other.through() < progress.through()) {
             newest = Some(progress);
         } else if !*lacks && Old(state).version() == version {
