@@ -741,6 +741,18 @@ fn the_only_voter_does_not_go_on_from_a_backup_unless_it_is_told_to_recover() {
     assert!(matches!(net.board.get().refused, Some(LogError::Replica { why: ReplicaFailure::Alone, .. })));
 }
 
+#[cfg_attr(not(feature = "planted"), test)]
+fn another_member_goes_on_from_a_backup_of_the_only_voter() {
+    let mut net = Net::new(1, [Setup::default(); 3]);
+    net.write(0, 0..3, 0);
+    net.on(0, async |member| member.log.members([id(0)]).await.expect("it votes"));
+    [1, 0].into_iter().for_each(|host| net.stop(host));
+    net.put_back(1, &net.backup(0));
+    net.join(0, Setup::default());
+    net.join(1, Setup { restores: true, ..Setup::default() });
+    net.has_all(1, 3);
+}
+
 // --- a full disk
 
 /// Machine 0 leads, and from now on its log can take so many more bytes.

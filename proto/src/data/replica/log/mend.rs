@@ -295,7 +295,8 @@ impl Replicated {
         }
         if self.opening != Opening::Recover {
             // Nobody could give it back what it lacks, nor its vote.
-            if kept.newest().1.voters().map(|voter| voter.replica).eq([kept.replica]) {
+            if kept.newest().1.voters().map(|voter| (voter.node, voter.replica)).eq([(self.me, kept.replica)])
+            {
                 return Err(Failure::Alone);
             }
             self.mending.is_renewed = true;
