@@ -20,6 +20,8 @@ pub(crate) struct Clock {
     ppm: i32,
     /// Nanoseconds that the wall clock is ahead.
     ahead: i64,
+    /// So many of them stay in later lives.
+    lasting: i64,
 }
 
 impl Clock {
@@ -29,12 +31,14 @@ impl Clock {
         // From a millisecond to more than an hour, evenly over orders of magnitude.
         let wrong = 1_000_000i64 << below(drawn(1), 23);
         let ahead = if drawn(2) & 1 == 0 { wrong } else { -wrong };
-        Self { since: world, base: START + below(drawn(0), 1 << 40), ppm: 0, ahead }
+        Self { since: world, base: START + below(drawn(0), 1 << 40), ppm: 0, ahead, lasting: 0 }
     }
 
     /// The same crystal in the next life.
     pub fn reboot(&mut self, seed: u64, place: u32, life: u32, world: u64) {
-        *self = Self { ppm: self.ppm, ..Self::boot(seed, place, life, world) };
+        let new = Self::boot(seed, place, life, world);
+        let ahead = new.ahead.saturating_add(self.lasting);
+        *self = Self { ppm: self.ppm, ahead, lasting: self.lasting, ..new };
     }
 
     /// The same with a wall clock that is right.
@@ -52,6 +56,12 @@ impl Clock {
     /// Sets the wall clock forward or back by nanoseconds.
     pub const fn set_wall(&mut self, by: i64) {
         self.ahead = self.ahead.saturating_add(by);
+    }
+
+    /// The same for all later lives, too, as on a machine that has the wrong time zone.
+    pub const fn set_wall_for_good(&mut self, by: i64) {
+        self.set_wall(by);
+        self.lasting = self.lasting.saturating_add(by);
     }
 
     /// What the clock reads at a world time.
@@ -135,6 +145,17 @@ mod tests {
             assert_eq!(clock.read(6_000_000_000) - clock.read(5_000_000_000), 1_000_100_000);
         }
         assert!((20..80).contains(&back) && (20..80).contains(&wrong), "{back} {wrong}");
+    }
+
+    #[test]
+    fn only_what_was_set_for_good_outlasts_a_life() {
+        let mut clock = Clock::boot(1, 2, 1, 0);
+        clock.set_wall(5_000);
+        clock.set_wall_for_good(3_000);
+        for life in 2..4 {
+            clock.reboot(1, 2, life, 7);
+            assert_eq!(clock.wall(7) - Clock::boot(1, 2, life, 7).wall(7), Duration::from_nanos(3_000));
+        }
     }
 
     #[test]

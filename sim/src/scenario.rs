@@ -303,6 +303,9 @@ pub const REQUIRED_OF_CALLS: &[&str] = grammar::calls::REQUIRED;
 /// Those that the scenario `channels` must reach.
 pub const REQUIRED_OF_CHANNELS: &[&str] = grammar::channels::REQUIRED;
 
+/// Those that the scenario `discover` must reach.
+pub const REQUIRED_OF_DISCOVER: &[&str] = discover::REQUIRED;
+
 /// Those that the scenario `replicas` must reach.
 pub const REQUIRED_OF_REPLICAS: &[&str] = grammar::replicas::REQUIRED;
 

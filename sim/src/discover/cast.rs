@@ -9,7 +9,7 @@ use net_proto::time::Duration;
 use net_sdk::{Mesh, MeshBuilder, rt};
 
 use super::hostile::Hostile;
-use super::misdates::Misdates;
+use super::misdates::{Misdated, Misdates};
 use crate::checkers::PassedOn;
 use crate::clock::EPOCH;
 use crate::fleet::{Seat, identity};
@@ -82,11 +82,13 @@ pub(super) struct Cast {
     pub(super) remember: bool,
     /// Hostile members tell a time that is so many hours off,
     lie: Option<i64>,
-    /// and so does a crowd around this member.
+    /// and so does a crowd around this member. There is one where nobody else would lie.
     outvoted: Option<u32>,
     loss: u32,
     /// Whose clock is hours off, and by how much.
     wrong: Option<(u32, i64)>,
+    /// It is so in all its lives; else a crash sets it right.
+    stays_wrong: bool,
     pub(super) goes: Goes,
     /// Who goes.
     pub(super) last: u32,
@@ -124,6 +126,7 @@ impl Cast {
             loss: LOSS[one(4)],
             wrong: (one(2) == 0)
                 .then(|| (one(nodes as usize) as u32, if one(2) == 0 { WRONG } else { -WRONG })),
+            stays_wrong: false,
             goes,
             last: nodes - 1,
         };
@@ -149,7 +152,10 @@ impl Cast {
         (cast.inside, cast.one_router) = (inside, one(2) == 0);
         cast.lie = (one(2) == 0).then(|| LIES[one(LIES.len())]);
         let public: Vec<_> = honest.into_iter().filter(|node| !cast.is_inside(*node)).collect();
-        cast.outvoted = (cast.lie.is_some() && one(2) == 0).then(|| public[one(public.len())]);
+        let has_crowd = cast.lie.is_some() && (one(2) == 0 || others != Others::Hostile);
+        cast.outvoted = has_crowd.then(|| public[one(public.len())]);
+        // Grants and voids go by the clock of whoever signs them, and nothing covers that.
+        cast.stays_wrong = one(2) == 1 && goes != Goes::Revoked;
         cast
     }
 
@@ -236,11 +242,15 @@ impl Cast {
 
     /// With these ciphers, which lie about the time, too, if that was drawn.
     fn lying(&self, builder: MeshBuilder, mut suite: Arc<dyn CipherSuite>) -> MeshBuilder {
-        if let Some(hours) = self.lie {
-            let clock = (EPOCH.as_millis() as u64).saturating_add_signed(hours * 3_600_000);
+        if let Some(clock) = self.told() {
             suite = Arc::new(Misdates { suite, clock });
         }
         builder.config(move |config| config.ciphers = suite)
+    }
+
+    /// The time that liars tell, in milliseconds since 1970.
+    fn told(&self) -> Option<u64> {
+        self.lie.map(|hours| (EPOCH.as_millis() as u64).saturating_add_signed(hours * 3_600_000))
     }
 
     fn identities(&self) -> Vec<Identity> {
@@ -281,8 +291,15 @@ impl Cast {
             world.behind(*node, nat);
             router = Some(nat);
         }
-        if let Some((node, by)) = self.wrong {
-            world.set_wall(node, by);
+        match self.wrong {
+            Some((node, by)) if self.stays_wrong => {
+                world.change_clock(node, |clock, _| clock.set_wall_for_good(by));
+            }
+            Some((node, by)) => world.set_wall(node, by),
+            None => {}
+        }
+        if let Some(clock) = self.told() {
+            world.check(Misdated { clock, honest: self.honest().collect(), arrived: false });
         }
         if let Some(member) = self.outvoted {
             for place in self.crowd() {

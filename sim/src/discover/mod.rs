@@ -29,6 +29,9 @@ use crate::topology::Topology;
 use crate::world::World;
 use cast::{Cast, DIR, Goes};
 
+/// Marks that a campaign must reach.
+pub(crate) const REQUIRED: &[&str] = &[misdates::LIED_TO];
+
 /// In this time it shows who is gone without a word.
 const SETTLED: Duration = Duration::from_secs(40);
 /// In this time a healed mesh is whole again.

@@ -107,6 +107,19 @@ fn the_next_in_the_ring_takes_a_free_place_at_once() {
     assert!(all(&mut overlay, at(72)).contains(&Step::Close(next.unwrap())));
 }
 
+/// It would be left alone for half a minute, and for longer each time.
+#[test]
+fn a_neighbour_to_which_a_way_leads_again_is_dialled_at_once() {
+    let mut overlay = among(100, false);
+    let gone = answered(&mut overlay, at(0), |_| true)[0];
+    overlay.down(at(10), &gone);
+    overlay.reach(at(10), &gone, None);
+    assert!(!answered(&mut overlay, at(10), |_| true).contains(&gone));
+    assert!(overlay.rests(at(11), &gone));
+    overlay.reach(at(11), &gone, Some(RTT));
+    assert!(answered(&mut overlay, at(11), |_| true).contains(&gone));
+}
+
 #[test]
 fn nodes_that_start_together_do_not_dial_every_neighbour_of_a_moment() {
     let mut overlay = among(2, true);

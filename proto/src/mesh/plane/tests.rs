@@ -19,7 +19,7 @@ use crate::authority::{Authority, void};
 use crate::identity::Incarnation;
 use crate::lane::{Direct, LaneSpec, forge};
 use crate::mesh::index::caps;
-use crate::mesh::says::LinksSay;
+use crate::mesh::says::{LinksSay, RENEWAL};
 use crate::statement::Book;
 use crate::storage::{StoreError, StoreOp};
 
@@ -743,6 +743,23 @@ fn who_says_much_says_who_it_is_all_the_same_and_names_its_links() {
     let (due, later) = (own.poll_timeout().unwrap(), wall + 2 * hour.as_micros() as Micros);
     let said = own.due(due, later, &mut events);
     assert_eq!(said.iter().map(|said| &said.key[..]).collect::<Vec<_>>(), [b"calls 0"]);
+}
+
+#[test]
+fn what_a_part_says_is_said_again_and_what_it_withdrew_is_not() {
+    let me = Identity::from_seed(&[1; 32]);
+    let mut own = Own::new(Issuer::new(MeshId([1; 32]), me), Incarnation { epoch: 1, random: 1 });
+    own.here(NodeSays::default(), false);
+    let tags = |own: &mut Own, after: Duration| -> Vec<(Vec<u8>, Vec<u8>)> {
+        let said = own.due(Instant::ZERO + after, (NOON + after).as_micros() as Micros, &mut VecDeque::new());
+        said.into_iter().filter(|said| said.kind == TAGS).map(|said| (said.key, said.body)).collect()
+    };
+    own.say(1, b"stays".to_vec(), vec![1]);
+    own.say(2, b"goes".to_vec(), vec![2]);
+    assert_eq!(tags(&mut own, DELAY).len(), 2);
+    own.say(3, b"goes".to_vec(), Vec::new());
+    assert_eq!(tags(&mut own, DELAY * 2), [(b"goes".to_vec(), Vec::new())]);
+    assert_eq!(tags(&mut own, DELAY + RENEWAL), [(b"stays".to_vec(), vec![1])]);
 }
 
 /// What many nodes have to say at a time travels together.

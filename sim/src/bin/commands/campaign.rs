@@ -80,6 +80,7 @@ pub fn run(args: &[String]) -> Result<ExitCode, String> {
             scenario::REQUIRED_OF_BUS,
             scenario::REQUIRED_OF_CALLS,
             scenario::REQUIRED_OF_CHANNELS,
+            scenario::REQUIRED_OF_DISCOVER,
             scenario::REQUIRED_OF_REPLICAS,
         ]
         .concat();
