@@ -612,6 +612,10 @@ impl Flood {
     /// A neighbour gave a statement.
     fn given(&mut self, now: Instant, seat: Seat, said: Statement, why: Why) {
         let (slot, issuer, version) = (said.slot(), said.issuer, version(said.rank()));
+        // Its `node` is most probably over, too: it would wait in vain, and be asked for again when others need the room.
+        if said.is_over(self.clock.1) {
+            return;
+        }
         let waits = Class::of(&said) != Class::Node && !self.book.stands_alone(&said);
         if waits && !self.is_known(&issuer) {
             self.wait(now, seat, said, why);

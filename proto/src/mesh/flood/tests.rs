@@ -621,6 +621,16 @@ fn an_earlier_time_brings_back_nothing_that_a_member_has_stopped_saying() {
     assert_eq!([&new, &tags].map(|said| raced.book().get(&said.slot())), [Some(&new), None]);
 }
 
+/// A neighbour that covers an earlier time has all that the dead said.
+#[test]
+fn what_is_over_waits_for_no_node() {
+    const HOUR: Micros = 3_600_000_000;
+    let (mut flood, peers) = flood(1);
+    let tags = signer(1).issue(BEGIN - 9 * HOUR, 3, b"app", 21_600, b"gpu").unwrap();
+    receive(&mut flood, NOW, peers[0], &Frame::Give(vec![tags])).unwrap();
+    assert_eq!((flood.links[&0].waiting_bytes, flood.wanted.len()), (0, 0));
+}
+
 #[test]
 fn who_passes_on_forgeries_is_cut_off() {
     let (mut flood, peers) = flood(1);
