@@ -133,8 +133,10 @@ pub struct Turns {
 }
 
 impl Turns {
-    /// A neighbour is to be compared with from this bucket on.
+    /// A neighbour is to be compared with from this bucket on, or from an earlier one for which it waits already.
     pub fn add(&mut self, seat: Seat, first: u8) {
+        let waits = self.waiting.iter().find(|(other, _)| *other == seat);
+        let first = waits.map_or(first, |(_, from)| first.min(*from));
         self.waiting.retain(|(other, _)| *other != seat);
         self.waiting.push_back((seat, first));
     }

@@ -593,8 +593,8 @@ impl Flood {
     }
 
     fn pass_turn(&mut self, now: Instant) {
-        while let Some(seat) = self.wanted.take_missed() {
-            self.turns.add(seat, 0);
+        while let Some((seat, first)) = self.wanted.take_missed() {
+            self.turns.add(seat, first);
         }
         let wanted = &self.wanted;
         self.turns.step(now, |seat| wanted.is_done(seat));

@@ -631,6 +631,35 @@ fn what_is_over_waits_for_no_node() {
     assert_eq!((flood.links[&0].waiting_bytes, flood.wanted.len()), (0, 0));
 }
 
+/// What is over here stays different however often the two compare.
+#[test]
+fn a_hub_comes_to_an_end_with_a_neighbour_that_keeps_much_that_is_over() {
+    const HOUR: Micros = 3_600_000_000;
+    let (mut hub, mut other) = (Flood::new(MESH, signer(98).id()), Flood::new(MESH, signer(99).id()));
+    // So many others offer something that each has room for 512.
+    (1..512).for_each(|seat| hub.wanted.offer(seat, Slot([0; 16]), (1, [0; 4]), Instant::FAR));
+    other.set_lag(24 * HOUR);
+    let old = signer(1).issue(BEGIN - 9 * HOUR, 3, b"app", 21_600, b"gpu").unwrap();
+    for n in 0..1_500u64 {
+        let mut issuer = old.issuer;
+        issuer.0[..8].copy_from_slice(&n.to_le_bytes());
+        other.tell(NOW, BEGIN, Statement { issuer, ..old.clone() });
+    }
+    (1..=20).for_each(|n| other.tell(NOW, BEGIN, issue(&mut signer(n), 1, b"", b"here")));
+    let peer = forge::peer(0, 0);
+    assert!(hub.up(NOW, peer) && other.up(NOW, peer));
+    let pass = |from: &mut Flood, to: &mut Flood| {
+        let mut passed = 0;
+        while let Some(frame) = from.next_frame(NOW, peer, LARGE) {
+            receive(to, NOW, peer, &Frame::decode_exact(&frame).expect("an honest frame")).unwrap();
+            passed += 1;
+        }
+        passed
+    };
+    assert!((0..50).any(|_| pass(&mut hub, &mut other) + pass(&mut other, &mut hub) == 0), "it never ends");
+    assert_eq!(hub.book().count(), 20);
+}
+
 #[test]
 fn who_passes_on_forgeries_is_cut_off() {
     let (mut flood, peers) = flood(1);

@@ -39,8 +39,8 @@ struct Wish {
 struct Desk {
     /// Wishes that it could fulfil.
     offers: usize,
-    /// It offered more than there is room for.
-    missed: bool,
+    /// It offered more than there is room for: the first bucket with any of that.
+    missed: Option<u8>,
     /// What to ask it for, urgent things first (`false`).
     asks: BTreeSet<(bool, Slot)>,
     /// What it was asked for.
@@ -68,7 +68,7 @@ impl Wanted {
         {
             *known = if planted!(OlderNoteWins) { version } else { version.max(*known) };
         } else if desk.offers >= most {
-            desk.missed = true;
+            desk.missed = Some(desk.missed.unwrap_or(u8::MAX).min(slot.0[0]));
             return;
         } else {
             desk.offers += 1;
@@ -202,11 +202,12 @@ impl Wanted {
         self.desks.get(&seat).is_none_or(|desk| desk.offers == 0)
     }
 
-    /// Neighbours that offered more than there was room for, and that have room again.
-    pub fn take_missed(&mut self) -> Option<Seat> {
-        let (seat, desk) = self.desks.iter_mut().find(|(_, desk)| desk.missed && desk.offers == 0)?;
-        desk.missed = false;
-        Some(*seat)
+    /// Neighbours that offered more than there was room for, and that have room again; and from which bucket on. Those before it
+    /// may differ for good, by what is over here.
+    pub fn take_missed(&mut self) -> Option<(Seat, u8)> {
+        let (seat, desk) =
+            self.desks.iter_mut().find(|(_, desk)| desk.missed.is_some() && desk.offers == 0)?;
+        Some((*seat, desk.missed.take()?))
     }
 
     fn arm(&mut self, slot: Slot, at: Instant) {
