@@ -44,7 +44,7 @@ use crate::topology::Topology;
 use crate::world::{World, WorldConfig, default_addr};
 
 /// Longest distance of two looks at what must always hold.
-const LOOK: Duration = Duration::from_millis(5);
+pub(crate) const LOOK: Duration = Duration::from_millis(5);
 
 /// The machine that an application starts on.
 #[derive(Clone)]

@@ -26,6 +26,9 @@ const LOSS: [u32; 4] = [0, 0, 50_000, 300_000];
 const LIES: [i64; 4] = [9, -9, 20_000, -20_000];
 /// So many come only to tell a member the time: more than it has other neighbours.
 const CROWD: u32 = 7;
+/// The key by which it is drawn whether members make an offer. With it they make none in the plans that were kept before, which take the
+/// course that they were kept for.
+const OFFERS: u64 = 0x6f66_03a7;
 /// Where members keep what they remember.
 pub(super) const DIR: &str = "node";
 
@@ -89,6 +92,8 @@ pub(super) struct Cast {
     wrong: Option<(u32, i64)>,
     /// It is so in all its lives; else a crash sets it right.
     stays_wrong: bool,
+    /// Members offer a service for a while.
+    brief: bool,
     pub(super) goes: Goes,
     /// Who goes.
     pub(super) last: u32,
@@ -127,6 +132,7 @@ impl Cast {
             wrong: (one(2) == 0)
                 .then(|| (one(nodes as usize) as u32, if one(2) == 0 { WRONG } else { -WRONG })),
             stays_wrong: false,
+            brief: Rng::new(seed, Domain::Plan, OFFERS).below(2) == 0,
             goes,
             last: nodes - 1,
         };
@@ -180,6 +186,13 @@ impl Cast {
     pub(super) fn honest(&self) -> impl Iterator<Item = u32> + use<> {
         let strangers = self.strangers();
         (0..self.nodes).filter(move |node| !strangers.contains(node))
+    }
+
+    /// Whether a member offers a service and withdraws it, and has to see that others did. Not one whose clock is hours off: what is
+    /// withdrawn holds by the times that are covered at that moment, and is not said again when there are others.
+    pub(super) fn offers(&self, node: u32) -> bool {
+        let is_right = self.wrong.is_none_or(|(wrong, _)| wrong != node);
+        self.brief && is_right && self.honest().any(|honest| honest == node)
     }
 
     /// The last two.

@@ -6,6 +6,7 @@ mod cast;
 mod hostile;
 mod misdates;
 pub mod talk;
+mod upkeep;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +18,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::Capabilities;
 use net_proto::time::Duration;
-use net_sdk::{Mesh, MeshBuilder, caps, pred, rt};
+use net_sdk::{Mesh, MeshBuilder, NodeChange, caps, pred, rt};
 
 use crate::View;
 use crate::check::Sim;
@@ -28,6 +29,7 @@ use crate::run::Failure;
 use crate::topology::Topology;
 use crate::world::World;
 use cast::{Cast, DIR, Goes};
+use upkeep::{OFFER, Upkeep};
 
 /// Marks that a campaign must reach.
 pub(crate) const REQUIRED: &[&str] = &[misdates::LIED_TO];
@@ -68,6 +70,9 @@ struct State {
     relayed: AtomicBool,
     /// Somebody was shown here with what it said before.
     misled: AtomicBool,
+    /// How much more often its watch told that somebody came than that it is gone. Of a node that went and came back between two looks
+    /// these may be told in either order.
+    told: Mutex<BTreeMap<EntityId, i32>>,
 }
 
 impl Member {
@@ -86,11 +91,21 @@ impl Member {
     }
 
     /// The same, and says something else of it now and then, and asks another one whether it is there.
-    async fn speak(self, builder: MeshBuilder, life: u32, asks: Option<EntityId>, honest: Vec<EntityId>) {
+    async fn speak(
+        self,
+        builder: MeshBuilder,
+        life: u32,
+        asks: Option<EntityId>,
+        honest: Vec<EntityId>,
+        offers: bool,
+    ) {
         let mesh = self.start(builder).await;
         rt::spawn(self.clone().look(mesh.clone(), honest));
         if let Some(other) = asks {
             rt::spawn(self.clone().ask(mesh.clone(), other));
+        }
+        if offers {
+            rt::spawn(upkeep::offer(mesh.clone()));
         }
         for turn in 0..TURNS {
             // As many digits each time: others may say it again in its place.
@@ -103,7 +118,8 @@ impl Member {
 
     async fn look(self, mesh: Mesh, honest: Vec<EntityId>) {
         let (mut changes, mut last) = (mesh.watch_nodes(pred!(member)), BTreeMap::new());
-        while changes.next().await.is_some() {
+        while let Some(change) = changes.next().await {
+            self.fold(change);
             for id in &honest {
                 let turn = mesh.caps_of(*id).and_then(|caps| caps.get("turn")?.number());
                 let turn = turn.map(|turn| turn.thousandths() / 1000);
@@ -113,6 +129,23 @@ impl Member {
                 self.0.misled.fetch_or(turn.zip(before).is_some_and(back), Ordering::Relaxed);
             }
         }
+    }
+
+    fn fold(&self, change: NodeChange) {
+        let (id, by) = match change {
+            NodeChange::Came(found) => (found.id, 1),
+            NodeChange::Changed(_) => return,
+            NodeChange::Gone(id) => (id, -1),
+        };
+        *self.0.told.lock().unwrap_or_else(PoisonError::into_inner).entry(id).or_default() += by;
+    }
+
+    /// Whether its watch told of all whom it shows, once, and of nobody else.
+    fn is_told(&self) -> bool {
+        let shown = self.shows();
+        let told = self.0.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let there = told.iter().filter(|(_, times)| **times != 0).map(|(id, times)| (*id, *times));
+        there.eq(shown.into_iter().map(|id| (id, 1)))
     }
 
     async fn ask(self, mesh: Mesh, other: EntityId) {
@@ -165,8 +198,10 @@ fn know(view: &View<'_, Member>, all: &[u32]) -> bool {
     let meshes: Vec<_> = members.iter().filter_map(|member| member.mesh()).collect();
     let says = |(member, mesh): (&&Member, &Mesh)| (mesh.id(), Some(member.says()));
     let said: Vec<_> = members.iter().zip(&meshes).map(says).collect();
+    // What they offer beside that has a rule of its own.
+    let known = |mesh: &Mesh, id: EntityId| mesh.caps_of(id).map(|caps| caps.without(OFFER));
     meshes.len() == all.len()
-        && meshes.iter().all(|mesh| said.iter().all(|(id, says)| mesh.caps_of(*id) == *says))
+        && meshes.iter().all(|mesh| said.iter().all(|(id, says)| known(mesh, *id) == *says))
 }
 
 /// The builder of a node that was invited by the first one.
@@ -194,9 +229,9 @@ fn play(plan: &Plan, cast: &Cast) -> Result<World, Failure> {
         let (member, seat, cast) = (Member::default(), seat.clone(), all.clone());
         let asks = cast.asks(seat.node()).map(|other| identity(seed, other).id());
         let honest = cast.honest().map(|node| identity(seed, node).id()).collect();
-        let invited = invited.get();
+        let (invited, offers) = (invited.get(), cast.offers(seat.node()));
         (member.clone(), async move {
-            member.speak(cast.builder(&seat, invited), seat.life(), asks, honest).await
+            member.speak(cast.builder(&seat, invited), seat.life(), asks, honest, offers).await
         })
     });
     cast.lay(fleet.world());
@@ -230,7 +265,12 @@ fn play(plan: &Plan, cast: &Cast) -> Result<World, Failure> {
         Some((state.answers.load(Ordering::Relaxed), state.relayed.load(Ordering::Relaxed)))
     };
     let before = answers(&fleet);
-    fleet.stays(CALM, "everybody shown by everybody", |view| agree_but(view, strange, |_| false))?;
+    let upkeep = Upkeep::new(plan, cast);
+    fleet.stays(CALM, "everybody shown by everybody", |view| {
+        upkeep.look(view);
+        agree_but(view, strange, |_| false)
+    })?;
+    upkeep.after_calm(&mut fleet)?;
     if let (Some((before, _)), Some((after, relayed))) = (before, answers(&fleet)) {
         let asked = CALM.as_secs() as u32 / 2;
         if after < before + asked {
@@ -262,6 +302,7 @@ fn play(plan: &Plan, cast: &Cast) -> Result<World, Failure> {
         fleet.run_for(SETTLED)?;
         fleet.eventually(mourned + CONVERGE, "who was revoked still out", is_forgotten)?;
     }
+    upkeep.at_end(&mut fleet, cast.last)?;
     fleet.world().at_end()?;
     Ok(fleet.into_world())
 }
