@@ -23,6 +23,7 @@ on_every_runtime! {
     a_state_goes_on_from_its_snapshot
     damaged_snapshots_cost_no_data
     records_that_a_backup_brings_back_are_applied
+    a_backup_does_not_cost_what_was_migrated
     a_log_that_ends_before_its_snapshot_is_told
     a_state_that_cannot_be_read_again_gets_no_snapshot
     another_version_is_migrated_or_computed_anew
@@ -293,19 +294,54 @@ impl Fold for Lenient {
     }
 }
 
+/// Damages the commit of a record, or mends it.
+fn flip_commit(folder: &Path, position: u64) {
+    let mut files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let file = files.find(|path| path.is_file() && !path.ends_with("lock")).expect("a file with records");
+    let mut bytes = std::fs::read(&file).unwrap();
+    let begins = |head: &[u8]| head.starts_with(b"nlg") && head[8..] == position.to_le_bytes();
+    let at = bytes.windows(16).rposition(begins).expect("its commit");
+    bytes[at + 41] ^= 1;
+    std::fs::write(&file, bytes).unwrap();
+}
+
+/// The next version of [`Lenient`], which reads none of its records.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Migrated(Sum);
+
+impl Fold for Migrated {
+    type Record = Change;
+    const NAME: &'static str = "lenient";
+    const VERSION: u8 = 2;
+
+    fn apply(&mut self, position: u64, time: Duration, change: Change) -> Result<(), String> {
+        self.0.apply(position, time, change)
+    }
+
+    fn decode(_: &[u8]) -> Result<Change, String> {
+        Err("of an earlier version".into())
+    }
+
+    fn migrate(old: Old<'_>) -> Option<Self> {
+        old.read::<Lenient>().map(|Lenient(sum)| Self(sum))
+    }
+}
+
+async fn a_backup_does_not_cost_what_was_migrated(on: &str) -> Result<()> {
+    let folder = fresh(&format!("fold-restored-migrated-{on}"));
+    live::<Sum>(&folder, 6).await?;
+    flip_commit(&folder, 4);
+    assert_eq!(live::<Lenient>(&folder, 0).await?.0.added, [1, 2, 3, 5, 6]);
+    flip_commit(&folder, 4);
+    assert_eq!(live::<Migrated>(&folder, 0).await?.0.added, [1, 2, 3, 5, 6]);
+    std::fs::remove_dir_all(&folder).unwrap();
+    Ok(())
+}
+
 async fn records_that_a_backup_brings_back_are_applied(on: &str) -> Result<()> {
     let folder = fresh(&format!("fold-restored-{on}"));
     live::<Sum>(&folder, 6).await?;
-    let mut files = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
-    let file = files.find(|path| path.is_file() && !path.ends_with("lock")).expect("a file with records");
-    // Damages the commit of a record, or mends it.
-    let flip = |position: u64| {
-        let mut bytes = std::fs::read(&file).unwrap();
-        let begins = |head: &[u8]| head.starts_with(b"nlg") && head[8..] == position.to_le_bytes();
-        let at = bytes.windows(16).rposition(begins).expect("its commit");
-        bytes[at + 41] ^= 1;
-        std::fs::write(&file, bytes).unwrap();
-    };
+    let flip = |position| flip_commit(&folder, position);
     let open = async |count| live::<Lenient>(&folder, count).await.map(|Lenient(sum)| (sum.added, sum.here));
     flip(4);
     // Both snapshots come to lack it. While it is damaged, they are used.

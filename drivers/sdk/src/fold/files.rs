@@ -145,7 +145,7 @@ pub(super) async fn load<F: Fold>(
     let of_log = move |bytes: Vec<u8>| Snapshot::decode_exact(&bytes).ok().filter(|it| it.log == number);
     let mut found = rt::blocking(move || files.map(of_log)).await.map_err(|rt::Gone| LogError::Closed)?;
     if found.iter().flatten().all(|snapshot| snapshot.belongs(number, last)) {
-        restored::pass_over(&mut found, log, F::VERSION).await?;
+        restored::pass_over::<F>(&mut found, log).await?;
     }
     // If the code that reads a state panics, it is computed from the log.
     let loaded = rt::blocking(move || newest(found, number, last)).await;

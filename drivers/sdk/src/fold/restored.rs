@@ -2,10 +2,11 @@
 
 use std::ops::Range;
 use std::time::Duration;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use net_proto::fold::{Progress, Snapshot};
 
-use super::Old;
+use super::{Fold, Old};
 use crate::log::{Entry, Gone, Log, LogError, Start};
 use crate::rt;
 
@@ -13,12 +14,8 @@ use crate::rt;
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Takes away the snapshots that lack records which can be read again, if the state can be computed without them and loses nothing by that.
-/// All belong to the log. A state can begin with one of this `version`.
-pub(super) async fn pass_over(
-    found: &mut [Option<Snapshot>; 2],
-    log: &Log,
-    version: u8,
-) -> Result<(), LogError> {
+/// All belong to the log.
+pub(super) async fn pass_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &Log) -> Result<(), LogError> {
     let (mut lacking, mut newest, mut from) = ([false; 2], None::<&Progress>, 1);
     for (snapshot, lacks) in found.iter().zip(&mut lacking) {
         let Some(Snapshot { progress, state, .. }) = snapshot else { continue };
@@ -29,16 +26,22 @@ pub(super) async fn pass_over(
         };
         if *lacks && newest.is_none_or(|other| other.through() < progress.through()) {
             newest = Some(progress);
-        } else if !*lacks && Old(state).version() == version {
+        } else if !*lacks && Old(state).version() == F::VERSION {
             from = from.max(progress.next());
         }
     }
     let Some(newest) = newest else { return Ok(()) };
-    let is_missed =
-        |entry: &Entry| matches!(entry, Entry::Lost { positions, .. } if !newest.has_skipped(positions));
+    let is_missed = |entry: &Entry| match entry {
+        Entry::Lost { positions, .. } => !newest.has_skipped(positions),
+        // An earlier version may have read it, and its state was migrated.
+        Entry::Record(record) => {
+            !catch_unwind(AssertUnwindSafe(|| F::decode(&record.value).is_ok())).unwrap_or(false)
+                && !newest.has_skipped(&(record.position..record.position + 1))
+        }
+    };
     if finds(log, from..newest.next(), is_missed).await? {
         tracing::warn!(
-            "damaged records are back, but the state stays without them: the log has lost others that it has"
+            "damaged records are back, but the state stays without them: it has others that are lost, or cannot be read any more"
         );
         return Ok(());
     }
