@@ -30,7 +30,7 @@ struct Keeper {
     ports: Port<BusPlane>,
     feed: Events<BusPlane>,
     offers: Arc<Offers>,
-    /// The plane keeps the name, and nobody has a handle yet that would end that.
+    /// The plane may keep the name, and nobody has a handle yet that would end that.
     is_opening: bool,
 }
 
@@ -38,7 +38,8 @@ impl Drop for Keeper {
     fn drop(&mut self) {
         self.offers.change(&self.name, self.feed.number(), false);
         if self.is_opening {
-            self.ports.tell(Command::Unhost { name: self.name.clone() });
+            let (call, name) = (self.feed.number(), self.name.clone());
+            self.ports.tell(Command::Replicated { call, name, what: Keeping::GiveUp });
         }
     }
 }
@@ -54,7 +55,7 @@ impl Mesh {
 
 impl ReplicatedLog {
     /// Has a node keep the events of a name in this log, and say so by `offers`, until it is told `Unhost`. `Ok`: it has all that were confirmed
-    /// before. `Err(None)`: it has ended. Dropping the future leaves nothing, once the plane has answered.
+    /// before. `Err(None)`: it has ended. Dropping the future leaves nothing.
     pub(crate) async fn keep_events(
         &self,
         mesh: &Mesh,
@@ -65,12 +66,12 @@ impl ReplicatedLog {
         let ports = Port::<BusPlane>::new(&mesh.inner.builtin);
         let (log, number, feed) = (self.clone(), self.status().log, ports.subscribe(4));
         let (name, offers) = (name.to_string(), offers.clone());
-        let mut keeper = Keeper { log, number, name, ports, feed, offers, is_opening: false };
+        let mut keeper = Keeper { log, number, name, ports, feed, offers, is_opening: true };
         let random = mesh.inner.runtime.entropy().first_chunk().copied().map_or(0, u64::from_le_bytes);
         let major = (number.unwrap_or_default() >> 2).max(1);
         keeper.tell(Keeping::Begin { hosting, major, keeper: random }).await.map_err(|_| None)?;
         match keeper.feed.next().await {
-            Some(Event::Hosted { refused: None, .. }) => keeper.is_opening = true,
+            Some(Event::Hosted { refused: None, .. }) => {}
             Some(Event::Hosted { refused, .. }) => return Err(refused),
             _ => return Err(None),
         }

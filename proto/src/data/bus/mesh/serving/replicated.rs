@@ -57,6 +57,8 @@ pub enum Keeping {
     Serve(bool),
     /// The log cannot be used any more.
     Fail,
+    /// Nobody waits for [`Event::Hosted`], or for the log to be read, any more: the name is free again, if this call has got it.
+    GiveUp,
 }
 
 /// Events as a record of a replicated log.
@@ -197,6 +199,7 @@ impl Serving {
             }
             Keeping::Serve(true) => logged.is_served = true,
             Keeping::Serve(false) => self.send_away(&name),
+            Keeping::GiveUp => self.unhost(&name),
             Keeping::Fail => {
                 (logged.has_failed, logged.records, logged.bytes) = (true, VecDeque::new(), 0);
                 for (waiter, _) in mem::take(&mut logged.waiting) {
@@ -353,6 +356,15 @@ mod tests {
         assert!(matches!(serving.poll(NOW, way, PART), Some(Frame::Part { call: 1, .. })));
         serving.unhost("plant");
         assert_eq!((serving.poll(NOW, way, PART), serving.poll_close(way)), (None, Some(Why::NoTopic)));
+    }
+
+    #[test]
+    fn who_gives_up_frees_the_name_only_if_it_has_got_it() {
+        let mut serving = member(1);
+        serving.keeping(NOW, 2, "plant".into(), Keeping::GiveUp);
+        assert!(serving.counts("plant").is_some());
+        serving.keeping(NOW, 1, "plant".into(), Keeping::GiveUp);
+        assert_eq!(serving.host("plant".into(), Hosting::default()), Ok(()));
     }
 
     #[test]
