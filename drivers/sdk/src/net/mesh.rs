@@ -85,12 +85,17 @@ fn members(mesh: &Mesh, name: &str) -> Vec<EntityId> {
     mesh.marked(&mesh.inner.keeps, &offers::keepers(name), name)
 }
 
-/// Waits until there are such nodes, and this one is none of them: a connection to a node that died ends much later.
+/// Whether there are such nodes, and this one is none of them.
+fn is_replaced(mesh: &Mesh, name: &str, host: EntityId) -> bool {
+    let all = members(mesh, name);
+    !all.is_empty() && !all.contains(&host)
+}
+
+/// Waits for a change after which that is so: a connection to a node that died ends much later.
 async fn replaced(mesh: &Mesh, name: &str, host: EntityId, changes: Option<&mut NodeWatch>) {
     let Some(changes) = changes else { return pending().await };
     while changes.next().await.is_some() {
-        let all = members(mesh, name);
-        if !all.is_empty() && !all.contains(&host) {
+        if is_replaced(mesh, name, host) {
             return;
         }
     }
@@ -169,6 +174,8 @@ pub struct MeshAdapter {
     found: bool,
     /// Those that the mesh named have them in a replicated log, so any of them will do.
     is_replicated: AtomicBool,
+    /// Of questions that are answered, for the next ones: with the last watch ends what gateways were asked.
+    watches: Mutex<Vec<NodeWatch>>,
     /// The longest event that all nodes take which have answered, in bytes.
     longest: AtomicU32,
 }
@@ -214,7 +221,8 @@ impl MeshAdapter {
         let hosts: Arc<[Ticket]> = hosts.into_iter().collect();
         let (found, longest) = (hosts.is_empty(), AtomicU32::new(MAX_EVENT));
         let (hosts, is_replicated) = (Mutex::new(hosts), AtomicBool::new(false));
-        Self { mesh: mesh.clone(), ports, name: name.into(), hosts, found, is_replicated, longest }
+        let watches = Mutex::default();
+        Self { mesh: mesh.clone(), ports, name: name.into(), hosts, found, is_replicated, watches, longest }
     }
 
     fn hosts(&self) -> Arc<[Ticket]> {
@@ -321,11 +329,20 @@ impl MeshAdapter {
         wait: Duration,
         make: impl Fn(u64) -> Command,
     ) -> Result<Event, AdapterError> {
-        let mut changes = self.changes();
-        let replaced = replaced(&self.mesh, &self.name, host.entity, changes.as_mut());
-        let mut answer = match rt::first(self.ask_this(host, wait, make), replaced).await {
+        let spare = self.watches.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let mut changes = spare.or_else(|| self.changes());
+        let is_member = changes.is_some();
+        let gone = async {
+            // A watch that was used before does not tell again what it has told.
+            if !is_member || !is_replaced(&self.mesh, &self.name, host.entity) {
+                replaced(&self.mesh, &self.name, host.entity, changes.as_mut()).await;
+            }
+        };
+        let answer = rt::first(self.ask_this(host, wait, make), gone).await;
+        self.watches.lock().unwrap_or_else(PoisonError::into_inner).extend(changes);
+        let mut answer = match answer {
             // It lags behind the member that was read before.
-            Ok(Err(AdapterError::Conflict(why))) if changes.is_some() => Err(AdapterError::Connection(why)),
+            Ok(Err(AdapterError::Conflict(why))) if is_member => Err(AdapterError::Connection(why)),
             Ok(answer) => answer,
             Err(()) => Err(failed(Why::NoTopic)),
         };
