@@ -147,6 +147,22 @@ fn a_channel_waits_to_be_opened_while_its_log_takes_no_more() {
 }
 
 #[test]
+fn a_bus_that_names_a_member_takes_no_event_that_is_too_long_for_the_log() {
+    let mut all = machines();
+    let (keeper, log) = (all.node(0), all.log(0));
+    let kept =
+        async move { (keeper.host_events_on(&log, "plant", Hosting::default()).await, keeper.ticket()) };
+    let (kept, ticket) = all.on(0, kept);
+    let _kept = kept.expect("a free name");
+    all.run_for(secs(4));
+    let mesh = all.node(3);
+    all.on(3, async move {
+        let bus = Net::builder().shards(1).mesh(&mesh, "plant", [ticket]).build().await.expect("it is built");
+        assert!(bus.emit_raw(vec![7u8; net::MAX_EVENT as usize - 255]).is_err());
+    });
+}
+
+#[test]
 fn what_a_bus_sends_again_to_another_member_is_kept_once() {
     for dies in [true, false] {
         let mut all = machines();

@@ -406,7 +406,11 @@ impl MeshAdapter {
         let ask = |call| Command::Ask { call, to, name: name.clone(), write };
         match self.ask(host, PATIENCE, ask).await? {
             Event::Ends { ends, longest, .. } => {
-                self.longest.fetch_min(longest, Ordering::Relaxed);
+                // The answer does not say that they are in a replicated log; its tag does.
+                let is_member =
+                    self.mesh.caps_of(to).and_then(|said| self.mesh.inner.keeps.is_marked(&said, name));
+                let most = if is_member == Some(true) { MAX_REPLICATED } else { MAX_EVENT };
+                self.longest.fetch_min(longest.min(most), Ordering::Relaxed);
                 Ok(ends)
             }
             other => Err(AdapterError::Protocol(format!("{other:?}"))),
