@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use net_sdk::channel::{Cursor, Item, REPLICATED, Why};
 use net_sdk::net::{self, Hosting};
 use net_sdk::{Channel, ChannelError, Net, rt};
+use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
 use crate::common::{MS, secs};
@@ -160,6 +161,28 @@ fn a_bus_that_names_a_member_takes_no_event_that_is_too_long_for_the_log() {
         let bus = Net::builder().shards(1).mesh(&mesh, "plant", [ticket]).build().await.expect("it is built");
         assert!(bus.emit_raw(vec![7u8; net::MAX_EVENT as usize - 255]).is_err());
     });
+}
+
+#[test]
+fn a_member_whose_disk_hangs_serves_nobody_until_that_is_over() {
+    let mut all = machines();
+    let log = all.log(1);
+    all.on(1, async move { log.prefer(id(1)).await.expect("it votes") });
+    let _first = channel(&mut all, 0);
+    all.run_for(secs(10));
+    let serves = |all: &mut Machines| {
+        let mesh = all.node(3);
+        all.on(3, async move { mesh.caps_of(id(0)).is_some_and(|said| said.get("chan:plant/*").is_some()) })
+    };
+    assert!(serves(&mut all));
+    let disk = all.world.disk(0, "node/net-logs/orders");
+    disk.worsen(0, &DiskFault::Slow(secs(20)));
+    all.append(1);
+    all.run_for(secs(8));
+    assert!(!serves(&mut all));
+    disk.mend(0);
+    all.run_for(secs(50));
+    assert!(serves(&mut all));
 }
 
 #[test]

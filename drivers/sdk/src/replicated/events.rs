@@ -14,7 +14,7 @@ use crate::offers::Offers;
 use crate::port::{Events, Port};
 use crate::{EntityId, Mesh, Predicate, rt};
 
-/// A member that has been without a leader, or without room, for so long sends its users to the others.
+/// A member that has been without a leader, without room, or without a committed record on its disk for so long sends its users to the others.
 const CUT_OFF: Duration = Duration::from_secs(3);
 /// Between attempts to append while the log has no room.
 const AGAIN: Duration = Duration::from_millis(50);
@@ -186,12 +186,25 @@ impl Keeper {
     /// Serves others only while this member can go on. Ends when the log is another one.
     async fn watch(&self) -> Result<(), LogError> {
         let ReplicatedLog { group, mesh, .. } = &self.log;
-        let is_well = |status: &Status| status.is_current && !status.is_full;
-        while group.until(|status| !is_well(status) || status.log != self.number).await?.log == self.number {
-            if rt::first(group.until(is_well), pause(mesh, CUT_OFF)).await.is_err() {
+        // How far its disk has what it knows to be committed. One that hangs shows only by that.
+        let has = |status: &Status| {
+            let me = status.members.iter().find(|member| member.node == mesh.id());
+            status.committed.saturating_sub(me.and_then(|me| me.lag).unwrap_or(0))
+        };
+        let is_well =
+            |status: &Status, upto: u64| status.is_current && !status.is_full && has(status) >= upto;
+        loop {
+            let status = group.until(|now| !is_well(now, now.committed) || now.log != self.number).await?;
+            if status.log != self.number {
+                break;
+            }
+            let is_over = |now: &Status, upto: u64| is_well(now, upto) || now.log != self.number;
+            let over = group.until(|now| is_over(now, status.committed));
+            if rt::first(over, pause(mesh, CUT_OFF)).await.is_err() {
                 self.offers.change(&self.name, self.feed.number(), false);
                 self.tell(Keeping::Serve(false)).await?;
-                if group.until(is_well).await?.log == self.number {
+                let upto = group.status().committed;
+                if group.until(|now| is_over(now, upto)).await?.log == self.number {
                     self.serve().await?;
                 }
             }
