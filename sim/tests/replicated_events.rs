@@ -186,6 +186,30 @@ fn a_member_whose_disk_hangs_serves_nobody_until_that_is_over() {
 }
 
 #[test]
+fn a_subscriber_that_all_members_refused_comes_back_to_one_that_lets_it_read() {
+    let mut all = machines();
+    let _channels = [0, 1].map(|host| channel(&mut all, host));
+    let guard = |all: &mut Machines, host: u32, guard: net_sdk::Guard| {
+        let mesh = all.node(host);
+        all.on(host, async move { mesh.guard("plant/*", guard).await.expect("a pattern") });
+    };
+    let closed = || net_sdk::Guard::new([net_sdk::Right::Read]);
+    guard(&mut all, 0, closed());
+    guard(&mut all, 1, closed());
+    all.run_for(secs(4));
+    let mesh = all.node(3);
+    let read = all.begin(3, async move {
+        let mut items = mesh.subscribe("plant/7").await.expect("it subscribes");
+        [items.next().await, items.next().await]
+    });
+    all.run_for(secs(12));
+    // The nearest, which was asked first.
+    guard(&mut all, 0, closed().open());
+    let got = all.end(&read);
+    assert!(matches!(got, [Some(Item::Refused { .. }), Some(Item::Joined { .. })]), "{got:?}");
+}
+
+#[test]
 fn what_a_bus_sends_again_to_another_member_is_kept_once() {
     for dies in [true, false] {
         let mut all = machines();

@@ -1,11 +1,13 @@
 //! One reader of a channel that is in a replicated log: it follows one member at a time, and goes on at another one where it stood.
 
 use std::collections::BTreeSet;
+use std::future::pending;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_channel::Sender;
 use futures_util::stream::{BoxStream, unfold};
+use net_proto::bus::mesh::Why;
 use net_proto::identity::EntityId;
 
 use super::follow::{Follower, Stands, Start, Told};
@@ -17,6 +19,8 @@ pub const REPLICATED: EntityId = EntityId([0; 32]);
 
 /// After a member was given up, before the next one is asked.
 const PAUSE: Duration = Duration::from_millis(20);
+/// After all members were of no use, before the others are asked again.
+const AGAIN: Duration = Duration::from_secs(5);
 
 /// A publisher, and its channel.
 type Key = (EntityId, Arc<str>);
@@ -35,6 +39,10 @@ struct Reader {
     failed: BTreeSet<EntityId>,
     /// Whether it was told that the channel is read.
     joined: bool,
+    /// The member that is read was of no use either, and is asked on as it was the last one.
+    is_stuck: bool,
+    /// Why it was told last that the channel is not read; `Down`: nobody answers.
+    hindered: Option<Why>,
 }
 
 /// What a reader learns, as of one publisher. It ends with the mesh. `watch` tells of those who publish.
@@ -47,7 +55,19 @@ pub(super) fn follow(
     stood: Arc<OnceLock<Duration>>,
 ) -> BoxStream<'static, (Key, Option<Told>)> {
     let (mesh, failed) = (mesh.clone(), BTreeSet::new());
-    let reader = Reader { mesh, channel, names, begins, stood, watch, reading: None, failed, joined: false };
+    let reader = Reader {
+        mesh,
+        channel,
+        names,
+        begins,
+        stood,
+        watch,
+        reading: None,
+        failed,
+        joined: false,
+        is_stuck: false,
+        hindered: None,
+    };
     Box::pin(unfold(reader, |mut reader| async move {
         let told = reader.next().await?;
         Some((((REPLICATED, reader.channel.clone()), Some(told)), reader))
@@ -84,10 +104,29 @@ impl Reader {
                     }
                 }
             };
+            let (mesh, channel, is_stuck) = (&self.mesh, &self.channel, self.is_stuck);
+            let others = async move {
+                if !is_stuck {
+                    return pending::<()>().await;
+                }
+                let runtime = &*mesh.inner.runtime;
+                loop {
+                    rt::sleep_until(runtime, runtime.now() + AGAIN).await;
+                    if members(mesh, channel).iter().any(|member| *member != to) {
+                        return;
+                    }
+                }
+            };
             // Who gives up a follower drops it, wherever it is.
-            let told = match rt::first(replaced, follower.next()).await {
+            let next = rt::first(replaced, rt::first(follower.next(), others)).await;
+            self.is_stuck = false;
+            let told = match next {
                 Ok(replaced) => replaced.map(|()| None)?,
-                Err(told) => told,
+                Err(Ok(told)) => told,
+                Err(Err(())) => {
+                    self.reading = None;
+                    continue;
+                }
             };
             match told {
                 Some(Told::Part(part, stands)) => {
@@ -96,6 +135,7 @@ impl Reader {
                 }
                 Some(Told::Joined) => {
                     self.failed.clear();
+                    self.hindered = None;
                     if !std::mem::replace(&mut self.joined, true) {
                         return Some(Told::Joined);
                     }
@@ -105,9 +145,18 @@ impl Reader {
                     let is_last =
                         members(&self.mesh, &self.channel).iter().all(|it| self.failed.contains(it));
                     if is_last && trouble.is_some() {
-                        // This one is asked on.
+                        // This one is asked on, until it is the turn of the others again.
                         self.failed.clear();
-                        self.joined = false;
+                        (self.joined, self.is_stuck) = (false, true);
+                        let why = match &trouble {
+                            Some(Told::Refused(why)) => Some(*why),
+                            Some(Told::Unreachable) => Some(Why::Down),
+                            _ => None,
+                        };
+                        // Not after each round.
+                        if std::mem::replace(&mut self.hindered, why) == why && why.is_some() {
+                            continue;
+                        }
                         return trouble;
                     }
                     self.reading = None;
