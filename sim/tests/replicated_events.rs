@@ -210,6 +210,19 @@ fn a_subscriber_that_all_members_refused_comes_back_to_one_that_lets_it_read() {
 }
 
 #[test]
+fn a_name_is_not_opened_on_a_second_log() {
+    let mut all = machines();
+    let _first = channel(&mut all, 0);
+    all.run_for(secs(4));
+    let mesh = all.node(3);
+    all.on(3, async move {
+        let log = mesh.log("other").voters([id(3)]).open().await.expect("it opens");
+        let second = mesh.channel("plant/*").on(&log).open().await;
+        assert!(matches!(second, Err(ChannelError::Open { why: Why::Exists, .. })));
+    });
+}
+
+#[test]
 fn what_a_bus_sends_again_to_another_member_is_kept_once() {
     for dies in [true, false] {
         let mut all = machines();

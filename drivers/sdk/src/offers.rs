@@ -1,6 +1,6 @@
 //! What this node serves and keeps, said to the mesh: so it is found from nodes that are not connected to it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use net_proto::authority::{Authority, GrantError, Guard, Right};
@@ -81,8 +81,8 @@ pub(crate) struct Offers {
 struct Said {
     /// By name and number: the next one of a name may begin before the last one is over.
     names: BTreeSet<(String, u64)>,
-    /// Those that are said with the value 1.
-    marked: BTreeSet<(String, u64)>,
+    /// Those that are said with a value, and that.
+    marked: BTreeMap<(String, u64), u32>,
     /// What each part says.
     parts: Vec<Vec<u8>>,
 }
@@ -101,15 +101,30 @@ impl Offers {
         })
     }
 
-    /// It begins, or goes on, with a mark: of a replicated log this node has a copy, and events are those of a replicated log.
-    pub(crate) fn mark(&self, name: &str, number: u64) -> bool {
+    /// It begins, or goes on, with a mark: 1 if this node has a copy of a replicated log, and for events in which log they are.
+    pub(crate) fn mark(&self, name: &str, number: u64, mark: u32) -> bool {
         let name = (String::from(name), number);
-        self.say(|said| said.marked.insert(name.clone()) | said.names.insert(name))
+        self.say(|said| said.marked.insert(name.clone(), mark).is_none() | said.names.insert(name))
     }
 
     /// Whether a node says this name with a mark; `None`: it does not say it.
     pub(crate) fn is_marked(&self, said: &Capabilities, name: &str) -> Option<bool> {
         said.get(&format!("{}:{name}", self.what.said_as().1)).map(|value| *value != Value::Set)
+    }
+
+    /// The number with which a node says this name, as it is written.
+    pub(crate) fn mark_of(&self, said: &Capabilities, name: &str) -> Option<String> {
+        Some(said.get(&format!("{}:{name}", self.what.said_as().1))?.number()?.to_string())
+    }
+
+    /// Finds at least all who say this name.
+    pub(crate) fn query(&self, name: &str) -> Predicate {
+        match self.what {
+            What::Calls => servers(name),
+            What::Events => keepers(name),
+            What::Channels => publishers(),
+            What::Replicas => replicas(name),
+        }
     }
 
     /// Says everything again after a guard changed: it may be for others now.
@@ -121,7 +136,7 @@ impl Offers {
         let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut said);
         let (speaker, kind) = self.what.said_as();
-        let names = said.names.iter().map(|name| (&*name.0, said.marked.contains(name)));
+        let names = said.names.iter().map(|name| (&*name.0, said.marked.get(name).copied()));
         let mut parts = parts(kind, &self.sight, names);
         let all = parts.len() <= PARTS;
         parts.truncate(PARTS);
@@ -140,15 +155,19 @@ impl Offers {
 }
 
 /// What is said of these names, each with a mark or without, in as many parts as it takes.
-fn parts<'a>(kind: &str, sight: &Sight, names: impl Iterator<Item = (&'a str, bool)>) -> Vec<Capabilities> {
+fn parts<'a>(
+    kind: &str,
+    sight: &Sight,
+    names: impl Iterator<Item = (&'a str, Option<u32>)>,
+) -> Vec<Capabilities> {
     let (mut parts, mut bytes) = (Vec::new(), 0);
-    for (name, is_marked) in names {
+    for (name, mark) in names {
         let told = sight.of(name);
-        for to in told.iter().filter(|to| tell(caps(), to, kind, name, is_marked).check().is_ok()) {
+        for to in told.iter().filter(|to| tell(caps(), to, kind, name, mark).check().is_ok()) {
             // Whom it is kept to stands in front of each tag.
             let len = name.len()
                 + 8
-                + 2 * usize::from(is_marked)
+                + mark.map_or(0, |mark| 1 + mark.to_string().len())
                 + if to.is_empty() { 0 } else { 2 * to.len() + 8 };
             bytes += len;
             if parts.is_empty() || bytes > MOST {
@@ -156,7 +175,7 @@ fn parts<'a>(kind: &str, sight: &Sight, names: impl Iterator<Item = (&'a str, bo
                 bytes = len;
             }
             if let Some(part) = parts.last_mut() {
-                *part = tell(std::mem::take(part), to, kind, name, is_marked);
+                *part = tell(std::mem::take(part), to, kind, name, mark);
             }
         }
     }
@@ -164,10 +183,10 @@ fn parts<'a>(kind: &str, sight: &Sight, names: impl Iterator<Item = (&'a str, bo
 }
 
 /// Adds what is said of one name to those who bear `to`, or to all.
-fn tell(all: Capabilities, to: &str, kind: &str, name: &str, is_marked: bool) -> Capabilities {
+fn tell(all: Capabilities, to: &str, kind: &str, name: &str, mark: Option<u32>) -> Capabilities {
     let say = |all: Capabilities| {
         let tag = format!("{kind}:{name}");
-        let all = if is_marked { all.number(&tag, 1) } else { all.tag(&tag) };
+        let all = if let Some(mark) = mark { all.number(&tag, mark) } else { all.tag(&tag) };
         // Whoever looks for a pattern looks at all that have a channel.
         if kind == CHANNEL { all.tag(CHANNEL) } else { all }
     };
@@ -209,7 +228,7 @@ mod tests {
         let see = || Guard::new([Right::See]);
         sight.guard("plant/*", see().open_to("@eu").open_to("@us")).expect("a pattern");
         sight.guard("safe", see()).expect("a name");
-        let said = parts(CHANNEL, &sight, ["dock", "plant/7", "safe"].into_iter().map(|name| (name, false)));
+        let said = parts(CHANNEL, &sight, ["dock", "plant/7", "safe"].into_iter().map(|name| (name, None)));
         let plant = || caps().tag("chan").tag("chan:plant/7");
         let all = caps().tag("chan").tag("chan:dock").only_for("@eu", plant()).only_for("@us", plant());
         assert_eq!(said, [all]);
@@ -224,7 +243,7 @@ mod tests {
             let see = Guard::new([Right::See]);
             let see = if to.is_empty() { see.open() } else { see.open_to(to) };
             sight.guard("*", see).expect("a pattern");
-            let said = parts(CHANNEL, &sight, names.iter().map(|name| (&**name, true)));
+            let said = parts(CHANNEL, &sight, names.iter().map(|name| (&**name, Some(u32::MAX))));
             assert!(said.iter().all(|part| part.check().is_ok()), "for `{to}`");
             let channels = |part: &Capabilities| part.len() - 1;
             assert_eq!(said.iter().map(channels).sum::<usize>(), names.len());

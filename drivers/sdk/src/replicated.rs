@@ -252,7 +252,7 @@ async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
             let status = group.status();
             match (has_copy.replace(status.log.is_some()), status.log) {
                 (None, None) => _ = node.replicas.change(&name, number, true),
-                (None | Some(false), Some(_)) => _ = node.replicas.mark(&name, number),
+                (None | Some(false), Some(_)) => _ = node.replicas.mark(&name, number, 1),
                 _ => {}
             }
             if let Some(leader) = status.leader.filter(|leader| led.replace(*leader) != Some(*leader)) {

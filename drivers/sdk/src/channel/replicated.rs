@@ -76,6 +76,9 @@ pub(super) fn follow(
 
 /// The members that serve a channel now, the nearest first.
 fn members(mesh: &Mesh, channel: &str) -> Vec<EntityId> {
+    if mesh.has_several_logs(&mesh.inner.channels, channel) {
+        tracing::warn!(channel, "several replicated logs serve this channel, and only one is read");
+    }
     mesh.marked(&mesh.inner.channels, &offers::publishers(), channel)
 }
 

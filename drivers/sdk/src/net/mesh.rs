@@ -248,7 +248,10 @@ impl MeshAdapter {
     /// Whom the mesh names: the members of a replicated log, the nearest first, or the only keeper.
     fn choice(&self) -> Vec<EntityId> {
         let members = members(&self.mesh, &self.name);
-        if !members.is_empty() {
+        // Who has not begun with one log does not guess which is meant.
+        let is_unclear = !self.is_replicated.load(Ordering::Relaxed)
+            && self.mesh.has_several_logs(&self.mesh.inner.keeps, &self.name);
+        if !members.is_empty() && !is_unclear {
             self.is_replicated.store(true, Ordering::Relaxed);
             self.longest.fetch_min(MAX_REPLICATED, Ordering::Relaxed);
             return members;

@@ -4,6 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use net_proto::bus::crc32c;
 use net_proto::bus::mesh::{BusPlane, Command, Event, Hosting, Keeping, Why};
 use net_proto::replica::Status;
 
@@ -26,6 +27,8 @@ struct Keeper {
     log: ReplicatedLog,
     /// The log's number: positions mean nothing in another one.
     number: Option<u64>,
+    /// Tells the mesh in which log the events are. It stays when that is recovered.
+    mark: u32,
     name: String,
     ports: Port<BusPlane>,
     feed: Events<BusPlane>,
@@ -51,6 +54,18 @@ impl Mesh {
             |id: &EntityId| self.caps_of(*id).and_then(|said| offers.is_marked(&said, name)) == Some(true);
         self.find_nodes(query).into_iter().map(|found| found.id).filter(serves).collect()
     }
+
+    /// The nodes that serve the events of this name from a replicated log, each with the mark of its log.
+    fn marks(&self, offers: &Offers, name: &str) -> Vec<(EntityId, String)> {
+        let mark = |id: EntityId| Some((id, offers.mark_of(&self.caps_of(id)?, name)?));
+        self.find_nodes(offers.query(name)).into_iter().filter_map(|found| mark(found.id)).collect()
+    }
+
+    /// Whether they are not all of one log.
+    pub(crate) fn has_several_logs(&self, offers: &Offers, name: &str) -> bool {
+        let marks = self.marks(offers, name);
+        marks.iter().any(|(_, mark)| *mark != marks[0].1)
+    }
 }
 
 impl ReplicatedLog {
@@ -63,10 +78,15 @@ impl ReplicatedLog {
         name: &str,
         hosting: Hosting,
     ) -> Result<(), Option<Why>> {
+        let mark = crc32c(self.group.name().as_bytes());
+        // Users would read only one of the two. What this node said itself may be over, and else the plane refuses.
+        if mesh.marks(offers, name).iter().any(|(id, other)| *id != mesh.id() && *other != mark.to_string()) {
+            return Err(Some(Why::Exists));
+        }
         let ports = Port::<BusPlane>::new(&mesh.inner.builtin);
         let (log, number, feed) = (self.clone(), self.status().log, ports.subscribe(4));
         let (name, offers) = (name.to_string(), offers.clone());
-        let mut keeper = Keeper { log, number, name, ports, feed, offers, is_opening: true };
+        let mut keeper = Keeper { log, number, mark, name, ports, feed, offers, is_opening: true };
         let random = mesh.inner.runtime.entropy().first_chunk().copied().map_or(0, u64::from_le_bytes);
         let major = (number.unwrap_or_default() >> 2).max(1);
         keeper.tell(Keeping::Begin { hosting, major, keeper: random }).await.map_err(|_| None)?;
@@ -123,7 +143,7 @@ impl Keeper {
     /// Others may use the events here. Whether the mesh is told so.
     async fn serve(&self) -> Result<bool, LogError> {
         self.tell(Keeping::Serve(true)).await?;
-        Ok(self.offers.mark(&self.name, self.feed.number()))
+        Ok(self.offers.mark(&self.name, self.feed.number(), self.mark))
     }
 
     async fn run(self, tail: Tail) {
