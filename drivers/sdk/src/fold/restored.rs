@@ -1,8 +1,8 @@
 //! Snapshots that were taken without damaged records, when the log has those again.
 
 use std::ops::Range;
-use std::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
 
 use net_proto::fold::{Progress, Snapshot};
 

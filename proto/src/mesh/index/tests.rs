@@ -389,6 +389,27 @@ fn who_bears_a_name_sees_what_is_kept_to_it_and_not_to_the_one_beside() {
 
 /// A node says how busy each of its services is; what its application says of the whole node goes before that.
 #[test]
+fn a_node_that_came_back_between_two_looks_is_not_told_as_gone_at_last() {
+    for (back, forgotten_last) in [(1, 2), (2, 1)] {
+        let (mut index, mut watch) = (Index::new(ME), Watch::new(pred!(gpu)));
+        let come = |index: &mut Index, n| {
+            index.says(node(n), b"app", &caps().tag("gpu").check().unwrap());
+            index.reach(&node(n), Some(MS));
+        };
+        come(&mut index, 1);
+        come(&mut index, 2);
+        assert_eq!(watch.poll(&index).len(), 2);
+        for n in [back, forgotten_last] {
+            index.says(node(n), b"app", &[]);
+            index.gone(&node(n));
+        }
+        come(&mut index, back);
+        let told = watch.poll(&index);
+        assert!(matches!(told[..], [Change::Gone(_), Change::Gone(_), Change::Came(_)]), "{told:?}");
+    }
+}
+
+#[test]
 fn how_busy_counts_what_is_asked_for_unless_the_node_says_more() {
     let mut index = Index::new(ME);
     let serves = caps().tag("nrpc:sum").tag("nrpc:print");

@@ -47,6 +47,8 @@ impl Watch {
             changes.extend(before.filter(|_| !stays).map(Change::Gone));
             changes.extend(fits.map(if stays { Change::Changed } else { Change::Came }));
         }
+        // A node that was forgotten and came back may have an earlier place now.
+        changes.sort_by_key(|change| !matches!(change, Change::Gone(_)));
         self.seen = index.turn();
         changes
     }
