@@ -25,6 +25,8 @@ pub enum Stand {
     Blank,
     /// It would found this one. Each proposal has a new number.
     Proposes(u64),
+    /// The same, with voters that were named. That goes before all proposals by number.
+    Names(u64),
     /// It waits for this one, and helps to found no other.
     Pledged(u64),
     /// Its disk has a copy of this one.
@@ -92,22 +94,27 @@ impl Founding {
             self.stand = Stand::Pledged(log);
             return Some(Begin { log, voters: None });
         }
-        let first = others.iter().find_map(|(node, stand)| match stand {
-            Stand::Proposes(log) => Some((*node, *log)),
+        // Who was told the voters helps nobody to found a log with others.
+        let is_by_number = matches!(self.voters, Voters::Any(_));
+        let proposals = others.iter().filter_map(|(node, stand)| match stand {
+            Stand::Names(log) => Some(((false, *node), *log)),
+            Stand::Proposes(log) if is_by_number => Some(((true, *node), *log)),
             _ => None,
         });
+        let first = proposals.min();
+        let is_first = first.is_none_or(|(rank, _)| rank > (is_by_number, self.me));
         self.stand = match (self.stand, first) {
-            (Stand::Pledged(log), _) if says(Stand::Proposes(log)) => self.stand,
-            (Stand::Proposes(_), first) if first.is_none_or(|(node, _)| node > self.me) => self.stand,
+            (Stand::Pledged(log), _) if says(Stand::Proposes(log)) || says(Stand::Names(log)) => self.stand,
+            (Stand::Proposes(_) | Stand::Names(_), _) if is_first => self.stand,
             (_, Some((_, log))) => Stand::Pledged(log),
             _ if self.learners.contains(&self.me) => Stand::Blank,
             _ if matches!(&self.voters, Voters::These(nodes) if !nodes.contains(&self.me)) => Stand::Blank,
             _ => {
                 self.number = self.number.wrapping_add(1);
-                Stand::Proposes(self.number)
+                if is_by_number { Stand::Proposes(self.number) } else { Stand::Names(self.number) }
             }
         };
-        let Stand::Proposes(log) = self.stand else { return None };
+        let (Stand::Proposes(log) | Stand::Names(log)) = self.stand else { return None };
         let is_pledged = |node: &EntityId| {
             *node == self.me || others.get(node) == Some(&Stand::Pledged(log)) || planted!(FoundedAlone)
         };
@@ -184,6 +191,25 @@ mod tests {
                 assert!(matches!(founders[..], [named] if named.len() == voters), "seed {seed}: {begun:?}");
             }
         }
+    }
+
+    #[test]
+    fn named_voters_go_before_a_number() {
+        let voters = [node(1), node(2)].to_vec();
+        let by_number = [(node(0), Stand::Proposes(50))].into();
+        let mut bystander = Founding::new(node(3), Voters::These(voters.clone()), 30);
+        assert_eq!((bystander.step(&by_number, None), bystander.stand), (None, Stand::Blank));
+        let mut named = Founding::new(node(1), Voters::These(voters.clone()), 7);
+        assert_eq!((named.step(&by_number, None), named.stand), (None, Stand::Names(8)));
+
+        // The smaller id does not help it.
+        let mut other = Founding::new(node(0), Voters::Any(2), 49);
+        assert_eq!((other.step(&BTreeMap::new(), None), other.stand), (None, Stand::Proposes(50)));
+        let by_name = [(node(1), named.stand)].into();
+        assert_eq!((other.step(&by_name, None), other.stand), (None, Stand::Pledged(8)));
+
+        let others = [(node(0), Stand::Proposes(50)), (node(2), Stand::Pledged(8))].into();
+        assert_eq!(named.step(&others, None), Some(Begin { log: 8, voters: Some(voters) }));
     }
 
     #[test]

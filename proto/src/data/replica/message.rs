@@ -72,6 +72,7 @@ impl Wire for Message {
                 1 => Stand::Proposes(r.u64("log")?),
                 2 => Stand::Pledged(r.u64("log")?),
                 3 => Stand::Keeps(r.u64("log")?),
+                4 => Stand::Names(r.u64("log")?),
                 _ => return Err(DecodeError::Invalid("stand")),
             }),
             SITE => {
@@ -126,6 +127,7 @@ impl Wire for Message {
                     Stand::Proposes(log) => (1, log),
                     Stand::Pledged(log) => (2, log),
                     Stand::Keeps(log) => (3, log),
+                    Stand::Names(log) => (4, log),
                 };
                 w.put(&[HELLO, kind])?;
                 w.u64(log)
