@@ -196,9 +196,9 @@ impl ReplicatedLogBuilder {
                 return status.map(|_| log);
             }
             let status = log.status();
-            if let Some(node) = status.strangers.first() {
+            if let Some(node) = in_the_way(&status) {
                 log.close().await;
-                return Err(LogError::Another { node: *node });
+                return Err(LogError::Another { node });
             }
             let heard = status.members.iter().filter(|member| member.votes && member.is_heard).count();
             let voters = status.voters().count();
@@ -206,6 +206,16 @@ impl ReplicatedLogBuilder {
             tracing::warn!(log = %name, heard, voters, ?mute, "a replicated log waits for more nodes to open it");
         }
     }
+}
+
+/// A node with another log of the name, unless this one gets on without it: then its copy only has to catch up, or an election to end.
+fn in_the_way(status: &Status) -> Option<EntityId> {
+    let heard = status.members.iter().filter(|member| member.votes && member.is_heard).count();
+    let gets_on = status.leader.is_some() || 2 * heard > status.voters().count();
+    // Nobody appends before all first voters vote.
+    let is_awaited =
+        |node: &EntityId| status.members.iter().any(|it| it.node == *node && it.is_to_vote && !it.votes);
+    status.strangers.iter().copied().find(|node| !gets_on || is_awaited(node))
 }
 
 fn check_count(count: usize) -> Result<(), LogError> {
@@ -446,5 +456,21 @@ impl ReplicatedLog {
                 return status;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_log_is_not_in_the_way_of_one_that_has_a_leader() {
+        let [leader, stranger] = [1, 2].map(|n| EntityId([n; 32]));
+        let mut status = Status::default();
+        assert_eq!(in_the_way(&status), None);
+        status.strangers.push(stranger);
+        assert_eq!(in_the_way(&status), Some(stranger));
+        status.leader = Some(leader);
+        assert_eq!(in_the_way(&status), None);
     }
 }
