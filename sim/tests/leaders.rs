@@ -142,6 +142,25 @@ fn a_preferred_node_whose_disk_hangs_does_not_get_the_lead_again_and_again() {
 }
 
 #[test]
+fn records_go_on_while_somebody_elects_a_voter_whose_disk_hangs() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.replicas(3));
+    let log = all.log(1);
+    all.on(1, async move { log.elect(id(1)).await.expect("it leads") });
+    all.world.schedule_fault(Fault::new(MS, secs(40), What::Disk(0, DiskFault::Slow(secs(20)))));
+    write(&mut all, 1, 3);
+    let (electing, log) = (all.log(1), all.log(1));
+    let _elected = all.begin(1, async move { electing.elect(id(0)).await });
+    let records = async move {
+        for _ in 0..20 {
+            rt::sleep(60 * MS).await;
+            log.append("one").expect("room").await.expect("it is committed");
+        }
+    };
+    assert!(all.on(1, async move { rt::timeout(secs(4), records).await.is_ok() }));
+}
+
+#[test]
 fn a_leader_is_elected_where_every_disk_takes_seconds() {
     let mut all = Machines::new(&[""; 3]);
     all.open(0..3, |log| log.replicas(3));

@@ -412,7 +412,7 @@ impl ReplicatedLog {
     /// Hands the lead to this voter, as before the leader's machine is taken away. Records wait for a moment, and none fails. It keeps the
     /// lead until it fails, or this or [`Self::prefer`] is called again.
     ///
-    /// `Ok`: it leads. It waits while that node cannot be reached. If the future is dropped, the lead may still move.
+    /// `Ok`: it leads. It waits while that node cannot be reached, or its disk is full or hangs. If the future is dropped, the lead may still move.
     pub async fn elect(&self, node: EntityId) -> Result<(), LogError> {
         let can = |status: &Status| status.voters().any(|voter| voter == node);
         let status =

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::super::lag::Commits;
 use super::super::{Place, Policy, Saved, Site, Timeouts, placement};
-use super::{Feed, Message, Phase, Replica, Replicated, Stand, Status, Wish};
+use super::{Feed, Message, Other, Phase, Replica, Replicated, Stand, Status, Wish};
 use crate::identity::EntityId;
 use crate::time::{Duration, Instant};
 
@@ -26,6 +26,8 @@ pub(super) struct Standing {
     rtt: Option<Duration>,
     /// Its round trip to a majority; `None`: it should not lead, or get a vote.
     distance: Option<Duration>,
+    /// It has said that it should not.
+    is_unfit: bool,
 }
 
 /// A node that should lead instead of this one.
@@ -126,16 +128,20 @@ impl Replicated {
 
     /// A node says how far it is from a majority.
     pub(super) fn reported(&mut self, node: EntityId, distance: Option<Duration>) {
-        self.others.get_mut(&node).into_iter().for_each(|other| other.standing.distance = distance);
+        if let Some(Other { standing, .. }) = self.others.get_mut(&node) {
+            (standing.distance, standing.is_unfit) = (distance, distance.is_none());
+        }
         self.steering.placed = None;
     }
 
     /// Somebody wants this node to lead. It then keeps the lead, whoever is nearer or preferred.
     pub(super) fn elect(&mut self, now: Instant, node: EntityId) {
         let Phase::Keeping(replica, _) = &mut self.phase else { return };
+        // Records would wait for a whole round each time that it is asked for.
+        let is_unfit = self.others.get(&node).is_some_and(|other| other.standing.is_unfit);
         if node == self.me {
             self.steering.elected = replica.term() + u64::from(!replica.is_leader());
-        } else if replica.hand_over(now, node, &mut self.out).is_ok() {
+        } else if !is_unfit && replica.hand_over(now, node, &mut self.out).is_ok() {
             self.send(node, &Message::Wish(Wish::Leader(node)));
         }
     }
