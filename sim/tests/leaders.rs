@@ -46,6 +46,18 @@ fn voters_spread_over_two_sites_and_a_third_place_until_somebody_names_them() {
 }
 
 #[test]
+fn two_sites_that_open_a_name_at_the_same_moment_found_one_log() {
+    for each in [1, 3] {
+        let delay = |a: u32, b: u32| if a / each == b / each { MS } else { 40 * MS };
+        let mut all = Machines::apart(&vec![""; 2 * each as usize], delay);
+        all.run_for(secs(10));
+        all.open(0..2 * each, |log| log.replicas(each as usize));
+        let logs: BTreeSet<_> = (0..2 * each).map(|host| all.status(host).log).collect();
+        assert_eq!(logs.len(), 1, "{each} at each site");
+    }
+}
+
+#[test]
 fn a_log_goes_where_another_one_is() {
     let mut all = Machines::new(&["@a", "@b", "@c", "@d", "@d"]);
     let opening = [3, 4].map(|host| {

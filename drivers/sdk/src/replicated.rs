@@ -38,6 +38,10 @@ const SILENCE: Duration = Duration::from_millis(450);
 const AGAIN: Duration = Duration::from_millis(500);
 /// Who has waited so long for a log to open says for what.
 const LONG: Duration = Duration::from_secs(10);
+/// Within this time a tag reaches all of a small mesh that is near, also if they are only told of it and have to ask;
+const SPREAD: Duration = Duration::from_millis(650);
+/// slow links add at most so much to the wait for it.
+const FURTHER: Duration = Duration::from_secs(3);
 
 impl Mesh {
     /// A log that this node keeps together with all others that open the same name. The node needs a
@@ -78,7 +82,8 @@ pub struct ReplicatedLogBuilder {
 }
 
 impl ReplicatedLogBuilder {
-    /// If the mesh shows no such log, it is founded as soon as so many nodes have opened it, 1 to 7, and they vote; 3 unless set. Who
+    /// If the mesh shows no such log, it is founded when so many nodes have opened it, 1 to 7, and they vote; 3 unless set. That takes
+    /// 0.65 s, more over slow links, in which a node that is not alone hears of others that open it at the same moment. Who
     /// comes later gets all records and may append. It votes only if the log is safer for that: it takes the place of a voter that shares
     /// its zone with another one. A node's zone is the first name with `@` that it [bears](crate::MeshBuilder::bear).
     ///
@@ -249,6 +254,15 @@ async fn pause(mesh: &Mesh, time: Duration) {
     rt::sleep_until(runtime, runtime.now() + time).await;
 }
 
+/// How long it takes to hear of a node that has opened a name just now.
+fn spread(mesh: &Mesh) -> Duration {
+    if mesh.inner.hub.peers().is_empty() {
+        return Duration::ZERO;
+    }
+    let slowest = mesh.links().iter().map(|link| link.rtt).max().unwrap_or_default();
+    SPREAD + slowest.saturating_mul(4).min(FURTHER)
+}
+
 /// For as long as a log is open: tells the mesh so, and keeps this node connected to the voters and to all who say the same. `named` are
 /// those who are to found it.
 async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
@@ -258,8 +272,12 @@ async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
         let mut changes = mesh.watch_nodes(&query);
         let (mut dials, mut dialled) = (FuturesUnordered::new(), BTreeSet::new());
         let (mut news, mut has_copy, mut led) = (Some(News::of(node)), None, None);
+        // Of two nodes that both wait so long the later one sees the other, so they do not found a log each.
+        let wait = if named.is_empty() { spread(&mesh) } else { Duration::ZERO };
+        let heard_all = node.runtime.now() + wait;
         loop {
             let status = group.status();
+            let is_early = status.log.is_none() && node.runtime.now() < heard_all;
             match (has_copy.replace(status.log.is_some()), status.log) {
                 (None, None) => _ = node.replicas.change(&name, number, true),
                 (None | Some(false), Some(_)) => _ = node.replicas.mark(&name, number, 1),
@@ -288,7 +306,7 @@ async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
                 |id: &EntityId| status.members.iter().any(|member| member.node == *id && member.is_heard);
             let is_whole = wanted.iter().all(is_heard);
             group.want(wanted);
-            if news.is_none() {
+            if news.is_none() && !is_early {
                 let is_blank = |id: &EntityId| {
                     status.log.is_none()
                         && mesh.caps_of(*id).and_then(|it| node.replicas.is_marked(&it, &name)) == Some(false)
@@ -303,6 +321,7 @@ async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
                             news = None;
                         }
                     }
+                    _ if is_early => rt::sleep_until(&*node.runtime, heard_all).await,
                     // An association that ends after its node fell silent changes nothing else.
                     _ if !is_whole => pause(&mesh, AGAIN).await,
                     _ => pending().await,
