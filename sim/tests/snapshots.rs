@@ -611,6 +611,19 @@ fn a_reader_waits_for_damaged_records_until_no_voter_can_have_them() {
     assert_eq!(net.end(&reads), ((0..20).filter(|n| *n != 9).collect(), vec![Gone::Damaged]));
 }
 
+#[cfg_attr(not(feature = "planted"), test)]
+fn records_that_the_others_cannot_read_for_a_while_are_not_lost() {
+    let mut net = damaged(|net| net.damage(0, 3));
+    // From then on nothing is written.
+    net.wait(3_000);
+    let disks = [1, 2].map(|host| net.world.disk(host, FOLDER));
+    disks.iter().for_each(|disk| disk.worsen(0, &DiskFault::Errors(1_000_000)));
+    let reads = net.begin(0, async |member| read(&member.log, member.log.last()).await);
+    net.wait(3_000);
+    disks.iter().for_each(|disk| disk.mend(0));
+    assert_eq!(net.end(&reads), ((0..20).collect(), Vec::new()));
+}
+
 /// Counts the records that are left.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Tally(u64);

@@ -82,7 +82,7 @@ pub enum Upkeep {
     Pulled {
         /// As it was asked.
         from: u64,
-        /// The last position that the sender knows to be committed and has had on its disk.
+        /// The last position that the sender knows to be committed and has had on its disk; below `from` if it cannot read now.
         applied: u64,
         /// The records from there on, as many as fit. None: it does not have the first.
         runs: Vec<Run>,

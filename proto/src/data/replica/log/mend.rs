@@ -13,6 +13,7 @@ use crate::replica::disk::Runs;
 use crate::replica::message::Message;
 use crate::replica::upkeep::Upkeep;
 use crate::replica::{Frame, In, Kept, Say, Stand, beside};
+use crate::storage::StoreError;
 use crate::time::Instant;
 
 /// Readers with these bits read for a PULL that came over the link with the rest of the number.
@@ -46,7 +47,7 @@ struct Damage {
     /// or this node is asked, over this link, since so many seconds.
     asked: Option<(EntityId, u64)>,
     waited: u8,
-    /// Who lacks them, and whether for good: others have not come so far yet.
+    /// Who lacks them, and whether for good: others have not come so far yet, or cannot read them now.
     lacking: BTreeMap<EntityId, bool>,
 }
 
@@ -152,7 +153,12 @@ impl Replicated {
         else {
             return;
         };
-        let (parts, applied) = (page.parts.unwrap_or_default(), self.disk.summary.applied);
+        let applied = match &page.parts {
+            Ok(_) | Err(StoreError::NotFound) => self.disk.summary.applied,
+            // That may pass. It answers as one that has not come so far, and so is asked again.
+            Err(_) => self.disk.summary.applied.min(page.next.at.saturating_sub(1)),
+        };
+        let parts = page.parts.unwrap_or_default();
         let from = parts.first().map_or(page.next.at, start_of);
         let whole = parts.into_iter().map_while(|part| match part {
             Part::Records { run, .. } => Some(run),
