@@ -301,7 +301,8 @@ mod tests {
     use crate::exchange::BlobId;
     use crate::log::Sizes;
     use crate::replica::plane::Link;
-    use crate::replica::{Form, In, Kept, Opening, Room, Voters};
+    use crate::replica::wire::own_run;
+    use crate::replica::{Form, Frame, In, Kept, Opening, Room, Say, Voters};
 
     const NOW: Instant = Instant::ZERO;
     const ME: EntityId = EntityId([1; 32]);
@@ -339,6 +340,26 @@ mod tests {
         assert_ne!(replica_of(&copy).log, 7);
         assert_eq!(replica_of(&copy).last().position, 9);
         assert!(copy.trimming.snapshots.offers(12, 9).is_empty());
+    }
+
+    #[test]
+    fn records_that_a_base_has_shown_to_be_others_do_not_outlast_a_recovery_behind_a_snapshot() {
+        let mut copy = beside_another();
+        let runs = (1..=12).map(|position| own_run(7, Place { term: 1, position }, None)).collect();
+        let batch = Say::Batch { before: Place::default(), committed: 0, term: 1, runs };
+        let members = replica_of(&copy).members().clone();
+        let base = Say::Base { at: Place { term: 2, position: 8 }, listed: 0, members };
+        for (term, say, last) in [(1, batch, 12), (2, base, 7)] {
+            copy.frame(NOW, OTHER, Frame { log: 7, replica: 6, term, say });
+            assert_eq!(replica_of(&copy).last().position, last);
+        }
+        copy.handle_link(NOW, OTHER, Link::Down);
+        while !replica_of(&copy).writes.is_empty() {
+            copy.raft(NOW, In::Written);
+        }
+        copy.handle_saved(NOW, snapshot(9));
+        copy.recover(NOW, 7);
+        assert_eq!(replica_of(&copy).last().position, 9);
     }
 
     #[test]

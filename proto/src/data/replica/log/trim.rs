@@ -178,6 +178,12 @@ impl Replicated {
         {
             return Some(frame);
         }
+        // Another record is committed there, so none of its own from there on is. They go before it fetches snapshots: should it be
+        // recovered, it could not tell that those have other records.
+        if replica.last().position >= at.position {
+            replica.take_back(at.position - 1);
+            replica.settle(now, &mut self.out);
+        }
         let earlier = self.trimming.base.take().filter(|base| base.link == other.link);
         let (asked, is_gone) = earlier.map_or((None, false), |base| (base.asked, base.is_gone));
         self.trimming.base = Some(Base { leader, link: other.link, frame, at, asked, is_gone });
@@ -199,8 +205,8 @@ impl Replicated {
             self.raft(now, In::Frame { from: base.leader, frame: base.frame });
             return true;
         }
-        // No faster than the disk takes them.
-        if !base.is_gone && base.asked.is_none() && replica.durable >= replica.committed {
+        // No faster than the disk takes them, and not before that is rid of what was given up.
+        if !base.is_gone && base.asked.is_none() && replica.writes.is_empty() {
             let (from, through) = (replica.committed + 1, base.at.position);
             base.asked = Some(from);
             self.send(base.leader, &Message::Upkeep(Upkeep::Pull { from, through }));
