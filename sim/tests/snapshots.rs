@@ -556,6 +556,17 @@ fn a_new_member_gets_the_records_of_terms_that_the_leader_has_forgotten() {
     }
 }
 
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_new_member_gets_from_other_voters_what_the_leader_alone_has_trimmed() {
+    let mut net = Net::new(1, [TRIMS, Setup::default(), Setup::default()]);
+    net.elect(0);
+    net.write(0, 0..100, 0);
+    net.wait(2_000);
+    assert!(net.has_trimmed(0));
+    net.join(3, Setup::default());
+    net.has_all(3, 100);
+}
+
 // --- damage
 
 /// Three members with 20 records that are on their disks only, after this was done to those.

@@ -194,6 +194,7 @@ pub struct Replicated {
 impl Replicated {
     /// The copy in the folder that the storage serves. `random` was never used before.
     pub fn new(me: EntityId, opening: Opening, sizes: Sizes, random: u64) -> Self {
+        let trimming = Trimming::new(sizes.all == u64::MAX);
         let mut files = Files::new(sizes, random.max(1));
         files.protect(1);
         Self {
@@ -203,7 +204,7 @@ impl Replicated {
             phase: Phase::Opening,
             disk: Disk::new(files),
             beside: Beside::default(),
-            trimming: Trimming::default(),
+            trimming,
             mending: Mending::default(),
             others: BTreeMap::new(),
             shown: None,
@@ -401,7 +402,7 @@ impl Replicated {
             return founding.due();
         }
         let Phase::Keeping(replica, _) = &self.phase else { return None };
-        let due = [self.due, self.steering.due(), self.mending.due];
+        let due = [self.due, self.steering.due(), self.mending.due, self.trimming.due()];
         replica
             .poll_timeout()
             .map(|(at, _)| at)

@@ -19,7 +19,7 @@ use crate::time::Instant;
 /// Readers with these bits read for a PULL that came over the link with the rest of the number.
 const PULLS: u64 = OWN | 1 << 62;
 /// After so many seconds without an answer the next member is asked: the disk of that one may hang.
-const PATIENCE: u8 = 5;
+pub(super) const PATIENCE: u8 = 5;
 
 #[derive(Debug, Default)]
 pub(super) struct Mending {
@@ -91,7 +91,7 @@ impl Replicated {
                 self.send(node, &Message::Upkeep(Upkeep::Pulled { from, applied, runs: Vec::new() }));
             }
             Upkeep::Pulled { from, applied, runs } => {
-                if let Some(runs) = self.before_base(now, node, from, runs) {
+                if let Some(runs) = self.before_base(now, node, from, applied >= from, runs) {
                     self.pulled(node, from, applied >= from, runs);
                 }
             }

@@ -2,7 +2,8 @@
 
 use alloc::vec::Vec;
 
-use super::{Opening, Phase, Replicated, Told};
+use super::mend::PATIENCE;
+use super::{Opening, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
 use crate::log::Run;
 use crate::replica::message::Message;
@@ -25,6 +26,18 @@ pub(super) struct Trimming {
     /// Counts what this copy has had to say of itself; 0: nothing yet.
     said: u64,
     base: Option<Base>,
+    /// It was not told to keep only the newest records.
+    keeps_all: bool,
+}
+
+impl Trimming {
+    pub fn new(keeps_all: bool) -> Self {
+        Self { keeps_all, ..Self::default() }
+    }
+
+    pub fn due(&self) -> Option<Instant> {
+        self.base.as_ref()?.search.due
+    }
 }
 
 /// A BASE that waits: the records before it may still be there, and else snapshots have to stand in for them.
@@ -34,10 +47,30 @@ struct Base {
     link: u64,
     frame: Frame,
     at: Place,
-    /// From where on the leader is asked for records,
+    search: Search,
+}
+
+/// For the records before a base.
+#[derive(Debug, Default)]
+struct Search {
+    /// Who may have them. The last one is asked,
+    sources: Vec<EntityId>,
+    /// from this position on.
     asked: Option<u64>,
-    /// and whether it lacks them.
-    is_gone: bool,
+    /// For so many seconds it has not given any, and then it is one more.
+    waited: u8,
+    due: Option<Instant>,
+}
+
+impl Search {
+    fn is_over(&self) -> bool {
+        self.sources.is_empty()
+    }
+
+    fn pass_on(&mut self) {
+        self.sources.pop();
+        (self.asked, self.waited, self.due) = (None, 0, None);
+    }
 }
 
 impl Replicated {
@@ -96,8 +129,12 @@ impl Replicated {
             self.raft(now, In::Trimmed(gone));
         }
         let has_begun = self.approach_base(now);
-        let wanted =
-            self.trimming.base.as_ref().filter(|base| base.is_gone).map_or(gone, |base| base.at.position);
+        let wanted = self
+            .trimming
+            .base
+            .as_ref()
+            .filter(|base| base.search.is_over())
+            .map_or(gone, |base| base.at.position);
         let offers = self.trimming.snapshots.offers(self.disk.summary.applied, wanted);
         if offers != self.trimming.offers {
             self.trimming.offers.clone_from(&offers);
@@ -167,11 +204,12 @@ impl Replicated {
 
     /// Gives a frame back, unless it is a BASE that would make this copy do without records.
     pub(super) fn put_off(&mut self, now: Instant, leader: EntityId, frame: Frame) -> Option<Frame> {
-        let (Phase::Keeping(replica, _), Some(other), &Say::Base { at, .. }) =
+        let (Phase::Keeping(replica, _), Some(other), Say::Base { at, members, .. }) =
             (&mut self.phase, self.others.get(&leader), &frame.say)
         else {
             return Some(frame);
         };
+        let at = *at;
         if frame.log != replica.log
             || replica.has(at)
             || !replica.heed(now, leader, frame.term, &mut self.out)
@@ -185,12 +223,15 @@ impl Replicated {
             replica.settle(now, &mut self.out);
         }
         let earlier = self.trimming.base.take().filter(|base| base.link == other.link);
-        let (asked, is_gone) = earlier.map_or((None, false), |base| (base.asked, base.is_gone));
-        self.trimming.base = Some(Base { leader, link: other.link, frame, at, asked, is_gone });
+        // Who keeps only the newest records may have no room for all that others have.
+        let is_source = |node: &EntityId| self.trimming.keeps_all && ![self.me, leader].contains(node);
+        let sources = members.voters().map(|voter| voter.node).filter(is_source).chain([leader]).collect();
+        let search = earlier.map_or(Search { sources, ..Search::default() }, |base| base.search);
+        self.trimming.base = Some(Base { leader, link: other.link, frame, at, search });
         None
     }
 
-    /// Asks the leader for the next records before the base, or begins there. Whether it did that.
+    /// Asks for the next records before the base, or begins there. Whether it did that.
     fn approach_base(&mut self, now: Instant) -> bool {
         let (Phase::Keeping(replica, _), Some(mut base)) = (&self.phase, self.trimming.base.take()) else {
             return false;
@@ -200,32 +241,55 @@ impl Replicated {
         {
             return false;
         }
+        if base.search.due.take_if(|due| *due <= now).is_some() {
+            base.search.waited += 1;
+            if base.search.waited > PATIENCE {
+                base.search.pass_on();
+            }
+        }
         let is_covered = self.trimming.snapshots.cover(base.at.position, &base.leader) || planted!(BaseBare);
-        if replica.has(base.at) || base.is_gone && is_covered {
+        if replica.has(base.at) || base.search.is_over() && is_covered {
             self.raft(now, In::Frame { from: base.leader, frame: base.frame });
             return true;
         }
         // No faster than the disk takes them, and not before that is rid of what was given up.
-        if !base.is_gone && base.asked.is_none() && replica.writes.is_empty() {
-            let (from, through) = (replica.committed + 1, base.at.position);
-            base.asked = Some(from);
-            self.send(base.leader, &Message::Upkeep(Upkeep::Pull { from, through }));
+        if let Some(node) = base.search.sources.last().copied().filter(|_| replica.writes.is_empty()) {
+            let (from, through, search) = (replica.committed + 1, base.at.position, &mut base.search);
+            if search.asked.is_none() && search.due.is_none() && (node == base.leader || replica.hears(&node))
+            {
+                search.asked = Some(from);
+                self.send(node, &Message::Upkeep(Upkeep::Pull { from, through }));
+            }
+            // The leader is waited for as long as it leads.
+            if node != base.leader {
+                search.due.get_or_insert(now + REST);
+            }
         }
         self.trimming.base = Some(base);
         false
     }
 
-    /// An answer to a PULL. Gives the records back unless they were asked for to reach a base.
+    /// An answer to a PULL. Gives the records back unless they were asked for to reach a base. `is_there`: the node has come so far, and
+    /// can read.
     pub(super) fn before_base(
         &mut self,
         now: Instant,
         node: EntityId,
         from: u64,
+        is_there: bool,
         runs: Vec<Run>,
     ) -> Option<Vec<Run>> {
-        let base = self.trimming.base.as_mut().filter(|base| base.leader == node && base.asked == Some(from));
+        let is_asked = |search: &Search| search.sources.last() == Some(&node) && search.asked == Some(from);
+        let base = self.trimming.base.as_mut().filter(|base| is_asked(&base.search));
         let (Phase::Keeping(replica, _), Some(base)) = (&mut self.phase, base) else { return Some(runs) };
-        (base.asked, base.is_gone) = (None, runs.is_empty());
+        let search = &mut base.search;
+        if !runs.is_empty() {
+            (search.asked, search.waited, search.due) = (None, 0, None);
+        } else if is_there {
+            search.pass_on();
+        } else {
+            (search.asked, search.due) = (None, search.due.or(Some(now + REST)));
+        }
         if from == replica.committed + 1 && base.frame.term == replica.term() {
             replica.learn(now, runs, &mut self.out);
         }
