@@ -23,6 +23,8 @@ use crate::{Mesh, rt};
 
 /// After so long what the disk or the exchange refused is tried again.
 const AGAIN: Duration = Duration::from_secs(1);
+/// After so many attempts a copy is opened without the snapshots that it cannot read.
+const TRIES: u8 = 10;
 
 /// Starts the task for the copy in this folder, whose files have the number `log`. It ends with the copy.
 pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping: Keeping) -> Shelf {
@@ -85,7 +87,9 @@ struct Keeper {
 
 impl Keeper {
     async fn run(mut self, asked: &Receiver<Ask>, told: &Receiver<News>) {
-        while let Err(why) = self.open().await {
+        let mut tries = 0;
+        while let Err(why) = self.open(tries < TRIES).await {
+            tries = TRIES.min(tries + 1);
             tracing::warn!(%why, "the snapshots of a replicated log cannot be read now");
             rt::sleep(AGAIN).await;
         }
@@ -107,19 +111,25 @@ impl Keeper {
         }
     }
 
-    /// Finds the newest of each fold that is whole.
-    async fn open(&mut self) -> Result<(), StateError> {
+    /// Finds the newest of each fold that is whole. `insists`: it fails if one cannot be read.
+    async fn open(&mut self, insists: bool) -> Result<(), StateError> {
         for saved in self.store.list().await?.into_iter().rev() {
             match saved.form {
                 _ if self
                     .held(&saved.name)
                     .is_some_and(|held| self.store.file(held) == self.store.file(&saved)) => {}
                 _ if self.held.contains_key(&saved.name) => self.store.remove(self.store.file(&saved)).await,
-                Form::Blob { version, .. } => match self.store.load(&saved).await? {
-                    Some((_, list)) => {
+                Form::Blob { version, .. } => match self.store.load(&saved).await {
+                    Ok(Some((_, list))) => {
                         self.hold(Saved { form: Form::Blob { version, id: list.id() }, ..saved }, Some(list))
                     }
-                    None => self.lose(saved).await,
+                    Ok(None) => self.lose(saved).await,
+                    Err(why) if insists => return Err(why),
+                    // The file stays for the next start: it may be whole, and the only one.
+                    Err(why) => {
+                        tracing::warn!(fold = %saved.name, %why, "a snapshot cannot be read, and is fetched from other members");
+                        self.hold(Saved { through: 0, form: Form::Needed, ..saved }, None);
+                    }
                 },
                 Form::Needed | Form::Forgotten => self.hold(saved, None),
             }
