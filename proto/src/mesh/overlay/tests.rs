@@ -112,6 +112,8 @@ fn the_next_in_the_ring_takes_a_free_place_at_once() {
 fn a_neighbour_to_which_a_way_leads_again_is_dialled_at_once() {
     let mut overlay = among(100, false);
     let gone = answered(&mut overlay, at(0), |_| true)[0];
+    // The first round, which tries a silent member anyway, is over.
+    answered(&mut overlay, at(9), |_| true);
     overlay.down(at(10), &gone);
     overlay.reach(at(10), &gone, None);
     assert!(!answered(&mut overlay, at(10), |_| true).contains(&gone));
