@@ -3,53 +3,27 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::{Future, IntoFuture};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
-use async_channel::{Receiver, Sender};
-use net_proto::authority::Right;
-use net_proto::handover::{DaemonId, Offer, Refusal, Standing, Terms, Title};
-use net_proto::identity::EntityId;
+use async_channel::Receiver;
+use net_proto::handover::{DaemonId, Standing, Title};
 use net_proto::mesh::index::caps;
-use net_proto::placement::{DAEMONS, Room, judge};
-use net_proto::rpc::services::OWN;
+use net_proto::placement::{DAEMONS, Room};
 
-use super::roster::{Claim, announce};
-use super::seat::{self, LINGERS, Past, Plan};
-use super::task::HANGING;
+use super::kind::{Arrival, Guests, Kind, Rule};
+use super::plan::{Past, Plan, Start};
+use super::seat::{self, LINGERS};
+use super::tags::announce;
 use super::{Daemon, DaemonError, Hosted, Result, service};
 use crate::{Mesh, rt};
 
 /// Daemons of a kind that a node takes, unless it says otherwise.
 const ROOM: u32 = 1024;
-/// Those that are on their way to it at a time.
-const COMING: usize = 32;
 /// Arrivals that wait to be told.
 const UNTOLD: usize = 1024;
 /// Longest name of a kind, in bytes.
 const MAX_KIND: usize = 32;
-
-type Rule = Box<dyn Fn(&Arrival<'_>) -> Result<(), String> + Send + Sync>;
-/// Starts a seat with the code of a kind.
-type Start = fn(&Mesh, Claim, Plan) -> Hosted;
-
-/// A daemon that is offered to this node, for [`Hosting::rule`].
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct Arrival<'a> {
-    /// Its id,
-    pub id: DaemonId,
-    /// and its name.
-    pub name: &'a str,
-    /// The node that brings it,
-    pub from: EntityId,
-    /// and the one that spawned it: both proven.
-    pub creator: EntityId,
-    /// What it would read, publish, announce and need here.
-    pub terms: &'a Terms,
-}
 
 impl Mesh {
     /// Lets other nodes move daemons of this kind here, and spawn them here. Await it.
@@ -189,100 +163,6 @@ impl IntoFuture for Hosting {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(rt::enter(self.mesh.rt(), self.begin()))
-    }
-}
-
-struct Guests {
-    room: Room,
-    /// Of daemons that are on their way here, are here, or have just left.
-    seats: BTreeMap<DaemonId, Hosted>,
-    is_announced: bool,
-}
-
-/// A kind that a node hosts, as its seats and its service see it.
-pub(super) struct Kind {
-    mesh: Mesh,
-    name: &'static str,
-    /// The part of the node that announces it.
-    part: String,
-    rule: Option<Rule>,
-    pub(super) start: Start,
-    guests: Mutex<Guests>,
-    arrives: Sender<DaemonId>,
-    /// Each daemon that is on its way has a clone.
-    coming: Arc<()>,
-}
-
-impl Kind {
-    fn guests(&self) -> MutexGuard<'_, Guests> {
-        self.guests.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Changes something, and tells the mesh what is free now. What is told last holds.
-    fn change<T>(&self, change: impl FnOnce(&mut Guests) -> T) -> T {
-        let mut guests = self.guests();
-        let before = guests.is_announced.then(|| guests.room.tags());
-        let done = change(&mut guests);
-        let tags = guests.room.tags();
-        if guests.is_announced && before.as_ref() != Some(&tags) {
-            announce(&self.mesh, &self.part, &tags);
-        }
-        done
-    }
-
-    /// Whether a node may bring this daemon. It acts with the rights of this node, so who brings it needs them, too.
-    pub(super) async fn allows(
-        &self,
-        from: EntityId,
-        Offer { chain, terms, .. }: &Offer,
-    ) -> Result<(), Refusal> {
-        let name = chain.name();
-        if name.starts_with(OWN) {
-            return Err(Refusal::NoRight(name.into()));
-        }
-        let hosted = terms.publishes.iter().map(String::as_str).chain([name]).map(|name| (Right::Host, name));
-        let rights: Vec<_> =
-            hosted.chain(terms.reads.iter().map(|names| (Right::Read, names.as_str()))).collect();
-        for (right, name) in rights {
-            if !matches!(self.mesh.may(from, right, name).await, Ok(Ok(_))) {
-                return Err(Refusal::NoRight(name.into()));
-            }
-        }
-        if self.mesh.inner.hosts.hanging.load(Ordering::Acquire) >= HANGING {
-            return Err(Refusal::Cannot(DaemonError::Hangs.to_string()));
-        }
-        if terms.is_durable && self.mesh.inner.hosts.dir().is_none() {
-            return judge(terms, &self.guests().room.tags()).and(Err(Refusal::NoDirectory));
-        }
-        let Some(rule) = &self.rule else { return Ok(()) };
-        let arrival = Arrival { id: chain.id(), name, from, creator: chain.creator(), terms };
-        let said = catch_unwind(AssertUnwindSafe(|| rule(&arrival)));
-        said.unwrap_or_else(|_| Err("it panicked".into())).map_err(Refusal::Rule)
-    }
-
-    /// Keeps room and seat for a daemon. What is answered counts it as on its way.
-    pub(super) fn reserve(&self, seat: Hosted, terms: &Terms) -> Result<Arc<()>, Refusal> {
-        let said = self.mesh.caps_of(self.mesh.id()).unwrap_or_default();
-        self.change(|guests| {
-            if Arc::strong_count(&self.coming) > COMING {
-                return Err(Refusal::Busy);
-            }
-            guests.room.take(seat.id(), terms, said)?;
-            guests.seats.insert(seat.id(), seat);
-            Ok(self.coming.clone())
-        })
-    }
-
-    pub(super) fn has_arrived(&self, id: DaemonId) {
-        _ = self.arrives.force_send(id);
-    }
-
-    pub(super) fn give_back(&self, id: &DaemonId) {
-        self.change(|guests| guests.room.give_back(id));
-    }
-
-    pub(super) fn dismiss(&self, id: &DaemonId) {
-        self.guests().seats.remove(id);
     }
 }
 

@@ -37,6 +37,8 @@ mod error;
 mod group;
 mod host;
 mod hosted;
+mod kind;
+mod plan;
 mod reference;
 mod roster;
 mod seat;
@@ -44,6 +46,7 @@ mod service;
 mod shared;
 mod spawn;
 mod step;
+mod tags;
 mod task;
 
 use std::sync::Arc;
@@ -60,8 +63,9 @@ pub use crate::fold::Old;
 
 pub use error::DaemonError;
 pub use group::{Group, Health};
-pub use host::{Arrival, Host, Hosting};
+pub use host::{Host, Hosting};
 pub use hosted::{Hosted, Moving, Verdicts};
+pub use kind::Arrival;
 pub use reference::DaemonRef;
 pub(crate) use roster::Roster;
 pub use shared::About;

@@ -4,16 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use async_channel::{Receiver, Sender};
+use async_channel::Receiver;
 use net_proto::handover::{DaemonId, Standing, Title};
 use net_proto::identity::Identity;
-use net_proto::mesh::index::Capabilities;
-use net_proto::mesh::{Command, MeshPlane, UNASKED};
 
-use super::host::Kind;
 use super::hosted::{Handle, Hosted};
-use crate::port::Port;
-use crate::{Mesh, Served};
+use super::kind::Kind;
+use super::plan::Claim;
+use crate::Served;
 
 /// Who has a name.
 #[derive(Clone)]
@@ -29,12 +27,6 @@ impl Tenant {
     fn hosted(&self) -> Option<Hosted> {
         self.handle.upgrade().map(|handle| Hosted { handle })
     }
-}
-
-/// A name that nobody else gets while this is there: both ends of the channels of a [`Tenant`].
-pub(super) struct Claim {
-    pub(super) life: (Sender<()>, Receiver<()>),
-    pub(super) running: (Sender<()>, Receiver<()>),
 }
 
 #[derive(Default)]
@@ -151,10 +143,4 @@ impl Roster {
         self.is_closed.store(true, Ordering::Release);
         self.lists().tenants.values().for_each(|tenant| _ = tenant.wanted.close());
     }
-}
-
-/// Announces tags as a part of the node, instead of those that it had.
-pub(super) fn announce(mesh: &Mesh, part: &str, tags: &Capabilities) {
-    let say = Command::Say { call: UNASKED, part: part.into(), body: tags.check().unwrap_or_default() };
-    Port::<MeshPlane>::new(&mesh.inner.builtin).tell(say);
 }

@@ -9,9 +9,9 @@ use net_proto::identity::EntityId;
 use net_proto::mesh::index::caps;
 use serde::{Deserialize, Serialize};
 
-use super::roster::announce;
-use super::seat::{Past, Plan};
+use super::plan::{Past, Plan};
 use super::shared::Mail;
+use super::tags::announce;
 use super::{About, DaemonError, Hosted, Result, Verdicts};
 use crate::mesh::Inner;
 use crate::{Caller, Mesh, Refused, rt};

@@ -17,9 +17,9 @@ use net_proto::mesh::index::{Capabilities, Predicate};
 use net_proto::rpc::services::OWN;
 
 use super::hosted::verdicts;
-use super::seat::{self, Past, Plan};
+use super::plan::{Past, Plan};
 use super::task::HANGING;
-use super::{Daemon, DaemonError, DaemonRef, Hosted, Result, Verdicts, service};
+use super::{Daemon, DaemonError, DaemonRef, Hosted, Result, Verdicts, seat, service};
 use crate::hosts::Store;
 use crate::{Mesh, rt};
 

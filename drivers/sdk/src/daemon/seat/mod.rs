@@ -19,13 +19,14 @@ use net_proto::mesh::index::caps;
 
 use super::courier::Courier;
 use super::hosted::{Handle, Hosted};
-use super::roster::{Claim, announce};
+use super::plan::{Claim, Past, Plan};
 use super::shared::{Gate, Mail, Mover, Shared};
+use super::tags::announce;
 use super::task::Task;
 use super::{Daemon, DaemonError, Result};
 use crate::Mesh;
 use crate::channel::ChannelError;
-use crate::hosts::{Blob, Store};
+use crate::hosts::Blob;
 use crate::log::LogError;
 use crate::rt::{self, Instant};
 
@@ -35,26 +36,6 @@ const REDIRECTS: Duration = Duration::from_secs(5);
 pub(super) const LINGERS: Duration = Duration::from_secs(600);
 /// For so long a seat without handles goes on telling the new owner.
 const OWES: Duration = Duration::from_secs(60);
-
-/// What a seat begins with.
-pub(super) struct Plan {
-    pub(super) title: Arc<Title>,
-    pub(super) past: Past,
-    /// `None`: nothing is kept on disk.
-    pub(super) store: Option<Arc<Store>>,
-    /// The daemon is to begin on another node.
-    pub(super) is_passing: bool,
-}
-
-/// What the node knows of a daemon.
-pub(super) enum Past {
-    /// It is new, with this image.
-    Born(Box<Image>),
-    /// Its title is stored, or one with the same chain.
-    Known,
-    /// Nothing but that it is offered.
-    Offered,
-}
 
 /// Starts the seat of a daemon. [`Hosted::begun`] says how that went.
 pub(super) fn start<D: Daemon>(mesh: &Mesh, claim: Claim, plan: Plan) -> Hosted {

@@ -1,0 +1,134 @@
+//! A kind of daemons that a node hosts: who may bring one, and the room and the seats of those that come.
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use async_channel::Sender;
+use net_proto::authority::Right;
+use net_proto::handover::{DaemonId, Offer, Refusal, Terms};
+use net_proto::identity::EntityId;
+use net_proto::placement::{Room, judge};
+use net_proto::rpc::services::OWN;
+
+use super::plan::Start;
+use super::tags::announce;
+use super::task::HANGING;
+use super::{DaemonError, Hosted};
+use crate::Mesh;
+
+/// Daemons of a kind that are on their way to a node at a time.
+const COMING: usize = 32;
+
+pub(super) type Rule = Box<dyn Fn(&Arrival<'_>) -> Result<(), String> + Send + Sync>;
+
+/// A daemon that is offered to this node, for [`Hosting::rule`](super::Hosting::rule).
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Arrival<'a> {
+    /// Its id,
+    pub id: DaemonId,
+    /// and its name.
+    pub name: &'a str,
+    /// The node that brings it,
+    pub from: EntityId,
+    /// and the one that spawned it: both proven.
+    pub creator: EntityId,
+    /// What it would read, publish, announce and need here.
+    pub terms: &'a Terms,
+}
+
+pub(super) struct Guests {
+    pub(super) room: Room,
+    /// Of daemons that are on their way here, are here, or have just left.
+    pub(super) seats: BTreeMap<DaemonId, Hosted>,
+    pub(super) is_announced: bool,
+}
+
+/// A kind that a node hosts, as its seats and its service see it.
+pub(super) struct Kind {
+    pub(super) mesh: Mesh,
+    pub(super) name: &'static str,
+    /// The part of the node that announces it.
+    pub(super) part: String,
+    pub(super) rule: Option<Rule>,
+    pub(super) start: Start,
+    pub(super) guests: Mutex<Guests>,
+    pub(super) arrives: Sender<DaemonId>,
+    /// Each daemon that is on its way has a clone.
+    pub(super) coming: Arc<()>,
+}
+
+impl Kind {
+    pub(super) fn guests(&self) -> MutexGuard<'_, Guests> {
+        self.guests.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes something, and tells the mesh what is free now. What is told last holds.
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut Guests) -> T) -> T {
+        let mut guests = self.guests();
+        let before = guests.is_announced.then(|| guests.room.tags());
+        let done = change(&mut guests);
+        let tags = guests.room.tags();
+        if guests.is_announced && before.as_ref() != Some(&tags) {
+            announce(&self.mesh, &self.part, &tags);
+        }
+        done
+    }
+
+    /// Whether a node may bring this daemon. It acts with the rights of this node, so who brings it needs them, too.
+    pub(super) async fn allows(
+        &self,
+        from: EntityId,
+        Offer { chain, terms, .. }: &Offer,
+    ) -> Result<(), Refusal> {
+        let name = chain.name();
+        if name.starts_with(OWN) {
+            return Err(Refusal::NoRight(name.into()));
+        }
+        let hosted = terms.publishes.iter().map(String::as_str).chain([name]).map(|name| (Right::Host, name));
+        let rights: Vec<_> =
+            hosted.chain(terms.reads.iter().map(|names| (Right::Read, names.as_str()))).collect();
+        for (right, name) in rights {
+            if !matches!(self.mesh.may(from, right, name).await, Ok(Ok(_))) {
+                return Err(Refusal::NoRight(name.into()));
+            }
+        }
+        if self.mesh.inner.hosts.hanging.load(Ordering::Acquire) >= HANGING {
+            return Err(Refusal::Cannot(DaemonError::Hangs.to_string()));
+        }
+        if terms.is_durable && self.mesh.inner.hosts.dir().is_none() {
+            return judge(terms, &self.guests().room.tags()).and(Err(Refusal::NoDirectory));
+        }
+        let Some(rule) = &self.rule else { return Ok(()) };
+        let arrival = Arrival { id: chain.id(), name, from, creator: chain.creator(), terms };
+        let said = catch_unwind(AssertUnwindSafe(|| rule(&arrival)));
+        said.unwrap_or_else(|_| Err("it panicked".into())).map_err(Refusal::Rule)
+    }
+
+    /// Keeps room and seat for a daemon. What is answered counts it as on its way.
+    pub(super) fn reserve(&self, seat: Hosted, terms: &Terms) -> Result<Arc<()>, Refusal> {
+        let said = self.mesh.caps_of(self.mesh.id()).unwrap_or_default();
+        self.change(|guests| {
+            if Arc::strong_count(&self.coming) > COMING {
+                return Err(Refusal::Busy);
+            }
+            guests.room.take(seat.id(), terms, said)?;
+            guests.seats.insert(seat.id(), seat);
+            Ok(self.coming.clone())
+        })
+    }
+
+    pub(super) fn has_arrived(&self, id: DaemonId) {
+        _ = self.arrives.force_send(id);
+    }
+
+    pub(super) fn give_back(&self, id: &DaemonId) {
+        self.change(|guests| guests.room.give_back(id));
+    }
+
+    pub(super) fn dismiss(&self, id: &DaemonId) {
+        self.guests().seats.remove(id);
+    }
+}

@@ -1,0 +1,13 @@
+//! How a node tells the mesh of its daemons, and of the kinds that it hosts.
+
+use net_proto::mesh::index::Capabilities;
+use net_proto::mesh::{Command, MeshPlane, UNASKED};
+
+use crate::Mesh;
+use crate::port::Port;
+
+/// Announces tags as a part of the node, instead of those that it had.
+pub(super) fn announce(mesh: &Mesh, part: &str, tags: &Capabilities) {
+    let say = Command::Say { call: UNASKED, part: part.into(), body: tags.check().unwrap_or_default() };
+    Port::<MeshPlane>::new(&mesh.inner.builtin).tell(say);
+}
