@@ -11,12 +11,12 @@ use bytes::Bytes;
 use net_proto::codec::{DecodeError, Wire};
 use net_proto::exchange::{Content, ContentId, Entry, Has, List, MAX_CHUNK};
 
-use super::compare::{How, Needed, Plan, Stand};
+use super::compare::{Needed, Plan, Stand};
 use super::known::{Known, read};
 use super::place::Places;
 use super::records::{files_of, invalid};
 use super::twins::Twins;
-use super::write::{Large, What, Whole, lock, settle, why};
+use super::write::{How, Large, What, Whole, lock, settle, why};
 use super::{FolderEvent, Missing, Outcome};
 use crate::blob::part::begin;
 

@@ -15,7 +15,7 @@ use super::known::{Known, MOST, Rooms, taken};
 use super::place::{self, Places};
 use super::records::{Records, Start, invalid};
 use super::twins::Twins;
-use super::write::{What, Whole, link, lock, settle, why};
+use super::write::{How, What, Whole, link, lock, settle, why};
 use super::{FolderEvent, Missing, Outcome, mode};
 use crate::blob::part::{Part, begin};
 use crate::blob::{at, straight};
@@ -60,16 +60,6 @@ pub(super) struct Plan {
     pub bytes: u64,
     /// and of those that are the same already.
     pub here: u64,
-}
-
-/// How the folder is to be treated.
-#[derive(Clone, Debug)]
-pub(super) struct How {
-    pub root: PathBuf,
-    /// Files with other content stay.
-    pub keeps: bool,
-    /// Nothing is changed.
-    pub looks: bool,
 }
 
 /// A file whose content lies in blobs that are still to come.

@@ -16,10 +16,10 @@ use net_proto::identity::EntityId;
 use net_proto::time::Duration;
 
 use super::block::{Block, Done, Target};
-use super::compare::{Compare, How, Needed};
+use super::compare::{Compare, Needed};
 use super::place::Places;
 use super::records::Records;
-use super::write::{date_folder, lock};
+use super::write::{How, date_folder, lock};
 use super::{Fetched, FolderEvent, Missing, Outcome};
 use crate::blob::{EVENTS, On, Refusals, arrive, with};
 use crate::port::Port;

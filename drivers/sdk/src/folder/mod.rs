@@ -371,7 +371,7 @@ impl FetchFolder {
             });
             let (into, root) = made.await?;
             let root = root.map_err(BlobError::file(&into))?;
-            fetch::run(fetch::Job { mesh, id, from, how: compare::How { root, keeps, looks } }, events).await
+            fetch::run(fetch::Job { mesh, id, from, how: write::How { root, keeps, looks } }, events).await
         });
         FolderFetch { seen, task }
     }

@@ -4,9 +4,10 @@ use net_proto::codec::Wire;
 use net_proto::exchange::List;
 
 use super::block::{Block, Target};
-use super::compare::{Compare, How, Needed, Plan};
+use super::compare::{Compare, Needed, Plan};
 use super::pack::Packs;
 use super::records::{Start, files_of};
+use super::write::How;
 use super::*;
 
 /// An empty folder, and `from` in it.

@@ -15,7 +15,6 @@ use net_proto::hash;
 use net_shell::storage::sync_names;
 
 use super::chunks::{id_of, is_hole};
-use super::compare::How;
 use super::known::taken;
 use super::records::{modified, time};
 use super::twins::Twins;
@@ -31,6 +30,16 @@ const OTHERS: usize = 4;
 const SYNC_EACH: u64 = 32 << 20;
 /// Zeros are left out in pieces of this length.
 const HOLE: usize = 64 << 10;
+
+/// How the folder is to be treated.
+#[derive(Clone, Debug)]
+pub(super) struct How {
+    pub root: PathBuf,
+    /// Files with other content stay.
+    pub keeps: bool,
+    /// Nothing is changed.
+    pub looks: bool,
+}
 
 /// A file that comes in several chunks.
 pub(super) struct Large {
