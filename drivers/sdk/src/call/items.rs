@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use async_lock::Mutex;
 use bytes::Bytes;
 use net_proto::identity::EntityId;
-use net_proto::rpc::{Command, Failure, Headers, Ran, Request, Rpc};
+use net_proto::rpc::{Command, Failure, Ran, Request, Rpc};
 use net_proto::stream::Mode;
 use net_proto::time::Instant;
 use net_shell::expected::OWN;
@@ -21,22 +21,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::seen::Seen;
-use super::serve::{self, Caller, Refused, Serve};
-use super::{Call, CallError, Cause, Server, ask, encode};
+use super::serve::{self, Caller, HEADER, Refused, Serve};
+use super::{Call, CallError, Cause, Server, ask, encode, inherit};
 use crate::mesh::Inner;
 use crate::port::Port;
 use crate::rt::{self, first};
 use crate::{Error, Mesh, Peer, Result, Stream};
 
-/// The header that asks for items. Its value is the number that stands in the stream's label.
-const HEADER: &str = "\u{1}items";
 /// The code of a reset by a caller who gives up before he sent all of his items.
 const GIVEN_UP: u16 = 0;
-
-/// Whether a call asks for items.
-pub(super) fn wanted(headers: &Headers) -> bool {
-    headers.iter().any(|(name, _)| name == HEADER)
-}
 
 fn label(number: u64) -> String {
     format!("{OWN}call {number:016x}")
@@ -405,7 +398,7 @@ impl Mesh {
                         None => _ = over.recv().await,
                     }
                 };
-                let work = serve::without_end(handler(caller, request, Items::new(stream.clone())));
+                let work = inherit::without_end(handler(caller, request, Items::new(stream.clone())));
                 // Who gives up says so. Who is cut off does not, and a feed that has nothing to say would never learn it.
                 let cut = async { if ends { stream.lost().await } else { pending().await } };
                 let work = async { first(work, cut).await.unwrap_or_else(|()| Err(Refused::ended())) };

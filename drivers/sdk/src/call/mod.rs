@@ -22,6 +22,7 @@
 mod clerk;
 mod compact;
 mod find;
+mod inherit;
 mod items;
 mod seen;
 mod serve;
@@ -248,7 +249,7 @@ impl Server {
         if let Some(taken) = shared.try_take(bytes) {
             return Ok(taken);
         }
-        let own = match serve::outer().and_then(|outer| outer.ticket) {
+        let own = match inherit::outer().and_then(|outer| outer.ticket) {
             Some(ticket) => calls.of_handled(ticket, bytes),
             None => calls.own(&request.service, bytes),
         };
@@ -405,7 +406,7 @@ impl<A> Call<A> {
         ask: impl Fn(Server, Instant, Request) -> W,
     ) -> Result<(Option<EntityId>, R), CallError> {
         let mesh = &self.mesh;
-        let outer = serve::outer().and_then(|outer| outer.until);
+        let outer = inherit::outer().and_then(|outer| outer.until);
         let until = self.until.or(outer).unwrap_or_else(|| mesh.inner.runtime.now() + USUAL);
         let until = outer.map_or(until, |outer| until.min(outer));
         let body = std::mem::replace(&mut self.body, Ok(Vec::new()));

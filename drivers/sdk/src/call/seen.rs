@@ -5,7 +5,7 @@ use net_proto::rpc::{Failure, Status};
 use tracing::Span;
 use tracing::field::Empty;
 
-use super::{Call, CallError, Cause, serve};
+use super::{Call, CallError, Cause, inherit};
 use crate::trace::{Trace, Watch};
 
 /// Spans of calls have this target.
@@ -28,7 +28,7 @@ impl Seen {
             target: TARGET, "call", otel.kind = "client", service, peer = Empty,
             trace_id = Empty, span_id = Empty, parent_id = Empty, outcome = Empty,
         );
-        let above = serve::outer().and_then(|outer| outer.trace);
+        let above = inherit::outer().and_then(|outer| outer.trace);
         Self {
             trace: watch.place(&span, given, above),
             span,

@@ -1,11 +1,10 @@
 //! Services: handlers that answer calls.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::{Future, IntoFuture, poll_fn};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -18,7 +17,7 @@ use net_shell::runtime::Runtime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::items;
+use super::inherit::{OUTER, Outer};
 use super::seen::{self, Seen};
 use crate::busy::{Busy, Calls as Running, Runs};
 use crate::offers::Offers;
@@ -31,37 +30,8 @@ use crate::{Error, Mesh, Result};
 pub(super) const ROOM: u32 = 1024;
 /// The most that it can say.
 const MAX_ROOM: u32 = 1 << 16;
-
-/// What calls inherit that a handler makes.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Outer {
-    /// When the caller stops waiting whose call is handled; `None`: it may take as long as it takes.
-    pub(super) until: Option<Instant>,
-    /// Where the handler stands.
-    pub(super) trace: Option<Trace>,
-    /// The number of that call, which has some room of its own for others.
-    pub(super) ticket: Option<u64>,
-}
-
-thread_local! {
-    static OUTER: Cell<Option<Outer>> = const { Cell::new(None) };
-}
-
-/// The call that the present code handles, if it handles one.
-pub(super) fn outer() -> Option<Outer> {
-    OUTER.get()
-}
-
-/// Runs what may take longer than the call that is handled here has time.
-pub(super) async fn without_end<T>(work: impl Future<Output = T>) -> T {
-    let mut work = pin!(work);
-    // Whoever polls this puts back what was there.
-    poll_fn(|cx| {
-        OUTER.set(OUTER.get().map(|outer| Outer { until: None, ticket: None, ..outer }));
-        work.as_mut().poll(cx)
-    })
-    .await
-}
+/// The header that asks for items. Its value is the number that stands in the label of their stream.
+pub(super) const HEADER: &str = "\u{1}items";
 
 /// Who calls, and what came beside the request.
 #[derive(Clone, Debug)]
@@ -272,6 +242,11 @@ impl<T> Ends<T> {
     }
 }
 
+/// Whether a call asks for items.
+fn wants_items(headers: &Headers) -> bool {
+    headers.iter().any(|(name, _)| name == HEADER)
+}
+
 /// Answers calls until the service is retired and none is under way.
 async fn run(
     watch: Arc<Watch>,
@@ -288,7 +263,7 @@ async fn run(
             Event::Asked { ticket, until, .. } if until <= watch.runtime.now() => {
                 calls.port.tell(Command::Answer { ticket, answer: Answer::status(Status::TIMEOUT) });
             }
-            Event::Asked { ticket, headers, .. } if items::wanted(&headers) != has_items => {
+            Event::Asked { ticket, headers, .. } if wants_items(&headers) != has_items => {
                 let how = if has_items { "has items: call it with" } else { "has no items: call it without" };
                 let answer = misunderstood(format!("this service {how} `.items()`"));
                 calls.port.tell(Command::Answer { ticket, answer });
