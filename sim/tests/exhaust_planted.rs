@@ -3,6 +3,7 @@
 
 #[path = "calls.rs"]
 mod calls;
+mod common;
 #[path = "durable.rs"]
 mod durable;
 #[path = "exchange.rs"]

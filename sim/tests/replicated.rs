@@ -6,22 +6,16 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use net_sdk::log::{Entry, LogError, Refused, Start};
-use net_sdk::{EntityId, Guard, Identity, Invite, Mesh, ReplicatedLog, Right, rt};
+use net_sdk::{EntityId, Guard, Invite, Mesh, ReplicatedLog, Right, rt};
 use net_sim::plan::What;
 use net_sim::{Failure, Fault, Sim, World};
+
+use crate::common::machines::{id, identity};
 
 const LONG: Duration = Duration::from_secs(90);
 
 const fn millis(n: u64) -> Duration {
     Duration::from_millis(n)
-}
-
-fn identity(host: u32) -> Identity {
-    Identity::from_seed(&[host as u8 + 1; 32])
-}
-
-fn id(host: u32) -> EntityId {
-    identity(host).id()
 }
 
 /// What all machines have seen and been promised. It outlives them.

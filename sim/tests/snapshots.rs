@@ -11,11 +11,13 @@ use net_proto::storage::{StoreOp, Stored};
 use net_sdk::db::NetDb;
 use net_sdk::fold::{Fold, Folded};
 use net_sdk::log::{Entry, Gone, LogError, ReplicaFailure, Start, Status, WhenFull};
-use net_sdk::{EntityId, Identity, Invite, Mesh, ReplicatedLog, rt};
+use net_sdk::{Invite, Mesh, ReplicatedLog, rt};
 use net_sim::disk::Disk;
 use net_sim::keyed::mix;
 use net_sim::plan::{DiskFault, Moment, Nodes, What};
 use net_sim::{Fault, Sim, World};
+
+use crate::common::machines::{id, identity};
 use serde::{Deserialize, Serialize};
 
 const FOLDER: &str = "node/net-logs/orders";
@@ -35,14 +37,6 @@ pub const BREAKERS: [fn(); 3] = [
 
 const fn millis(n: u64) -> Duration {
     Duration::from_millis(n)
-}
-
-fn identity(host: u32) -> Identity {
-    Identity::from_seed(&[host as u8 + 1; 32])
-}
-
-fn id(host: u32) -> EntityId {
-    identity(host).id()
 }
 
 /// Depends on every record and its position, and is as large as the newest ones that it keeps.

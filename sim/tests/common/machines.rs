@@ -10,7 +10,7 @@ use net_sim::{LinkConfig, Sim, World};
 
 use super::{MS, secs};
 
-fn identity(host: u32) -> Identity {
+pub fn identity(host: u32) -> Identity {
     Identity::from_seed(&[host as u8 + 1; 32])
 }
 
