@@ -16,9 +16,9 @@ use net_sim::disk::Disk;
 use net_sim::keyed::mix;
 use net_sim::plan::{DiskFault, Moment, Nodes, What};
 use net_sim::{Fault, Sim, World};
+use serde::{Deserialize, Serialize};
 
 use crate::common::machines::{id, identity};
-use serde::{Deserialize, Serialize};
 
 const FOLDER: &str = "node/net-logs/orders";
 const SNAPSHOTS: &str = "node/net-logs/orders/snapshots";
@@ -406,6 +406,23 @@ fn nothing_is_trimmed_before_a_majority_has_the_snapshot() {
         assert!(size(&net.world.disk(host, FOLDER)) < 2 * KEEP, "{host} has not trimmed");
     }
     assert!(!net.has_trimmed(2), "it has no snapshot itself");
+}
+
+/// The first file goes with the second snapshot, which is written only after the last record was applied.
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_log_at_rest_is_trimmed_after_a_burst() {
+    let mut net = Net::new(1, [FOLDS, TRIMS, TRIMS]);
+    net.write(0, 0..12, 4);
+    net.wait(500);
+    assert!(!net.has_trimmed(0));
+    net.on(0, async |member| {
+        let append = |n| member.log.typed(1).append(&(4usize, text(n))).expect("room");
+        for receipt in (12..100).map(append).collect::<Vec<_>>() {
+            receipt.await.expect("it is committed");
+        }
+    });
+    net.wait(3_000);
+    assert!(net.has_trimmed(0));
 }
 
 #[cfg_attr(not(feature = "planted"), test)]

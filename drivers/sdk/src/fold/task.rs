@@ -3,7 +3,7 @@
 mod leap;
 
 use std::collections::{BTreeMap, VecDeque};
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
@@ -49,6 +49,16 @@ struct Saving {
     slot: usize,
     through: u64,
     written: rt::Task<Result<(), FoldError>>,
+}
+
+type Written = Result<Result<(), FoldError>, rt::Gone>;
+
+/// What becomes of the snapshot that is being written; without one, this waits for ever. Cancel safe.
+async fn written(saving: &mut Option<Saving>) -> Written {
+    match saving {
+        Some(saving) => (&mut saving.written).await,
+        None => pending().await,
+    }
 }
 
 pub(super) struct Task<F: Fold> {
@@ -162,7 +172,19 @@ impl<F: Fold> Task<F> {
                 return Stop::Closed;
             }
             let mut batch = VecDeque::new();
-            match rt::first(tail.next(), self.life.recv()).await {
+            let next = rt::first(tail.next(), self.life.recv());
+            let next = match rt::first(written(&mut self.saving), next).await {
+                // No record may come before the log has room again, and that takes this snapshot.
+                Ok(result) => {
+                    self.saved(result);
+                    if self.is_due() {
+                        self.save().await;
+                    }
+                    continue;
+                }
+                Err(next) => next,
+            };
+            match next {
                 Ok(Ok(entry)) => batch.push_back(entry),
                 // It may pass, as when the program has too many files open. Who is opening the state hears of it at once.
                 Ok(Err(why)) if is_shown && tries < TRIES && self.may_pass(&why) => {
@@ -356,10 +378,18 @@ impl<F: Fold> Task<F> {
         self.saving = Some(Saving { slot, through, written });
     }
 
-    /// Waits for the snapshot that is being written. Once it is durable, the log need not keep what is in both.
+    /// Waits for the snapshot that is being written.
     async fn settle(&mut self) {
-        let Some(Saving { slot, through, written }) = self.saving.take() else { return };
-        match written.await {
+        if self.saving.is_some() {
+            let result = written(&mut self.saving).await;
+            self.saved(result);
+        }
+    }
+
+    /// Once a snapshot is durable, the log need not keep what is in both.
+    fn saved(&mut self, result: Written) {
+        let Some(Saving { slot, through, .. }) = self.saving.take() else { return };
+        match result {
             Ok(Ok(())) => {
                 self.slots.written(slot, through);
                 self.hold(Some(self.slots.hold()));
