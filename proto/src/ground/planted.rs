@@ -106,6 +106,7 @@ bugs! {
     OlderNoteWins: "a note that comes late takes the place of a newer one",
     OfferOutlives: "what a neighbour offered counts when it is gone",
     UrgentPruned: "even what is urgent is only noted to who gets it from others",
+    LostForGood: "what went with an old `node` of its issuer is not looked for when a newer one comes",
     GhostShown: "nodes are found that cannot be reached",
     PartMerged: "what one part of a node says takes the place of what the others say",
     TagLeft: "a node is found by what it says no more",

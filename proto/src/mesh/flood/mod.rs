@@ -13,6 +13,7 @@ mod compare;
 mod frame;
 mod link;
 mod load;
+mod lost;
 #[cfg(test)]
 mod orders;
 mod outlived;
@@ -46,6 +47,7 @@ use frame::{GIVE, is_same, version};
 use link::Link;
 pub use link::Notes;
 use load::Load;
+use lost::Lost;
 use part::Part;
 use seats::{Seat, Seats};
 use speakers::Speakers;
@@ -236,6 +238,7 @@ pub struct Flood {
     round: Option<Instant>,
     sums: Sums,
     turns: Turns,
+    lost: Lost,
     /// There was no room for something.
     full: bool,
     /// What the clocks said last, and what is taken off the wall clock for that.
@@ -264,6 +267,7 @@ impl Flood {
             round: None,
             sums: Sums::default(),
             turns: Turns::default(),
+            lost: Lost::default(),
             full: false,
             clock: (Instant::ZERO, 0),
             lag: 0,
@@ -352,16 +356,10 @@ impl Flood {
         self.links.values_mut().for_each(Link::open);
     }
 
-    /// Whether there was no room for something since this was asked last: then it is time to [forget](Self::forget) those
+    /// Whether there was no room for something since this was asked last: then it is time to [evict](Self::evict) those
     /// that cannot be reached.
     pub fn take_full(&mut self) -> bool {
         core::mem::take(&mut self.full)
-    }
-
-    /// Forgets what somebody says: it lost its place, or is out of reach and others need the room.
-    pub fn forget(&mut self, who: &EntityId) {
-        let changes = self.book.forget(who);
-        self.changed(changes);
     }
 
     /// Forgets one statement, whose issuer may not say it.
@@ -540,6 +538,7 @@ impl Flood {
             self.round = self.links.values().filter_map(|link| link.round(now)).min();
         }
         self.forget_silent(now);
+        self.look_for_lost(now);
         self.ask(now);
     }
 
@@ -550,7 +549,7 @@ impl Flood {
         let end = self.book.next_end().filter(|_| wall > 0);
         let end = end.map(|end| now + Duration::from_micros(end.saturating_sub(wall)));
         let held = self.release.first().map(|(at, _)| *at);
-        [end, held, self.round, self.wanted.poll_timeout(), self.turns.poll_timeout()]
+        [end, held, self.round, self.lost.due, self.wanted.poll_timeout(), self.turns.poll_timeout()]
             .into_iter()
             .flatten()
             .min()
@@ -746,7 +745,7 @@ impl Flood {
             if let Some(old) = change.old.as_ref().filter(|_| !change.stands) {
                 // Who is no member any more says nothing.
                 if Class::of(old) == Class::Node && !self.is_root(&old.issuer) {
-                    changes.extend(self.book.forget(&old.issuer));
+                    changes.extend(self.lose(&old.issuer));
                 }
                 if self.book.of(&old.issuer).next().is_none() {
                     self.silent(&old.issuer);

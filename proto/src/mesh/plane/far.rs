@@ -100,6 +100,6 @@ impl MeshPlane {
         let all = self.flood.book().iter().map(|(_, said)| said);
         let far = all.filter(|said| self.is_far(said) || self.only_revokes(said));
         let far: Vec<_> = far.map(|said| said.issuer).collect();
-        far.iter().for_each(|who| self.flood.forget(who));
+        far.iter().for_each(|who| self.flood.evict(who));
     }
 }

@@ -192,6 +192,18 @@ impl MeshPlane {
         }
     }
 
+    /// A statement came that does not let its issuer in, and took the place of `before`. A `node` that stood there is looked at again:
+    /// an earlier life may have had a clock that was ahead and a grant that is over, and anybody can show what it said.
+    pub(super) fn shut_out(&mut self, said: &Statement, before: Option<Statement>) {
+        match before.filter(is_node) {
+            Some(node) => self.flood.put_back(node),
+            None => {
+                self.kept.forget(&said.issuer);
+                self.flood.forget(&said.issuer);
+            }
+        }
+    }
+
     /// Finds out how far from the root those are that have just told their time. The root is as near as those that it let in.
     pub(super) fn weigh_clocks(&mut self, fx: &mut dyn Effects) {
         let Some(authority) = judge(self.rooted, NODE, fx) else { return };

@@ -358,7 +358,7 @@ impl MeshPlane {
         self.look_far();
         if self.flood.take_full() {
             let silent: Vec<_> = self.overlay.silent().collect();
-            silent.iter().for_each(|id| self.flood.forget(id));
+            silent.iter().for_each(|id| self.flood.evict(id));
             self.forget_far();
         }
     }
@@ -369,7 +369,7 @@ impl MeshPlane {
         if let Some(old) = &old {
             members::judge(self.rooted, old.kind, fx).into_iter().for_each(|all| all.forget(old));
         }
-        let said = if stands { self.flood.book().get(&slot).cloned() } else { old };
+        let (said, before) = if stands { (self.flood.book().get(&slot).cloned(), old) } else { (old, None) };
         let (Some(mut said), Some(wall)) = (said, self.wall()) else { return };
         let elsewhere = stands && self.is_elsewhere(&said);
         if stands && self.refuses_far(&slot, &said) {
@@ -384,10 +384,7 @@ impl MeshPlane {
                 Some(body) => said.body = body,
                 None if self.flood.book().stands_alone(&said) => return self.flood.refuse(&slot),
                 // Nobody was told yet.
-                None => {
-                    self.kept.forget(&said.issuer);
-                    return self.flood.forget(&said.issuer);
-                }
+                None => return self.shut_out(&said, before),
             }
         }
         if is_far {
@@ -443,6 +440,7 @@ impl MeshPlane {
         let (id, node) = (said.issuer, NodeSays::decode_exact(&said.body).ok());
         match node {
             Some(node) if stands && !node.left => {
+                self.flood.recall(self.now, &id);
                 self.overlay.member(self.now, id, node.dialable);
                 self.overlay.relays(self.now, id, node.relays);
             }

@@ -5,7 +5,7 @@ use std::string::String;
 
 use super::*;
 use crate::authority::{No, Over, Right};
-use crate::mesh::flood::Want;
+use crate::mesh::flood::{Frame, MAX_FRAME, Want};
 use crate::statement::VOID;
 use crate::storage::{StoreResult, Stored};
 
@@ -408,4 +408,100 @@ fn a_node_whose_clock_is_behind_hears_of_members_whose_grants_begin_later() {
     node.joined(&member, &deputy.grant(member.id()).join().under(&above).issue(NOON + DAY).unwrap());
     node.wait(Duration::from_secs(120));
     assert!(node.knows(&member));
+}
+
+/// What number 4 said of itself so long before [`NOON`], with a grant of then that holds for so long.
+fn said_before(ago: Duration, holds: Duration) -> Statement {
+    let grant = root().grant(identity(4).id()).join().ttl(holds).issue(NOON - ago).unwrap();
+    let node = NodeSays { proof: grant.to_vec(), ..NodeSays::default() };
+    let wall = (NOON - ago).as_micros() as Micros;
+    Issuer::new(mesh(), identity(4)).issue(wall, NODE, b"", 6 * 3600, &node.to_vec()).unwrap()
+}
+
+/// What it can do, at [`NOON`].
+fn its_tags() -> Statement {
+    let (wall, body) = (NOON.as_micros() as Micros, caps().tag("gpu").check().unwrap());
+    Issuer::new(mesh(), identity(4)).issue(wall, TAGS, b"app", 6 * 3600, &body).unwrap()
+}
+
+impl Alone {
+    /// Number 3, which has compared with two neighbours that knew nothing.
+    fn between_two() -> Self {
+        let grant = |n| root().grant(identity(n).id()).join().issue(NOON).unwrap();
+        let mut node = Self::new(3, &grant(3), Disk::new());
+        for n in 0..2 {
+            node.meets(n, &grant(5 + n as u8), Duration::ZERO);
+            while node.plane.flood.next_frame(node.now, peer(n), MAX_FRAME).is_some() {}
+            node.gets(n, &Frame::List { next: 256, entries: Vec::new() }.to_vec());
+        }
+        node
+    }
+
+    /// Neighbour number `n` gives a statement.
+    fn is_given(&mut self, n: usize, said: &Statement) {
+        self.gets(n, &Frame::Give(vec![said.clone()]).to_vec());
+    }
+
+    fn has(&self, said: &Statement) -> bool {
+        self.plane.flood.book().get(&said.slot()) == Some(said)
+    }
+
+    /// For half a minute neighbour number 0 knows this, and answers what it is asked.
+    fn may_ask(&mut self, known: &[&Statement]) {
+        let (mut other, me) = (Flood::new(mesh(), identity(5).id()), peer(9));
+        let wall = NOON.as_micros() as Micros;
+        known.iter().copied().cloned().for_each(|said| other.tell(self.now, wall, said));
+        assert!(other.up(self.now, me));
+        for _ in 0..30 {
+            self.wait(Duration::from_secs(1));
+            while let Some(frame) = self.plane.flood.next_frame(self.now, peer(0), MAX_FRAME) {
+                other.receive(self.now, wall, me, &frame).unwrap();
+            }
+            while let Some(frame) = other.next_frame(self.now, me, MAX_FRAME) {
+                self.gets(0, &frame);
+            }
+        }
+    }
+}
+
+/// The liar is faster than the honest neighbour, who has no reason to give the tags once more.
+#[test]
+pub(super) fn an_old_node_of_a_member_does_not_keep_its_tags_from_who_joins() {
+    let (second, hour) = (Duration::from_secs(1), DAY / 24);
+    let (present, tags) = (said_before(Duration::ZERO, DAY), its_tags());
+    let revoked = void(&root(), (NOON - hour).as_micros() as Micros, Some(identity(4).id())).unwrap();
+    for (how, old, void) in [
+        ("its grant is over", said_before(hour * 3, hour), None),
+        ("it is over in a moment", said_before(hour * 6 + second * 25, DAY), None),
+        ("its grant was revoked", said_before(hour * 3, DAY), Some(&revoked)),
+    ] {
+        let mut node = Alone::between_two();
+        node.is_given(0, &tags);
+        node.is_given(1, &old);
+        void.into_iter().for_each(|void| node.is_given(1, void));
+        node.wait(second * 8);
+        node.is_given(0, &present);
+        assert!(node.has(&present) && !node.has(&tags), "{how}: the lie has no effect at all");
+        node.may_ask(&[&present, &tags]);
+        assert!(node.has(&tags), "{how}");
+    }
+}
+
+/// An earlier life of it had a clock that was a day ahead, and another grant.
+#[test]
+fn a_node_that_does_not_count_displaces_none_that_does() {
+    let (present, tags) = (said_before(Duration::ZERO, DAY), its_tags());
+    let mut node = Alone::between_two();
+    node.is_given(0, &present);
+    node.is_given(0, &tags);
+    let (body, mut earlier) = (said_before(DAY * 2, DAY).body, Issuer::new(mesh(), identity(4)));
+    let wall = (NOON + DAY).as_micros() as Micros;
+    let lies = [(); 2].map(|()| earlier.issue(wall, NODE, b"", 6 * 3600, &body).unwrap());
+    node.gets(1, &Frame::Give(lies.to_vec()).to_vec());
+    assert!(node.has(&present) && node.has(&tags));
+    // It is out when its own grant is revoked, whatever else it says.
+    node.hear(&void(&root(), node.unix().as_micros() as Micros, Some(identity(4).id())).unwrap());
+    node.is_given(1, &lies[0]);
+    node.wait(Duration::from_secs(1));
+    assert!(!node.knows(&identity(4)));
 }
