@@ -279,6 +279,7 @@ impl FloodNet {
             let waits =
                 node.peers.keys().find_map(|to| node.flood.next_frame(self.now + REST, *to, usize::MAX));
             assert_eq!(waits, None, "node {at} has something to send, and no timer for it");
+            node.flood.invariants();
         }
         self.learned.since(begin)
     }
@@ -480,6 +481,7 @@ pub fn lies(seed: u64) {
     }
     net.run_for(WORST);
     for node in honest {
+        net.flood(node).invariants();
         for (slot, body) in &said {
             let known = net.flood(node).book().get(slot).map(|said| &said.body);
             assert_eq!(known, Some(body), "node {node} was told something else");

@@ -107,6 +107,8 @@ bugs! {
     OfferOutlives: "what a neighbour offered counts when it is gone",
     UrgentPruned: "even what is urgent is only noted to who gets it from others",
     LostForGood: "what went with an old `node` of its issuer is not looked for when a newer one comes",
+    WaitingLeaks: "what waited for the `node` of its issuer takes room for ever",
+    TagsLapse: "a node says again who it is, and not what it can do",
     GhostShown: "nodes are found that cannot be reached",
     PartMerged: "what one part of a node says takes the place of what the others say",
     TagLeft: "a node is found by what it says no more",
@@ -191,6 +193,8 @@ bugs! {
     NickTaken: "nicks are so short that several nodes have the same",
     StaysRelayed: "who is reached over others is not looked for at its addresses again",
     OpenRelay: "a node passes on what others send each other though it was told not to",
+    LeavesPassed: "ways lead over nodes that say that they do not relay",
+    NickStays: "the nick of a peer that is gone leads to whoever has its place",
     // From here on of channels, and of the grants by which they are read: see `of_channels`.
     LeafOnly: "of a grant that was passed on only the last part has to give the right",
     WiderChild: "who passes on a grant may give more names than it has",

@@ -805,6 +805,7 @@ impl Node {
         assert_eq!(self.indices.in_use(), led, "indices in use are not those that lead somewhere");
         let waiting: usize = self.sessions().map(Session::relayed_bytes).sum();
         assert!(waiting == self.links.waiting && waiting <= relay::MOST_WAITING, "what waits is miscounted");
+        assert!(self.nicks_are_right(), "a nick leads to somebody else, or nowhere");
         let leased: u64 = self.sessions().map(|session| session.streams.leased()).sum();
         assert!(
             leased == self.pool.leased() && leased <= self.pool.total(),

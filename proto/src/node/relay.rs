@@ -53,13 +53,23 @@ impl Links {
 
     /// A peer went.
     pub(super) fn went(&mut self, session: &Session) {
-        if let Some(by_nick) = &mut self.by_nick {
+        if let Some(by_nick) = self.by_nick.as_mut().filter(|_| !planted!(NickStays)) {
             by_nick.remove(&named(session));
         }
     }
 }
 
 impl Node {
+    /// Whether the table of nicks has each association, where it is, and nothing else.
+    pub(super) fn nicks_are_right(&self) -> bool {
+        let Some(by_nick) = &self.links.by_nick else { return true };
+        let is_there = |((_, since, entity), slot): (&Named, &u32)| {
+            let session = self.slots.get(*slot as usize).and_then(|s| s.session.as_deref());
+            session.is_some_and(|session| session.since() == *since && session.entity == *entity)
+        };
+        by_nick.len() == self.sessions().count() && by_nick.iter().all(is_there)
+    }
+
     /// The association that a nick leads to: of several the oldest.
     fn named(&mut self, nick: Nick) -> Option<u32> {
         if self.links.by_nick.is_none() {

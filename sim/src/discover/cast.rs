@@ -77,7 +77,7 @@ pub(super) struct Cast {
     /// The mesh has a root, and joining takes a grant.
     rooted: bool,
     /// These relay nothing.
-    closed: Vec<u32>,
+    pub(super) closed: Vec<u32>,
     /// These are behind routers that let nobody in, beside the last two: all behind the same, or each behind its own.
     inside: Vec<u32>,
     one_router: bool,

@@ -204,6 +204,18 @@ fn know(view: &View<'_, Member>, all: &[u32]) -> bool {
         && meshes.iter().all(|mesh| said.iter().all(|(id, says)| known(mesh, *id) == *says))
 }
 
+/// An honest member whose way to another one passes somebody who says that he does not relay. Nothing else shows that: the other way
+/// is dialled, too.
+fn counts_on_leaf(view: &View<'_, Member>, seed: u64, cast: &Cast) -> Option<u32> {
+    let id = |node: u32| identity(seed, node).id();
+    let all: Vec<_> = cast.honest().map(id).collect();
+    let leaves: Vec<_> = cast.closed.iter().copied().map(id).collect();
+    let passes = |mesh: Mesh| {
+        all.iter().any(|to| mesh.path_to(*to).iter().any(|over| over != to && leaves.contains(over)))
+    };
+    cast.honest().find(|node| view.get(*node).and_then(Member::mesh).is_some_and(passes))
+}
+
 /// The builder of a node that was invited by the first one.
 pub fn invited(seat: &Seat) -> MeshBuilder {
     seat.mesh_builder().join(&seat.invite(0))
@@ -271,6 +283,9 @@ fn play(plan: &Plan, cast: &Cast) -> Result<World, Failure> {
         agree_but(view, strange, |_| false)
     })?;
     upkeep.after_calm(&mut fleet)?;
+    if let Some(node) = fleet.view(|view| counts_on_leaf(view, seed, cast)) {
+        fleet.world().fail(Some(node), "a way from here leads over somebody who does not relay");
+    }
     if let (Some((before, _)), Some((after, relayed))) = (before, answers(&fleet)) {
         let asked = CALM.as_secs() as u32 / 2;
         if after < before + asked {

@@ -9,6 +9,7 @@
 //!           └▶ waits for its `node`                                        NOTE ─▶ still missing after 300 ms? ASK ─▶ GIVE
 //! ```
 
+mod accounts;
 mod compare;
 mod frame;
 mod link;
@@ -832,7 +833,9 @@ impl Flood {
             let Some(link) = self.links.get_mut(&seat) else { continue };
             let (known, rest) = link.waiting.drain(..).partition::<VecDeque<_>, _>(|(s, _)| s.issuer == *who);
             link.waiting = rest;
-            link.waiting_bytes -= known.iter().map(|(said, _)| said.to_vec().len()).sum::<usize>();
+            if !planted!(WaitingLeaks) {
+                link.waiting_bytes -= known.iter().map(|(said, _)| said.to_vec().len()).sum::<usize>();
+            }
             known.into_iter().for_each(|(said, why)| self.given(now, seat, said, why));
         }
     }

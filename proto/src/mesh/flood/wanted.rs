@@ -210,6 +210,19 @@ impl Wanted {
         Some((*seat, desk.missed.take()?))
     }
 
+    /// Panics if a neighbour is charged with more or less than it offers, or is asked for what nobody wants.
+    pub fn invariants(&self) {
+        let mut offers: BTreeMap<Seat, usize> = BTreeMap::new();
+        for (seat, _) in self.wishes.values().flat_map(|wish| &wish.offers) {
+            *offers.entry(*seat).or_default() += 1;
+        }
+        for (seat, desk) in &self.desks {
+            assert_eq!(desk.offers, offers.get(seat).copied().unwrap_or(0), "offers are miscounted");
+            let mut asked = desk.asks.iter().map(|(_, slot)| slot).chain(&desk.asked);
+            assert!(asked.all(|slot| self.wishes.contains_key(slot)), "a question outlives its wish");
+        }
+    }
+
     fn arm(&mut self, slot: Slot, at: Instant) {
         if let Some(wish) = self.wishes.get_mut(&slot) {
             self.timers.remove(&(wish.at, slot));

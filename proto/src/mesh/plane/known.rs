@@ -100,7 +100,7 @@ impl Known {
                 let node = NodeSays::decode_exact(&said.body).ok().filter(|node| holds && !node.left);
                 match node {
                     Some(node) => {
-                        self.routes.relays(&who, node.relays);
+                        self.routes.relays(&who, node.relays || planted!(LeavesPassed));
                         self.index.bears(who, node.names.iter().cloned());
                         self.nodes.insert(who, node);
                     }

@@ -265,7 +265,7 @@ impl Own {
         }
         if renew {
             self.renew = Some(now + RENEWAL);
-            for (part, body) in &self.parts {
+            for (part, body) in self.parts.iter().filter(|_| !planted!(TagsLapse)) {
                 due.extend(self.issuer.replace(wall, TAGS, part, ttl, body));
             }
         }

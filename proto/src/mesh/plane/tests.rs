@@ -9,6 +9,7 @@ mod guests;
 mod rooted;
 mod sites;
 mod subnets;
+mod upkeep;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;

@@ -346,6 +346,18 @@ impl Book {
         Some(Change { slot: *slot, old: Some(old), stands: false })
     }
 
+    /// Panics if what counts against the limits is not what stands here.
+    pub(crate) fn invariants(&self) {
+        let bytes = |slot: &Slot| self.slots.get(slot).map_or(0, |entry| entry.bytes);
+        for account in self.issuers.values() {
+            let said: usize = account.slots.iter().map(|(.., slot)| bytes(slot)).sum();
+            assert!(said > 0 && said == account.bytes, "an issuer is charged with what it does not say");
+        }
+        assert_eq!(self.bytes, self.slots.keys().map(bytes).sum::<usize>(), "the book is miscounted");
+        let listed: usize = self.issuers.values().map(|account| account.slots.len()).sum();
+        assert_eq!([listed, self.ends.len()], [self.slots.len(); 2], "what is gone has a place");
+    }
+
     /// Whoever is known may always say the same again. The root may say anything, within a limit of its own: otherwise somebody who fills the
     /// book would keep others from hearing that he was revoked.
     fn has_room(&self, statement: &Statement) -> bool {

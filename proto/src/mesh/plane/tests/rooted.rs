@@ -484,6 +484,7 @@ pub(super) fn an_old_node_of_a_member_does_not_keep_its_tags_from_who_joins() {
         assert!(node.has(&present) && !node.has(&tags), "{how}: the lie has no effect at all");
         node.may_ask(&[&present, &tags]);
         assert!(node.has(&tags), "{how}");
+        node.plane.flood.invariants();
     }
 }
 
