@@ -1,10 +1,13 @@
 //! Two that reach each other only over others go on talking when the way that they use ends, as long as there is another one.
 
+use net_sdk::channel::Item;
+use net_sdk::net::{Hosting, Net};
 use net_sdk::rt;
 use net_sim::discover::Member;
 use net_sim::discover::talk::{ENDS, ROUND_TRIP, behind_routers, relay, talking};
 use net_sim::{Failure, Fleet, LinkConfig, Sim, check, ensure};
 
+use crate::common::script::on;
 use crate::common::secs;
 
 /// How a way ends.
@@ -104,5 +107,47 @@ fn talk_goes_on_while_it_moves_to_a_direct_path() {
         ensure(fleet.world(), heard.longest <= ROUND_TRIP * 5 && heard.through.is_none(), || {
             format!("{heard:?}")
         })
+    });
+}
+
+/// Both find the other end by what it announces, and go on when the relay in use dies.
+#[test]
+fn channels_and_kept_events_go_over_a_way_as_they_do_directly() {
+    const EACH: u32 = 50;
+    check::once_each("channels_and_kept_events_go_over_a_way_as_they_do_directly", 1, |s: Sim| {
+        let (mut fleet, talk) = talking(&s, false, behind_routers)?;
+        let [near, far] = ENDS;
+        let [here, there] = fleet.view(|view| ENDS.map(|end| view.get(end).and_then(Member::mesh)));
+        let (here, there) = here.zip(there).expect("both started");
+        let (news, kept) = on(fleet.world(), far, "it offers", async move {
+            let news = there.channel("news").open().await.unwrap();
+            (news, there.host_events("orders", Hosting::default()).await.unwrap())
+        })?;
+        let heard = talk.listen(&mut fleet, secs(5))?;
+        let (at, _) = relay(&fleet, &heard).expect("there is no direct path");
+        let (mut items, bus) = on(fleet.world(), near, "both are found", async move {
+            let items = here.subscribe("news").await.unwrap();
+            (items, Net::builder().mesh(&here, "orders", []).build().await.unwrap())
+        })?;
+        fleet.world().crash_host(at);
+        let _news = on(fleet.world(), far, "it publishes", async move {
+            for n in 0..EACH {
+                news.publish("news", &n).unwrap();
+            }
+            news.flush().await.unwrap();
+            news
+        })?;
+        on(fleet.world(), near, "it reads and emits", async move {
+            assert!(matches!(items.next().await, Some(Item::Joined { .. })));
+            for n in 0..EACH {
+                let Some(Item::Event(event)) = items.next().await else { panic!("number {n} is missing") };
+                let number: u32 = event.json().unwrap();
+                assert_eq!(number, n);
+                bus.emit(&n).unwrap();
+            }
+            bus.flush().await.unwrap();
+        })?;
+        let events = on(fleet.world(), far, "it counts", async move { kept.stats().await.unwrap().events })?;
+        ensure(fleet.world(), events == u64::from(EACH), || format!("{events} are kept"))
     });
 }
