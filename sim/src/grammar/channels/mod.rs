@@ -1,10 +1,12 @@
 //! The scenario `channels`: applications on the whole SDK publish, and read from now on, from the last events or from where they stood,
 //! while rights to read are granted, passed on, narrowed, revoked and over, guards are lifted and set again, channels close, machines
-//! crash, stand still and move, and somebody hostile shows forged grants.
+//! crash, stand still and move, and somebody hostile shows forged grants. In some runs a gateway joins two subnets, and not all may see
+//! what is published in one of them.
 //!
 //! When everything is healed, whoever may read hears what is published from then on, and nobody else does; and when nobody reads any
 //! more nothing is sent.
 
+mod subnets;
 mod truth;
 mod user;
 mod work;
@@ -24,16 +26,20 @@ use work::Work;
 
 /// Marks that a campaign must reach.
 pub const REQUIRED: &[&str] = &[
+    "a publisher heard of a revocation in another subnet",
     "a publisher heard that a right is over",
     "a reader goes on where it stood",
     "a reader heard that events are lost",
     "a reader is refused",
+    "an event is read in another subnet",
 ];
 
 /// In this time the shortest grants are over, and it shows who is gone without a word.
 const SETTLED: Duration = Duration::from_secs(45);
 /// In this time whoever may read is let in: who was refused asks again each 10 s.
 const CALM: Duration = Duration::from_secs(120);
+/// Where there are subnets each has to find the gateway again by itself, and silent members are tried once a minute.
+const REJOINED: Duration = Duration::from_secs(300);
 /// So long nobody reads.
 const OVER: Duration = Duration::from_secs(30);
 /// Most bytes that a node may come to hold: a channel and all that the mesh knows.
@@ -43,7 +49,8 @@ const MEMORY: u64 = 1 << 30;
 pub fn live(plan: &Plan) -> Result<World, Failure> {
     let work = Work::draw(plan.seed, plan.nodes);
     let ids = (0..plan.nodes).map(|node| identity(plan.seed, node).id());
-    let truth = Truth::new(ids.collect());
+    let truth = Truth::new(ids.collect()).divided(work.division.clone());
+    let calm = if work.division.is_some() { REJOINED } else { CALM };
     // Grants for seconds mean nothing where clocks are hours apart.
     let config = WorldConfig { right_clocks: true, ..WorldConfig::new(plan.seed).link(work.link.clone()) };
     let mut fleet = Sim::new(plan.seed).fleet_with::<User>(Topology::Full(plan.nodes), config);
@@ -64,7 +71,7 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
         fleet.heal();
         fleet.run_for(SETTLED)?;
         run.enter(Phase::Calm);
-        fleet.eventually(CALM, "whoever may read served, and nobody else", |view| {
+        fleet.eventually(calm, "whoever may read served, and nobody else", |view| {
             view.all(User::is_settled)
         })?;
         run.enter(Phase::Over);

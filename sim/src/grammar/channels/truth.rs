@@ -11,6 +11,7 @@ use net_proto::time::Duration;
 use net_sdk::Grant;
 use net_sdk::channel::{Cursor, Item};
 
+use super::subnets::Division;
 use super::work::{GUARDED, NAMES, Name};
 use crate::checkers::{Broken, Checker};
 use crate::keyed::mix;
@@ -108,6 +109,7 @@ struct At {
 #[derive(Debug, Default)]
 struct Book {
     ids: Vec<EntityId>,
+    division: Option<Division>,
     logs: Vec<Log>,
     given: Vec<Given>,
     readings: Vec<Reading>,
@@ -128,6 +130,16 @@ fn is_lost(lost: &[(u32, Position, Position)], node: u32, at: Position) -> bool 
 impl Book {
     fn node(&self, id: &EntityId) -> Option<u32> {
         self.ids.iter().position(|known| known == id).map(|node| node as u32)
+    }
+
+    /// Whether a node is to find the channels of a publisher.
+    fn shows(&self, publisher: u32, to: u32) -> bool {
+        self.division.as_ref().is_none_or(|division| division.shows(publisher, to))
+    }
+
+    /// Whether the two are in different subnets.
+    fn parts(&self, publisher: u32, reader: u32) -> bool {
+        self.division.as_ref().is_some_and(|division| division.parts(publisher, reader))
     }
 
     /// Notes who gets nothing more: whose rights are all over, and the node knows it.
@@ -185,6 +197,7 @@ impl Book {
         }
         let log = &self.logs[log_number];
         let (name, node, wants) = (log.names[index], log.node, self.readings[reading].wants);
+        sometimes!("an event is read in another subnet", self.parts(node, self.readings[reading].node));
         let Reading { logs, lost, heard, newest, .. } = &mut self.readings[reading];
         if !covers(wants, name) {
             return Err(format!("names: who wants `{wants}` gets an event of `{name}`"));
@@ -242,6 +255,12 @@ impl Truth {
     /// Of nodes with these ids.
     pub fn new(ids: Vec<EntityId>) -> Self {
         Self(Arc::new(Mutex::new(Book { ids, ..Book::default() })))
+    }
+
+    /// The same where the mesh may have subnets.
+    pub fn divided(self, division: Option<Division>) -> Self {
+        self.book().division = division;
+        self
     }
 
     fn book(&self) -> MutexGuard<'_, Book> {
@@ -318,6 +337,8 @@ impl Truth {
     pub fn ends(&self, log: usize, grant: usize) {
         sometimes!("a publisher heard that a right is over");
         let mut book = self.book();
+        let is_far = book.given[grant].revoked && book.parts(book.logs[log].node, book.given[grant].to);
+        sometimes!("a publisher heard of a revocation in another subnet", is_far);
         book.logs[log].ended.insert(grant);
         book.bar(log);
     }
@@ -390,8 +411,30 @@ impl Truth {
         (book.readings.len() - 1, None)
     }
 
+    /// A node learns that somebody has a channel.
+    pub fn finds(&self, node: u32, publisher: &EntityId) {
+        let hidden = {
+            let book = self.book();
+            book.node(publisher).filter(|publisher| !book.shows(*publisher, node))
+        };
+        if let Some(publisher) = hidden {
+            self.breaks(
+                node,
+                format!("hidden: node {node} finds a channel of node {publisher}, which is not for it"),
+            );
+        }
+    }
+
     /// It dealt with an item.
     pub fn hears(&self, reading: usize, item: &Item) {
+        // Whatever else it hears of a channel comes behind one of these.
+        if let Item::Joined { publisher, .. }
+        | Item::Refused { publisher, .. }
+        | Item::Unreachable { publisher, .. } = item
+        {
+            let node = self.book().readings[reading].node;
+            self.finds(node, publisher);
+        }
         let mut book = self.book();
         let outcome = match item {
             Item::Event(event) => match event.json::<String>() {
@@ -428,12 +471,14 @@ impl Truth {
         book.kept.insert((node, wants), (reading, places));
     }
 
-    /// Whether a node heard something new of each name that it wants, from everybody who publishes.
+    /// Whether a node heard something new of each name that it wants, from everybody who publishes for it.
     pub fn is_served(&self, node: u32, wants: Name) -> bool {
         let book = self.book();
         let mut readings = book.readings.iter().rev();
         let Some(reading) = readings.find(|of| of.node == node && of.wants == wants) else { return false };
-        book.logs.iter().enumerate().filter(|(_, log)| !log.over).all(|(number, log)| {
+        let mut open =
+            book.logs.iter().enumerate().filter(|(_, log)| !log.over && book.shows(log.node, node));
+        open.all(|(number, log)| {
             let mut names = NAMES.into_iter().filter(|name| covers(wants, name) && covers(log.channel, name));
             names.all(|name| {
                 let heard = reading.heard.get(&(number, name));
@@ -569,6 +614,18 @@ mod tests {
         assert!(truth.book().may((log, 12), 1).is_err());
         truth.gives(1, "plant/7", Duration::MAX);
         assert_eq!(truth.book().may((log, 12), 1), Ok(()));
+    }
+
+    #[test]
+    fn who_finds_what_is_not_for_its_place_is_noticed() {
+        // The first is exported to the place of node 2, the second stays along that of its publisher.
+        for (seed, is_hidden) in [(2, false), (8, true)] {
+            let truth = Truth::new(IDS.to_vec()).divided(Division::draw(seed, 3));
+            truth.finds(2, &IDS[0]);
+            assert!(truth.book().broken.is_none(), "the gateway publishes for all");
+            truth.finds(2, &IDS[1]);
+            assert_eq!(truth.book().broken.is_some(), is_hidden, "seed {seed}");
+        }
     }
 
     #[test]

@@ -6,11 +6,14 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
 
 use net_proto::authority::covers;
 use net_proto::identity::{Identity, MeshId};
+use net_proto::mesh::index::Want;
+use net_proto::mesh::inquiry::{Answer, Question};
 use net_proto::statement::SKEW;
 use net_proto::time::Duration;
 use net_sdk::channel::Subscription;
 use net_sdk::{Channel, ChannelError, Grant, Guard, Mesh, No, Right, rt};
 
+use super::subnets::{GATEWAY, PLACES, SUBNET};
 use super::truth::{Truth, text};
 use super::work::{Ends, GUARDED, NAMES, Name, Publishes, RARE, Reads, Role, Work};
 use crate::fleet::{Seat, identity};
@@ -112,8 +115,12 @@ impl User {
         let mut invite = self.seat.invite(0);
         invite.mesh.id = MeshId(self.run.root.id().0);
         let me = identity(self.run.seed, self.seat.node());
-        let join = self.run.root.grant(me.id()).join().issue(rt::unix()).expect("a grant of a usual length");
+        let names =
+            self.run.work.division.as_ref().map(|all| all.names(self.seat.node())).unwrap_or_default();
+        let join = names.iter().fold(self.run.root.grant(me.id()).join(), |join, name| join.bear(name));
+        let join = join.issue(rt::unix()).expect("a grant of a usual length");
         let builder = self.seat.mesh_builder().join(&invite).grant(&join);
+        let builder = names.iter().fold(builder, |builder, name| builder.subnet(name));
         let mesh = builder.start().await.expect("the node starts");
         match self.role().clone() {
             Role::Publishes(habits) => self.publishes(&mesh, &habits).await,
@@ -139,6 +146,9 @@ impl User {
         let key = u64::from(self.seat.node()) << 32 | u64::from(self.seat.life());
         let mut rng = Rng::new(self.run.seed, Domain::Application, key);
         mesh.guard(MARKS, self.guard(Right::Write)).await.expect("a pattern");
+        if let Some(some) = self.run.work.division.as_ref().and_then(|all| all.guard(self.seat.node())) {
+            mesh.guard("*", some).await.expect("a pattern");
+        }
         loop {
             mesh.guard(GUARDED, self.guard(Right::Read)).await.expect("a pattern");
             let channel = match mesh.channel(habits.channel).keep(habits.keeps, KEPT).open().await {
@@ -346,6 +356,22 @@ impl User {
         for wants in ["plant/7", "plant/8", "plant/9", "*"] {
             let (user, mesh) = (self.clone(), mesh.clone());
             rt::spawn(async move { user.reads(&mesh, &Reads::greedily(wants)).await });
+        }
+        if self.run.work.division.is_some() {
+            self.pretends(mesh).await;
+        }
+    }
+
+    /// Asks the gateway who publishes, and says that it bears all names.
+    async fn pretends(&self, mesh: &Mesh) {
+        let question = Question::new(SUBNET, &Want::Channels("*".into()), &PLACES.map(String::from));
+        while !self.run.is(Phase::Over) {
+            if let Ok(gateway) = mesh.connect(self.seat.ticket(GATEWAY)).await
+                && let Ok(answer) = gateway.call::<Answer>("net/find", &question).await
+            {
+                answer.came.iter().for_each(|told| self.run.truth.finds(self.seat.node(), &told.id));
+            }
+            rt::sleep(SPEAKS).await;
         }
     }
 }

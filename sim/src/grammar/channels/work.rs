@@ -2,6 +2,7 @@
 
 use net_proto::time::Duration;
 
+use super::subnets::{Division, INSIDE, OUTSIDE};
 use crate::LinkConfig;
 use crate::grammar::work::{magnitude, ms};
 use crate::keyed::{Domain, Rng};
@@ -30,6 +31,8 @@ pub(super) struct Work {
     pub moves: Option<(Duration, u32)>,
     /// By node.
     pub roles: Vec<Role>,
+    /// The mesh has subnets.
+    pub division: Option<Division>,
 }
 
 /// What a node does.
@@ -101,16 +104,22 @@ impl Work {
         let moves = (rng.chance(250_000) && nodes > 3)
             .then(|| (ms(magnitude(&mut rng, 8_000)), 1 + rng.below(u64::from(nodes) - 1) as u32));
         let (two, hostile) = (rng.chance(500_000) && nodes > 4, rng.chance(600_000) && nodes > 3);
+        let division = Division::draw(seed, nodes);
+        let is_divided = division.is_some();
         let roles = (0..nodes).map(|node| {
             let mut rng = Rng::new(seed, Domain::Plan, KEY << 8 | u64::from(node));
             match node {
                 0 => Role::Publishes(Publishes::draw(&mut rng)),
-                1 if two => Role::Publishes(Publishes::draw(&mut rng)),
+                INSIDE if two || is_divided => Role::Publishes(Publishes::draw(&mut rng)),
+                // It is revoked where it is, and the publisher has to hear that.
+                OUTSIDE if is_divided => {
+                    Role::Reads(Reads { wants: GUARDED, ends: Ends::Revoked, ..Reads::draw(&mut rng) })
+                }
                 last if hostile && last + 1 == nodes => Role::Forges,
                 _ => Role::Reads(Reads::draw(&mut rng)),
             }
         });
-        Self { link, moves, roles: roles.collect() }
+        Self { link, moves, roles: roles.collect(), division }
     }
 }
 
