@@ -1,5 +1,6 @@
 //! Channels, calls, kept events and watches reach other subnets through gateways, as far as they are for who asks.
 
+use std::collections::BTreeSet;
 use std::future::pending;
 use std::sync::{Arc, Mutex};
 
@@ -279,6 +280,39 @@ fn a_guard_revokes(test: &'static str, hops: u8) {
         world.run_for(secs(5))?;
         let after = is_served(world)?;
         ensure(world, before && !after, || format!("served before: {before}, and after: {after}"))
+    });
+}
+
+#[test]
+fn who_revokes_hears_from_other_subnets_or_that_it_does_not() {
+    check("who_revokes_hears_from_other_subnets_or_that_it_does_not", 1, |s: Sim| {
+        let (world, root) = (&mut world(&s), identity(9));
+        let (middle, gateway) = node(world, placed(1, &["@eu", "@us"]).root(&root))?;
+        let grant = |n, name: &str| root.grant(identity(n).id()).join().bear(name).issue(EPOCH).unwrap();
+        let joins = |n, name: &str| placed(n, &[name]).grant(&grant(n, name)).join(&gateway.invite());
+        let (eu, near) = node(world, joins(2, "@eu"))?;
+        let _far = [node(world, joins(3, "@us"))?, node(world, joins(4, "@us"))?];
+        world.run_for(secs(10))?;
+
+        let (here, over) = (near.clone(), grant(4, "@us"));
+        let (know, subnets) = on(world, eu, "all confirm it", async move {
+            let (mut revoked, mut know) =
+                (here.revoke_grant(&identity(9), &over).await.unwrap(), BTreeSet::new());
+            while let Some(id) = revoked.next().await {
+                know.insert(id);
+            }
+            (know, revoked.missing_subnets().to_vec())
+        })?;
+        let others = BTreeSet::from([1, 3].map(|n| identity(n).id()));
+        ensure(world, know == others && subnets.is_empty(), || format!("{know:?}, and not {subnets:?}"))?;
+
+        world.crash_host(middle);
+        let over = grant(3, "@us");
+        let subnets = on(world, eu, "it revokes without a gateway", async move {
+            let revoked = near.revoke_grant(&identity(9), &over).await.unwrap();
+            revoked.missing_subnets().to_vec()
+        })?;
+        ensure(world, subnets == ["@us"], || format!("not asked: {subnets:?}"))
     });
 }
 

@@ -256,9 +256,20 @@ pub async fn revoke(args: args::Revoke, config: &Config, output: Output) -> Resu
         let object = |id: &EntityId| json!({"id": id.to_string(), "name": visit::name(&mesh, *id)});
         let told: Vec<_> = missing.iter().map(object).collect();
         let out: Vec<_> = revoked.out().iter().map(ToString::to_string).collect();
+        let subnets = revoked.missing_subnets();
         output.emit(&json!({
             "event": "revoked", "id": node.to_string(), "out": out, "known": known, "missing": told,
+            "subnets": subnets,
         }));
+        if !subnets.is_empty() {
+            // Any member can name a subnet.
+            let subnets: Vec<_> = subnets.iter().take(NAMED).map(|name| format!("{name:?}")).collect();
+            let subnets = subnets.join(", ");
+            let what = format!("{known} of {all} nodes say that they know it, and not all of {subnets} were asked");
+            let remedy = "they hear of it as soon as a gateway leads there. To ask them, say it again with --to and the \
+                          invite of one of them";
+            return Err(Failure::new(Code::Partial, what).remedy(remedy));
+        }
         if missing.is_empty() {
             output.say(format!("All know it: {}.", several(all as u64, "node")));
             return Ok(());

@@ -195,7 +195,8 @@ impl Mesh {
     /// on](crate::Granting::hops). A grant that is made later holds.
     ///
     /// `Ok`: this node acts on it, and its neighbours are being told. All nodes of a mesh know after moments, and [`Revoked`] says which of
-    /// them do; who was away is told when it comes back. Dropping the future has no effect.
+    /// them do; who was away is told when it comes back. In a mesh with [subnets](crate::MeshBuilder::subnet) it then asks the gateways who
+    /// else has to know, which takes up to 6 s if they are silent. Dropping the future has no effect.
     ///
     /// # Errors
     ///

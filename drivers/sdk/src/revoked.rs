@@ -3,14 +3,17 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::pin::Pin;
+use std::sync::Arc;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use net_proto::identity::EntityId;
+use net_proto::mesh::index::{Predicate, Want};
 use net_proto::statement::{GIVEN, Slot, Statement};
-use net_proto::time::Duration;
+use net_proto::time::{Duration, Instant};
 
 use crate::call::Cause;
+use crate::mesh::Interest;
 use crate::{Caller, Error, Grant, Mesh, Peer, Result, rt};
 
 /// The service that says whether a node acts on a revocation, or on a grant that was told: the slot and the serial of that, which
@@ -33,6 +36,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// if net_sdk::rt::timeout(Duration::from_secs(30), all).await.is_err() {
 ///     println!("not known yet at {:?}", revoked.missing());
 /// }
+/// for subnet in revoked.missing_subnets() {
+///     println!("not all nodes of {subnet} were asked");
+/// }
 /// # Ok(()) }
 /// ```
 pub struct Revoked {
@@ -44,6 +50,10 @@ pub struct Revoked {
     /// Who is to be asked.
     next: VecDeque<EntityId>,
     asked: FuturesUnordered<Asked>,
+    /// Other subnets whose nodes are not all known here.
+    subnets: Vec<String>,
+    /// While it is there, the nodes that gateways named can be dialled.
+    _abroad: Option<Arc<Interest>>,
 }
 
 /// Who was asked, and whether it has it; `None`: the node that asks has ended.
@@ -51,15 +61,25 @@ type Asked = Pin<Box<dyn Future<Output = (EntityId, Option<bool>)> + Send>>;
 
 impl fmt::Debug for Revoked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Revoked").field("missing", &self.missing).finish_non_exhaustive()
+        f.debug_struct("Revoked")
+            .field("missing", &self.missing)
+            .field("subnets", &self.subnets)
+            .finish_non_exhaustive()
     }
 }
 
 impl Revoked {
-    pub(crate) fn new(mesh: &Mesh, out: BTreeSet<EntityId>, said: &Statement) -> Self {
-        let there = mesh.nodes().into_iter().filter(|id| *id != mesh.id() && !out.contains(id));
-        let missing = there.collect();
-        Self::of(mesh, out, missing, question(&said.slot(), said.serial))
+    /// All have to know. Gateways are asked who is in other subnets.
+    pub(crate) async fn new(mesh: &Mesh, out: BTreeSet<EntityId>, said: &Statement) -> Self {
+        let (mut there, mut subnets, all) = (mesh.nodes(), Vec::new(), Predicate::default());
+        let abroad = mesh.inner.look_abroad(|| Want::from(&all));
+        if let Some(abroad) = &abroad {
+            abroad.answered(Instant::FAR).await;
+            subnets = abroad.missing();
+            there.extend(mesh.find_nodes(all).into_iter().map(|found| found.id));
+        }
+        let missing = there.into_iter().filter(|id| *id != mesh.id() && !out.contains(id)).collect();
+        Self { subnets, _abroad: abroad, ..Self::of(mesh, out, missing, question(&said.slot(), said.serial)) }
     }
 
     /// Nobody else has to know.
@@ -69,7 +89,7 @@ impl Revoked {
 
     fn of(mesh: &Mesh, out: BTreeSet<EntityId>, missing: BTreeSet<EntityId>, said: Vec<u8>) -> Self {
         let (mesh, next, asked) = (mesh.clone(), missing.iter().copied().collect(), FuturesUnordered::new());
-        Self { mesh, said, out, missing, next, asked }
+        Self { mesh, said, out, missing, next, asked, subnets: Vec::new(), _abroad: None }
     }
 
     /// Who is no member any more: the node, and those whom it let in, as far as they were known.
@@ -78,7 +98,8 @@ impl Revoked {
     }
 
     /// Waits for the next node that says that it has it: from then on it does not let the revoked one in, and has disconnected it.
-    /// `None`: all have it that were known when it was revoked, or this node has [ended](Mesh::shutdown).
+    /// `None`: all have it that were known when it was revoked, or this node has [ended](Mesh::shutdown). In a divided mesh
+    /// [`Revoked::missing_subnets`] says whether those were all.
     ///
     /// It connects to each of them, and asks again and again: who cannot be reached is waited for, so give it a limit. Dropping the future loses
     /// nothing.
@@ -102,6 +123,13 @@ impl Revoked {
     /// Who has not said so yet.
     pub const fn missing(&self) -> &BTreeSet<EntityId> {
         &self.missing
+    }
+
+    /// Other [subnets](crate::MeshBuilder::subnet) in which there may be nodes that nobody asks: no gateway answered when it was revoked, or
+    /// they have more than 1,000 nodes. They hear of it all the same, as soon as a gateway leads there; to have that confirmed, revoke
+    /// again at a node of theirs. A subnet that shares no gateway with this node's is neither asked nor named.
+    pub fn missing_subnets(&self) -> &[String] {
+        &self.subnets
     }
 }
 

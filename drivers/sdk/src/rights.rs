@@ -138,8 +138,7 @@ impl Mesh {
     /// Otherwise only this node does, and only until it restarts: repeat it on each node that has the guard, and after each
     /// restart.
     ///
-    /// Other [subnets](crate::MeshBuilder::subnet) learn of it, too, but [`Revoked`] does not wait for them. The key of a node in
-    /// another subnet counts as that of no node: use it in its own.
+    /// The key of a node in another [subnet](crate::MeshBuilder::subnet) counts as that of no node: use it in its own.
     pub async fn revoke_grant(&self, by: &Identity, grant: &Grant) -> Result<Revoked> {
         // The root's clock may have been ahead, and then the grant ends later, too. Nobody goes by a time ahead that others sign.
         let given = grant.signed_by(&EntityId(self.mesh_id().0));
@@ -198,7 +197,7 @@ impl Mesh {
                 out.insert(id);
             }
         }
-        Ok(Revoked::new(self, out, void))
+        Ok(Revoked::new(self, out, void).await)
     }
 
     /// Whether a node may do something with a name, or with all names of a pattern, as this node has it now: until when, as time since
