@@ -57,6 +57,13 @@ impl Sight {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).guard(on, guard)
     }
 
+    /// Whether the guard on exactly this name or pattern speaks for other rights than this one.
+    pub(crate) fn guards_more(&self, on: &str, than: Right) -> bool {
+        let is_more =
+            |guard: &Guard| Right::ALL.into_iter().any(|right| right != than && guard.speaks_for(right));
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).own_guard(on).is_some_and(is_more)
+    }
+
     /// The names whose bearers hear of this one; the empty name is everybody.
     fn of(&self, name: &str) -> Vec<String> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).opens(Right::See, name)

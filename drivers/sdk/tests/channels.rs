@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::common::{fresh, soon};
 use net_proto::bus::mesh::Why;
 use net_sdk::channel::{Cursor, Event, Item, Subscription};
-use net_sdk::{ChannelError, Mesh, Result, rt};
+use net_sdk::{ChannelError, Guard, Identity, Mesh, No, Result, Right, rt};
 
 on_every_runtime! {
     readers_get_what_is_published_under_their_names
@@ -17,6 +17,7 @@ on_every_runtime! {
     what_cannot_be_published_is_refused
     what_nobody_would_find_is_not_opened
     a_node_of_which_nobody_hears_opens_no_channel
+    guarding_a_channel_frees_no_other_right
     a_channel_is_free_as_soon_as_it_is_dropped
     what_was_not_sent_when_a_channel_is_closed_is_told_as_lost
     who_is_not_polled_holds_up_nobody
@@ -292,6 +293,19 @@ async fn a_node_of_which_nobody_hears_opens_no_channel(_: &str) -> Result<()> {
     for hidden in [joins().accept(false), joins().discover(false)] {
         let opened = hidden.start().await?.channel("plant/*").open().await.map(drop);
         assert_eq!(opened, Err(ChannelError::Hidden { name: "plant/*".into() }));
+    }
+    Ok(())
+}
+
+async fn guarding_a_channel_frees_no_other_right(_: &str) -> Result<()> {
+    let (b, [ops, stranger]) = (node().await?, [1, 2].map(|n| Identity::from_seed(&[n; 32]).id()));
+    b.guard("plant/*", Guard::new([Right::Call]).by(ops)).await?;
+    let opened = b.channel("plant/*").guarded_by(ops).open().await.map(drop);
+    assert_eq!(opened, Err(ChannelError::Guarded { name: "plant/*".into() }));
+    // A narrower guard stands beside it.
+    let _seven = b.channel("plant/7").guarded_by(ops).open().await?;
+    for right in [Right::Call, Right::Read] {
+        assert_eq!(b.may(stranger, right, "plant/7").await?, Err(No::Missing), "{right:?}");
     }
     Ok(())
 }

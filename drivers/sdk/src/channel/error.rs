@@ -48,6 +48,15 @@ pub enum ChannelError {
         /// What is missing.
         why: No,
     },
+    /// [`Opening::guarded_by`](super::Opening::guarded_by) would take the place of a guard of other rights, and leave those to everybody.
+    /// Nothing was changed.
+    #[error(
+        "this node guards more than reading on `{name}`, and `guarded_by` would end that: name `Right::Read` in that guard instead"
+    )]
+    Guarded {
+        /// The channel.
+        name: String,
+    },
     /// The event's name does not belong to the channel; nothing was published.
     #[error("`{name}` does not belong to the channel `{channel}`: publish it on one that covers it")]
     Name {

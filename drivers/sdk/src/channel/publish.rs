@@ -112,7 +112,7 @@ impl Opening {
     /// Reading takes a grant from this entity, from the first event on. Call it again for others whose grants count.
     ///
     /// It is short for [`Mesh::guard`] with [`Right::Read`] before `open`: it replaces this node's guard of the same name or pattern, and stays
-    /// when the channel is closed, or cannot be opened.
+    /// when the channel is closed, or cannot be opened. If that guard names other rights, `open` fails with [`ChannelError::Guarded`].
     pub fn guarded_by(mut self, by: EntityId) -> Self {
         self.guard = Some(self.guard.unwrap_or_else(|| Guard::new([Right::Read])).by(by));
         self
@@ -147,6 +147,9 @@ impl Opening {
         }
         may_publish(&mesh, &name).await?;
         if let Some(guard) = guard {
+            if mesh.inner.sight.guards_more(&name, Right::Read) {
+                return Err(ChannelError::Guarded { name });
+            }
             // What is a channel's name can be guarded.
             mesh.guard(&name, guard).await.map_err(|_| ChannelError::Shutdown)?;
         }

@@ -178,6 +178,11 @@ impl Guards {
         is_new
     }
 
+    /// The one on exactly this name or pattern.
+    pub(super) fn on(&self, on: &str) -> Option<&Guard> {
+        self.0.get(on).map(|(_, guard)| guard)
+    }
+
     /// Whether one of them speaks for a right.
     pub(super) fn speak_for(&self, right: Right) -> bool {
         self.0.values().any(|(_, guard)| guard.speaks_for(right))

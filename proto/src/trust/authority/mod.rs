@@ -203,6 +203,11 @@ impl Authority {
         Ok(())
     }
 
+    /// This node's own guard on exactly this name or pattern: the next [one](Self::guard) takes its place.
+    pub fn own_guard(&self, on: &str) -> Option<&Guard> {
+        self.own.on(on)
+    }
+
     /// Revokes here what was granted by somebody whom this node's own guards name. Nobody else hears of it: he may be no node. `false`: no
     /// guard names him.
     pub fn end(&mut self, void: &Statement) -> bool {
