@@ -65,7 +65,9 @@ pub fn revoked() {
     const NODES: u32 = 24;
     const LOST: u32 = NODES / 2;
     let root = Identity::from_seed(&[7; 32]);
-    let config = WorldConfig { right_clocks: true, invariants_every: 1_000, ..WorldConfig::new(1) };
+    // Else a task is now and then 60 ms late on purpose, which is six times the delay of a link.
+    let config =
+        WorldConfig { right_clocks: true, invariants_every: 1_000, late_tasks: 0, ..WorldConfig::new(1) };
     let mut fleet = Sim::new(1).fleet_with(Topology::Ring(NODES), config);
     let grants = root.clone();
     fleet.spawn_all(move |seat| {
