@@ -126,8 +126,18 @@ fn a_channel_is_guarded_and_granted_in_a_terminal() {
     until("nobody may", || (may() == false).then_some(()));
     let (refused, why) = all.run("desk", &["sub", "plant/7"], &[]);
     assert!(refused == Some(4) && text(&why[0]["error"]).contains("does not let this node read"), "{why:?}");
+    // What the publisher says, beside the guard that decides.
+    let publisher_says = || {
+        let (_, told) = all.run("desk", &["why", "plant/7"], &[]);
+        told.iter().find(|line| line["event"] == "guard" && line["name"] == "plant/*")?;
+        told.iter().find(|line| line["right"] == "read" && line["at"].is_string()).cloned()
+    };
+    let no = until("it says why not", publisher_says);
+    assert!(no["may"] == false && text(&no["why"]).contains("does not give this right"), "{no}");
     all.done("first", &["grant", &desk, "--read", "plant/*", "--root", &key, "--to", &invite]);
     until("it may, and whatever runs beside it", || (may() == true).then_some(()));
+    let yes = until("it says for how long", || publisher_says().filter(|says| says["may"] == true));
+    assert!(text(&yes["why"]).starts_with("yes, for "), "{yes}");
     let read = all.done("desk", &["sub", "plant/7", "--last", "1", "--count", "1"]);
     assert!(read.iter().any(|line| line["event"] == "event" && line["data"] == "21"), "{read:?}");
 }
