@@ -1,94 +1,146 @@
-//! A task on a thread of its own.
+//! A task that may block: it has a thread of the pool for as long as it is polled.
 
 use std::future::Future;
 use std::io;
+use std::mem;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
-use std::thread::{self, JoinHandle, Thread};
+use std::thread::{self, ThreadId};
 
 use crate::bell::lock;
+use crate::pool::{POOL, Pool};
 use crate::runtime::BoxFuture;
 
-struct Unpark(Thread);
-
-impl Wake for Unpark {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
-    }
+struct Shared {
+    pool: &'static Pool,
+    state: Mutex<State>,
+    /// The task is over.
+    ended: Condvar,
 }
 
 #[derive(Default)]
-struct Shared {
+struct State {
+    /// `None` while a thread has it, and once it is over.
+    task: Option<BoxFuture>,
+    /// Which thread has it.
+    polls: Option<ThreadId>,
+    /// It was woken since its last poll began.
+    is_due: bool,
     /// The future was dropped: the task is to end.
-    gone: AtomicBool,
-    /// Whether the task is over, and who wants to know.
-    over: Mutex<(bool, Option<Waker>)>,
+    is_gone: bool,
+    /// Who wants to know when it is over.
+    waker: Option<Waker>,
 }
 
-/// Tells that the task is over, however it ends.
-struct Over(Arc<Shared>);
-
-impl Drop for Over {
-    fn drop(&mut self) {
-        let waker = {
-            let mut over = lock(&self.0.over);
-            over.0 = true;
-            over.1.take()
+impl Wake for Shared {
+    fn wake(self: Arc<Self>) {
+        let rests = {
+            let mut state = lock(&self.state);
+            !mem::replace(&mut state.is_due, true) && state.task.is_some()
         };
-        waker.into_iter().for_each(Waker::wake);
+        if rests {
+            self.queue();
+        }
+    }
+}
+
+impl Shared {
+    fn queue(self: Arc<Self>) {
+        let pool = self.pool;
+        pool.run(move || self.work());
+    }
+
+    /// Polls the task until it waits, or others need the thread.
+    fn work(self: Arc<Self>) {
+        let waker = Waker::from(self.clone());
+        let mut state = lock(&self.state);
+        let Some(mut task) = state.task.take() else { return };
+        state.polls = Some(thread::current().id());
+        loop {
+            state.is_due = false;
+            drop(state);
+            let poll = AssertUnwindSafe(|| task.as_mut().poll(&mut Context::from_waker(&waker)));
+            let waits = catch_unwind(poll).is_ok_and(|polled| polled.is_pending());
+            state = lock(&self.state);
+            if !waits || state.is_gone {
+                break;
+            }
+            let is_due = state.is_due;
+            if !is_due || self.pool.is_short() {
+                state.task = Some(task);
+                state.polls = None;
+                drop(state);
+                if is_due {
+                    self.clone().queue();
+                }
+                return;
+            }
+        }
+        drop(state);
+        // What it holds is gone before anybody hears of the end.
+        _ = catch_unwind(AssertUnwindSafe(move || drop(task)));
+        let waiting = {
+            let mut state = lock(&self.state);
+            state.polls = None;
+            state.waker.take()
+        };
+        self.ended.notify_all();
+        waiting.into_iter().for_each(Waker::wake);
     }
 }
 
 /// Ends when its task does. Dropped before, it ends the task after the poll under way, and waits for that.
-pub(crate) struct Apart {
-    shared: Arc<Shared>,
-    thread: Option<JoinHandle<()>>,
+pub(crate) struct Apart(Arc<Shared>);
+
+/// Polls `task` where it may block. The task does not see the runtime's context. If it can be busy for long, it asks [`gives_way`].
+pub(crate) fn apart(task: BoxFuture) -> io::Result<Apart> {
+    on(&POOL, task)
 }
 
-/// Polls `task` on a thread of its own, where it may block. The task does not see the runtime's context.
-pub(crate) fn apart(name: &str, mut task: BoxFuture) -> io::Result<Apart> {
-    let shared = Arc::new(Shared::default());
-    let (seen, over) = (shared.clone(), Over(shared.clone()));
-    let work = move || {
-        let _over = over;
-        let waker = Waker::from(Arc::new(Unpark(thread::current())));
-        while !seen.gone.load(Ordering::Acquire) {
-            match task.as_mut().poll(&mut Context::from_waker(&waker)) {
-                Poll::Ready(()) => break,
-                Poll::Pending => thread::park(),
-            }
-        }
-        drop(task);
-    };
-    let thread = thread::Builder::new().name(name.into()).spawn(work)?;
-    Ok(Apart { shared, thread: Some(thread) })
+fn on(pool: &'static Pool, task: BoxFuture) -> io::Result<Apart> {
+    pool.ready()?;
+    let state = Mutex::new(State { task: Some(task), is_due: true, ..State::default() });
+    let shared = Arc::new(Shared { pool, state, ended: Condvar::new() });
+    shared.clone().queue();
+    Ok(Apart(shared))
+}
+
+/// Whether others wait for the thread of a task that is apart. Then it returns `Pending`, and is polled again after them.
+pub(crate) fn gives_way(cx: &Context<'_>) -> bool {
+    let is_short = POOL.is_short();
+    if is_short {
+        cx.waker().wake_by_ref();
+    }
+    is_short
 }
 
 impl Future for Apart {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let mut over = lock(&self.shared.over);
-        if over.0 {
+        let mut state = lock(&self.0.state);
+        if state.task.is_none() && state.polls.is_none() {
             return Poll::Ready(());
         }
-        over.1 = Some(cx.waker().clone());
+        state.waker = Some(cx.waker().clone());
         Poll::Pending
     }
 }
 
 impl Drop for Apart {
     fn drop(&mut self) {
-        self.shared.gone.store(true, Ordering::Release);
-        if let Some(thread) = self.thread.take()
-            && thread.thread().id() != thread::current().id()
-        {
-            thread.thread().unpark();
-            // A task that panicked has told so already.
-            _ = thread.join();
+        let me = thread::current().id();
+        let mut state = lock(&self.0.state);
+        state.is_gone = true;
+        while state.polls.is_some_and(|thread| thread != me) {
+            state = self.0.ended.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
+        let left = (state.task.take(), state.waker.take());
+        // Outside the lock: what it drops may wake it.
+        drop(state);
+        drop(left);
     }
 }
 
@@ -96,8 +148,18 @@ impl Drop for Apart {
 mod tests {
     use std::future::poll_fn;
     use std::sync::mpsc;
+    use std::thread::Thread;
+    use std::time::Duration;
 
     use super::*;
+
+    struct Unpark(Thread);
+
+    impl Wake for Unpark {
+        fn wake(self: Arc<Self>) {
+            self.0.unpark();
+        }
+    }
 
     /// What it holds is gone once the receiver sees the other end closed.
     fn holder() -> (mpsc::Sender<()>, mpsc::Receiver<()>) {
@@ -112,7 +174,7 @@ mod tests {
             cx.waker().wake_by_ref();
             if left == 0 { Poll::Ready(()) } else { Poll::Pending }
         });
-        let apart = apart("test", Box::pin(task)).unwrap();
+        let apart = apart(Box::pin(task)).unwrap();
         pollster(apart);
     }
 
@@ -123,14 +185,28 @@ mod tests {
             let _ = &held;
             Poll::<()>::Pending
         });
-        drop(apart("test", Box::pin(task)).unwrap());
+        drop(apart(Box::pin(task)).unwrap());
         assert_eq!(gone.try_recv(), Err(mpsc::TryRecvError::Disconnected));
     }
 
     #[test]
     fn a_panic_ends_it() {
-        let apart = apart("test", Box::pin(poll_fn(|_| panic!("as planned")))).unwrap();
+        let apart = apart(Box::pin(poll_fn(|_| panic!("as planned")))).unwrap();
         pollster(apart);
+    }
+
+    #[test]
+    fn neither_a_task_that_waits_nor_a_busy_one_keeps_the_thread() {
+        static ONE: Pool = Pool::new(1, Duration::ZERO);
+        let busy = poll_fn(|cx| {
+            cx.waker().wake_by_ref();
+            Poll::<()>::Pending
+        });
+        let (tell, told) = mpsc::channel();
+        let _waits = on(&ONE, Box::pin(std::future::pending::<()>())).unwrap();
+        let _busy = on(&ONE, Box::pin(busy)).unwrap();
+        let _third = on(&ONE, Box::pin(async move { tell.send(()).unwrap() })).unwrap();
+        told.recv_timeout(Duration::from_secs(60)).expect("it has its turn");
     }
 
     fn pollster(apart: Apart) {

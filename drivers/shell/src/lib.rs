@@ -16,6 +16,7 @@ pub mod keys;
 pub mod known;
 pub mod log;
 pub mod mailbox;
+mod pool;
 pub mod ports;
 mod prefetch;
 pub mod qlog;

@@ -20,7 +20,7 @@ use net_proto::time::{Duration, Instant, nanos};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::apart::apart;
+use crate::apart::{apart, gives_way};
 use crate::bell::{Bell, lock};
 use crate::runtime::{BoxFuture, Runtime, Timer};
 use crate::wait::Waiters;
@@ -324,7 +324,7 @@ impl Log {
             poll_fn(|cx| task.poll(cx)).await;
         });
         let task: BoxFuture = if is_apart {
-            let apart = apart(NAME, task);
+            let apart = apart(task);
             Box::pin(apart.map_err(|why| LogError::Open { folder: name, why: why.to_string() })?)
         } else {
             task
@@ -616,7 +616,7 @@ struct Task {
     timer: Box<dyn Timer>,
     /// When a full disk is tried again, or a log at rest is sealed.
     due: Option<Instant>,
-    /// On a thread of its own, where waiting does not keep others from running.
+    /// On a thread of the pool, where waiting does not keep others from running.
     is_apart: bool,
     /// Receipts of the last commit, and the last record then: their callers are about to append again.
     released: (u64, u64),
@@ -641,6 +641,9 @@ impl Task {
             }
             moved |= self.tell();
             if moved {
+                if self.is_apart && gives_way(cx) {
+                    return Poll::Pending;
+                }
                 continue;
             }
             if is_closing {

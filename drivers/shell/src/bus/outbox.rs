@@ -10,7 +10,7 @@ use net_proto::storage::{Storage, StoreError};
 use net_proto::time::{Duration, Instant};
 
 use super::Bus;
-use crate::apart::apart;
+use crate::apart::{apart, gives_way};
 use crate::bell::{Bell, lock};
 use crate::runtime::{BoxFuture, Timer};
 use crate::wait::Waiters;
@@ -98,7 +98,7 @@ struct Task {
     first: usize,
     shared: Arc<OutboxShared>,
     slices: VecDeque<Slice>,
-    /// On a thread of its own, where the storage works and waiting does not keep others from running.
+    /// On a thread of the pool, where the storage works and waiting does not keep others from running.
     apart: bool,
     /// Calls that the last commit released: their producers are about to emit again.
     released: u64,
@@ -196,7 +196,7 @@ pub(super) fn start(
         let mut task = task;
         poll_fn(|cx| task.poll(cx)).await;
     });
-    let task = if apart_ { Box::pin(apart(NAME, task).map_err(|_| StoreError::Io)?) } else { task };
+    let task = if apart_ { Box::pin(apart(task).map_err(|_| StoreError::Io)?) } else { task };
     bus.runtime().serve(NAME, task);
     Ok(())
 }
@@ -232,6 +232,9 @@ impl Task {
             }
             self.tell();
             if moved {
+                if self.apart && gives_way(cx) {
+                    return Poll::Pending;
+                }
                 continue;
             }
             if finish && self.machine.is_idle() {

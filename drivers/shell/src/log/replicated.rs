@@ -309,7 +309,7 @@ impl Log {
             until: None,
         };
         let over = Over(shared.clone());
-        // The storage keeps threads of its own: a disk that hangs must not keep this task from giving up the lead.
+        // The storage works on other threads: a disk that hangs must not keep this task from giving up the lead.
         runtime.serve(
             NAME,
             Box::pin(async move {

@@ -1,4 +1,4 @@
-//! Files of a directory, served by a few threads.
+//! Files of a directory, served by the threads that all files of the process share.
 
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -6,17 +6,17 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
-use std::thread::{self, JoinHandle};
 
 use net_proto::storage::{Storage, StoreError, StoreOp, StoreResult, Stored, Ticket};
 
 use super::{check_folder, check_name, files_of};
 use crate::bell::lock;
+use crate::pool::POOL;
 
 /// While more files than this are opened, handles of those that rest are closed. A process may have 1,024 as a rule, and an
 /// outbox has a file for each life that could not send.
 const HANDLES: usize = 8;
-/// Most threads: so many files are synced at a time. The first comes with the storage, others when there is work for them.
+/// Most operations under way, each on a thread: so many files are synced at a time.
 const THREADS: usize = 4;
 /// Operations that are looked through for one that need not wait.
 const AHEAD: usize = 64;
@@ -24,14 +24,14 @@ const AHEAD: usize = 64;
 /// Files of a directory. Dropping it waits for what was submitted and releases the locks.
 pub struct FileStorage {
     shared: Arc<Shared>,
-    /// Whoever polls does the work, and there are no threads.
+    /// Whoever polls does the work.
     inline: bool,
 }
 
 struct Shared {
     turns: Mutex<Turns>,
-    /// There is something to do, or nothing will come any more.
-    more: Condvar,
+    /// An operation is done, after the pool was told to begin no more.
+    done: Condvar,
     files: Mutex<Files>,
 }
 
@@ -42,18 +42,30 @@ struct Turns {
     under_way: Vec<Arc<StoreOp>>,
     results: VecDeque<(Ticket, StoreResult)>,
     waker: Option<Waker>,
-    threads: Vec<JoinHandle<()>>,
-    idle: usize,
+    /// A thread was asked for, and has not come yet.
+    has_called: bool,
+    /// The pool begins nothing more.
     over: bool,
 }
 
 impl Turns {
-    /// The first operation that need not wait for one before it.
+    /// The first operation that a thread may begin: it need not wait for one before it.
     fn free(&self) -> Option<usize> {
+        if self.over || self.under_way.len() >= THREADS {
+            return None;
+        }
         (0..self.waiting.len().min(AHEAD)).find(|at| {
             let before = self.waiting.iter().take(*at).map(|(_, op)| op);
             !before.chain(&self.under_way).any(|other| clash(&self.waiting[*at].1, other))
         })
+    }
+
+    /// Takes that operation, which is under way from now on.
+    fn begin(&mut self) -> Option<(Ticket, Arc<StoreOp>)> {
+        let at = self.free()?;
+        let (ticket, op) = self.waiting.remove(at)?;
+        self.under_way.push(op.clone());
+        Some((ticket, op))
     }
 }
 
@@ -69,28 +81,20 @@ fn clash(one: &StoreOp, other: &StoreOp) -> bool {
 }
 
 impl FileStorage {
-    /// Opens `dir`; creates it with mode 0700 if it is missing. Starts a thread.
+    /// Opens `dir`; creates it with mode 0700 if it is missing. The first one in a process starts a thread.
     pub fn open(dir: &Path) -> io::Result<Self> {
         make_dir(dir)?;
-        let files = Files::new(dir);
-        let (turns, more) = (Mutex::default(), Condvar::new());
-        let shared = Arc::new(Shared { turns, more, files: Mutex::new(files) });
-        start(&shared, &mut lock(&shared.turns))?;
-        Ok(Self { shared, inline: false })
+        POOL.ready()?;
+        let (turns, done, files) = (Mutex::default(), Condvar::new(), Mutex::new(Files::new(dir)));
+        Ok(Self { shared: Arc::new(Shared { turns, done, files }), inline: false })
     }
 
-    /// Waits until the threads have done what was submitted, and are gone.
+    /// Waits for what is under way. What has not begun is left to the caller, as the pool may have no thread for it.
     fn end(&self) {
-        loop {
-            let thread = {
-                let mut turns = lock(&self.shared.turns);
-                turns.over = true;
-                turns.threads.pop()
-            };
-            self.shared.more.notify_all();
-            let Some(thread) = thread else { return };
-            // One that panicked holds no lock any more.
-            let _ = thread.join();
+        let mut turns = lock(&self.shared.turns);
+        turns.over = true;
+        while !turns.under_way.is_empty() {
+            turns = self.shared.done.wait(turns).unwrap_or_else(PoisonError::into_inner);
         }
     }
 }
@@ -133,51 +137,35 @@ fn sync_above(dir: &Path) -> io::Result<()> {
     }
 }
 
-fn start(shared: &Arc<Shared>, turns: &mut Turns) -> io::Result<()> {
-    let its = shared.clone();
-    turns.threads.push(thread::Builder::new().name("net storage".into()).spawn(move || serve(&its))?);
-    Ok(())
-}
-
-/// Calls another thread if there is something that need not wait.
+/// Calls a thread if there is something that need not wait. That one calls the next.
 fn help(shared: &Arc<Shared>, turns: &mut Turns) {
-    if turns.free().is_none() {
-        return;
-    }
-    if turns.idle > 0 {
-        shared.more.notify_one();
-    } else if turns.threads.len() < THREADS
-        && let Err(why) = start(shared, turns)
-    {
-        // Those that are there do it later.
-        tracing::debug!(error = %why, "no further thread for files");
+    if !turns.has_called && turns.free().is_some() {
+        turns.has_called = true;
+        let its = shared.clone();
+        POOL.run(move || serve(&its));
     }
 }
 
+/// Carries out operations until none can begin, or others need the thread.
 fn serve(shared: &Arc<Shared>) {
     let mut turns = lock(&shared.turns);
-    loop {
-        let next = turns.free().and_then(|at| turns.waiting.remove(at));
-        if let Some((ticket, op)) = next {
-            turns.under_way.push(op.clone());
-            help(shared, &mut turns);
-            drop(turns);
-            let result = run(&shared.files, &op);
-            turns = lock(&shared.turns);
-            turns.under_way.retain(|other| !Arc::ptr_eq(other, &op));
-            turns.results.push_back((ticket, result));
-            let waker = turns.waker.take();
-            drop(turns);
-            waker.into_iter().for_each(Waker::wake);
-            turns = lock(&shared.turns);
-        } else if turns.over && turns.waiting.is_empty() {
-            // Others may wait for what this thread did.
-            shared.more.notify_all();
-            return;
-        } else {
-            turns.idle += 1;
-            turns = shared.more.wait(turns).unwrap_or_else(PoisonError::into_inner);
-            turns.idle -= 1;
+    turns.has_called = false;
+    while let Some((ticket, op)) = turns.begin() {
+        help(shared, &mut turns);
+        drop(turns);
+        let result = run(&shared.files, &op);
+        turns = lock(&shared.turns);
+        turns.under_way.retain(|other| !Arc::ptr_eq(other, &op));
+        turns.results.push_back((ticket, result));
+        if turns.over {
+            shared.done.notify_all();
+        }
+        let waker = turns.waker.take();
+        drop(turns);
+        waker.into_iter().for_each(Waker::wake);
+        turns = lock(&shared.turns);
+        if POOL.is_short() {
+            return help(shared, &mut turns);
         }
     }
 }
@@ -186,9 +174,7 @@ impl Storage for FileStorage {
     fn submit(&mut self, ticket: Ticket, op: StoreOp) {
         let mut turns = lock(&self.shared.turns);
         turns.waiting.push_back((ticket, Arc::new(op)));
-        if !self.inline {
-            help(&self.shared, &mut turns);
-        }
+        help(&self.shared, &mut turns);
     }
 
     fn poll_done(&mut self, cx: &mut Context<'_>) -> Poll<(Ticket, StoreResult)> {
@@ -218,6 +204,10 @@ impl Drop for FileStorage {
         self.end();
         let left = std::mem::take(&mut lock(&self.shared.turns).waiting);
         left.into_iter().for_each(|(_, op)| _ = run(&self.shared.files, &op));
+        // The locks go now, though a thread that was called may come later.
+        let mut files = lock(&self.shared.files);
+        let closed = Files::new(&files.dir);
+        *files = closed;
     }
 }
 
@@ -549,6 +539,23 @@ mod tests {
         files.open("b/left", false).unwrap();
         assert!(files.synced.contains("b") && !files.synced.contains(""));
         assert_eq!([above(Path::new("log")), above(Path::new("a/b/"))], [Path::new("."), Path::new("a")]);
+        fs::remove_dir_all(&dir).unwrap();
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_thousand_directories_share_their_threads() {
+        let dir = std::env::temp_dir().join(format!("net-shell-threads-{}", std::process::id()));
+        let mut all: Vec<_> = (0..1_000).map(|_| FileStorage::open(&dir).unwrap()).collect();
+        all.iter_mut().for_each(|storage| storage.submit(Ticket(0), StoreOp::List));
+        for storage in &mut all {
+            while storage.poll_done(&mut Context::from_waker(Waker::noop())).is_pending() {
+                std::thread::yield_now();
+            }
+        }
+        // Other tests have some, too.
+        let threads = fs::read_dir("/proc/self/task").unwrap().count();
+        assert!(threads < 500, "{threads} threads");
         fs::remove_dir_all(&dir).unwrap();
     }
 
