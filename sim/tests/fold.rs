@@ -188,6 +188,39 @@ fn a_state_outlasts_a_disk_that_cannot_be_read_for_a_moment() {
     assert_eq!(is_over.load(Relaxed), 1, "somebody waits for ever");
 }
 
+/// The log keeps what no snapshot has, so there may be no room for a record before there is one.
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_snapshot_that_found_no_room_is_written_though_no_record_follows() {
+    for is_closed in [false, true] {
+        let is_over = Arc::new(AtomicU64::new(0));
+        let mut world = Sim::new(1).world();
+        let (host, over) = (world.host(), is_over.clone());
+        let snapshots = world.disk(host, "log/fold-seen");
+        let work = async move {
+            let log = Log::folder("log").open().await?;
+            let seen = log.fold::<Seen>().await?;
+            snapshots.resize(1);
+            // It panics at this one, and then a snapshot is due.
+            let position = seen.append(&11)?.await?;
+            drop(seen.through(position).await?);
+            rt::sleep(millis(2_000)).await;
+            assert!(snapshots.content("0").is_none(), "there was room");
+            snapshots.resize(u64::MAX);
+            if is_closed {
+                seen.close().await;
+            } else {
+                rt::sleep(millis(3_000)).await;
+            }
+            assert!(snapshots.content("0").is_some_and(|bytes| !bytes.is_empty()), "there is no snapshot");
+            over.store(1, Relaxed);
+            Ok::<_, FoldError>(())
+        };
+        world.start_task(host, |runtime| rt::enter(runtime, async { work.await.expect("nothing fails") }));
+        world.run_plan(&Plan::quiet("fold", 1, 1, millis(10_000))).unwrap();
+        assert_eq!(is_over.load(Relaxed), 1, "somebody waits for ever");
+    }
+}
+
 /// A snapshot is written while a record waits for a full disk, which never gets it. Another record has its position later.
 pub fn closed_early(seed: u64) {
     let is_over = Arc::new(AtomicU64::new(0));

@@ -33,6 +33,8 @@ const AROUND: usize = 160;
 const TRIES: u32 = 60;
 /// and how long it waits before that.
 const AGAIN: Duration = Duration::from_millis(500);
+/// The pause after a snapshot that the disk did not take: at first, and at most. It doubles, as no record is applied while one is encoded.
+const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(240));
 
 /// Why the state is not followed any further.
 enum Stop {
@@ -53,11 +55,20 @@ struct Saving {
 
 type Written = Result<Result<(), FoldError>, rt::Gone>;
 
-/// What becomes of the snapshot that is being written; without one, this waits for ever. Cancel safe.
-async fn written(saving: &mut Option<Saving>) -> Written {
-    match saving {
-        Some(saving) => (&mut saving.written).await,
-        None => pending().await,
+/// What becomes of the snapshot that is being written; `None` once it is time to begin one `again`. With neither, this waits for ever.
+/// Cancel safe.
+async fn written(
+    saving: &mut Option<Saving>,
+    again: Option<rt::Instant>,
+    runtime: &dyn Runtime,
+) -> Option<Written> {
+    match (saving, again) {
+        (Some(saving), _) => Some((&mut saving.written).await),
+        (None, Some(at)) => {
+            rt::sleep_until(runtime, at).await;
+            None
+        }
+        (None, None) => pending().await,
     }
 }
 
@@ -71,6 +82,9 @@ pub(super) struct Task<F: Fold> {
     kept: Lock<F>,
     slots: Slots,
     saving: Option<Saving>,
+    /// When the next one begins, if the disk did not take the last; and the pause should that happen once more.
+    again: Option<rt::Instant>,
+    pause: Duration,
     pace: Pace,
     now: Lock<F>,
     /// Records at which the code that applies them panicked, and why.
@@ -114,6 +128,8 @@ impl<F: Fold> Task<F> {
             kept,
             slots: Slots::default(),
             saving: None,
+            again: None,
+            pause: PAUSES.0,
             pace: Pace::default(),
             panics: BTreeMap::new(),
             end: FoldError::Log(LogError::Closed),
@@ -128,8 +144,8 @@ impl<F: Fold> Task<F> {
         loop {
             match self.follow(until).await {
                 Stop::Closed => {
-                    if self.folder.is_some() && self.pace.is_behind() {
-                        self.settle().await;
+                    self.settle().await;
+                    if self.folder.is_some() && (self.pace.is_behind() || self.again.is_some()) {
                         self.save().await;
                     }
                     break;
@@ -173,13 +189,17 @@ impl<F: Fold> Task<F> {
             }
             let mut batch = VecDeque::new();
             let next = rt::first(tail.next(), self.life.recv());
-            let next = match rt::first(written(&mut self.saving), next).await {
+            let next = match rt::first(written(&mut self.saving, self.again, &*self.runtime), next).await {
                 // No record may come before the log has room again, and that takes this snapshot.
-                Ok(result) => {
+                Ok(Some(result)) => {
                     self.saved(result);
                     if self.is_due() {
                         self.save().await;
                     }
+                    continue;
+                }
+                Ok(None) => {
+                    self.save().await;
                     continue;
                 }
                 Err(next) => next,
@@ -345,8 +365,8 @@ impl<F: Fold> Task<F> {
 
     /// Begins to write a snapshot. No record is applied while the state is encoded.
     async fn save(&mut self) {
-        // Should it fail, the next one is due as late as after any other.
-        self.pace = Pace::after(0);
+        // Should the state not be fit for one, the next is due as late as after any other.
+        (self.pace, self.again) = (Pace::after(0), None);
         let Some(folder) = self.folder.clone() else {
             if let Ok(kept) = copy(&self.now).await {
                 let next = kept.read_arc().await.progress.next();
@@ -380,8 +400,8 @@ impl<F: Fold> Task<F> {
 
     /// Waits for the snapshot that is being written.
     async fn settle(&mut self) {
-        if self.saving.is_some() {
-            let result = written(&mut self.saving).await;
+        if let Some(saving) = &mut self.saving {
+            let result = (&mut saving.written).await;
             self.saved(result);
         }
     }
@@ -393,6 +413,12 @@ impl<F: Fold> Task<F> {
             Ok(Ok(())) => {
                 self.slots.written(slot, through);
                 self.hold(Some(self.slots.hold()));
+                self.pause = PAUSES.0;
+            }
+            Ok(Err(why @ FoldError::Snapshot { .. })) => {
+                tracing::warn!(fold = F::NAME, %why, "there is no new snapshot yet");
+                self.again = Some(self.runtime.now() + self.pause);
+                self.pause = PAUSES.1.min(self.pause * 2);
             }
             Ok(Err(why)) => tracing::warn!(fold = F::NAME, %why, "there is no new snapshot"),
             // The runtime ends.
