@@ -281,6 +281,38 @@ async fn work(confirmed: Confirmed) -> Result<(), FoldError> {
     Ok(())
 }
 
+/// Compares the memories with those that were confirmed, and with whether they are pinned; stores some more, and pins every third.
+async fn remember(confirmed: Arc<Mutex<BTreeMap<u64, bool>>>) -> Result<(), FoldError> {
+    let db = NetDb::open("db").await?;
+    let memories = db.memories().read().await?;
+    for (id, is_pinned) in confirmed.lock().unwrap().iter() {
+        assert!(memories.tagged("house").any(|memory| memory.id == *id), "memory {id}");
+        assert_eq!(memories.pinned().any(|memory| memory.id == *id), *is_pinned, "memory {id}");
+    }
+    drop(memories);
+    for number in 0..12 {
+        let id = db.memories().store(format!("memory {number}"), &["house"], "Ada").await?;
+        if number % 3 == 0 {
+            db.memories().pin(id).await?;
+        }
+        confirmed.lock().unwrap().insert(id, number % 3 == 0);
+        rt::sleep(millis(number % 7 * 40)).await;
+    }
+    db.close().await;
+    Ok(())
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn confirmed_memories_are_found_by_their_indexes_after_each_crash() {
+    for seed in 0..5 {
+        let confirmed = Arc::new(Mutex::new(BTreeMap::new()));
+        let all = confirmed.clone();
+        suffer(seed, "db", move || remember(all.clone()));
+        let count = confirmed.lock().unwrap().len();
+        assert!(count > 40, "{count} memories");
+    }
+}
+
 #[cfg_attr(not(feature = "planted"), test)]
 fn a_database_has_all_that_it_confirmed() {
     for seed in 0..20 {
