@@ -11,6 +11,7 @@
 mod caller;
 mod incoming;
 mod long;
+mod outgoing;
 mod server;
 pub mod services;
 #[cfg(test)]
@@ -35,8 +36,9 @@ use crate::time::{Instant, Reason};
 use caller::Calls;
 pub use caller::{REUNION, SILENCE};
 use incoming::Incoming;
+use long::Name;
 pub use long::{LONG, MAX_COLLECTED, MAX_LONG, PATIENCE};
-use long::{Name, Outgoing};
+use outgoing::Outgoing;
 pub use server::{MAX_ABSENT, MAX_ALL, MAX_HELD, MAX_KEPT, MAX_REMEMBERED};
 use server::{Serving, Turn};
 pub use wire::{
@@ -483,7 +485,7 @@ impl Rpc {
     }
 
     /// A lane on which this node sent a long frame is over.
-    fn ended(&mut self, frame: long::Leaving, why: Ended) {
+    fn ended(&mut self, frame: outgoing::Leaving, why: Ended) {
         match (frame.name, why) {
             // A server that says so has what it needs of it.
             (Name::Call(to, seq), Ended::ByPeer(OVER)) => self.calls.left(&to, seq),
