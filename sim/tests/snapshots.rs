@@ -408,6 +408,19 @@ fn nothing_is_trimmed_before_a_majority_has_the_snapshot() {
     assert!(!net.has_trimmed(2), "it has no snapshot itself");
 }
 
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_log_at_rest_is_trimmed_once_there_is_room_for_the_snapshot_that_others_get() {
+    let mut net = Net::new(1, [FOLDS, TRIMS, TRIMS]);
+    net.wait(500);
+    net.world.disk(0, SNAPSHOTS).resize(0);
+    net.write(0, 0..100, 4);
+    net.wait(1_500);
+    assert!(!(0..3).any(|host| net.has_trimmed(host)));
+    net.world.disk(0, SNAPSHOTS).resize(u64::MAX);
+    net.wait(10_000);
+    assert!((0..3).all(|host| net.has_trimmed(host)));
+}
+
 /// The first file goes with the second snapshot, which is written only after the last record was applied.
 #[cfg_attr(not(feature = "planted"), test)]
 fn a_log_at_rest_is_trimmed_after_a_burst() {

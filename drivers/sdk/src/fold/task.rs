@@ -50,10 +50,11 @@ enum Stop {
 struct Saving {
     slot: usize,
     through: u64,
-    written: rt::Task<Result<(), FoldError>>,
+    /// `Ok(false)`: it is durable, but the disk did not take the one for other members.
+    written: rt::Task<Result<bool, FoldError>>,
 }
 
-type Written = Result<Result<(), FoldError>, rt::Gone>;
+type Written = Result<Result<bool, FoldError>, rt::Gone>;
 
 /// What becomes of the snapshot that is being written; `None` once it is time to begin one `again`. With neither, this waits for ever.
 /// Cancel safe.
@@ -82,7 +83,7 @@ pub(super) struct Task<F: Fold> {
     kept: Lock<F>,
     slots: Slots,
     saving: Option<Saving>,
-    /// When the next one begins, if the disk did not take the last; and the pause should that happen once more.
+    /// When the next one begins, if the disk did not take the last; and the pause before it.
     again: Option<rt::Instant>,
     pause: Duration,
     pace: Pace,
@@ -199,6 +200,7 @@ impl<F: Fold> Task<F> {
                     continue;
                 }
                 Ok(None) => {
+                    self.pause = PAUSES.1.min(self.pause * 2);
                     self.save().await;
                     continue;
                 }
@@ -390,10 +392,8 @@ impl<F: Fold> Task<F> {
         let written = rt::spawn(async move {
             let offer = shelf.map(|shelf| (shelf, snapshot.clone()));
             files::write(&*runtime, &folder, slot, files::checked::<F>(snapshot).await?).await?;
-            if let Some((shelf, snapshot)) = offer {
-                shelf.offer(F::NAME, snapshot).await;
-            }
-            Ok(())
+            let Some((shelf, snapshot)) = offer else { return Ok(true) };
+            Ok(shelf.offer(F::NAME, snapshot).await)
         });
         self.saving = Some(Saving { slot, through, written });
     }
@@ -410,15 +410,18 @@ impl<F: Fold> Task<F> {
     fn saved(&mut self, result: Written) {
         let Some(Saving { slot, through, .. }) = self.saving.take() else { return };
         match result {
-            Ok(Ok(())) => {
+            Ok(Ok(is_offered)) => {
                 self.slots.written(slot, through);
                 self.hold(Some(self.slots.hold()));
-                self.pause = PAUSES.0;
+                if is_offered {
+                    self.pause = PAUSES.0;
+                } else {
+                    self.again = Some(self.runtime.now() + self.pause);
+                }
             }
             Ok(Err(why @ FoldError::Snapshot { .. })) => {
                 tracing::warn!(fold = F::NAME, %why, "there is no new snapshot yet");
                 self.again = Some(self.runtime.now() + self.pause);
-                self.pause = PAUSES.1.min(self.pause * 2);
             }
             Ok(Err(why)) => tracing::warn!(fold = F::NAME, %why, "there is no new snapshot"),
             // The runtime ends.

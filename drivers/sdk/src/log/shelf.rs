@@ -10,7 +10,7 @@ pub(crate) enum Ask {
     Need(String),
     /// It needs none any more; the log ends at this position.
     Forget(String, u64),
-    /// Others may have this snapshot. The channel is closed when it is durable, or will not be.
+    /// Others may have this snapshot. The channel is closed when it is durable, or of no use; a message says that the disk did not take it.
     Offer(String, Snapshot, Sender<()>),
     /// A snapshot that goes at least through this position. The channel is closed if no member has one.
     Load(String, u64, Sender<Snapshot>),
@@ -30,10 +30,11 @@ impl Shelf {
         _ = self.asks.try_send(ask);
     }
 
-    pub async fn offer(&self, name: &str, snapshot: Snapshot) {
+    /// False: the disk did not take it.
+    pub async fn offer(&self, name: &str, snapshot: Snapshot) -> bool {
         let (done, is_done) = async_channel::bounded(1);
         self.ask(Ask::Offer(name.into(), snapshot, done));
-        _ = is_done.recv().await;
+        is_done.recv().await.is_err()
     }
 
     /// Waits while it is fetched.

@@ -227,7 +227,7 @@ impl Keeper {
             }
             Ask::Forget(..) => {}
             Ask::Load(name, through, answer) => self.loads.push((name, through, answer)),
-            Ask::Offer(name, snapshot, _done) => {
+            Ask::Offer(name, snapshot, done) => {
                 let (through, version) =
                     (snapshot.progress.through(), snapshot.state.first().copied().unwrap_or(0));
                 let listed = rt::blocking(move || {
@@ -241,7 +241,8 @@ impl Keeper {
                     match self.store.write(&saved, bytes).await {
                         Ok(()) => self.replace(saved, Some(list)).await,
                         Err(why) => {
-                            tracing::warn!(fold = %saved.name, %why, "there is no new snapshot for others")
+                            tracing::warn!(fold = %saved.name, %why, "there is no new snapshot for others");
+                            _ = done.try_send(());
                         }
                     }
                 }
