@@ -117,6 +117,8 @@ struct Socket {
     bytes: usize,
     limit: usize,
     waker: Option<Waker>,
+    /// Where datagrams found no socket, once it has asked for that.
+    vacant: Option<Vec<SocketAddr>>,
 }
 
 /// What one machine has.
@@ -483,6 +485,21 @@ impl Exec {
         Some(owner)
     }
 
+    /// Whether a socket of a machine has asked where datagrams find no socket.
+    pub(crate) fn heeds_vacancies(&self, host: u32) -> bool {
+        self.state().host(host).sockets.values().any(|socket| socket.vacant.is_some())
+    }
+
+    /// A machine hears that no socket is at this address. As on a real one, that wakes nobody.
+    pub(crate) fn tell_vacant(&self, host: u32, addr: SocketAddr) {
+        let mut state = self.state();
+        for vacant in state.host(host).sockets.values_mut().filter_map(|socket| socket.vacant.as_mut()) {
+            if !vacant.contains(&addr) {
+                vacant.push(addr);
+            }
+        }
+    }
+
     /// A datagram reaches a socket of a machine.
     pub(crate) fn deliver(
         &self,
@@ -661,7 +678,7 @@ impl Runtime for HostRuntime {
         let limit = options.recv_buffer;
         let owner = h.residents.bound(addr);
         let (queue, waker) = (VecDeque::new(), None);
-        h.sockets.insert(addr, Socket { owner: owner.clone(), queue, bytes: 0, limit, waker });
+        h.sockets.insert(addr, Socket { owner: owner.clone(), queue, bytes: 0, limit, waker, vacant: None });
         state.bound.push((addr, Some(self.host)));
         let (exec, host, options) = (self.exec.clone(), self.host, *options);
         let socket = Arc::new(HostSocket { exec, host, owner, addr, options });
@@ -764,6 +781,12 @@ impl UdpTx for HostSocket {
 
     fn poll_writable(&self, _cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
+    }
+
+    fn take_vacant(&self) -> Vec<SocketAddr> {
+        let mut state = self.exec.state();
+        let socket = state.host(self.host).sockets.get_mut(&self.addr);
+        socket.and_then(|socket| socket.vacant.replace(Vec::new())).unwrap_or_default()
     }
 }
 

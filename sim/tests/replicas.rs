@@ -28,10 +28,10 @@ fn each_record_is_there_once_whatever_breaks() {
     });
 }
 
-/// Every fifth seed begins with one of eight trials.
+/// Every fifth seed begins with one of ten trials.
 #[test]
 fn a_leader_that_fails_is_replaced_and_a_busy_machine_causes_no_election() {
-    for seed in (4..40).step_by(5) {
+    for seed in (4..50).step_by(5) {
         let plan = Plan::quiet("replicas", seed, 4, Duration::ZERO);
         live(&plan).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
     }

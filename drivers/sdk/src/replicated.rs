@@ -33,7 +33,7 @@ const FOLDER: &str = "net-logs";
 /// Longest name, in bytes.
 const MAX_NAME: usize = 64;
 /// A member of which nothing is heard for so long counts as gone, unless the application says otherwise.
-const SILENCE: Duration = Duration::from_millis(450);
+const SILENCE: Duration = Duration::from_millis(1_450);
 /// After this time a member that could not be dialled is dialled again, and a wish that was not granted is said again.
 const AGAIN: Duration = Duration::from_millis(500);
 /// Who has waited so long for a log to open says for what.
@@ -123,8 +123,10 @@ impl ReplicatedLogBuilder {
         self
     }
 
-    /// After so long without a sign of life from the leader another one is elected; 450 ms unless set, and never less than 100 ms or four
-    /// round trips. Of all logs that two nodes share the shortest time counts.
+    /// After so long without a sign of life from the leader another one is elected; 1.45 s unless set, so that it may be busy for a second,
+    /// and never less than 100 ms or four round trips. Of all logs that two nodes share the shortest time counts.
+    ///
+    /// If the leader's machine answers that its socket is gone, as after it was killed, nodes on Linux wait up to a second less, down to 450 ms.
     pub fn silence(mut self, time: Duration) -> Self {
         self.silence = time.max(Duration::from_millis(100));
         self

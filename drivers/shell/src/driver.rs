@@ -256,6 +256,11 @@ impl<P: Plane> Driver<P> {
             let wall = self.runtime.wall();
             self.core.handle(now, Input::Wall(wall));
         }
+        if self.core.host.node().heeds_vacancies() {
+            for addr in self.output.take_vacant() {
+                self.core.command(now, Command::Vacant(addr));
+            }
+        }
         if self.core.host.poll_timeout().is_some_and(|(at, _)| at <= now) {
             self.core.handle(now, Input::Timeout);
         }

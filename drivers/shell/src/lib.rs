@@ -1,6 +1,6 @@
 //! The runtime-neutral driver: everything that touches the world except readiness, timers and
 //! tasks, which a runtime brings ([`runtime`]).
-#![deny(unsafe_code)] // allowed in `aead`, `prefetch` and `short_lock`, with its argument
+#![deny(unsafe_code)] // allowed in `aead`, `prefetch`, `short_lock` and `udp`, with its argument
 
 pub mod accept;
 pub mod aead;

@@ -97,6 +97,11 @@ pub trait UdpTx: Send + Sync {
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()>;
     /// Ready when a send may succeed. Only the driver polls it.
     fn poll_writable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>>;
+    /// Addresses of which their machine has said since the last call that no socket is there (ICMP "port unreachable"). Nothing needs to be
+    /// noted before the first call, and nobody to be woken. Without them a leader that was killed is replaced a second later.
+    fn take_vacant(&self) -> Vec<SocketAddr> {
+        Vec::new()
+    }
 }
 
 /// The receiving half of a socket. It owns the receive memory and lends it, so that packets are

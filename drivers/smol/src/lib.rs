@@ -98,6 +98,10 @@ impl UdpTx for Socket {
         self.inner.try_send(transmit)
     }
 
+    fn take_vacant(&self) -> Vec<SocketAddr> {
+        self.inner.take_vacant()
+    }
+
     fn poll_writable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.ready.poll_writable(cx)
     }

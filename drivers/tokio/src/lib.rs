@@ -165,6 +165,10 @@ impl UdpTx for Socket {
         self.inner.try_send(transmit)
     }
 
+    fn take_vacant(&self) -> Vec<SocketAddr> {
+        self.inner.take_vacant()
+    }
+
     fn poll_writable(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut room = self.room.lock().unwrap_or_else(PoisonError::into_inner);
         let ready = match room.take() {

@@ -54,6 +54,10 @@ impl Effects for Scoped<'_> {
         self.fx.watch_for(self.plane, peer, within);
     }
 
+    fn allow_pause_for(&mut self, _: u8, peer: Peer, pause: Duration) {
+        self.fx.allow_pause_for(self.plane, peer, pause);
+    }
+
     fn direct(&self, peer: Peer) -> Option<Direct> {
         self.fx.direct(peer)
     }

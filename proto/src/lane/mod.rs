@@ -307,6 +307,13 @@ pub trait Effects {
     }
     /// The same for one of several planes that were composed, by its kind.
     fn watch_for(&mut self, kind: u8, peer: Peer, within: Duration);
+    /// A peer that is [watched](Self::watch) may be busy for `pause`: [`In::Silent`] comes so much later, unless its machine says that its
+    /// socket is gone. It is asked as often as before. This ends with the watch.
+    fn allow_pause(&mut self, peer: Peer, pause: Duration) {
+        self.allow_pause_for(ALONE, peer, pause);
+    }
+    /// The same for one of several planes that were composed, by its kind.
+    fn allow_pause_for(&mut self, _kind: u8, _peer: Peer, _pause: Duration) {}
     /// How a peer is reached; `None` if it is gone, or reached only through others.
     fn direct(&self, _peer: Peer) -> Option<Direct> {
         None

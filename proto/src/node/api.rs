@@ -2,7 +2,7 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::net::IpAddr;
+use core::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
@@ -169,6 +169,9 @@ pub enum Command {
     /// Like [`Shutdown`](Self::Shutdown), but waits for nobody: every association ends now, and [`Event::Drained`] follows at once. For a
     /// driver whose time for goodbyes is over.
     Halt,
+    /// The machine at this address is said to have no socket there (ICMP "port unreachable"). Anybody can say so: a peer at that address
+    /// which is silent anyway is not taken for busy, and nothing else follows.
+    Vacant(SocketAddr),
 }
 
 impl Command {
@@ -193,6 +196,7 @@ impl Command {
             Self::RemoveMesh(_) => "remove mesh",
             Self::Shutdown => "shutdown",
             Self::Halt => "halt",
+            Self::Vacant(_) => "vacant",
         }
     }
 }

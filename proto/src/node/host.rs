@@ -246,6 +246,10 @@ impl Effects for Fx<'_> {
         self.node.with(self.now, peer, |session, _, now| session.watch(now, kind, within));
     }
 
+    fn allow_pause_for(&mut self, kind: u8, peer: Peer, pause: Duration) {
+        self.node.allow_pause(self.now, kind, peer, pause);
+    }
+
     fn direct(&self, peer: Peer) -> Option<Direct> {
         let session = self.node.session(peer).filter(|session| session.is_link())?;
         let came = self.up.get(&peer).copied().unwrap_or_default();

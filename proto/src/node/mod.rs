@@ -141,6 +141,7 @@ pub struct Node {
     next_dial: u64,
     /// When the driver last came so late that what it then took out of its sockets may have been old.
     late_at: Instant,
+    heeds_vacancies: bool,
     now: Instant,
     stats: NodeStats,
 }
@@ -208,6 +209,7 @@ impl Node {
             recent: VecDeque::new(),
             next_dial: 0,
             late_at: Instant::ZERO,
+            heeds_vacancies: false,
             now,
             stats: NodeStats::default(),
         })
@@ -401,7 +403,25 @@ impl Node {
             }
             Command::Shutdown => self.shutdown(now),
             Command::Halt => self.halt(now),
+            Command::Vacant(addr) => {
+                for slot in 0..self.slots.len() as u32 {
+                    let session = self.slots[slot as usize].session.as_deref_mut();
+                    if session.is_some_and(|session| session.vacant(now, addr)) {
+                        self.touched(now, slot);
+                    }
+                }
+            }
         }
+    }
+
+    /// Whether [`Command::Vacant`] may matter: a plane has allowed a peer to pause. Until then a driver need not find such addresses.
+    pub const fn heeds_vacancies(&self) -> bool {
+        self.heeds_vacancies
+    }
+
+    fn allow_pause(&mut self, now: Instant, by: u8, peer: Peer, pause: Duration) {
+        self.heeds_vacancies |= !pause.is_zero();
+        self.with(now, peer, |session, _, _| session.allow_pause(by, pause));
     }
 
     fn shutdown(&mut self, now: Instant) {

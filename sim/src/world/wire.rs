@@ -187,6 +187,7 @@ impl World {
 
     fn arrive_at_machine(&mut self, packet: Packet) {
         let Some(socket) = self.socket_for(&packet) else {
+            self.bounce(&packet);
             self.stats.nowhere += 1;
             return self.recycle(packet.data);
         };
@@ -203,6 +204,19 @@ impl World {
         }
         let unseen = node.is_none().then_some(Unseen { id, from, dst });
         self.exec.deliver(to, socket, src, ecn, data, unseen);
+    }
+
+    /// A machine tells the sender of a packet that it has no socket for it, unless the way back is cut. It does so after a crash, too, as if
+    /// only its program had been killed.
+    fn bounce(&mut self, packet: &Packet) {
+        let p = &self.places[packet.to as usize];
+        let is_in_sight = p.nat.is_none() && p.public.is_none();
+        let asks = |from: &u32| self.places[*from as usize].machine && self.exec.heeds_vacancies(*from);
+        let Some(from) = packet.from.filter(|from| is_in_sight && asks(from)) else { return };
+        let way = self.way(packet.to, from);
+        if !(0..).map_while(|hop| self.link_of(way, hop)).any(|link| self.links[link].config.cut) {
+            self.exec.tell_vacant(from, packet.dst);
+        }
     }
 
     /// The socket of a machine that a packet is for, by the machine's own address.

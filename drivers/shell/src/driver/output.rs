@@ -1,7 +1,7 @@
 //! From the node to the sockets. One batch is kept while its socket is full.
 
 use std::io::ErrorKind;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -57,6 +57,11 @@ impl Output {
 
     pub(super) fn blocked(&self) -> bool {
         self.pending.is_some()
+    }
+
+    /// Where datagrams have found no socket.
+    pub(super) fn take_vacant(&self) -> Vec<SocketAddr> {
+        self.sockets.iter().flat_map(|socket| socket.take_vacant()).collect()
     }
 
     /// Sends the next batch.
@@ -150,7 +155,6 @@ impl Output {
 #[cfg(test)]
 mod tests {
     use std::io;
-    use std::net::SocketAddr;
     use std::sync::Mutex;
     use std::task::Waker;
 

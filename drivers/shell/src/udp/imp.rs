@@ -1,5 +1,7 @@
 //! The one module that knows `quinn-udp` and `socket2`.
 
+mod vacancy;
+
 use std::io::{self, ErrorKind, IoSliceMut};
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -12,11 +14,14 @@ use socket2::{Domain, Protocol, Socket, Type};
 use super::{MAX_SLOTS, SLOT, Slots};
 use crate::bell::lock;
 use crate::runtime::{Batch, Slot, Transmit, UdpCaps, UdpOptions};
+use vacancy::Vacancies;
 
 /// Datagrams that leave one by one after a batch was refused, before the next is tried: so many at first, twice
 /// as many each time, and never more than the second number. Some network cards refuse every batch, others
 /// one that came at a bad moment.
 const SINGLY: (u32, u32) = (1 << 10, 1 << 20);
+/// So often a send is repeated that may have failed because of an earlier datagram.
+const REPEATS: u32 = 2;
 
 /// A bound, non-blocking UDP socket with GSO, GRO and ECN where the system has them.
 #[derive(Debug)]
@@ -34,6 +39,7 @@ pub struct UdpSocket {
     next_singly: AtomicU32,
     send_buffer: usize,
     recv_buffer: usize,
+    vacancies: Vacancies,
 }
 
 impl UdpSocket {
@@ -57,6 +63,7 @@ impl UdpSocket {
             next_singly,
             send_buffer,
             recv_buffer,
+            vacancies: Vacancies::default(),
         })
     }
 
@@ -92,12 +99,30 @@ impl UdpSocket {
         let ecn = if self.options.ecn { to_codepoint(t.ecn) } else { None };
         let batch =
             quinn_udp::Transmit { destination: t.to, ecn, contents: t.data, segment_size, src_ip: t.from };
-        loop {
+        let mut repeats = 0;
+        let answer = loop {
             match self.send(&batch) {
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
-                other => return self.outcome(other, segment_size.is_some(), t.from.is_some()),
+                Err(e) if e.kind() != ErrorKind::WouldBlock && self.vacancies.is_on() => {
+                    self.vacancies.collect(&self.io, self.local);
+                    // The interface's queue has dropped it, which only such a socket is told: a loss like any other.
+                    if e.raw_os_error() == Some(errno::ENOBUFS) {
+                        break Ok(());
+                    }
+                    if repeats == REPEATS {
+                        break Err(e);
+                    }
+                    repeats += 1;
+                }
+                other => break other,
             }
-        }
+        };
+        self.outcome(answer, segment_size.is_some(), t.from.is_some())
+    }
+
+    /// As [`UdpTx::take_vacant`](crate::runtime::UdpTx::take_vacant) says. Only Linux tells of any.
+    pub fn take_vacant(&self) -> Vec<SocketAddr> {
+        self.vacancies.take(&self.io, self.local)
     }
 
     fn send(&self, batch: &quinn_udp::Transmit<'_>) -> io::Result<()> {
@@ -163,6 +188,10 @@ impl UdpSocket {
                 let io = UdpSockRef::from(&self.io);
                 match self.state.recv(io, &mut buffers[..count], &mut meta[..count]) {
                     Err(e) if e.kind() == ErrorKind::Interrupted => {}
+                    Err(e) if e.kind() != ErrorKind::WouldBlock && self.vacancies.is_on() => {
+                        let came_back = self.vacancies.collect(&self.io, self.local);
+                        return Err(if came_back { ErrorKind::ConnectionRefused.into() } else { e });
+                    }
                     other => break other?,
                 }
             }

@@ -155,3 +155,33 @@ fn a_local_address_that_is_gone_is_told_from_other_faults() {
         assert!(!collect(&b, 1).is_empty());
     }
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn an_address_without_a_socket_is_told_and_costs_others_no_datagram() {
+    for at in ["127.0.0.1:0", "[::1]:0"] {
+        let (a, b) = pair(at, UdpOptions::default());
+        // A socket that is connected takes nothing from others, and keeps the port from tests beside this one.
+        let deaf = std::net::UdpSocket::bind(at).unwrap();
+        deaf.connect(b.local_addr()).unwrap();
+        let to = deaf.local_addr().unwrap();
+        let astray = Transmit { to, from: None, ecn: Ecn::NotEct, data: &[0], segment: None };
+        assert!(a.take_vacant().is_empty());
+        // Whichever call comes next meets the error.
+        for is_sending in [true, false] {
+            let (start, mut vacant) = (Instant::now(), Vec::new());
+            a.try_send(&astray).unwrap();
+            while vacant.is_empty() {
+                assert!(start.elapsed() < Duration::from_secs(20), "nothing is told of {to}");
+                if is_sending {
+                    send_one(&a, &b, 7);
+                    assert_eq!(collect(&b, 1), [(Ecn::NotEct, vec![7])]);
+                } else {
+                    assert!(a.fill(&mut Slots::new()).is_err(), "nothing was sent to it");
+                }
+                vacant = a.take_vacant();
+            }
+            assert_eq!(vacant, [to]);
+        }
+    }
+}

@@ -31,6 +31,10 @@ const MAX_QUEUED: usize = 16 << 20;
 const RETRY: Duration = Duration::from_millis(100);
 /// Round trips are looked at so often, while there is anything else to do.
 const MEASURE: Duration = Duration::from_secs(1);
+/// Up to so much of the silence that a log waits for is there for nodes that are busy, and is left out for one that was killed;
+const PAUSE: Duration = Duration::from_secs(1);
+/// but only what is beyond this, in which three questions are not all lost by chance.
+const UNANSWERED: Duration = Duration::from_millis(450);
 
 /// Why a lane is closed: the log is not open here, or there is another lane for it,
 const OVER: u16 = 0;
@@ -48,7 +52,7 @@ pub enum Command {
         seat: u64,
         /// Its name.
         name: String,
-        /// A node of which nothing is heard for so long is silent.
+        /// A node of which nothing is heard for so long is silent; up to a second sooner if its socket is said to be gone.
         silence: Duration,
     },
     /// It wants to talk to these nodes whenever they are connected. Others may begin to talk to it, too.
@@ -379,7 +383,10 @@ impl ReplicaPlane {
             self.silent.remove(&node);
         }
         if let Some(peer) = self.peers.get(&node) {
-            fx.watch(*peer, within.unwrap_or(Duration::ZERO));
+            let silence = within.unwrap_or(Duration::ZERO);
+            let pause = silence.saturating_sub(UNANSWERED).min(PAUSE);
+            fx.watch(*peer, silence - pause);
+            fx.allow_pause(*peer, pause);
         }
     }
 }

@@ -585,6 +585,31 @@ fn who_watches_hears_of_silence_in_time_and_of_its_end() {
 }
 
 #[test]
+fn who_may_pause_is_silent_later_unless_its_socket_is_said_to_be_gone() {
+    // Of whose address that is said, and how long after the cut; when the silence is told at the latest.
+    for (of, said, due) in [(1, 200, 450), (1, 800, 800), (0, 200, 1_450)] {
+        let (mut net, peer) = dormant();
+        net.command(0, Command::Watch { peer, within: MS * 450 });
+        let now = net.now;
+        assert!(!net.nodes[0].heeds_vacancies());
+        net.nodes[0].allow_pause(now, 0, peer, MS * 1_000);
+        assert!(net.nodes[0].heeds_vacancies());
+        // A lie about a peer that answers does nothing, now or later.
+        net.command(0, Command::Vacant(addr(1)));
+        net.run(Duration::from_secs(3));
+        cut(&mut net, &[1]);
+        let from = net.now;
+        net.run(MS * said);
+        assert_eq!(told(&net, 0), Vec::<bool>::new());
+        net.command(0, Command::Vacant(addr(of)));
+        net.run_until(Duration::from_secs(2), |net| told(net, 0) == [true]);
+        // It was heard last at most one question before the cut.
+        let took = net.now.since(from);
+        assert!((MS * (due - 170)..MS * (due + 30)).contains(&took), "{took:?} instead of {due} ms");
+    }
+}
+
+#[test]
 fn a_watch_at_heavy_loss_tells_no_lies() {
     let (mut net, peer) = dormant();
     let mut draws = Entropy::new(&[3; 32], "faults");

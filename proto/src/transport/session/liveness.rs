@@ -2,6 +2,7 @@
 //! The rules are in `docs/protocol/session.md`, section Liveness.
 
 use alloc::vec::Vec;
+use core::net::SocketAddr;
 
 use super::{DownReason, Event, Search, Session, State};
 use crate::time::{Duration, Instant, Reason, earlier};
@@ -23,6 +24,10 @@ struct Watch {
     /// Who asked: a plane's kind, or 0.
     by: u8,
     within: Duration,
+    /// So much longer the peer may be silent, as it may only be busy;
+    pause: Duration,
+    /// but not after this time, at which its socket was said to be gone.
+    vacant: Option<Instant>,
     since: Instant,
     silent: bool,
     /// What was told last.
@@ -100,7 +105,7 @@ impl Session {
             self.state = State::Up;
         }
         if let Some(watches) = &mut self.watches {
-            watches.0.iter_mut().for_each(|w| w.silent = false);
+            watches.0.iter_mut().for_each(|w| (w.silent, w.vacant) = (false, None));
         }
     }
 
@@ -109,10 +114,33 @@ impl Session {
         let mut watches = self.watches.take().unwrap_or_default();
         match watches.0.iter_mut().find(|w| w.by == by) {
             Some(watch) => watch.within = within,
-            None => watches.0.push(Watch { by, within, since: now, silent: false, told: false }),
+            None => watches.0.push(Watch {
+                by,
+                within,
+                pause: Duration::ZERO,
+                vacant: None,
+                since: now,
+                silent: false,
+                told: false,
+            }),
         }
         watches.0.retain(|w| !w.within.is_zero());
         self.watches = (!watches.0.is_empty()).then_some(watches);
+    }
+
+    /// The watcher `by` hears of a silence so much later, unless the peer's socket is said to be gone.
+    pub fn allow_pause(&mut self, by: u8, pause: Duration) {
+        let watches = self.watches.iter_mut().flat_map(|watches| &mut watches.0);
+        watches.filter(|watch| watch.by == by).for_each(|watch| watch.pause = pause);
+    }
+
+    /// Somebody says that no socket is at this address. That proves nothing, and counts until the peer is heard. Whether it concerns a watch.
+    pub fn vacant(&mut self, now: Instant, addr: SocketAddr) -> bool {
+        let is_meant = self.watches.is_some() && self.path().udp_addr() == Some(addr);
+        for watch in self.watches.iter_mut().filter(|_| is_meant).flat_map(|watches| &mut watches.0) {
+            watch.vacant = watch.vacant.or(Some(now));
+        }
+        is_meant
     }
 
     /// What a watcher is to hear.
@@ -257,7 +285,9 @@ impl Session {
     /// When a watcher is to hear of the silence.
     fn silent_at(&self, watch: &Watch) -> Option<Instant> {
         let since = self.silent_since().filter(|_| !watch.silent)?;
-        Some(since.max(watch.since) + self.limit(watch))
+        let soonest = since.max(watch.since) + self.limit(watch);
+        let latest = soonest + watch.pause;
+        Some(watch.vacant.map_or(latest, |vacant| vacant.max(soonest).min(latest)))
     }
 
     /// When the next silence is long enough for a verdict.

@@ -6,6 +6,7 @@
 //! is healed all write again, the voters and the leader can be chosen, and the history of all calls has to be linearizable.
 
 mod faults;
+mod trial;
 mod truth;
 mod user;
 mod work;
@@ -15,25 +16,19 @@ use net_proto::time::Duration;
 use crate::check::Sim;
 use crate::checkers::{CreditReturned, Honest};
 use crate::fleet::identity;
-use crate::grammar::work::ms;
-use crate::plan::{DiskFault, Fault, LinkFault, Nodes, Plan, What};
+use crate::plan::{DiskFault, Plan, What};
 use crate::run::Failure;
 use crate::topology::Topology;
 use crate::world::{World, WorldConfig};
 use truth::{Phase, Truth};
 use user::User;
-use work::{LARGE, Trial, Work};
+use work::{LARGE, SMALL, Trial, Work};
 
 pub use faults::{REQUIRED, swarm};
 
-/// In this time healed nodes have found each other: who was away may first have to be given up.
-const HEALED: Duration = Duration::from_secs(150);
-/// A group is well when its leader has stayed for so long.
-const STEADY: Duration = Duration::from_secs(3);
-/// So long a machine is busy.
-const BUSY: Duration = Duration::from_secs(1);
-/// In this time a leader that failed is replaced, and all others write again. Disks have a long tail, and votes may split.
-const REPLACED: Duration = Duration::from_secs(4);
+/// In this time healed nodes have found each other. An association with a node that has lost its files may first have to be given up, which
+/// takes 30 s, and a round of an election lasts up to 16 s after disks were slow.
+const HEALED: Duration = Duration::from_secs(60);
 
 /// Lives a plan.
 pub fn live(plan: &Plan) -> Result<World, Failure> {
@@ -41,6 +36,10 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
     // Files grow in steps, so small records rarely notice that a disk is full.
     if plan.faults.iter().any(|fault| matches!(fault.what, What::Disk(_, DiskFault::Full))) {
         work.size = LARGE;
+    }
+    // That trial times an election, and votes wait in their lanes behind records.
+    if work.trial == Some(Trial::AllApart) {
+        work.size = SMALL;
     }
     let truth = Truth::new((0..plan.nodes).map(|node| identity(plan.seed, node).id()).collect());
     let config = WorldConfig { invariants_every: 64, ..WorldConfig::new(plan.seed).link(work.link.clone()) };
@@ -60,8 +59,7 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
 
 fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(), Failure> {
     if let Some(trial) = work.trial {
-        let leader = steady(world, truth)?;
-        stand_trial(world, truth, trial, leader)?;
+        trial::stand(world, work, truth, trial)?;
     }
     truth.enter(Phase::Errands);
     faults::schedule(world, plan, work, truth);
@@ -75,50 +73,4 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
     world.eventually(HEALED, "healed: that voters and leader are as asked", |_| truth.is(Phase::Over))?;
     world.eventually(HEALED, "healed: that all have read everything", |_| truth.is_read())?;
     world.at_end()
-}
-
-/// Waits until all follow one leader, and have for a while. Answers who that is.
-fn steady(world: &mut World, truth: &Truth) -> Result<u32, Failure> {
-    for _ in 0..5 {
-        world.eventually(HEALED, "steady: that all follow one leader", |_| truth.lead().is_some())?;
-        let lead = truth.lead();
-        world.run_for(STEADY)?;
-        if let Some((leader, _)) = truth.lead().filter(|now| Some(*now) == lead) {
-            return Ok(leader);
-        }
-    }
-    Err(Failure { at: world.now(), node: None, what: "steady: the lead keeps moving without a fault".into() })
-}
-
-fn stand_trial(world: &mut World, truth: &Truth, trial: Trial, leader: u32) -> Result<(), Failure> {
-    let (lead, nodes) = (truth.lead(), 0..world.len() as u32);
-    let others = || nodes.clone().filter(|node| *node != leader);
-    let cut = |from, to| What::Link { from, to, both: false, does: LinkFault::Cut };
-    let what = match trial {
-        Trial::FollowerBusy => others().take(1).map(What::Pause).collect(),
-        Trial::LeaderBusy => vec![What::Pause(leader)],
-        Trial::AllBusy => nodes.clone().map(What::Pause).collect(),
-        Trial::LeaderSuspended => vec![What::Jump(leader, BUSY)],
-        Trial::LeaderDies => vec![What::Crash(leader)],
-        Trial::LeaderUnheard => vec![cut(Nodes::one(leader), Nodes::of(others()))],
-        Trial::LeaderDeaf => vec![cut(Nodes::of(others()), Nodes::one(leader))],
-        Trial::DiskHangs => vec![What::Disk(leader, DiskFault::Slow(REPLACED))],
-    };
-    for what in what {
-        let lasting = if trial.moves_lead() { REPLACED } else { BUSY };
-        world.schedule_fault(Fault::new(Duration::ZERO, lasting, what));
-    }
-    let begin = world.now();
-    if !trial.moves_lead() {
-        world.run_for(2 * BUSY + ms(500))?;
-        if truth.term() != lead.map(|(_, term)| term) {
-            world.fail(None, format!("busy: there was an election after {trial:?}"));
-        }
-        return world.run_for(Duration::ZERO);
-    }
-    let what = format!("replaced: that the others write under a new leader after {trial:?}");
-    let is_new = |_: &World| truth.term() > lead.map(|(_, term)| term);
-    world.eventually(REPLACED, &what, is_new)?;
-    let (since, left) = (truth.now(), REPLACED.saturating_sub(world.now() - begin));
-    world.eventually(left, &what, |_| others().all(|node| truth.of(node, |it| it.served > since)))
 }

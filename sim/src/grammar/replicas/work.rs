@@ -8,6 +8,8 @@ use crate::keyed::{Domain, Rng};
 
 /// Bytes of the largest records: several pieces on a lane.
 pub(super) const LARGE: u64 = 200_000;
+/// The same in most runs.
+pub(super) const SMALL: u64 = 100;
 /// Keeps these draws apart from those of others.
 const KEY: u64 = 0x7265_706c;
 
@@ -16,24 +18,28 @@ const KEY: u64 = 0x7265_706c;
 pub(super) enum Trial {
     /// A machine stands still for a second, and no election follows: that of a follower,
     FollowerBusy,
-    /// that of the leader, if the others were told to wait longer,
+    /// that of the leader,
     LeaderBusy,
     /// or all of them, as on one busy host.
     AllBusy,
     /// The same if the leader's clock jumps by a second.
     LeaderSuspended,
-    /// Another one leads soon if the leader crashes,
+    /// Another one leads soon if the leader's program is killed,
     LeaderDies,
     /// if nothing of it arrives,
     LeaderUnheard,
     /// if nothing arrives at it,
     LeaderDeaf,
-    /// or if its disk does not answer.
+    /// if its disk does not answer,
     DiskHangs,
+    /// or if its machine loses its power, and answers nothing.
+    LeaderVanishes,
+    /// Somebody leads soon after all were cut off from each other.
+    AllApart,
 }
 
 impl Trial {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 10] = [
         Self::FollowerBusy,
         Self::LeaderDies,
         Self::LeaderBusy,
@@ -42,11 +48,9 @@ impl Trial {
         Self::LeaderDeaf,
         Self::LeaderSuspended,
         Self::DiskHangs,
+        Self::LeaderVanishes,
+        Self::AllApart,
     ];
-
-    pub const fn moves_lead(self) -> bool {
-        matches!(self, Self::LeaderDies | Self::LeaderUnheard | Self::LeaderDeaf | Self::DiskHangs)
-    }
 }
 
 /// What a run is about.
@@ -87,11 +91,12 @@ impl Work {
             // Nodes that take any number of voters would found two logs if twice as many began at once.
             is_named: rng.chance(600_000) || 2 * voters <= nodes,
             least,
-            silence: (trial == Some(Trial::LeaderBusy)).then(|| ms(2_000)),
+            // Most faults are short, and the lead is to move often.
+            silence: (trial.is_none() && seed % 5 != 3).then(|| ms(450)),
             pace: rng.range(150, 600),
             meddles: rng.chance(750_000).then(|| rng.range(500, 5_000)),
             calls: if rng.chance(100_000) { 100 } else { 4 },
-            size: if rng.chance(100_000) { LARGE } else { 100 },
+            size: if rng.chance(100_000) { LARGE } else { SMALL },
         }
     }
 }

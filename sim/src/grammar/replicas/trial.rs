@@ -1,0 +1,88 @@
+//! One fault in a group that is well: what has to follow, and how soon. The times are those that the guide promises, with default settings.
+
+use net_proto::time::Duration;
+
+use super::truth::Truth;
+use super::work::{Trial, Work};
+use crate::grammar::work::ms;
+use crate::plan::{DiskFault, Fault, LinkFault, Nodes, What};
+use crate::run::Failure;
+use crate::world::World;
+
+/// In this time nodes that start have a leader.
+const FOUNDED: Duration = Duration::from_secs(60);
+/// A group is well when its leader has stayed for so long.
+const STEADY: Duration = Duration::from_secs(3);
+/// So long a machine is busy, and a leader waits for its disk.
+const BUSY: Duration = Duration::from_secs(1);
+/// A leader that was killed is given up after this time; one that may be busy a second later.
+const UNANSWERED: Duration = ms(450);
+/// What the last datagrams, and tasks that come late, may add to either.
+const LATE: Duration = ms(450);
+/// An election takes this and eight round trips at most: the first one to stand may lack records, and disks have a long tail.
+const ELECTION: Duration = Duration::from_secs(1);
+/// So long a fault of the leader lasts. By then all others have written again, though they pause between their calls.
+const REPLACED: Duration = Duration::from_secs(4);
+/// So long all are cut off from each other.
+const APART: Duration = Duration::from_secs(3);
+
+/// Waits until all follow one leader, and have for a while. Answers who that is, and the term.
+fn steady(world: &mut World, truth: &Truth) -> Result<(u32, u64), Failure> {
+    for _ in 0..5 {
+        world.eventually(FOUNDED, "steady: that all follow one leader", |_| truth.lead().is_some())?;
+        let lead = truth.lead();
+        world.run_for(STEADY)?;
+        if let Some(now) = truth.lead().filter(|now| Some(*now) == lead) {
+            return Ok(now);
+        }
+    }
+    Err(Failure { at: world.now(), node: None, what: "steady: the lead keeps moving without a fault".into() })
+}
+
+pub(super) fn stand(world: &mut World, work: &Work, truth: &Truth, trial: Trial) -> Result<(), Failure> {
+    let (leader, term) = steady(world, truth)?;
+    let others = || (0..work.nodes).filter(|node| *node != leader);
+    let cut = |from, to| What::Link { from, to, both: false, does: LinkFault::Cut };
+    let unheard = cut(Nodes::one(leader), Nodes::of(others()));
+    let silence = Some(UNANSWERED + BUSY);
+    // And when the others have to notice it, if at all.
+    let (faults, lasting, noticed) = match trial {
+        Trial::FollowerBusy => (others().take(1).map(What::Pause).collect(), BUSY, None),
+        Trial::LeaderBusy => (vec![What::Pause(leader)], BUSY, None),
+        Trial::AllBusy => ((0..work.nodes).map(What::Pause).collect(), BUSY, None),
+        Trial::LeaderSuspended => (vec![What::Jump(leader, BUSY)], BUSY, None),
+        Trial::LeaderDies => (vec![What::Crash(leader)], REPLACED, Some(UNANSWERED)),
+        Trial::LeaderVanishes => (vec![unheard, What::Crash(leader)], REPLACED, silence),
+        Trial::LeaderUnheard => (vec![unheard], REPLACED, silence),
+        Trial::LeaderDeaf => (vec![cut(Nodes::of(others()), Nodes::one(leader))], REPLACED, silence),
+        // It shows with the next record.
+        Trial::DiskHangs => {
+            (vec![What::Disk(leader, DiskFault::Slow(REPLACED))], REPLACED, Some(ms(work.pace) + BUSY))
+        }
+        Trial::AllApart => (vec![What::partition(Nodes::All, Nodes::All)], APART, None),
+    };
+    for what in faults {
+        world.schedule_fault(Fault::new(Duration::ZERO, lasting, what));
+    }
+    let begin = world.now();
+    let election = ELECTION + (work.link.delay + work.link.jitter) * 2 * 8;
+    let is_new = |_: &World| truth.term() > Some(term);
+    if trial == Trial::AllApart {
+        world.run_for(APART)?;
+        return world.eventually(LATE + election, "healed: that somebody leads after all were apart", is_new);
+    }
+    let Some(noticed) = noticed else {
+        world.run_for(2 * BUSY + ms(500))?;
+        if truth.term() != Some(term) {
+            world.fail(None, format!("busy: there was an election after {trial:?}"));
+        }
+        return world.run_for(Duration::ZERO);
+    };
+    let id = Some(truth.id(leader));
+    let is_missed = |_: &World| others().all(|node| truth.of(node, |it| it.status.leader != id));
+    world.eventually(noticed + LATE, &format!("replaced: that the others notice {trial:?}"), is_missed)?;
+    world.eventually(election, &format!("replaced: that another one leads after {trial:?}"), is_new)?;
+    let (since, left) = (truth.now(), REPLACED.saturating_sub(world.now() - begin));
+    let what = format!("replaced: that the others write under a new leader after {trial:?}");
+    world.eventually(left, &what, |_| others().all(|node| truth.of(node, |it| it.served > since)))
+}
