@@ -440,6 +440,9 @@ impl Replica {
         self.wake = None;
         if self.hears_leader() {
             (self.tries, self.pace.lost) = (0, 0);
+        } else if !self.hears_majority() {
+            // Those attempts failed because nobody was there: that is no reason to wait when they are back.
+            self.tries = 0;
         }
     }
 

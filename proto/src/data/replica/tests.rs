@@ -280,6 +280,18 @@ fn who_is_handed_the_lead_has_a_round_to_win() {
 }
 
 #[test]
+fn who_asked_in_vain_while_it_was_cut_off_does_not_wait_when_the_others_are_back() {
+    let [_, mut asking, ..] = states();
+    for _ in 0..4 {
+        time(&mut asking);
+    }
+    for input in [In::Silent(NODES[1]), In::Silent(NODES[2]), In::Back(NODES[1]), In::Back(NODES[2])] {
+        asking.handle(NOW, input, &mut Vec::new());
+    }
+    assert_eq!(asking.poll_timeout().map(|(due, _)| due), Some(NOW));
+}
+
+#[test]
 fn a_candidate_waits_ever_longer_for_voters_whose_disks_are_slow() {
     let [_, mut candidate, ..] = states();
     let (mut now, mut waits) = (NOW, Vec::new());
