@@ -58,6 +58,55 @@ fn two_sites_that_open_a_name_at_the_same_moment_found_one_log() {
 }
 
 #[test]
+fn neighbours_whose_tags_change_all_the_time_found_one_log_of_each_name() {
+    let mut all = Machines::new(&[""; 2]);
+    all.run_for(secs(10));
+    let mut opening = Vec::new();
+    // Each log changes the tags of its node twice.
+    for name in 0..30 {
+        opening.push([0, 1].map(|host| {
+            let builder = all.node(host).log(&format!("log {name}")).replicas(1);
+            all.begin(host, async {
+                let log = builder.open().await.expect("it opens");
+                (log.status().log, log)
+            })
+        }));
+        all.run_for(100 * MS);
+    }
+    let opened: Vec<_> = opening.iter().map(|[one, other]| (all.end(one), all.end(other))).collect();
+    for (name, ((one, _), (other, _))) in opened.iter().enumerate() {
+        assert_eq!(one, other, "log {name}");
+    }
+}
+
+#[test]
+fn two_logs_that_were_founded_apart_are_told_of_and_never_mix() {
+    let mut all = Machines::new(&[""; 2]);
+    all.run_for(secs(10));
+    let events = [0, 1].map(|host| all.node(host).events());
+    all.world.partition(&[0], &[1], true);
+    all.open(0..2, |log| log.replicas(1));
+    let last = [0, 0, 1].map(|host| all.append(host));
+    all.world.partition(&[0], &[1], false);
+    for (host, mut events) in (0..).zip(events) {
+        let told = all.on(host, async move {
+            loop {
+                if let Some(MeshEvent::TwoLogs { log, node }) = events.next().await {
+                    return (log, node);
+                }
+            }
+        });
+        assert_eq!(told, ("orders".into(), id(1 - host)));
+    }
+    all.run_for(secs(3));
+    for (host, last) in [(0, last[1]), (1, last[2])] {
+        let (status, log) = (all.status(host), all.log(host));
+        assert_eq!((status.members.len(), status.strangers), (1, vec![id(1 - host)]));
+        assert_eq!(all.on(host, async move { log.latest().await }), Ok(last));
+    }
+}
+
+#[test]
 fn a_log_goes_where_another_one_is() {
     let mut all = Machines::new(&["@a", "@b", "@c", "@d", "@d"]);
     let opening = [3, 4].map(|host| {

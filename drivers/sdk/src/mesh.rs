@@ -526,6 +526,7 @@ impl Events {
                 MeshEvent::GrantEnds { left: at.since(self.inner.upgrade()?.runtime.now()) }
             }
             Notice::Leader(log, leader, term) => MeshEvent::Leader { log, leader, term },
+            Notice::TwoLogs(log, node) => MeshEvent::TwoLogs { log, node },
             Notice::GrantRenewed => MeshEvent::GrantRenewed,
             Notice::Trouble(Trouble::IdentityInUse) => MeshEvent::IdentityInUse,
             Notice::Trouble(Trouble::IdentityFree) => MeshEvent::IdentityFree,
@@ -601,6 +602,15 @@ pub enum MeshEvent {
         leader: EntityId,
         /// In which term.
         term: u64,
+    },
+    /// A node keeps another log under the name of a [replicated one](Mesh::log) that is open here: they were founded apart, or one was
+    /// recovered. They never mix, and each may go on confirming records. Choose one, and remove the copies of the other. Told once for each
+    /// such node while the log is open.
+    TwoLogs {
+        /// The name.
+        log: String,
+        /// Who keeps the other one.
+        node: EntityId,
     },
     /// So many events were dropped because this reader is too slow.
     Missed(u64),

@@ -42,6 +42,8 @@ const LONG: Duration = Duration::from_secs(10);
 const SPREAD: Duration = Duration::from_millis(650);
 /// slow links add at most so much to the wait for it.
 const FURTHER: Duration = Duration::from_secs(3);
+/// So many of its peers a node asks whether they have opened a name, before it founds a log by number.
+const ASKED: usize = 32;
 
 impl Mesh {
     /// A log that this node keeps together with all others that open the same name. The node needs a
@@ -274,6 +276,7 @@ async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
         let mut changes = mesh.watch_nodes(&query);
         let (mut dials, mut dialled) = (FuturesUnordered::new(), BTreeSet::new());
         let (mut news, mut has_copy, mut led) = (Some(News::of(node)), None, None);
+        let mut strangers = BTreeSet::new();
         // Of two nodes that both wait so long the later one sees the other, so they do not found a log each.
         let wait = if named.is_empty() { spread(&mesh) } else { Duration::ZERO };
         let heard_all = node.runtime.now() + wait;
@@ -287,6 +290,10 @@ async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
             }
             if let Some(leader) = status.leader.filter(|leader| led.replace(*leader) != Some(*leader)) {
                 node.hub.tell(&Notice::Leader(name.clone(), leader, status.term));
+            }
+            for other in status.strangers.iter().copied().filter(|other| strangers.insert(*other)) {
+                tracing::error!(log = %name, node = %other, "another log has the same name, and they never mix: remove the copies of one");
+                node.hub.tell(&Notice::TwoLogs(name.clone(), other));
             }
             let shown: BTreeSet<EntityId> = mesh.find_nodes(&query).iter().map(|found| found.id).collect();
             let voters = status.members.iter().filter(|member| member.votes || member.is_to_vote);
@@ -307,6 +314,10 @@ async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
             let is_heard =
                 |id: &EntityId| status.members.iter().any(|member| member.node == *id && member.is_heard);
             let is_whole = wanted.iter().all(is_heard);
+            // Tags can be held back. A neighbour that has opened the name says so itself, and the others refuse the lane.
+            if status.log.is_none() && named.is_empty() {
+                wanted.extend(node.hub.peers().iter().take(ASKED).map(|peer| peer.entity));
+            }
             group.want(wanted);
             if news.is_none() && !is_early {
                 let is_blank = |id: &EntityId| {

@@ -213,6 +213,8 @@ pub enum Notice {
     Trouble(Trouble),
     /// The replicated log of this name has this leader in this term.
     Leader(String, EntityId, u64),
+    /// This node keeps another replicated log of this name.
+    TwoLogs(String, EntityId),
 }
 
 impl Notice {
