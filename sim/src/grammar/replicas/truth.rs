@@ -251,8 +251,16 @@ impl Truth {
             None => {}
         }
         let (writer, ..) = calls.get(record as usize).ok_or("same: read what nobody appended")?;
-        if let Some(later) = newest.insert(*writer, record).filter(|later| *later >= record) {
+        let previous = newest.insert(*writer, record);
+        if let Some(later) = previous.filter(|later| *later >= record) {
             return Err(format!("once: record {record} is at {position}, behind record {later} of its node"));
+        }
+        // Also one whose receipt nobody has looked at.
+        let is_missing = |other: &u64| matches!(calls[*other as usize], (by, _, None) if by == *writer);
+        if let Some(missing) = (previous.map_or(0, |previous| previous + 1)..record).find(is_missing) {
+            return Err(format!(
+                "once: record {record} is at {position}, without record {missing} of its node"
+            ));
         }
         let before = records.last_key_value().map_or(0, |(_, (_, sum))| *sum);
         records.insert(position, (record, sum(before, position, record)));

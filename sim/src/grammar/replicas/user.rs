@@ -148,6 +148,7 @@ impl User {
         let mut parts = [
             rt::spawn(self.clone().watches(log.clone())),
             rt::spawn(self.clone().reads(log.clone())),
+            rt::spawn(self.clone().browses(log.clone())),
             rt::spawn(self.clone().writes(log.clone())),
             rt::spawn(self.clone().asks(log.clone(), fold.clone())),
         ];
@@ -257,26 +258,61 @@ impl User {
         }
     }
 
-    /// Appends in rounds of several calls, some with a condition, and waits for their receipts.
+    /// Reads a few records again, from anywhere, and drops the reader.
+    async fn browses(self, log: ReplicatedLog) -> Ended {
+        let mut rng = self.rng(3);
+        loop {
+            rt::sleep(ms(rng.range(1, 4 * self.work.pace))).await;
+            let read = self.truth.of(self.node, |it| it.read);
+            let mut before = rng.below(read.max(1));
+            let (mut tail, end) = (log.tail(Start::At(before + 1)), read.min(before + 8));
+            while before < end {
+                let Entry::Record(record) = tail.next().await? else {
+                    self.judge(Err(format!("kept: records behind {before} are lost")));
+                    break;
+                };
+                let found = number(&record.value).unwrap_or(u64::MAX);
+                self.judge(self.truth.reads(before, record.position, found));
+                before = record.position;
+            }
+        }
+    }
+
+    /// Appends in rounds of several calls, some with a condition or several records, and waits for most of their receipts.
     async fn writes(self, log: ReplicatedLog) -> Ended {
         let mut rng = self.rng(1);
         while !self.truth.is(Phase::Over) {
             let (began, mut receipts) = (self.truth.now(), Vec::new());
             for _ in 0..magnitude(&mut rng, self.work.calls) {
                 let after = rng.chance(300_000).then(|| log.last());
-                let (call, record) = (self.truth.now(), self.truth.appends(self.node, after));
+                let count = if after.is_none() && rng.chance(100_000) { rng.range(2, 4) } else { 1 };
+                let call = self.truth.now();
+                let records: Vec<u64> = (0..count).map(|_| self.truth.appends(self.node, after)).collect();
                 let most = if rng.chance(100_000) { self.work.size / 8 } else { 4 };
-                let body = body(record, magnitude(&mut rng, most));
-                let receipt = after.map_or_else(|| log.append(&body), |last| log.append_if(last, &body))?;
-                receipts.push((call, record, after, receipt));
+                let bodies: Vec<_> = records.iter().map(|it| body(*it, magnitude(&mut rng, most))).collect();
+                let receipt = match after {
+                    Some(last) => log.append_if(last, &bodies[0])?,
+                    None => log.append_all(&bodies)?,
+                };
+                // Nobody looks at the receipt before this one.
+                if rng.chance(100_000) {
+                    receipts.pop();
+                }
+                receipts.push((call, records, after, receipt));
                 if rng.chance(200_000) {
                     rt::sleep(ms(rng.below(5))).await;
                 }
             }
-            for (call, record, after, receipt) in receipts {
+            for (call, records, after, receipt) in receipts {
+                let record = records[0];
                 match receipt.await {
                     Ok(position) => {
-                        self.truth.answers(call, Answer::At(record, position));
+                        for (record, at) in records.iter().rev().zip((0..=position).rev()) {
+                            self.truth.answers(call, Answer::At(*record, at));
+                        }
+                        if log.last() < position {
+                            self.judge(Err(format!("kept: {position} is confirmed, and not in this copy")));
+                        }
                         sometimes!(CONFIRMED);
                     }
                     Err(LogError::Refused(Refused::Changed(last))) => {
