@@ -694,6 +694,32 @@ fn a_state_that_skipped_damage_opens_while_a_voter_is_away() {
     assert_eq!(count(&mut net), 19);
 }
 
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_fold_is_open_only_when_a_majority_keeps_its_records() {
+    let mut net = Net::new(1, [TRIMS; 3]);
+    net.elect(1);
+    net.write(1, 0..3, 0);
+    net.has_all(0, 3);
+    let cut = |net: &mut Net| {
+        let partition = What::partition(Nodes::one(0), Nodes::of(1..3));
+        net.world.schedule_fault(Fault::new(millis(0), millis(8_000), partition));
+        net.wait(10);
+    };
+    cut(&mut net);
+    let opened = net.begin(0, async |member| member.log.fold::<Ledger>().await.expect("there is a state"));
+    net.wait(3_000);
+    assert!(opened.lock().unwrap().is_none(), "nobody else knows of it");
+    let ledger = net.end(&opened);
+    net.on(0, async move |_| ledger.close().await);
+
+    // From now on the others keep its records, and it is opened without them.
+    cut(&mut net);
+    let ledger = net.begin(0, async |member| member.log.fold::<Ledger>().await.expect("there is a state"));
+    net.write(1, 3..100, 0);
+    net.wait(2_000);
+    assert!(ledger.lock().unwrap().is_some() && !net.has_trimmed(1) && !net.has_trimmed(2));
+}
+
 /// Only the machines 0 and 1 have the records from 20 on, and all are down. A backup of 1 from before them.
 fn confirmed_by_two() -> (Net, Vec<(String, Vec<u8>)>) {
     let mut net = Net::new(1, [Setup { keep: Some(4 * KEEP), ..TRIMS }; 3]);

@@ -294,6 +294,9 @@ impl Log {
     ///
     /// From now on the log keeps the records that are not in a snapshot of the state yet, whatever its size limit; in memory until the
     /// fold ends, on disk until [`Self::forget_fold`]. A log has one fold of a [name](Fold::NAME) at a time: clone it if you need it twice.
+    ///
+    /// On a replicated log it also waits until a majority of the voters keeps those records, unless this node has seen that since it opened
+    /// the log.
     pub async fn fold<F: Fold>(&self) -> Result<Folded<F>, FoldError> {
         const { assert!(is_name(F::NAME), "a fold's name has 1 to 64 letters, digits, `-` and `_`") };
         let runtime = rt::current().ok_or(LogError::NoRuntime)?;
@@ -307,13 +310,15 @@ impl Log {
             // It writes its last snapshot.
             _ = earlier.running.recv().await;
         }
-        self.shelf().inspect(|shelf| shelf.ask(Ask::Need(F::NAME.into())));
         let (tells, told) = async_channel::bounded(1);
         let news = Mutex::new(News { now: None, end: None, tells, told });
         let shared = Arc::new(Shared { log: self.clone(), news });
         let task = Task::new(shared.clone(), runtime.clone(), follower.wanted, alive);
         drop(rt::spawn_on(runtime, task.run()));
         let fold = Folded { handle: Arc::new(Handle { shared, life }) };
+        if let Some(shelf) = self.shelf() {
+            shelf.need(F::NAME).await?;
+        }
         fold.read().await?;
         Ok(fold)
     }

@@ -1,13 +1,23 @@
 //! How a fold reaches the snapshots that the members of its replicated log pass on.
 
+use std::time::Duration;
+
 use async_channel::Sender;
 use net_proto::fold::Snapshot;
+use net_proto::replica::Status;
+use net_shell::log::{Group, LogError};
+
+use crate::rt;
+
+/// After so long a fold says again that it is needed: the others may have had it as forgotten.
+const AGAIN: Duration = Duration::from_millis(500);
 
 /// What a fold wants. Each begins with its name.
 #[derive(Debug)]
 pub(crate) enum Ask {
-    /// No member is to remove records that are not in a snapshot of it.
-    Need(String),
+    /// No member is to remove records that are not in a snapshot of it. The channel gets something if the log has too many folds for that,
+    /// and is else closed.
+    Need(String, Sender<()>),
     /// It needs none any more; the log ends at this position.
     Forget(String, u64),
     /// Others may have this snapshot. The channel is closed when it is durable, or of no use; a message says that the disk did not take it.
@@ -20,6 +30,7 @@ pub(crate) enum Ask {
 #[derive(Clone, Debug)]
 pub(crate) struct Shelf {
     pub asks: Sender<Ask>,
+    pub group: Group,
     /// After how many bytes of records a fold offers one; `None`: the log removes nothing, so nobody needs them.
     pub every: Option<u64>,
 }
@@ -28,6 +39,27 @@ impl Shelf {
     pub fn ask(&self, ask: Ask) {
         // It has no limit, and is closed with the log.
         _ = self.asks.try_send(ask);
+    }
+
+    /// Waits until a majority of the voters keeps the records for this fold.
+    pub async fn need(&self, name: &str) -> Result<(), LogError> {
+        loop {
+            let (tells, too_many) = async_channel::bounded(1);
+            self.ask(Ask::Need(name.into(), tells));
+            let is_in_vain = async {
+                let is_in_vain = too_many.recv().await.is_ok();
+                if !is_in_vain {
+                    rt::sleep(AGAIN).await;
+                }
+                is_in_vain
+            };
+            let known = self.group.until(|status: &Status| status.folds.iter().any(|fold| fold == name));
+            match rt::first(known, is_in_vain).await {
+                Ok(status) => return status.map(drop),
+                Err(true) => return Ok(()),
+                Err(false) => {}
+            }
+        }
     }
 
     /// False: the disk did not take it.

@@ -11,7 +11,7 @@ use net_proto::codec::Wire;
 use net_proto::exchange::{BlobId, Command, Exchange, List, Readers};
 use net_proto::fold::Snapshot;
 use net_proto::identity::EntityId;
-use net_proto::replica::{Form, Keeping, Offers, Saved};
+use net_proto::replica::{Form, Keeping, MAX_FOLDS, Offers, Saved};
 use net_shell::log::Group;
 use net_shell::storage::state::StateError;
 
@@ -40,6 +40,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         own: Vec::new(),
         loads: Vec::new(),
     };
+    let shelf = Shelf { asks, group: group.clone(), every: keeping.trims().then(|| keeping.sizes().file) };
     let group = group.clone();
     drop(rt::spawn_on(mesh.rt(), async move {
         _ = rt::first(group.closed(), keeper.run(&asked, &told)).await;
@@ -47,7 +48,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         asked.close();
         while asked.try_recv().is_ok() {}
     }));
-    Shelf { asks, every: keeping.trims().then(|| keeping.sizes().file) }
+    shelf
 }
 
 /// A blob that is given or fetched, until this is dropped.
@@ -216,9 +217,17 @@ impl Keeper {
 
     async fn asked(&mut self, ask: Ask) {
         match ask {
-            Ask::Need(name) => {
+            Ask::Need(name, too_many) => {
+                if self.held.len() >= MAX_FOLDS && !self.held.keys().take(MAX_FOLDS).any(|held| *held == name)
+                {
+                    tracing::warn!(fold = %name, "a replicated log has too many folds to keep records for this one");
+                    _ = too_many.try_send(());
+                    return;
+                }
                 let forgotten = self.held(&name).filter(|held| held.form == Form::Forgotten);
                 let through = forgotten.map_or(0, |forgotten| forgotten.through + 1);
+                // It asks again and again while the disk is full.
+                self.own.retain(|own| own.name != name || own.form != Form::Needed);
                 self.own.push(Saved { name, through, form: Form::Needed });
             }
             Ask::Forget(name, last) if Saved::is_name(&name) => {

@@ -268,6 +268,7 @@ impl Replicated {
             status.awaited.extend(self.shown.iter().flatten().filter(|node| self.is_mute(node)));
         }
         (status.full, status.damaged) = (self.full(), self.damaged());
+        status.folds.extend(self.trimming.snapshots.known.iter().cloned());
         status.is_full = status.full.contains(&self.me);
         status.is_current &= !self.mending.is_renewed;
         status

@@ -2,7 +2,7 @@
 //!
 //! Nobody decides anything here. Each copy holds one snapshot of each fold, says so, and fetches any that [replaces](Saved::replaces) it.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -70,10 +70,16 @@ pub(super) struct Snapshots {
     /// `None`: its folder was not read yet.
     pub own: Option<Vec<Saved>>,
     pub heard: BTreeMap<EntityId, Vec<Saved>>,
+    /// Folds of which a majority of the voters was seen to know, until this copy has them as forgotten.
+    pub known: BTreeSet<String>,
 }
 
 fn covered(list: Option<&Vec<Saved>>, name: &str) -> u64 {
     list.into_iter().flatten().find(|saved| saved.name == name).map_or(0, Saved::covers)
+}
+
+fn form(list: Option<&Vec<Saved>>, name: &str) -> Option<Form> {
+    list?.iter().find(|saved| saved.name == name).map(|saved| saved.form)
 }
 
 impl Snapshots {
@@ -103,6 +109,24 @@ impl Snapshots {
     pub fn cover(&self, position: u64, leader: &EntityId) -> bool {
         let lacks = |saved: &Saved| covered(self.own.as_ref(), &saved.name) < saved.covers().min(position);
         self.own.is_some() && self.heard.contains_key(leader) && !self.better().any(|(_, saved)| lacks(saved))
+    }
+
+    /// Notes the folds of which a majority of the voters knows by now. Whoever commits anything hears of them from one of those.
+    pub fn count(&mut self, me: EntityId, voters: &[EntityId]) {
+        let Self { own, heard, known } = self;
+        let (own, heard) = (own.as_ref(), &*heard);
+        let is_forgotten = |name: &str| form(own, name) == Some(Form::Forgotten);
+        known.retain(|name| !is_forgotten(name));
+        for Saved { name, .. } in own.into_iter().chain(heard.values()).flatten() {
+            if known.contains(name) || known.len() >= MAX_FOLDS || is_forgotten(name) {
+                continue;
+            }
+            let lists = voters.iter().map(|node| if *node == me { own } else { heard.get(node) });
+            let knowing = lists.filter(|list| form(*list, name).is_some_and(|it| it != Form::Forgotten));
+            if 2 * knowing.count() > voters.len() {
+                known.insert(name.clone());
+            }
+        }
     }
 
     /// The last position that no fold needs: this copy and a majority of the voters have snapshots that go so far.
@@ -138,7 +162,23 @@ mod tests {
 
     fn known(own: &[Saved], others: &[&[Saved]]) -> Snapshots {
         let heard = NODES[1..].iter().zip(others).map(|(node, list)| (*node, list.to_vec())).collect();
-        Snapshots { own: Some(own.into()), heard }
+        Snapshots { own: Some(own.into()), heard, known: BTreeSet::new() }
+    }
+
+    #[test]
+    fn a_fold_is_known_from_when_a_majority_holds_it_until_it_is_forgotten() {
+        let mut all = known(&[saved(0, Form::Needed)], &[&[saved(0, Form::Forgotten)]]);
+        let is_known = |all: &mut Snapshots| {
+            all.count(NODES[0], &NODES);
+            all.known.contains("sum")
+        };
+        assert!(!is_known(&mut all));
+        all.heard.insert(NODES[2], [blob(5, 1)].into());
+        assert!(is_known(&mut all));
+        all.heard.clear();
+        assert!(is_known(&mut all), "they have it on their disks");
+        all.own = Some([saved(9, Form::Forgotten)].into());
+        assert!(!is_known(&mut all));
     }
 
     #[test]

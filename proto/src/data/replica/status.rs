@@ -1,5 +1,6 @@
 //! How a replicated log stands, as one of its nodes sees it.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -42,6 +43,8 @@ pub struct Status {
     pub damaged: Vec<Range<u64>>,
     /// Nodes that keep another log under the same name.
     pub strangers: Vec<EntityId>,
+    /// The folds for which a majority of the voters keeps records, as far as this node has seen since it opened the log.
+    pub folds: Vec<String>,
 }
 
 /// A node that keeps a replicated log.

@@ -119,6 +119,7 @@ impl Replicated {
         let (base, committed) = (replica.kept.outline.base.position, replica.committed);
         // After a crash the copy reads all records again of which its disk does not say that they are committed.
         let unneeded = self.trimming.snapshots.bound(self.me, &voters).max(self.disk.summary.gone);
+        self.trimming.snapshots.count(self.me, &voters);
         self.disk.files.protect(unneeded.min(self.disk.settled) + 1);
         self.make_room(now);
         self.say_what_it_holds();
