@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use net_sdk::channel::{Cursor, Item, REPLICATED, Why};
+use net_sdk::log::{Entry, Start};
 use net_sdk::net::{self, Hosting};
 use net_sdk::{Channel, ChannelError, Net, rt};
 use net_sim::plan::DiskFault;
@@ -85,8 +86,6 @@ fn a_subscriber_goes_on_at_another_member_without_a_gap_or_a_repetition() {
         all.on(0, async move {
             let mut old = mesh.subscribe("plant/7").after(Cursor::default()).await.expect("it subscribes");
             let mut new = mesh.subscribe("plant/7").await.expect("it subscribes");
-            let jobs = mesh.subscribe("plant/7").group("workers").await.expect("it subscribes");
-            assert!(matches!(jobs.admitted(), Err(ChannelError::Refused { why: Why::NotAllowed, .. })));
             for item in got {
                 assert_eq!(old.next().await, Some(item));
             }
@@ -113,25 +112,135 @@ fn nothing_is_stored_or_read_without_a_majority() {
     });
 }
 
-#[test]
-fn members_that_do_not_serve_the_events_trim_none_of_them() {
-    let mut all = Machines::new(&[""; 3]);
-    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(256 << 10));
-    let first = channel(&mut all, 0);
-    all.run_for(secs(1));
-    let plant = first.clone();
-    all.on(0, async move {
-        for _ in 0..200 {
-            plant.publish_bytes("plant/7", vec![7u8; 8 << 10]).expect("room");
+/// Publishes the events with these numbers, of 8 KiB each.
+fn publish(all: &mut Machines, host: u32, plant: &Channel, numbers: std::ops::Range<u32>) {
+    let plant = plant.clone();
+    all.on(host, async move {
+        for n in numbers {
+            plant.publish("plant/7", &(n, ".".repeat(8 << 10))).expect("room");
             plant.stored().await.expect("it is committed");
         }
     });
+}
+
+#[test]
+fn a_log_with_events_is_trimmed_and_its_members_go_on_from_snapshots() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(256 << 10));
+    let open = |all: &mut Machines, host: u32| {
+        let opening = all.node(host).channel("plant/*").keep(4, 1 << 20).on(&all.log(host));
+        all.on(host, async { opening.open().await.expect("it opens") })
+    };
+    // The third serves nothing, and the second is cut off while it does.
+    let (first, second) = (open(&mut all, 0), open(&mut all, 1));
+    let publisher = first.clone();
+    all.on(0, async move { publisher.publish("plant/rare", &(0, "")).expect("room") });
+    let cut = |all: &mut Machines, is_cut: bool| {
+        for (a, b) in [(0, 1), (1, 0), (1, 2), (2, 1)] {
+            all.world.link(a, b).config.cut = is_cut;
+        }
+    };
+    cut(&mut all, true);
+    publish(&mut all, 0, &first, 0..100);
     all.run_for(secs(2));
-    // Then it has only what is on its disk, and to open the channel it reads all of them.
-    all.crash(1);
-    all.start(1);
-    all.open([1], |log| log.keep(256 << 10));
-    let _second = channel(&mut all, 1);
+    cut(&mut all, false);
+    publish(&mut all, 1, &second, 100..101);
+
+    // Then it has only what is on its disk.
+    all.crash(2);
+    all.start(2);
+    all.open([2], |log| log.keep(256 << 10));
+    let (_third, log) = (open(&mut all, 2), all.log(2));
+    let oldest = all.on(2, async move { log.tail(Start::At(1)).next().await });
+    assert!(matches!(oldest, Ok(Entry::Lost { .. })), "the log is not trimmed");
+    all.run_for(secs(4));
+    for host in 0..3 {
+        let mesh = all.node(host);
+        let got = all.on(host, async move {
+            let (mut items, mut got) =
+                (mesh.subscribe("plant/*").last(4).await.expect("it subscribes"), Vec::new());
+            while got.len() < 5 {
+                if let Some(Item::Event(event)) = items.next().await {
+                    got.push((event.position.minor, event.json::<(u32, String)>().expect("a number").0));
+                }
+            }
+            got
+        });
+        assert_eq!(got, [(1, 0), (99, 97), (100, 98), (101, 99), (102, 100)], "at {host}");
+    }
+}
+
+#[test]
+fn workers_go_on_at_another_member_with_the_jobs_that_are_not_done() {
+    let mut all = machines();
+    let first = channel(&mut all, 0);
+    all.run_for(secs(4));
+    let done = Arc::<Mutex<Vec<u32>>>::default();
+    let work = |all: &mut Machines, host: u32| {
+        let (mesh, done) = (all.node(host), done.clone());
+        all.begin(host, async move {
+            let mut jobs = mesh.subscribe("plant/7").group("workers").await.expect("it subscribes");
+            while let Some(job) = jobs.next().await {
+                let n = job.json::<(u32, String)>().expect("a number").0;
+                done.lock().unwrap().push(n);
+                job.done().await.expect("it is this worker's");
+            }
+        });
+    };
+    let are_done = |all: &mut Machines, count: u32| {
+        let is_over = || done.lock().unwrap().len() >= count as usize;
+        all.world.eventually(secs(60), "the jobs are done", |_| is_over()).unwrap();
+        all.run_for(secs(2));
+        let mut done = done.lock().unwrap().clone();
+        done.sort_unstable();
+        assert_eq!(done, Vec::from_iter(0..count));
+    };
+    work(&mut all, 3);
+    publish(&mut all, 0, &first, 0..5);
+    are_done(&mut all, 5);
+
+    // These ask their own members first, which do not lend.
+    let (second, _third) = (channel(&mut all, 1), channel(&mut all, 2));
+    all.run_for(secs(4));
+    (1..3).for_each(|host| work(&mut all, host));
+    publish(&mut all, 1, &second, 5..20);
+    are_done(&mut all, 20);
+
+    all.crash(0);
+    publish(&mut all, 1, &second, 20..30);
+    are_done(&mut all, 30);
+}
+
+#[test]
+fn a_member_adds_no_events_without_the_right_to_write_them() {
+    let mut all = machines();
+    let (first, second) = (channel(&mut all, 0), channel(&mut all, 1));
+    publish(&mut all, 1, &second, 0..1);
+    let mesh = all.node(0);
+    let guard = net_sdk::Guard::new([net_sdk::Right::Write]);
+    all.on(0, async move { mesh.guard("plant/*", guard).await.expect("a pattern") });
+    // One has lost the right, and one never had it.
+    all.run_for(secs(7));
+    let third = channel(&mut all, 2);
+    for (host, plant) in [(1, second.clone()), (2, third.clone())] {
+        let log = all.log(host);
+        all.on(host, async move {
+            plant.publish("plant/7", &(7, "")).expect("room");
+            assert!(matches!(plant.stored().await, Err(ChannelError::NoGrant { .. })));
+            let Ok(Entry::Record(entry)) = log.tail(Start::Oldest).next().await else { panic!("it has one") };
+            assert!(log.append(entry.value).is_err(), "it gets past the channel");
+        });
+    }
+    publish(&mut all, 0, &first, 1..2);
+    let mesh = all.node(2);
+    all.on(2, async move {
+        let mut items = mesh.subscribe("plant/7").after(Cursor::default()).await.expect("it subscribes");
+        items.next().await;
+        for n in 0..2 {
+            let Some(Item::Event(event)) = items.next().await else { panic!("there are two") };
+            assert_eq!(event.json::<(u32, String)>().map(|(n, _)| n), Ok(n));
+        }
+    });
 }
 
 #[test]

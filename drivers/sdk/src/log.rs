@@ -38,6 +38,7 @@ use std::time::Duration;
 
 use async_channel::Receiver;
 use bytes::Bytes;
+use net_proto::bus::mesh::Entry as Events;
 pub use net_proto::log::{Gone, Refused};
 use net_proto::log::{Part, Sizes};
 pub use net_proto::replica::{Failure as ReplicaFailure, MemberStatus, Status, WhenFull};
@@ -133,18 +134,25 @@ impl Log {
     /// Appends a record of at most 1 MiB. Never waits. `Ok`: it is in memory and has its position; await the receipt to know that it
     /// is durable. Nobody reads it before.
     pub fn append(&self, record: impl AsRef<[u8]>) -> Result<Receipt, LogError> {
-        self.inner.append(&[record], None)
+        self.take(&[record], None)
     }
 
     /// Appends records together, at most 1 MiB in all: after a crash all or none of them are there. The receipt is for the last.
     pub fn append_all<R: AsRef<[u8]>>(&self, records: &[R]) -> Result<Receipt, LogError> {
-        self.inner.append(records, None)
+        self.take(records, None)
     }
 
     /// As [`Self::append`], if the last record is at this position now; 0: if there is none. Else
     /// [`Refused::Changed`] says where it is.
     pub fn append_if(&self, last: u64, record: impl AsRef<[u8]>) -> Result<Receipt, LogError> {
-        self.inner.append(&[record], Some(last))
+        self.take(&[record], Some(last))
+    }
+
+    fn take<R: AsRef<[u8]>>(&self, records: &[R], after: Option<u64>) -> Result<Receipt, LogError> {
+        if self.shelf.is_some() {
+            are_no_events(records)?;
+        }
+        self.inner.append(records, after)
     }
 
     /// Position of the last record that was appended; 0 if there was none.
@@ -192,6 +200,16 @@ impl Log {
     pub async fn close(&self) {
         self.inner.close().await;
     }
+}
+
+/// Fails for what the members of a replicated log would take for events: whoever adds those is looked at first.
+pub(crate) fn are_no_events<R: AsRef<[u8]>>(records: &[R]) -> Result<(), LogError> {
+    if records.iter().any(|record| record.as_ref().starts_with(Events::PREFIX)) {
+        let why =
+            "a replicated log keeps what begins with `\\0events` for channels and the bus: publish it there";
+        return Err(LogError::Value { position: 0, why: why.into() });
+    }
+    Ok(())
 }
 
 /// Where a reader begins.

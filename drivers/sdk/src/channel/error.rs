@@ -37,10 +37,10 @@ pub enum ChannelError {
         name: String,
     },
     /// The mesh's root guards who may publish under this name, and the grant by which this node joined does not include it: nobody would
-    /// find the channel.
+    /// find the channel. Or the channel is in a replicated log, and a voter of that does not let this node write there.
     #[error(
         "this node may not publish on `{name}`: {why}. Whoever has the key of the mesh's root can allow it: `net grant ID --host \
-         '{name}'`"
+         '{name}'`; in a replicated log it may take `--write`, too"
     )]
     NoGrant {
         /// The channel.

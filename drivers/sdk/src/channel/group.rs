@@ -171,7 +171,8 @@ impl Job {
     }
 
     /// Confirms that it is done. `Ok`: nobody in the group gets it again. If its channel is [durable](super::Opening::durable), this also holds
-    /// after a restart of its publisher, unless that crashes within a second.
+    /// after a restart of its publisher, unless that crashes within a second. If it is [in a replicated log](super::Opening::on), it holds
+    /// at all members once that has committed it, which this does not wait for.
     ///
     /// # Errors
     ///
@@ -263,7 +264,7 @@ impl Channel {
     /// Events that failed five times in a group: first those that are kept, up to 1,024 and 4 MiB, then new ones. It keeps the channel open.
     ///
     /// Those of a [durable](super::Opening::durable) channel come again after a restart, but for those behind which [`DeadLetters::next`] was
-    /// called.
+    /// called. Those of a channel [in a replicated log](super::Opening::on) come at the member that hands out its jobs: ask at each one.
     pub fn dead_letters(&self) -> DeadLetters {
         DeadLetters { channel: self.clone(), after: 0 }
     }

@@ -103,8 +103,11 @@ impl Opening {
     /// # Ok(()) }
     /// ```
     ///
-    /// `open` then reads the whole log, and waits while it has no majority. Events have at most 1 MiB less 256 bytes. Groups are refused. If the
-    /// log fails, or is closed or recovered, the channel says [`ChannelError::Disk`].
+    /// `open` then reads the log from its newest snapshot of the channel on, and waits while it has no majority. Events have at most 1 MiB less
+    /// 256 bytes. If the log fails, or is closed or recovered, the channel says [`ChannelError::Disk`].
+    ///
+    /// To publish, this node needs the right to [`Write`](Right::Write) there at the other voters. What it publishes without is not kept, and the
+    /// channel says [`ChannelError::NoGrant`] until it is opened again; it serves subscribers all the same.
     pub fn on(self, log: &ReplicatedLog) -> Self {
         Self { log: Some(log.clone()), ..self }
     }
@@ -312,6 +315,9 @@ async fn pump_out(shared: Weak<Shared>, acks: Events<BusPlane>) {
             Some(Event::Broken { why: Why::Disk, .. }) => {
                 return shared.end(ChannelError::Disk { name: shared.name.clone() });
             }
+            Some(Event::Broken { why: Why::NoGrant(why), .. }) => {
+                return shared.end(ChannelError::NoGrant { name: shared.name.clone(), why });
+            }
             _ => return shared.end(ChannelError::Shutdown),
         }
     }
@@ -511,7 +517,8 @@ impl Channel {
     ///
     /// # Errors
     ///
-    /// [`ChannelError::Disk`] if the disk of a durable channel fails. While that is full, this waits.
+    /// [`ChannelError::Disk`] if the disk of a durable channel fails. While that is full, this waits. [`ChannelError::NoGrant`] if this node
+    /// may not write to one in a replicated log.
     pub async fn stored(&self) -> Result<()> {
         let shared = &self.open.shared;
         let last = {

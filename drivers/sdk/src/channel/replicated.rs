@@ -136,6 +136,7 @@ impl Reader {
                     self.begins.2 = stands;
                     return Some(Told::Part(part, stands));
                 }
+                Some(Told::Lent(lease)) => return Some(Told::Lent(lease)),
                 Some(Told::Joined) => {
                     self.failed.clear();
                     self.hindered = None;

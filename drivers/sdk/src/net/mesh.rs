@@ -66,7 +66,7 @@ impl Mesh {
     /// that keep the name so have the same events at the same positions. A bus that names no keeper uses the nearest of them, and goes on at
     /// another one without a gap; what it sends again is kept once.
     ///
-    /// `Ok`: this node has read the whole log. It waits while that has no majority; dropping the future keeps nothing. Events have at most
+    /// `Ok`: this node has all events. It waits while the log has no majority; dropping the future keeps nothing. Events have at most
     /// 1 MiB less 256 bytes. If the log fails, or is closed or recovered, the name is not served here any more.
     pub async fn host_events_on(
         &self,

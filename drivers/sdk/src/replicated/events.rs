@@ -4,12 +4,16 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use net_proto::authority::{No, Right};
 use net_proto::bus::crc32c;
-use net_proto::bus::mesh::{BusPlane, Command, Event, Hosting, Keeping, Why};
+use net_proto::bus::mesh::{BusPlane, Command, Event, Hosting, Image, Keeping, Why};
+use net_proto::fold::{Pace, Progress, Snapshot};
 use net_proto::replica::Status;
+use net_shell::log::{record_value, value_record};
 
 use super::{ReplicatedLog, pause};
-use crate::log::shelf::Ask;
+use crate::log::shelf::Shelf;
 use crate::log::{Entry, LogError, Receipt, Start, Tail};
 use crate::offers::Offers;
 use crate::port::{Events, Port};
@@ -19,12 +23,28 @@ use crate::{EntityId, Mesh, Predicate, rt};
 const CUT_OFF: Duration = Duration::from_secs(3);
 /// Between attempts to append while the log has no room.
 const AGAIN: Duration = Duration::from_millis(50);
-/// To the log the events are a fold of this name that never has a snapshot, so no member removes any record. Its mark is that of such a fold.
-const FOLD: &str = "net-events";
-const MARK: &str = "fold/net-events";
+/// Between two looks at who else serves the events; a voter that is asked has as long to answer.
+const LOOK: Duration = Duration::from_secs(1);
+/// After so many looks the voters are asked again whether this node may write.
+const LOOKS: usize = 5;
+/// Of the snapshots.
+const VERSION: u8 = 1;
+
+/// How far the plane has the log.
+struct Reading {
+    tail: Tail,
+    /// Position of the last record.
+    at: u64,
+    pace: Pace,
+    /// The last snapshot, which may not be durable yet.
+    saving: Option<rt::Task<()>>,
+}
 
 struct Keeper {
     log: ReplicatedLog,
+    /// To the log the events are a fold of this name.
+    fold: String,
+    shelf: Shelf,
     /// The log's number: positions mean nothing in another one.
     number: Option<u64>,
     /// Tells the mesh in which log the events are. It stays when that is recovered.
@@ -69,6 +89,12 @@ impl Mesh {
 }
 
 impl ReplicatedLog {
+    /// Keeps no more records for the events of this [channel](crate::channel::Opening::on), or of this name of the bus, which no member serves
+    /// any more. The others hear of it. Once the log has removed records, the name cannot be opened on it again.
+    pub fn forget_events(&self, name: &str) {
+        self.forget_fold(&Image::fold(name));
+    }
+
     /// Has a node keep the events of a name in this log, and say so by `offers`, until it is told `Unhost`. `Ok`: it has all that were confirmed
     /// before. `Err(None)`: it has ended. Dropping the future leaves nothing.
     pub(crate) async fn keep_events(
@@ -86,43 +112,28 @@ impl ReplicatedLog {
         let ports = Port::<BusPlane>::new(&mesh.inner.builtin);
         let (log, number, feed) = (self.clone(), self.status().log, ports.subscribe(4));
         let (name, offers) = (name.to_string(), offers.clone());
-        let mut keeper = Keeper { log, number, mark, name, ports, feed, offers, is_opening: true };
+        let (fold, shelf) = (Image::fold(&name), self.shelf().cloned().ok_or(Some(Why::Disk))?);
+        let mut keeper =
+            Keeper { log, fold, shelf, number, mark, name, ports, feed, offers, is_opening: true };
         let random = mesh.inner.runtime.entropy().first_chunk().copied().map_or(0, u64::from_le_bytes);
         let major = (number.unwrap_or_default() >> 2).max(1);
-        keeper.tell(Keeping::Begin { hosting, major, keeper: random }).await.map_err(|_| None)?;
+        keeper
+            .tell(Keeping::Begin { hosting, major, keeper: random, node: mesh.id() })
+            .await
+            .map_err(|_| None)?;
         match keeper.feed.next().await {
             Some(Event::Hosted { refused: None, .. }) => {}
             Some(Event::Hosted { refused, .. }) => return Err(refused),
             _ => return Err(None),
         }
-        // Each member counts the events from the first one on.
-        self.inner().hold(MARK, Some(1));
-        let mut tail = self.tail(Start::At(1));
-        let caught_up = async {
-            let end = loop {
-                match self.latest().await {
-                    Err(why) if why.is_retryable() => pause(mesh, AGAIN).await,
-                    end => break end?,
-                }
-            };
-            let mut at = 0;
-            while at < end {
-                at = keeper.apply(&mut tail, true).await?;
-            }
-            // Also those that do not serve the events: they count for the majority, and a new member gets its records from them.
-            self.shelf().inspect(|shelf| shelf.ask(Ask::Need(FOLD.into())));
-            keeper.serve().await
-        };
-        let is_told = caught_up.await;
-        if matches!(is_told, Err(LogError::Value { .. })) {
-            // The first records are gone: it is of no use to keep the others.
-            self.inner().hold(MARK, None);
-        }
+        let mut reading =
+            Reading { tail: self.tail(Start::At(1)), at: 0, pace: Pace::default(), saving: None };
+        let is_told = rt::enter(mesh.rt(), Box::pin(keeper.open(&mut reading))).await;
         if !is_told.map_err(|why| keeper.complain(&why))? {
             return Err(Some(Why::Full));
         }
         keeper.is_opening = false;
-        drop(rt::spawn_on(mesh.rt(), keeper.run(tail)));
+        drop(rt::spawn_on(mesh.rt(), keeper.run(reading)));
         Ok(())
     }
 }
@@ -146,9 +157,41 @@ impl Keeper {
         Ok(self.offers.mark(&self.name, self.feed.number(), self.mark))
     }
 
-    async fn run(self, tail: Tail) {
-        let (Ok(ended) | Err(Ok(ended) | Err(ended))) =
-            rt::first(self.submit(), rt::first(self.watch(), self.follow(tail))).await;
+    /// Gives the plane all that was confirmed, and then as [`Self::serve`].
+    async fn open(&self, reading: &mut Reading) -> Result<bool, LogError> {
+        let has_snapshot = self.load(reading, 1).await?;
+        self.catch_up(reading).await?;
+        // Not before: if the first records are gone, it is of no use to keep the others.
+        self.shelf.need(&self.fold).await?;
+        if !has_snapshot && self.shelf.every.is_some() {
+            // For those that were removed meanwhile.
+            self.catch_up(reading).await?;
+            self.save(reading).await?;
+        }
+        self.tell(Keeping::Bar(self.bar().await)).await?;
+        self.tell(Keeping::Others(self.others())).await?;
+        self.serve().await
+    }
+
+    async fn catch_up(&self, reading: &mut Reading) -> Result<(), LogError> {
+        let end = loop {
+            match self.log.latest().await {
+                Err(why) if why.is_retryable() || why == LogError::Unsure => {
+                    pause(&self.log.mesh, AGAIN).await
+                }
+                end => break end?,
+            }
+        };
+        while reading.at < end {
+            self.apply(reading, true).await?;
+        }
+        Ok(())
+    }
+
+    async fn run(self, reading: Reading) {
+        let (records, rest) =
+            (rt::first(self.submit(), self.follow(reading)), rt::first(self.watch(), self.look()));
+        let (Ok(Ok(ended) | Err(ended)) | Err(Ok(ended) | Err(ended))) = rt::first(records, rest).await;
         if let Err(why) = ended {
             self.complain(&why);
             _ = self.tell(Keeping::Fail).await;
@@ -156,31 +199,82 @@ impl Keeper {
     }
 
     /// Gives the plane all that is committed from now on.
-    async fn follow(&self, mut tail: Tail) -> Result<(), LogError> {
+    async fn follow(&self, mut reading: Reading) -> Result<(), LogError> {
         loop {
-            self.apply(&mut tail, false).await?;
+            self.apply(&mut reading, false).await?;
         }
     }
 
-    /// Gives the plane the next record of the log. Its position.
-    async fn apply(&self, tail: &mut Tail, is_old: bool) -> Result<u64, LogError> {
-        match tail.next().await? {
+    /// Gives the plane the next record of the log, or a snapshot that stands in for it.
+    async fn apply(&self, reading: &mut Reading, is_old: bool) -> Result<(), LogError> {
+        match reading.tail.next().await? {
             Entry::Record(record) => {
-                self.tell(Keeping::Keep { record: record.value, is_old }).await.map(|()| record.position)
+                reading.at = record.position;
+                reading.pace.record(record.value.len());
+                self.tell(Keeping::Keep { record: record.value, is_old }).await?;
+                if self.shelf.every.is_some_and(|bytes| reading.pace.is_due_after(bytes)) {
+                    self.save(reading).await?;
+                }
             }
             Entry::Lost { positions, why } => {
-                Err(LogError::Value { position: positions.start, why: format!("it was {why}") })
+                if !self.load(reading, positions.end - 1).await? {
+                    return Err(LogError::Value { position: positions.start, why: format!("it was {why}") });
+                }
             }
         }
+        Ok(())
+    }
+
+    /// Goes on from a snapshot that reaches this position. Whether there is one.
+    async fn load(&self, reading: &mut Reading, through: u64) -> Result<bool, LogError> {
+        let Some(Snapshot { progress, state, .. }) = self.shelf.load(&self.fold, through).await else {
+            return Ok(false);
+        };
+        let at = progress.through();
+        let image = rt::blocking(move || record_value::<Box<Image>>(VERSION, at, &state)).await;
+        let image = image.map_err(|_| LogError::Closed)??;
+        // As at the member that made it: so the next one is the same on all, and nobody has to fetch it.
+        (reading.at, reading.pace) = (at, Pace::after(image.bytes()));
+        reading.tail = self.log.tail(Start::At(at.saturating_add(1)));
+        self.tell(Keeping::Restore(image)).await?;
+        Ok(true)
+    }
+
+    /// Begins to write a snapshot. Events go on meanwhile, until the next one is due.
+    async fn save(&self, reading: &mut Reading) -> Result<(), LogError> {
+        if !reading.pace.is_behind() {
+            return Ok(());
+        }
+        if let Some(earlier) = reading.saving.take() {
+            _ = earlier.await;
+        }
+        let (call, name) = (self.feed.number(), self.name.clone());
+        let shown =
+            self.ports.call(|answer| Command::Replicated { call, name, what: Keeping::Show { answer } });
+        let Ok(Event::Image { image: Some(image), .. }) = shown.await else { return Err(LogError::Closed) };
+        reading.pace = Pace::after(image.bytes());
+        let (shelf, fold, mut progress) = (self.shelf.clone(), self.fold.clone(), Progress::default());
+        progress.applied(reading.at);
+        reading.saving = Some(rt::spawn(async move {
+            if let Ok(Ok(state)) = rt::blocking(move || value_record(VERSION, &image)).await {
+                shelf.offer(&fold, Snapshot { log: 0, progress, state }).await;
+            }
+        }));
+        Ok(())
     }
 
     /// Appends what the plane has, until the name is not kept any more. What comes during one commit goes with the next.
     async fn submit(&self) -> Result<(), LogError> {
-        let mut last: Option<Receipt> = None;
+        let mut last: Option<(Receipt, Vec<Bytes>)> = None;
         loop {
             let collect = async {
-                if let Some(receipt) = last.take() {
-                    receipt.await?;
+                if let Some((receipt, records)) = last.take() {
+                    let mut outcome = receipt.await;
+                    // Behind later ones they would count as repetitions.
+                    while outcome == Err(LogError::Unsure) {
+                        outcome = self.append(&records).await?.await;
+                    }
+                    outcome?;
                 }
                 self.tell(Keeping::Collect).await?;
                 pending().await
@@ -188,19 +282,61 @@ impl Keeper {
             let event =
                 rt::first(self.feed.next(), collect).await.or_else(|failed: Result<_, LogError>| failed)?;
             let Some(Event::Records { records, is_last, .. }) = event else { return Ok(()) };
-            for record in records {
-                last = loop {
-                    match self.log.append(&record) {
-                        Err(_) if is_last => return Ok(()),
-                        Err(why) if why.is_retryable() => pause(&self.log.mesh, AGAIN).await,
-                        receipt => break Some(receipt?),
-                    }
-                };
-            }
             if is_last {
+                _ = records.iter().try_for_each(|record| self.log.inner().append(&[record], None).map(drop));
                 return Ok(());
             }
+            let receipt = self.append(&records).await?;
+            last = Some((receipt, records));
         }
+    }
+
+    /// All or none of them, as soon as the log has room.
+    async fn append(&self, records: &[Bytes]) -> Result<Receipt, LogError> {
+        loop {
+            match self.log.inner().append(records, None) {
+                Err(why) if why.is_retryable() => pause(&self.log.mesh, AGAIN).await,
+                receipt => return receipt,
+            }
+        }
+    }
+
+    /// Tells the plane again and again who else serves the events, and whether this node may add some.
+    async fn look(&self) -> Result<(), LogError> {
+        loop {
+            for _ in 0..LOOKS {
+                pause(&self.log.mesh, LOOK).await;
+                self.tell(Keeping::Others(self.others())).await?;
+            }
+            self.tell(Keeping::Bar(self.bar().await)).await?;
+        }
+    }
+
+    fn others(&self) -> Vec<EntityId> {
+        let mesh = &self.log.mesh;
+        let all = mesh.marked(&self.offers, &self.offers.query(&self.name), &self.name);
+        all.into_iter().filter(|id| *id != mesh.id()).collect()
+    }
+
+    /// Why this node may not add events of its own. Other nodes keep and serve them, so it is not enough that they are its own to offer.
+    async fn bar(&self) -> Option<No> {
+        let mesh = &self.log.mesh;
+        if let Ok(Err(no)) = mesh.may_offer(&self.name).await {
+            return Some(no);
+        }
+        for member in self.log.status().members {
+            if !member.votes || !member.is_heard || member.node == mesh.id() {
+                continue;
+            }
+            let asked = async {
+                let peer = mesh.connect(member.node).await.ok()?;
+                peer.may(Right::Write, &self.name).await.ok()
+            };
+            if let Ok(Some(Err(no))) = rt::first(Box::pin(asked), pause(mesh, LOOK)).await {
+                return Some(no);
+            }
+        }
+        None
     }
 
     /// Serves others only while this member can go on. Ends when the log is another one.

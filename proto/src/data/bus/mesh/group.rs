@@ -33,7 +33,7 @@ const MINUTE: u64 = 60_000_000_000;
 const MAX_GROUPS: usize = 256;
 /// Groups of a durable log of which is known what is left to do, those that are away among them; of more, those furthest behind begin with the
 /// oldest event.
-const MAX_PLACES: usize = 2 * MAX_GROUPS;
+pub(super) const MAX_PLACES: usize = 2 * MAX_GROUPS;
 /// A group without readers keeps its place for so long.
 const IDLE: Duration = Duration::from_secs(3600);
 /// Events of a group that readers have, or had and did not do. While there are as many, new ones wait in the log.
@@ -727,6 +727,15 @@ impl Groups {
         self.rests.retain(|(_, id, _)| self.all.contains_key(id));
         self.aside.remove(topic);
         self.places.remove(topic);
+    }
+
+    /// Another node goes on with the groups of a log. Should they come back, what is put aside then has new numbers.
+    pub fn hand_over(&mut self, topic: &str) {
+        let came = self.aside.get(topic).map(|asides| asides.came);
+        self.forget(topic);
+        if let Some(came) = came {
+            self.aside.insert(topic.into(), Asides { came, dealt: came, ..Asides::default() });
+        }
     }
 
     /// Most bytes that it may come to hold for the groups of now.

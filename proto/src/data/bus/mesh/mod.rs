@@ -40,7 +40,7 @@ use client::{Client, Route};
 use group::Aside;
 use loose::Loose;
 use serving::Serving;
-pub use serving::{Entry, Keeping, MAX_REPLICATED};
+pub use serving::{Entry, Image, Keeping, MAX_REPLICATED};
 pub use store::{Access, Counts, Limits, MAX_LIVES};
 #[doc(hidden)]
 pub use wire::samples as frame_samples;
@@ -286,6 +286,13 @@ pub enum Event {
         records: Vec<bytes::Bytes>,
         /// The name is not kept any more.
         is_last: bool,
+    },
+    /// The answer to [`Keeping::Show`].
+    Image {
+        /// The call.
+        call: u64,
+        /// `None`: the name is not kept any more.
+        image: Option<alloc::boxed::Box<Image>>,
     },
     /// What is kept, and what came amiss. `None`: nothing of that name.
     Counts {
@@ -962,6 +969,7 @@ impl Plane for BusPlane {
         Some(match event {
             Event::Hosted { call, .. }
             | Event::Records { call, .. }
+            | Event::Image { call, .. }
             | Event::Counts { call, .. }
             | Event::Part { call, .. }
             | Event::Lent { call, .. }

@@ -15,7 +15,7 @@ use core::ops::Bound;
 use durable::Disks;
 use lending::{Asking, Member};
 use replicated::Logs;
-pub use replicated::{Entry, Keeping, MAX_REPLICATED};
+pub use replicated::{Entry, Image, Keeping, MAX_REPLICATED};
 
 use super::disk::Writer;
 use super::group::Groups;
@@ -834,12 +834,16 @@ impl Serving {
                 }
                 let Some(number) = served.line.pop_front() else { break };
                 let Some(asked) = served.reads.get_mut(&number) else { continue };
-                let place = (way, &mut topic.waiting);
-                let next = if asked.group.is_some() {
+                let next = if let Some(next) =
+                    self.logs.holds_back(&served.topic, asked, (way, &mut topic.waiting))
+                {
+                    next
+                } else if asked.group.is_some() {
+                    let place = (way, &mut topic.waiting);
                     let lends = (&topic.store, &mut self.groups);
                     asked.lend(now, lends, part, (&served.topic, served.who), place, &mut self.looks)
                 } else {
-                    asked.next(now, &topic.store, part, place, &mut self.looks)
+                    asked.next(now, &topic.store, part, (way, &mut topic.waiting), &mut self.looks)
                 };
                 match next {
                     Next::Frame(frame) => {

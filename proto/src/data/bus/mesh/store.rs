@@ -1,5 +1,7 @@
 //! The events of one name that a node keeps: a bounded log per shard, and which events it has had.
 
+mod contents;
+
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
@@ -14,6 +16,8 @@ use crate::data::event::{MAX_SHARDS, Position, ProducerId, Shard};
 use crate::identity::EntityId;
 use crate::log::Run;
 use crate::time::{Duration, Instant};
+
+pub(super) use contents::Contents;
 
 /// Cost of a run beside its entries, in bytes.
 const RUN_COST: u64 = 256;

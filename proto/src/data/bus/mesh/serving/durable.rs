@@ -254,6 +254,8 @@ impl Serving {
             if let Some(disk) = self.disks.of(&name, SHARD) {
                 disk.group(group, progress);
                 names.insert(name);
+            } else {
+                self.logs.moved(&name, group, progress);
             }
         }
         names

@@ -5,7 +5,11 @@
 //! APPEND ─▶ Entry ─▶ Collect ─▶ the log ─▶ Keep, on every member ─▶ readers; on this one APPENDED
 //! ```
 
+mod lender;
+
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
@@ -14,20 +18,23 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::super::disk::Writer as Waiter;
+use super::super::store::Contents;
 use super::super::{Event, MAX_NAME, Run, RunBuilder};
-use super::{Frame, Hosting, MAX_OUT, Role, Serving, Way, Why, wake};
+use super::{Frame, Hosting, Role, Serving, Way, Why, wake};
+use crate::authority::No;
 use crate::bus::{EventId, MAX_EVENT, ProducerId, Shard};
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
 use crate::data::event::name;
 use crate::identity::EntityId;
 use crate::time::Instant;
+use lender::{Lending, Lent};
 
 /// The longest event of a name that is in a replicated log, in bytes: it has to fit into a record.
 pub const MAX_REPLICATED: u32 = MAX_EVENT - 256;
 /// What records of events begin with. The log may have others.
 const MAGIC: [u8; 8] = *b"\0events\x01";
-/// Bytes of records that are collected at once, and one more record.
-const BATCH: usize = 1 << 20;
+/// Bytes of records that are collected at once, unless it is only one: the log takes all or none of them.
+const BATCH: usize = MAX_EVENT as usize;
 /// Bytes that wait for the log, with so many for each record; a lane that brings more is closed.
 const MAX_WAITING: usize = 64 << 20;
 const EACH: usize = 128;
@@ -43,8 +50,10 @@ pub enum Keeping {
         major: u64,
         /// Random: by that it knows the records that came from here.
         keeper: u64,
+        /// This node.
+        node: EntityId,
     },
-    /// It can append more. Answered by [`Event::Records`] as soon as there are any.
+    /// All that it collected is committed. Answered by [`Event::Records`] as soon as there are more. They may be appended twice.
     Collect,
     /// The next record of the log.
     Keep {
@@ -53,6 +62,17 @@ pub enum Keeping {
         /// It was there before the name was kept here: its events count as having come when they were made.
         is_old: bool,
     },
+    /// What the records so far have come to. Answered by [`Event::Image`].
+    Show {
+        /// The number under which the answer comes.
+        answer: u64,
+    },
+    /// The next records are gone, and have come to this.
+    Restore(Box<Image>),
+    /// The mesh shows these other members that serve the name.
+    Others(Vec<EntityId>),
+    /// Why this node may not write there itself, if so.
+    Bar(Option<No>),
     /// Whether other nodes may use them here. While this member is cut off they had better go to another one.
     Serve(bool),
     /// The log cannot be used any more.
@@ -61,10 +81,31 @@ pub enum Keeping {
     GiveUp,
 }
 
+/// What the records of a replicated log have come to for one name: it stands in for them as a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Image {
+    events: Contents,
+    groups: Lent,
+}
+
+impl Image {
+    /// To the log the events of a name are a fold that is called so.
+    pub fn fold(name: &str) -> String {
+        let hash = blake3::hash(name.as_bytes()).as_bytes().first_chunk().copied().unwrap_or_default();
+        format!("events-{:032x}", u128::from_be_bytes(hash))
+    }
+
+    /// About how many bytes it takes.
+    pub fn bytes(&self) -> u64 {
+        self.events.bytes()
+    }
+}
+
 /// Events as a record of a replicated log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     name: String,
+    /// Each keeper counts them from a random number on.
     keeper: u64,
     /// Who wrote them.
     from: EntityId,
@@ -94,6 +135,9 @@ impl Wire for Entry {
 }
 
 impl Entry {
+    /// What all records begin with that speak of events, or of their groups.
+    pub const PREFIX: &'static [u8] = b"\0events";
+
     /// For tests, fuzzers and the page of test vectors.
     #[doc(hidden)]
     pub fn samples() -> [Self; 3] {
@@ -122,31 +166,44 @@ pub(super) struct Logs {
 #[derive(Debug, Default)]
 struct Logged {
     call: u64,
-    keeper: u64,
+    /// The number of the next entry.
+    next: u64,
     is_served: bool,
     has_failed: bool,
     is_asked: bool,
+    bar: Option<No>,
     /// What is not collected yet,
     records: VecDeque<Bytes>,
-    /// and who waits for all that has not come out of the log, in order, with the bytes of that.
-    waiting: VecDeque<(Waiter, usize)>,
+    /// and how many of those leave before there are new notes of groups.
+    noted: usize,
+    /// Who waits for each entry that has not come out of the log, in order, and the bytes of those.
+    waiting: VecDeque<(Waiter, Bytes)>,
     bytes: usize,
+    lending: Lending,
 }
 
 impl Logged {
     /// The answer to [`Keeping::Collect`], if it is time for that.
-    fn collected(&mut self) -> Option<Event> {
+    fn collected(&mut self, name: &str) -> Option<Event> {
+        if self.is_asked && self.noted == 0 && self.lending.has_news() {
+            self.records.extend(self.lending.notes(name));
+            self.noted = self.records.len();
+        }
         if self.records.is_empty() || !mem::take(&mut self.is_asked) {
             return None;
         }
-        let (mut records, mut bytes) = (Vec::new(), 0);
-        while bytes < BATCH
-            && let Some(record) = self.records.pop_front()
-        {
+        let mut bytes = 0;
+        let fitting = self.records.iter().take_while(|record| {
             bytes += record.len() + EACH;
-            records.push(record);
-        }
-        Some(Event::Records { call: self.call, records, is_last: false })
+            bytes <= BATCH
+        });
+        let count = fitting.count().max(1);
+        self.noted = self.noted.saturating_sub(count);
+        Some(Event::Records {
+            call: self.call,
+            records: self.records.drain(..count).collect(),
+            is_last: false,
+        })
     }
 }
 
@@ -173,30 +230,47 @@ impl Logs {
 impl Serving {
     /// What is to be told to those who have the logs.
     pub fn poll_logs(&mut self) -> Option<Event> {
-        self.logs.told.pop_front().or_else(|| self.logs.all.values_mut().find_map(Logged::collected))
+        self.logs
+            .told
+            .pop_front()
+            .or_else(|| self.logs.all.iter_mut().find_map(|(name, it)| it.collected(name)))
     }
 
     /// One of them says something. What an earlier keeper of the name says counts for nothing.
     pub fn keeping(&mut self, now: Instant, call: u64, name: String, what: Keeping) {
-        if let Keeping::Begin { hosting, major, keeper } = what {
+        if let Keeping::Show { answer } = what {
+            let both =
+                self.topics.get(&name).zip(self.logs.all.get(&name).filter(|logged| logged.call == call));
+            let image = both.map(|(topic, logged)| Image {
+                events: topic.store.contents(),
+                groups: logged.lending.lent(),
+            });
+            return self.logs.told.push_back(Event::Image { call: answer, image: image.map(Box::new) });
+        }
+        if let Keeping::Begin { hosting, major, keeper, node } = what {
             let fits = if (1..=MAX_NAME).contains(&name.len()) { Ok(()) } else { Err(Why::Limit) };
             // Nothing is lost when it ends here.
             let refused =
                 fits.and_then(|()| self.host(name.clone(), Hosting { durable: true, ..hosting })).err();
             if let Some(topic) = self.topics.get_mut(&name).filter(|_| refused.is_none()) {
                 topic.store.continues(major);
-                self.logs.all.insert(name, Logged { call, keeper, ..Logged::default() });
+                let lending = Lending::new(node, keeper);
+                self.logs.all.insert(name, Logged { call, next: keeper, lending, ..Logged::default() });
             }
             return self.logs.told.push_back(Event::Hosted { call, refused });
         }
         let Some(logged) = self.logs.all.get_mut(&name).filter(|logged| logged.call == call) else { return };
         match what {
-            Keeping::Begin { .. } => {}
+            Keeping::Begin { .. } | Keeping::Show { .. } => {}
             Keeping::Collect => logged.is_asked = true,
-            Keeping::Keep { record, is_old } => {
-                let entry = Entry::decode_exact(&record).ok().filter(|entry| entry.name == name);
-                entry.into_iter().for_each(|entry| self.came_out(now, entry, is_old));
-            }
+            Keeping::Keep { record, is_old } => match Entry::decode_exact(&record) {
+                Ok(entry) if entry.name == name => self.came_out(now, entry, is_old),
+                Ok(_) => {}
+                Err(_) => self.noted(&name, &record),
+            },
+            Keeping::Restore(image) => self.leap(now, &name, *image),
+            Keeping::Others(others) => logged.lending.others = others,
+            Keeping::Bar(bar) => logged.bar = bar,
             Keeping::Serve(true) => logged.is_served = true,
             Keeping::Serve(false) => self.send_away(&name),
             Keeping::GiveUp => self.unhost(&name),
@@ -210,8 +284,25 @@ impl Serving {
         }
     }
 
-    /// Other nodes are to use another member.
+    /// Goes on behind records that are gone. Readers get what they lack, as far as it is still kept.
+    fn leap(&mut self, now: Instant, name: &str, Image { events, groups }: Image) {
+        let (Some(topic), Some(logged)) = (self.topics.get_mut(name), self.logs.all.get_mut(name)) else {
+            return;
+        };
+        topic.store.replace(now, self.disks.unix(now), events);
+        for (shard, _) in topic.store.ends() {
+            wake(&mut topic.waiting, &mut self.ways, &mut self.busy, shard);
+        }
+        // They may have been among those, and would never come out. What is there twice is kept once.
+        for (_, record) in logged.waiting.iter().rev() {
+            logged.records.push_front(record.clone());
+        }
+        self.lent_by_now(name, groups);
+    }
+
+    /// Other nodes, and workers of this one, are to use another member.
     fn send_away(&mut self, name: &str) {
+        self.dismiss(name);
         self.logs.all.get_mut(name).into_iter().for_each(|logged| logged.is_served = false);
         for (way, served) in self.ways.iter_mut().filter(|(_, it)| it.topic == name && it.peer.is_some()) {
             served.close.get_or_insert(Why::NoTopic);
@@ -221,7 +312,10 @@ impl Serving {
 
     /// Nobody keeps the name any more. What came for it may still get into the log.
     pub(super) fn close_log(&mut self, name: &str) {
-        let Some(Logged { call, records, waiting, .. }) = self.logs.all.remove(name) else { return };
+        let Some(Logged { call, mut records, waiting, mut lending, .. }) = self.logs.all.remove(name) else {
+            return;
+        };
+        records.extend(lending.notes(name));
         self.logs.told.push_back(Event::Records { call, records: records.into(), is_last: true });
         waiting.into_iter().for_each(|(waiter, _)| self.answer(waiter, Some(Why::NoTopic)));
     }
@@ -230,21 +324,20 @@ impl Serving {
     pub(super) fn for_log(&mut self, way: Way, frame: &Frame, len: usize) -> Option<bool> {
         let served = self.ways.get_mut(&way)?;
         let logged = self.logs.all.get_mut(&served.topic)?;
-        let (link, shard, first, run) = match (frame, served.role) {
-            (Frame::Append { link, shard, first, run }, Role::Write) => (*link, *shard, *first, run),
-            // What is done in a group only this member would know.
-            (Frame::Take { call, .. }, Role::Read) => {
-                served.out.push_back(Frame::Refused { call: *call, why: Why::NotAllowed });
-                served.close = served.close.or((served.out.len() > MAX_OUT).then_some(Why::Full));
-                return Some(false);
-            }
-            _ => return None,
+        let (Frame::Append { link, shard, first, run }, Role::Write) = (frame, served.role) else {
+            return None;
         };
+        let (link, shard, first) = (*link, *shard, *first);
         let shards = self.topics.get(&served.topic)?.hosting.limits.shards;
-        let (name, keeper, from) = (served.topic.clone(), logged.keeper, served.who);
+        let (name, keeper, from) = (served.topic.clone(), logged.next, served.who);
         let record = Bytes::from(Entry { name, keeper, from, shard, run: run.clone() }.to_vec());
-        if logged.has_failed || shard >= shards || record.len() > MAX_EVENT as usize {
-            let why = if logged.has_failed { Why::Disk } else { Why::Limit };
+        let refused = match logged.bar {
+            _ if logged.has_failed => Some(Why::Disk),
+            // Other writers were looked at themselves.
+            Some(no) if served.peer.is_none() => Some(Why::NoGrant(no)),
+            _ => (shard >= shards || record.len() > MAX_EVENT as usize).then_some(Why::Limit),
+        };
+        if let Some(why) = refused {
             served.links.insert((link, true), Frame::Failed { link, why });
             return Some(false);
         }
@@ -255,9 +348,9 @@ impl Serving {
             return Some(false);
         }
         let upto = first.saturating_add(run.len().into()).saturating_sub(1);
-        logged.bytes += cost;
-        logged.records.push_back(record);
-        logged.waiting.push_back((Waiter { way, link, upto, len }, cost));
+        (logged.bytes, logged.next) = (logged.bytes + cost, keeper.wrapping_add(1));
+        logged.records.push_back(record.clone());
+        logged.waiting.push_back((Waiter { way, link, upto, len }, record));
         Some(true)
     }
 
@@ -278,12 +371,16 @@ impl Serving {
             }
             wake(&mut topic.waiting, &mut self.ways, &mut self.busy, shard);
         }
-        // The log has the records of one member once, and in their order.
-        if keeper == logged.keeper
-            && let Some((waiter, cost)) = logged.waiting.pop_front()
-        {
-            logged.bytes -= cost;
-            self.answer(waiter, why);
+        // The log has the entries of one member in their order: those before this one were among records that are gone.
+        let waiting = logged.waiting.len() as u64;
+        let before = keeper.wrapping_sub(logged.next.wrapping_sub(waiting));
+        if before >= waiting {
+            return;
+        }
+        let done: Vec<(Waiter, Bytes)> = logged.waiting.drain(..=before as usize).collect();
+        logged.bytes -= done.iter().map(|(_, record)| record.len() + EACH).sum::<usize>();
+        for ((waiter, _), n) in done.into_iter().zip(0u64..) {
+            self.answer(waiter, why.filter(|_| n == before));
         }
     }
 }
@@ -304,7 +401,7 @@ mod tests {
             NOW,
             1,
             "plant".into(),
-            Keeping::Begin { hosting: Hosting::default(), major: 5, keeper },
+            Keeping::Begin { hosting: Hosting::default(), major: 5, keeper, node: EntityId([1; 32]) },
         );
         assert_eq!(serving.poll_logs(), Some(Event::Hosted { call: 1, refused: None }));
         serving.opened_here(WAY, EntityId([1; 32]), Role::Write, "plant");
@@ -341,6 +438,32 @@ mod tests {
             }
             assert_eq!(member.counts("plant").map(|counts| (counts.events, counts.duplicates)), Some((1, 1)));
         }
+    }
+
+    #[test]
+    fn a_writer_whose_entry_is_among_records_that_are_gone_hears_of_it_and_it_is_kept_once() {
+        let ([mut behind, mut other], [entry, ..]) = ([member(1), member(100)], Entry::samples());
+        let tell = |member: &mut Serving, what: Keeping| {
+            member.keeping(NOW, 1, "plant".into(), what);
+            member.poll_logs()
+        };
+        let keep = |records: &[Bytes]| Keeping::Keep { record: records[0].clone(), is_old: false };
+        behind.received(NOW, WAY, Some(Frame::Append { link: 3, shard: 0, first: 1, run: entry.run }));
+        let Some(Event::Records { records, .. }) = tell(&mut behind, Keeping::Collect) else {
+            panic!("it has one")
+        };
+        tell(&mut other, keep(&records));
+        let Some(Event::Image { image: Some(image), .. }) = tell(&mut other, Keeping::Show { answer: 2 })
+        else {
+            panic!("it keeps the name")
+        };
+        tell(&mut behind, Keeping::Restore(image));
+        let Some(Event::Records { records, .. }) = tell(&mut behind, Keeping::Collect) else {
+            panic!("once more")
+        };
+        tell(&mut behind, keep(&records));
+        assert_eq!(behind.poll(NOW, WAY, PART), Some(Frame::Appended { link: 3, upto: 1 }));
+        assert_eq!(behind.counts("plant").map(|counts| (counts.events, counts.duplicates)), Some((1, 1)));
     }
 
     #[test]

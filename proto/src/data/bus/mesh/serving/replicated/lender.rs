@@ -1,0 +1,250 @@
+//! Groups of a name that is in a replicated log. One member lends the events, and notes in the log what is left to do; when it is gone another
+//! one claims that, and goes on as a keeper does after a restart. `docs/protocol/bus-mesh.md` has the rules and the bytes.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use core::mem;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::super::super::group::{MAX_PLACES, Places, Progress};
+use super::super::lending::SHARD;
+use super::super::{Asked, Frame, Next, Serving, Waiting, Way, Why, wake};
+use super::Logs;
+use crate::codec::{Reader, varint_bytes};
+use crate::data::event::name;
+use crate::identity::EntityId;
+
+/// What notes begin with.
+const MAGIC: [u8; 8] = *b"\0events\x02";
+
+/// Who lends, or wants to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Lender {
+    /// One more than that of the lender before it; 0: there was none yet.
+    turn: u64,
+    /// Random, and new whenever the node begins to keep the name.
+    keeper: u64,
+    node: [u8; 32],
+}
+
+/// What is left to do in the group with this mark.
+type Left = ([u8; 16], Progress);
+
+/// A record of the log. Without a group it is a claim.
+fn note(of: &str, Lender { turn, keeper, node }: Lender, left: Option<Left>) -> Bytes {
+    let (len, used) = varint_bytes(of.len() as u64);
+    let numbers = [turn, keeper].map(u64::to_le_bytes).concat();
+    let left = left.map(|(mark, progress)| [&mark[..], &progress.bytes()[..]].concat()).unwrap_or_default();
+    [&MAGIC[..], &len[..used], of.as_bytes(), &numbers[..], &node[..], &left[..]].concat().into()
+}
+
+/// `None`: that is no note of this name.
+fn read(of: &str, record: &[u8]) -> Option<(Lender, Option<Left>)> {
+    let mut r = Reader::new(record.strip_prefix(&MAGIC[..])?);
+    if name(&mut r, 1).ok()? != of {
+        return None;
+    }
+    let by = Lender { turn: r.u64("turn").ok()?, keeper: r.u64("keeper").ok()?, node: r.array("node").ok()? };
+    if r.is_empty() {
+        return Some((by, None));
+    }
+    let mark: [u8; 16] = r.array("group").ok()?;
+    Some((by, Some((mark, Progress::read(r.rest())?))))
+}
+
+/// What the notes of a log have come to.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Lent {
+    lender: Lender,
+    places: Vec<([u8; 16], Vec<u8>)>,
+}
+
+/// The groups of a name, as one member has them.
+#[derive(Debug, Default)]
+pub(super) struct Lending {
+    /// This member; its turn means nothing.
+    me: Lender,
+    /// What the log says.
+    lender: Lender,
+    places: Places,
+    /// What this member, as the lender, has not noted yet.
+    moved: Places,
+    /// Who else serves the name.
+    pub others: Vec<EntityId>,
+    /// Its claim is on its way.
+    is_claiming: bool,
+}
+
+impl Lending {
+    pub fn new(node: EntityId, keeper: u64) -> Self {
+        Self { me: Lender { turn: 0, keeper, node: node.0 }, ..Self::default() }
+    }
+
+    fn is_lender(&self) -> bool {
+        self.lender.turn > 0 && self.me == Lender { turn: 0, ..self.lender }
+    }
+
+    pub fn has_news(&self) -> bool {
+        !self.moved.is_empty()
+    }
+
+    /// What is to be appended.
+    pub fn notes(&mut self, of: &str) -> Vec<Bytes> {
+        mem::take(&mut self.moved).into_iter().map(|left| note(of, self.lender, Some(left))).collect()
+    }
+
+    pub fn lent(&self) -> Lent {
+        let places = self.places.iter().map(|(mark, progress)| (*mark, progress.bytes())).collect();
+        Lent { lender: self.lender, places }
+    }
+
+    fn keep(&mut self, (mark, progress): Left) {
+        self.places.insert(mark, progress);
+        if self.places.len() > MAX_PLACES
+            && let Some(last) = self.places.iter().min_by_key(|(_, place)| place.next).map(|(mark, _)| *mark)
+        {
+            self.places.remove(&last);
+        }
+    }
+}
+
+impl Logs {
+    /// Something else is left to do in a group of this name.
+    pub fn moved(&mut self, of: &str, mark: [u8; 16], progress: Progress) {
+        if let Some(logged) = self.all.get_mut(of) {
+            logged.lending.moved.insert(mark, progress);
+        }
+    }
+
+    /// What becomes of the read of a group that this member does not lend to. If nobody else does, it claims that, and the read waits.
+    pub(in super::super) fn holds_back(
+        &mut self,
+        of: &str,
+        asked: &Asked,
+        (way, waiting): (Way, &mut BTreeSet<Waiting>),
+    ) -> Option<Next> {
+        if asked.group.is_none() || !asked.follows() {
+            return None;
+        }
+        let logged = self.all.get_mut(of)?;
+        let lending = &mut logged.lending;
+        if !logged.is_served || lending.others.contains(&EntityId(lending.lender.node)) {
+            return Some(Next::Last(Frame::Refused { call: asked.call, why: Why::Taken }));
+        }
+        if lending.is_lender() {
+            return None;
+        }
+        if !mem::replace(&mut lending.is_claiming, true) {
+            let claim = Lender { turn: lending.lender.turn.saturating_add(1), ..lending.me };
+            logged.records.push_back(note(of, claim, None));
+        }
+        waiting.insert((SHARD, way, asked.number, 0));
+        Some(Next::Waits)
+    }
+}
+
+impl Serving {
+    /// A record without events came out of the log. Of two claims to the same turn the first one counts, and only the notes of the lender do.
+    pub(super) fn noted(&mut self, of: &str, record: &[u8]) {
+        let (Some(logged), Some((by, left))) = (self.logs.all.get_mut(of), read(of, record)) else { return };
+        let lender = logged.lending.lender;
+        match left {
+            Some(left) if by == lender => logged.lending.keep(left),
+            None if by.turn.checked_sub(1) == Some(lender.turn) => self.pass_to(of, by),
+            _ => {}
+        }
+    }
+
+    /// Notes that are gone have come to this.
+    pub(super) fn lent_by_now(&mut self, of: &str, Lent { lender, places }: Lent) {
+        let Some(logged) = self.logs.all.get_mut(of) else { return };
+        let places = places.into_iter().filter_map(|(mark, bytes)| Some((mark, Progress::read(&bytes)?)));
+        logged.lending.places = places.take(MAX_PLACES).collect();
+        if logged.lending.lender != lender {
+            self.pass_to(of, lender);
+        }
+    }
+
+    /// This one lends from now on.
+    fn pass_to(&mut self, of: &str, lender: Lender) {
+        let (Some(topic), Some(logged)) = (self.topics.get_mut(of), self.logs.all.get_mut(of)) else {
+            return;
+        };
+        let lending = &mut logged.lending;
+        (lending.lender, lending.is_claiming, lending.moved) = (lender, false, Places::new());
+        self.groups.hand_over(of);
+        if lending.is_lender() {
+            self.groups.outlive(of, lending.places.clone());
+            wake(&mut topic.waiting, &mut self.ways, &mut self.busy, SHARD);
+        } else {
+            self.dismiss(of);
+        }
+    }
+
+    /// Workers are to ask another member.
+    pub(super) fn dismiss(&mut self, of: &str) {
+        let mut ways = Vec::new();
+        for (way, served) in self.ways.iter_mut().filter(|(_, served)| served.topic == of) {
+            let workers = served.reads.values().filter(|asked| asked.group.is_some());
+            served.out.extend(workers.map(|asked| Frame::Refused { call: asked.call, why: Why::Taken }));
+            ways.push(*way);
+        }
+        for way in ways {
+            self.forget(way, |asked| asked.group.is_some());
+            self.busy.insert(way);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::super::super::{Event, Hosting, PART, Role};
+    use super::super::Keeping;
+    use super::*;
+    use crate::time::Instant;
+
+    const NOW: Instant = Instant::ZERO;
+    const WAY: Way = Way::Local(1);
+
+    fn tell(member: &mut Serving, what: Keeping) -> Option<Event> {
+        member.keeping(NOW, 1, "jobs".into(), what);
+        member.poll_logs()
+    }
+
+    /// A member at which a worker waits, and its claim.
+    fn asked(n: u8) -> (Serving, Bytes) {
+        let (mut member, node) = (Serving::new(1), EntityId([n; 32]));
+        tell(&mut member, Keeping::Begin { hosting: Hosting::default(), major: 5, keeper: n.into(), node });
+        tell(&mut member, Keeping::Serve(true));
+        member.opened_here(WAY, node, Role::Read, "jobs");
+        let take = Frame::Take { call: 7, group: "all".into(), events: 1, bytes: 1 << 20, names: Vec::new() };
+        member.received(NOW, WAY, Some(take));
+        assert_eq!(member.poll(NOW, WAY, PART), None);
+        let Some(Event::Records { mut records, .. }) = tell(&mut member, Keeping::Collect) else {
+            panic!("it claims")
+        };
+        (member, records.remove(0))
+    }
+
+    #[test]
+    fn of_two_members_that_claim_at_once_the_first_in_the_log_lends_and_only_its_notes_count() {
+        let [(mut one, first), (mut other, second)] = [1, 2].map(asked);
+        let noted = |claim: &Bytes, next| {
+            let progress = Progress { next, group: 3, name: "all".into(), open: Vec::new() };
+            note("jobs", read("jobs", claim).expect("a note").0, Some(([9; 16], progress)))
+        };
+        for record in [first.clone(), second.clone(), noted(&first, 4), noted(&second, 8)] {
+            for member in [&mut one, &mut other] {
+                tell(member, Keeping::Keep { record: record.clone(), is_old: false });
+            }
+        }
+        assert!(matches!(one.poll(NOW, WAY, PART), Some(Frame::Part { call: 7, .. })));
+        assert_eq!(other.poll(NOW, WAY, PART), Some(Frame::Refused { call: 7, why: Why::Taken }));
+        assert_eq!(other.logs.all["jobs"].lending.places[&[9; 16]].next, 4);
+        let whole = noted(&first, 4);
+        assert_eq!(read("other", &whole), None);
+        assert!((0..first.len()).all(|len| read("jobs", &whole[..len]).is_none()));
+    }
+}
