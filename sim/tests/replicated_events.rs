@@ -244,6 +244,31 @@ fn a_member_adds_no_events_without_the_right_to_write_them() {
 }
 
 #[test]
+fn who_is_no_member_reads_and_appends_as_far_as_it_may_and_adds_no_events() {
+    let mut all = machines();
+    let (_log, member, mesh) = (all.log(0), all.node(0), all.node(3));
+    let ticket = all.on(0, async move { member.ticket() });
+    let log = all.on(3, async move { mesh.connect(ticket).await.expect("it is there").log("orders") });
+    let remote = log.clone();
+    let last = all.on(3, async move {
+        let last = remote.append_all(&["one", "two"]).await.expect("they are committed");
+        assert!(remote.append_all(&["\0events"]).await.is_err());
+        let read = remote.read(last - 1).await.expect("it may");
+        let [Entry::Record(one), Entry::Record(two)] = &read[..] else { panic!("{read:?}") };
+        assert!(one.value == "one" && two.value == "two" && two.position == last);
+        assert!(remote.read(last + 1).await.expect("it may").is_empty());
+        last
+    });
+    for (right, may) in [(net_sdk::Right::Write, [true, false]), (net_sdk::Right::Read, [false, true])] {
+        let (member, log) = (all.node(0), log.clone());
+        all.on(0, async move { member.guard("orders", net_sdk::Guard::new([right])).await.expect("a name") });
+        let did = all
+            .on(3, async move { [log.read(last).await.is_ok(), log.append_all(&["three"]).await.is_ok()] });
+        assert_eq!(did, may, "{right:?} is guarded");
+    }
+}
+
+#[test]
 fn a_channel_waits_to_be_opened_while_its_log_takes_no_more() {
     let mut all = machines();
     let (mesh, log) = (all.node(0), all.log(0));

@@ -65,7 +65,7 @@ pub(crate) struct Inner {
     /// and the logs.
     pub(crate) logs: Mutex<Vec<Group>>,
     /// Answers operators about them, once there is one.
-    pub(crate) operated: OnceLock<Served>,
+    pub(crate) operated: OnceLock<[Served; 2]>,
     /// The first name with `@` that it bears: where it is. Empty if there is none.
     pub(crate) zone: String,
     /// Channels on which this node publishes.

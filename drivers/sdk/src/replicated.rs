@@ -2,6 +2,7 @@
 
 mod events;
 mod operator;
+mod records;
 
 mod keeping;
 mod snapshots;

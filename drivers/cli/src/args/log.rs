@@ -13,7 +13,7 @@ pub enum Log {
     Ls(LogLs),
     /// Print the last records, also of a log that another program has open
     Tail(LogTail),
-    /// Append each line of the standard input as a record; ends when all of them are on disk
+    /// Append each line of the standard input as a record; ends when all of them are on disk. A missing folder is created
     Append(LogAppend),
     /// Read a whole log, and name what is damaged
     Verify(LogVerify),
@@ -87,11 +87,30 @@ pub struct LogLs {
     pub folder: PathBuf,
 }
 
+/// A log in a folder, or a replicated one.
+#[derive(Debug, Args)]
+pub struct LogPlace {
+    /// The folder of the log; of a replicated one its name
+    #[arg(value_name = "FOLDER|NAME")]
+    pub folder: PathBuf,
+    /// It is a replicated log, and a node that has it open is asked; --to says that, too
+    #[arg(short, long)]
+    pub replicated: bool,
+    #[command(flatten)]
+    pub at: At,
+}
+
+impl LogPlace {
+    /// If it is replicated.
+    pub fn name(&self) -> Option<String> {
+        (self.replicated || self.at.to.is_some()).then(|| self.folder.to_string_lossy().into_owned())
+    }
+}
+
 #[derive(Debug, Args)]
 pub struct LogTail {
-    /// The folder of the log
-    #[arg(value_name = "FOLDER")]
-    pub folder: PathBuf,
+    #[command(flatten)]
+    pub log: LogPlace,
     /// How many records to begin with
     #[arg(short = 'n', long, value_name = "N", default_value_t = 10)]
     pub last: u64,
@@ -102,9 +121,8 @@ pub struct LogTail {
 
 #[derive(Debug, Args)]
 pub struct LogAppend {
-    /// The folder of the log; created if it is missing
-    #[arg(value_name = "FOLDER")]
-    pub folder: PathBuf,
+    #[command(flatten)]
+    pub log: LogPlace,
     /// Append the whole input as one record
     #[arg(long)]
     pub whole: bool,

@@ -5,24 +5,74 @@ use std::io::Read;
 
 use net_sdk::log::Log;
 use net_sdk::net::MAX_EVENT;
+use net_sdk::{Mesh, RemoteLog};
 use serde_json::json;
 
+use super::replicated::{member, refused};
 use super::with_room;
 use crate::args::LogAppend;
 use crate::bus::lines::{self, Line};
+use crate::config::Config;
 use crate::end::End;
 use crate::failure::{Code, Failure, Result};
 use crate::output::{Output, several};
+use crate::visit;
+
+/// What a record takes at most beside its bytes, of those that a log takes at once.
+const AROUND: usize = 16;
 
 /// The command.
 pub async fn run(args: LogAppend, output: Output) -> Result<()> {
-    let log = Log::folder(&args.folder).open().await?;
+    let log = Log::folder(&args.log.folder).open().await?;
     let before = log.last();
     let mut done = Done { last: before, skipped: 0 };
     let work = async { if args.whole { whole(&log, &mut done).await } else { lines(&log, &mut done).await } };
     let ended = super::patiently(&log, output, work).await;
     log.close().await;
-    let records = done.last - before;
+    report(done.last - before, &done, ended, output)
+}
+
+/// The same for a replicated log, through one of its members. It ends at the first records that are not confirmed: sent again, they might be
+/// there twice.
+pub async fn run_replicated(name: &str, args: &LogAppend, config: &Config, output: Output) -> Result<()> {
+    let work = async |mesh: &Mesh| {
+        let log = member(mesh, name).await?;
+        let last = log.append_all::<&[u8]>(&[]).await.map_err(refused)?;
+        let (mut done, mut records) = (Done { last, skipped: 0 }, 0);
+        let ended = send(&log, args.whole, &mut done, &mut records).await;
+        report(records, &done, ended, output)
+    };
+    visit::ask(&args.log.at, config, output, work).await
+}
+
+/// Sends the input, and counts the records that are confirmed.
+async fn send(log: &RemoteLog, is_whole: bool, done: &mut Done, count: &mut u64) -> Result<()> {
+    if is_whole {
+        done.last = log.append_all(&[input().await?]).await.map_err(refused)?;
+        *count = 1;
+        return Ok(());
+    }
+    let (mut lines, end) = (lines::read(std::io::stdin()), End::new());
+    while let Some(some) = lines.next_until(&end).await {
+        let mut records = Vec::new();
+        for line in some? {
+            match line {
+                Line::Event(record) => records.push(record),
+                Line::TooLong => done.skipped += 1,
+            }
+        }
+        let bytes: usize = records.iter().map(|record| record.len() + AROUND).sum();
+        // Only the last of them can be so long.
+        let at_once = records.len() - usize::from(bytes > MAX_EVENT as usize);
+        for part in records.chunks(at_once.max(1)) {
+            done.last = log.append_all(part).await.map_err(refused)?;
+            *count += part.len() as u64;
+        }
+    }
+    Ok(())
+}
+
+fn report(records: u64, done: &Done, ended: Result<()>, output: Output) -> Result<()> {
     output
         .emit(&json!({"event": "appended", "records": records, "last": done.last, "skipped": done.skipped}));
     output.say(format!("{} appended; the log ends at {}.", several(records, "record"), done.last));
@@ -62,12 +112,16 @@ async fn lines(log: &Log, done: &mut Done) -> Result<()> {
 }
 
 async fn whole(log: &Log, done: &mut Done) -> Result<()> {
+    done.last = log.append(input().await?)?.await?;
+    Ok(())
+}
+
+/// All of it, as one record.
+async fn input() -> Result<Vec<u8>> {
     // One byte more than a record may have, so that the log refuses it.
     let read = tokio::task::spawn_blocking(|| {
         let mut record = Vec::new();
         std::io::stdin().take(u64::from(MAX_EVENT) + 1).read_to_end(&mut record).map(|_| record)
     });
-    let record = read.await.map_err(Failure::failed)??;
-    done.last = log.append(record)?.await?;
-    Ok(())
+    Ok(read.await.map_err(Failure::failed)??)
 }

@@ -32,8 +32,14 @@ const LOOK: Duration = Duration::from_millis(200);
 pub async fn run(args: Log, config: impl FnOnce() -> Result<Config>, output: Output) -> Result<()> {
     match args {
         Log::Ls(args) => block_in_place(|| check::ls(&args.folder, output)),
-        Log::Tail(args) => show::tail(args, output).await,
-        Log::Append(args) => append::run(args, output).await,
+        Log::Tail(args) => match args.log.name() {
+            Some(name) => show::tail_replicated(&name, &args, &config()?, output).await,
+            None => show::tail(args, output).await,
+        },
+        Log::Append(args) => match args.log.name() {
+            Some(name) => append::run_replicated(&name, &args, &config()?, output).await,
+            None => append::run(args, output).await,
+        },
         Log::Verify(args) => block_in_place(|| check::verify(&args.folder, output)),
         Log::Export(args) => block_in_place(|| show::export(&args, output)),
         Log::Status(log) => replicated::run(log, Order::Status, &config()?, output).await,

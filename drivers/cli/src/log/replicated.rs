@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use net_sdk::call::Cause;
 use net_sdk::log::Status;
-use net_sdk::{EntityId, Mesh, pred};
+use net_sdk::{EntityId, Mesh, RemoteLog, pred};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -74,12 +74,19 @@ fn is_led(answers: &Answers, node: EntityId) -> bool {
     answers.values().any(|status| status.leader.is_some() && own.is_none_or(|own| own.log == status.log))
 }
 
-fn refused(error: net_sdk::CallError) -> Failure {
+/// The log at the node that knows most of it.
+pub async fn member(mesh: &Mesh, name: &str) -> Result<RemoteLog> {
+    let answers = survey(mesh, name).await?;
+    let node = best(&answers).map_or_else(|| mesh.id(), |(node, _)| node);
+    Ok(mesh.connect(node).await?.log(name))
+}
+
+pub fn refused(error: net_sdk::CallError) -> Failure {
     let is_denied = *error.cause() == Cause::NotAllowed;
     let failure = Failure::from(error);
     if is_denied {
         return failure.remedy(
-            "it takes the right to `host` the log's name, and for `recover` to `force` it: see `net grant`",
+            "it takes the right to `host` the log's name, and to `read` it, `write` it or, for `recover`, `force` it: see `net grant`",
         );
     }
     failure

@@ -5,23 +5,28 @@ use std::ops::Range;
 use std::time::Duration;
 
 use net_proto::log::{Finding, Part};
+use net_sdk::Mesh;
+use net_sdk::log::{Entry, Gone};
 use serde_json::json;
 use tokio::task::block_in_place;
 
 use super::reader::{Extent, Reader};
+use super::replicated::{member, refused};
 use crate::args::{LogExport, LogTail};
+use crate::config::Config;
 use crate::end::End;
 use crate::failure::{Code, Failure, Result};
 use crate::output::{self, Output, several};
+use crate::visit;
 
 /// Between two looks at a log that somebody else writes.
 const LOOK: Duration = Duration::from_millis(200);
 
 /// `net log tail`.
 pub async fn tail(args: LogTail, output: Output) -> Result<()> {
-    let log = block_in_place(|| Extent::known(&args.folder))?;
+    let log = block_in_place(|| Extent::known(&args.log.folder))?;
     let from = log.next.saturating_sub(args.last).max(log.first);
-    let mut reader = Reader::new(&args.folder, Some(from), args.follow);
+    let mut reader = Reader::new(&args.log.folder, Some(from), args.follow);
     let mut printer = Printer::new(output, false, u64::MAX);
     let end = args.follow.then(End::new);
     loop {
@@ -41,6 +46,43 @@ pub async fn tail(args: LogTail, output: Output) -> Result<()> {
         }
     }
     printer.end()
+}
+
+/// The same of a replicated log: what is committed. Who follows goes on at another member when one is gone.
+pub async fn tail_replicated(name: &str, args: &LogTail, config: &Config, output: Output) -> Result<()> {
+    let work = async |mesh: &Mesh| {
+        let mut log = member(mesh, name).await?;
+        let last = log.last().await.map_err(refused)?;
+        let mut next = last.saturating_sub(args.last) + 1;
+        let (mut printer, end) = (Printer::new(output, false, u64::MAX), End::new());
+        let mut has_failed = false;
+        while args.follow || next <= last {
+            let read = tokio::select! {
+                () = end.asked() => break,
+                read = log.read(next) => read,
+            };
+            let entries = match read {
+                Ok(entries) => entries,
+                Err(error) if has_failed => return Err(refused(error)),
+                Err(_) => {
+                    (log, has_failed) = (member(mesh, name).await?, true);
+                    continue;
+                }
+            };
+            has_failed = false;
+            next = match entries.last() {
+                Some(Entry::Record(record)) => record.position.saturating_add(1),
+                Some(Entry::Lost { positions, .. }) => positions.end,
+                None => next,
+            };
+            match block_in_place(|| printer.entries(&entries)) {
+                Err(error) if error.kind() == ErrorKind::BrokenPipe => break,
+                written => written?,
+            }
+        }
+        printer.end()
+    };
+    visit::ask(&args.log.at, config, output, work).await
 }
 
 /// `net log export`.
@@ -103,6 +145,20 @@ impl Printer {
             }
         }
         Ok(true)
+    }
+
+    fn entries(&mut self, entries: &[Entry]) -> io::Result<()> {
+        for entry in entries {
+            match entry {
+                Entry::Record(record) => {
+                    self.record(record.position, record.time.as_nanos() as u64, &record.value)?
+                }
+                // It begins with the oldest that is left.
+                Entry::Lost { why: Gone::Expired, .. } if self.records == 0 => {}
+                Entry::Lost { positions, why } => self.lose("", positions, &why.to_string())?,
+            }
+        }
+        self.out.flush()
     }
 
     fn record(&mut self, position: u64, stamp: u64, record: &[u8]) -> io::Result<()> {

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::common::{Running, run, told};
+use crate::common::{Running, fed, run, told};
 
 #[test]
 fn an_operator_moves_the_lead_changes_the_voters_and_recovers_the_log() {
@@ -32,6 +32,14 @@ fn an_operator_moves_the_lead_changes_the_voters_and_recovers_the_log() {
         let mut members = status["members"].as_array().expect("a list").iter();
         members.find(|member| member["name"] == name).unwrap_or_else(|| panic!("{name} in {status}")).clone()
     };
+
+    let desk = path("desk");
+    let at = ["orders", "--to", invite, "--dir", &desk, "--json"];
+    let appended = told(&fed(&[&["log", "append"][..], &at[..]].concat(), b"one\ntwo\nthree\n"));
+    assert!(appended.iter().any(|line| line["event"] == "appended" && line["records"] == 3), "{appended:?}");
+    let tail = told(&run(&[&["log", "tail"][..], &at[..]].concat()));
+    let records: Vec<_> = tail.iter().filter_map(|line| line["data"].as_str()).collect();
+    assert_eq!(records, ["one", "two", "three"]);
 
     let status = log(&["elect", "orders", "two"], 0);
     assert_eq!((&status["leader"], &member(&status, "one")["role"]), (&second["id"], &json!("voter")));

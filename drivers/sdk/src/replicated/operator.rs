@@ -9,12 +9,15 @@ use net_proto::replica::Status;
 use net_shell::log::Group;
 use serde::{Deserialize, Serialize};
 
+use super::records::{self, Asked};
 use super::{AGAIN, MAX_NAME, ReplicatedLog, pause};
-use crate::log::Log;
-use crate::{Call, Caller, Mesh, Peer, Refused, rt};
+use crate::log::{Entry, Log};
+use crate::{Call, CallError, Caller, Mesh, Peer, Refused, rt};
 
 /// The service of each node that has opened a replicated log.
 const SERVICE: &str = "net/log";
+/// The one for records. It is not repeatable.
+const RECORDS: &str = "net/log/records";
 /// A log is recovered only if it stays without a leader for so long.
 const LEADERLESS: Duration = Duration::from_secs(3);
 
@@ -37,7 +40,7 @@ impl Peer {
 
 /// A replicated log on another node, from [`Peer::log`].
 ///
-/// Each method is a [`Call`], with the time limit and the errors of calls; its answer is how the log stands at that node afterwards. The node
+/// Each method is a [`Call`], with the time limit and the errors of calls; a [`Status`] is how the log stands at that node afterwards. The node
 /// refuses if it does not have the log open, and if this one may not [`Host`](Right::Host) its name. What was begun may go on after the
 /// time is over.
 #[derive(Clone, Debug)]
@@ -79,6 +82,25 @@ impl RemoteLog {
     pub fn recover(&self) -> Call<Status> {
         self.ask(&Order::Recover)
     }
+
+    /// As [`Log::append_all`] at that node; the answer is the position of the last record. It takes the right to [`Write`](Right::Write) the
+    /// name, too. `Ok`: they are committed. After an error with which the call [may have run](CallError::ran) they may be, all or none.
+    pub fn append_all<R: AsRef<[u8]>>(&self, records: &[R]) -> Call<u64> {
+        let records = records.iter().map(|record| record.as_ref().to_vec()).collect();
+        self.peer.call(RECORDS, &(&self.name, Asked::Append(records)))
+    }
+
+    /// As [`Log::last`] at that node. It takes the right to [`Read`](Right::Read) the name, too.
+    pub fn last(&self) -> Call<u64> {
+        self.peer.call(RECORDS, &(&self.name, Asked::Last))
+    }
+
+    /// The committed records from this position on, about 256 KiB of them; none if none comes within 2 s. It takes the right to
+    /// [`Read`](Right::Read) the name, too. Dropping the future has no effect.
+    pub async fn read(&self, from: u64) -> Result<Vec<Entry>, CallError> {
+        let call: Call<Vec<records::Told>> = self.peer.call(RECORDS, &(&self.name, Asked::Read(from)));
+        Ok(call.await?.into_iter().map(records::Told::entry).collect())
+    }
 }
 
 /// The log of this name, if it is open here.
@@ -93,27 +115,43 @@ pub(super) async fn answer(mesh: &Mesh) {
         return;
     }
     let node = Arc::downgrade(&mesh.inner);
-    let answer = move |caller: Caller, (name, order): (String, Order)| {
-        let mesh = node.upgrade().map(|inner| Mesh { inner });
-        async move { obey(mesh.ok_or_else(|| Refused::new("the node ends"))?, caller.id(), name, order).await }
+    let running =
+        move || node.upgrade().map(|inner| Mesh { inner }).ok_or_else(|| Refused::new("the node ends"));
+    let still_running = running.clone();
+    let orders = move |caller: Caller, (name, order): (String, Order)| {
+        let mesh = running();
+        async move { obey(mesh?, caller.id(), name, order).await }
+    };
+    let data = move |caller: Caller, (name, asked): (String, Asked)| {
+        let mesh = still_running();
+        async move {
+            let log = admit(mesh?, caller.id(), &name, Some(asked.right())).await?;
+            records::answer(&log, asked, caller.until()).await
+        }
     };
     // Repeatable, so that a handler ends when nobody waits for it. Who opens two logs at once may have begun it meanwhile.
-    if let Ok(served) = mesh.serve(SERVICE, answer).repeatable().own().await {
-        _ = mesh.inner.operated.set(served);
+    let Ok(orders) = mesh.serve(SERVICE, orders).repeatable().own().await else { return };
+    if let Ok(data) = mesh.serve(RECORDS, data).own().await {
+        _ = mesh.inner.operated.set([orders, data]);
     }
 }
 
-async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<Status, Refused> {
-    let rights: &[Right] =
-        if matches!(order, Order::Recover) { &[Right::Host, Right::Force] } else { &[Right::Host] };
-    for right in rights {
-        if name.len() > MAX_NAME || by != mesh.id() && mesh.may(by, *right, &name).await?.is_err() {
+/// The log, for somebody who may host it, and has this right, too.
+async fn admit(mesh: Mesh, by: EntityId, name: &str, right: Option<Right>) -> Result<ReplicatedLog, Refused> {
+    for right in [Some(Right::Host), right] {
+        let Some(right) = right else { continue };
+        if name.len() > MAX_NAME || by != mesh.id() && mesh.may(by, right, name).await?.is_err() {
             return Err(Refused::not_allowed());
         }
     }
     let closed = || Refused::new("this node does not have that log open");
-    let group = open(&mesh, &name).ok_or_else(closed)?;
-    let log = ReplicatedLog { log: Log::of(group.log().ok_or_else(closed)?, None), group, mesh };
+    let group = open(&mesh, name).ok_or_else(closed)?;
+    Ok(ReplicatedLog { log: Log::of(group.log().ok_or_else(closed)?, None), group, mesh })
+}
+
+async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<Status, Refused> {
+    let right = matches!(order, Order::Recover).then_some(Right::Force);
+    let log = admit(mesh, by, &name, right).await?;
     if !matches!(order, Order::Status) {
         tracing::info!(log = %name, %by, ?order, "an operator asks for a change of a replicated log");
     }

@@ -1,0 +1,104 @@
+//! A member reads and appends for somebody who is none. `docs/protocol/replica.md` has the calls.
+
+use std::time::Duration;
+
+use net_proto::authority::Right;
+use net_proto::time::{Instant, nanos};
+use serde::{Deserialize, Serialize};
+
+use super::{ReplicatedLog, pause};
+use crate::log::{Entry, Gone, LogError, Record, Start, are_no_events};
+use crate::{Refused, rt};
+
+/// An answer ends when its records have so many bytes, with so many for each,
+const PAGE: usize = 256 << 10;
+const EACH: usize = 64;
+/// or after this time.
+const WAIT: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Asked {
+    Last,
+    Read(u64),
+    Append(Vec<Vec<u8>>),
+}
+
+impl Asked {
+    pub const fn right(&self) -> Right {
+        if matches!(self, Self::Append(_)) { Right::Write } else { Right::Read }
+    }
+}
+
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+pub(super) enum Answer {
+    Position(u64),
+    Entries(Vec<Told>),
+}
+
+/// An [`Entry`] in an answer.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Told {
+    Record { position: u64, stamp: u64, bytes: Vec<u8> },
+    Lost { first: u64, end: u64, damaged: bool },
+}
+
+impl Told {
+    pub fn entry(self) -> Entry {
+        match self {
+            Self::Record { position, stamp, bytes } => {
+                Entry::Record(Record { position, time: Duration::from_nanos(stamp), value: bytes.into() })
+            }
+            Self::Lost { first, end, damaged } => Entry::Lost {
+                positions: first..end,
+                why: if damaged { Gone::Damaged } else { Gone::Expired },
+            },
+        }
+    }
+}
+
+/// Its caller waits until then.
+pub(super) async fn answer(log: &ReplicatedLog, asked: Asked, until: Instant) -> Result<Answer, Refused> {
+    Ok(match asked {
+        Asked::Last => Answer::Position(log.last()),
+        Asked::Read(from) => {
+            let mut all = Vec::new();
+            rt::first(read(log, from, &mut all), pause(&log.mesh, WAIT)).await.unwrap_or(Ok(()))?;
+            Answer::Entries(all)
+        }
+        Asked::Append(records) => {
+            are_no_events(&records)?;
+            let receipt = log.append_all(&records)?;
+            let outcome = rt::first(receipt, rt::sleep_until(&*log.mesh.inner.runtime, until)).await;
+            Answer::Position(outcome.unwrap_or(Err(LogError::Unsure))?)
+        }
+    })
+}
+
+/// Waits for the first one, and takes those that are there with it.
+async fn read(log: &ReplicatedLog, from: u64, all: &mut Vec<Told>) -> Result<(), LogError> {
+    let (mut tail, mut bytes) = (log.tail(Start::At(from)), 0);
+    loop {
+        let next = match tail.next().await? {
+            Entry::Record(Record { position, time, value }) => {
+                bytes += value.len() + EACH;
+                all.push(Told::Record { position, stamp: nanos(time), bytes: value.to_vec() });
+                position + 1
+            }
+            Entry::Lost { positions, why } => {
+                bytes += EACH;
+                all.push(Told::Lost {
+                    first: positions.start,
+                    end: positions.end,
+                    damaged: why == Gone::Damaged,
+                });
+                positions.end
+            }
+        };
+        if bytes >= PAGE || next > log.last() {
+            return Ok(());
+        }
+    }
+}
