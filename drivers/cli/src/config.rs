@@ -89,6 +89,7 @@ pub struct KeptLog {
     pub voters: Vec<EntityId>,
     #[serde(default)]
     pub learner: bool,
+    pub keep: Option<u64>,
 }
 
 /// The section `[transport]`: fields of the node's configuration, under their names.
@@ -285,6 +286,7 @@ mod tests {
             replicas = 3
             voters = []
             learner = false
+            keep = 1073741824
             [transport]
             max_datagram = 1400
             ecn = false

@@ -46,6 +46,9 @@ async fn one(mesh: Mesh, kept: KeptLog, output: Output) -> Result<(), LogError> 
     if kept.learner {
         builder = builder.learner();
     }
+    if let Some(bytes) = kept.keep {
+        builder = builder.keep(bytes);
+    }
     let log = builder.open().await?;
     output.emit(&json!({"event": "keeps", "log": kept.name}));
     output.say(format!("Keeping the log {}.", printable(&kept.name)));
