@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use futures_core::Stream;
 use net_proto::identity::EntityId;
-use net_proto::mesh::index::{Capabilities, Change, Found, Predicate, Trace, Want};
+use net_proto::mesh::index::{Capabilities, Change, Found, Predicate, Trace, Value, Want};
 use net_proto::mesh::{Command, Event, MeshPlane};
 use net_shell::known::Watching;
 
 use crate::mesh::Interest;
+use crate::offers::Offers;
 use crate::port::Port;
 use crate::{Error, Mesh, Result};
 
@@ -81,6 +82,16 @@ impl Mesh {
     /// What a node says of itself, as far as it says it to this one; `None` if it is not known.
     pub fn caps_of(&self, node: EntityId) -> Option<Capabilities> {
         self.inner.known.read(|known| known.index.caps(&node))
+    }
+
+    /// How a node says that it offers a name. Each of a thousand logs asks this of nodes that have a thousand tags.
+    pub(crate) fn offer_of(&self, node: EntityId, offers: &Offers, name: &str) -> Option<Value> {
+        self.inner.known.read(|known| known.index.value(&node, &offers.key(name)))
+    }
+
+    /// Whether it says the name with a mark; `None`: it does not say it.
+    pub(crate) fn is_marked(&self, node: EntityId, offers: &Offers, name: &str) -> Option<bool> {
+        self.offer_of(node, offers, name).map(|value| value != Value::Set)
     }
 
     /// The shortest way to a node by what all say of their links: relays in order, then the node. Empty: there is none.

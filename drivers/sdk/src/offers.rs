@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use net_proto::authority::{Authority, GrantError, Guard, Right};
 use net_proto::identity::MeshId;
-use net_proto::mesh::index::{Capabilities, Predicate, Value, caps};
+use net_proto::mesh::index::{Capabilities, Predicate, caps};
 use net_proto::mesh::{Command, MeshPlane, UNASKED};
 use net_proto::pred;
 
@@ -114,14 +114,9 @@ impl Offers {
         self.say(|said| said.marked.insert(name.clone(), mark).is_none() | said.names.insert(name))
     }
 
-    /// Whether a node says this name with a mark; `None`: it does not say it.
-    pub(crate) fn is_marked(&self, said: &Capabilities, name: &str) -> Option<bool> {
-        said.get(&format!("{}:{name}", self.what.said_as().1)).map(|value| *value != Value::Set)
-    }
-
-    /// The number with which a node says this name, as it is written.
-    pub(crate) fn mark_of(&self, said: &Capabilities, name: &str) -> Option<String> {
-        Some(said.get(&format!("{}:{name}", self.what.said_as().1))?.number()?.to_string())
+    /// The key under which nodes say this name.
+    pub(crate) fn key(&self, name: &str) -> String {
+        format!("{}:{name}", self.what.said_as().1)
     }
 
     /// Finds at least all who say this name.

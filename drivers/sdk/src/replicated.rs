@@ -322,8 +322,7 @@ async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
             group.want(wanted);
             if news.is_none() && !is_early {
                 let is_blank = |id: &EntityId| {
-                    status.log.is_none()
-                        && mesh.caps_of(*id).and_then(|it| node.replicas.is_marked(&it, &name)) == Some(false)
+                    status.log.is_none() && mesh.is_marked(*id, &node.replicas, &name) == Some(false)
                 };
                 let blank = shown.iter().copied().filter(is_blank).collect();
                 group.show(shown, blank);

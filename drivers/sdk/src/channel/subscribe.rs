@@ -423,10 +423,12 @@ impl Subscription {
                 _ = followed.news.try_send(());
             }
         }
-        let said = self.mesh.caps_of(publisher).unwrap_or_default();
         for channel in channels {
             let all = covers(&self.names, &channel);
-            let Some(is_replicated) = self.mesh.inner.channels.is_marked(&said, &channel) else { continue };
+            let Some(is_replicated) = self.mesh.is_marked(publisher, &self.mesh.inner.channels, &channel)
+            else {
+                continue;
+            };
             let key: Key = (if is_replicated { REPLICATED } else { publisher }, channel.into());
             if !all && !covers(&key.1, &self.names) || self.followed.contains_key(&key) {
                 continue;

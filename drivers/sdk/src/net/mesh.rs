@@ -410,8 +410,7 @@ impl MeshAdapter {
         match self.ask(host, PATIENCE, ask).await? {
             Event::Ends { ends, longest, .. } => {
                 // The answer does not say that they are in a replicated log; its tag does.
-                let is_member =
-                    self.mesh.caps_of(to).and_then(|said| self.mesh.inner.keeps.is_marked(&said, name));
+                let is_member = self.mesh.is_marked(to, &self.mesh.inner.keeps, name);
                 let most = if is_member == Some(true) { MAX_REPLICATED } else { MAX_EVENT };
                 self.longest.fetch_min(longest.min(most), Ordering::Relaxed);
                 Ok(ends)

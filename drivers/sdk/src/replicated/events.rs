@@ -70,14 +70,13 @@ impl Drop for Keeper {
 impl Mesh {
     /// Those of the nodes that a query finds which serve the events of this name from a replicated log, the nearest first.
     pub(crate) fn marked(&self, offers: &Offers, query: &Predicate, name: &str) -> Vec<EntityId> {
-        let serves =
-            |id: &EntityId| self.caps_of(*id).and_then(|said| offers.is_marked(&said, name)) == Some(true);
+        let serves = |id: &EntityId| self.is_marked(*id, offers, name) == Some(true);
         self.find_nodes(query).into_iter().map(|found| found.id).filter(serves).collect()
     }
 
     /// The nodes that serve the events of this name from a replicated log, each with the mark of its log.
     fn marks(&self, offers: &Offers, name: &str) -> Vec<(EntityId, String)> {
-        let mark = |id: EntityId| Some((id, offers.mark_of(&self.caps_of(id)?, name)?));
+        let mark = |id: EntityId| Some((id, self.offer_of(id, offers, name)?.number()?.to_string()));
         self.find_nodes(offers.query(name)).into_iter().filter_map(|found| mark(found.id)).collect()
     }
 

@@ -274,6 +274,17 @@ impl Index {
         Some(Capabilities::of(self.said(node)))
     }
 
+    /// What [`Self::caps`] has under one key. It costs a look at the values that nodes give that key, however much else this one says.
+    pub fn value(&self, who: &EntityId, key: &str) -> Option<Value> {
+        let place = *self.places.get(who)?;
+        if self.missing {
+            return self.said(self.nodes.get(place as usize)?).remove(key);
+        }
+        let values = self.tags.range((String::from(key), Value::Set)..).take_while(|((it, _), _)| it == key);
+        let mut own = values.filter(|(_, places)| places.all().binary_search(&place).is_ok());
+        own.next().map(|((_, value), _)| value.clone())
+    }
+
     /// Whether a part of this node can say that: all its parts have [`MAX_TAGS`] tags together.
     pub fn check(&self, part: &[u8], caps: &Capabilities) -> Result<Vec<u8>, CapsError> {
         let body = caps.check()?;

@@ -314,6 +314,10 @@ fn each_node_has_a_quota_of_its_own() {
     later.says(node(1), b"b", &many(90_000));
     assert_eq!((count(&index, 1), count(&index, 2)), (MAX_TAGS, 600));
     assert_eq!(index.caps(&node(1)), later.caps(&node(1)));
+    // One tag is looked up as it is among all of them, and only at who says it.
+    let said = index.said(&index.nodes[index.places[&node(2)] as usize]);
+    assert!(said.iter().all(|(key, value)| index.value(&node(2), key).as_ref() == Some(value)));
+    assert!(said.keys().all(|key| index.value(&node(3), key).is_none()));
     // This node is told before it says too much.
     let more = (0..500).fold(caps(), |caps, n| caps.tag(&format!("+{n}")));
     assert_eq!(index.check(b"b", &more), Err(CapsError::TooMany { tags: 1100 }));
