@@ -48,7 +48,7 @@ mod transport;
 mod trust;
 
 pub use call::{clerk, load, rpc, servers};
-pub use compute::{daemon, handover, placement};
+pub use compute::{daemon, handover, placement, standby};
 pub use data::{bus, exchange, fold, log, replica};
 #[cfg(feature = "planted")]
 pub use ground::planted;

@@ -24,6 +24,8 @@ const NEIGHBOURS: &[(&str, &str)] = &[
     ("servers", "rpc"),
     ("handover", "daemon"),
     ("placement", "handover"),
+    ("standby", "daemon"),
+    ("standby", "handover"),
     ("identity", "codec"),
     // Events are kept and sent in the runs of which logs are made.
     ("bus", "log"),

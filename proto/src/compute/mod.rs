@@ -6,3 +6,4 @@
 pub mod daemon;
 pub mod handover;
 pub mod placement;
+pub mod standby;

@@ -211,6 +211,12 @@ bugs! {
     PanicKeepsState: "what a daemon's code did before it panicked stays",
     OutboxRenumbers: "a daemon that starts again says the same under new numbers",
     TimerLost: "a timer that is due while other events are handled never rings",
+    // From here on of those with a standby: see `of_standby`.
+    PairPromotes: "a lost voter goes though nobody takes its place, and two are left to take over from each other",
+    TermReused: "who takes over a daemon has the epoch of the leader before",
+    OldHeard: "what a leader commits counts though another one has taken over",
+    LifeReused: "a daemon that was taken over numbers what it says from 1 again",
+    CallCountsTwice: "a call that is made again at another member runs again",
     // From here on of their hand-over: see `of_moves`.
     OldRoot: "a daemon is given away with an image that was ready before it froze",
     FrozenRuns: "a daemon goes on while its last image travels",
@@ -287,6 +293,11 @@ impl Bug {
     /// Whether it is one of daemons.
     pub const fn of_daemons(self) -> bool {
         self as u8 >= Self::EmitsEarly as u8
+    }
+
+    /// Whether it is one of daemons with a standby.
+    pub const fn of_standby(self) -> bool {
+        self as u8 >= Self::PairPromotes as u8 && self as u8 <= Self::CallCountsTwice as u8
     }
 
     /// Whether it is one of how daemons move.

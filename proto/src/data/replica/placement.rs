@@ -21,7 +21,7 @@ fn closeness(one: &str, other: &str) -> usize {
 }
 
 /// What speaks against these voters, the weightiest first. Less is better.
-fn cost(voters: &[&Site]) -> (usize, usize, Vec<usize>) {
+pub(crate) fn cost(voters: &[&Site]) -> (usize, usize, Vec<usize>) {
     let count = |is: fn(&Site) -> bool| voters.iter().filter(|site| is(site)).count();
     let mut pairs = Vec::new();
     for (n, one) in voters.iter().enumerate() {

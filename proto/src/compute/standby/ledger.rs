@@ -1,0 +1,295 @@
+//! What the records of a standby daemon come to. It alone decides what counts, and does so alike on every member.
+
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::mem;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use super::outputs::Channel;
+use super::record::{Answer, Call, Input, Record, origin};
+use crate::authority::covers;
+use crate::bus::ProducerId;
+use crate::codec::Wire;
+use crate::daemon::{Image, MAX_INBOX, MAX_STEP};
+use crate::identity::EntityId;
+use crate::log::Run;
+use crate::replica::{Site, cost};
+
+/// The newest answers are kept for calls that are made again: so many, and so many bytes.
+pub(super) const ANSWERS: (usize, usize) = (2 * MAX_STEP, 8 << 20);
+/// What an input counts beside its bytes.
+const AROUND: usize = 64;
+
+/// The caller, and its token.
+type Key = (EntityId, [u8; 16]);
+
+/// Why a record does not count. It has changed nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum Refused {
+    /// The node has other code than the first member, whose kind this is.
+    #[error("the other members run it as a `{0}`: take that type, or another name")]
+    Kind(String),
+    /// A later leader has taken over.
+    #[error("another node has taken over")]
+    Deposed,
+    /// What it names is not in the log, or is no image.
+    #[error("the log lacks a part of this image: take over again")]
+    Torn,
+    /// [`MAX_INBOX`] bytes of inputs wait.
+    #[error("4 MiB are waiting for the daemon already: try again when it has dealt with some")]
+    Full,
+    /// Answers are forgotten that came after the call began, and its own may be among them.
+    #[error("nobody knows any more whether this call has run")]
+    Stale,
+}
+
+/// A standby daemon, as far as its log has been read.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Ledger {
+    /// That of the first member.
+    kind: Option<String>,
+    /// Of all who have ever joined.
+    zones: BTreeMap<EntityId, String>,
+    /// Who took over last, with which epoch,
+    leader: Option<(u64, EntityId)>,
+    /// and how often that was another node than before.
+    moves: u64,
+    /// The last image: all but its state, and that.
+    head: Vec<[u8; 32]>,
+    state: Vec<[u8; 32]>,
+    /// Their chunks, and those that wait for the next commit.
+    chunks: BTreeMap<[u8; 32], Bytes>,
+    /// Answers that wait for it, by the position of their call.
+    staged: BTreeMap<u64, Answer>,
+    /// Inputs that the last image does not have, by position,
+    inbox: BTreeMap<u64, Input>,
+    /// and what they weigh.
+    waiting: usize,
+    /// Calls in the inbox, and those whose answers are kept.
+    calls: BTreeMap<Key, Option<Answer>>,
+    /// The latter with their positions, the oldest first, and the bytes of their answers.
+    answered: VecDeque<(u64, Key)>,
+    answer_bytes: usize,
+    /// The position of the last call whose answer is forgotten.
+    forgotten: u64,
+    /// Number of the last output.
+    sequence: u64,
+    channels: Vec<Channel>,
+}
+
+fn size(answer: &Answer) -> usize {
+    answer.as_ref().map_or_else(String::len, Bytes::len)
+}
+
+impl Ledger {
+    /// The log has this record next. `stamp` is when it was appended, in nanoseconds since 1970.
+    pub fn handle_record(&mut self, position: u64, stamp: u64, record: Record) -> Result<(), Refused> {
+        match record {
+            Record::Joined { node, zone, kind, publishes } => self.join(node, zone, kind, publishes)?,
+            Record::Input(input) => self.take(position, input)?,
+            Record::Lead { epoch, node } => self.lead(epoch, node)?,
+            Record::Chunk { epoch, hash, bytes } => {
+                self.hears(epoch)?;
+                self.chunks.insert(hash, bytes);
+            }
+            Record::Answer { epoch, input, answer } => {
+                self.hears(epoch)?;
+                self.staged.insert(input, answer);
+            }
+            Record::Commit { epoch, head, state } => {
+                self.hears(epoch)?;
+                self.commit(stamp, head, state)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The epoch of the last take-over, and who made it.
+    pub const fn leader(&self) -> Option<(u64, EntityId)> {
+        self.leader
+    }
+
+    /// How often the daemon has gone to another node.
+    pub const fn moves(&self) -> u64 {
+        self.moves
+    }
+
+    /// The last image that counts; `None` before the first step. Its outbox is empty, as the log has all outputs. Copies the state.
+    pub fn image(&self) -> Option<Image> {
+        let state = self.joined(&self.state)?.into();
+        Some(Image { state, ..self.head()? })
+    }
+
+    /// The same with an empty state.
+    pub fn head(&self) -> Option<Image> {
+        let image = Image::decode_exact(&self.joined(&self.head)?).ok()?;
+        Some(Image { outbox: VecDeque::new(), ..image })
+    }
+
+    /// Whether the next input is taken.
+    pub const fn has_room(&self) -> bool {
+        self.waiting < MAX_INBOX
+    }
+
+    /// The inputs behind a position that wait for the daemon, each with its own.
+    pub fn inputs(&self, after: u64) -> impl Iterator<Item = (u64, &Input)> {
+        self.inbox.range(after.saturating_add(1)..).map(|(position, input)| (*position, input))
+    }
+
+    /// Whether a call was taken, and waits for the daemon.
+    pub fn waits(&self, call: &Call) -> bool {
+        matches!(self.calls.get(&(call.from, call.token)), Some(None))
+    }
+
+    /// The answer to a call, from its commit on, for as long as it is kept.
+    pub fn answer(&self, call: &Call) -> Option<&Answer> {
+        self.calls.get(&(call.from, call.token))?.as_ref()
+    }
+
+    /// Number of the last output, on whichever channel.
+    pub const fn sequence(&self) -> u64 {
+        self.sequence
+    }
+
+    /// What is kept of a channel behind its first `had` events, each run with the number that its first event has there.
+    pub fn outputs(&self, names: &str, had: u64, producer: ProducerId) -> Vec<(u64, Run)> {
+        let channel = self.channels.iter().find(|channel| channel.names == names);
+        channel.map_or_else(Vec::new, |channel| channel.runs(had, producer))
+    }
+
+    /// Who is to vote when one of the voters is lost: the others, and that one of the spares which is furthest from them. `None`: no spare
+    /// has joined, and the lost one keeps its vote, as it may come back.
+    pub fn replace(&self, voters: &[EntityId], lost: EntityId, spares: &[EntityId]) -> Option<Vec<EntityId>> {
+        let left: Vec<EntityId> = voters.iter().copied().filter(|voter| *voter != lost).collect();
+        let site = |node: &EntityId| Site {
+            zone: self.zones.get(node).cloned().unwrap_or_default(),
+            ..Site::default()
+        };
+        let spares = spares.iter().filter(|spare| self.zones.contains_key(*spare));
+        let best = spares.map(|spare| [left.as_slice(), &[*spare]].concat()).min_by_key(|all| {
+            let sites: Vec<Site> = all.iter().map(site).collect();
+            cost(&sites.iter().collect::<Vec<_>>())
+        });
+        if planted!(PairPromotes) { best.or(Some(left)) } else { best }
+    }
+
+    /// The chunks of the last image.
+    pub(super) fn hashes(&self) -> BTreeSet<[u8; 32]> {
+        self.head.iter().chain(&self.state).copied().collect()
+    }
+
+    fn join(
+        &mut self,
+        node: EntityId,
+        zone: String,
+        kind: String,
+        publishes: Vec<String>,
+    ) -> Result<(), Refused> {
+        let first = self.kind.get_or_insert_with(|| kind.clone());
+        if *first != kind {
+            return Err(Refused::Kind(first.clone()));
+        }
+        self.zones.insert(node, zone);
+        for names in publishes {
+            if !self.channels.iter().any(|channel| channel.names == names) {
+                self.channels.push(Channel::new(names));
+            }
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, position: u64, input: Input) -> Result<(), Refused> {
+        if let Some(call) = &input.call {
+            if self.calls.contains_key(&(call.from, call.token)) && !planted!(CallCountsTwice) {
+                return Ok(());
+            }
+            // Each other time that it was made lies behind `since`.
+            if self.forgotten > call.since {
+                return Err(Refused::Stale);
+            }
+        }
+        if !self.has_room() {
+            return Err(Refused::Full);
+        }
+        self.calls.extend(input.call.map(|call| ((call.from, call.token), None)));
+        self.waiting += AROUND + input.bytes.len();
+        self.inbox.insert(position, input);
+        Ok(())
+    }
+
+    /// A term has one leader, so who comes with the same epoch again is the same node.
+    fn lead(&mut self, epoch: u64, node: EntityId) -> Result<(), Refused> {
+        if self.leader.is_some_and(|(last, _)| epoch < last) {
+            return Err(Refused::Deposed);
+        }
+        self.moves += u64::from(self.leader.is_some_and(|(_, last)| last != node));
+        self.leader = Some((epoch, node));
+        self.tidy();
+        Ok(())
+    }
+
+    fn hears(&self, epoch: u64) -> Result<(), Refused> {
+        let is_leader = self.leader.is_some_and(|(last, _)| last == epoch);
+        if is_leader || planted!(OldHeard) { Ok(()) } else { Err(Refused::Deposed) }
+    }
+
+    fn commit(&mut self, stamp: u64, head: Vec<[u8; 32]>, state: Vec<[u8; 32]>) -> Result<(), Refused> {
+        let image = self.joined(&head).and_then(|bytes| Image::decode_exact(&bytes).ok());
+        let is_whole = state.iter().all(|hash| self.chunks.contains_key(hash));
+        let image = image.filter(|_| is_whole).ok_or(Refused::Torn)?;
+        (self.head, self.state) = (head, state);
+        let through = image.cursors.get(&origin(0).0).map_or(0, |at| at.minor);
+        let rest = self.inbox.split_off(&through.saturating_add(1));
+        for (position, input) in mem::replace(&mut self.inbox, rest) {
+            self.waiting -= AROUND + input.bytes.len();
+            if let Some(call) = input.call {
+                self.settle(position, (call.from, call.token));
+            }
+        }
+        for output in image.outbox {
+            // An outbox may still have what the one before had.
+            if output.sequence > self.sequence {
+                self.sequence = output.sequence;
+                let channel = self.channels.iter_mut().rfind(|channel| covers(&channel.names, &output.to));
+                if let Some(channel) = channel {
+                    channel.push(stamp, output);
+                }
+            }
+        }
+        self.tidy();
+        Ok(())
+    }
+
+    /// The daemon has dealt with a call.
+    fn settle(&mut self, position: u64, key: Key) {
+        let answer = self.staged.remove(&position).unwrap_or_else(|| Err("the daemon gave no answer".into()));
+        self.answer_bytes += size(&answer);
+        self.calls.insert(key, Some(answer));
+        self.answered.push_back((position, key));
+        while (self.answered.len() > ANSWERS.0 || self.answer_bytes > ANSWERS.1)
+            && let Some((position, key)) = self.answered.pop_front()
+        {
+            self.answer_bytes -= self.calls.remove(&key).flatten().as_ref().map_or(0, size);
+            self.forgotten = position;
+        }
+    }
+
+    /// Forgets what the last image does not need.
+    fn tidy(&mut self) {
+        let needed = self.hashes();
+        self.chunks.retain(|hash, _| needed.contains(hash));
+        self.staged.clear();
+    }
+
+    /// These chunks, one after the other, if all are there.
+    fn joined(&self, hashes: &[[u8; 32]]) -> Option<Vec<u8>> {
+        let chunks: Option<Vec<&[u8]>> =
+            hashes.iter().map(|hash| self.chunks.get(hash).map(|bytes| &bytes[..])).collect();
+        Some(chunks?.concat())
+    }
+}

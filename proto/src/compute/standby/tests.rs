@@ -1,0 +1,287 @@
+// Where bugs are planted, one test calls the others.
+#![cfg_attr(feature = "planted", allow(dead_code))]
+
+use alloc::collections::VecDeque;
+use alloc::vec;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+
+use super::ledger::ANSWERS;
+use super::*;
+use crate::bus::{Position, ProducerId};
+use crate::daemon::{Cell, Effect, Image, MAX_INBOX, Output, Ran, Source};
+use crate::entropy::Entropy;
+use crate::identity::EntityId;
+use crate::storage::Ticket;
+
+fn node(n: usize) -> EntityId {
+    EntityId([n as u8 + 1; 32])
+}
+
+fn number(bytes: &[u8]) -> u64 {
+    bytes.try_into().map_or(0, u64::from_le_bytes)
+}
+
+fn bytes(number: u64) -> Bytes {
+    Bytes::copy_from_slice(&number.to_le_bytes())
+}
+
+fn call(token: u64, since: u64) -> Call {
+    Call { from: node(9), token: u128::from(token).to_le_bytes(), since }
+}
+
+fn input(call: Call) -> Record {
+    Record::Input(Input { call: Some(call), bytes: Bytes::new() })
+}
+
+fn joined(n: usize, zone: &str, kind: &str) -> Record {
+    Record::Joined { node: node(n), zone: zone.into(), kind: kind.into(), publishes: vec!["total".into()] }
+}
+
+/// A ledger, and the position of its last record.
+#[derive(Default)]
+struct Log(Ledger, u64);
+
+impl Log {
+    fn add(&mut self, record: Record) -> Result<(), Refused> {
+        self.1 += 1;
+        self.0.handle_record(self.1, self.1, record)
+    }
+
+    /// With one member, which has taken over.
+    fn led() -> (Self, Scribe) {
+        let (mut log, scribe) = (Self::default(), Scribe::new(1));
+        assert_eq!((log.add(joined(0, "", "Total")), log.add(scribe.lead(node(0)))), (Ok(()), Ok(())));
+        (log, scribe)
+    }
+
+    /// Commits an image that has all inputs.
+    fn commit(&mut self, scribe: &mut Scribe, image: Image) {
+        let image = Image { cursors: [origin(self.1)].into(), ..image };
+        for record in scribe.commit(Chunks::of(&image), []) {
+            assert_eq!(self.add(record), Ok(()));
+        }
+    }
+}
+
+/// A member of the storm. Nobody tells it that it leads no longer.
+#[derive(Default)]
+struct Member {
+    term: u64,
+    scribe: Option<Scribe>,
+    cell: Option<Cell<()>>,
+    /// The daemon's value: how many events it has had.
+    count: u64,
+    answers: Vec<(u64, Answer)>,
+    committing: Option<Ticket>,
+    /// What it has appended and the log does not have yet, each with the term in which it did so.
+    outbox: VecDeque<(u64, Record)>,
+}
+
+impl Member {
+    fn elected(&mut self, me: EntityId, term: u64) {
+        let scribe = Scribe::new(term);
+        self.outbox.push_back((term, scribe.lead(me)));
+        (self.term, self.scribe, self.cell) = (term, Some(scribe), None);
+    }
+
+    /// Gives its cell all that there is, and does what that wants. The daemon says and answers its count at each event.
+    fn work(&mut self, ledger: &Ledger, published: u64) {
+        let (Some(cell), Some(scribe)) = (&mut self.cell, &mut self.scribe) else { return };
+        let plant = Source { by: node(8), name: "plant".into(), part: "plant".into() };
+        let events = (1..=published).map(|n| (plant.clone(), Position::new(1, n)));
+        for from in events.chain(ledger.inputs(0).map(|(at, _)| origin(at))) {
+            assert_eq!(cell.handle_event(0, from, (), 0), Ok(()));
+        }
+        while let Some(effect) = cell.poll_effect() {
+            match effect {
+                Effect::Restore(ticket, state) => {
+                    self.count = number(&state);
+                    cell.handle_restored(0, ticket);
+                }
+                Effect::Run(ticket, events) => {
+                    let mut ran = Ran { events: events.len(), ..Ran::default() };
+                    self.answers.clear();
+                    for event in events {
+                        self.count += 1;
+                        let count = bytes(self.count);
+                        ran.outputs.push(("total".into(), count.clone()));
+                        self.answers.extend(position(&event.from).map(|at| (at, Ok(count))));
+                    }
+                    cell.handle_ran(0, ticket, Ran { state: bytes(self.count), ..ran });
+                }
+                Effect::Commit(ticket, image) => {
+                    let (term, records) =
+                        (self.term, scribe.commit(Chunks::of(&image), self.answers.drain(..)));
+                    self.outbox.extend(records.into_iter().map(|record| (term, record)));
+                    self.committing = Some(ticket);
+                }
+                Effect::Send(output) => cell.handle_delivered(0, output.sequence),
+                Effect::Aside(aside) => panic!("{aside:?}"),
+            }
+        }
+    }
+
+    /// Its oldest record gets into the log. `newest` is the highest term of which a take-over has counted.
+    fn submit(&mut self, log: &mut Log, newest: &mut u64) {
+        let Some((term, record)) = self.outbox.pop_front() else { return };
+        let (leads, commits) =
+            (matches!(record, Record::Lead { .. }), matches!(record, Record::Commit { .. }));
+        let counts = log.add(record).is_ok();
+        if counts && (leads || commits) {
+            assert!(term >= *newest, "the leader of term {term} is heard behind that of {newest}");
+            *newest = term;
+        }
+        if term != self.term || !(leads || commits) {
+            return;
+        }
+        if !counts {
+            self.cell = None;
+        } else if leads {
+            let image = self.scribe.as_mut().expect("it was elected").resume(&log.0, &Image::default());
+            self.cell = Some(Cell::new(term, image));
+        } else {
+            let ticket = self.committing.take().expect("it waits for this");
+            self.cell.as_mut().expect("it runs the daemon").handle_committed(0, ticket);
+        }
+    }
+}
+
+/// Three members take over from each other at any moment, their records come late, and calls are made again at any of them.
+fn storm(seed: u64) {
+    let mut random = Entropy::new(&[seed as u8; 32], "standby");
+    let (mut log, mut members) = (Log::default(), <[Member; 3]>::default());
+    assert_eq!(log.add(joined(0, "", "Total")), Ok(()));
+    let (mut term, mut newest, mut published, mut calls) = (0, 0, 0, 0);
+    for _ in 0..400 {
+        let n = random.below(3) as usize;
+        let member = &mut members[n];
+        match random.below(32) {
+            0 => {
+                term += 1;
+                member.elected(node(n), term);
+            }
+            1 => published += 1,
+            2 => {
+                member.outbox.push_back((0, input(call(calls, 0))));
+                calls += 1;
+            }
+            3 if calls > 0 => member.outbox.push_back((0, input(call(random.below(calls), 0)))),
+            4..16 => member.work(&log.0, published),
+            _ => member.submit(&mut log, &mut newest),
+        }
+    }
+    members[0].elected(node(0), term + 1);
+    loop {
+        members.iter_mut().for_each(|member| member.work(&log.0, published));
+        if members.iter().all(|member| member.outbox.is_empty()) {
+            break;
+        }
+        members.iter_mut().for_each(|member| member.submit(&mut log, &mut newest));
+    }
+
+    let (ledger, all) = (&log.0, published + calls);
+    assert_eq!(ledger.image().map_or(0, |image| number(&image.state)), all, "each event counts once");
+    let mut said = Vec::new();
+    for (first, run) in ledger.outputs("total", 0, ProducerId(7)) {
+        said.extend((first..).zip(run.events()).map(|(at, event)| (at, event.seq, number(event.body))));
+    }
+    assert!(said.iter().copied().eq((1..=all).map(|n| (n, n, n))), "{said:?}");
+    let answer = |token| ledger.answer(&call(token, 0)).cloned().expect("it is kept").expect("a count");
+    let mut answers: Vec<u64> = (0..calls).map(|token| number(&answer(token))).collect();
+    answers.sort_unstable();
+    answers.dedup();
+    assert_eq!(answers.len() as u64, calls, "each call has an answer of its own");
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn each_event_counts_once_whoever_takes_over() {
+    (0..40).for_each(storm);
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_lost_voter_gives_way_only_to_a_member_and_to_that_in_the_furthest_zone() {
+    let mut log = Log::default();
+    for (n, zone) in ["@eu/1", "@us/1", "@asia/1", "@eu/2", "@asia/2"].into_iter().enumerate() {
+        assert_eq!(log.add(joined(n, zone, "Total")), Ok(()));
+    }
+    assert_eq!(log.add(joined(5, "@moon", "Other")), Err(Refused::Kind("Total".into())));
+    let voters = [0, 1, 2].map(node);
+    let with = |spares: &[EntityId]| log.0.replace(&voters, node(2), spares);
+    assert_eq!(with(&[3, 4, 5].map(node)), Some([0, 1, 4].map(node).to_vec()));
+    assert_eq!(with(&[node(3)]), Some([0, 1, 3].map(node).to_vec()));
+    assert_eq!(with(&[node(5)]), None, "of two that are left neither could take over");
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_call_whose_answer_may_be_forgotten_does_not_run_again() {
+    let (mut log, mut scribe) = Log::led();
+    let since = log.1;
+    for token in 0..=ANSWERS.0 as u64 {
+        assert_eq!(log.add(input(call(token, since))), Ok(()));
+    }
+    assert!(log.0.waits(&call(0, since)));
+    log.commit(&mut scribe, Image::default());
+    assert_eq!(log.add(input(call(0, since))), Err(Refused::Stale));
+    assert_eq!(log.add(input(call(1, since))), Ok(()), "its answer is kept");
+    assert_eq!(log.0.inputs(0).count(), 0);
+    assert_eq!(log.add(input(call(u64::MAX, log.1))), Ok(()), "it began later");
+    assert_eq!(log.0.inputs(0).count(), 1);
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn inputs_and_outputs_have_their_bounds() {
+    let (mut log, mut scribe) = Log::led();
+    let long = Bytes::from(vec![7; MAX_INBOX / 8]);
+    let told = || Record::Input(Input { call: None, bytes: long.clone() });
+    (0..8).for_each(|_| assert_eq!(log.add(told()), Ok(())));
+    assert_eq!(log.add(told()), Err(Refused::Full));
+    for sequence in 1..=17 {
+        let outbox = [Output { sequence, to: "total".into(), body: long.clone() }].into();
+        log.commit(&mut scribe, Image { sequence, outbox, ..Image::default() });
+    }
+    assert_eq!(log.add(told()), Ok(()));
+    let firsts = |had| log.0.outputs("total", had, ProducerId(7)).into_iter().map(|(first, _)| first);
+    assert!(firsts(0).eq(3..=17) && firsts(15).eq(16..=17) && firsts(17).count() == 0);
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn only_chunks_that_changed_are_written_and_an_image_counts_with_all_of_them() {
+    let (mut log, mut scribe) = Log::led();
+    let mut state = vec![0; 3 << 20];
+    blake3::Hasher::new().finalize_xof().fill(&mut state);
+    log.commit(&mut scribe, Image { state: state.clone().into(), ..Image::default() });
+
+    let mut next = Scribe::new(2);
+    assert_eq!(log.add(next.lead(node(1))), Ok(()));
+    let before = next.resume(&log.0, &Image::default());
+    assert!(before.state == state && log.0.moves() == 1);
+    *state.last_mut().expect("it is long") ^= 1;
+    let after = Image { state: state.into(), ..before.clone() };
+    let [chunk, commit] = <[Record; 2]>::try_from(next.commit(Chunks::of(&after), [])).expect("one is new");
+    assert_eq!(log.add(commit.clone()), Err(Refused::Torn));
+    assert!(log.0.image() == Some(before));
+    assert_eq!((log.add(chunk), log.add(commit)), (Ok(()), Ok(())));
+    assert!(log.0.image() == Some(after));
+}
+
+/// `cargo test -p net-proto --features planted --lib standby`
+#[cfg(feature = "planted")]
+#[test]
+fn planted_bugs_are_found() {
+    use crate::planted::{ALL, Bug, choose};
+
+    let tests: [fn(); 2] = [
+        each_event_counts_once_whoever_takes_over,
+        a_lost_voter_gives_way_only_to_a_member_and_to_that_in_the_furthest_zone,
+    ];
+    let fails = || tests.into_iter().any(|test| std::panic::catch_unwind(test).is_err());
+    assert!(!fails(), "without a bug");
+    for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_standby()) {
+        choose(*bug);
+        let is_found = fails();
+        choose(Bug::None);
+        assert!(is_found, "{name}");
+    }
+}
