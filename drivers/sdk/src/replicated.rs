@@ -27,6 +27,7 @@ use crate::log::{Log, Refused};
 use crate::mesh::News;
 use crate::{Mesh, offers, places, rt};
 
+pub(crate) use events::Outlet;
 pub use operator::RemoteLog;
 
 /// Where a node's directory has its copies.

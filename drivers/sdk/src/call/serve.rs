@@ -92,6 +92,11 @@ impl Refused {
         Self { status: Status::UNAUTHORIZED, text: String::new() }
     }
 
+    /// What the caller is told.
+    pub(crate) fn text(&self) -> &str {
+        &self.text
+    }
+
     /// Nothing happened, and others may do it.
     pub(crate) fn busy() -> Self {
         Self { status: Status::BUSY, text: String::new() }

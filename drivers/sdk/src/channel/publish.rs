@@ -133,6 +133,17 @@ impl Opening {
         self
     }
 
+    /// How this node is to keep the events, if it can have such a channel.
+    pub(crate) async fn hosting(&self) -> Result<Hosting> {
+        super::error::check(&self.name)?;
+        if self.mesh.inner.hidden {
+            return Err(ChannelError::Hidden { name: self.name.clone() });
+        }
+        may_publish(&self.mesh, &self.name).await?;
+        let (writers, readers) = (Access::Only(Vec::new()), Access::Anyone);
+        Ok(Hosting { limits: self.limits, loses: self.loses, writers, readers, durable: self.durable })
+    }
+
     /// Opens the channel. `Ok`: this node keeps what is published from now on, and is telling the mesh about the channel. Dropping the future may
     /// leave the name in use until the mesh ends.
     ///
@@ -143,12 +154,8 @@ impl Opening {
     /// node learns of the guard later); [`ChannelError::Open`] if this node has the channel open already, for a limit of zero, if it is to be durable
     /// and the node has no directory, or if it has more channels than it can announce: open one for a pattern instead.
     pub async fn open(self) -> Result<Channel> {
-        let Self { mesh, name, limits, loses, durable, guard, producer, log } = self;
-        super::error::check(&name)?;
-        if mesh.inner.hidden {
-            return Err(ChannelError::Hidden { name });
-        }
-        may_publish(&mesh, &name).await?;
+        let hosting = self.hosting().await?;
+        let Self { mesh, name, guard, producer, log, .. } = self;
         if let Some(guard) = guard {
             if mesh.inner.sight.guards_more(&name, Right::Read) {
                 return Err(ChannelError::Guarded { name });
@@ -157,8 +164,6 @@ impl Opening {
             mesh.guard(&name, guard).await.map_err(|_| ChannelError::Shutdown)?;
         }
         let ports = Port::<BusPlane>::new(&mesh.inner.builtin);
-        let (writers, readers) = (Access::Only(Vec::new()), Access::Anyone);
-        let hosting = Hosting { limits, loses, writers, readers, durable };
         let hosted = match &log {
             Some(log) => log.keep_events(&mesh, &mesh.inner.channels, &name, hosting).await,
             None => match ports.call(|call| Command::Host { call, name: name.clone(), hosting }).await {

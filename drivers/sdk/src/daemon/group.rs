@@ -28,14 +28,14 @@ const CALM: Duration = Duration::from_millis(100);
 /// So often it is looked whether a new replica only waits for its host to say that it runs it.
 const OWED: Duration = Duration::from_secs(10);
 
-/// How a [`Group`] is doing.
+/// How a [`Group`] is doing, or a daemon with a [`Standby`](super::Standby).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
-    /// All replicas run.
+    /// All replicas run; all voters are there.
     Healthy,
     /// So many lack.
     Degraded(usize),
-    /// None runs.
+    /// None runs; no majority of the voters is there.
     Dead,
 }
 

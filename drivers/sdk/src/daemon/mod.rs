@@ -32,19 +32,23 @@
 //!
 //! `docs/DAEMONS.md` is the guide.
 
+mod book;
 mod courier;
 mod error;
 mod group;
 mod host;
 mod hosted;
 mod kind;
+mod member;
 mod plan;
 mod reference;
 mod roster;
 mod seat;
 mod service;
 mod shared;
+mod sighting;
 mod spawn;
+mod standby;
 mod step;
 mod tags;
 mod task;
@@ -70,6 +74,7 @@ pub use reference::DaemonRef;
 pub(crate) use roster::Roster;
 pub use shared::About;
 pub use spawn::Spawning;
+pub use standby::{Standby, StandbySpawning};
 pub use step::Cx;
 
 /// The result of what is done with a daemon.

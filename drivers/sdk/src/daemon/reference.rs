@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 
 use super::courier::{self, SOON};
 use super::service::{ORDERS, Order, Outcome};
+use super::sighting::{self, Once, Sighting};
 use super::task::MEANT;
 use super::{About, DaemonError, Result, Verdicts};
 use crate::call::{Callee, Cause, FOLLOW, Ran};
@@ -56,6 +57,8 @@ struct Known {
     chain: Option<Chain>,
     /// Its owner ran the daemon when it was last heard.
     runs: bool,
+    /// Takes the place of the chain, if the daemon has a standby.
+    sighting: Option<Sighting>,
 }
 
 /// A daemon, on whichever node it runs: from [`Mesh::daemon`], or from spawning it elsewhere. It keeps this node running, and not the daemon.
@@ -78,7 +81,7 @@ impl fmt::Debug for DaemonRef {
 impl DaemonRef {
     pub(super) fn at(mesh: &Mesh, chain: Chain) -> Self {
         let daemon = mesh.daemon(chain.id());
-        *daemon.known() = Known { chain: Some(chain), runs: true };
+        *daemon.known() = Known { chain: Some(chain), runs: true, sighting: None };
         daemon
     }
 
@@ -99,6 +102,7 @@ impl DaemonRef {
     }
 
     /// Calls it, if it [serves](super::Spawning::serves), within 10 s. The call follows the daemon when that moves, and runs once at most.
+    /// If the host of a daemon with a [standby](super::Spawning::standby) dies, the call gets its answer from the one that takes over.
     ///
     /// `Ok`: the daemon answered this; of a durable one, what the call did survives a power failure. [`DaemonError::Call`] says whether it
     /// [ran](CallError::ran). Dropping the future gives the call up, which may run all the same.
@@ -113,12 +117,13 @@ impl DaemonRef {
 
     /// The same with bytes as they are, up to 1 MiB.
     pub async fn call_bytes(&self, request: impl Into<Vec<u8>>) -> Result<Vec<u8>> {
-        let request = request.into();
-        self.at_host(|_, host, name, left| {
-            let call = host.call_bytes(&name, request.clone()).header(MEANT, self.id.0).within(left);
-            async move { call.await.map(Some) }
-        })
-        .await
+        let (request, once): (Vec<u8>, _) = (request.into(), &Once::new(&self.mesh));
+        let answer = self.at_host(|_, host, name, left| {
+            let call = host.call_bytes(&name, request.clone()).header(MEANT, self.id.0);
+            let position = self.known().sighting.as_ref().map(|seen| seen.position);
+            once.make(call, position, left)
+        });
+        answer.await.map_err(|why| once.failed(why))
     }
 
     /// Has its host [move](super::Hosted::move_to) it, within 10 minutes. Moving and stopping are for the node that spawned it, its host and its
@@ -210,7 +215,9 @@ impl DaemonRef {
     async fn find(&self, until: Instant) -> Option<(EntityId, String)> {
         let host = || {
             let known = self.known();
-            known.chain.as_ref().filter(|_| known.runs).map(|chain| (chain.deed().owner, chain.name().into()))
+            let owner = known.chain.as_ref().map(|chain| (chain.deed().owner, String::from(chain.name())));
+            let leader = || known.sighting.as_ref().map(|seen| (seen.host, seen.name.clone()));
+            owner.or_else(leader).filter(|_| known.runs)
         };
         if host().is_none() {
             _ = rt::first(self.look(), rt::sleep_until(&*self.mesh.inner.runtime, until)).await;
@@ -220,6 +227,10 @@ impl DaemonRef {
 
     /// Asks the newest owner that is known, then all nodes that have daemons, until one runs it.
     async fn look(&self) {
+        if let Some(seen) = sighting::look(&self.mesh, self.id).await {
+            *self.known() = Known { chain: None, runs: true, sighting: Some(seen) };
+            return;
+        }
         let (owner, request) = (self.last_host(), &Request::Where(self.id));
         let others = self.mesh.find_nodes(pred!(daemons)).into_iter().map(|found| found.id);
         let mut next: VecDeque<_> = owner.into_iter().chain(others).collect();
@@ -244,7 +255,7 @@ impl DaemonRef {
             }
             let (deed, mut known) = (chain.deed(), self.known());
             if known.chain.as_ref().is_none_or(|newest| newest.deed().epoch <= deed.epoch) {
-                *known = Known { chain: Some(chain), runs: runs && deed.owner == node };
+                *known = Known { chain: Some(chain), runs: runs && deed.owner == node, sighting: None };
                 if known.runs {
                     return;
                 }

@@ -10,6 +10,7 @@ use net_proto::identity::Identity;
 
 use super::hosted::{Handle, Hosted};
 use super::kind::Kind;
+use super::member::Member;
 use super::plan::Claim;
 use crate::Served;
 
@@ -33,6 +34,8 @@ impl Tenant {
 struct Lists {
     tenants: BTreeMap<String, Tenant>,
     kinds: BTreeMap<String, Weak<Kind>>,
+    /// Of daemons with a standby. Their names are among the tenants, without a handle.
+    members: BTreeMap<DaemonId, Weak<Member>>,
     /// So that none is taken twice.
     titles: BTreeMap<DaemonId, Arc<Title>>,
 }
@@ -105,6 +108,20 @@ impl Roster {
 
     pub(super) fn find(&self, id: DaemonId) -> Option<Hosted> {
         self.all().into_iter().find(|hosted| hosted.id() == id)
+    }
+
+    /// Notes that this node is a member of a daemon with a standby.
+    pub(super) fn enter_member(&self, member: &Arc<Member>) {
+        let members = &mut self.lists().members;
+        members.retain(|_, member| member.strong_count() > 0);
+        members.insert(member.id, Arc::downgrade(member));
+    }
+
+    /// All of which it still is one, wherever they run.
+    pub(super) fn members(&self) -> Vec<Arc<Member>> {
+        let mut all: Vec<_> = self.lists().members.values().filter_map(Weak::upgrade).collect();
+        all.retain(|member| member.end.get().is_none());
+        all
     }
 
     pub(super) fn kind(&self, name: &str) -> Option<Arc<Kind>> {

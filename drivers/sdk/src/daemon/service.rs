@@ -9,6 +9,7 @@ use net_proto::identity::EntityId;
 use net_proto::mesh::index::caps;
 use serde::{Deserialize, Serialize};
 
+use super::member::Member;
 use super::plan::{Past, Plan};
 use super::shared::Mail;
 use super::tags::announce;
@@ -31,6 +32,8 @@ pub(super) enum Order {
     /// To the best node, if none is named.
     Move(DaemonId, Option<EntityId>),
     Stop(DaemonId),
+    /// Whether this node runs a daemon that has a standby.
+    Find(DaemonId),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -40,6 +43,8 @@ pub(super) enum Outcome {
     Verdicts(Verdicts),
     Moved(EntityId),
     Stopped,
+    /// It does: the daemon's name, and a position that its log has reached.
+    Leads(String, u64),
     /// Nothing happened: it does not run here.
     Elsewhere,
     NotOperator,
@@ -164,15 +169,25 @@ async fn may_see(mesh: &Mesh, who: EntityId, title: &Title) -> bool {
 
 async fn obey(node: Weak<Inner>, from: EntityId, order: Order) -> Result<Outcome, Refused> {
     let mesh = mesh_of(&node)?;
-    let (Order::Why(daemon) | Order::Move(daemon, _) | Order::Stop(daemon)) = order else {
+    let (Order::Why(daemon) | Order::Move(daemon, _) | Order::Stop(daemon) | Order::Find(daemon)) = order
+    else {
         let mut all = Vec::new();
         for seat in mesh.inner.daemons.all() {
             if may_see(&mesh, from, &seat.handle.shared.title()).await {
                 all.extend(seat.handle.shared.about());
             }
         }
+        for member in mesh.inner.daemons.members() {
+            if shows(&member, from).await {
+                all.extend(member.about());
+            }
+        }
         return Ok(Outcome::Daemons(all));
     };
+    let member = mesh.inner.daemons.members().into_iter().find(|member| member.id == daemon);
+    if let Some(member) = member {
+        return obey_as(&member, from, order).await;
+    }
     let Some(seat) = mesh.inner.daemons.find(daemon).filter(Hosted::is_here) else {
         return Ok(Outcome::Elsewhere);
     };
@@ -185,7 +200,36 @@ async fn obey(node: Weak<Inner>, from: EntityId, order: Order) -> Result<Outcome
         Order::Move(_, None) => seat.move_away().await.map(Outcome::Moved),
         Order::Stop(_) => seat.stop().await.map(|()| Outcome::Stopped),
         Order::Why(_) | Order::List => seat.why().await.map(Outcome::Verdicts),
+        Order::Find(_) => Ok(Outcome::Elsewhere),
     };
+    outcome(done)
+}
+
+async fn shows(member: &Member, to: EntityId) -> bool {
+    member.is_operator(to) || matches!(member.mesh.may(to, Right::See, &member.name).await, Ok(Ok(_)))
+}
+
+/// The same for a daemon with a standby.
+async fn obey_as(member: &Member, from: EntityId, order: Order) -> Result<Outcome, Refused> {
+    if member.about().is_none() {
+        return Ok(Outcome::Elsewhere);
+    }
+    let only_looks = matches!(order, Order::Why(_) | Order::Find(_));
+    if !(member.is_operator(from) || only_looks && shows(member, from).await) {
+        return Ok(Outcome::NotOperator);
+    }
+    outcome(match order {
+        Order::Find(_) => Ok(Outcome::Leads(member.name.clone(), member.log.last())),
+        Order::Why(_) => Ok(Outcome::Verdicts(member.why())),
+        Order::Move(_, Some(to)) => member.move_to(to).await.map(|()| Outcome::Moved(to)),
+        Order::Move(_, None) => member.move_away().await.map(Outcome::Moved),
+        _ => Err(DaemonError::Settings(
+            "it has a standby, which would take over: stop it on each of its members".into(),
+        )),
+    })
+}
+
+fn outcome(done: Result<Outcome>) -> Result<Outcome, Refused> {
     match done {
         Err(DaemonError::Moved { .. }) => Ok(Outcome::Elsewhere),
         Err(DaemonError::Move { to, why }) => Ok(Outcome::Failed(to, why)),

@@ -36,6 +36,9 @@ pub struct About {
     pub since: u64,
     /// Whether its state is kept on disk.
     pub is_durable: bool,
+    /// If it has a [standby](super::Spawning::standby): how many of its voters are there, and how many should be. Its creator is then the node
+    /// that runs it.
+    pub voters: Option<(usize, usize)>,
     /// Bytes of its state.
     pub size: u64,
     /// Events that its code has dealt with since it began there,
@@ -169,6 +172,7 @@ impl Shared {
             since: chain.since(),
             moves: chain.deed().epoch - 1,
             is_durable: terms.is_durable,
+            voters: None,
             size: state.cell.image().state.len() as u64,
             events: state.events,
             steps: state.steps,

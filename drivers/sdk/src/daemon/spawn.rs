@@ -37,7 +37,7 @@ pub struct Spawning<D> {
     pub(super) mesh: Mesh,
     pub(super) name: String,
     pub(super) terms: Terms,
-    image: Option<Bytes>,
+    pub(super) image: Option<Bytes>,
     of: PhantomData<fn() -> D>,
 }
 
@@ -235,7 +235,7 @@ fn is_foreign(chain: &Chain, terms: &Terms, me: EntityId) -> bool {
 }
 
 /// What a new daemon makes of the image of another one: it has said nothing yet.
-fn first_image(name: &str, bytes: &[u8]) -> Result<Image> {
+pub(super) fn first_image(name: &str, bytes: &[u8]) -> Result<Image> {
     let wrong = |why| DaemonError::State { name: name.into(), why: format!("that is no image: {why}") };
     let Image { cursors, timers, state, .. } = Image::decode_exact(bytes).map_err(wrong)?;
     Ok(Image { cursors, timers, state, ..Image::default() })

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use net_proto::authority::covers;
 use net_proto::daemon::{self, Origin, Ran};
+use net_proto::standby;
 use net_shell::log::value_record;
 use net_shell::runtime::Runtime;
 use serde::Serialize;
@@ -173,7 +174,7 @@ pub(super) struct Step<D> {
 pub(super) struct Done<D> {
     pub(super) value: D,
     pub(super) ran: Ran,
-    /// By the number of what was told. `None`: it had none.
+    /// By the number of what was told, or its position in the log of a standby daemon. `None`: it had none.
     pub(super) answers: Vec<(u64, Option<Answer>)>,
 }
 
@@ -187,7 +188,10 @@ impl<D: Daemon> Step<D> {
         let mut answers = Vec::new();
         for (at, event) in events.into_iter().enumerate() {
             progress.at.store(at, Ordering::Relaxed);
-            let told = if let Origin::Told(number) = event.from { Some(number) } else { None };
+            let told = match &event.from {
+                Origin::Told(number) => Some(*number),
+                other => standby::position(other),
+            };
             let what = match (event.what, event.from) {
                 (Some(what), _) => what,
                 (None, Origin::Timer(name, _)) => Event::Rang(name),

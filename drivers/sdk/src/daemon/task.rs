@@ -20,6 +20,7 @@ use net_proto::handover::Terms;
 use net_proto::storage::Ticket;
 use net_shell::log::record_value;
 
+use super::book::Pen;
 use super::shared::Shared;
 use super::step::{Answer, Progress, Step};
 use super::{Daemon, DaemonError, Event};
@@ -65,6 +66,8 @@ pub(super) struct Task<D: Daemon> {
     pub(super) wanted: Receiver<()>,
     /// Where its images are kept; `None`: in memory.
     pub(super) store: Option<Arc<Store>>,
+    /// There if they are kept in a log of its own instead, and with them all that it says.
+    pen: Option<Box<Pen>>,
     publishes: Arc<[String]>,
     /// `None` while its code runs.
     pub(super) value: Option<D>,
@@ -106,6 +109,7 @@ impl<D: Daemon> Task<D> {
             rings,
             wanted,
             store,
+            pen: None,
             publishes: Arc::default(),
             value: None,
             pace: Pace { slice: SLICES.0, ..Pace::default() },
@@ -128,6 +132,11 @@ impl<D: Daemon> Task<D> {
         }
         self.publishes = terms.publishes.clone().into();
         Ok(())
+    }
+
+    /// Instead of that, the daemon commits to a log whose members serve its channels.
+    pub(super) fn write_with(&mut self, pen: Pen, terms: &Terms) {
+        (self.pen, self.publishes) = (Some(Box::new(pen)), terms.publishes.clone().into());
     }
 
     /// Subscribes to what it reads, behind what an image has. It may go on with a later image: the cell takes no event twice.
@@ -269,6 +278,10 @@ impl<D: Daemon> Task<D> {
         if let Some(store) = &self.store {
             store.commit(self.shared.id, &image).await?;
         }
+        if let Some(pen) = &mut self.pen {
+            // Its future is large, and most daemons never need it.
+            Box::pin(pen.commit(image, &self.pace.answers)).await?;
+        }
         let took = self.shared.runtime.now().since(begin);
         self.pace.slice = (took * 9).clamp(SLICES.0, SLICES.1);
         self.delivered();
@@ -292,6 +305,10 @@ impl<D: Daemon> Task<D> {
 
     /// Publishes what was committed.
     async fn send(&mut self, output: Output) -> Result<(), DaemonError> {
+        if self.pen.is_some() {
+            self.shared.state().cell.handle_delivered(self.shared.now(), output.sequence);
+            return Ok(());
+        }
         let at = self.channels.iter().position(|channel| covers(channel.name(), &output.to));
         let Some((at, channel)) = at.and_then(|at| Some((at, self.channels.get(at)?))) else {
             // Both the step and the start of the daemon look for that.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use net_proto::authority::{No, Right};
 use net_proto::bus::crc32c;
-use net_proto::bus::mesh::{BusPlane, Command, Event, Hosting, Image, Keeping, Why};
+use net_proto::bus::mesh::{BusPlane, Command, Event, Hosting, Image, Keeping, Run, Why};
 use net_proto::fold::{Pace, Progress, Snapshot};
 use net_proto::replica::Status;
 use net_shell::log::{record_value, value_record};
@@ -87,11 +87,76 @@ impl Mesh {
     }
 }
 
+/// A channel whose events somebody else makes of the records of a log, and numbers alike on all members: it needs no snapshots of its
+/// own. To subscribers it is like any other in a replicated log, but that it has no groups. It is closed when this is dropped.
+pub(crate) struct Outlet(Keeper);
+
+impl Outlet {
+    /// The next events, with the number of the first one. `is_old`: they were there before it was opened.
+    pub(crate) async fn put(&self, first: u64, run: Run, is_old: bool) -> Result<(), LogError> {
+        self.0.tell(Keeping::Put { first, run, is_old }).await
+    }
+
+    /// Subscribers may read it here from now on. Whether the mesh is told so.
+    pub(crate) async fn serve(&self) -> Result<bool, LogError> {
+        self.0.serve().await
+    }
+
+    /// Sends them to other members while this one cannot go on. It ends only with an error.
+    pub(crate) async fn watch(&self) -> Result<(), LogError> {
+        self.0.watch().await
+    }
+}
+
 impl ReplicatedLog {
     /// Keeps no more records for the events of this [channel](crate::channel::Opening::on), or of this name of the bus, which no member serves
     /// any more. The others hear of it. Once the log has removed records, the name cannot be opened on it again.
     pub fn forget_events(&self, name: &str) {
         self.forget_fold(&Image::fold(name));
+    }
+
+    /// Opens an outlet, which nobody reads yet. `Err(None)`: the node has ended. Dropping the future leaves nothing.
+    pub(crate) async fn outlet(
+        &self,
+        mesh: &Mesh,
+        name: &str,
+        hosting: Hosting,
+    ) -> Result<Outlet, Option<Why>> {
+        let keeper = self.keeper(mesh, &mesh.inner.channels, name, hosting).await?;
+        keeper.tell(Keeping::NoGroups).await.map_err(|_| None)?;
+        Ok(Outlet(keeper))
+    }
+
+    /// Has the plane keep a name for this log.
+    async fn keeper(
+        &self,
+        mesh: &Mesh,
+        offers: &Arc<Offers>,
+        name: &str,
+        hosting: Hosting,
+    ) -> Result<Keeper, Option<Why>> {
+        let mark = crc32c(self.group.name().as_bytes());
+        // Users would read only one of the two. What this node said itself may be over, and else the plane refuses.
+        if mesh.marks(offers, name).iter().any(|(id, other)| *id != mesh.id() && *other != mark.to_string()) {
+            return Err(Some(Why::Exists));
+        }
+        let ports = Port::<BusPlane>::new(&mesh.inner.builtin);
+        let (log, number, feed) = (self.clone(), self.status().log, ports.subscribe(4));
+        let (name, offers) = (name.to_string(), offers.clone());
+        let (fold, shelf) = (Image::fold(&name), self.shelf().cloned().ok_or(Some(Why::Disk))?);
+        let keeper = Keeper { log, fold, shelf, number, mark, name, ports, feed, offers, is_opening: true };
+        let random = mesh.inner.runtime.entropy().first_chunk().copied().map_or(0, u64::from_le_bytes);
+        let major = (number.unwrap_or_default() >> 2).max(1);
+        keeper
+            .tell(Keeping::Begin { hosting, major, keeper: random, node: mesh.id() })
+            .await
+            .map_err(|_| None)?;
+        let hosted = keeper.feed.next().await;
+        match hosted {
+            Some(Event::Hosted { refused: None, .. }) => Ok(keeper),
+            Some(Event::Hosted { refused, .. }) => Err(refused),
+            _ => Err(None),
+        }
     }
 
     /// Has a node keep the events of a name in this log, and say so by `offers`, until it is told `Unhost`. `Ok`: it has all that were confirmed
@@ -103,28 +168,7 @@ impl ReplicatedLog {
         name: &str,
         hosting: Hosting,
     ) -> Result<(), Option<Why>> {
-        let mark = crc32c(self.group.name().as_bytes());
-        // Users would read only one of the two. What this node said itself may be over, and else the plane refuses.
-        if mesh.marks(offers, name).iter().any(|(id, other)| *id != mesh.id() && *other != mark.to_string()) {
-            return Err(Some(Why::Exists));
-        }
-        let ports = Port::<BusPlane>::new(&mesh.inner.builtin);
-        let (log, number, feed) = (self.clone(), self.status().log, ports.subscribe(4));
-        let (name, offers) = (name.to_string(), offers.clone());
-        let (fold, shelf) = (Image::fold(&name), self.shelf().cloned().ok_or(Some(Why::Disk))?);
-        let mut keeper =
-            Keeper { log, fold, shelf, number, mark, name, ports, feed, offers, is_opening: true };
-        let random = mesh.inner.runtime.entropy().first_chunk().copied().map_or(0, u64::from_le_bytes);
-        let major = (number.unwrap_or_default() >> 2).max(1);
-        keeper
-            .tell(Keeping::Begin { hosting, major, keeper: random, node: mesh.id() })
-            .await
-            .map_err(|_| None)?;
-        match keeper.feed.next().await {
-            Some(Event::Hosted { refused: None, .. }) => {}
-            Some(Event::Hosted { refused, .. }) => return Err(refused),
-            _ => return Err(None),
-        }
+        let mut keeper = self.keeper(mesh, offers, name, hosting).await?;
         let mut reading =
             Reading { tail: self.tail(Start::At(1)), at: 0, pace: Pace::default(), saving: None };
         let is_told = rt::enter(mesh.rt(), Box::pin(keeper.open(&mut reading))).await;

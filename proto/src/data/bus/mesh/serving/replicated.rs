@@ -79,6 +79,17 @@ pub enum Keeping {
     Fail,
     /// Nobody waits for [`Event::Hosted`], or for the log to be read, any more: the name is free again, if this call has got it.
     GiveUp,
+    /// Events that the log has in another form than entries, for shard 0. Each is given once, and in order.
+    Put {
+        /// The number of the first one, which is the same on all members. Those that are left out before it are lost.
+        first: u64,
+        /// The events.
+        run: Run,
+        /// As for [`Self::Keep`].
+        is_old: bool,
+    },
+    /// Nobody collects the notes of groups, so workers are refused: their reads would wait for ever.
+    NoGroups,
 }
 
 /// What the records of a replicated log have come to for one name: it stands in for them as a snapshot.
@@ -271,6 +282,13 @@ impl Serving {
             Keeping::Restore(image) => self.leap(now, &name, *image),
             Keeping::Others(others) => logged.lending.others = others,
             Keeping::Bar(bar) => logged.bar = bar,
+            Keeping::Put { first, run, is_old } => {
+                let Some(topic) = self.topics.get_mut(&name) else { return };
+                let unix = self.disks.unix(now).filter(|_| is_old);
+                topic.store.restore(now, unix, 0, (first, run));
+                wake(&mut topic.waiting, &mut self.ways, &mut self.busy, 0);
+            }
+            Keeping::NoGroups => logged.lending.is_refused = true,
             Keeping::Serve(true) => logged.is_served = true,
             Keeping::Serve(false) => self.send_away(&name),
             Keeping::GiveUp => self.unhost(&name),

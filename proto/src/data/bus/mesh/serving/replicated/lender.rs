@@ -75,6 +75,8 @@ pub(super) struct Lending {
     pub others: Vec<EntityId>,
     /// Its claim is on its way.
     is_claiming: bool,
+    /// The name has no groups.
+    pub is_refused: bool,
 }
 
 impl Lending {
@@ -130,6 +132,9 @@ impl Logs {
         }
         let logged = self.all.get_mut(of)?;
         let lending = &mut logged.lending;
+        if lending.is_refused {
+            return Some(Next::Last(Frame::Refused { call: asked.call, why: Why::NotAllowed }));
+        }
         if !logged.is_served || lending.others.contains(&EntityId(lending.lender.node)) {
             return Some(Next::Last(Frame::Refused { call: asked.call, why: Why::Taken }));
         }
@@ -213,19 +218,33 @@ mod tests {
         member.poll_logs()
     }
 
-    /// A member at which a worker waits, and its claim.
-    fn asked(n: u8) -> (Serving, Bytes) {
+    /// A member that a worker has just asked.
+    fn taken(n: u8) -> Serving {
         let (mut member, node) = (Serving::new(1), EntityId([n; 32]));
         tell(&mut member, Keeping::Begin { hosting: Hosting::default(), major: 5, keeper: n.into(), node });
         tell(&mut member, Keeping::Serve(true));
         member.opened_here(WAY, node, Role::Read, "jobs");
         let take = Frame::Take { call: 7, group: "all".into(), events: 1, bytes: 1 << 20, names: Vec::new() };
         member.received(NOW, WAY, Some(take));
+        member
+    }
+
+    /// A member at which a worker waits, and its claim.
+    fn asked(n: u8) -> (Serving, Bytes) {
+        let mut member = taken(n);
         assert_eq!(member.poll(NOW, WAY, PART), None);
         let Some(Event::Records { mut records, .. }) = tell(&mut member, Keeping::Collect) else {
             panic!("it claims")
         };
         (member, records.remove(0))
+    }
+
+    #[test]
+    fn a_name_without_groups_refuses_workers() {
+        let mut member = taken(1);
+        tell(&mut member, Keeping::NoGroups);
+        assert_eq!(member.poll(NOW, WAY, PART), Some(Frame::Refused { call: 7, why: Why::NotAllowed }));
+        assert_eq!(tell(&mut member, Keeping::Collect), None, "it claims nothing");
     }
 
     #[test]

@@ -1,0 +1,151 @@
+//! A standby daemon on one of its members, as those see it who want something of it: its handles, its callers, and operators.
+
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use net_proto::handover::{DaemonId, Failure, Refusal, Terms};
+use net_proto::identity::EntityId;
+use net_proto::standby::{Call, Input, MAX_INPUT, Record};
+
+use super::book::{Book, of_log};
+use super::shared::Shared;
+use super::step::Answer;
+use super::{About, DaemonError, Result, Verdicts};
+use crate::log::Status;
+use crate::{Mesh, Refused, ReplicatedLog, rt};
+
+/// How long a voter has to take over when it is asked to.
+const TAKES_OVER: Duration = Duration::from_secs(10);
+
+pub(super) struct Member {
+    pub(super) mesh: Mesh,
+    pub(super) id: DaemonId,
+    pub(super) name: String,
+    pub(super) terms: Terms,
+    /// How many are to vote.
+    pub(super) voters: usize,
+    pub(super) log: ReplicatedLog,
+    pub(super) book: Book,
+    /// While it runs here: its cell, and how often it has moved.
+    pub(super) running: Mutex<Option<(Arc<Shared>, u64)>>,
+    /// Why this node is a member no longer.
+    pub(super) end: OnceLock<DaemonError>,
+}
+
+impl Member {
+    pub(super) fn runs(&self, now: Option<(Arc<Shared>, u64)>) {
+        *self.running.lock().unwrap_or_else(PoisonError::into_inner) = now;
+    }
+
+    /// `None`: it does not run here.
+    pub(super) fn about(&self) -> Option<About> {
+        let (shared, moves) = self.running.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let voters = Some((heard(&self.log.status()), self.voters));
+        Some(About { id: self.id, moves, voters, ..shared.about()? })
+    }
+
+    /// How many voters lack. `None`: no majority is left, as far as this node can hear.
+    pub(super) fn lacking(&self, status: &Status) -> Option<usize> {
+        let heard = heard(status);
+        let goes_on = self.end.get().is_none() && 2 * heard > status.voters().count();
+        goes_on.then(|| self.voters.saturating_sub(heard))
+    }
+
+    /// Whether a node may move it. Members could do so by the log.
+    pub(super) fn is_operator(&self, node: EntityId) -> bool {
+        self.terms.operators.contains(&node) || self.log.status().members.iter().any(|it| it.node == node)
+    }
+
+    /// Waits until something is so of the members of the log.
+    pub(super) async fn until(&self, is: impl Fn(&Status) -> bool) -> Result<Status> {
+        let mut status = self.log.status();
+        while !is(&status) {
+            status = self.log.changed(&status).await.map_err(of_log)?;
+        }
+        Ok(status)
+    }
+
+    /// Puts an input into the log, as soon as there is room. `false`: the ledger did not take it.
+    pub(super) async fn put(&self, call: Option<Call>, bytes: Bytes) -> Result<bool> {
+        if bytes.len() > MAX_INPUT {
+            return Err(DaemonError::TooLarge { len: bytes.len(), limit: MAX_INPUT });
+        }
+        self.book.until(|ledger| ledger.has_room().then_some(())).await?;
+        Ok(self.book.enter(&Record::Input(Input { call, bytes })).await?.is_none())
+    }
+
+    /// Has the daemon answer a call, wherever it runs; or finds what it answered when this call was made before.
+    pub(super) async fn call(&self, call: Call, bytes: Bytes) -> Result<Answer> {
+        if !self.put(Some(call), bytes).await? {
+            return Ok(Err(Refused::busy()));
+        }
+        let answer =
+            self.book.until(move |ledger| (!ledger.waits(&call)).then(|| ledger.answer(&call).cloned()));
+        Ok(match answer.await? {
+            Some(answer) => answer.map(Vec::from).map_err(Refused::new),
+            None => Err(Refused::ended()),
+        })
+    }
+
+    /// Whether each member could take over now.
+    pub(super) fn why(&self) -> Verdicts {
+        let mut all = Verdicts::new();
+        for member in self.log.status().members {
+            let verdict = match (member.votes, member.is_heard) {
+                (true, true) => Ok(1000),
+                (true, false) => Err(Failure::Unreachable),
+                (false, _) => Err(no_vote()),
+            };
+            all.push((member.node, verdict));
+        }
+        all
+    }
+
+    /// Hands the lead to a voter, and waits until that has taken the daemon over.
+    pub(super) async fn move_to(&self, to: EntityId) -> Result<()> {
+        if !self.log.status().voters().any(|voter| voter == to) {
+            return Err(DaemonError::Move { to, why: no_vote() });
+        }
+        let moved = async {
+            self.log.elect(to).await.map_err(of_log)?;
+            let term = self.log.status().term;
+            self.book
+                .until(move |ledger| ledger.leader().filter(|(epoch, node)| *epoch >= term && *node == to))
+                .await
+        };
+        let runtime = &*self.mesh.inner.runtime;
+        match rt::first(moved, rt::sleep_until(runtime, runtime.now() + TAKES_OVER)).await {
+            Ok(moved) => moved.map(drop),
+            Err(()) => Err(DaemonError::Move { to, why: Failure::Unreachable }),
+        }
+    }
+
+    /// The same to the first voter that does not lead now; which that is.
+    pub(super) async fn move_away(&self) -> Result<EntityId> {
+        let (leader, mut out) = (self.log.status().leader, Vec::new());
+        for (node, verdict) in self.why() {
+            match verdict {
+                _ if leader == Some(node) => {}
+                Ok(_) => return self.move_to(node).await.map(|()| node),
+                Err(why) => out.push((node, why)),
+            }
+        }
+        Err(DaemonError::Unplaced(out))
+    }
+
+    /// When this returns the log can be opened again.
+    pub(super) async fn close(&self) {
+        self.book.close().await;
+        self.log.close().await;
+    }
+}
+
+/// How many voters a member hears, itself included.
+fn heard(status: &Status) -> usize {
+    status.members.iter().filter(|member| member.votes && member.is_heard).count()
+}
+
+fn no_vote() -> Failure {
+    Refusal::Cannot("it has no vote in the daemon's log".into()).into()
+}

@@ -1,0 +1,124 @@
+//! What every member does for others, whoever leads: it takes calls, and serves what the daemon has published.
+
+use std::future::pending;
+use std::sync::{Arc, Weak};
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use net_proto::bus::ProducerId;
+
+use crate::channel::{ChannelError, Why};
+use crate::daemon::book::of_log;
+use crate::daemon::member::Member;
+use crate::daemon::step::Answer;
+use crate::daemon::task::MEANT;
+use crate::daemon::{DaemonError, Result, sighting};
+use crate::replicated::Outlet;
+use crate::{Caller, Error, Refused, Served, rt};
+
+/// The service and the channels of the daemon on this member. They are closed when this is dropped.
+pub(super) struct Front {
+    served: Option<Served>,
+    feeds: Vec<Feed>,
+}
+
+impl Front {
+    /// `Ok`: the mesh is being told of them.
+    pub(super) async fn open(member: &Arc<Member>) -> Result<Self> {
+        let mut front = Self { served: None, feeds: Vec::new() };
+        for names in &member.terms.publishes {
+            front.feeds.push(Feed::open(member, names).await?);
+        }
+        if member.terms.serves {
+            let to = Arc::downgrade(member);
+            let served =
+                member.mesh.serve_bytes(&member.name, move |caller, body| ask(to.clone(), caller, body));
+            front.served = Some(served.await.map_err(|why| match why {
+                Error::Shutdown => DaemonError::Ended,
+                why => DaemonError::Service(why.to_string()),
+            })?);
+        }
+        Ok(front)
+    }
+
+    /// Gives subscribers what is committed from now on. It ends only with an error.
+    pub(super) async fn run(self, member: &Member) -> Result<()> {
+        let Self { served: _served, feeds } = self;
+        let mut all = FuturesUnordered::new();
+        for feed in feeds {
+            all.push(Box::pin(feed.run(member)));
+        }
+        match all.next().await {
+            Some(ended) => ended,
+            None => pending().await,
+        }
+    }
+}
+
+async fn ask(to: Weak<Member>, caller: Caller, body: Vec<u8>) -> Answer {
+    let member = to.upgrade().ok_or_else(Refused::busy)?;
+    if caller.header(MEANT).is_some_and(|meant| meant != member.id.0) {
+        return Err(Refused::moved());
+    }
+    if member.lacking(&member.log.status()).is_none() {
+        // Another member may have a majority.
+        return Err(Refused::busy());
+    }
+    let call = member.call(sighting::call_of(&member.mesh, &caller), body.into());
+    let answer = rt::first(call, rt::sleep_until(&*member.mesh.inner.runtime, caller.until())).await;
+    match answer {
+        Ok(Ok(answer)) => answer,
+        Ok(Err(why @ DaemonError::TooLarge { .. })) => Err(Refused::new(why.to_string())),
+        // It may be in the log, or still get there.
+        Ok(Err(_)) | Err(()) => Err(Refused::ended()),
+    }
+}
+
+/// One channel.
+struct Feed {
+    names: String,
+    outlet: Outlet,
+    /// How far the outlet had its events when it was opened.
+    had: u64,
+}
+
+impl Feed {
+    async fn open(member: &Member, names: &str) -> Result<Self> {
+        let Member { mesh, log, .. } = member;
+        let refused = |why: Option<Why>| {
+            why.map_or(ChannelError::Shutdown, |why| ChannelError::Open { name: names.into(), why })
+        };
+        let hosting = mesh.channel(names).hosting().await?;
+        let outlet = log.outlet(mesh, names, hosting).await.map_err(refused)?;
+        let mut feed = Self { names: names.into(), outlet, had: 0 };
+        feed.had = feed.pass_on(member, 0, true).await?;
+        if !feed.outlet.serve().await.map_err(of_log)? {
+            return Err(refused(Some(Why::Full)).into());
+        }
+        Ok(feed)
+    }
+
+    async fn run(self, member: &Member) -> Result<()> {
+        let ended = rt::first(self.follow(member), self.outlet.watch()).await;
+        ended.unwrap_or_else(|watched| watched.map_err(of_log))
+    }
+
+    async fn follow(&self, member: &Member) -> Result<()> {
+        let (mut had, mut seen) = (self.had, 0);
+        loop {
+            seen =
+                member.book.until(move |ledger| Some(ledger.sequence()).filter(|last| *last > seen)).await?;
+            had = self.pass_on(member, had, false).await?;
+        }
+    }
+
+    /// Gives the outlet what the ledger has behind so many events. How many it has then.
+    async fn pass_on(&self, member: &Member, mut had: u64, is_old: bool) -> Result<u64> {
+        let runs = member.book.read().await?.outputs(&self.names, had, ProducerId(member.id.number()));
+        for (first, run) in runs {
+            had = first + u64::from(run.len()) - 1;
+            self.outlet.put(first, run, is_old).await.map_err(of_log)?;
+        }
+        Ok(had)
+    }
+}

@@ -1,0 +1,173 @@
+//! What a member does while it leads the log: it runs the daemon, and has voters replaced that are lost.
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_channel::Receiver;
+use net_proto::bus::MAX_EVENT;
+use net_proto::daemon::{Cell, Image};
+use net_proto::handover::{Chain, Standing, Title};
+use net_proto::identity::EntityId;
+use net_proto::mesh::index::{Capabilities, caps};
+use net_proto::standby::{self, Ledger};
+
+use crate::daemon::book::{Pen, of_log};
+use crate::daemon::member::Member;
+use crate::daemon::shared::Shared;
+use crate::daemon::tags::announce;
+use crate::daemon::task::Task;
+use crate::daemon::{Daemon, DaemonError, Event, Result};
+use crate::log::{LogError, Status};
+use crate::rt::{self, Instant};
+
+/// A leader whose record did not count takes over again after so long, if it still leads.
+const PAUSE: Duration = Duration::from_millis(100);
+/// A voter that is not heard for so long is lost,
+const LOST: Duration = Duration::from_secs(30);
+/// and from then on a spare is looked for so often.
+const AGAIN: Duration = Duration::from_secs(2);
+
+/// Runs the daemon whenever this node leads. It ends only with an error.
+pub(super) async fn run<D: Daemon>(member: &Member, first: &Image, wanted: &Receiver<()>) -> Result<()> {
+    let me = Some(member.mesh.id());
+    loop {
+        let term = member.until(move |status| status.leader == me).await?.term;
+        let deposed = member.until(move |status| (status.leader, status.term) != (me, term));
+        // A step that is given up half-way counts, or does not, as the log decides.
+        let ended = rt::first(deposed, Box::pin(reign::<D>(member, term, first, wanted))).await;
+        match ended {
+            Ok(deposed) => _ = deposed?,
+            Err(Err(DaemonError::Moved { .. } | DaemonError::Log(LogError::Unsure))) => {
+                rt::sleep(PAUSE).await
+            }
+            Err(ended) => return ended,
+        }
+    }
+}
+
+/// For as long as this is there, the node shows that it runs the daemon.
+struct Shown<'a>(&'a Member);
+
+impl<'a> Shown<'a> {
+    fn new(member: &'a Member, shared: Arc<Shared>, moves: u64) -> Self {
+        member.runs(Some((shared, moves)));
+        let shown = Self(member);
+        shown.say(&member.terms.tags);
+        shown
+    }
+
+    fn say(&self, tags: &Capabilities) {
+        if !self.0.terms.tags.is_empty() {
+            announce(&self.0.mesh, &format!("tenant {}", self.0.id), tags);
+        }
+    }
+}
+
+impl Drop for Shown<'_> {
+    fn drop(&mut self) {
+        self.0.runs(None);
+        self.say(&caps());
+    }
+}
+
+/// Takes the daemon over in this term, and runs it until something fails.
+async fn reign<D: Daemon>(member: &Member, term: u64, first: &Image, wanted: &Receiver<()>) -> Result<()> {
+    let Member { mesh, book, terms, .. } = member;
+    let (pen, image) = Pen::take_over(book, mesh.id(), term, first).await?;
+    let moves = book.read().await?.moves();
+    let mut task = Task::<D>::new(mesh.clone(), Shared::new(mesh.rt(), title(member)), wanted.clone(), None);
+    task.write_with(pen, terms);
+    task.subscribe(terms, &image).await?;
+    let shared = task.shared.clone();
+    shared.state().cell = Cell::new(term, image);
+    task.begin().await?;
+    let _shown = Shown::new(member, shared.clone(), moves);
+    tracing::info!(daemon = %member.name, epoch = term, "this node has taken a daemon over");
+    let mut fed = 0;
+    loop {
+        let ledger = book.read().await?;
+        let is_full = feed(&ledger, &shared, &mut fed)?;
+        drop(ledger);
+        // A cell that is full has work.
+        if !task.work().await? && !is_full {
+            let more = book.until(move |ledger| ledger.inputs(fed).next().map(drop));
+            let (Ok(woken) | Err(woken)) = rt::first(task.wait(None), more).await;
+            woken?;
+        }
+    }
+}
+
+/// What a cell wants to know of its daemon. It is shown to nobody: who runs this one, the log says.
+fn title(member: &Member) -> Arc<Title> {
+    let (mesh, now) = (&member.mesh, rt::unix().as_micros() as u64);
+    let chain = Chain::born(&mesh.mesh_id(), &mesh.inner.daemons.identity, now, &member.name, 0, member.id.0);
+    Arc::new(Title { chain, terms: member.terms.clone(), standing: Standing::Here })
+}
+
+/// Gives the cell the inputs behind the position `fed`. Whether it had no room for some.
+fn feed(ledger: &Ledger, shared: &Shared, fed: &mut u64) -> Result<bool> {
+    let cell = &mut shared.state().cell;
+    for (position, input) in ledger.inputs(*fed) {
+        let (bytes, len) = (input.bytes.clone(), input.bytes.len());
+        // Room for an event of a channel always stays.
+        if !cell.has_room(len + MAX_EVENT as usize) {
+            return Ok(true);
+        }
+        let event = match input.call {
+            Some(call) => Event::Called { from: call.from, bytes },
+            None => Event::Told(bytes),
+        };
+        cell.handle_event(shared.now(), standby::origin(position), event, len)
+            .map_err(|_| DaemonError::Sources)?;
+        *fed = position;
+    }
+    Ok(false)
+}
+
+/// Gives the votes of those that are lost to spares. Every member keeps count of who is silent, so a new leader does not begin again. It ends
+/// only with an error.
+pub(super) async fn keep_voters(member: &Member) -> Result<()> {
+    let mut silent = BTreeMap::new();
+    loop {
+        let (status, now) = (member.log.status(), rt::now());
+        let lost = note_silence(&mut silent, &status, now);
+        if let Some(lost) = lost.filter(|_| status.leader == Some(member.mesh.id())) {
+            replace(member, &status, lost).await?;
+        }
+        let due = silent.values().min().map(|since| (*since + LOST).max(now + AGAIN));
+        let time = async {
+            let Some(due) = due else { return pending::<()>().await };
+            rt::sleep_until(&*member.mesh.inner.runtime, due).await;
+        };
+        if let Ok(Err(why)) = rt::first(member.log.changed(&status), time).await {
+            return Err(of_log(why));
+        }
+    }
+}
+
+/// Notes since when each voter is silent. One that is lost by now.
+fn note_silence(silent: &mut BTreeMap<EntityId, Instant>, status: &Status, now: Instant) -> Option<EntityId> {
+    let unheard = status.members.iter().filter(|member| member.is_to_vote && !member.is_heard);
+    *silent = unheard.map(|member| (member.node, silent.get(&member.node).copied().unwrap_or(now))).collect();
+    silent.iter().find(|(_, since)| **since + LOST <= now).map(|(node, _)| *node)
+}
+
+async fn replace(member: &Member, status: &Status, lost: EntityId) -> Result<()> {
+    let (mut voters, mut spares) = (Vec::new(), Vec::new());
+    for other in &status.members {
+        if other.is_to_vote {
+            voters.push(other.node);
+        } else if other.is_heard && !status.full.contains(&other.node) {
+            spares.push(other.node);
+        }
+    }
+    let next = member.book.read().await?.replace(&voters, lost, &spares);
+    if let Some(next) = next {
+        tracing::info!(daemon = %member.name, %lost, "a spare takes the place of a voter that is lost");
+        // The next look shows what came of it: a spare that dies meanwhile is lost in its turn.
+        _ = rt::timeout(AGAIN, member.log.members(next)).await;
+    }
+    Ok(())
+}

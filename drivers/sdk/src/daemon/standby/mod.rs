@@ -1,0 +1,301 @@
+//! Daemons with a standby: several nodes keep one in a replicated log, and whichever leads that runs it. `lead` has what the leader does,
+//! `front` what all members do.
+
+mod front;
+mod lead;
+
+use std::fmt;
+use std::sync::{Arc, Mutex, OnceLock};
+
+use async_channel::{Receiver, Sender};
+use bytes::Bytes;
+use net_proto::codec::Wire;
+use net_proto::daemon::Image;
+use net_proto::identity::EntityId;
+use net_proto::mesh::index::caps;
+use net_proto::replica::MAX_VOTERS;
+use net_proto::standby::{self, MIN_VOTERS, Record};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::book::{Book, of_log};
+use super::member::Member;
+use super::plan::Claim;
+use super::spawn::first_image;
+use super::tags::announce;
+use super::{Aside, Daemon, DaemonError, DaemonId, DaemonRef, Health, Result, Spawning, service, sighting};
+use crate::channel::ChannelError;
+use crate::log::Status;
+use crate::rt;
+use front::Front;
+
+/// Bytes of its log that a member keeps, unless it says otherwise.
+const KEEP: u64 = 16 << 20;
+
+impl<D: Daemon> Spawning<D> {
+    /// It outlives its machine: so many nodes, 3 to 7, keep it in a [replicated log](crate::Mesh::log) that has its name, and whichever leads
+    /// that runs it. Say this last, and spawn the same on each of these nodes. Those that come later are spares.
+    ///
+    /// It is [durable](Self::durable), so each needs a directory. It runs only where it is spawned: [`Self::on`] and [`Self::needs`] do not
+    /// count.
+    pub fn standby(self, voters: usize) -> StandbySpawning<D> {
+        StandbySpawning { like: self, voters, founders: None, keep: KEEP }
+    }
+}
+
+/// A daemon with a standby that this node is about to join, from [`Spawning::standby`].
+#[must_use = "nothing happens before `spawn`"]
+pub struct StandbySpawning<D> {
+    like: Spawning<D>,
+    voters: usize,
+    founders: Option<Vec<EntityId>>,
+    keep: u64,
+}
+
+impl<D> fmt::Debug for StandbySpawning<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("StandbySpawning").field("name", &self.like.name).finish_non_exhaustive()
+    }
+}
+
+impl<D: Daemon> StandbySpawning<D> {
+    /// Only these nodes found it, all together, and are its first voters: as many as were asked for. Without this the first ones that come
+    /// do, also if they only cannot hear of one that exists. See [`ReplicatedLogBuilder::voters`](crate::ReplicatedLogBuilder::voters).
+    pub fn voters(self, nodes: impl IntoIterator<Item = EntityId>) -> Self {
+        Self { founders: Some(nodes.into_iter().collect()), ..self }
+    }
+
+    /// This member keeps so many bytes of the newest records of its log; 16 MiB without this. Who lacks older ones gets a snapshot.
+    pub fn keep(self, bytes: u64) -> Self {
+        Self { keep: bytes, ..self }
+    }
+
+    /// Joins it, and founds it if the mesh has none of this name. `Ok`: this node is a member, has all that was committed, takes calls and
+    /// serves its channels. It waits until all first voters have come, and later for a majority: set a [limit](rt::timeout) if you need one.
+    /// If the future is dropped, the node may stay a voter until it is replaced.
+    ///
+    /// # Errors
+    ///
+    /// [`DaemonError::Settings`] for a wrong number of voters, or if the other members have another [kind](Daemon::kind) under this name;
+    /// [`DaemonError::NoDirectory`]; [`DaemonError::InUse`]; [`DaemonError::Log`].
+    pub async fn spawn(self) -> Result<Standby> {
+        rt::enter(self.like.mesh.rt(), Box::pin(self.begin())).await
+    }
+
+    async fn begin(self) -> Result<Standby> {
+        let Self { like, voters, founders, keep } = self;
+        like.check()?;
+        let Spawning { mesh, name, mut terms, image, .. } = like;
+        if !(MIN_VOTERS..=MAX_VOTERS).contains(&voters)
+            || founders.as_ref().is_some_and(|it| it.len() != voters)
+        {
+            return Err(DaemonError::Settings(format!(
+                "a standby takes {MIN_VOTERS} to {MAX_VOTERS} voters, and as many names if they are named"
+            )));
+        }
+        if mesh.inner.hosts.dir().is_none() {
+            return Err(DaemonError::NoDirectory { name });
+        }
+        terms.is_durable = true;
+        let first = image.map_or_else(|| Ok(Image::default()), |image| first_image(&name, &image))?;
+        service::begin(&mesh).await?;
+        let Ok(claim) = mesh.inner.daemons.claim(&name, None).await else {
+            return Err(DaemonError::InUse { name });
+        };
+        let Claim { life: (life, wanted), running: (alive, running) } = claim;
+        let opening = mesh.log(&name).keep(keep);
+        let opening = match founders {
+            Some(nodes) => opening.voters(nodes),
+            None => opening.replicas(voters),
+        };
+        let log = opening.open().await.map_err(of_log)?;
+        let book = Book::open(&log, &name, mesh.rt()).await?;
+        let (id, end) = (standby::id(&mesh.mesh_id(), &name), OnceLock::new());
+        let reference = mesh.daemon(id);
+        let member =
+            Arc::new(Member { mesh, id, name, terms, voters, log, book, running: Mutex::new(None), end });
+        let front = match join(&member).await {
+            Ok(front) => front,
+            Err(why) => {
+                member.close().await;
+                return Err(why);
+            }
+        };
+        member.mesh.inner.daemons.enter_member(&member);
+        announce(&member.mesh, &part(id), &sighting::tags(id));
+        drop(rt::spawn(Box::pin(run::<D>(member.clone(), first, front, (wanted, alive)))));
+        Ok(Standby { member, reference, life, running })
+    }
+}
+
+/// The part of the node that says that it is a member.
+fn part(id: DaemonId) -> String {
+    format!("standby {id}")
+}
+
+/// Tells the other members of this one. Behind that record its ledger has all that was committed before.
+async fn join(member: &Arc<Member>) -> Result<Front> {
+    let (node, zone) = (member.mesh.id(), member.mesh.inner.zone.clone());
+    let (kind, publishes) = (member.terms.kind.clone(), member.terms.publishes.clone());
+    match member.book.enter(&Record::Joined { node, zone, kind, publishes }).await? {
+        Some(why) => Err(DaemonError::Settings(format!("cannot join `{}`: {why}", member.name))),
+        None => Front::open(member).await,
+    }
+}
+
+/// The life of a member. Another daemon of its name may begin here when `_alive` is gone.
+async fn run<D: Daemon>(
+    member: Arc<Member>,
+    first: Image,
+    front: Front,
+    (wanted, _alive): (Receiver<()>, Sender<()>),
+) {
+    let others = rt::first(front.run(&member), lead::keep_voters(&member));
+    let ended = rt::first(wanted.recv(), rt::first(others, lead::run::<D>(&member, &first, &wanted))).await;
+    let why = match ended {
+        Ok(_) => None,
+        Err(Ok(Ok(ended) | Err(ended)) | Err(ended)) => ended.err(),
+    };
+    let why = match why {
+        None | Some(DaemonError::Ended | DaemonError::Channel(ChannelError::Shutdown)) => DaemonError::Ended,
+        Some(why) => {
+            tracing::error!(daemon = %member.name, %why, "this node leaves a daemon to its other members");
+            why
+        }
+    };
+    _ = member.end.set(why);
+    announce(&member.mesh, &part(member.id), &caps());
+    member.close().await;
+}
+
+/// A daemon with a standby, on one of its members: from [`StandbySpawning::spawn`]. It works alike on all of them, whichever runs the daemon.
+/// Clones share it, and it keeps the node running. When the last is dropped this node leaves, as with [`Standby::stop`].
+#[derive(Clone)]
+#[must_use = "this node leaves the daemon to the others when this is dropped"]
+pub struct Standby {
+    member: Arc<Member>,
+    reference: DaemonRef,
+    /// This node leaves when this is closed, or gone.
+    life: Sender<()>,
+    /// Closed when it has.
+    running: Receiver<()>,
+}
+
+impl fmt::Debug for Standby {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Standby").field("name", &self.name()).field("id", &self.id()).finish_non_exhaustive()
+    }
+}
+
+impl Standby {
+    /// Its name.
+    pub fn name(&self) -> &str {
+        &self.member.name
+    }
+
+    /// Its id, which follows from its name and its mesh: [`Mesh::daemon`](crate::Mesh::daemon) finds it by that.
+    pub fn id(&self) -> DaemonId {
+        self.member.id
+    }
+
+    /// Whether it runs on this node now. A leader that is cut off, or stood still, takes a moment to notice; nothing that it does meanwhile
+    /// counts.
+    pub fn is_here(&self) -> bool {
+        self.member.about().is_some()
+    }
+
+    /// Who leads its log, who votes, and how far they are, as this node knows it now. The term is the daemon's epoch.
+    pub fn status(&self) -> Status {
+        self.member.log.status()
+    }
+
+    /// How many of its voters this node hears: all; a majority, so that it goes on; or not even that.
+    pub fn health(&self) -> Health {
+        health(&self.member, &self.status())
+    }
+
+    /// Waits until its health is another one than this. Fails once this node has left. Dropping the future loses nothing.
+    pub async fn changed(&self, since: Health) -> Result<Health> {
+        let member = &*self.member;
+        let status = member.until(move |status| health(member, status) != since).await?;
+        Ok(health(member, &status))
+    }
+
+    /// Tells it a value, as JSON of at most 1 MiB less 256 bytes: [`Event::Told`](super::Event::Told). Waits while 4 MiB wait for the daemon, and
+    /// while there is no majority.
+    ///
+    /// `Ok`: a majority has it on disk, and the daemon deals with it once, whoever runs it then. If the future is dropped, or this node ends
+    /// meanwhile, it may be told all the same.
+    pub async fn tell(&self, value: &(impl Serialize + ?Sized)) -> Result<()> {
+        let json = serde_json::to_vec(value).map_err(|why| DaemonError::Json(why.to_string()))?;
+        self.tell_bytes(json).await
+    }
+
+    /// The same with bytes as they are.
+    pub async fn tell_bytes(&self, bytes: impl Into<Bytes>) -> Result<()> {
+        let bytes: Bytes = bytes.into();
+        // Others may have taken the room for which it waited.
+        while !self.member.put(None, bytes.clone()).await? {}
+        Ok(())
+    }
+
+    /// Calls it, as [`DaemonRef::call`] does from any node.
+    pub async fn call<A: DeserializeOwned + 'static>(
+        &self,
+        request: &(impl Serialize + ?Sized),
+    ) -> Result<A> {
+        self.reference.call(request).await
+    }
+
+    /// Hands the lead to a voter, as before the machine that runs it is taken away. No state travels, and nothing fails meanwhile.
+    ///
+    /// `Ok`: that node has taken it over, and keeps it until it fails. [`DaemonError::Move`]: it has no vote, or did not take over within
+    /// 10 s; then, and if the future is dropped, it may still do so.
+    pub async fn move_to(&self, node: EntityId) -> Result<()> {
+        self.member.move_to(node).await
+    }
+
+    /// The same to another voter than the one that leads; which that is.
+    pub async fn move_away(&self) -> Result<EntityId> {
+        self.member.move_away().await
+    }
+
+    /// The newest events without which it goes on: as [`Hosted::aside`](super::Hosted::aside). Dropping the future has no effect.
+    pub async fn aside(&self) -> Result<Vec<Aside>> {
+        let head = self.member.book.read().await?.head();
+        Ok(head.unwrap_or_default().aside.into())
+    }
+
+    /// The last image that this node knows to be committed: as [`Hosted::image`](super::Hosted::image). Dropping the future has no effect.
+    pub async fn image(&self) -> Result<Bytes> {
+        let image = self.member.book.read().await?.image();
+        Ok(image.unwrap_or_default().to_vec().into())
+    }
+
+    /// This node leaves. The daemon goes on if a majority is left, and ends when it was stopped on all; their directories keep it for the next
+    /// `spawn`. `Ok`: its name is free here. Dropping the future leaves it leaving.
+    ///
+    /// Fails if this node had left by itself, and says why.
+    pub async fn stop(&self) -> Result<()> {
+        self.life.close();
+        match self.ended().await {
+            DaemonError::Ended => Ok(()),
+            why => Err(why),
+        }
+    }
+
+    /// Waits until this node has left, and says why: [`DaemonError::Ended`] if it was stopped, or the mesh was. A leader that cannot run the
+    /// daemon leaves, so that another one can. Dropping the future has no effect.
+    pub async fn ended(&self) -> DaemonError {
+        _ = self.running.recv().await;
+        self.member.end.get().cloned().unwrap_or(DaemonError::Ended)
+    }
+}
+
+fn health(member: &Member, status: &Status) -> Health {
+    match member.lacking(status) {
+        Some(0) => Health::Healthy,
+        Some(lacking) => Health::Degraded(lacking),
+        None => Health::Dead,
+    }
+}

@@ -1,0 +1,381 @@
+//! A counter with a standby loses the machine that runs it, while another machine publishes, listens and calls, and knows what has to come out.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use net_sdk::channel::{Cursor, Item};
+use net_sdk::daemon::{Cx, Daemon, DaemonError, DaemonId, Event, Failure, Health, Standby, StandbySpawning};
+use net_sdk::log::{Entry, Start};
+use net_sdk::{EntityId, Invite, Log, Mesh, rt};
+use net_sim::keyed::mix;
+use net_sim::{Sim, World, check, ensure};
+use serde::{Deserialize, Serialize};
+
+use crate::common::machines::{Machines, id, identity};
+use crate::common::{MS, secs};
+
+const MEMBERS: [u32; 3] = [1, 2, 3];
+/// Between two rings of the daemon's timer.
+const TICK: Duration = Duration::from_millis(700);
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Total {
+    count: u64,
+    sum: u64,
+    calls: u64,
+    rings: u64,
+    /// Each teller counts from 1: how often it told something, and the sum of that.
+    told: BTreeMap<u64, (u64, u64)>,
+}
+
+impl Daemon for Total {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        match &event {
+            Event::Published(_) => {
+                self.count += 1;
+                self.sum += event.json::<u64>().expect("a number");
+                cx.emit("total", &(self.count, self.sum));
+                if self.count == 1 {
+                    cx.ring("tick", TICK);
+                }
+            }
+            Event::Told(_) => {
+                let (teller, number): (u64, u64) = event.json().expect("two numbers");
+                let (count, sum) = self.told.entry(teller).or_default();
+                (*count, *sum) = (*count + 1, *sum + number);
+            }
+            Event::Called { .. } => {
+                self.calls += 1;
+                cx.answer(&*self);
+            }
+            Event::Rang(_) => {
+                self.rings += 1;
+                cx.ring("tick", TICK);
+            }
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+/// What all have seen.
+#[derive(Default)]
+struct Truth {
+    invite: Option<Invite>,
+    daemon: Option<DaemonId>,
+    /// Nothing is published or told any more.
+    is_over: bool,
+    published: u64,
+    heard: Vec<(u64, u64)>,
+    /// Calls that were begun, and the last answer.
+    calls: u64,
+    answer: Total,
+    /// By teller, of which each life of a member is one: the last number of which it has heard `Ok`.
+    told: Vec<u64>,
+    /// What each member says: whether it runs the daemon, and how that is doing.
+    members: BTreeMap<u32, (bool, Health)>,
+}
+
+#[derive(Clone, Default)]
+struct Board(Arc<Mutex<Truth>>);
+
+impl Board {
+    fn get(&self) -> MutexGuard<'_, Truth> {
+        self.0.lock().unwrap()
+    }
+
+    fn start(&self, world: &mut World, place: u32) {
+        world.start_task(place, |runtime| rt::enter(runtime, self.clone().member(place)));
+    }
+
+    async fn reference(self) {
+        let mesh = Mesh::builder().start().await.unwrap();
+        let plant = mesh.channel("plant/*").open().await.unwrap();
+        let mut totals = mesh.subscribe("total").after(Cursor::default()).await.unwrap();
+        self.get().invite = Some(mesh.invite());
+        let board = self.clone();
+        drop(rt::spawn(async move {
+            loop {
+                if !board.get().is_over {
+                    board.get().published += 1;
+                    plant.publish("plant/7", &board.get().published).unwrap();
+                }
+                rt::sleep(131 * MS).await;
+            }
+        }));
+        drop(rt::spawn(self.clone().call(mesh)));
+        while let Some(item) = totals.next().await {
+            match item {
+                Item::Event(event) => self.get().heard.push(event.json().unwrap()),
+                Item::Lost { .. } => panic!("{item:?}"),
+                _ => {}
+            }
+        }
+    }
+
+    /// No call fails, and each counts once.
+    async fn call(self, mesh: Mesh) {
+        while self.get().members.len() < MEMBERS.len() {
+            rt::sleep(10 * MS).await;
+        }
+        let daemon = mesh.daemon(self.get().daemon.unwrap());
+        for calls in 1_u64.. {
+            self.get().calls = calls;
+            let answer: Total = daemon.call(&()).await.unwrap();
+            assert_eq!(answer.calls, calls);
+            self.get().answer = answer;
+            rt::sleep(290 * MS).await;
+        }
+    }
+
+    /// A machine, each time that it has power.
+    async fn member(self, place: u32) {
+        let invite = self.get().invite.clone().unwrap();
+        let mesh = Mesh::builder().identity(identity(place)).dir("node").join(&invite).start().await.unwrap();
+        let total = mesh.host::<Total>("total").reads("plant/*").publishes("total").serves();
+        let total = total.standby(3).spawn().await.unwrap();
+        assert_eq!(*self.get().daemon.get_or_insert(total.id()), total.id(), "it is one daemon");
+        drop(rt::spawn(self.clone().tell(total.clone())));
+        loop {
+            self.get().members.insert(place, (total.is_here(), total.health()));
+            rt::sleep(50 * MS).await;
+        }
+    }
+
+    async fn tell(self, total: Standby) {
+        let teller = self.get().told.len();
+        self.get().told.push(0);
+        let mut number = 0;
+        while !self.get().is_over {
+            number += 1;
+            total.tell(&(teller, number)).await.unwrap();
+            self.get().told[teller] = number;
+            rt::sleep(610 * MS).await;
+        }
+    }
+
+    /// Runs until all three are well, one of them runs the daemon, and a call that begins from now on is answered. Which one that is.
+    fn calm(&self, world: &mut World) -> Result<u32, net_sim::Failure> {
+        let (calls, mut host) = (self.get().calls, 0);
+        world.eventually(secs(60), "all is well", |_| {
+            let truth = self.get();
+            let well = truth.members.values().filter(|(_, health)| *health == Health::Healthy).count();
+            let hosts: Vec<u32> =
+                truth.members.iter().filter(|(_, it)| it.0).map(|(place, _)| *place).collect();
+            host = hosts.first().copied().unwrap_or(0);
+            well == MEMBERS.len() && hosts.len() == 1 && truth.answer.calls > calls
+        })?;
+        Ok(host)
+    }
+
+    /// Everything was counted once, each total was heard once and in order, and the timer still rings.
+    fn end(&self, world: &mut World) -> Result<(), net_sim::Failure> {
+        self.get().is_over = true;
+        let rings = self.get().answer.rings;
+        world.eventually(secs(60), "all totals", |_| {
+            let truth = self.get();
+            truth.heard.len() as u64 >= truth.published && truth.answer.rings > rings + 1
+        })?;
+        self.calm(world)?;
+        let truth = self.get();
+        let sum = |n: u64| (n, n * (n + 1) / 2);
+        let is_whole = truth.heard.iter().copied().eq((1..=truth.published).map(sum));
+        ensure(world, is_whole, || {
+            format!("not each of {} totals once: {:?}", truth.published, truth.heard)
+        })?;
+        // What a member was telling as it died may count.
+        let is_told = (0_u64..).zip(&truth.told).all(|(teller, last)| {
+            let counted = truth.answer.told.get(&teller).copied().unwrap_or_default();
+            counted == sum(*last) || counted == sum(last + 1)
+        });
+        ensure(world, is_told, || format!("told {:?}, counted {:?}", truth.told, truth.answer.told))
+    }
+}
+
+#[test]
+fn each_event_counts_once_while_leaders_die_stand_still_and_are_cut_off() {
+    check("each_event_counts_once_while_leaders_die_stand_still_and_are_cut_off", 3, |s: Sim| {
+        let (mut world, board) = (s.world(), Board::default());
+        world.spawn_task(|runtime| rt::enter(runtime, board.clone().reference()));
+        world.run_for(secs(1))?;
+        for place in MEMBERS {
+            assert_eq!(world.host(), place);
+            board.start(&mut world, place);
+        }
+        let mut draw = s.seed();
+        for fault in ["dies", "is cut off", "restarts at once", "stands still"] {
+            draw = mix(draw + 1);
+            let host = board.calm(&mut world)?;
+            // In the middle of a call, or of a step for an event.
+            let begun = |truth: &Truth| if draw.is_multiple_of(2) { truth.calls } else { truth.published };
+            let before = begun(&board.get());
+            world.eventually(secs(10), "something is under way", |_| begun(&board.get()) > before)?;
+            world.run_for(Duration::from_micros((draw >> 8) % 70_000))?;
+            let others: Vec<u32> = (0..4).filter(|place| *place != host).collect();
+            match fault {
+                "is cut off" => world.partition(&[host], &others, true),
+                "stands still" => world.pause(host),
+                _ => world.crash_host(host),
+            }
+            if fault != "restarts at once" {
+                let has_taken_over =
+                    |place: &u32| board.get().members.get(place) == Some(&(true, Health::Degraded(1)));
+                world
+                    .eventually(secs(10), "another one takes over", |_| others.iter().any(has_taken_over))?;
+                world.run_for(secs(2))?;
+            }
+            if fault == "is cut off" {
+                let says = board.get().members[&host];
+                ensure(&world, says == (false, Health::Dead), || format!("who is cut off says {says:?}"))?;
+            }
+            board.get().members.remove(&host);
+            match fault {
+                "is cut off" => world.partition(&[host], &others, false),
+                "stands still" => world.resume(host),
+                _ => board.start(&mut world, host),
+            }
+        }
+        board.calm(&mut world)?;
+        board.end(&mut world)
+    });
+}
+
+/// Counts what it is told, and says so.
+#[derive(Default, Serialize, Deserialize)]
+struct Count(u64);
+
+impl Daemon for Count {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        if let Event::Told(_) = event {
+            self.0 += 1;
+            cx.emit("count", &self.0);
+        }
+        cx.answer(&self.0);
+    }
+}
+
+/// Spawns it on these machines together.
+fn spawn<const N: usize>(
+    all: &mut Machines,
+    hosts: [u32; N],
+    how: fn(StandbySpawning<Count>) -> StandbySpawning<Count>,
+) -> [Standby; N] {
+    let begun = hosts.map(|host| {
+        let count = how(all.node(host).host::<Count>("count").publishes("count").serves().standby(3));
+        all.begin(host, async { count.spawn().await.expect("it is a member") })
+    });
+    begun.map(|later| all.end(&later))
+}
+
+/// Waits on the first machine until the daemon is doing so.
+fn until(all: &mut Machines, count: &Standby, wanted: Health) {
+    let count = count.clone();
+    all.on(0, async move {
+        let mut now = count.health();
+        while now != wanted {
+            now = count.changed(now).await.expect("it is a member");
+        }
+    });
+}
+
+/// The same until it has three voters, with these among them.
+fn until_voting(all: &mut Machines, count: &Standby, nodes: [EntityId; 2]) {
+    let count = count.clone();
+    all.on(0, async move {
+        loop {
+            let voters: Vec<EntityId> = count.status().voters().collect();
+            if voters.len() == 3 && nodes.iter().all(|node| voters.contains(node)) {
+                break;
+            }
+            rt::sleep(100 * MS).await;
+        }
+    });
+}
+
+#[test]
+fn voters_are_in_different_zones_and_a_lost_one_is_replaced() {
+    let mut all = Machines::new(&["@eu/1", "@us/1", "@eu/2", "@asia/1", "@asia/2"]);
+    let [count, _us, _eu] = spawn(&mut all, [0, 1, 2], |it| it);
+    let _asia = spawn(&mut all, [3], |it| it);
+    until_voting(&mut all, &count, [id(1), id(3)]);
+    let _spare = spawn(&mut all, [4], |it| it);
+    let told = count.clone();
+    all.on(0, async move {
+        told.move_to(id(3)).await.expect("it votes");
+        told.tell(&()).await.expect("it is committed");
+    });
+    until(&mut all, &count, Health::Healthy);
+
+    all.crash(3);
+    until(&mut all, &count, Health::Degraded(1));
+    // Not the other one of `@eu`, which has been there for longer.
+    until_voting(&mut all, &count, [id(1), id(4)]);
+    until(&mut all, &count, Health::Healthy);
+
+    all.crash(1);
+    until(&mut all, &count, Health::Degraded(1));
+    let called = count.clone();
+    assert_eq!(all.on(0, async move { called.call::<u64>(&()).await }), Ok(1));
+    all.crash(4);
+    until(&mut all, &count, Health::Dead);
+}
+
+#[test]
+fn its_log_is_trimmed_and_a_new_member_serves_and_moves_it() {
+    let mut all = Machines::new(&[""; 4]);
+    let how: fn(StandbySpawning<Count>) -> _ = |it| it.voters([0, 1, 2].map(id)).keep(128 << 10);
+    let [count, _second, _third] = spawn(&mut all, [0, 1, 2], how);
+    let told = count.clone();
+    all.on(0, async move {
+        for _ in 0..100 {
+            told.tell_bytes(vec![7_u8; 8 << 10]).await.expect("it is committed");
+        }
+    });
+    all.run_for(secs(2));
+
+    let ([new], mesh) = (spawn(&mut all, [3], how), all.node(3));
+    let member = new.clone();
+    all.on(3, async move {
+        assert_eq!(mesh.call::<u64>("count", &()).await, Ok(100));
+        let refused = member.move_to(id(3)).await;
+        assert!(matches!(refused, Err(DaemonError::Move { why: Failure::Refused(_), .. })), "{refused:?}");
+        let daemon = mesh.daemon(member.id());
+        let from = daemon.host().await.expect("it runs");
+        let to = daemon.move_away().await.expect("there are two more voters");
+        assert!(to != from && daemon.host().await == Ok(to));
+        let listed = mesh.daemons_of(to).await.expect("it answers");
+        assert!(listed.iter().map(|it| (it.id, it.voters)).eq([(member.id(), Some((3, 3)))]), "{listed:?}");
+        assert_eq!(mesh.daemons_of(from).await, Ok(Vec::new()));
+        assert!(daemon.stop().await.is_err(), "another one would take over");
+
+        let mut items = mesh.subscribe("count").after(Cursor::default()).await.expect("it subscribes");
+        member.tell(&()).await.expect("it is committed");
+        let mut heard: Vec<u64> = Vec::new();
+        while heard.len() < 101 {
+            if let Item::Event(event) = items.next().await.expect("the mesh goes on") {
+                heard.push(event.json().expect("a number"));
+            }
+        }
+        assert!(heard.iter().copied().eq(1..=101), "{heard:?}");
+    });
+
+    let mesh = all.node(0);
+    all.on(0, async move {
+        count.stop().await.expect("it was well");
+        let pair = mesh.host::<Count>("count").standby(2).spawn().await;
+        assert!(matches!(pair, Err(DaemonError::Settings(_))), "{pair:?}");
+        let log = mesh.log("count").keep(128 << 10).open().await.expect("the others are there");
+        assert!(oldest(&log).await > 100, "the first records are gone");
+        log.close().await;
+        let other = mesh.host::<Total>("count").standby(3).spawn().await;
+        assert!(matches!(other, Err(DaemonError::Settings(_))), "{other:?}");
+    });
+}
+
+async fn oldest(log: &Log) -> u64 {
+    let mut tail = log.tail(Start::Oldest);
+    match tail.next().await.expect("it is open") {
+        Entry::Record(record) => record.position,
+        Entry::Lost { positions, .. } => positions.end,
+    }
+}
