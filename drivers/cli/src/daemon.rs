@@ -83,7 +83,7 @@ async fn named(mesh: &Mesh, text: &str, output: Output) -> Result<(About, Entity
 fn told(it: &About, host: EntityId) -> Value {
     json!({
         "event": "daemon", "id": it.id.to_string(), "name": it.name, "kind": it.kind, "host": host.to_string(),
-        "durable": it.is_durable, "moves": it.moves, "bytes": it.size,
+        "durable": it.is_durable, "voters": it.voters, "moves": it.moves, "bytes": it.size,
         "events": it.events, "steps": it.steps, "errors": it.errors,
     })
 }
@@ -92,7 +92,11 @@ async fn ls(mesh: &Mesh, output: Output) -> Result<()> {
     let mut rows = Vec::new();
     for (it, host) in all(mesh, output).await {
         output.emit(&told(&it, host));
-        let durable = if it.is_durable { ", durable" } else { "" };
+        let durable = match it.voters {
+            Some((there, wanted)) => format!(", standby with {there} of {wanted} voters"),
+            None if it.is_durable => ", durable".into(),
+            None => String::new(),
+        };
         let says = format!("{} ({}{durable}) on {}", it.name, it.kind, visit::shown(mesh, host));
         rows.push((it.id.to_string(), printable(&says)));
     }

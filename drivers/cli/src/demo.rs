@@ -4,7 +4,7 @@
 //! nobody sends twice; `b` tells `c` what it got. Then `a` calls a service of `b`, and one program of the event bus runs
 //! twice: in memory, and with `a` emitting what `b` keeps and `c` reads. `b` publishes on a channel that takes a grant to read, until that of `c`
 //! is revoked. At last `a` looks for a printer, and reaches one that nobody can dial through another node. All of it passes relays that lose
-//! and listen. Three more nodes keep a database through the loss of their leader.
+//! and listen. Three more nodes keep a database through the loss of their leader, and another three a counter.
 
 mod bus;
 mod calls;
@@ -13,6 +13,7 @@ mod found;
 mod input;
 mod replicated;
 mod report;
+mod standby;
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
@@ -75,6 +76,7 @@ struct Told {
     channel: channel::Got,
     found: found::Got,
     replicated: replicated::Got,
+    standby: standby::Got,
     took: Duration,
     to_b: PeerStats,
     to_c: PeerStats,
@@ -146,8 +148,11 @@ async fn show(args: args::Demo, watch: &args::Watch, output: Output) -> Result<T
     let on_mesh = on_mesh([&a, &b, &c], to_b).await?;
     let channel = channel::program(&root, [&a, &b, &c]).await?;
     let printer = admitted(&root, Mesh::builder().bind("127.0.0.1:0"))?.join(&b.invite());
-    let (found, replicated) =
-        tokio::try_join!(found::program(printer, closed.local_addr()?, &a), Box::pin(replicated::program()))?;
+    let (found, replicated, standby) = tokio::try_join!(
+        found::program(printer, closed.local_addr()?, &a),
+        Box::pin(replicated::program()),
+        Box::pin(standby::program())
+    )?;
     let (to_b, to_c) = (ab.stats().await?, ac.stats().await?);
     progress.clear();
 
@@ -170,6 +175,7 @@ async fn show(args: args::Demo, watch: &args::Watch, output: Output) -> Result<T
         channel,
         found,
         replicated,
+        standby,
         took,
         to_b,
         to_c,
@@ -361,6 +367,10 @@ impl Told {
                 self.replicated.tasks,
                 replicated::Got::ALL
             ));
+        }
+        if !self.standby.is_right() {
+            let (counted, all) = (self.standby.counted, standby::Got::ALL);
+            wrong.push(format!("a counter that lost its host has {counted} events, not each of {all} once"));
         }
         if !self.found.printed || self.found.relays == 0 {
             wrong.push("the printer did not print, or was reached directly".into());

@@ -57,7 +57,8 @@ pub async fn program() -> Result<Got> {
     Ok(Got { gap, tasks })
 }
 
-async fn node(dir: &Path, who: &Identity, invite: Option<&Invite>) -> Result<Mesh> {
+/// A node with a directory of its own in this one.
+pub async fn node(dir: &Path, who: &Identity, invite: Option<&Invite>) -> Result<Mesh> {
     let node = Mesh::builder().bind("127.0.0.1:0").identity(who.clone()).dir(dir.join(who.id().to_string()));
     Ok(invite.into_iter().fold(node, |node, invite| node.join(invite)).start().await?)
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use serde_json::json;
 
 use super::bus::Got;
-use super::{Told, calls, channel, replicated};
+use super::{Told, calls, channel, replicated, standby};
 use crate::eavesdrop::{Overheard, entropy_of};
 use crate::failure::{Code, Failure, Result};
 use crate::output::{Output, millis, rate, several, size};
@@ -150,6 +150,16 @@ fn table(told: &Told, verified: bool, output: Output) {
             ),
         ),
         (
+            "counter",
+            format!(
+                "a daemon with a standby on three more; its host was shut down while events flowed\nanother took over after {}, and it \
+                 has counted {} of {}",
+                millis(told.standby.gap),
+                told.standby.counted,
+                standby::Got::ALL,
+            ),
+        ),
+        (
             "round trip",
             format!("{} smoothed, {} at best, through the relay", millis(to_b.rtt), millis(to_b.rtt_min)),
         ),
@@ -241,6 +251,9 @@ fn as_json(told: &Told, verified: bool) -> serde_json::Value {
     });
     done["database"] = json!({
         "tasks": replicated::Got::ALL, "caught_up": told.replicated.tasks, "gap_us": told.replicated.gap.as_micros() as u64,
+    });
+    done["counter"] = json!({
+        "published": standby::Got::ALL, "counted": told.standby.counted, "gap_us": told.standby.gap.as_micros() as u64,
     });
     done
 }

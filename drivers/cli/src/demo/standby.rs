@@ -1,0 +1,106 @@
+//! A counter with a standby on three nodes: the one that runs it goes while events flow, and each of them is counted once.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use net_sdk::daemon::{Cx, Daemon, Event, Standby};
+use net_sdk::{EntityId, Identity, Mesh, rt};
+use serde::{Deserialize, Serialize};
+
+use super::replicated::node;
+use crate::failure::{Failure, Result};
+
+const PIECES: &str = "demo/pieces";
+/// Between two events, and between two looks at the counter.
+const BEAT: Duration = Duration::from_millis(5);
+
+/// How many numbers came, and their sum: one that is lost does not hide one that came twice.
+#[derive(Default, Serialize, Deserialize)]
+struct Counter(u64, u64);
+
+impl Daemon for Counter {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        match event {
+            Event::Published(piece) => *self = Self(self.0 + 1, self.1 + piece.json::<u64>().unwrap_or(0)),
+            Event::Called { .. } => cx.answer(&*self),
+            _ => {}
+        }
+    }
+}
+
+/// What came of it.
+#[derive(Clone, Copy)]
+pub struct Got {
+    /// From the end of its host until another node ran it.
+    pub gap: Duration,
+    pub counted: u64,
+    sum: u64,
+}
+
+impl Got {
+    /// As many as were published.
+    pub const ALL: u64 = 200;
+
+    pub const fn is_right(&self) -> bool {
+        self.counted == Self::ALL && self.sum == Self::ALL * (Self::ALL + 1) / 2
+    }
+}
+
+/// Three nodes of a mesh of their own, with directories that go when it is over.
+pub async fn program() -> Result<Got> {
+    let dir = tempfile::tempdir()?;
+    let [first, second, third] = nodes(dir.path()).await?;
+    let voters = [first.id(), second.id(), third.id()];
+    let pieces = first.channel(PIECES).open().await?;
+    let (one, two, three) =
+        tokio::try_join!(join(&first, voters), join(&second, voters), join(&third, voters))?;
+    one.move_to(third.id()).await.map_err(Failure::failed)?;
+    while !three.is_here() {
+        rt::sleep(BEAT).await;
+    }
+
+    let publishes = async {
+        for piece in 1..=Got::ALL {
+            pieces.publish(PIECES, &piece)?;
+            rt::sleep(BEAT).await;
+        }
+        Ok::<_, Failure>(())
+    };
+    let loses = async {
+        count(&three, Got::ALL / 4).await?;
+        let gone = Instant::now();
+        third.shutdown_within(Duration::ZERO).await;
+        while !one.is_here() && !two.is_here() {
+            rt::sleep(BEAT).await;
+        }
+        Ok::<_, Failure>(gone.elapsed())
+    };
+    let ((), gap) = tokio::try_join!(publishes, loses)?;
+    let Counter(counted, sum) = count(&one, Got::ALL).await?;
+    let quick = Duration::from_millis(200);
+    _ = tokio::join!(first.shutdown_within(quick), second.shutdown_within(quick));
+    Ok(Got { gap, counted, sum })
+}
+
+async fn nodes(dir: &Path) -> Result<[Mesh; 3]> {
+    let [a, b, c] = [(); 3].map(|()| Identity::from_seed(&rt::rng()));
+    let first = node(dir, &a, None).await?;
+    let invite = first.invite();
+    Ok([first, node(dir, &b, Some(&invite)).await?, node(dir, &c, Some(&invite)).await?])
+}
+
+async fn join(mesh: &Mesh, voters: [EntityId; 3]) -> Result<Standby> {
+    let counter = mesh.host::<Counter>("demo/counter").reads(PIECES).serves().standby(3).voters(voters);
+    counter.spawn().await.map_err(Failure::failed)
+}
+
+/// Asks the counter until it has so many.
+async fn count(counter: &Standby, least: u64) -> Result<Counter> {
+    loop {
+        let now: Counter = counter.call(&()).await.map_err(Failure::failed)?;
+        if now.0 >= least {
+            return Ok(now);
+        }
+        rt::sleep(BEAT).await;
+    }
+}
