@@ -129,6 +129,8 @@ impl Reader {
             match self.at.insert(part.shard, to) {
                 // It had no place yet, and nothing was ever there.
                 None => assert_eq!((from, from.minor), (to, 0)),
+                // It had all of the time before.
+                Some(at) if from == to && at.major < to.major => assert_eq!(to.minor, 0),
                 Some(at) => {
                     assert_eq!(at, from);
                     self.lost += 1;
@@ -136,7 +138,8 @@ impl Reader {
             }
         }
         for (at, run) in &part.runs {
-            let next = self.at.get(&part.shard).copied().map_or(at.minor, |seen| seen.minor + 1);
+            let behind = |seen: &Position| if seen.major < at.major { 1 } else { seen.minor + 1 };
+            let next = self.at.get(&part.shard).map_or(at.minor, behind);
             assert_eq!(at.minor, next, "no event is left out, none comes twice");
             self.got.entry(part.shard).or_default().extend(
                 run.events().map(|e| u64::from_le_bytes(e.body.try_into().expect("what was written"))),
@@ -239,13 +242,13 @@ fn a_keeper_that_starts_again_says_what_is_gone() {
     write(&mut net, 2, 5..8);
     reads(&mut net, &mut reader, 7);
     assert_eq!((reader.lost, reader.at[&0]), (1, Position::new(2 << 10, 3)));
-    // Within one life, too, what is kept again under a name begins anew.
+    // Within one life, too, what is kept again under a name begins anew. But who had all loses nothing.
     net.command(KEEPER, Command::Unhost { name: NAME.into() });
     net.run(net.now() + Duration::from_millis(50));
     host(&mut net, Hosting::default());
     write(&mut net, 3, 8..20);
     reads(&mut net, &mut reader, 19);
-    assert_eq!((reader.lost, reader.at[&0]), (2, Position::new((2 << 10) + 1, 12)));
+    assert_eq!((reader.lost, reader.at[&0]), (1, Position::new((2 << 10) + 1, 12)));
 }
 
 #[test]

@@ -19,7 +19,7 @@ pub use replicated::{Entry, Image, Keeping, MAX_REPLICATED};
 
 use super::disk::Writer;
 use super::group::Groups;
-use super::store::{Counts, Place, Store};
+use super::store::{Counts, Past, Place, Store};
 use super::wire::{Frame, Stand, Until, Why, cost, may_get_lost};
 use super::{Hosting, Role, Way};
 use crate::authority::{No, Pass, Right, covers};
@@ -381,6 +381,8 @@ pub(super) struct Serving {
     life: u64,
     begun: u64,
     topics: BTreeMap<String, Topic>,
+    /// Of names that were kept in memory, and are not any more.
+    pasts: BTreeMap<String, Past>,
     disks: Disks,
     logs: Logs,
     groups: Groups,
@@ -405,6 +407,7 @@ impl Serving {
             life,
             begun: 0,
             topics: BTreeMap::new(),
+            pasts: BTreeMap::new(),
             disks: Disks::default(),
             logs: Logs::default(),
             groups: Groups::new().in_life(life),
@@ -422,7 +425,8 @@ impl Serving {
     /// Keeps events under a name from now on.
     pub fn host(&mut self, name: String, hosting: Hosting) -> Result<(), Why> {
         self.may_keep(&name, &hosting)?;
-        let store = self.begin(&hosting);
+        let mut store = self.begin(&hosting);
+        store.past = self.pasts.remove(&name).filter(|_| !hosting.durable && !hosting.loses);
         self.topics.insert(name, Topic { store, hosting, waiting: BTreeSet::new() });
         Ok(())
     }

@@ -157,10 +157,20 @@ struct Had {
 /// A life of a producer on a writing node, in a shard.
 type Life = (EntityId, ProducerId, u64, Shard);
 
+/// Where the events of a name ended in the times before this one, as far as they followed each other on this node.
+#[derive(Debug)]
+pub(super) struct Past {
+    /// The major part of the first of these times.
+    since: u64,
+    /// The last event of each shard that had any.
+    ends: BTreeMap<Shard, Position>,
+}
+
 /// See the module.
 #[derive(Debug)]
 pub(super) struct Store {
     major: u64,
+    pub past: Option<Past>,
     limits: Limits,
     shards: BTreeMap<Shard, Kept>,
     lives: BTreeMap<Life, Had>,
@@ -229,6 +239,7 @@ impl Store {
     pub fn new(major: u64, limits: Limits) -> Self {
         Self {
             major,
+            past: None,
             limits,
             shards: BTreeMap::new(),
             lives: BTreeMap::new(),
@@ -387,6 +398,22 @@ impl Store {
         self.shards.get(&shard).map_or(1, |kept| kept.base)
     }
 
+    /// Its past for whoever keeps the name next.
+    pub fn into_past(self) -> Past {
+        let ends = self.ends();
+        let mut past = self.past.unwrap_or(Past { since: self.major, ends: BTreeMap::new() });
+        past.ends.extend(ends.into_iter().filter(|(_, end)| end.minor > 0));
+        past
+    }
+
+    /// Whether a reader that stands there has had all of earlier times: it is at their last event, or in a later one that had none.
+    fn has_had_past(&self, shard: Shard, at: Position) -> bool {
+        self.past.as_ref().is_some_and(|past| {
+            let end = past.ends.get(&shard).copied().unwrap_or(Position::new(past.since, 0));
+            at == end || at.minor == 0 && at > end && at.major < self.major
+        })
+    }
+
     /// Where a reader goes on that stands there, and what it lost.
     pub fn place(&self, now: Instant, shard: Shard, stand: Stand) -> Result<(Place, Lost), Why> {
         let kept = self.shards.get(&shard);
@@ -398,6 +425,9 @@ impl Store {
             // Nothing went before: the reader stands here, and learns what does from now on.
             Stand::Oldest | Stand::At(Position::START) if next == 1 => begin(Some((gone, gone))),
             Stand::Oldest => begin(None),
+            Stand::At(at) if base == 1 && self.has_had_past(shard, at) => {
+                begin((next == 1).then_some((gone, gone)))
+            }
             Stand::At(Position::START) if base == 1 => begin(None),
             Stand::At(at) if at.major == self.major && at.minor >= next => return Err(Why::Ahead),
             Stand::At(at) if at.major == self.major && at.minor + 1 >= base => {

@@ -4,6 +4,9 @@ use alloc::vec::Vec;
 
 use super::{Frame, Served, Serving, Spot, Topic, Why};
 
+/// Names that are not kept any more of which a node remembers where they ended. Readers of others are told that they may have lost something.
+const MAX_PASTS: usize = 4096;
+
 impl Serving {
     /// Forgets the events of a name, and tells whoever uses them.
     pub fn unhost(&mut self, name: &str) {
@@ -18,6 +21,13 @@ impl Serving {
         {
             served.end(&topic, is_writing);
             self.busy.insert(*way);
+        }
+        self.pasts.remove(name);
+        if !topic.hosting.durable && !topic.store.loses {
+            if self.pasts.len() >= MAX_PASTS {
+                self.pasts.pop_first();
+            }
+            self.pasts.insert(name.into(), topic.store.into_past());
         }
     }
 }

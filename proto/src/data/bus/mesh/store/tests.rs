@@ -341,3 +341,26 @@ fn bounds_hold() {
     // Who sets no bound gets none, and no overflow.
     assert_eq!(Store::new(1, Limits { bytes: u64::MAX, ..Limits::default() }).ceiling(), u64::MAX);
 }
+
+#[test]
+fn who_had_all_of_a_name_loses_nothing_when_it_is_kept_again() {
+    let again = |before: Store, major| {
+        let mut store = Store::new(major, Limits::default());
+        store.past = Some(before.into_past());
+        store
+    };
+    let mut first = Store::new(5, Limits::default());
+    first.append(NOW, &ME, 0, &run(1, 1..4)).unwrap();
+    // The second time has no events.
+    let mut third = again(again(first, 7), 9);
+    let lost =
+        |store: &Store, major, minor| store.place(NOW, 0, Stand::At(Position::new(major, minor))).unwrap().1;
+    let begin = Position::new(9, 0);
+    assert_eq!(lost(&third, 5, 3), Some((begin, begin)), "it stands here from now on");
+    third.append(NOW, &ME, 0, &run(1, 4..6)).unwrap();
+    assert_eq!([lost(&third, 5, 3), lost(&third, 7, 0)], [None, None]);
+    for (major, minor) in [(5, 2), (5, 0), (4, 3), (6, 1), (10, 0)] {
+        assert_eq!(lost(&third, major, minor), Some((Position::new(major, minor), begin)));
+    }
+    assert!(lost(&again(third, 11), 7, 0).is_some(), "it has missed the third");
+}
