@@ -2,11 +2,14 @@
 //!
 //! A request that was sent once can arrive at any time and again and again, or never. Its answer reaches who still waits for it, or gets
 //! lost. An image is the number of steps that it has.
+//!
+//! An operator may force at any moment, with or without a reason, and knows only what the node knows that it forces. A force may be shown
+//! to anybody, however late.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use net_proto::exchange::BlobId;
-use net_proto::handover::{Answer, Deed, Effect, Failure, Handover, Question, Standing};
+use net_proto::handover::{Answer, Deed, Effect, Failure, Handover, Question, Standing, reign};
 use net_proto::identity::EntityId;
 use net_proto::time::Instant;
 
@@ -21,6 +24,7 @@ struct Budget {
     crashes: u8,
     /// Crashes in which a node loses its memory.
     wipes: u8,
+    forces: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,6 +67,12 @@ struct World {
     sent: BTreeSet<Message>,
     /// Steps that were committed, wherever.
     steps: u8,
+    /// The image that was committed last in each reign.
+    newest: BTreeMap<u32, u8>,
+    /// Those that were signed, and whether the node that they name has taken them: before that no other sees them.
+    forces: BTreeMap<Deed, bool>,
+    /// A memory was lost, and no force has come since.
+    may_be_lost: bool,
     left: Budget,
 }
 
@@ -78,6 +88,10 @@ impl Node {
     fn start(life: u8, memory: u64, title: Option<(Deed, Standing)>, image: Option<u8>) -> Self {
         let machine = Handover::new(memory, title);
         Self { machine, life, memory, title, image, ready: None, storing: None, asked: None }
+    }
+
+    fn reign(&self) -> u32 {
+        self.title.map_or(0, |(deed, _)| reign(deed.epoch))
     }
 }
 
@@ -126,6 +140,7 @@ impl World {
                     (node.title, node.image) = (node.title.map(|(deed, _)| (deed, Standing::Gone)), None);
                     node.asked = None;
                 }
+                Effect::Yield(force) => (node.title, node.image) = (Some((force, Standing::Gone)), None),
                 Effect::Start | Effect::Discard => node.ready = None,
                 Effect::Freeze | Effect::Thaw | Effect::Progress(_) | Effect::Failed(..) => {}
             }
@@ -154,6 +169,53 @@ impl World {
         answer
     }
 
+    /// The node that a force names has stored it, with this image.
+    fn begin_reign(&mut self, force: Deed, image: u8) {
+        self.forces.insert(force, true);
+        self.newest.insert(reign(force.epoch), image);
+        self.may_be_lost = false;
+    }
+
+    /// All that forces can do at a node next. One may count on being shown a force while somebody has the daemon by it.
+    fn next_by_force(&self, at: usize) -> Vec<(Self, bool)> {
+        let (node, mut all) = (&self.nodes[at], Vec::new());
+        // A node that knows nothing of the daemon notes nothing.
+        let knows = node.title.is_some() || !node.machine.is_away();
+        for (force, _) in
+            self.forces.iter().filter(|(force, is_taken)| knows && (**is_taken || force.owner == id(at)))
+        {
+            let shown = self.after(at, |world| {
+                let node = &mut world.nodes[at];
+                if node.machine.handle_force(id(at), *force).is_none() && node.storing.is_none() {
+                    node.ready = node.image;
+                }
+            });
+            let has = |node: &Node| {
+                node.reign() == reign(force.epoch) && node.title.is_some_and(|(_, is)| is != Standing::Gone)
+            };
+            all.push((shown, self.nodes.iter().any(has)));
+        }
+        if self.left.forces == 0 {
+            return all;
+        }
+        let over = node.title.map_or(1, |(deed, _)| deed.epoch);
+        let forced = |root| Deed::forced(over, id(at), node.memory, root).expect("there are few");
+        let mut world = self.clone();
+        world.left.forces -= 1;
+        if let Some((given, Standing::Given)) = node.title {
+            // Back to who still has the image.
+            world.forces.entry(forced(given.root)).or_insert(false);
+            all.push((world, true));
+        } else if node.machine.is_away() {
+            // From an image that somebody kept.
+            let force = forced(root(0));
+            world.nodes[at] = Node::start(node.life + 1, node.memory, Some((force, Standing::Here)), Some(0));
+            world.begin_reign(force, 0);
+            all.push((world, true));
+        }
+        all
+    }
+
     /// All that can happen next, and whether one may count on it: not on a request that nobody waits for.
     fn next(&self) -> Vec<(Self, bool)> {
         let mut all = Vec::new();
@@ -175,6 +237,7 @@ impl World {
             all.push((world, is_fresh));
         }
         for (at, node) in self.nodes.iter().enumerate() {
+            all.extend(self.next_by_force(at));
             let mut with = |happens: &dyn Fn(&mut Self)| all.push((self.after(at, happens), true));
             if let Some(asked) = node.asked {
                 with(&|world| {
@@ -182,12 +245,15 @@ impl World {
                     world.nodes[at].machine.handle_silence(NOW, asked.attempt, Failure::Unreachable);
                 });
             }
-            if let Some((_, standing)) = node.storing {
+            if let Some((deed, standing)) = node.storing {
                 with(&|world| {
                     let node = &mut world.nodes[at];
                     node.image = if standing == Standing::Here { node.ready } else { node.image };
                     node.title = node.storing.take();
                     node.machine.handle_stored();
+                    if let Some(image) = node.image.filter(|_| deed.moves() == 0) {
+                        world.begin_reign(deed, image);
+                    }
                 });
             }
             with(&|world| world.nodes[at].machine.handle_timeout(NOW));
@@ -199,6 +265,7 @@ impl World {
                 with(&|world| {
                     (world.steps, world.left.steps) = (self.steps + 1, self.left.steps - 1);
                     world.nodes[at].image = Some(world.steps);
+                    world.newest.insert(node.reign(), world.steps);
                 });
             }
             for to in (0..self.nodes.len()).filter(|to| *to != at && self.left.moves > 0) {
@@ -214,7 +281,7 @@ impl World {
             }
             if self.left.wipes > 0 {
                 with(&|world| {
-                    world.left.wipes -= 1;
+                    (world.left.wipes, world.may_be_lost) = (self.left.wipes - 1, true);
                     world.nodes[at] = Node::start(node.life + 1, node.memory + 1, None, None);
                 });
             }
@@ -223,12 +290,16 @@ impl World {
     }
 
     fn wrong(&self) -> Option<&'static str> {
-        let mut running = self.nodes.iter().filter(|node| node.machine.may_run());
-        match (running.next(), running.next()) {
-            (Some(_), Some(_)) => Some("two copies run"),
-            (Some(node), _) if node.image != Some(self.steps) => Some("a step is lost"),
-            _ => None,
+        let mut reigns = BTreeSet::new();
+        for node in self.nodes.iter().filter(|node| node.machine.may_run()) {
+            if !reigns.insert(node.reign()) {
+                return Some("two copies run");
+            }
+            if node.image != self.newest.get(&node.reign()).copied() {
+                return Some("a step is lost");
+            }
         }
+        None
     }
 
     /// Whether the daemon runs, and nobody waits for anything.
@@ -239,19 +310,21 @@ impl World {
     }
 }
 
-/// Goes through all states. `Ok`: how many there are. In none do two copies run, or one without all steps; and unless a memory was lost,
-/// each leads to one in which the daemon runs and all is over, without another move or crash.
+/// Goes through all states. `Ok`: how many there are. In none do two copies of one reign run, or one without all steps of its reign; and
+/// unless a memory was lost since the last force, each leads to one in which one copy runs and all is over, without another move, crash or
+/// force.
 fn explore(nodes: usize, left: Budget) -> Result<usize, &'static str> {
     let born = Deed { epoch: 1, owner: id(0), memory: 0, root: root(0) };
     let mut nodes: Vec<_> = (0..nodes).map(|_| Node::start(0, 0, None, None)).collect();
     nodes[0] = Node::start(0, 0, Some((born, Standing::Here)), Some(0));
-    let first = World { nodes, sent: BTreeSet::new(), steps: 0, left };
+    let (sent, newest, forces) = (BTreeSet::new(), BTreeMap::from([(0, 0)]), BTreeMap::new());
+    let first = World { nodes, sent, steps: 0, newest, forces, may_be_lost: false, left };
     let (mut seen, mut open) = (BTreeMap::from([(first.clone(), 0)]), Vec::from([(first, 0)]));
     let mut before: Vec<Vec<usize>> = Vec::from([Vec::new()]);
     let mut good = Vec::new();
     while let Some((world, number)) = open.pop() {
         world.wrong().map_or(Ok(()), Err)?;
-        if world.is_settled() || world.left.wipes < left.wipes {
+        if world.is_settled() || world.may_be_lost {
             good.push(number);
         }
         for (next, is_sure) in world.next().into_iter().filter(|(next, _)| *next != world) {
@@ -273,10 +346,17 @@ fn explore(nodes: usize, left: Budget) -> Result<usize, &'static str> {
 
 /// Nodes, and what may happen to them: each single and each double fault at each point of a move there and back, and of one further on.
 const WORLDS: [(usize, Budget); 4] = [
-    (2, Budget { moves: 2, steps: 1, crashes: 2, wipes: 0 }),
-    (3, Budget { moves: 2, steps: 0, crashes: 0, wipes: 1 }),
-    (2, Budget { moves: 3, steps: 1, crashes: 1, wipes: 0 }),
-    (3, Budget { moves: 2, steps: 0, crashes: 2, wipes: 0 }),
+    (2, Budget { moves: 2, steps: 1, crashes: 2, wipes: 0, forces: 0 }),
+    (3, Budget { moves: 2, steps: 0, crashes: 0, wipes: 1, forces: 0 }),
+    (2, Budget { moves: 3, steps: 1, crashes: 1, wipes: 0, forces: 0 }),
+    (3, Budget { moves: 2, steps: 0, crashes: 2, wipes: 0, forces: 0 }),
+];
+/// The same for a force before, in and after a move; for one between two moves; and for two that do not know of each other.
+const FORCED: [(usize, Budget); 4] = [
+    (2, Budget { moves: 1, steps: 1, crashes: 2, wipes: 0, forces: 1 }),
+    (2, Budget { moves: 1, steps: 0, crashes: 1, wipes: 1, forces: 1 }),
+    (2, Budget { moves: 2, steps: 0, crashes: 0, wipes: 0, forces: 1 }),
+    (3, Budget { moves: 1, steps: 0, crashes: 0, wipes: 0, forces: 2 }),
 ];
 
 // Where bugs are planted, one test calls the other.
@@ -289,15 +369,26 @@ fn one_copy_runs_with_all_steps_whatever_happens() {
     }
 }
 
+#[cfg_attr(not(feature = "planted"), test)]
+fn after_a_force_one_copy_is_left_whatever_happens() {
+    for (nodes, budget) in FORCED {
+        let states = explore(nodes, budget).unwrap_or_else(|why| panic!("{why}: {nodes} nodes, {budget:?}"));
+        println!("{nodes} nodes, {budget:?}: {states} states");
+        assert!(states > 200, "{states}");
+    }
+}
+
 #[cfg(feature = "planted")]
 #[test]
 fn planted_bugs_are_found() {
     use net_proto::planted::{ALL, Bug, choose};
 
     one_copy_runs_with_all_steps_whatever_happens();
-    for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_moves()) {
+    after_a_force_one_copy_is_left_whatever_happens();
+    for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_moves() && !bug.of_placement()) {
         choose(*bug);
-        let found = WORLDS.into_iter().find_map(|(nodes, budget)| explore(nodes, budget).err());
+        let worlds = if matches!(bug, Bug::ForcedTwice | Bug::ForceUnheard) { FORCED } else { WORLDS };
+        let found = worlds.into_iter().find_map(|(nodes, budget)| explore(nodes, budget).err());
         choose(Bug::None);
         println!("{name}: {found:?}");
         assert!(found.is_some(), "{name}");

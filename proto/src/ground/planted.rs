@@ -225,6 +225,12 @@ bugs! {
     StartsGiven: "a node that restarts runs a daemon which it has given away",
     ForgetsEarly: "a node forgets a daemon before its new owner runs it",
     TakenTwice: "a node takes a daemon again by a statement that it has used",
+    ForcedTwice: "a node takes a daemon back by a force that it has used",
+    ForceUnheard: "a node runs a daemon on though it was shown a force",
+    UnknownIsFree: "a node that does not say how much it has free counts as empty",
+    ReserveLost: "a host takes a daemon, and does not note what that needs",
+    AllChooseOne: "of hosts that are equally free all choose the same",
+    SiblingBeside: "a replica goes to the zone of another one though other zones have room",
     MemoryIgnored: "a node takes a daemon that was given to it before it lost its memory",
 }
 
@@ -303,6 +309,11 @@ impl Bug {
     /// Whether it is one of how daemons move.
     pub const fn of_moves(self) -> bool {
         self as u8 >= Self::OldRoot as u8 && self as u8 <= Self::MemoryIgnored as u8
+    }
+
+    /// Whether it is one of those, and of where they move to.
+    pub const fn of_placement(self) -> bool {
+        self as u8 >= Self::UnknownIsFree as u8 && self as u8 <= Self::SiblingBeside as u8
     }
 }
 

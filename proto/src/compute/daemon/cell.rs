@@ -160,6 +160,8 @@ impl<E: Clone> Cell<E> {
             image.outbox.iter_mut().for_each(|output| output.sequence += count);
             image.sequence += count;
         }
+        // An owner that a force has overruled may have said more than the image knows. No number is used for two things.
+        image.sequence = image.sequence.max((epoch >> 48) << 46);
         let mut cell = Self {
             epoch,
             phase: Phase::Restoring,

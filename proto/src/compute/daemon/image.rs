@@ -6,10 +6,11 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::cuts::{CHUNK, Cuts};
 use crate::bus::mesh::MAX_NAME;
 use crate::bus::{MAX_EVENT, Position};
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
-use crate::exchange::{List, MAX_CHUNK, cut};
+use crate::exchange::List;
 use crate::fold::MAX_WHY;
 use crate::identity::EntityId;
 
@@ -27,8 +28,6 @@ pub const MAX_STATE: usize = 64 << 20;
 pub const MAX_OUTPUTS: usize = 4 << 20;
 /// What an output counts beside its bytes.
 const AROUND: usize = 64;
-/// Longest chunk of an image: with what a log notes of it, it fits into a record.
-pub(crate) const CHUNK: usize = MAX_CHUNK - AROUND;
 
 /// What a daemon gets events from.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -102,20 +101,23 @@ impl Image {
     /// The image as a blob: its bytes, and the list of their chunks. The state has chunks of its own, cut by its content, so two images
     /// share those that did not change. Hashes everything: about half a millisecond for a MiB.
     pub fn blob(&self) -> (List, Vec<u8>) {
-        let bytes = self.to_vec();
-        let (head, mut state) = bytes.split_at(bytes.len().saturating_sub(self.state.len()));
-        let mut list = List::new();
-        let mut add = |chunk: &[u8]| {
-            let fits = list.add(chunk);
-            debug_assert!(fits, "an image has few chunks");
-        };
-        head.chunks(CHUNK).for_each(&mut add);
-        while !state.is_empty() {
-            let (chunk, rest) = state.split_at(cut(state.get(..CHUNK).unwrap_or(state)));
-            add(chunk);
-            state = rest;
-        }
+        let (list, bytes, _) = self.blob_after(&Cuts::default());
         (list, bytes)
+    }
+
+    /// The same blob, and how its state was cut. What is as in an earlier state is only compared with that, and neither cut nor hashed.
+    pub fn blob_after(&self, earlier: &Cuts) -> (List, Vec<u8>, Cuts) {
+        let bytes = self.to_vec();
+        let (mut list, mut fits) = (List::new(), true);
+        for chunk in bytes[..bytes.len().saturating_sub(self.state.len())].chunks(CHUNK) {
+            fits &= list.add(chunk);
+        }
+        let cuts = earlier.of(&self.state);
+        for (hash, chunk) in &cuts.chunks {
+            fits &= list.push(*hash, chunk.len() as u32);
+        }
+        debug_assert!(fits, "an image has few chunks");
+        (list, bytes, cuts)
     }
 
     /// The output with this number, if it is in the outbox.

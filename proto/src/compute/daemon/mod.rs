@@ -11,15 +11,18 @@
 //! images.
 
 mod cell;
+mod cuts;
 mod image;
 #[cfg(test)]
 mod tests;
 
 pub use cell::{Cell, Effect, Event, MAX_INBOX, MAX_STEP, Phase, Ran, Refused, TRIES};
+pub(crate) use cuts::CHUNK;
+pub use cuts::Cuts;
 pub use image::{
     Aside, Image, MAX_ASIDE, MAX_OUTPUTS, MAX_SOURCES, MAX_STATE, MAX_TIMERS, Origin, Output, Source,
 };
-pub(crate) use image::{CHUNK, count, text};
+pub(crate) use image::{count, text};
 
 /// Images for tests and fuzzers: a new daemon, one that has counted, and one with everything that there can be.
 #[doc(hidden)]

@@ -18,8 +18,14 @@ use crate::statement::{Micros, Statement};
 pub const OWNER: u8 = 7;
 /// Most statements of a chain.
 pub const MAX_OWNERS: usize = 1024;
-/// The greatest epoch.
-const MAX_EPOCH: u64 = (1 << 48) - 1;
+/// Most operators of a daemon.
+pub(super) const MAX_OPERATORS: usize = 64;
+
+/// The upper half of an epoch. A move leaves it as it is, and a force raises it: 16 bits count forces, and 16 tell those apart that did not
+/// know of each other. Of two copies of a daemon that of the lower reign ends.
+pub const fn reign(epoch: u64) -> u32 {
+    (epoch >> 32) as u32
+}
 
 /// Names a daemon for all its life, on whichever node it runs: the hash of the statement of its birth.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -57,7 +63,7 @@ impl FromStr for DaemonId {
 /// What an `owner` statement says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Deed {
-    /// 1 at the birth, and one more with each move.
+    /// 1 at the birth, and one more with each move. A force begins another [`reign`].
     pub epoch: u64,
     /// The node that runs the daemon.
     pub owner: EntityId,
@@ -69,6 +75,18 @@ pub struct Deed {
 }
 
 impl Deed {
+    /// What a force says that overrules this epoch. `None`: there were 65,535.
+    pub fn forced(over: u64, owner: EntityId, memory: u64, root: BlobId) -> Option<Self> {
+        let forces = ((over >> 48) as u16).checked_add(1)?;
+        let lot = u16::from_le_bytes([owner.0[0], owner.0[1]]) ^ (memory as u16);
+        Some(Self { epoch: (u64::from(forces) << 48) | (u64::from(lot) << 32) | 1, owner, memory, root })
+    }
+
+    /// How often the daemon has moved since its birth, or since the last force.
+    pub const fn moves(&self) -> u32 {
+        (self.epoch as u32).saturating_sub(1)
+    }
+
     fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let (epoch, owner) = (r.u64("epoch")?, EntityId(r.array("owner")?));
         Ok(Self { epoch, owner, memory: r.u64("memory")?, root: BlobId(r.array("root")?) })
@@ -79,11 +97,54 @@ impl Deed {
     }
 }
 
-/// The way of a daemon from its birth to its owner, without the loops: no node signs twice in it, so it does not grow with each move.
+/// What the creator of a daemon says of it once and for all.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Birth {
+    /// 1 to 64 bytes.
+    pub name: String,
+    /// Who may force another owner, beside the creator: at most 64.
+    pub operators: Vec<EntityId>,
+    /// Of a fork: the daemon that it was made from, and the image that this had committed.
+    pub parent: Option<(DaemonId, BlobId)>,
+}
+
+impl Birth {
+    fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let mut birth = Self { name: text(r, MAX_NAME, "name")?, ..Self::default() };
+        if !r.is_empty() {
+            for _ in 0..count(r, MAX_OPERATORS, "operators")? {
+                birth.operators.push(EntityId(r.array("operator")?));
+            }
+        }
+        if !r.is_empty() {
+            birth.parent = Some((DaemonId(r.array("parent")?), BlobId(r.array("root")?)));
+        }
+        Ok(birth)
+    }
+
+    fn append_to(&self, body: &mut Vec<u8>) {
+        let varint = |body: &mut Vec<u8>, value: usize| {
+            let (bytes, used) = crate::codec::varint_bytes(value as u64);
+            body.extend_from_slice(&bytes[..used]);
+        };
+        varint(body, self.name.len());
+        body.extend_from_slice(self.name.as_bytes());
+        if !self.operators.is_empty() || self.parent.is_some() {
+            varint(body, self.operators.len());
+            body.extend(self.operators.iter().flat_map(|operator| operator.0));
+        }
+        if let Some((parent, root)) = self.parent {
+            body.extend(parent.0.into_iter().chain(root.0));
+        }
+    }
+}
+
+/// The way of a daemon from its birth, or from the last force, to its owner, without the loops: no owner signs twice in it, so it does not
+/// grow with each move.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chain {
     id: DaemonId,
-    name: String,
+    said: Birth,
     birth: (Statement, Deed),
     moves: Vec<(Statement, Deed)>,
 }
@@ -99,7 +160,7 @@ fn id_of(birth: &Statement) -> DaemonId {
 }
 
 impl Chain {
-    /// That of a new daemon, which its creator owns. The name has 1 to 64 bytes.
+    /// That of a new daemon without operators, which its creator owns. The name has 1 to 64 bytes.
     pub fn born(
         mesh: &MeshId,
         creator: &Identity,
@@ -108,11 +169,50 @@ impl Chain {
         memory: u64,
         random: [u8; 32],
     ) -> Self {
+        Self::new(mesh, creator, now, Birth { name: name.into(), ..Birth::default() }, memory, random)
+    }
+
+    /// The same with all that a birth can say.
+    pub fn new(
+        mesh: &MeshId,
+        creator: &Identity,
+        now: Micros,
+        said: Birth,
+        memory: u64,
+        random: [u8; 32],
+    ) -> Self {
         let deed = Deed { epoch: 1, owner: creator.id(), memory, root: BlobId(random) };
-        let (len, used) = crate::codec::varint_bytes(name.len() as u64);
-        let body = [&deed.body()[..], &len[..used], name.as_bytes()].concat();
+        let mut body = deed.body();
+        said.append_to(&mut body);
         let birth = state(mesh, creator, now, Vec::new(), body);
-        Self { id: id_of(&birth), name: name.into(), birth: (birth, deed), moves: Vec::new() }
+        Self { id: id_of(&birth), said, birth: (birth, deed), moves: Vec::new() }
+    }
+
+    /// The chain after an operator has overruled all owners with a deed from [`Deed::forced`]. Ask [`Self::may_force`] before.
+    #[must_use]
+    pub fn force(&self, mesh: &MeshId, operator: &Identity, now: Micros, deed: Deed) -> Self {
+        let force = (state(mesh, operator, now, self.id.0.into(), deed.body()), deed);
+        Self { moves: [force].into(), ..self.clone() }
+    }
+
+    /// Whether this node may do that: the creator, and those whom the birth names. An owner can change the terms, but not these.
+    pub fn may_force(&self, node: &EntityId) -> bool {
+        *node == self.creator() || self.said.operators.contains(node)
+    }
+
+    /// The chain up to its force, if it has one.
+    pub fn until_force(&self) -> Option<Self> {
+        let force = self.moves.first().filter(|_| self.is_forced())?;
+        Some(Self { moves: [force.clone()].into(), ..self.clone() })
+    }
+
+    /// Whether its newest statement is a force.
+    pub fn ends_with_force(&self) -> bool {
+        self.is_forced() && self.moves.len() == 1
+    }
+
+    fn is_forced(&self) -> bool {
+        reign(self.deed().epoch) > 0
     }
 
     /// The chain after its owner has given the daemon to another node. Ask [`Self::may_grow`] before.
@@ -126,12 +226,14 @@ impl Chain {
 
     /// Whether its owner can pass the daemon on.
     pub fn may_grow(&self) -> bool {
-        self.since_first(&self.deed().owner) + 1 < MAX_OWNERS && self.deed().epoch < MAX_EPOCH
+        self.since_first(&self.deed().owner) + 1 < MAX_OWNERS && (self.deed().epoch as u32) < u32::MAX
     }
 
-    /// After how many moves a node owned it first.
+    /// Behind how many statements a node owned it first. What was before a force does not count.
     fn since_first(&self, node: &EntityId) -> usize {
-        self.links().position(|(_, deed)| deed.owner == *node).unwrap_or(self.moves.len())
+        let skipped = usize::from(self.is_forced());
+        let first = self.links().skip(skipped).position(|(_, deed)| deed.owner == *node);
+        first.map_or(self.moves.len(), |at| at + skipped)
     }
 
     fn links(&self) -> impl Iterator<Item = &(Statement, Deed)> {
@@ -149,7 +251,12 @@ impl Chain {
 
     /// The daemon's name.
     pub fn name(&self) -> &str {
-        &self.name
+        &self.said.name
+    }
+
+    /// Of a fork: see [`Birth::parent`].
+    pub const fn parent(&self) -> Option<(DaemonId, BlobId)> {
+        self.said.parent
     }
 
     /// The node that spawned it.
@@ -181,20 +288,24 @@ impl Chain {
         let wrong = DecodeError::Invalid("owner statement");
         let birth = Statement::decode(r)?;
         let mut body = Reader::new(&birth.body);
-        let (deed, name) = (Deed::read(&mut body)?, text(&mut body, MAX_NAME, "name")?);
+        let (deed, said) = (Deed::read(&mut body)?, Birth::read(&mut body)?);
         body.end()?;
         let is_birth = birth.kind == OWNER && birth.key.is_empty() && birth.issuer == deed.owner;
-        if !is_birth || deed.epoch != 1 || name.is_empty() {
+        if !is_birth || deed.epoch != 1 || said.name.is_empty() {
             return Err(wrong);
         }
-        let mut chain = Self { id: id_of(&birth), name, birth: (birth, deed), moves: Vec::new() };
+        let mut chain = Self { id: id_of(&birth), said, birth: (birth, deed), moves: Vec::new() };
         for _ in 0..count(r, MAX_OWNERS - 1, "moves")? {
             let (next, last) = (Statement::decode(r)?, chain.deed());
             let mut body = Reader::new(&next.body);
             let deed = Deed::read(&mut body)?;
             body.end()?;
-            let follows = next.kind == OWNER && next.key == chain.id.0 && next.issuer == last.owner;
-            if !follows || !(last.epoch + 1..=MAX_EPOCH).contains(&deed.epoch) {
+            let may_sign = if reign(deed.epoch) == reign(last.epoch) {
+                next.issuer == last.owner
+            } else {
+                chain.moves.is_empty() && chain.may_force(&next.issuer) && deed.epoch as u32 == 1
+            };
+            if next.kind != OWNER || next.key != chain.id.0 || !may_sign || deed.epoch <= last.epoch {
                 return Err(wrong);
             }
             chain.moves.push((next, deed));

@@ -4,7 +4,7 @@ use alloc::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::chain::Deed;
+use super::chain::{Deed, reign};
 use super::refusal::{Failure, Refusal};
 use super::terms::Standing;
 use super::wire::Answer;
@@ -78,6 +78,8 @@ pub enum Effect {
     Start,
     /// Store [`Standing::Gone`], and forget the image.
     Release,
+    /// End the daemon at once if it is here, store this force as [`Standing::Gone`], and forget the image.
+    Yield(Deed),
     /// The daemon that was expected does not come: give back what it was to have.
     Discard,
     /// The move has come so far.
@@ -293,6 +295,42 @@ impl Handover {
         }
     }
 
+    /// A force was shown to this node, `me`. `None`: call again when what is to be stored is stored. [`Answer::Live`]: nothing that it
+    /// overrules goes on here.
+    ///
+    /// A force that names this node gives it back what it has given away: the frozen image counts as the one that is ready.
+    pub fn handle_force(&mut self, me: EntityId, force: Deed) -> Option<Answer> {
+        let is_mine = (force.owner, force.memory) == (me, self.memory);
+        let is_over = |epoch| reign(epoch) >= reign(force.epoch);
+        let is_used = is_over(self.epoch) && !(is_mine && self.is_given() && planted!(ForcedTwice));
+        match self.phase {
+            Phase::Taking(_) | Phase::Giving(_) => return None,
+            _ if is_used => {}
+            Phase::Given(given) if is_mine && given.root == force.root => {
+                (self.phase, self.due) = (Phase::Taking(force), None);
+                self.effects.extend([Effect::Cancel(given.owner, self.attempt), Effect::Take(force)]);
+                return None;
+            }
+            // The daemon has gone on since the operator looked.
+            _ if is_mine => return Some(Answer::Refused(Refusal::Unknown)),
+            Phase::Expecting { epoch, .. } if is_over(epoch) => {}
+            Phase::Running if planted!(ForceUnheard) => {}
+            phase => {
+                let target = self.target();
+                if matches!(phase, Phase::Expecting { .. }) {
+                    self.discard();
+                }
+                (self.phase, self.epoch, self.due) = (Phase::Away, force.epoch, None);
+                self.effects.push_back(Effect::Yield(force));
+                if let Some(to) = target {
+                    self.effects
+                        .extend([Effect::Cancel(to, self.attempt), Effect::Failed(to, Failure::Overruled)]);
+                }
+            }
+        }
+        Some(Answer::Live)
+    }
+
     /// A node brings an image, or a part of one. `Ok`: it is expected, and takes the place of the one that was ready.
     pub fn handle_image(&mut self, now: Instant, by: EntityId, of: u64) -> Result<(), Refusal> {
         match &mut self.phase {
@@ -376,7 +414,7 @@ impl Handover {
         let is_news = epoch > self.epoch || planted!(TakenTwice);
         match self.phase {
             Phase::Away if is_news => {}
-            // So the node to which it was given has run it.
+            // So the node to which it was given has run it, or a force has overruled that.
             Phase::Given(_) if epoch > self.epoch => self.complete(),
             Phase::Expecting { from: before, epoch: same, .. } if (before, same) == (from, epoch) => {}
             Phase::Expecting { epoch: older, .. } if older < epoch => self.discard(),

@@ -20,7 +20,7 @@ mod terms;
 mod tests;
 mod wire;
 
-pub use chain::{Chain, DaemonId, Deed, MAX_OWNERS, OWNER};
+pub use chain::{Birth, Chain, DaemonId, Deed, MAX_OWNERS, OWNER, reign};
 pub use machine::{AGAIN, Effect, FREEZE, Handover, Progress, Question, RESERVED};
 pub use parts::{MAX_BATCH, Parts, batch};
 pub use refusal::{Failure, Refusal};

@@ -97,7 +97,7 @@ impl Refusal {
     }
 }
 
-/// Why a daemon did not go to a node. But for [`Self::Lost`] it runs on where it was.
+/// Why a daemon did not go to a node. But for [`Self::Lost`] and [`Self::Overruled`] it runs on where it was.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Failure {
@@ -122,9 +122,13 @@ pub enum Failure {
     /// Its chain has [`MAX_OWNERS`](super::MAX_OWNERS) statements.
     #[error("the daemon has been on 1,024 nodes: start another one from its image")]
     Worn,
-    /// It was given to the node, which then lost its memory: a volatile daemon in a restart, a durable one with the directory.
-    #[error("it was given the daemon, and has forgotten that: start another one from its image")]
+    /// It was given to the node, which then lost its memory: a volatile daemon in a restart, a durable one with the directory. No node that
+    /// answers has had the daemon since; one that does not answer may have it.
+    #[error("it was given the daemon, and has forgotten that: force the daemon back")]
     Lost,
+    /// An operator has forced another owner meanwhile, which may be the node that wanted to give it away.
+    #[error("an operator has forced another owner")]
+    Overruled,
 }
 
 impl Failure {

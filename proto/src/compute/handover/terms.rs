@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use super::chain::Chain;
+use super::chain::{Chain, MAX_OPERATORS};
 use crate::bus::mesh::MAX_NAME;
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
 use crate::daemon::{count, text};
@@ -14,8 +14,8 @@ use crate::statement::MAX_BODY;
 
 /// Most names that a daemon reads, and most that it publishes.
 const MAX_NAMES: usize = 1024;
-/// Most things that it needs, and most operators.
-const MAX_FEW: usize = 64;
+/// Most things that it needs.
+const MAX_NEEDS: usize = 64;
 
 /// How a daemon is run, wherever that is.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,14 +60,14 @@ impl Terms {
         let (reads, publishes) = (read_names(r)?, read_names(r)?);
         let tags = Capabilities::decode_exact(r.bytes(MAX_BODY, "tags")?)?;
         let (on, mut needs) = (text(r, MAX_BODY, "predicate")?, BTreeMap::<String, u32>::new());
-        for _ in 0..count(r, MAX_FEW, "needs")? {
+        for _ in 0..count(r, MAX_NEEDS, "needs")? {
             let what = text(r, MAX_NAME, "need")?;
             if needs.last_key_value().is_some_and(|(last, _)| *last >= what) {
                 return Err(DecodeError::NotCanonical("needs"));
             }
             needs.insert(what, r.u32("amount")?);
         }
-        let operators = (0..count(r, MAX_FEW, "operators")?).map(|_| r.array("operator").map(EntityId));
+        let operators = (0..count(r, MAX_OPERATORS, "operators")?).map(|_| r.array("operator").map(EntityId));
         let operators = operators.collect::<Result<_, _>>()?;
         let (is_durable, serves) = (flags & 1 != 0, flags & 2 != 0);
         Ok(Self { kind, version, is_durable, serves, reads, publishes, tags, on, needs, operators })
@@ -100,7 +100,7 @@ pub enum Standing {
     Stopped,
     /// It has given it away, and keeps the image until the new owner runs it.
     Given,
-    /// Another node has run it since.
+    /// Another node has run it since, or was forced to.
     Gone,
 }
 

@@ -66,6 +66,61 @@ fn only_an_owner_can_offer_or_give_a_daemon() {
     }
 }
 
+/// Node 1 is the creator, and 8 an operator. The daemon has gone to 2, and on to 3.
+fn operated() -> Chain {
+    let parent = Some((DaemonId([5; 32]), ROOT));
+    let birth = Birth { name: "total".into(), operators: [node(8).id()].into(), parent };
+    pass(&pass(&Chain::new(&MESH, &node(1), 5, birth, 0, [3; 32]), 1, 2), 2, 3)
+}
+
+fn force(chain: &Chain, by: u8, to: u8) -> Chain {
+    chain.force(&MESH, &node(by), 7, Deed::forced(chain.deed().epoch, node(to).id(), 0, ROOT).unwrap())
+}
+
+#[test]
+fn only_the_creator_and_the_operators_of_the_birth_can_force_an_owner() {
+    let chain = operated();
+    assert_eq!(shown(&chain).and_then(|chain| chain.parent()), Some((DaemonId([5; 32]), ROOT)));
+    let is_proven = |chain: &Chain| {
+        let request = Request::decode_exact(&Request::Force(chain.clone()).to_vec());
+        request.is_ok_and(|request| request.is_proven(&MESH, node(9).id(), node(3).id()))
+    };
+    assert!(is_proven(&force(&chain, 1, 2)) && is_proven(&force(&chain, 8, 2)));
+    assert!(!is_proven(&force(&chain, 2, 2)) && !is_proven(&force(&chain, 3, 2)), "an owner");
+    assert!(!is_proven(&chain), "a move is no force");
+    let usurped = chain.give(&MESH, &node(3), 7, force(&chain, 1, 2).deed());
+    assert_eq!(shown(&usurped), None, "an owner begins a reign");
+    assert_eq!(Deed::forced(u64::MAX, node(1).id(), 0, ROOT), None);
+    let kept = Answer::Kept { chain, memory: 4 };
+    assert_eq!(Answer::decode_exact(&kept.to_vec()), Ok(kept));
+}
+
+#[test]
+fn who_owned_a_daemon_before_a_force_has_no_say_after_it() {
+    let (before, forced) = (operated(), force(&operated(), 8, 4));
+    // However high it counts.
+    let late = before.give(&MESH, &node(2), 8, Deed { epoch: u32::MAX.into(), ..before.deed() });
+    assert!(shown(&late).is_some_and(|late| !late.may_grow() && late.deed().epoch < forced.deed().epoch));
+    assert_eq!(shown(&pass(&forced, 2, 3)), None);
+    // The force stays in the chain, also behind the creator.
+    let later = pass(&pass(&forced, 4, 1), 1, 2);
+    assert_eq!((shown(&later).as_ref(), later.deed().moves()), (Some(&later), 2));
+    assert_eq!((later.until_force().as_ref(), before.until_force()), (Some(&forced), None));
+    assert!(reign(force(&later, 1, 2).deed().epoch) > reign(later.deed().epoch));
+}
+
+#[test]
+fn a_daemon_that_was_forced_uses_no_number_of_an_output_again() {
+    let sequence = |epoch, sequence| {
+        crate::daemon::Cell::<()>::new(epoch, Image { sequence, ..Image::default() }).image().sequence
+    };
+    let (moved, forced) = (operated().deed().epoch, force(&operated(), 1, 2).deed().epoch);
+    assert_eq!(
+        [sequence(moved, 9), sequence(forced, 9), sequence(forced, (1 << 46) + 9)],
+        [9, 1 << 46, (1 << 46) + 9]
+    );
+}
+
 #[test]
 fn what_is_written_is_read() {
     let (titles, requests, answers) = samples();

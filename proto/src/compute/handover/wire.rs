@@ -54,6 +54,8 @@ pub enum Request {
     },
     /// Who owns it?
     Where(DaemonId),
+    /// An operator has overruled all owners: this chain ends with that. Whoever has seen it may show it.
+    Force(Chain),
 }
 
 impl Request {
@@ -61,11 +63,12 @@ impl Request {
     pub const fn daemon(&self) -> DaemonId {
         match self {
             Self::Offer(offer) | Self::Own(offer) => offer.chain.id(),
+            Self::Force(chain) => chain.id(),
             Self::Image { daemon, .. } | Self::Cancel { daemon, .. } | Self::Where(daemon) => *daemon,
         }
     }
 
-    /// Whether it proves what it claims: that the node `from` owns the daemon, or has given it to `me`. Checks signatures.
+    /// Whether it proves what it claims: that the node `from` owns the daemon, or has given it to `me`; or that there was a force. Checks signatures.
     pub fn is_proven(&self, mesh: &MeshId, from: EntityId, me: EntityId) -> bool {
         match self {
             Self::Offer(Offer { chain, .. }) => {
@@ -74,6 +77,7 @@ impl Request {
             Self::Own(Offer { chain, .. }) => {
                 from != me && chain.giver() == from && chain.deed().owner == me && chain.check(mesh).is_ok()
             }
+            Self::Force(chain) => chain.ends_with_force() && chain.check(mesh).is_ok(),
             Self::Image { .. } | Self::Cancel { .. } | Self::Where(_) => true,
         }
     }
@@ -101,6 +105,13 @@ pub enum Answer {
         /// Whether it runs on the node that answers.
         runs: bool,
     },
+    /// The node that answers has given it away, has not heard that it runs, and still has the image.
+    Kept {
+        /// To whom, and which image.
+        chain: Chain,
+        /// What a force has to name that gives it back.
+        memory: u64,
+    },
     /// No.
     Refused(Refusal),
 }
@@ -125,6 +136,7 @@ impl Wire for Request {
             3 => Self::Own(offer(r)?),
             4 => Self::Cancel { daemon: DaemonId(r.array("daemon")?), attempt: r.u64("attempt")? },
             5 => Self::Where(DaemonId(r.array("daemon")?)),
+            6 => Self::Force(Chain::read(r)?),
             _ => return Err(DecodeError::Invalid("request")),
         })
     }
@@ -151,6 +163,7 @@ impl Wire for Request {
                 w.u64(*attempt)
             }
             Self::Where(daemon) => w.u8(5).and_then(|()| w.put(&daemon.0)),
+            Self::Force(chain) => w.u8(6).and_then(|()| chain.write(w)),
         }
     }
 }
@@ -169,6 +182,7 @@ impl Wire for Answer {
             4 => Self::Live,
             kind @ (5 | 6) => Self::Owned { chain: Chain::read(r)?, runs: kind == 5 },
             7 => Self::Refused(Refusal::read(r)?),
+            8 => Self::Kept { memory: r.u64("memory")?, chain: Chain::read(r)? },
             _ => return Err(DecodeError::Invalid("answer")),
         })
     }
@@ -185,6 +199,11 @@ impl Wire for Answer {
             Self::Live => w.u8(4),
             Self::Owned { chain, runs } => w.u8(if *runs { 5 } else { 6 }).and_then(|()| chain.write(w)),
             Self::Refused(why) => w.u8(7).and_then(|()| why.write(w)),
+            Self::Kept { chain, memory } => {
+                w.u8(8)?;
+                w.u64(*memory)?;
+                chain.write(w)
+            }
         }
     }
 }

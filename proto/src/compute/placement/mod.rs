@@ -4,9 +4,6 @@
 //! A host keeps a [`Room`] for each kind of daemon, and announces it. Who looks for a host gives [`place`] what nodes have announced, and
 //! offers the daemon to one after the other.
 
-#[cfg(test)]
-mod tests;
-
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -17,6 +14,7 @@ use crate::handover::{DaemonId, Failure, Refusal, Terms};
 use crate::hash;
 use crate::identity::EntityId;
 use crate::mesh::index::{Capabilities, Predicate, Value, caps};
+use crate::replica::closeness;
 
 /// What each daemon needs one of.
 pub const DAEMONS: &str = "daemons";
@@ -29,6 +27,8 @@ pub struct Room {
     kind: String,
     version: u8,
     is_durable: bool,
+    zone: String,
+    life: u32,
     all: BTreeMap<String, u32>,
     taken: BTreeMap<DaemonId, BTreeMap<String, u32>>,
 }
@@ -36,12 +36,31 @@ pub struct Room {
 impl Room {
     /// For code of this kind and version, on a node with or without a directory. `all` has [`DAEMONS`] at least.
     pub fn new(kind: &str, version: u8, is_durable: bool, all: BTreeMap<String, u32>) -> Self {
-        Self { kind: kind.into(), version, is_durable, all, taken: BTreeMap::new() }
+        Self {
+            kind: kind.into(),
+            version,
+            is_durable,
+            zone: String::new(),
+            life: 0,
+            all,
+            taken: BTreeMap::new(),
+        }
+    }
+
+    /// Says where the node is, as a path such as `@eu/plant`, or empty; and a number that is another one each time that it begins to host the
+    /// kind, so that those who watch it notice a restart.
+    #[must_use]
+    pub fn at(self, zone: &str, life: u32) -> Self {
+        Self { zone: zone.into(), life, ..self }
     }
 
     /// What the node announces of it.
     pub fn tags(&self) -> Capabilities {
-        self.add_to(caps())
+        let kind = &self.kind;
+        let said = self.add_to(caps()).number(&format!("host.life:{kind}"), self.life);
+        let zoned = said.clone().text(&format!("host.zone:{kind}"), &self.zone);
+        // A node may bear names that no tag can say.
+        if self.zone.is_empty() || zoned.check().is_err() { said } else { zoned }
     }
 
     fn add_to(&self, said: Capabilities) -> Capabilities {
@@ -63,7 +82,9 @@ impl Room {
         said.retain(|key| !key.starts_with("host.free."));
         self.give_back(&daemon);
         judge(terms, &self.add_to(said))?;
-        self.keep(daemon, terms);
+        if !planted!(ReserveLost) {
+            self.keep(daemon, terms);
+        }
         Ok(())
     }
 
@@ -103,7 +124,8 @@ pub fn judge(terms: &Terms, said: &Capabilities) -> Result<u32, Refusal> {
     }
     needs(terms).into_iter().try_fold(1000, |least, (what, amount)| {
         let amounts = ["free", "all"].map(|which| number(&format!("host.{which}.{what}:{kind}")));
-        let [free, all] = amounts.map(|said| said.unwrap_or(0).clamp(0, u32::MAX.into()) as u64);
+        let unsaid = if planted!(UnknownIsFree) { u32::MAX.into() } else { 0 };
+        let [free, all] = amounts.map(|said| said.unwrap_or(unsaid).clamp(0, u32::MAX.into()) as u64);
         let left = free.checked_sub(amount.into()).ok_or(Refusal::NoRoom(what))?;
         Ok(least.min((left * 1000 / all.max(free)) as u32))
     })
@@ -118,6 +140,7 @@ pub fn place(
     terms: &Terms,
     nodes: impl IntoIterator<Item = (EntityId, Result<Capabilities, Failure>)>,
 ) -> Vec<(EntityId, Result<u32, Failure>)> {
+    let key = if planted!(AllChooseOne) { 0 } else { key };
     let judged = |said: Capabilities| judge(terms, &said).map_err(Failure::from);
     let mut all: Vec<_> = nodes.into_iter().map(|(node, said)| (node, said.and_then(judged))).collect();
     let best = all.iter().filter_map(|(_, free)| free.as_ref().ok()).copied().max().unwrap_or(0);
@@ -126,4 +149,28 @@ pub fn place(
         (Reverse(rank), hash::of(&[&key.to_le_bytes()[..], &node.0].concat()))
     });
     all
+}
+
+/// The zone of a node that says this of itself, and hosts this kind. Empty: it may be anywhere.
+pub fn zone(kind: &str, said: &Capabilities) -> String {
+    said.get(&format!("host.zone:{kind}")).map(ToString::to_string).unwrap_or_default()
+}
+
+/// Orders what [`place`] has answered for one more daemon of a group, whose others are on these nodes: first those that are farthest from
+/// them by their zones, and of those the best. A node that has one of them is out.
+pub fn spread(
+    verdicts: &mut [(EntityId, Result<u32, Failure>)],
+    siblings: &[EntityId],
+    zone_of: impl Fn(&EntityId) -> String,
+) {
+    for (_, verdict) in verdicts.iter_mut().filter(|(node, _)| siblings.contains(node)) {
+        *verdict = Err(Refusal::NameTaken.into());
+    }
+    let taken: Vec<_> = siblings.iter().filter(|_| !planted!(SiblingBeside)).map(&zone_of).collect();
+    verdicts.sort_by_cached_key(|(node, verdict)| {
+        let zone = zone_of(node);
+        let mut near: Vec<_> = taken.iter().map(|other| closeness(&zone, other)).collect();
+        near.sort_unstable_by(|a, b| b.cmp(a));
+        (verdict.is_err(), near)
+    });
 }

@@ -48,7 +48,7 @@ pub use log::{Failure, Opening, Replicated, Told};
 pub use message::{Message, Wish, message_samples, steering_samples};
 pub use pace::Timeouts;
 pub use placement::Site;
-pub(crate) use placement::cost;
+pub(crate) use placement::{closeness, cost};
 pub use saved::{Form, MAX_FOLDS, Offers, Saved};
 pub use status::{MemberStatus, Status};
 pub use upkeep::{Keeping, Room, Upkeep, WhenFull};

@@ -15,7 +15,7 @@ pub struct Site {
 }
 
 /// How many steps the paths of two zones have in common. Where one lies within the other, they may be the same.
-fn closeness(one: &str, other: &str) -> usize {
+pub(crate) fn closeness(one: &str, other: &str) -> usize {
     let mut steps = one.split_terminator('/').zip(other.split_terminator('/'));
     steps.position(|(one, other)| one != other).unwrap_or(usize::MAX)
 }
