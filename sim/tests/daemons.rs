@@ -29,6 +29,7 @@ impl Daemon for Total {
     fn handle(&mut self, cx: &mut Cx, event: Event) {
         let event = match event {
             Event::Published(event) => event,
+            Event::Left { .. } => return,
             other => panic!("{other:?}"),
         };
         self.count += 1;

@@ -45,6 +45,7 @@ impl Daemon for Total {
                 self.calls += 1;
                 cx.answer(&self.calls);
             }
+            Event::Left { .. } => {}
             other => panic!("{other:?}"),
         }
     }
@@ -70,6 +71,8 @@ struct Truth {
     cancelled: u64,
     /// A move has lost the daemon: whether its source had the image then.
     lost: Option<bool>,
+    /// The source then forces it back.
+    forces: bool,
 }
 
 #[derive(Clone, Default)]
@@ -186,7 +189,10 @@ impl Board {
             match moving.await {
                 Ok(()) => self.get().moves += 1,
                 Err(DaemonError::Move { why: Failure::Lost, .. }) => {
-                    self.get().lost = Some(total.image().is_ok())
+                    self.get().lost = Some(total.image().is_ok());
+                    if self.get().forces {
+                        assert_eq!(mesh.daemon(total.id()).force().await, Ok(id(place)));
+                    }
                 }
                 Err(DaemonError::Move { why, .. }) => {
                     assert!(total.is_here(), "it runs on");
@@ -279,6 +285,21 @@ fn a_volatile_daemon_is_not_taken_by_a_node_that_has_forgotten_it() {
         ensure(&world, truth.lost == Some(true) && truth.heard.len() == heard, || {
             "it runs, or its image is gone".into()
         })
+    });
+}
+
+#[test]
+fn a_daemon_whose_target_has_forgotten_it_is_forced_back_and_moves_on() {
+    check("a_daemon_whose_target_has_forgotten_it_is_forced_back_and_moves_on", 1, |s: Sim| {
+        let mut world = s.world();
+        let board = Board::begin(&mut world, false)?;
+        board.get().forces = true;
+        let (_, target) = board.until(&mut world, Progress::Cutover)?;
+        world.crash_host(target);
+        board.start(&mut world, target);
+        world.eventually(secs(60), "the source is told", |_| board.get().lost.is_some())?;
+        world.eventually(secs(60), "further moves", |_| board.get().moves >= 4)?;
+        board.end(&mut world)
     });
 }
 

@@ -53,6 +53,7 @@ impl Daemon for Total {
                 self.rings += 1;
                 cx.ring("tick", TICK);
             }
+            Event::Left { .. } => {}
             other => panic!("{other:?}"),
         }
     }

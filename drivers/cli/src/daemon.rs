@@ -1,6 +1,6 @@
 //! `net daemon`: where daemons run, and orders for them.
 
-use net_sdk::daemon::{About, DaemonError, Failure as Unmoved};
+use net_sdk::daemon::{About, DaemonError, DaemonId, Failure as Unmoved};
 use net_sdk::{EntityId, Mesh, pred};
 use serde_json::{Value, json};
 
@@ -25,7 +25,11 @@ pub async fn run(args: Daemon, config: &Config, output: Output) -> Result<()> {
         }
         Daemon::Move(args) => {
             let mesh = operator(&args.which.at, config, output).await?;
-            let moved = move_to(&mesh, &args, output).await;
+            let moved = if args.force {
+                force(&mesh, &args, output).await
+            } else {
+                move_to(&mesh, &args, output).await
+            };
             mesh.shutdown_within(visit::GOODBYE).await;
             moved
         }
@@ -70,7 +74,15 @@ async fn all(mesh: &Mesh, output: Output) -> Vec<(About, EntityId)> {
 /// The daemon that is called so, or whose id begins so. Where two could be meant, none is.
 async fn named(mesh: &Mesh, text: &str, output: Output) -> Result<(About, EntityId)> {
     let mut all = all(mesh, output).await;
-    all.retain(|(it, _)| it.name == text || text.len() >= SHORT && it.id.to_string().starts_with(text));
+    all.retain(|(it, _)| is_meant(text, it.id, &it.name));
+    only(all, text)
+}
+
+fn is_meant(text: &str, id: DaemonId, name: &str) -> bool {
+    name == text || text.len() >= SHORT && id.to_string().starts_with(text)
+}
+
+fn only<T>(mut all: Vec<T>, text: &str) -> Result<T> {
     match (all.pop(), all.len()) {
         (Some(only), 0) => Ok(only),
         (Some(_), more) => Err(Failure::usage(format_args!("{} daemons are called `{text}`", more + 1))
@@ -147,9 +159,46 @@ async fn move_to(mesh: &Mesh, args: &args::DaemonMove, output: Output) -> Result
         }
         None => daemon.move_away().await,
     };
-    let host = moved.map_err(failure)?;
-    output.emit(&json!({"event": "moved", "id": it.id.to_string(), "host": host.to_string()}));
-    output.say(printable(&format!("{} runs on {}.", it.name, visit::shown(mesh, host))));
+    runs_on(mesh, (it.id, &it.name), moved.map_err(failure)?, output);
+    Ok(())
+}
+
+fn runs_on(mesh: &Mesh, (id, name): (DaemonId, &str), host: EntityId, output: Output) {
+    output.emit(&json!({"event": "moved", "id": id.to_string(), "host": host.to_string()}));
+    output.say(printable(&format!("{name} runs on {}.", visit::shown(mesh, host))));
+}
+
+/// Gives a daemon back to the node that still has its image. From there it moves as ever, if a node is named.
+async fn force(mesh: &Mesh, args: &args::DaemonMove, output: Output) -> Result<()> {
+    let (text, mut kept) = (&args.which.daemon, Vec::<(DaemonId, String)>::new());
+    let to = args.node.as_ref().map(|node| visit::named(mesh, node)).transpose()?;
+    let ask = |host| {
+        let mesh = mesh.clone();
+        tokio::spawn(async move { mesh.daemons_kept_by(host).await })
+    };
+    let asked: Vec<_> = mesh.find_nodes(pred!(daemons)).into_iter().map(|found| ask(found.id)).collect();
+    for answer in asked {
+        // Who does not answer cannot take it back either.
+        if let Ok(Ok(daemons)) = answer.await {
+            kept.extend(daemons.into_iter().filter(|(id, name)| is_meant(text, *id, name)));
+        }
+    }
+    kept.sort();
+    kept.dedup();
+    if kept.is_empty() {
+        let what = format!("no node that answers keeps the image of a daemon `{text}` that it gave away");
+        return Err(
+            Failure::new(Code::Unreachable, what).remedy("if `net daemon ls` lists it, it needs no force")
+        );
+    }
+    let (id, name) = only(kept, text)?;
+    let daemon = mesh.daemon(id);
+    let host = daemon.force().await.map_err(failure)?;
+    runs_on(mesh, (id, &name), host, output);
+    if let Some(to) = to.filter(|to| *to != host) {
+        daemon.move_to(to).await.map_err(failure)?;
+        runs_on(mesh, (id, &name), to, output);
+    }
     Ok(())
 }
 

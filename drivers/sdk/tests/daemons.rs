@@ -30,6 +30,9 @@ struct Total {
 
 impl Daemon for Total {
     fn handle(&mut self, cx: &mut Cx, event: Event) {
+        if matches!(event, Event::Left { .. }) {
+            return;
+        }
         self.events += 1;
         match &event {
             Event::Published(_) | Event::Told(_) => {

@@ -20,6 +20,8 @@ on_every_runtime! {
     daemons_go_where_there_is_room
     a_host_goes_on_with_what_it_was_given_unless_that_was_stopped
     another_daemon_starts_from_an_image
+    a_fork_begins_as_its_parent_is_and_names_it
+    a_host_takes_no_more_of_a_creator_of_whom_it_remembers_too_much
     a_replica_that_ends_is_replaced
 }
 
@@ -340,6 +342,39 @@ async fn another_daemon_starts_from_an_image(_: &str) -> Result<()> {
         (7, false),
         "it goes on behind what the image has"
     );
+    Ok(())
+}
+
+async fn a_fork_begins_as_its_parent_is_and_names_it(_: &str) -> Result<()> {
+    let [a, b] = nodes(None).await?;
+    let _host = b.hosts::<Total>().await?;
+    let total = a.host::<Total>("total").publishes("total").serves().spawn().await?;
+    total.tell(&7).await?;
+    assert_eq!(sum(&a, &total).await?, 7);
+    let fork = soon("spawn", total.fork::<Total>("other").await?.spawn_on(b.id())).await?;
+    total.tell(&1).await?;
+    assert_eq!((soon("an answer", fork.call::<u64>(&())).await?, sum(&a, &total).await?), (7, 8));
+    assert_eq!(soon("its parent", b.daemon(fork.id()).parent()).await?, Some(total.id()));
+    assert_eq!(soon("its parent", b.daemon(total.id()).parent()).await?, None);
+    total.stop().await?;
+    assert!(matches!(total.fork::<Total>("late").await, Err(DaemonError::Ended)));
+    Ok(())
+}
+
+async fn a_host_takes_no_more_of_a_creator_of_whom_it_remembers_too_much(on: &str) -> Result<()> {
+    let dirs = &format!("moves-quota-{on}");
+    fresh(dirs);
+    let all @ [a, b, c] = &nodes::<3>(Some(dirs)).await?;
+    // A title of some hundred bytes costs more than this, and less than four times as much.
+    let _host = b.hosts::<Total>().remembers(16 << 10).await?;
+    let spawn = |by: &Mesh, name: &str| by.host::<Total>(name.to_owned()).durable().spawn_on(b.id());
+    let first = soon("spawn", spawn(a, "first")).await?;
+    let _second = soon("those that run do not count", spawn(a, "second")).await?;
+    soon("a stop", first.stop()).await?;
+    let why = Refusal::NoRoom("titles".into()).into();
+    assert_eq!(soon("spawn", spawn(a, "third")).await.err(), Some(DaemonError::Move { to: b.id(), why }));
+    let _other = soon("another creator", spawn(c, "third")).await?;
+    end(all, Some(dirs)).await;
     Ok(())
 }
 

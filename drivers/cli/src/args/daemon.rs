@@ -38,4 +38,7 @@ pub struct DaemonMove {
     pub which: OneDaemon,
     /// Where to, by name or the beginning of the id; without it, to the best other node that takes it
     pub node: Option<String>,
+    /// If the target of its last move is lost, give it back to the node that gave it away; what it may have done there is lost
+    #[arg(long)]
+    pub force: bool,
 }

@@ -38,6 +38,8 @@ async fn anybody_sees_a_daemon_and_its_operator_moves_and_stops_it() -> net_sdk:
     let best = told(&net(&other, &["why", "count"])).remove(0);
     assert_eq!((&best["node"], &best["free"]), (&b.id().to_string().into(), &999.into()), "{best}");
     assert_eq!(net(&other, &["stop", "count"]).status.code(), Some(4));
+    let needless = net(&ops, &["move", "count", "--force"]);
+    assert!(!needless.status.success() && count.is_here(), "one that runs is not forced");
     assert_eq!(last(&net(&ops, &["move", "count"]))["host"], b.id().to_string());
     assert_eq!(last(&net(&other, &["stats", &count.id().to_string()[..8]]))["moves"], 1);
     assert_eq!((net(&ops, &["stop", "count"]).status.code(), host.daemons().len()), (Some(0), 0));

@@ -18,7 +18,11 @@ use crate::hosts::Blob;
 /// How long a host has to answer, and as long to be reached before;
 pub(super) const SOON: Duration = Duration::from_secs(5);
 /// and to answer when it gets chunks: it may have to wait for those whom the daemon reads.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a node has to say what it knows of a daemon, or to be reached.
+pub(super) const QUICKLY: Duration = Duration::from_secs(2);
+/// Nodes that are asked at a time.
+pub(super) const AT_ONCE: usize = 16;
 
 /// Asks a host once.
 pub(super) async fn ask(

@@ -12,8 +12,7 @@ use net_proto::handover::{Answer, Chain, DaemonId, Failure, Request};
 use net_proto::identity::{EntityId, MeshId};
 use net_proto::pred;
 
-use super::courier::{self, SOON};
-use super::reference::AT_ONCE;
+use super::courier::{self, AT_ONCE, SOON};
 use super::{Daemon, DaemonError, DaemonRef, Result, Spawning};
 use crate::Mesh;
 use crate::mesh::News;
@@ -92,7 +91,8 @@ impl Watched {
 }
 
 impl<D: Daemon> Spawning<D> {
-    /// Keeps so many of it running, 1 to 256, each on another node that [hosts](Mesh::hosts) its kind, and none on this one. Each has a
+    /// Keeps so many of it running, 1 to 256, each on another node that [hosts](Mesh::hosts) its kind, and none on this one. They go to
+    /// zones as far apart as possible; that of a node is the first name with `@` that it [bears](crate::MeshBuilder::bear). Each has a
     /// state of its own. A call by name goes to any of them; each gets all events that it reads. One that is lost is replaced by a new one.
     ///
     /// `Ok`: as many run as could be placed now: see [`Group::health`]. Those that this node had spawned under this name before count, also
@@ -138,7 +138,8 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
         }
         let mut trouble = None;
         while members.len() < group.wanted && trouble.is_none() && !wanted.is_closed() {
-            match add(&like).await {
+            let siblings: Vec<_> = members.iter().map(|(_, host)| *host).collect();
+            match add(&like, &siblings).await {
                 Ok(daemon) => members.extend(daemon.last_host().map(|host| (daemon.id(), host))),
                 Err(why) => trouble = Some(why),
             }
@@ -159,7 +160,7 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
 
 /// Spawns a replica. A move waits for ever for a host that dies right after the commit, and a group must not. If the host has it after all,
 /// a later look finds it.
-async fn add<D: Daemon>(like: &Spawning<D>) -> Result<DaemonRef> {
+async fn add<D: Daemon>(like: &Spawning<D>, siblings: &[EntityId]) -> Result<DaemonRef> {
     let (roster, name) = (&like.mesh.inner.daemons, like.name.as_str());
     let silent = async {
         loop {
@@ -170,7 +171,7 @@ async fn add<D: Daemon>(like: &Spawning<D>) -> Result<DaemonRef> {
             }
         }
     };
-    rt::first(Box::pin(like.clone().spawn_elsewhere()), silent).await?
+    rt::first(Box::pin(like.clone().pass(None, siblings)), silent).await?
 }
 
 /// Asks all hosts of its kind for the replicas of a group, the oldest first. And whether all have answered.

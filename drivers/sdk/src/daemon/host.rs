@@ -20,6 +20,8 @@ use crate::{Mesh, rt};
 
 /// Daemons of a kind that a node takes, unless it says otherwise.
 const ROOM: u32 = 1024;
+/// Bytes that it spends on the past daemons of one creator, likewise.
+const REMEMBERS: u64 = 1 << 30;
 /// Arrivals that wait to be told.
 const UNTOLD: usize = 1024;
 /// Longest name of a kind, in bytes.
@@ -29,7 +31,15 @@ impl Mesh {
     /// Lets other nodes move daemons of this kind here, and spawn them here. Await it.
     pub fn hosts<D: Daemon>(&self) -> Hosting {
         let (mesh, all) = (self.clone(), [(DAEMONS.into(), ROOM)].into());
-        Hosting { mesh, kind: D::kind(), version: D::VERSION, all, rule: None, start: seat::start::<D> }
+        Hosting {
+            mesh,
+            kind: D::kind(),
+            version: D::VERSION,
+            all,
+            rule: None,
+            remembers: REMEMBERS,
+            start: seat::start::<D>,
+        }
     }
 }
 
@@ -48,6 +58,7 @@ pub struct Hosting {
     version: u8,
     all: BTreeMap<String, u32>,
     rule: Option<Rule>,
+    remembers: u64,
     start: Start,
 }
 
@@ -70,6 +81,14 @@ impl Hosting {
         self
     }
 
+    /// A node remembers each durable daemon that it has had, and keeps the images of those that were stopped there. It takes no new one of a
+    /// creator whose past ones cost so many bytes, 1 GiB without this, and none at all at four times as much. What it holds in memory, too, counts
+    /// 64-fold: some tens of KiB for each daemon.
+    pub fn remembers(mut self, bytes: u64) -> Self {
+        self.remembers = bytes;
+        self
+    }
+
     /// It takes only those of which this says `Ok`; who brings another one hears the text. It must answer at once.
     ///
     /// Without a rule it takes daemons from each node that may itself host, read and publish what the daemon does, by the guards that this node
@@ -80,10 +99,11 @@ impl Hosting {
     }
 
     async fn begin(self) -> Result<Host> {
-        let Self { mesh, kind: name, version, all, rule, start } = self;
+        let Self { mesh, kind: name, version, all, rule, remembers, start } = self;
         let wrong = |why: String| DaemonError::Settings(format!("cannot host the kind `{name}`: {why}"));
         let (store, part) = (mesh.inner.hosts.store().await?, format!("host {name}"));
-        let room = Room::new(name, version, store.is_some(), all);
+        let life = rt::rng().first_chunk().copied().map_or(0, u32::from_le_bytes);
+        let room = Room::new(name, version, store.is_some(), all).at(&mesh.inner.zone, life);
         if !(1..=MAX_KIND).contains(&name.len()) {
             return Err(wrong(format!("write `Daemon::kind`, with 1 to {MAX_KIND} bytes")));
         }
@@ -96,6 +116,7 @@ impl Hosting {
             name,
             part,
             rule,
+            remembers,
             start,
             guests,
             arrives,

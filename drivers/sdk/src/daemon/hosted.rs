@@ -14,7 +14,7 @@ use net_proto::codec::Wire;
 use net_proto::handover::{DaemonId, Failure, Progress, Terms};
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::Predicate;
-use net_proto::placement::place;
+use net_proto::placement::{place, spread, zone};
 use serde::Serialize;
 
 use super::shared::{Gate, Mail, Mover, Shared};
@@ -144,12 +144,20 @@ impl Hosted {
     ///
     /// [`DaemonError::Unplaced`] has the reason of each node. The daemon runs on here.
     pub async fn move_away(&self) -> Result<EntityId> {
-        let mesh = self.mesh()?;
+        self.move_apart(&[]).await
+    }
+
+    /// The same as far from these nodes as possible.
+    pub(super) async fn move_apart(&self, siblings: &[EntityId]) -> Result<EntityId> {
+        let (mesh, title) = (self.mesh()?, self.handle.shared.title());
         let (mut news, until) = (News::of(&mesh.inner), mesh.inner.runtime.now() + HEARS);
         let mut out: Vec<(EntityId, Failure)> = Vec::new();
         loop {
             let mut nodes = self.why().await?;
             nodes.retain(|(node, _)| *node != mesh.id() && !out.iter().any(|(tried, _)| tried == node));
+            spread(&mut nodes, siblings, |node| {
+                zone(&title.terms.kind, &mesh.caps_of(*node).unwrap_or_default())
+            });
             match nodes.first() {
                 Some((node, Ok(_))) if out.len() < OFFERS => match self.move_to(*node).await {
                     Err(DaemonError::Move {
@@ -197,7 +205,7 @@ impl Hosted {
         DaemonError::Moved { to: if self.is_here() { chain.giver() } else { chain.deed().owner } }
     }
 
-    fn why_not_here(&self) -> DaemonError {
+    pub(super) fn why_not_here(&self) -> DaemonError {
         let state = self.handle.shared.state();
         match (state.gate, state.end.clone().unwrap_or(DaemonError::Ended)) {
             (Gate::Moved(to), DaemonError::Ended) => DaemonError::Moved { to },
@@ -215,16 +223,16 @@ impl Hosted {
         Err(self.handle.shared.state().end.clone().unwrap_or(DaemonError::Ended))
     }
 
-    fn mesh(&self) -> Result<Mesh> {
+    pub(super) fn mesh(&self) -> Result<Mesh> {
         self.handle.mesh.upgrade().map(|inner| Mesh { inner }).ok_or(DaemonError::Ended)
     }
 }
 
 /// A move under way, from [`Hosted::move_to`]: a stream of how far it is. Await it for its outcome.
 ///
-/// `Ok`: the daemon runs on the other node. [`DaemonError::Move`]: it runs on here, as if nothing had happened, but for [`Failure::Lost`].
-/// From [`Progress::Cutover`] on it belongs to the other node, and this waits for that for as long as it takes. Dropping it
-/// [cancels](Self::cancel) the move.
+/// `Ok`: the daemon runs on the other node. [`DaemonError::Move`]: it runs on here, as if nothing had happened, but for [`Failure::Lost`]
+/// and [`Failure::Overruled`]. From [`Progress::Cutover`] on it belongs to the other node, and this waits for that for as long as it takes, or
+/// until it is [forced](super::DaemonRef::force) back. Dropping it [cancels](Self::cancel) the move.
 #[must_use = "the move is cancelled when this is dropped"]
 pub struct Moving {
     daemon: Hosted,

@@ -53,6 +53,8 @@ pub(super) struct Kind {
     /// The part of the node that announces it.
     pub(super) part: String,
     pub(super) rule: Option<Rule>,
+    /// See [`Hosting::remembers`](super::Hosting::remembers).
+    pub(super) remembers: u64,
     pub(super) start: Start,
     pub(super) guests: Mutex<Guests>,
     pub(super) arrives: Sender<DaemonId>,

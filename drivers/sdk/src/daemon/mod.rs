@@ -35,6 +35,7 @@
 mod book;
 mod courier;
 mod error;
+mod force;
 mod group;
 mod host;
 mod hosted;
@@ -50,6 +51,7 @@ mod sighting;
 mod spawn;
 mod standby;
 mod step;
+mod survey;
 mod tags;
 mod task;
 
@@ -119,6 +121,14 @@ pub enum Event {
         /// On which channel.
         channel: Arc<str>,
     },
+    /// A publisher is gone, or cannot be read any more, and may have published more than the daemon has got. If it comes back, the rest comes,
+    /// or [`Self::Lost`]. This is news of the moment: it may come again for the same publisher, and a crash may take it away.
+    Left {
+        /// Who.
+        publisher: EntityId,
+        /// On which channel.
+        channel: Arc<str>,
+    },
     /// This program [told](Hosted::tell) it something.
     Told(Bytes),
     /// Somebody [calls](Spawning::serves) it: answer with [`Cx::answer`].
@@ -138,7 +148,7 @@ impl Event {
         serde_json::from_slice(match self {
             Self::Published(event) => &event.bytes,
             Self::Told(bytes) | Self::Called { bytes, .. } => bytes,
-            Self::Lost { .. } | Self::Rang(_) => &[],
+            Self::Lost { .. } | Self::Left { .. } | Self::Rang(_) => &[],
         })
     }
 }

@@ -14,7 +14,7 @@ use net_proto::pred;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::courier::{self, SOON};
+use super::courier::{self, AT_ONCE, QUICKLY, SOON};
 use super::service::{ORDERS, Order, Outcome};
 use super::sighting::{self, Once, Sighting};
 use super::task::MEANT;
@@ -25,12 +25,8 @@ use crate::{CallError, Mesh};
 
 /// How long a daemon is looked for, and how long a call to it may take with that.
 const USUAL: Duration = Duration::from_secs(10);
-/// How long a node has to say what it knows of a daemon, or to be reached.
-const QUICKLY: Duration = Duration::from_secs(2);
 /// How long a move may take that another node is told to make.
 const LONG: Duration = Duration::from_secs(600);
-/// Nodes that are asked at a time.
-pub(super) const AT_ONCE: usize = 16;
 
 impl Mesh {
     /// The daemon with this id, on whichever node it runs. It is looked for when it is needed.
@@ -81,8 +77,22 @@ impl fmt::Debug for DaemonRef {
 impl DaemonRef {
     pub(super) fn at(mesh: &Mesh, chain: Chain) -> Self {
         let daemon = mesh.daemon(chain.id());
-        *daemon.known() = Known { chain: Some(chain), runs: true, sighting: None };
+        daemon.runs_by(chain);
         daemon
+    }
+
+    /// Notes that the owner in this chain runs it.
+    pub(super) fn runs_by(&self, chain: Chain) {
+        *self.known() = Known { chain: Some(chain), runs: true, sighting: None };
+    }
+
+    pub(super) const fn mesh(&self) -> &Mesh {
+        &self.mesh
+    }
+
+    /// The newest that is known.
+    pub(super) fn last_chain(&self) -> Option<Chain> {
+        self.known().chain.clone()
     }
 
     /// The newest owner that is known.
@@ -99,6 +109,14 @@ impl DaemonRef {
     pub async fn host(&self) -> Result<EntityId> {
         self.known().runs = false;
         self.at_host(|host, _, _, _| async move { Ok(Some(host)) }).await
+    }
+
+    /// The daemon of which it is a [fork](super::Hosted::fork), as its creator has signed. Dropping the future has no effect.
+    pub async fn parent(&self) -> Result<Option<DaemonId>> {
+        if self.last_host().is_none() {
+            self.host().await?;
+        }
+        Ok(self.last_chain().and_then(|chain| chain.parent()).map(|(parent, _)| parent))
     }
 
     /// Calls it, if it [serves](super::Spawning::serves), within 10 s. The call follows the daemon when that moves, and runs once at most.
@@ -249,7 +267,11 @@ impl DaemonRef {
                 drop(self.mesh.inner.glance_abroad(|| Want::from(&pred!(daemons))));
                 return;
             };
-            let Ok(Answer::Owned { chain, runs }) = answer else { continue };
+            let (chain, runs) = match answer {
+                Ok(Answer::Owned { chain, runs }) => (chain, runs),
+                Ok(Answer::Kept { chain, .. }) => (chain, false),
+                _ => continue,
+            };
             if chain.id() != self.id || chain.check(&self.mesh.mesh_id()).is_err() {
                 continue;
             }

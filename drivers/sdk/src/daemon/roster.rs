@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use async_channel::Receiver;
+use net_proto::codec::Wire;
 use net_proto::handover::{DaemonId, Standing, Title};
 use net_proto::identity::Identity;
 
@@ -13,6 +14,9 @@ use super::kind::Kind;
 use super::member::Member;
 use super::plan::Claim;
 use crate::Served;
+
+/// Bytes of titles of volatile daemons that a node remembers.
+const TITLES: usize = 16 << 20;
 
 /// Who has a name.
 #[derive(Clone)]
@@ -38,13 +42,15 @@ struct Lists {
     members: BTreeMap<DaemonId, Weak<Member>>,
     /// So that none is taken twice.
     titles: BTreeMap<DaemonId, Arc<Title>>,
+    /// Their bytes.
+    size: usize,
+    /// Names them: another one in each run of the program, and whenever they are forgotten.
+    memory: u64,
 }
 
 pub(crate) struct Roster {
     /// Signs that a daemon belongs to another node.
     pub(super) identity: Identity,
-    /// That of volatile daemons: another one in each run of the program.
-    pub(super) memory: u64,
     lists: Mutex<Lists>,
     /// Answers other nodes, from the first daemon or kind on.
     pub(super) served: async_lock::Mutex<Option<[Served; 2]>>,
@@ -54,7 +60,12 @@ pub(crate) struct Roster {
 impl Roster {
     pub(crate) fn new(identity: Identity, memory: u64) -> Self {
         let (served, is_closed) = (async_lock::Mutex::new(None), AtomicBool::new(false));
-        Self { identity, memory, lists: Mutex::default(), served, is_closed }
+        Self { identity, lists: Mutex::new(Lists { memory, ..Lists::default() }), served, is_closed }
+    }
+
+    /// That of volatile daemons. A seat keeps the one with which it began.
+    pub(super) fn memory(&self) -> u64 {
+        self.lists().memory
     }
 
     fn lists(&self) -> MutexGuard<'_, Lists> {
@@ -144,10 +155,17 @@ impl Roster {
     }
 
     /// Notes the epoch of a volatile daemon. Its image ends with its task, so whoever reads this finds it gone.
+    ///
+    /// If that makes too many, all are forgotten. No statement is used twice for that: each names the memory that is over.
     pub(super) fn entitle(&self, title: &Title) {
         if title.chain.deed().epoch > 1 {
             let gone = Title { standing: Standing::Gone, ..title.clone() };
-            self.lists().titles.insert(title.chain.id(), Arc::new(gone));
+            let (size, lists) = (gone.to_vec().len(), &mut *self.lists());
+            let before = lists.titles.insert(title.chain.id(), Arc::new(gone));
+            lists.size = lists.size + size - before.map_or(0, |before| before.to_vec().len());
+            if lists.size > TITLES {
+                (lists.titles, lists.size, lists.memory) = (BTreeMap::new(), 0, lists.memory.wrapping_add(1));
+            }
         }
     }
 
@@ -159,5 +177,33 @@ impl Roster {
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
         self.lists().tenants.values().for_each(|tenant| _ = tenant.wanted.close());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use net_proto::handover::{Chain, Deed, Terms};
+    use net_proto::identity::MeshId;
+
+    use super::*;
+
+    #[test]
+    fn titles_are_forgotten_only_together_with_the_memory_that_their_statements_name() {
+        let (mesh, creator) = (MeshId([7; 32]), Identity::from_seed(&[1; 32]));
+        let roster = Roster::new(Identity::from_seed(&[2; 32]), 5);
+        let terms = Terms { on: "x".repeat(1 << 20), ..Terms::default() };
+        let title = |n: u8| {
+            let born = Chain::born(&mesh, &creator, 5, "total", 0, [n; 32]);
+            let chain = born.give(&mesh, &creator, 6, Deed { epoch: 2, ..born.deed() });
+            Title { chain, terms: terms.clone(), standing: Standing::Here }
+        };
+        let first = title(0);
+        for n in 0..20 {
+            // One that moves again takes no more.
+            roster.entitle(&title(n));
+            roster.entitle(&title(n));
+            let is_known = roster.title(&first.chain.id()).is_some();
+            assert_eq!((is_known, roster.memory()), if n < 15 { (true, 5) } else { (false, 6) }, "{n}");
+        }
     }
 }

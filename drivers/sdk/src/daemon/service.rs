@@ -4,7 +4,9 @@ use std::sync::{Arc, Weak};
 
 use net_proto::authority::Right;
 use net_proto::codec::Wire;
-use net_proto::handover::{Answer, DaemonId, Failure, Offer, Refusal, Request, SERVICE, Standing, Title};
+use net_proto::handover::{
+    Answer, Chain, DaemonId, Failure, Offer, Refusal, Request, SERVICE, Standing, Title, reign,
+};
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::caps;
 use serde::{Deserialize, Serialize};
@@ -28,6 +30,8 @@ const LONG: usize = 4 << 10;
 #[serde(rename_all = "snake_case")]
 pub(super) enum Order {
     List,
+    /// Those that were given away, and whose image is still here.
+    Kept,
     Why(DaemonId),
     /// To the best node, if none is named.
     Move(DaemonId, Option<EntityId>),
@@ -40,6 +44,7 @@ pub(super) enum Order {
 #[serde(rename_all = "snake_case")]
 pub(super) enum Outcome {
     Daemons(Vec<About>),
+    Kept(Vec<(DaemonId, String)>),
     Verdicts(Verdicts),
     Moved(EntityId),
     Stopped,
@@ -99,6 +104,10 @@ async fn answer(mesh: &Mesh, from: EntityId, request: Request) -> Result<Answer,
             }
             (seat_for(mesh, from, offer).await?, true)
         }
+        (Request::Force(force), None) => match overrule(mesh, force).await? {
+            Some(seat) => (seat, false),
+            None => return Ok(Answer::Live),
+        },
         (Request::Image { .. } | Request::Cancel { .. }, None) => return Err(Refusal::Unknown),
     };
     let (back, answer) = async_channel::bounded(1);
@@ -107,8 +116,35 @@ async fn answer(mesh: &Mesh, from: EntityId, request: Request) -> Result<Answer,
     answer.recv().await.map_err(|_| Refusal::Busy)
 }
 
+/// Notes a force in the title of a daemon that has no seat, so that it does not begin here again. `Some`: it has this one by now.
+async fn overrule(mesh: &Mesh, force: &Chain) -> Result<Option<Hosted>, Refusal> {
+    let (roster, daemon, forced) = (&mesh.inner.daemons, force.id(), force.deed());
+    let store = mesh.inner.hosts.store().await.map_err(|why| Refusal::Cannot(why.to_string()))?;
+    let is_behind = move |title: &Arc<Title>| reign(title.chain.deed().epoch) < reign(forced.epoch);
+    if !title(mesh, daemon).await.as_ref().is_some_and(is_behind) {
+        return Ok(None);
+    }
+    // Nothing here could take it back.
+    if forced.owner == mesh.id() {
+        return Err(Refusal::Unknown);
+    }
+    let _claim = match roster.claim(force.name(), Some(daemon)).await {
+        Ok(claim) => claim,
+        Err(Some(same)) if same.id() == daemon => return Ok(Some(same)),
+        Err(_) => return Err(Refusal::Busy),
+    };
+    let Some(before) = title(mesh, daemon).await.filter(is_behind) else { return Ok(None) };
+    let gone =
+        Arc::new(Title { chain: force.clone(), terms: before.terms.clone(), standing: Standing::Gone });
+    match store.filter(|_| gone.terms.is_durable) {
+        Some(store) => store.entitle(&gone, None).await.map_err(|why| Refusal::Cannot(why.to_string()))?,
+        None => roster.entitle(&gone),
+    }
+    Ok(None)
+}
+
 /// What this node has stored of a daemon, durable or not.
-async fn title(mesh: &Mesh, daemon: DaemonId) -> Option<Arc<Title>> {
+pub(super) async fn title(mesh: &Mesh, daemon: DaemonId) -> Option<Arc<Title>> {
     let durable = mesh.inner.hosts.open_store().await.and_then(|store| store.title(&daemon));
     durable.or_else(|| mesh.inner.daemons.title(&daemon))
 }
@@ -119,6 +155,12 @@ async fn owner(
     daemon: DaemonId,
     seat: Option<Hosted>,
 ) -> Result<Answer, Refusal> {
+    let kept = seat.as_ref().and_then(|seat| seat.handle.shared.kept());
+    if let Some((title, memory)) = kept
+        && may_see(mesh, from, &title).await
+    {
+        return Ok(Answer::Kept { chain: title.chain.clone(), memory });
+    }
     let running = seat.filter(Hosted::is_here).map(|seat| seat.handle.shared.title());
     let runs = running.is_some();
     let title = if runs { running } else { title(mesh, daemon).await };
@@ -156,6 +198,13 @@ async fn seat_for(mesh: &Mesh, from: EntityId, offer: &Offer) -> Result<Hosted, 
         ),
     };
     let store = store.filter(|_| terms.is_durable);
+    if let (Past::Offered, Some(store)) = (&past, &store) {
+        let of_kind = |it: &Title| it.terms.kind == terms.kind && it.chain.creator() != mesh.id();
+        let own = store.burden(|it| of_kind(it) && it.chain.creator() == chain.creator());
+        if own >= kind.remembers || store.burden(of_kind) / 4 >= kind.remembers {
+            return Err(Refusal::NoRoom("titles".into()));
+        }
+    }
     Ok((kind.start)(mesh, claim, Plan { title, past, store, is_passing: false }))
 }
 
@@ -164,11 +213,23 @@ fn operates(mesh: &Mesh, who: EntityId, Title { chain, terms, .. }: &Title) -> b
 }
 
 async fn may_see(mesh: &Mesh, who: EntityId, title: &Title) -> bool {
-    operates(mesh, who, title) || matches!(mesh.may(who, Right::See, title.chain.name()).await, Ok(Ok(_)))
+    operates(mesh, who, title)
+        || title.chain.may_force(&who)
+        || matches!(mesh.may(who, Right::See, title.chain.name()).await, Ok(Ok(_)))
 }
 
 async fn obey(node: Weak<Inner>, from: EntityId, order: Order) -> Result<Outcome, Refused> {
     let mesh = mesh_of(&node)?;
+    if matches!(order, Order::Kept) {
+        let mut all = Vec::new();
+        for seat in mesh.inner.daemons.all() {
+            let Some((title, _)) = seat.handle.shared.kept() else { continue };
+            if may_see(&mesh, from, &title).await {
+                all.push((seat.id(), seat.name().to_owned()));
+            }
+        }
+        return Ok(Outcome::Kept(all));
+    }
     let (Order::Why(daemon) | Order::Move(daemon, _) | Order::Stop(daemon) | Order::Find(daemon)) = order
     else {
         let mut all = Vec::new();
@@ -199,7 +260,7 @@ async fn obey(node: Weak<Inner>, from: EntityId, order: Order) -> Result<Outcome
         Order::Move(_, Some(to)) => seat.move_to(to).await.map(|()| Outcome::Moved(to)),
         Order::Move(_, None) => seat.move_away().await.map(Outcome::Moved),
         Order::Stop(_) => seat.stop().await.map(|()| Outcome::Stopped),
-        Order::Why(_) | Order::List => seat.why().await.map(Outcome::Verdicts),
+        Order::Why(_) | Order::List | Order::Kept => seat.why().await.map(Outcome::Verdicts),
         Order::Find(_) => Ok(Outcome::Elsewhere),
     };
     outcome(done)

@@ -8,7 +8,7 @@ use std::task::{Poll, Waker};
 
 use async_channel::{Receiver, Sender};
 use net_proto::bus::MAX_EVENT;
-use net_proto::daemon::{Cell, Image};
+use net_proto::daemon::{Cell, Cuts, Image};
 use net_proto::handover::{self, DaemonId, Failure, Progress, Request, Title};
 use net_proto::identity::EntityId;
 use net_shell::runtime::Runtime;
@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::step::Answer;
 use super::{DaemonError, Event};
 use crate::hosts::Blob;
+use crate::log::LogError;
 
 /// A daemon that runs on a node, from [`Mesh::daemons_of`](crate::Mesh::daemons_of).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +31,7 @@ pub struct About {
     pub kind: String,
     /// The node that spawned it.
     pub creator: EntityId,
-    /// How often it has moved,
+    /// How often it has moved, since it was last forced if it was,
     pub moves: u64,
     /// and when it last did so, or was born, in microseconds since 1970.
     pub since: u64,
@@ -100,6 +101,10 @@ pub(super) struct State {
     pub(super) stay: Receiver<()>,
     /// Its last image here, from when it is frozen until another node runs it.
     pub(super) frozen: Option<Arc<Blob>>,
+    /// How a large state was cut last.
+    pub(super) cuts: Option<Arc<Cuts>>,
+    /// That of its seat: see [`Deed::memory`](handover::Deed::memory).
+    pub(super) memory: u64,
     pub(super) mail: VecDeque<Mail>,
     /// Callers who wait, by the number of their call in the cell.
     pub(super) callers: BTreeMap<u64, Sender<Answer>>,
@@ -134,6 +139,8 @@ impl Shared {
             is_away: false,
             stay: async_channel::bounded(1).1,
             frozen: None,
+            cuts: None,
+            memory: 0,
             mail: VecDeque::new(),
             callers: BTreeMap::new(),
             wakers: Vec::new(),
@@ -155,6 +162,21 @@ impl Shared {
         self.state().title.clone()
     }
 
+    /// An image of the daemon as a blob. Only what has changed since the last one is hashed.
+    pub(super) async fn blob(&self, image: Arc<Image>) -> Result<Blob, LogError> {
+        let earlier = self.state().cuts.clone();
+        let (blob, cuts) = Blob::after(image, earlier).await?;
+        self.state().cuts = cuts;
+        Ok(blob)
+    }
+
+    /// Its title and the memory of its seat, if this node has given it away and still has the image.
+    pub(super) fn kept(&self) -> Option<(Arc<Title>, u64)> {
+        let state = self.state();
+        let is_kept = state.title.standing == handover::Standing::Given && state.frozen.is_some();
+        is_kept.then(|| (state.title.clone(), state.memory))
+    }
+
     /// Microseconds since 1970.
     pub(super) fn now(&self) -> u64 {
         u64::try_from(self.runtime.wall().unix.as_micros()).unwrap_or(u64::MAX)
@@ -170,7 +192,7 @@ impl Shared {
             kind: terms.kind.clone(),
             creator: chain.creator(),
             since: chain.since(),
-            moves: chain.deed().epoch - 1,
+            moves: chain.deed().moves().into(),
             is_durable: terms.is_durable,
             voters: None,
             size: state.cell.image().state.len() as u64,

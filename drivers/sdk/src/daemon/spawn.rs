@@ -10,7 +10,8 @@ use net_proto::authority::covers;
 use net_proto::bus::mesh::MAX_NAME;
 use net_proto::codec::Wire;
 use net_proto::daemon::Image;
-use net_proto::handover::{Chain, Standing, Terms, Title};
+use net_proto::exchange::BlobId;
+use net_proto::handover::{Birth, Chain, DaemonId, Standing, Terms, Title};
 use net_proto::hash;
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::{Capabilities, Predicate};
@@ -20,14 +21,42 @@ use super::hosted::verdicts;
 use super::plan::{Past, Plan};
 use super::task::HANGING;
 use super::{Daemon, DaemonError, DaemonRef, Hosted, Result, Verdicts, seat, service};
-use crate::hosts::Store;
+use crate::hosts::{Blob, Store};
 use crate::{Mesh, rt};
 
 impl Mesh {
     /// Runs a daemon on this node. A node has one of a name at a time.
     pub fn host<D: Daemon>(&self, name: impl Into<String>) -> Spawning<D> {
         let terms = Terms { kind: D::kind().into(), version: D::VERSION, ..Terms::default() };
-        Spawning { mesh: self.clone(), name: name.into(), terms, image: None, of: PhantomData }
+        Spawning { mesh: self.clone(), name: name.into(), terms, image: None, parent: None, of: PhantomData }
+    }
+}
+
+impl Hosted {
+    /// Another daemon that begins as this one is at its last commit: with its state, its timers and its places in what it reads, and with all that
+    /// was said of it. Its birth names this one as its [parent](DaemonRef::parent), and that image. From then on they share nothing.
+    ///
+    /// A node has one channel of a name: if the daemon publishes, spawn the fork elsewhere. Dropping the future has no effect.
+    ///
+    /// # Errors
+    ///
+    /// [`DaemonError::Settings`] if it is not of the kind of `D`; [`DaemonError::Moved`] or why it has ended, if it is not here.
+    pub async fn fork<D: Daemon>(&self, name: impl Into<String>) -> Result<Spawning<D>> {
+        let (mesh, shared, name): (_, _, String) = (self.mesh()?, &self.handle.shared, name.into());
+        let (title, image) = {
+            let state = shared.state();
+            (state.title.clone(), state.cell.image().clone())
+        };
+        if !title.standing.owns() || !self.is_here() {
+            return Err(self.why_not_here());
+        }
+        if title.terms.kind != D::kind() {
+            return Err(DaemonError::Settings(format!("`{}` is a {}", self.name(), title.terms.kind)));
+        }
+        let Blob { list, bytes } = rt::enter(mesh.rt(), Blob::of(image)).await?;
+        let (terms, parent) =
+            (Terms { version: D::VERSION, ..title.terms.clone() }, Some((self.id(), list.id())));
+        Ok(Spawning { mesh, name, terms, image: Some(bytes), parent, of: PhantomData })
     }
 }
 
@@ -38,13 +67,22 @@ pub struct Spawning<D> {
     pub(super) name: String,
     pub(super) terms: Terms,
     pub(super) image: Option<Bytes>,
+    /// Of a fork: whose image that is, and its root.
+    parent: Option<(DaemonId, BlobId)>,
     of: PhantomData<fn() -> D>,
 }
 
 impl<D> Clone for Spawning<D> {
     fn clone(&self) -> Self {
-        let Self { mesh, name, terms, image, of } = self;
-        Self { mesh: mesh.clone(), name: name.clone(), terms: terms.clone(), image: image.clone(), of: *of }
+        let Self { mesh, name, terms, image, parent, of } = self;
+        Self {
+            mesh: mesh.clone(),
+            name: name.clone(),
+            terms: terms.clone(),
+            image: image.clone(),
+            parent: *parent,
+            of: *of,
+        }
     }
 }
 
@@ -101,6 +139,8 @@ impl<D: Daemon> Spawning<D> {
     }
 
     /// This node may [move and stop](DaemonRef) it, as the one that spawns it may, and its host. Call it again for others, up to 64.
+    ///
+    /// Those that are named when the daemon is born may also [force](DaemonRef::force) it, for all its life.
     pub fn operator(mut self, node: EntityId) -> Self {
         self.terms.operators.push(node);
         self
@@ -109,7 +149,7 @@ impl<D: Daemon> Spawning<D> {
     /// If it is new, it begins with what [`Hosted::image`] gave, instead of the default. It is another daemon than that one, with an id of its
     /// own.
     pub fn starting_from(mut self, image: impl Into<Bytes>) -> Self {
-        self.image = Some(image.into());
+        (self.image, self.parent) = (Some(image.into()), None);
         self
     }
 
@@ -138,22 +178,23 @@ impl<D: Daemon> Spawning<D> {
                 "`spawn_on` is for other nodes: use `spawn` for this one".into(),
             ));
         }
-        self.pass(Some(node)).await
+        self.pass(Some(node), &[]).await
     }
 
     /// The same on the best other node that takes it: see [`Self::why`]. [`DaemonError::Unplaced`] has the reason of each node.
     pub async fn spawn_elsewhere(self) -> Result<DaemonRef> {
-        self.pass(None).await
+        self.pass(None, &[]).await
     }
 
-    async fn pass(self, to: Option<EntityId>) -> Result<DaemonRef> {
+    /// Without a node: to the best one that is far from the `siblings`.
+    pub(super) async fn pass(self, to: Option<EntityId>, siblings: &[EntityId]) -> Result<DaemonRef> {
         let mesh = self.mesh.clone();
         let hosted = rt::enter(mesh.rt(), Box::pin(self.begin(true))).await?;
         let title = || hosted.handle.shared.title();
         if title().chain.deed().epoch == 1 {
             match to {
                 Some(node) => hosted.move_to(node).await?,
-                None => _ = hosted.move_away().await?,
+                None => _ = hosted.move_apart(siblings).await?,
             }
         }
         Ok(DaemonRef::at(&mesh, title().chain.clone()))
@@ -175,7 +216,7 @@ impl<D: Daemon> Spawning<D> {
 
     async fn begin(self, is_passing: bool) -> Result<Hosted> {
         self.check()?;
-        let Self { mesh, name, terms, image, .. } = self;
+        let Self { mesh, name, terms, image, parent, .. } = self;
         let store = if terms.is_durable { mesh.inner.hosts.store().await? } else { None };
         if terms.is_durable && store.is_none() && !is_passing {
             return Err(DaemonError::NoDirectory { name });
@@ -211,8 +252,9 @@ impl<D: Daemon> Spawning<D> {
             None => {
                 let image = image.map_or_else(|| Ok(Image::default()), |image| first_image(&name, &image))?;
                 let (now, memory) =
-                    (rt::unix().as_micros() as u64, store.as_ref().map_or(roster.memory, |it| it.memory));
-                let chain = Chain::born(&mesh.mesh_id(), &roster.identity, now, &name, memory, rt::rng());
+                    (rt::unix().as_micros() as u64, store.as_ref().map_or(roster.memory(), |it| it.memory));
+                let birth = Birth { name: name.clone(), operators: terms.operators.clone(), parent };
+                let chain = Chain::new(&mesh.mesh_id(), &roster.identity, now, birth, memory, rt::rng());
                 (Arc::new(Title { chain, terms, standing: Standing::Here }), Past::Born(Box::new(image)))
             }
         };

@@ -276,7 +276,8 @@ impl<D: Daemon> Task<D> {
     async fn commit(&mut self, ticket: Ticket, image: Arc<Image>) -> Result<(), DaemonError> {
         let begin = self.shared.runtime.now();
         if let Some(store) = &self.store {
-            store.commit(self.shared.id, &image).await?;
+            let blob = self.shared.blob(image).await?;
+            store.commit(self.shared.id, &blob).await?;
         }
         if let Some(pen) = &mut self.pen {
             // Its future is large, and most daemons never need it.
@@ -422,6 +423,15 @@ impl<D: Daemon> Task<D> {
             }
             Item::Lost { publisher, channel, to, .. } => {
                 (publisher, channel.clone(), to, Event::Lost { publisher, channel }, 0)
+            }
+            Item::Left { publisher, channel, complete: false } => {
+                // It has no position, as it may come any number of times between two events. There is room, as below.
+                _ = self.shared.state().cell.handle_told(
+                    self.shared.now(),
+                    Event::Left { publisher, channel },
+                    0,
+                );
+                return Ok(());
             }
             other => {
                 tracing::debug!(daemon = %self.shared.name, ?other, "news of what a daemon reads");

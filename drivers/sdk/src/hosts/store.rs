@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use net_proto::codec::Wire;
-use net_proto::daemon::Image;
+use net_proto::daemon::{Cuts, Image};
 use net_proto::exchange::List;
 use net_proto::handover::{DaemonId, Standing, Title};
 
@@ -33,6 +33,8 @@ const SLACK: u64 = 64 << 20;
 const LOOK: u64 = 16 << 20;
 /// Images above this are cut and hashed where that holds nobody up.
 const LARGE: usize = 64 << 10;
+/// A byte of a title is in memory for ever, and counts as so many on the disk.
+const DEAR: u64 = 64;
 /// How long a full disk is left alone.
 const PAUSE: Duration = Duration::from_millis(500);
 
@@ -46,7 +48,7 @@ struct Place {
 }
 
 /// An image as bytes, and the list of their chunks.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Blob {
     pub(crate) list: List,
     pub(crate) bytes: Bytes,
@@ -54,12 +56,21 @@ pub(crate) struct Blob {
 
 impl Blob {
     pub(crate) async fn of(image: Arc<Image>) -> Result<Self, LogError> {
-        let (list, bytes) = if image.state.len() < LARGE {
-            image.blob()
-        } else {
-            rt::blocking(move || image.blob()).await.map_err(|rt::Gone| LogError::Closed)?
-        };
-        Ok(Self { list, bytes: bytes.into() })
+        Ok(Self::after(image, None).await?.0)
+    }
+
+    /// The same with the help of an earlier state; and how this one was cut, if it is so large that this helps with the next.
+    pub(crate) async fn after(
+        image: Arc<Image>,
+        earlier: Option<Arc<Cuts>>,
+    ) -> Result<(Self, Option<Arc<Cuts>>), LogError> {
+        if image.state.len() < LARGE {
+            let (list, bytes) = image.blob();
+            return Ok((Self { list, bytes: bytes.into() }, None));
+        }
+        let cutting = rt::blocking(move || image.blob_after(&earlier.unwrap_or_default()));
+        let (list, bytes, cuts) = cutting.await.map_err(|rt::Gone| LogError::Closed)?;
+        Ok((Self { list, bytes: bytes.into() }, Some(Arc::new(cuts))))
     }
 }
 
@@ -216,6 +227,17 @@ impl Store {
         self.index().titles.values().filter(|title| is(title)).cloned().collect()
     }
 
+    /// What it costs to remember the daemons that do not run here and of whose title something is so, in bytes of the disk.
+    pub(crate) fn burden(&self, is: impl Fn(&Title) -> bool) -> u64 {
+        let index = self.index();
+        let past = index.titles.iter().filter(|(_, title)| title.standing != Standing::Here && is(title));
+        past.map(|(id, _)| {
+            let title = index.newest.get(&Key::Title(*id)).map_or(0, |(_, place)| place.len);
+            DEAR * title + index.images.get(id).map_or(0, List::size)
+        })
+        .sum()
+    }
+
     /// The newest image of a daemon that is not gone.
     pub(crate) async fn load(&self, id: DaemonId) -> Result<(Blob, Image), LogError> {
         let (list, at) = {
@@ -243,9 +265,8 @@ impl Store {
     }
 
     /// Keeps an image of a daemon instead of the last one. `Ok`: it is durable. While the disk is full, this waits, here and below.
-    pub(crate) async fn commit(&self, id: DaemonId, image: &Arc<Image>) -> Result<(), LogError> {
-        let blob = Blob::of(image.clone()).await?;
-        self.write(|index| self.image(index, id, &blob)).await?.await?;
+    pub(crate) async fn commit(&self, id: DaemonId, blob: &Blob) -> Result<(), LogError> {
+        self.write(|index| self.image(index, id, blob)).await?.await?;
         self.tidy_now_and_then().await
     }
 

@@ -1,8 +1,10 @@
 //! The seat of a daemon on a node: one task, which drives its hand-over, and its cell while it is here.
 //!
 //! A seat is there before the daemon arrives, and stays after it has left, for as long as it has a handle: subscribers may not have all that
-//! the daemon said here. `source` has what it does to pass the daemon on, `target` what it does to get it.
+//! the daemon said here. `source` has what it does to pass the daemon on, `target` what it does to get it, and `forced`
+//! what it does about a force.
 
+mod forced;
 mod source;
 mod target;
 
@@ -13,7 +15,7 @@ use async_channel::Sender;
 use net_proto::authority::covers;
 use net_proto::codec::Wire;
 use net_proto::daemon::{Cell, Image};
-use net_proto::handover::{Effect, Handover, Standing, Title};
+use net_proto::handover::{Chain, Effect, Handover, Standing, Title};
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::caps;
 
@@ -41,9 +43,10 @@ const OWES: Duration = Duration::from_secs(60);
 pub(super) fn start<D: Daemon>(mesh: &Mesh, claim: Claim, plan: Plan) -> Hosted {
     let (Claim { life: (life, wanted), running: (alive, running) }, runtime) = (claim, mesh.rt());
     let Plan { title, past, store, is_passing } = plan;
-    let memory = store.as_ref().map_or(mesh.inner.daemons.memory, |store| store.memory);
+    let memory = store.as_ref().map_or(mesh.inner.daemons.memory(), |store| store.memory);
     let stored = (!matches!(past, Past::Offered)).then(|| (title.chain.deed(), title.standing));
     let (shared, rings) = Shared::new(runtime.clone(), title);
+    shared.state().memory = memory;
     let (beginning, begun) = async_channel::bounded(1);
     let handle = Handle { mesh: Arc::downgrade(&mesh.inner), shared: shared.clone(), life, begun, running };
     let hosted = Hosted { handle: Arc::new(handle) };
@@ -58,6 +61,8 @@ pub(super) fn start<D: Daemon>(mesh: &Mesh, claim: Claim, plan: Plan) -> Hosted 
         courier: Courier::default(),
         errand: None,
         stage: None,
+        shown: None,
+        herald: None,
         left: None,
         unwanted: None,
         beginning: Some(beginning),
@@ -81,6 +86,10 @@ struct Seat<D: Daemon> {
     /// The question under way.
     errand: Option<rt::Task<()>>,
     stage: Option<Box<target::Stage<D>>>,
+    /// The force that the hand-over deals with.
+    shown: Option<Box<Chain>>,
+    /// Shows other nodes the force by which this one has the daemon.
+    herald: Option<rt::Task<()>>,
     /// When the daemon left, unless that is long ago.
     left: Option<Instant>,
     /// Since when it has no handle.
@@ -103,7 +112,7 @@ impl<D: Daemon> Drop for Seat<D> {
             state.mail.clear();
         }
         self.task.shared.wake();
-        self.errand.iter().for_each(rt::Task::abort);
+        self.errand.iter().chain(&self.herald).for_each(rt::Task::abort);
         self.withdraw_tags();
         self.vacate();
         self.dismiss();
@@ -116,6 +125,7 @@ impl<D: Daemon> Seat<D> {
         let has_begun = done.is_ok();
         if has_begun {
             self.beginning = None;
+            self.proclaim();
         }
         while done.is_ok() {
             done = self.turn().await;
@@ -318,6 +328,7 @@ impl<D: Daemon> Seat<D> {
                 Effect::Failed(to, why) => self.tell(Err(DaemonError::Move { to, why })),
                 Effect::Take(_) => Box::pin(self.take()).await?,
                 Effect::Start => Box::pin(self.arrive()).await?,
+                Effect::Yield(_) => Box::pin(self.give_way()).await?,
                 Effect::Discard => self.discard(),
             }
         }

@@ -11,8 +11,8 @@ use net_proto::identity::EntityId;
 use super::Seat;
 use crate::daemon::courier::{self, Courier, SOON};
 use crate::daemon::shared::{Gate, Mail, Mover, no_cell};
+use crate::daemon::survey::has_gone_on;
 use crate::daemon::{Daemon, DaemonError, Result};
-use crate::hosts::Blob;
 use crate::rt::{self, Instant};
 
 impl<D: Daemon> Seat<D> {
@@ -56,13 +56,23 @@ impl<D: Daemon> Seat<D> {
             ((*state.title).clone(), state.frozen.clone(), state.cell.image().clone())
         };
         terms.version = terms.version.max(D::VERSION);
+        let (epoch, is_awaited) = (chain.deed().epoch, self.mover.is_some());
         let errand = async move {
             let offer = Offer { attempt, chain, terms };
             let answer = match (question, frozen) {
                 (Question::Offer, _) => courier::offer(&mesh, to, offer).await,
-                (Question::Own, _) => courier::ask(&mesh, to, &Request::Own(offer), SOON).await,
+                (Question::Own, _) => {
+                    let answer = courier::ask(&mesh, to, &Request::Own(offer), SOON).await;
+                    // It may have passed the daemon on before it forgot. Nobody is told that it is lost before the others were asked.
+                    let is_lost = is_awaited && answer == Ok(Answer::Refused(Refusal::Forgotten));
+                    if is_lost && has_gone_on(&mesh, shared.id, epoch).await {
+                        Ok(Answer::Live)
+                    } else {
+                        answer
+                    }
+                }
                 (Question::Image, Some(blob)) => courier.carry(&mesh, (to, attempt), shared.id, &blob).await,
-                (Question::Image, None) => match Blob::of(portable(&image)).await {
+                (Question::Image, None) => match shared.blob(portable(&image)).await {
                     Ok(blob) => courier.carry(&mesh, (to, attempt), shared.id, &blob).await,
                     Err(_) => Err(Failure::Unreachable),
                 },
@@ -102,7 +112,7 @@ impl<D: Daemon> Seat<D> {
     pub(super) async fn frozen(&mut self) -> Result<()> {
         let shared = &self.task.shared;
         let image = portable(shared.state().cell.image());
-        let blob = Blob::of(image).await?;
+        let blob = shared.blob(image).await?;
         self.is_freezing = false;
         self.handover.handle_frozen(shared.runtime.now(), blob.list.id());
         shared.state().frozen = Some(Arc::new(blob));
@@ -113,6 +123,10 @@ impl<D: Daemon> Seat<D> {
         let shared = &self.task.shared;
         self.is_freezing = false;
         shared.state().frozen = None;
+        // Without commits to a disk nothing keeps them up to date.
+        if self.task.store.is_none() {
+            shared.state().cuts = None;
+        }
         if !self.is_passing {
             self.task.is_paused = false;
             shared.state().cell.thaw(shared.now());
@@ -128,12 +142,20 @@ impl<D: Daemon> Seat<D> {
         let given = Title { chain, terms: title.terms.clone(), standing: Standing::Given };
         self.entitle(given, frozen.as_deref()).await?;
         self.handover.handle_stored();
+        self.leave(deed.owner);
+        Ok(())
+    }
+
+    /// The daemon belongs to this other node, and is not here any more.
+    pub(super) fn leave(&mut self, owner: EntityId) {
         self.withdraw_tags();
-        shared.state().cell = no_cell();
-        shared.set_gate(Gate::Moved(deed.owner));
+        {
+            let mut state = self.task.shared.state();
+            (state.cell, state.cuts) = (no_cell(), None);
+        }
+        self.task.shared.set_gate(Gate::Moved(owner));
         self.task.sources.clear();
         (self.task.value, self.stay, self.is_passing) = (None, None, false);
-        Ok(())
     }
 
     /// The new owner has run it.
@@ -141,11 +163,17 @@ impl<D: Daemon> Seat<D> {
         self.errand.take().iter().for_each(rt::Task::abort);
         let gone = Title { standing: Standing::Gone, ..(*self.task.shared.title()).clone() };
         self.entitle(gone, None).await?;
+        self.forget();
+        Ok(())
+    }
+
+    /// Nothing is kept for the daemon any more.
+    pub(super) fn forget(&mut self) {
+        self.proclaim();
         self.left = Some(self.task.shared.runtime.now());
         self.vacate();
         let mut state = self.task.shared.state();
         (state.frozen, state.is_away) = (None, self.handover.is_away());
-        Ok(())
     }
 }
 

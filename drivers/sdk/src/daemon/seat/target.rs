@@ -7,7 +7,7 @@ use bytes::Bytes;
 use net_proto::codec::Wire;
 use net_proto::daemon::Image;
 use net_proto::exchange::List;
-use net_proto::handover::{Answer, Offer, Parts, Refusal, Request, Standing, Title};
+use net_proto::handover::{Answer, Chain, Offer, Parts, Refusal, Request, Standing, Title};
 use net_proto::identity::EntityId;
 
 use super::Seat;
@@ -30,6 +30,20 @@ pub(super) struct Stage<D> {
 
 fn cannot(why: impl ToString) -> Refusal {
     Refusal::Cannot(why.to_string())
+}
+
+/// Runs the daemon's code, and takes its time.
+fn make_ready<D: Daemon>(name: &str, blob: Blob) -> Result<(Blob, Image, D), Refusal> {
+    let image = Image::decode_exact(&blob.bytes).map_err(cannot)?;
+    if !image.outbox.is_empty() || image.sequence > u64::MAX / 2 {
+        return Err(cannot("that is no image of a daemon that moves"));
+    }
+    let value = revive::<D>(name, &image.state).map_err(cannot)?;
+    Ok((blob, image, value))
+}
+
+fn panicked(_: rt::Gone) -> Refusal {
+    cannot("the code that reads its state panicked")
 }
 
 impl<D: Daemon> Seat<D> {
@@ -75,6 +89,7 @@ impl<D: Daemon> Seat<D> {
                 self.drive().await?;
                 return Ok(Answer::Refused(Refusal::Unknown));
             }
+            Request::Force(chain) => return self.forced(chain).await,
             Request::Where(_) => return Ok(Answer::Refused(Refusal::Unknown)),
         };
         self.drive().await?;
@@ -122,6 +137,11 @@ impl<D: Daemon> Seat<D> {
     /// Takes chunks of an image. Once that is whole, the daemon could go on with it.
     async fn image(&mut self, list: List, chunks: Vec<(u32, Bytes)>) -> Result<Answer, Refusal> {
         let stage = self.stage.as_mut().ok_or(Refusal::Unknown)?;
+        // A daemon that did nothing since the last image costs nothing in its pause.
+        if stage.ready.as_ref().is_some_and(|(blob, ..)| blob.list == list) {
+            self.handover.handle_ready(list.id());
+            return Ok(Answer::Ready(list.id()));
+        }
         let (mut parts, name) = (mem::take(&mut stage.parts), self.task.shared.name.clone());
         stage.ready = None;
         let read = rt::blocking(move || {
@@ -130,15 +150,9 @@ impl<D: Daemon> Seat<D> {
                 return Ok((parts, Err(lacks)));
             }
             let bytes = Bytes::from(parts.whole(&list));
-            let image = Image::decode_exact(&bytes).map_err(cannot)?;
-            if !image.outbox.is_empty() || image.sequence > u64::MAX / 2 {
-                return Err(cannot("that is no image of a daemon that moves"));
-            }
-            let value = revive::<D>(&name, &image.state).map_err(cannot)?;
-            Ok((parts, Ok((Blob { list, bytes }, image, value))))
+            make_ready::<D>(&name, Blob { list, bytes }).map(|ready| (parts, Ok(ready)))
         });
-        let (parts, ready) =
-            read.await.map_err(|rt::Gone| cannot("the code that reads its state panicked"))??;
+        let (parts, ready) = read.await.map_err(panicked)??;
         stage.parts = parts;
         let (blob, image, value) = match ready {
             Ok(ready) => ready,
@@ -160,6 +174,21 @@ impl<D: Daemon> Seat<D> {
         Ok(Answer::Ready(root))
     }
 
+    /// Has the image ready with which this node gave the daemon away, to go on by this chain.
+    pub(super) async fn restage(&mut self, chain: Chain) -> Result<(), Refusal> {
+        let (terms, name) = (self.task.shared.title().terms.clone(), self.task.shared.name.clone());
+        let frozen = self.task.shared.state().frozen.clone().ok_or(Refusal::Unknown)?;
+        let read = rt::blocking(move || make_ready::<D>(&name, Blob::clone(&frozen)));
+        let (blob, image, value) = read.await.map_err(panicked)??;
+        self.task.is_paused = true;
+        self.task.open(&terms).await.map_err(cannot)?;
+        self.task.serve(&terms).await.map_err(cannot)?;
+        self.task.subscribe(&terms, &image).await.map_err(cannot)?;
+        let (offer, ready) = (Offer { attempt: 0, chain, terms }, Some((blob, image, value)));
+        self.stage = Some(Box::new(Stage { offer, parts: Parts::default(), ready, _place: Arc::new(()) }));
+        Ok(())
+    }
+
     /// Stores that the daemon belongs to this node.
     pub(super) async fn take(&mut self) -> Result<()> {
         let stage = self.stage.take().ok_or(DaemonError::Ended)?;
@@ -179,7 +208,9 @@ impl<D: Daemon> Seat<D> {
         self.task.store.iter().for_each(|store| store.unstage(&id));
         self.task.value = Some(value);
         self.settle(image).await?;
+        self.task.shared.state().frozen = None;
         self.open_up();
+        self.proclaim();
         if let Some(kind) = self.task.mesh.inner.daemons.kind(D::kind()) {
             kind.has_arrived(id);
         }

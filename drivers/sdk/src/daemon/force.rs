@@ -1,0 +1,144 @@
+//! Force: an operator overrules all owners of a daemon. It is the way out when the one that has it is gone for good.
+
+use std::sync::Arc;
+
+use net_proto::daemon::Image;
+use net_proto::exchange::BlobId;
+use net_proto::handover::{Answer, Chain, DaemonId, Deed, Failure, Refusal, Request, Standing, Title};
+use net_proto::identity::EntityId;
+
+use super::courier::{self, PATIENCE, SOON};
+use super::plan::{Past, Plan};
+use super::service::{self, ORDERS, Order, Outcome};
+use super::spawn::first_image;
+use super::survey::{Word, survey, word};
+use super::{Daemon, DaemonError, DaemonRef, Hosted, Result, Spawning, seat};
+use crate::call::{Callee, Cause};
+use crate::hosts::Blob;
+use crate::{Mesh, rt};
+
+impl Mesh {
+    /// The daemons, with their names, that a node has given away without having heard that they run: [`DaemonRef::force`] can give them back
+    /// to it. As for [`Self::daemons_of`], only those that this node may see. Dropping the future has no effect.
+    pub async fn daemons_kept_by(&self, node: EntityId) -> Result<Vec<(DaemonId, String)>> {
+        let unreachable = || DaemonError::Service(format!("{node} does not answer"));
+        let host = Callee::node(self, node, SOON).await.ok_or_else(unreachable)?;
+        match host.call(ORDERS, &Order::Kept).await {
+            Ok(Outcome::Kept(all)) => Ok(all),
+            Err(error) if *error.cause() != Cause::NotFound => Err(error.into()),
+            _ => Ok(Vec::new()),
+        }
+    }
+}
+
+fn newest(words: &[Word], known: impl IntoIterator<Item = Chain>) -> Option<Chain> {
+    words.iter().map(|word| word.chain.clone()).chain(known).max_by_key(|chain| chain.deed().epoch)
+}
+
+/// Signs, as an operator, that a node with this memory goes on with this image, whoever owns the daemon by this chain.
+fn sign(mesh: &Mesh, over: &Chain, to: EntityId, memory: u64, root: BlobId) -> Result<Chain> {
+    if !over.may_force(&mesh.id()) {
+        return Err(DaemonError::NotOperator);
+    }
+    let deed = Deed::forced(over.deed().epoch, to, memory, root);
+    let deed = deed.ok_or(DaemonError::Move { to, why: Failure::Worn })?;
+    let now = mesh.inner.runtime.wall().unix.as_micros() as u64;
+    Ok(over.force(&mesh.mesh_id(), &mesh.inner.daemons.identity, now, deed))
+}
+
+impl DaemonRef {
+    /// Gives it back to the node that gave it away last, if that still waits to hear that it runs: the way out when the target of a move is
+    /// lost after [`Cutover`](super::Progress::Cutover). This is for the node that spawned it, and for the
+    /// [operators](Spawning::operator) that were named then.
+    ///
+    /// `Ok`: it runs on this node. If a node that answers runs it already, nothing is forced.
+    ///
+    /// **Nobody can know whether the target has run it.** If so, what it did there is lost, and is done again; and a copy that is only cut
+    /// off runs on until the new owner reaches it. Dropping the future may leave it forced.
+    ///
+    /// # Errors
+    ///
+    /// [`DaemonError::NotFound`]: no node that answers has its image, and only [`Spawning::force`] is left. [`DaemonError::NotOperator`].
+    /// After [`DaemonError::Move`] it may be forced or not: call this again.
+    pub async fn force(&self) -> Result<EntityId> {
+        let (mesh, id) = (self.mesh(), self.id());
+        let words = survey(mesh, id, self.last_host()).await;
+        let over = newest(&words, self.last_chain()).ok_or(DaemonError::NotFound(id))?;
+        if let Some(host) = words.iter().find(|word| word.runs && word.chain.deed() == over.deed()) {
+            self.runs_by(over);
+            return Ok(host.node);
+        }
+        let kept = words.iter().filter_map(|word| Some((word.chain.deed(), word.node, word.keeps?))).max();
+        let (given, to, memory) = kept.ok_or(DaemonError::NotFound(id))?;
+        let force = sign(mesh, &over, to, memory, given.root)?;
+        let (epoch, request) = (force.deed().epoch, Request::Force(force));
+        let failed = move |why: Failure| DaemonError::Move { to, why };
+        if let Answer::Refused(why) = courier::ask(mesh, to, &request, PATIENCE).await.map_err(failed)? {
+            return Err(failed(why.into()));
+        }
+        // A node that has forgotten the daemon since has nothing against it either.
+        let said = word(mesh, to, id).await.filter(|word| word.runs && word.chain.deed().epoch >= epoch);
+        self.runs_by(said.ok_or(failed(Refusal::Unknown.into()))?.chain);
+        Ok(to)
+    }
+}
+
+impl<D: Daemon> Spawning<D> {
+    /// Goes on with a daemon on this node, whoever owns it: the way out when its host is gone for good. It keeps its id, is run as is said
+    /// here, and begins with the image that it is [given](Self::starting_from), or else with the default. This is for the node that spawned it,
+    /// and for the [operators](Self::operator) that were named then.
+    ///
+    /// `Ok`: it runs here, and each other copy ends as soon as this node reaches it. **All that it did since the image is lost**, and it gets
+    /// the events since then again. Dropping the future forces nothing, unless it is durable and that was stored already.
+    ///
+    /// # Errors
+    ///
+    /// [`DaemonError::NotFound`] if neither this node nor one that answers knows the daemon; [`DaemonError::NotOperator`];
+    /// [`DaemonError::Settings`] if it has another name; [`DaemonError::InUse`] if this node has a daemon of this name, or keeps this one for
+    /// [`DaemonRef::force`]; those of [`Self::spawn`].
+    pub async fn force(self, daemon: &DaemonRef) -> Result<Hosted> {
+        rt::enter(self.mesh.rt(), Box::pin(self.overrule(daemon.clone()))).await
+    }
+
+    async fn overrule(self, daemon: DaemonRef) -> Result<Hosted> {
+        self.check()?;
+        let (Self { mesh, name, terms, image, .. }, id) = (self, daemon.id());
+        let store = mesh.inner.hosts.store().await?.filter(|_| terms.is_durable);
+        if terms.is_durable && store.is_none() {
+            return Err(DaemonError::NoDirectory { name });
+        }
+        service::begin(&mesh).await?;
+        let image = image.map_or_else(|| Ok(Image::default()), |image| first_image(&name, &image))?;
+        let root = Blob::of(Arc::new(image.clone())).await?.list.id();
+        let words = survey(&mesh, id, daemon.last_host()).await;
+        let own = service::title(&mesh, id).await;
+        let known = daemon.last_chain().into_iter().chain(own.as_ref().map(|title| title.chain.clone()));
+        let over = newest(&words, known).ok_or(DaemonError::NotFound(id))?;
+        if over.name() != name || own.as_ref().is_some_and(|title| title.terms.is_durable != terms.is_durable)
+        {
+            return Err(DaemonError::Settings(format!(
+                "say what was said when `{}` was spawned",
+                over.name()
+            )));
+        }
+        let roster = &mesh.inner.daemons;
+        let memory = store.as_ref().map_or_else(|| roster.memory(), |store| store.memory);
+        let chain = sign(&mesh, &over, mesh.id(), memory, root)?;
+        let claim = roster.claim(&name, None).await.map_err(|_| DaemonError::InUse { name: name.clone() })?;
+        // Only now nobody changes what is stored under this name.
+        let is_in_the_way = |it: &Title| it.chain.name() == name && it.standing != Standing::Gone;
+        let is_taken = store.as_ref().is_some_and(|store| !store.titles(is_in_the_way).is_empty());
+        if is_taken || service::title(&mesh, id).await != own {
+            return Err(DaemonError::InUse { name });
+        }
+        let (title, is_kept) = (Arc::new(Title { chain, terms, standing: Standing::Here }), store.is_some());
+        let plan = Plan { title: title.clone(), past: Past::Born(Box::new(image)), store, is_passing: false };
+        let hosted = seat::start::<D>(&mesh, claim, plan);
+        hosted.begun().await?;
+        if !is_kept {
+            roster.entitle(&title);
+        }
+        daemon.runs_by(title.chain.clone());
+        Ok(hosted)
+    }
+}

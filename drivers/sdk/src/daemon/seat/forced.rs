@@ -1,0 +1,62 @@
+//! What a seat does about a force: it takes its daemon back, gives way, or shows others that they have to.
+
+use net_proto::handover::{Answer, Chain, Failure, Standing, Title};
+
+use super::Seat;
+use crate::daemon::{Daemon, DaemonError, Result, survey};
+use crate::rt;
+
+impl<D: Daemon> Seat<D> {
+    /// Answers a node that shows a force. `Err`: the seat is over.
+    pub(super) async fn forced(&mut self, chain: Chain) -> Result<Answer> {
+        let (me, force, before) = (self.me(), chain.deed(), self.task.shared.title());
+        // Whatever may fail does so before the hand-over hears of it.
+        let comes_back = self.handover.clone().handle_force(me, force).is_none();
+        if comes_back && let Err(why) = self.restage(chain.clone()).await {
+            self.task.sources.clear();
+            return Ok(Answer::Refused(why));
+        }
+        self.shown = Some(Box::new(chain));
+        let answer = self.handover.handle_force(me, force);
+        self.drive().await?;
+        self.shown = None;
+        if comes_back {
+            self.tell(Err(DaemonError::Move { to: before.chain.deed().owner, why: Failure::Overruled }));
+            // After a restart its room was not counted.
+            if let Some(kind) = self.task.mesh.inner.daemons.kind(D::kind()) {
+                let id = self.task.shared.id;
+                kind.change(|guests| {
+                    if guests.seats.contains_key(&id) {
+                        guests.room.keep(id, &before.terms);
+                    }
+                });
+            }
+        }
+        Ok(answer.unwrap_or(Answer::Live))
+    }
+
+    /// Another node has the daemon by the force that was shown. What this copy has not committed counts for nothing.
+    pub(super) async fn give_way(&mut self) -> Result<()> {
+        let chain = *self.shown.take().ok_or(DaemonError::Ended)?;
+        let (owner, terms) = (chain.deed().owner, self.task.shared.title().terms.clone());
+        if self.stay.is_some() {
+            tracing::warn!(daemon = %self.task.shared.name, %owner, "a daemon ends here: an operator has forced another owner");
+        }
+        self.entitle(Title { chain, terms, standing: Standing::Gone }, None).await?;
+        self.is_freezing = false;
+        self.leave(owner);
+        // They hear that their calls may have run.
+        self.task.shared.state().callers.clear();
+        self.forget();
+        Ok(())
+    }
+
+    /// Shows other nodes the force in the title, if there is one, from now on and for as long as the title is not that of a daemon that is gone.
+    pub(super) fn proclaim(&mut self) {
+        self.herald.take().iter().for_each(rt::Task::abort);
+        let title = self.task.shared.title();
+        if let Some(force) = title.chain.until_force().filter(|_| title.standing != Standing::Gone) {
+            self.herald = Some(rt::spawn(Box::pin(survey::proclaim(self.task.mesh.clone(), force))));
+        }
+    }
+}
