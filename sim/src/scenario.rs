@@ -278,6 +278,7 @@ pub const ALL: &[(&str, Scenario)] = &[
     ("storm", grammar::calls::storm),
     ("channels", grammar::channels::live),
     ("replicas", grammar::replicas::live),
+    ("daemons", grammar::daemons::live),
     ("tunnels", tunnels::live),
     ("watchers", watchers::live),
     ("discover", discover::live),
@@ -302,6 +303,9 @@ pub const REQUIRED_OF_CALLS: &[&str] = grammar::calls::REQUIRED;
 
 /// Those that the scenario `channels` must reach.
 pub const REQUIRED_OF_CHANNELS: &[&str] = grammar::channels::REQUIRED;
+
+/// Those that the scenario `daemons` must reach.
+pub const REQUIRED_OF_DAEMONS: &[&str] = grammar::daemons::REQUIRED;
 
 /// Those that the scenario `discover` must reach.
 pub const REQUIRED_OF_DISCOVER: &[&str] = discover::REQUIRED;
@@ -328,6 +332,9 @@ pub fn swarm(name: &str, nodes: u32, time: Duration) -> Swarm {
     }
     if name == "replicas" {
         return grammar::replicas::swarm(name, nodes, time);
+    }
+    if name == "daemons" {
+        return grammar::daemons::swarm(name, nodes, time);
     }
     if name == "tunnels" {
         // Sixty times as long as others: little happens.

@@ -8,6 +8,7 @@
 
 pub mod calls;
 pub mod channels;
+pub mod daemons;
 pub mod replicas;
 mod user;
 mod work;

@@ -10,7 +10,7 @@ use super::live;
 use super::workload::{self, Ciphers};
 
 /// Scenarios of a campaign: name, nodes, seeds for each thousand asked for.
-const SCENARIOS: [(&str, u32, u64); 13] = [
+const SCENARIOS: [(&str, u32, u64); 14] = [
     ("mesh", 8, 850),
     ("pair", 2, 850),
     ("ciphers", 2, 500),
@@ -21,6 +21,7 @@ const SCENARIOS: [(&str, u32, u64); 13] = [
     ("storm", 4, 500),
     ("channels", 5, 100),
     ("replicas", 4, 200),
+    ("daemons", 4, 100),
     ("tunnels", 2, 100),
     ("watchers", 4, 100),
     ("discover", 7, 100),
@@ -80,6 +81,7 @@ pub fn run(args: &[String]) -> Result<ExitCode, String> {
             scenario::REQUIRED_OF_BUS,
             scenario::REQUIRED_OF_CALLS,
             scenario::REQUIRED_OF_CHANNELS,
+            scenario::REQUIRED_OF_DAEMONS,
             scenario::REQUIRED_OF_DISCOVER,
             scenario::REQUIRED_OF_REPLICAS,
         ]

@@ -193,11 +193,16 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
     let o = options(args)?;
     std::panic::set_hook(Box::new(|_| {}));
     let of_replicas = |bug: Bug| bug.of_replica() || bug.of_writers() || bug.of_copies();
+    // The others of daemons take moments that only the tests of their machines try.
+    let of_hosts = |bug: Bug| {
+        matches!(bug, Bug::OutboxRenumbers | Bug::StartsGiven | Bug::ForgetsEarly | Bug::ReserveLost)
+    };
     // Of the transport one seed in turn on each of six scenarios, of `grammar` two; of calls three of four on `storm`.
     let run = |seed: u64, bug: Bug| {
         let (name, nodes, seconds, seed) = match seed % 7 {
             _ if bug.of_bus() => ("bus", 5, o.seconds, seed),
             _ if of_replicas(bug) => ("replicas", 4, o.seconds, seed),
+            _ if of_hosts(bug) => ("daemons", 4, o.seconds, seed),
             _ if bug.of_plane() => ("discover", 6, o.seconds.min(10), seed),
             _ if bug.of_channels() => ("channels", 5, o.seconds.min(10), seed),
             _ if bug.of_calls() && seed % 4 == 3 => ("calls", 4, o.seconds, seed / 4),
@@ -220,7 +225,8 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
             bug,
             Bug::RepeatableEverywhere | Bug::HedgesUnbounded | Bug::RoomForOne | Bug::OldTermCounted
         );
-        bug.of_mesh() && !bug.of_plane() && !bug.of_channels() && !of_replicas(*bug) || rare
+        bug.of_mesh() && !bug.of_plane() && !bug.of_channels() && !of_replicas(*bug) && !of_hosts(*bug)
+            || rare
     };
     let mut bugs: Vec<_> = ALL.iter().filter(|(bug, ..)| !elsewhere(bug)).collect();
     if let Some(wanted) = &o.bug {
@@ -232,7 +238,7 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
     choose(Bug::None);
     let mut planes: Vec<_> = bugs.iter().map(|(bug, ..)| *bug).collect();
     planes.dedup_by_key(|bug| {
-        (bug.of_bus(), bug.of_calls(), bug.of_plane(), bug.of_channels(), of_replicas(*bug))
+        (bug.of_bus(), bug.of_calls(), bug.of_plane(), bug.of_channels(), of_replicas(*bug), of_hosts(*bug))
     });
     for (seed, like) in (0..o.runs.min(20)).flat_map(|seed| planes.iter().map(move |like| (seed, *like))) {
         run(seed, like).map_err(|failure| format!("without a bug seed {seed} fails: {failure}"))?;

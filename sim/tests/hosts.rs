@@ -1,0 +1,131 @@
+//! Daemons and their hosts: whatever breaks, which is the scenario `daemons`; a host that is overruled; zones; a publisher that is gone.
+
+use std::future::pending;
+
+use net_sdk::daemon::{Cx, Daemon, DaemonError, Event};
+use net_sdk::{Mesh, rt};
+use net_sim::{Sim, check, ensure, scenario};
+use serde::{Deserialize, Serialize};
+
+use crate::common::script::{node, on};
+use crate::common::secs;
+
+#[derive(Default, Serialize, Deserialize)]
+struct Count {
+    /// Of what was published, and what callers said.
+    sum: u64,
+    /// 1 once a publisher has left.
+    left: u64,
+}
+
+impl Daemon for Count {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        self.sum += event.json::<u64>().unwrap_or(0);
+        self.left |= u64::from(matches!(event, Event::Left { .. }));
+        cx.answer(&(self.sum, self.left));
+    }
+}
+
+#[test]
+fn each_event_is_counted_once_whatever_breaks() {
+    check::once_each("each_event_is_counted_once_whatever_breaks", 3, |sim| {
+        sim.require(scenario::REQUIRED_OF_DAEMONS);
+        let plan = sim.plan(&scenario::swarm("daemons", 4, sim.time(secs(12))));
+        scenario::named("daemons").expect("a scenario of this name")(&plan).map(drop)
+    });
+}
+
+#[test]
+fn a_host_that_was_only_cut_off_gives_way_to_a_force() {
+    check("a_host_that_was_only_cut_off_gives_way_to_a_force", 2, |s: Sim| {
+        let (world, is_durable) = (&mut s.world(), s.seed().is_multiple_of(2));
+        let (here, a) = node(world, Mesh::builder().dir("node"))?;
+        let (there, b) = node(world, Mesh::builder().dir("node").join(&a.invite()))?;
+        let like = |mesh: &Mesh| {
+            let count = mesh.host::<Count>("count").serves();
+            if is_durable { count.durable() } else { count }
+        };
+        let (hosting, spawning, mesh, to) = (b.hosts::<Count>(), like(&a), a.clone(), b.id());
+        let host = on(world, there, "a host", async move { hosting.await.unwrap() })?;
+        let (daemon, image) = on(world, here, "it moves", async move {
+            let count = spawning.spawn().await.unwrap();
+            let daemon = mesh.daemon(count.id());
+            assert_eq!(daemon.call::<(u64, u64)>(&7).await, Ok((7, 0)));
+            let image = count.image().unwrap();
+            count.move_to(to).await.unwrap();
+            assert_eq!(daemon.call::<(u64, u64)>(&100).await, Ok((107, 0)));
+            assert_eq!(daemon.force().await, Ok(to), "one that runs is left alone");
+            (daemon, image)
+        })?;
+
+        world.partition(&[here], &[there], true);
+        let (spawning, seen) = (like(&b), b.daemon(daemon.id()));
+        let own = on(world, there, "its host tries", async move { spawning.force(&seen).await.err() })?;
+        ensure(world, own == Some(DaemonError::NotOperator), || format!("{own:?}"))?;
+        let (spawning, same) = (like(&a).starting_from(image), daemon.clone());
+        let count = on(world, here, "it is forced", async move {
+            assert_eq!(same.force().await, Err(DaemonError::NotFound(same.id())), "no node keeps its image");
+            let count = spawning.force(&same).await.unwrap();
+            assert_eq!((count.id(), same.call::<(u64, u64)>(&1).await), (same.id(), Ok((8, 0))));
+            count
+        })?;
+        world.run_for(secs(15))?;
+        ensure(world, host.daemons().len() == 1, || "it ended without having been told".into())?;
+
+        world.partition(&[here], &[there], false);
+        world.eventually(secs(120), "the old copy ends", |_| host.daemons().is_empty())?;
+        let answer = on(world, here, "it moves there again", async move {
+            count.move_to(to).await.unwrap();
+            daemon.call::<(u64, u64)>(&1).await
+        })?;
+        ensure(world, answer == Ok((9, 0)) && host.daemons().len() == 1, || format!("{answer:?}"))
+    });
+}
+
+#[test]
+fn replicas_are_spread_over_zones() {
+    check("replicas_are_spread_over_zones", 1, |s: Sim| {
+        let world = &mut s.world();
+        let (here, mesh) = node(world, Mesh::builder())?;
+        let mut hosts = Vec::new();
+        // The last one has least room, and would be chosen last.
+        for (zone, room) in [("@eu", 100), ("@eu", 100), ("@us", 2)] {
+            let (place, host) = node(world, Mesh::builder().bear(zone).join(&mesh.invite()))?;
+            let hosting = host.hosts::<Count>().room(room);
+            hosts.push(on(world, place, "a host", async move { hosting.await.unwrap() })?);
+        }
+        world.run_for(secs(10))?;
+        let like = mesh.host::<Count>("count");
+        on(world, here, "a group", async move { drop(like.replicas(2).await.unwrap()) })?;
+        let running: Vec<_> = hosts.iter().map(|host| host.daemons().len()).collect();
+        ensure(world, (running[0] + running[1], running[2]) == (1, 1), || format!("{running:?}"))
+    });
+}
+
+#[test]
+fn a_daemon_is_told_that_a_publisher_is_gone() {
+    check("a_daemon_is_told_that_a_publisher_is_gone", 1, |s: Sim| {
+        let world = &mut s.world();
+        let (here, mesh) = node(world, Mesh::builder())?;
+        let (there, publisher) = node(world, Mesh::builder().join(&mesh.invite()))?;
+        let publishes = async move {
+            let plant = publisher.channel("plant/7").open().await.unwrap();
+            plant.publish("plant/7", &5).unwrap();
+            pending::<()>().await;
+        };
+        world.start_task(there, |runtime| rt::enter(runtime, publishes));
+        let spawning = mesh.host::<Count>("count").reads("plant/7").serves();
+        let _count = on(world, here, "it is spawned", async move { spawning.spawn().await.unwrap() })?;
+        let until = |expected: (u64, u64)| {
+            let mesh = mesh.clone();
+            async move {
+                while mesh.call::<(u64, u64)>("count", &()).await.ok() != Some(expected) {
+                    rt::sleep(secs(1)).await;
+                }
+            }
+        };
+        on(world, here, "it has the event", until((5, 0)))?;
+        world.crash_host(there);
+        on(world, here, "it is told", until((5, 1)))
+    });
+}
