@@ -250,6 +250,7 @@ impl Daemon for Count {
         if let Event::Told(_) = event {
             self.0 += 1;
             cx.emit("count", &self.0);
+            cx.log(self.0.to_string());
         }
         cx.answer(&self.0);
     }
@@ -358,6 +359,8 @@ fn its_log_is_trimmed_and_a_new_member_serves_and_moves_it() {
             }
         }
         assert!(heard.iter().copied().eq(1..=101), "{heard:?}");
+        let lines = daemon.lines().await.expect("a member may read them");
+        assert!(lines.iter().map(|line| &*line.text).eq(["101"]), "since the take-over: {lines:?}");
     });
 
     let mesh = all.node(0);

@@ -1,6 +1,6 @@
 //! `net daemon`: where daemons run, and orders for them.
 
-use net_sdk::daemon::{About, DaemonError, DaemonId, Failure as Unmoved};
+use net_sdk::daemon::{About, DaemonError, DaemonId, Failure as Unmoved, Input};
 use net_sdk::{EntityId, Mesh, pred};
 use serde_json::{Value, json};
 
@@ -8,7 +8,7 @@ use crate::args::{self, Daemon};
 use crate::config::Config;
 use crate::failure::{Code, Failure, Result};
 use crate::invite::Way;
-use crate::output::{Output, printable, several, size};
+use crate::output::{Output, millis, printable, several, size};
 use crate::{state, visit};
 
 /// So many letters of an id stand for it.
@@ -22,6 +22,12 @@ pub async fn run(args: Daemon, config: &Config, output: Output) -> Result<()> {
         }
         Daemon::Why(args) => {
             visit::ask(&args.at, config, output, async |mesh| why(mesh, &args.daemon, output).await).await
+        }
+        Daemon::Logs(args) => {
+            let mesh = operator(&args.at, config, output).await?;
+            let shown = logs(&mesh, &args.daemon, output).await;
+            mesh.shutdown_within(visit::GOODBYE).await;
+            shown
         }
         Daemon::Move(args) => {
             let mesh = operator(&args.which.at, config, output).await?;
@@ -93,10 +99,13 @@ fn only<T>(mut all: Vec<T>, text: &str) -> Result<T> {
 }
 
 fn told(it: &About, host: EntityId) -> Value {
+    let input =
+        |it: &Input| json!({"names": it.names, "waiting": it.waiting, "lag_us": it.lag.as_micros() as u64});
+    let inputs: Vec<_> = it.inputs.iter().map(input).collect();
     json!({
         "event": "daemon", "id": it.id.to_string(), "name": it.name, "kind": it.kind, "host": host.to_string(),
         "durable": it.is_durable, "voters": it.voters, "moves": it.moves, "bytes": it.size,
-        "events": it.events, "steps": it.steps, "errors": it.errors,
+        "events": it.events, "steps": it.steps, "errors": it.errors, "inputs": inputs, "told": it.told,
     })
 }
 
@@ -120,14 +129,34 @@ async fn ls(mesh: &Mesh, output: Output) -> Result<()> {
 async fn stats(mesh: &Mesh, daemon: &str, output: Output) -> Result<()> {
     let (it, host) = named(mesh, daemon, output).await?;
     output.emit(&told(&it, host));
-    let rows = [
+    let mut rows = vec![
         ("id", it.id.to_string()),
         ("host", format!("{}, after {}", visit::shown(mesh, host), several(it.moves, "move"))),
         ("state", size(it.size)),
         ("events", format!("{} in {}", it.events, several(it.steps, "step"))),
         ("errors", it.errors.to_string()),
+        ("told, called", format!("{} waiting", it.told)),
     ];
+    for Input { names, waiting, lag, .. } in &it.inputs {
+        rows.push(("reads", format!("{}: {waiting} waiting, {} behind", printable(names), millis(*lag))));
+    }
     output.table(&printable(&it.name), &rows);
+    Ok(())
+}
+
+async fn logs(mesh: &Mesh, daemon: &str, output: Output) -> Result<()> {
+    let (it, _) = named(mesh, daemon, output).await?;
+    let lines = mesh.daemon(it.id).lines().await.map_err(failure)?;
+    if let Some(first) = lines.first().filter(|first| first.number > 1) {
+        output
+            .note(format!("without {} that its host has forgotten", several(first.number - 1, "older line")));
+    }
+    for line in lines {
+        output.emit(&json!({"event": "line", "number": line.number, "at_us": line.at, "text": line.text}));
+        let (seconds, milli) = (line.at / 1_000_000, line.at / 1_000 % 1_000);
+        let (hour, minute, second) = (seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60);
+        output.say(format!("{hour:02}:{minute:02}:{second:02}.{milli:03}Z {}", printable(&line.text)));
+    }
     Ok(())
 }
 

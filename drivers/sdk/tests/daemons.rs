@@ -1,9 +1,10 @@
 //! Daemons on real nodes. Every case runs on every runtime.
 
+use std::sync::Mutex;
 use std::time::Duration;
 
 use crate::channels::node;
-use crate::common::{fresh, soon};
+use crate::common::{fresh, soon, until};
 use net_sdk::channel::{Cursor, Item, Subscription};
 use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Hosted, Old, Origin};
 use net_sdk::{Mesh, Result, rt};
@@ -14,6 +15,7 @@ on_every_runtime! {
     a_durable_daemon_goes_on_in_the_next_life_of_its_node
     what_its_code_fails_at_is_set_aside
     timers_ring
+    the_lag_of_each_input_is_told
     what_cannot_run_is_refused
     a_state_of_another_version_is_migrated_or_refused
 }
@@ -38,6 +40,7 @@ impl Daemon for Total {
             Event::Published(_) | Event::Told(_) => {
                 let number: u64 = event.json().expect("a number");
                 self.sum += number;
+                cx.log(format!("adds {number}"));
                 assert_ne!(number, FATAL, "as planned");
                 cx.emit("total", &self.sum);
             }
@@ -155,6 +158,9 @@ async fn what_its_code_fails_at_is_set_aside(_: &str) -> Result<()> {
     assert_eq!(ask(&b, "events").await?, 6, "two numbers and four questions: panics leave nothing behind");
     let aside: Vec<_> = total.aside().into_iter().map(|aside| aside.from).collect();
     assert_eq!(aside, [Origin::Told(2), Origin::Told(5)]);
+    let times = |text: &str| total.lines().iter().filter(|line| line.text.starts_with(text)).count();
+    assert_eq!(times("adds 1313"), 3, "what a step wrote stays when it fails");
+    assert_eq!((times("a step failed"), times("it goes on without an event")), (6, 2));
     Ok(())
 }
 
@@ -170,6 +176,40 @@ async fn timers_ring(_: &str) -> Result<()> {
         }
         rt::sleep(Duration::from_millis(1)).await;
     }
+}
+
+/// Where daemons wait, by the number that they get: each until its sender is gone.
+static GATES: Mutex<Vec<async_channel::Receiver<()>>> = Mutex::new(Vec::new());
+
+/// A new one, with its number. It has one receiver more for each step that waits there.
+fn gate() -> (async_channel::Sender<()>, usize) {
+    let ((shut, gate), mut gates) = (async_channel::bounded(1), GATES.lock().unwrap());
+    gates.push(gate);
+    (shut, gates.len() - 1)
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Stuck;
+
+impl Daemon for Stuck {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        let gate = GATES.lock().unwrap()[event.json::<usize>().expect("a number")].clone();
+        cx.log("waits");
+        _ = gate.recv_blocking();
+    }
+}
+
+async fn the_lag_of_each_input_is_told(_: &str) -> Result<()> {
+    let (b, (shut, number)) = (node().await?, gate());
+    let plant = b.channel("plant/*").open().await?;
+    let stuck = soon("spawn", b.host::<Stuck>("stuck").reads("plant/*").reads("dock/*").spawn()).await?;
+    plant.publish("plant/7", &number)?;
+    until("it is at the event", || shut.receiver_count() == 2).await;
+    soon("tell", stuck.tell(&number)).await?;
+    let about = soon("a list", b.daemons_of(b.id())).await?.remove(0);
+    let inputs: Vec<_> = about.inputs.iter().map(|it| (&*it.names, it.waiting, it.lag.is_zero())).collect();
+    assert_eq!((inputs, about.told), (vec![("plant/*", 1, false), ("dock/*", 0, true)], 1));
+    Ok(())
 }
 
 async fn what_cannot_run_is_refused(_: &str) -> Result<()> {

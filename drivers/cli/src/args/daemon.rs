@@ -8,8 +8,10 @@ use super::At;
 pub enum Daemon {
     /// List the daemons of a mesh, and where they run
     Ls(Daemons),
-    /// Show what a daemon has done since it began on its host: events, steps and errors
+    /// Show what a daemon has done since it began on its host: events, steps, errors, and the lag of each input
     Stats(OneDaemon),
+    /// Print the newest lines that a daemon wrote on its host; the id of the state directory has to be one of its operators
+    Logs(OneDaemon),
     /// Say of each node whether it could run a daemon, or why not
     Why(OneDaemon),
     /// Move a daemon to another node; the id of the state directory has to be one of its operators

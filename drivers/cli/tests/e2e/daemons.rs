@@ -12,6 +12,7 @@ struct Count(u64);
 impl Daemon for Count {
     fn handle(&mut self, cx: &mut Cx, _: Event) {
         self.0 += 1;
+        cx.log(format!("call {}", self.0));
         cx.answer(&self.0);
     }
 }
@@ -26,7 +27,7 @@ async fn anybody_sees_a_daemon_and_its_operator_moves_and_stops_it() -> net_sdk:
     let a = Mesh::builder().bind("127.0.0.1:0").start().await?;
     let b = Mesh::builder().bind("127.0.0.1:0").join(&a.invite()).start().await?;
     let host = b.hosts::<Count>().await?;
-    let count = a.host::<Count>("count").serves().operator(operator).spawn().await?;
+    let count = a.host::<Count>("count").reads("plant/*").serves().operator(operator).spawn().await?;
     assert_eq!(b.daemon(count.id()).call::<u64>(&()).await?, 1);
     let invite = a.invite().to_string();
     let net = |dir: &str, args: &[&str]| {
@@ -35,6 +36,9 @@ async fn anybody_sees_a_daemon_and_its_operator_moves_and_stops_it() -> net_sdk:
 
     let listed = last(&net(&other, &["ls"]));
     assert_eq!((&listed["host"], &listed["events"]), (&a.id().to_string().into(), &1.into()), "{listed}");
+    assert_eq!(listed["inputs"], serde_json::json!([{"names": "plant/*", "waiting": 0, "lag_us": 0}]));
+    assert_eq!(last(&net(&ops, &["logs", "count"]))["text"], "call 1");
+    assert_eq!(net(&other, &["logs", "count"]).status.code(), Some(4));
     let best = told(&net(&other, &["why", "count"])).remove(0);
     assert_eq!((&best["node"], &best["free"]), (&b.id().to_string().into(), &999.into()), "{best}");
     assert_eq!(net(&other, &["stop", "count"]).status.code(), Some(4));

@@ -103,7 +103,7 @@ pub enum DaemonError {
     /// No node that answers runs it.
     #[error("no node that answers runs the daemon {0}: it was stopped, or its host is away")]
     NotFound(DaemonId),
-    /// This node may not move, stop or force it.
+    /// This node may not move, stop or force it, or read its lines.
     #[error(
         "only the creator of a daemon, its host and its operators may do that: name this node with `operator`"
     )]

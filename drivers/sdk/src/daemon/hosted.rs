@@ -18,7 +18,7 @@ use net_proto::placement::{place, spread, zone};
 use serde::Serialize;
 
 use super::shared::{Gate, Mail, Mover, Shared};
-use super::{Aside, DaemonError, Event, Result};
+use super::{Aside, DaemonError, Event, Line, Result};
 use crate::Mesh;
 use crate::mesh::{Inner, News};
 
@@ -83,7 +83,7 @@ impl Hosted {
 
     /// Whether it runs on this node now.
     pub fn is_here(&self) -> bool {
-        self.handle.shared.about().is_some()
+        self.handle.shared.is_here()
     }
 
     /// Tells it a value, as JSON of at most 1 MiB: [`Event::Told`]. Waits while 3 MiB wait for the daemon, and while it pauses for a move.
@@ -109,6 +109,12 @@ impl Hosted {
     /// [durable](super::Spawning::durable), and of earlier hosts.
     pub fn aside(&self) -> Vec<Aside> {
         self.handle.shared.state().cell.image().aside.iter().cloned().collect()
+    }
+
+    /// The newest lines that it [wrote](super::Cx::log) since it last began on this node, and those that tell where its code failed: 64 KiB, of
+    /// which each takes 64 bytes more than it has. They are in memory, and stay here when it moves.
+    pub fn lines(&self) -> Vec<Line> {
+        self.handle.shared.lines()
     }
 
     /// Its last committed image: state, timers, and how far it has read. Keep it anywhere, and start another daemon

@@ -11,7 +11,7 @@ use net_proto::standby::{Call, Input, MAX_INPUT, Record};
 use super::book::{Book, of_log};
 use super::shared::Shared;
 use super::step::Answer;
-use super::{About, DaemonError, Result, Verdicts};
+use super::{About, DaemonError, Line, Result, Verdicts};
 use crate::log::Status;
 use crate::{Mesh, Refused, ReplicatedLog, rt};
 
@@ -43,6 +43,12 @@ impl Member {
         let (shared, moves) = self.running.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
         let voters = Some((heard(&self.log.status()), self.voters));
         Some(About { id: self.id, moves, voters, ..shared.about()? })
+    }
+
+    /// What it wrote since this node last took it over; nothing if it does not run here.
+    pub(super) fn lines(&self) -> Vec<Line> {
+        let running = self.running.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        running.map_or_else(Vec::new, |(shared, _)| shared.lines())
     }
 
     /// How many voters lack. `None`: no majority is left, as far as this node can hear.

@@ -18,7 +18,7 @@ use super::courier::{self, AT_ONCE, QUICKLY, SOON};
 use super::service::{ORDERS, Order, Outcome};
 use super::sighting::{self, Once, Sighting};
 use super::task::MEANT;
-use super::{About, DaemonError, Result, Verdicts};
+use super::{About, DaemonError, Line, Result, Verdicts};
 use crate::call::{Callee, Cause, FOLLOW, Ran};
 use crate::rt::{self, Instant};
 use crate::{CallError, Mesh};
@@ -162,6 +162,14 @@ impl DaemonRef {
     pub async fn why(&self) -> Result<Verdicts> {
         match self.order(Order::Why(self.id)).await? {
             Outcome::Verdicts(nodes) => Ok(nodes),
+            _ => Err(DaemonError::NotFound(self.id)),
+        }
+    }
+
+    /// The newest [lines](super::Hosted::lines) that it wrote on its host. They are for those who may move it. Dropping the future has no effect.
+    pub async fn lines(&self) -> Result<Vec<Line>> {
+        match self.order(Order::Lines(self.id)).await? {
+            Outcome::Lines(lines) => Ok(lines),
             _ => Err(DaemonError::NotFound(self.id)),
         }
     }

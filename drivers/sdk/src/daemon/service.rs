@@ -15,7 +15,7 @@ use super::member::Member;
 use super::plan::{Past, Plan};
 use super::shared::Mail;
 use super::tags::announce;
-use super::{About, DaemonError, Hosted, Result, Verdicts};
+use super::{About, DaemonError, Hosted, Line, Result, Verdicts};
 use crate::mesh::Inner;
 use crate::{Caller, Mesh, Refused, rt};
 
@@ -36,6 +36,7 @@ pub(super) enum Order {
     /// To the best node, if none is named.
     Move(DaemonId, Option<EntityId>),
     Stop(DaemonId),
+    Lines(DaemonId),
     /// Whether this node runs a daemon that has a standby.
     Find(DaemonId),
 }
@@ -48,6 +49,7 @@ pub(super) enum Outcome {
     Verdicts(Verdicts),
     Moved(EntityId),
     Stopped,
+    Lines(Vec<Line>),
     /// It does: the daemon's name, and a position that its log has reached.
     Leads(String, u64),
     /// Nothing happened: it does not run here.
@@ -230,7 +232,11 @@ async fn obey(node: Weak<Inner>, from: EntityId, order: Order) -> Result<Outcome
         }
         return Ok(Outcome::Kept(all));
     }
-    let (Order::Why(daemon) | Order::Move(daemon, _) | Order::Stop(daemon) | Order::Find(daemon)) = order
+    let (Order::Why(daemon)
+    | Order::Move(daemon, _)
+    | Order::Stop(daemon)
+    | Order::Lines(daemon)
+    | Order::Find(daemon)) = order
     else {
         let mut all = Vec::new();
         for seat in mesh.inner.daemons.all() {
@@ -260,6 +266,7 @@ async fn obey(node: Weak<Inner>, from: EntityId, order: Order) -> Result<Outcome
         Order::Move(_, Some(to)) => seat.move_to(to).await.map(|()| Outcome::Moved(to)),
         Order::Move(_, None) => seat.move_away().await.map(Outcome::Moved),
         Order::Stop(_) => seat.stop().await.map(|()| Outcome::Stopped),
+        Order::Lines(_) => Ok(Outcome::Lines(seat.lines())),
         Order::Why(_) | Order::List | Order::Kept => seat.why().await.map(Outcome::Verdicts),
         Order::Find(_) => Ok(Outcome::Elsewhere),
     };
@@ -282,6 +289,7 @@ async fn obey_as(member: &Member, from: EntityId, order: Order) -> Result<Outcom
     outcome(match order {
         Order::Find(_) => Ok(Outcome::Leads(member.name.clone(), member.log.last())),
         Order::Why(_) => Ok(Outcome::Verdicts(member.why())),
+        Order::Lines(_) => Ok(Outcome::Lines(member.lines())),
         Order::Move(_, Some(to)) => member.move_to(to).await.map(|()| Outcome::Moved(to)),
         Order::Move(_, None) => member.move_away().await.map(Outcome::Moved),
         _ => Err(DaemonError::Settings(

@@ -5,15 +5,18 @@ use std::future::poll_fn;
 use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
 use net_proto::bus::MAX_EVENT;
-use net_proto::daemon::{Cell, Cuts, Image};
+use net_proto::daemon::{Cell, Cuts, Image, Origin};
 use net_proto::handover::{self, DaemonId, Failure, Progress, Request, Title};
 use net_proto::identity::EntityId;
+use net_proto::standby;
 use net_shell::runtime::Runtime;
 use serde::{Deserialize, Serialize};
 
+use super::lines::{Line, Lines};
 use super::step::Answer;
 use super::{DaemonError, Event};
 use crate::hosts::Blob;
@@ -48,6 +51,22 @@ pub struct About {
     pub steps: u64,
     /// and steps that failed.
     pub errors: u64,
+    /// How far it is behind with each name or pattern that it [reads](super::Spawning::reads).
+    pub inputs: Vec<Input>,
+    /// Calls, and what it was told, that it has not dealt with.
+    pub told: u64,
+}
+
+/// How far a daemon is behind with something that it reads.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Input {
+    /// The name or pattern.
+    pub names: String,
+    /// Events that it has taken in and not committed. More may wait at their publishers: it takes in 3 MiB, and nothing during a step.
+    pub waiting: u64,
+    /// How long ago the oldest of them was published, by the clocks of its publisher and of the host; zero if none waits.
+    pub lag: Duration,
 }
 
 /// Who waits for a move.
@@ -120,6 +139,35 @@ pub(super) struct State {
     pub(super) events: u64,
     pub(super) steps: u64,
     pub(super) errors: u64,
+    /// There from the first one on.
+    pub(super) lines: Option<Box<Lines>>,
+}
+
+impl State {
+    /// How far it is behind with what it reads, and how much else waits.
+    fn backlog(&self, reads: &[String], now: Duration) -> (Vec<Input>, u64) {
+        let (mut parts, mut told) = (BTreeMap::<&str, (u64, Duration)>::new(), 0);
+        for event in self.cell.waiting() {
+            match &event.from {
+                // With a standby, what is told and asked comes from its log.
+                from if standby::position(from).is_some() => told += 1,
+                Origin::Source(source, _) => {
+                    let (waiting, lag) = parts.entry(source.part.as_str()).or_default();
+                    *waiting += 1;
+                    if let Some(Event::Published(event)) = &event.what {
+                        *lag = now.saturating_sub(Duration::from_nanos(event.stamp)).max(*lag);
+                    }
+                }
+                Origin::Told(_) => told += 1,
+                Origin::Timer(..) => {}
+            }
+        }
+        let input = |names: &String| {
+            let (waiting, lag) = parts.get(names.as_str()).copied().unwrap_or_default();
+            Input { names: names.clone(), waiting, lag }
+        };
+        (reads.iter().map(input).collect(), told)
+    }
 }
 
 /// The cell of a daemon that is not here. Nobody drives it.
@@ -150,6 +198,7 @@ impl Shared {
             events: 0,
             steps: 0,
             errors: 0,
+            lines: None,
         };
         (Arc::new(Self { id, name, runtime, state: Mutex::new(state), bell }), rings)
     }
@@ -177,15 +226,26 @@ impl Shared {
         is_kept.then(|| (state.title.clone(), state.memory))
     }
 
+    pub(super) fn lines(&self) -> Vec<Line> {
+        self.state().lines.as_ref().map_or_else(Vec::new, |lines| lines.to_vec())
+    }
+
     /// Microseconds since 1970.
     pub(super) fn now(&self) -> u64 {
         u64::try_from(self.runtime.wall().unix.as_micros()).unwrap_or(u64::MAX)
+    }
+
+    /// Whether it runs here.
+    pub(super) fn is_here(&self) -> bool {
+        let state = self.state();
+        state.title.standing.owns() && state.end.is_none()
     }
 
     /// `None`: it does not run here.
     pub(super) fn about(&self) -> Option<About> {
         let state = self.state();
         let Title { chain, terms, standing } = &*state.title;
+        let (inputs, told) = state.backlog(&terms.reads, self.runtime.wall().unix);
         (standing.owns() && state.end.is_none()).then(|| About {
             id: self.id,
             name: chain.name().into(),
@@ -199,6 +259,8 @@ impl Shared {
             events: state.events,
             steps: state.steps,
             errors: state.errors,
+            inputs,
+            told,
         })
     }
 

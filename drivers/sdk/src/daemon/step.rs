@@ -1,8 +1,8 @@
 //! A step: the code of a daemon at some events, on a thread where it may take its time.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,6 +13,7 @@ use net_shell::log::value_record;
 use net_shell::runtime::Runtime;
 use serde::Serialize;
 
+use super::lines::Lines;
 use super::{Daemon, Event};
 use crate::Refused;
 use crate::fold::last_words;
@@ -23,7 +24,7 @@ const MUCH: usize = 1 << 20;
 /// An answer to a call, as JSON.
 pub(super) type Answer = Result<Vec<u8>, Refused>;
 
-/// What a daemon can do about an event. All of it happens when the step is committed, and nothing if it is not.
+/// What a daemon can do about an event. All of it but [`Cx::log`] happens when the step is committed, and nothing if it is not.
 ///
 /// It leads to no node and to no other daemon. So the code of a daemon can publish and answer,
 ///
@@ -57,6 +58,7 @@ pub struct Cx {
     answer: Option<Answer>,
     /// The first mistake. The event counts as failed.
     mistake: Option<String>,
+    progress: Arc<Progress>,
 }
 
 impl Cx {
@@ -109,6 +111,13 @@ impl Cx {
         self.answer = Some(Err(Refused::new(why)));
     }
 
+    /// Writes a line for people: [`Hosted::lines`](super::Hosted::lines) and `net daemon logs` show it when the step is over. It is kept also
+    /// if the step fails, and is written again when the event comes again. What is beyond 1 KiB is cut off.
+    pub fn log(&mut self, line: impl AsRef<str>) {
+        let (at, line) = (u64::try_from(self.now.as_micros()).unwrap_or(u64::MAX), line.as_ref());
+        self.progress.lines().write(at, line);
+    }
+
     fn fails(&mut self, why: String) {
         self.mistake.get_or_insert(why);
     }
@@ -124,18 +133,24 @@ pub(super) struct Progress {
     /// Which event it is at.
     at: AtomicUsize,
     stage: AtomicU8,
-    /// Steps of the node that nobody waits for any more, and that are not over.
+    /// What it has written. They are here, as a step that hangs gives nothing back.
+    lines: Mutex<Lines>,
+    /// Steps of its kind that nobody waits for any more, and that are not over.
     hanging: Arc<AtomicUsize>,
 }
 
 impl Progress {
     pub(super) fn new(hanging: &Arc<AtomicUsize>) -> Arc<Self> {
         let (at, stage) = (AtomicUsize::new(0), AtomicU8::new(RUNS));
-        Arc::new(Self { at, stage, hanging: hanging.clone() })
+        Arc::new(Self { at, stage, lines: Mutex::default(), hanging: hanging.clone() })
     }
 
     pub(super) fn at(&self) -> usize {
         self.at.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn lines(&self) -> MutexGuard<'_, Lines> {
+        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Nobody waits for the step any more.
@@ -184,7 +199,8 @@ impl<D: Daemon> Step<D> {
         let Self { mut value, events, publishes, slice, runtime, progress } = self;
         let (_over, begin) = (Over(progress.clone()), runtime.now());
         let (ran, now) = (Ran::default(), runtime.wall().unix);
-        let mut cx = Cx { now, publishes, ran, said: 0, answer: None, mistake: None };
+        let mut cx =
+            Cx { now, publishes, ran, said: 0, answer: None, mistake: None, progress: progress.clone() };
         let mut answers = Vec::new();
         for (at, event) in events.into_iter().enumerate() {
             progress.at.store(at, Ordering::Relaxed);

@@ -233,7 +233,10 @@ impl<D: Daemon> Task<D> {
         let step = Step { value, events, publishes, slice, runtime, progress };
         let mut work = rt::blocking(move || step.run());
         let done = rt::timeout(slice + BUDGET, &mut work).await;
-        let now = self.shared.now();
+        let (now, lines) = (self.shared.now(), mem::take(&mut *seen.lines()));
+        if !lines.is_empty() {
+            self.shared.state().lines.get_or_insert_default().append(lines);
+        }
         let why = match done {
             Ok(Ok(Ok(done))) => {
                 (self.value, self.pace.answers) = (Some(done.value), done.answers);
@@ -256,6 +259,7 @@ impl<D: Daemon> Task<D> {
         tracing::warn!(daemon = %self.shared.name, %why, "the code of a daemon failed at an event");
         let mut state = self.shared.state();
         state.errors += 1;
+        state.lines.get_or_insert_default().write(now, &format!("a step failed: {why}"));
         state.cell.handle_failed(now, ticket, seen.at(), &why);
         Ok(())
     }
@@ -340,6 +344,8 @@ impl<D: Daemon> Task<D> {
     fn aside(&self, aside: &Aside) {
         let Aside { from, why } = aside;
         tracing::error!(daemon = %self.shared.name, ?from, %why, "a daemon goes on without an event");
+        let line = format!("it goes on without an event: {why}");
+        self.shared.state().lines.get_or_insert_default().write(self.shared.now(), &line);
         let Origin::Told(number) = from else { return };
         let caller = self.shared.state().callers.remove(number);
         if let Some(caller) = caller {

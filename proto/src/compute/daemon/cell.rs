@@ -200,9 +200,14 @@ impl<E: Clone> Cell<E> {
         self.waiting == 0
     }
 
+    /// The events that it took and that are not committed, the oldest first.
+    pub fn waiting(&self) -> impl Iterator<Item = &Event<E>> {
+        self.step.iter().chain(&self.inbox)
+    }
+
     /// What was told and is not committed: whoever runs the daemon next does not get it from a source.
     pub fn told(&self) -> impl Iterator<Item = &E> {
-        let told = self.step.iter().chain(&self.inbox).filter(|event| matches!(event.from, Origin::Told(_)));
+        let told = self.waiting().filter(|event| matches!(event.from, Origin::Told(_)));
         told.filter_map(|event| event.what.as_ref())
     }
 

@@ -214,6 +214,7 @@ impl<D: Daemon> Seat<D> {
             let mut state = self.task.shared.state();
             state.cell = Cell::new(state.title.chain.deed().epoch, image);
             (state.stay, state.events, state.steps, state.errors) = (stay, 0, 0, 0);
+            state.lines = None;
             if self.is_passing {
                 state.cell.freeze(0);
             }
