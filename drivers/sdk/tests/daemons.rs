@@ -212,6 +212,34 @@ async fn the_lag_of_each_input_is_told(_: &str) -> Result<()> {
     Ok(())
 }
 
+/// On one runtime only: a step has 5 s.
+#[test]
+fn a_kind_that_hangs_is_refused_and_no_other() -> Result<()> {
+    smol::block_on(rt::enter(crate::common::smol_runtime(), async {
+        let (b, (shut, number), mut all) = (node().await?, gate(), Vec::new());
+        for name in ["a", "b", "c", "d"] {
+            let stuck = soon("spawn", b.host::<Stuck>(name).spawn()).await?;
+            soon("tell", stuck.tell(&number)).await?;
+            all.push(stuck);
+        }
+        until("one has ended", || !all.iter().all(Hosted::is_here)).await;
+        let ended = all.iter().find(|stuck| !stuck.is_here()).expect("it stays so");
+        assert_eq!(soon("why", ended.ended()).await, DaemonError::Hangs);
+        assert_eq!(ended.lines()[0].text, "waits", "what it wrote before it hung");
+        assert_eq!(b.host::<Stuck>("e").spawn().await.err(), Some(DaemonError::Hangs));
+        let _total = spawn(&b).await?;
+        assert_eq!(ask(&b, "sum").await?, 0);
+        drop(shut);
+        soon("the kind runs again", async {
+            while b.host::<Stuck>("e").spawn().await.is_err() {
+                rt::sleep(Duration::from_millis(10)).await;
+            }
+        })
+        .await;
+        Ok(())
+    }))
+}
+
 async fn what_cannot_run_is_refused(_: &str) -> Result<()> {
     let b = node().await?;
     for name in ["", "net/total", &"x".repeat(65)] {

@@ -61,9 +61,9 @@ pub enum DaemonError {
     /// Others cannot call it.
     #[error("cannot answer calls: {0}")]
     Service(String),
-    /// Its code, or that of others, took longer than 5 s four times, and has not come back.
+    /// The code of its kind took longer than 5 s four times, and has not come back.
     #[error(
-        "four steps of daemons hang on this node: start the program again, and find out what they wait for"
+        "four steps of this kind of daemons hang on the node: start the program again, and find out what they wait for"
     )]
     Hangs,
     /// It has events of 1,024 channels, and another one came.

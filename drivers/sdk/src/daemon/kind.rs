@@ -97,7 +97,7 @@ impl Kind {
                 return Err(Refusal::NoRight(name.into()));
             }
         }
-        if self.mesh.inner.hosts.hanging.load(Ordering::Acquire) >= HANGING {
+        if self.mesh.inner.hosts.hanging(self.name).load(Ordering::Acquire) >= HANGING {
             return Err(Refusal::Cannot(DaemonError::Hangs.to_string()));
         }
         if terms.is_durable && self.mesh.inner.hosts.dir().is_none() {

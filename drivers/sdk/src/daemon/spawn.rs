@@ -208,7 +208,7 @@ impl<D: Daemon> Spawning<D> {
         if let Some((one, other)) = overlap(&terms.reads) {
             return Err(DaemonError::Overlap { one: one.clone(), other: other.clone() });
         }
-        if mesh.inner.hosts.hanging.load(Ordering::Acquire) >= HANGING {
+        if mesh.inner.hosts.hanging(D::kind()).load(Ordering::Acquire) >= HANGING {
             return Err(DaemonError::Hangs);
         }
         terms.tags.check().map(drop).map_err(|why| DaemonError::Settings(why.to_string()))

@@ -34,7 +34,7 @@ use crate::{Caller, Error, Mesh, Refused, Served, rt};
 pub(super) const MEANT: &str = "net-daemon";
 /// How long a step may take at one event.
 const BUDGET: Duration = Duration::from_secs(5);
-/// Steps that may hang on a node at a time.
+/// Steps of a kind that may hang on a node at a time.
 pub(super) const HANGING: usize = 4;
 /// A step ends after so long, unless commits take their time: they get a tenth of it.
 const SLICES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
@@ -227,7 +227,8 @@ impl<D: Daemon> Task<D> {
         events: Vec<net_proto::daemon::Event<Event>>,
     ) -> Result<(), DaemonError> {
         let Some(value) = self.value.take() else { return Ok(()) };
-        let progress = Progress::new(&self.mesh.inner.hosts.hanging);
+        let hanging = self.mesh.inner.hosts.hanging(D::kind());
+        let progress = Progress::new(&hanging);
         let (publishes, slice) = (self.publishes.clone(), self.pace.slice);
         let (runtime, seen) = (self.shared.runtime.clone(), progress.clone());
         let step = Step { value, events, publishes, slice, runtime, progress };
@@ -250,7 +251,7 @@ impl<D: Daemon> Task<D> {
             Ok(Err(rt::Gone)) => "it panicked when its value was dropped".into(),
             Err(rt::Elapsed) => {
                 seen.leave();
-                if self.mesh.inner.hosts.hanging.load(Ordering::Acquire) >= HANGING {
+                if hanging.load(Ordering::Acquire) >= HANGING {
                     return Err(DaemonError::Hangs);
                 }
                 "it took more than 5 s".into()

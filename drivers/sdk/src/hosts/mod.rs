@@ -2,9 +2,10 @@
 
 mod store;
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::log::LogError;
 
@@ -21,8 +22,8 @@ pub(crate) struct Hosts {
     /// Open from the first durable daemon on.
     store: async_lock::Mutex<Option<Arc<Store>>>,
     is_closed: AtomicBool,
-    /// Threads that hang in the code of daemons.
-    pub(crate) hanging: Arc<AtomicUsize>,
+    /// Threads that hang in the code of daemons, by their kind.
+    hanging: Mutex<BTreeMap<&'static str, Arc<AtomicUsize>>>,
 }
 
 impl Hosts {
@@ -31,8 +32,13 @@ impl Hosts {
             dir,
             store: async_lock::Mutex::new(None),
             is_closed: AtomicBool::new(false),
-            hanging: Arc::default(),
+            hanging: Mutex::default(),
         }
+    }
+
+    /// Counts the threads that hang in the code of this kind of daemons.
+    pub(crate) fn hanging(&self, kind: &'static str) -> Arc<AtomicUsize> {
+        self.hanging.lock().unwrap_or_else(PoisonError::into_inner).entry(kind).or_default().clone()
     }
 
     /// The node's directory, if it has one.
