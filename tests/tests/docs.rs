@@ -141,6 +141,16 @@ fn every_method_of_the_builders_is_documented() {
     }
 }
 
+/// `docs/GUARANTEES.md` says that it can do nothing else. That some calls do not compile shows this only for their names.
+#[test]
+fn the_context_of_a_daemon_has_no_other_methods() {
+    let file = net_tests::root().join("drivers/sdk/src/daemon/step.rs");
+    let source = fs::read_to_string(file).expect("the source");
+    let public = source.lines().filter_map(|line| line.trim().strip_prefix("pub ")?.split_once("fn "));
+    let methods: Vec<_> = public.filter_map(|(_, rest)| rest.split(['(', '<']).next()).collect();
+    assert_eq!(methods, ["now", "emit", "emit_bytes", "ring", "unring", "answer", "refuse", "log"]);
+}
+
 #[test]
 fn every_command_is_documented() {
     let page = fs::read_to_string(net_tests::root().join("docs/CLI.md")).expect("the page");
