@@ -5,9 +5,11 @@ use std::fmt;
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use async_channel::Receiver;
-use net_proto::handover::{DaemonId, Standing, Title};
+use futures_util::{StreamExt, stream};
+use net_proto::handover::{DaemonId, Failure, Standing, Title};
 use net_proto::mesh::index::caps;
 use net_proto::placement::{DAEMONS, Room};
 
@@ -26,6 +28,10 @@ const REMEMBERS: u64 = 1 << 30;
 const UNTOLD: usize = 1024;
 /// Longest name of a kind, in bytes.
 const MAX_KIND: usize = 32;
+/// Daemons that a host which leaves moves at a time,
+const LEAVING: usize = 16;
+/// and how often it looks whether a move is over that another one has begun.
+const LOOKS: Duration = Duration::from_millis(10);
 
 impl Mesh {
     /// Lets other nodes move daemons of this kind here, and spawn them here. Await it.
@@ -230,4 +236,43 @@ impl Host {
             }
         }
     }
+
+    /// Hosts the kind no longer, and [moves away](Hosted::move_away) all daemons of it that run here or are on their way here, also those that
+    /// this node has spawned. `Ok`: they run elsewhere, and subscribers had 10 s to get what they said here. Their handles are of no more use.
+    ///
+    /// # Errors
+    ///
+    /// The first one of a daemon that stays, after all were tried. It runs on for as long as it has a handle, as do those that are still here
+    /// when the future is dropped.
+    pub async fn leave(self) -> Result<()> {
+        let (mesh, kind) = (self.kind.mesh.clone(), self.kind.name);
+        // First, or one could come between the list and that.
+        mesh.inner.daemons.remove_kind(kind);
+        let mut seats = mesh.inner.daemons.all();
+        seats.retain(|seat| seat.handle.shared.title().terms.kind == kind);
+        drop(self);
+        let left = stream::iter(seats).map(send_off).buffer_unordered(LEAVING).collect::<Vec<_>>();
+        rt::enter(mesh.rt(), Box::pin(left)).await.into_iter().collect()
+    }
+}
+
+/// Moves a daemon away if it is here or comes, and ends its seat.
+async fn send_off(seat: Hosted) -> Result<()> {
+    let is_done = || {
+        let state = seat.handle.shared.state();
+        state.is_away || state.is_over
+    };
+    while !is_done() {
+        if seat.is_here() {
+            match seat.move_away().await {
+                Ok(_) => break,
+                Err(DaemonError::Moved { .. } | DaemonError::Move { why: Failure::Moving, .. }) => {}
+                Err(why) => return Err(why),
+            }
+        }
+        rt::sleep(LOOKS).await;
+    }
+    seat.handle.life.close();
+    _ = seat.handle.running.recv().await;
+    Ok(())
 }

@@ -43,6 +43,7 @@ mod kind;
 mod lines;
 mod member;
 mod plan;
+mod program;
 mod reference;
 mod roster;
 mod seat;
@@ -74,6 +75,8 @@ pub use host::{Host, Hosting};
 pub use hosted::{Hosted, Moving, Verdicts};
 pub use kind::Arrival;
 pub use lines::Line;
+#[doc(hidden)]
+pub use program::program;
 pub use reference::DaemonRef;
 pub(crate) use roster::Roster;
 pub use shared::{About, Input};

@@ -1,0 +1,125 @@
+//! A program that is nothing but the host of a daemon.
+
+use std::error::Error;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use super::{Daemon, Spawning};
+use crate::{Invite, Mesh, rt};
+
+/// How long its daemons have to leave. Kubernetes kills a program 30 s after it has asked it to end.
+const LEAVES: Duration = Duration::from_secs(20);
+/// How long peers have after that to hear that it ends.
+const GOODBYE: Duration = Duration::from_secs(2);
+
+/// Writes the `main` of a program that joins a mesh, hosts a kind of daemons, spawns one, and moves it away when the program is asked to end.
+///
+/// ```no_run
+/// # mod program {
+/// # use net_sdk::daemon::{Cx, Daemon, Event};
+/// # #[derive(Default, serde::Serialize, serde::Deserialize)]
+/// # struct Total(u64);
+/// # impl Daemon for Total { fn handle(&mut self, _: &mut Cx, _: Event) {} }
+/// net_sdk::daemon_main!(Total, "total", reads: "plant/7", serves, durable);
+/// # }
+/// # let _ = program::main;
+/// ```
+///
+/// Behind the type and the name come methods of [`Spawning`] with one argument or none. The program has to depend on `tokio`, with the
+/// features `rt-multi-thread` and `signal`. On another runtime, or with more to do, await [`Mesh::hosts`] and, at the end,
+/// [`Host::leave`](crate::daemon::Host::leave).
+///
+/// | Variable | |
+/// |---|---|
+/// | `NET_INVITE` | the mesh to join. Without it the node goes on in that of its directory, or founds one; it prints an invite, which is secret |
+/// | `NET_DIR` | its [directory](crate::MeshBuilder::dir), which a durable daemon needs |
+/// | `NET_BIND` | its [address](crate::MeshBuilder::bind) |
+/// | `NET_SPARE` | if this is set, it spawns nothing, and only takes what others move to it. Set it on all machines but one |
+///
+/// On SIGTERM or Ctrl-C all daemons of the kind have 20 s to move to other hosts. The exit code is 0 if they did. Otherwise it is 1: a durable
+/// one goes on when the program is started again, and a volatile one is gone.
+#[macro_export]
+macro_rules! daemon_main {
+    ($kind:ty, $name:expr $(, $method:ident $(: $argument:expr)?)* $(,)?) => {
+        /// Hosts the daemon until the program is asked to end.
+        pub fn main() -> ::std::process::ExitCode {
+            let runtime = ::tokio::runtime::Runtime::new().expect("threads for the runtime");
+            let code = runtime.block_on(async {
+                let asked = $crate::asked_to_end!();
+                $crate::daemon::program(|mesh| mesh.host::<$kind>($name)$(.$method($($argument)?))*, asked).await
+            });
+            // A step that hangs would keep the program for ever.
+            runtime.shutdown_background();
+            code
+        }
+    };
+}
+
+/// A future of the first signal that asks the program to end. It listens from now on.
+#[cfg(unix)]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! asked_to_end {
+    () => {{
+        use ::tokio::signal::unix::{SignalKind, signal};
+        let kinds = [SignalKind::terminate(), SignalKind::interrupt()];
+        let mut signals = kinds.map(|kind| signal(kind).expect("a listener for signals"));
+        ::std::future::poll_fn(move |cx| match signals.iter_mut().any(|it| it.poll_recv(cx).is_ready()) {
+            true => ::std::task::Poll::Ready(()),
+            false => ::std::task::Poll::Pending,
+        })
+    }};
+}
+
+/// A future of Ctrl-C.
+#[cfg(not(unix))]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! asked_to_end {
+    () => {
+        async { ::tokio::signal::ctrl_c().await.expect("a listener for signals") }
+    };
+}
+
+/// All of [`daemon_main!`](crate::daemon_main) that needs no runtime by name.
+#[doc(hidden)]
+pub async fn program<D: Daemon>(
+    daemon: impl FnOnce(&Mesh) -> Spawning<D>,
+    asked: impl Future<Output = ()>,
+) -> ExitCode {
+    match Box::pin(run(daemon, asked)).await {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(why) => {
+            eprintln!("{why}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+async fn run<D: Daemon>(
+    daemon: impl FnOnce(&Mesh) -> Spawning<D>,
+    asked: impl Future<Output = ()>,
+) -> Result<(), Box<dyn Error>> {
+    let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let invite = variable("NET_INVITE").map(|text| text.parse::<Invite>()).transpose();
+    let (invite, mut node) = (invite.map_err(|why| format!("NET_INVITE: {why}"))?, Mesh::builder());
+    if let Some(invite) = &invite {
+        node = node.join(invite);
+    }
+    if let Some(dir) = std::env::var_os("NET_DIR").filter(|dir| !dir.is_empty()) {
+        node = node.dir(dir);
+    }
+    if let Some(address) = variable("NET_BIND") {
+        node = node.bind(&address);
+    }
+    let mesh = node.start().await?;
+    if invite.is_none() {
+        println!("NET_INVITE={}", mesh.invite());
+    }
+    let host = mesh.hosts::<D>().await?;
+    let _own = if variable("NET_SPARE").is_none() { Some(daemon(&mesh).spawn().await?) } else { None };
+    asked.await;
+    let left = rt::timeout(LEAVES, host.leave()).await;
+    mesh.shutdown_within(GOODBYE).await;
+    Ok(left.map_err(|rt::Elapsed| "a daemon has not left within 20 s")??)
+}
