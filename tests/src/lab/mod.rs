@@ -4,6 +4,7 @@
 //! `docs/FAULTS.md` lists the cases.
 
 pub mod child;
+pub mod counter;
 pub mod faulty;
 pub mod line;
 pub mod memory;

@@ -9,12 +9,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use net_sdk::{
-    FireAndForget, Identity, Mesh, MeshEvent, MeshId, MeshKey, MeshSecret, Mode, Peer, Reliable, Runtime,
-    Stream, Ticket, Unordered, rt,
+    FireAndForget, Identity, Invite, Mesh, MeshEvent, MeshId, MeshKey, MeshSecret, Mode, Peer, Reliable,
+    Runtime, Stream, Ticket, Unordered, rt,
 };
 use net_smol::Smol;
 use net_tokio::Tokio;
 
+use super::counter::{self, Counter};
 use super::faulty::{Faulty, Knobs};
 use super::line::Line;
 use super::memory;
@@ -64,7 +65,7 @@ pub fn identity(number: u64) -> Identity {
 }
 
 /// Runs the node. Words: `me` (its number), `bind`, `runtime`, `dir`, `give_up_ms`, `gso_after`,
-/// `busy_every`, `recv_buffer`, `rekey_s`.
+/// `busy_every`, `recv_buffer`, `rekey_s`, `join` (where node 1 is).
 pub fn main(words: impl Iterator<Item = String>) {
     let hook = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |info| {
@@ -97,8 +98,12 @@ async fn run(words: Line, runtime: Arc<dyn Runtime>, knobs: Arc<Knobs>) {
     let secret = MeshSecret { id: MeshId([1; 32]), key: MeshKey([2; 32]) };
     let bind = words.text("bind").expect("where to bind").parse::<SocketAddr>().expect("an address");
     let (give_up, rekey) = (words.number("give_up_ms"), words.number("rekey_s"));
-    let mut builder =
-        Mesh::builder().runtime(runtime).mesh(secret).bind(bind).identity(identity(words.get("me"))).config(
+    let mut builder = Mesh::builder()
+        .runtime(runtime)
+        .mesh(secret.clone())
+        .bind(bind)
+        .identity(identity(words.get("me")))
+        .config(
             // Little of it, so that the ceiling says something.
             move |config| {
                 config.window_pool = 8 << 20;
@@ -112,6 +117,11 @@ async fn run(words: Line, runtime: Arc<dyn Runtime>, knobs: Arc<Knobs>) {
         );
     if let Some(dir) = words.text("dir") {
         builder = builder.dir(dir);
+    }
+    if let Some(first) = words.text("join") {
+        let addrs = vec![first.parse().expect("an address")];
+        let ticket = Ticket { entity: identity(1).id(), addrs, names: vec![] };
+        builder = builder.join(&Invite { ticket, mesh: secret });
     }
     let mesh = builder.start().await.expect("the node starts");
     let shared = Arc::new(Shared::default());
@@ -154,6 +164,17 @@ async fn obey(command: &str, mesh: &Mesh, shared: &Arc<Shared>, knobs: &Knobs) -
             let peer = mesh.connect(ticket).await.map_err(|e| format!("connect: {e}"))?;
             *shared.peer.lock().unwrap_or_else(PoisonError::into_inner) = Some(peer);
             Ok(none())
+        }
+        "host" => {
+            let host = mesh.hosts::<Counter>().await.map_err(|e| format!("host: {e}"))?;
+            // For as long as the process lives.
+            std::mem::forget(host);
+            Ok(none())
+        }
+        "tour" => {
+            let machines = [1, 2, 3].map(|number| identity(number).id());
+            let counted = Box::pin(counter::tour(mesh, machines)).await.map_err(|e| format!("tour: {e}"))?;
+            Ok(none().with("counted", counted))
         }
         "disconnect" => {
             for peer in mesh.peers() {

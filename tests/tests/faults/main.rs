@@ -1,5 +1,6 @@
 //! Faults on real sockets; `docs/FAULTS.md` lists the cases.
 
+mod daemons;
 mod namespaces;
 mod processes;
 mod relay;

@@ -2,6 +2,7 @@
 //! (`docs/SIMULATION.md`). `scenarios.rs` is where a new protocol adds what must hold end to end.
 
 mod calls;
+mod daemons;
 mod determinism;
 mod plant;
 mod scenarios;
