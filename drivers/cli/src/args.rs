@@ -11,7 +11,7 @@ mod nodes;
 pub use bus::{Bus, BusBench, BusEmit, BusKeep, BusRow, BusStatus, BusTail, Where};
 pub use call::{At, Call, Serve, Services};
 pub use channels::{Channels, Pub, Sub};
-pub use daemon::{Daemon, DaemonMove};
+pub use daemon::{BenchDaemon, Daemon, DaemonMove, DaemonWork};
 pub use db::{Db, DbMemories, DbTasks};
 pub use log::{BenchLog, Log, LogAppend, LogExport, LogNamed, LogTail, LogWork};
 pub use nodes::{Grant, Graph, Guard, Hops, Name, Node, Nodes, Revoke, Tag, Why, begins};
@@ -314,6 +314,8 @@ pub enum Bench {
     Flood(BenchFlood),
     /// Records of a log on this machine: written, read back, or found when it is opened
     Log(BenchLog),
+    /// Daemons in this process: told something, idle, or moved
+    Daemon(BenchDaemon),
 }
 
 #[derive(Debug, Args)]

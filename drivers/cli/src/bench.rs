@@ -4,6 +4,7 @@
 //! the result. The work itself runs in tasks of the chosen runtime, never in `main`.
 
 mod channel;
+mod daemon;
 mod echo;
 pub mod flood;
 mod idle;
@@ -50,8 +51,11 @@ pub fn run(mut args: Bench, watch: &Watch, output: Output) -> Result<()> {
         Bench::Flood(_) if *watch != Watch::default() => {
             return Err(Failure::usage("`net bench flood` runs many nodes: watch one of another benchmark"));
         }
-        // It runs no node.
-        Bench::Log(_) | Bench::Flood(_) => {}
+        Bench::Daemon(_) if *watch != Watch::default() => {
+            return Err(Failure::usage("`net bench daemon` cannot be watched: take another benchmark"));
+        }
+        // Nothing is watched, or no node runs.
+        Bench::Log(_) | Bench::Flood(_) | Bench::Daemon(_) => {}
     }
     match args {
         Bench::Stream(args) => stream::run(args, output),
@@ -59,6 +63,7 @@ pub fn run(mut args: Bench, watch: &Watch, output: Output) -> Result<()> {
         Bench::Sessions(args) => sessions::run(args, output),
         Bench::Idle(args) => idle::run(args, output),
         Bench::Flood(args) => flood::run(args, output),
+        Bench::Daemon(args) => daemon::run(args, output),
         Bench::Log(args) => log::run(args, output),
     }
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::{Result, Stack};
 
 /// Why a stack does not talk.
-pub const ONLY: &str = "this stack is here for its logs";
+pub const ONLY: &str = "this stack is here for its logs, or its actors";
 
 /// The same arguments as those of `net bench log`.
 #[derive(Clone, Debug, Args)]

@@ -1,5 +1,7 @@
 //! Net and others at the same work, side by side on one machine. `docs/BENCHMARKS.md` describes it.
 
+#[cfg(feature = "actors")]
+mod actors;
 mod bare;
 mod build;
 mod chart;
@@ -86,6 +88,10 @@ enum Command {
     /// One run of one store: records of a log
     #[command(hide = true)]
     Log(logs::Log),
+    /// One run of ractor, and one of kameo
+    #[cfg(feature = "actors")]
+    #[command(hide = true)]
+    Tell(actors::Tell),
     /// The process at the far end
     #[command(hide = true)]
     Far(Far),
@@ -122,6 +128,9 @@ pub enum Stack {
     /// An embedded store, for the rows of logs.
     #[cfg(feature = "fjall")]
     Fjall,
+    /// The better of ractor and kameo, for the rows of daemons.
+    #[cfg(feature = "actors")]
+    Actors,
 }
 
 impl Stack {
@@ -129,14 +138,18 @@ impl Stack {
         self.to_possible_value().map_or_else(String::new, |value| value.get_name().to_string())
     }
 
-    /// Whether it is here for the rows of logs, and for nothing else.
-    pub fn keeps_logs(self) -> bool {
-        ["redis", "jetstream", "fjall"].contains(&self.name().as_str())
+    /// Which rows it is here for.
+    pub fn subject(self) -> rows::Subject {
+        match self.name().as_str() {
+            "redis" | "jetstream" | "fjall" => rows::Subject::Logs,
+            "actors" => rows::Subject::Daemons,
+            _ => rows::Subject::Network,
+        }
     }
 
     /// Whether it can do a job at all.
     pub fn can(self, job: &rows::Job) -> bool {
-        if self.keeps_logs() != job.is_log() {
+        if self.subject() != job.subject() {
             return false;
         }
         match (self, job.id, job.loss) {
@@ -166,6 +179,8 @@ impl Stack {
             (Self::Jetstream, work, _) => work.starts_with("log-durable") || work == "log-64-logs",
             #[cfg(feature = "fjall")]
             (Self::Fjall, work, _) => work != "log-64-logs",
+            #[cfg(feature = "actors")]
+            (Self::Actors, ..) => true,
         }
     }
 }
@@ -239,6 +254,8 @@ fn main() -> ExitCode {
         Some(Command::Stream(args)) => near::stream(&args),
         Some(Command::Echo(args)) => near::echo(&args),
         Some(Command::Log(args)) => logs::run(&args),
+        #[cfg(feature = "actors")]
+        Some(Command::Tell(args)) => actors::run(&args),
         Some(Command::Far(args)) => far::run(&args),
         Some(Command::Relay(args)) => relay::run(&args),
     };

@@ -35,10 +35,21 @@ pub struct Job {
     pub patience: u64,
 }
 
+/// What jobs are about. Each stack is here for one of these.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Subject {
+    Network,
+    Logs,
+    Daemons,
+}
+
 impl Job {
-    /// Whether records are kept, and nobody talks.
-    pub fn is_log(&self) -> bool {
-        self.id.starts_with("log-")
+    pub fn subject(&self) -> Subject {
+        match self.id.split('-').next() {
+            Some("log") => Subject::Logs,
+            Some("daemon") => Subject::Daemons,
+            _ => Subject::Network,
+        }
     }
 }
 
@@ -187,6 +198,12 @@ pub const JOBS: &[Job] = &[
     // The log is written before.
     Job { fixed: Some((3, 1)), patience: 1_800, ..job("log-open", &[net(LOG_OPEN)]) },
     job("log-task", &[net(&["log", "task"])]),
+    job("daemon-tell", &[net(&["daemon", "tell"]), peer(&["tell"])]),
+    job(
+        "daemon-pause",
+        &[net(&["daemon", "move"]), Side { name: "4 syncs, 2 round trips", ..net(&["daemon", "floor"]) }],
+    ),
+    Job { fixed: Some((3, 10)), ..job("daemon-memory", &[net(&["daemon", "idle"])]) },
 ];
 
 const fn ratio(id: &'static str, work: &'static str, bar: f64, goal: f64) -> Row {
@@ -327,6 +344,30 @@ pub const ROWS: &[Row] = &[
         ..figure("log-open-memory", "memory of that process", "memory_bytes", "bytes", (64 << 20) as f64, 0.0)
     },
     figure("log-task", "a task is created and found, in memory, median", "p50_us", "µs", 42.0, 12.6),
+    ratio("daemon-tell", "told to a daemon of the same process", 1.0, 3.0),
+    Row {
+        metric: Metric::Key("p50_us"),
+        unit: "µs",
+        sense: Sense::AtMost,
+        ..ratio("daemon-pause", "pause of a move, 1 MiB of state, 1 % new, median", 2.0, 1.3)
+    },
+    Row {
+        goal: None,
+        ..figure(
+            "daemon-memory",
+            "memory for each of 10,000 idle daemons",
+            "bytes_each",
+            "bytes",
+            2048.0,
+            0.0,
+        )
+    },
+    // None, as far as that can be told from what a node takes anyway.
+    Row {
+        job: "daemon-memory",
+        goal: None,
+        ..figure("daemon-idle", "their share of a core", "more_core_percent", "%", 0.05, 0.0)
+    },
 ];
 
 pub fn list() {

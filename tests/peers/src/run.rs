@@ -58,7 +58,7 @@ pub fn compare(args: &Compare) -> Result<()> {
         if rows.is_empty() {
             continue;
         }
-        let is_other = args.peer.keeps_logs() != job.is_log();
+        let is_other = args.peer.subject() != job.subject();
         if is_other && args.rows.is_empty() {
             continue;
         }
@@ -139,6 +139,9 @@ const CONDITIONS: &[&str] = &[
     "packets_per_call",
     "sync",
     "memory_bytes",
+    "pause_bytes",
+    "ractor_per_s",
+    "kameo_per_s",
 ];
 
 fn side(job: &Job, index: usize, runs: &[Run], row: &Row, peer: &str) -> Result<(Vec<f64>, Value)> {

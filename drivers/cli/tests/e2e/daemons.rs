@@ -49,3 +49,20 @@ async fn anybody_sees_a_daemon_and_its_operator_moves_and_stops_it() -> net_sdk:
     assert_eq!((net(&ops, &["stop", "count"]).status.code(), host.daemons().len()), (Some(0), 0));
     Ok(())
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn each_benchmark_of_daemons_has_its_figure() {
+    let rows =
+        [("tell", "delivered"), ("idle", "memory_bytes"), ("move", "pause_bytes"), ("floor", "p50_us")];
+    std::thread::scope(|scope| {
+        for (work, figure) in rows {
+            scope.spawn(move || {
+                let output = run(&["bench", "daemon", work, "--count", "100", "--seconds", "1", "--json"]);
+                assert_eq!(output.status.code(), Some(0), "{output:?}");
+                let told = last(&output);
+                assert!(told[figure].as_u64() > Some(0), "{told}");
+            });
+        }
+    });
+}
