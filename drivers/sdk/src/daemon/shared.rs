@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
 use net_proto::bus::MAX_EVENT;
-use net_proto::daemon::{Cell, Cuts, Image, Origin};
+use net_proto::daemon::{Cell, Cuts, Image, Origin, Phase};
 use net_proto::handover::{self, DaemonId, Failure, Progress, Request, Title};
 use net_proto::identity::EntityId;
 use net_proto::standby;
@@ -276,7 +276,7 @@ impl Shared {
             return Err(DaemonError::TooLarge { len, limit });
         }
         let mut event = Some(event);
-        poll_fn(|cx| {
+        let was_idle = poll_fn(|cx| {
             let state = &mut *self.state();
             if let Gate::Moved(to) = state.gate {
                 return Poll::Ready(Err(DaemonError::Moved { to }));
@@ -289,15 +289,20 @@ impl Shared {
                 state.wakers.push(cx.waker().clone());
                 return Poll::Pending;
             }
+            // A cell that is busy begins no step, so it needs no time; and its task looks again anyway.
+            let is_idle = state.cell.phase() == Phase::Idle;
+            let now = if is_idle { self.now() } else { 0 };
             if let Some(event) = event.take()
-                && let Ok(number) = state.cell.handle_told(self.now(), event, len)
+                && let Ok(number) = state.cell.handle_told(now, event, len)
             {
                 state.callers.extend(caller.take().map(|caller| (number, caller)));
             }
-            Poll::Ready(Ok(()))
+            Poll::Ready(Ok(is_idle))
         })
         .await?;
-        self.ring();
+        if was_idle {
+            self.ring();
+        }
         Ok(())
     }
 

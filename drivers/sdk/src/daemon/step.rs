@@ -189,7 +189,7 @@ pub(super) struct Step<D> {
 pub(super) struct Done<D> {
     pub(super) value: D,
     pub(super) ran: Ran,
-    /// By the number of what was told, or its position in the log of a standby daemon. `None`: it had none.
+    /// By the number of the call in the cell, or its position in the log of a standby daemon. `None`: it had none.
     pub(super) answers: Vec<(u64, Option<Answer>)>,
 }
 
@@ -204,9 +204,10 @@ impl<D: Daemon> Step<D> {
         let mut answers = Vec::new();
         for (at, event) in events.into_iter().enumerate() {
             progress.at.store(at, Ordering::Relaxed);
-            let told = match &event.from {
-                Origin::Told(number) => Some(*number),
-                other => standby::position(other),
+            let call = match (&event.from, &event.what) {
+                (Origin::Told(number), Some(Event::Called { .. })) => Some(*number),
+                (from, Some(Event::Called { .. })) => standby::position(from),
+                _ => None,
             };
             let what = match (event.what, event.from) {
                 (Some(what), _) => what,
@@ -219,7 +220,7 @@ impl<D: Daemon> Step<D> {
                 return Err(mistake);
             }
             let answer = cx.answer.take();
-            answers.extend(told.map(|number| (number, answer)));
+            answers.extend(call.map(|number| (number, answer)));
             cx.ran.events = at + 1;
             if cx.said >= MUCH || runtime.now().since(begin) >= slice {
                 break;
