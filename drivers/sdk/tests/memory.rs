@@ -14,6 +14,7 @@ use std::time::Duration;
 use common::soon;
 use common::world::{World, at};
 use net_proto::identity::Identity;
+use net_sdk::daemon::{Cx, Daemon, Event};
 use net_sdk::{Mesh, Reliable, Result, rt};
 
 struct Counting;
@@ -140,6 +141,58 @@ fn a_call_asks_for_memory_a_few_times() -> Result<()> {
         }
         println!("{each} allocations a call");
         assert!(each <= MOST, "{each} allocations a call");
+        Ok(())
+    })
+}
+
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+struct Count(u64);
+
+/// Events that all of those have dealt with.
+static COUNTED: AtomicU64 = AtomicU64::new(0);
+
+impl Daemon for Count {
+    fn handle(&mut self, _: &mut Cx, _: Event) {
+        self.0 += 1;
+        COUNTED.fetch_add(1, Relaxed);
+    }
+}
+
+/// Also after a burst, for which it has made room.
+#[test]
+fn an_idle_daemon_holds_less_than_2_kib_and_wakes_up() -> Result<()> {
+    const DAEMONS: u64 = 1000;
+    const BURST: u64 = 20;
+    /// What is asked of the allocator. `net bench daemon idle` counts what that takes for itself, too.
+    const MOST: i64 = 2048;
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(async {
+        let node = Mesh::builder().bind("127.0.0.1:0").start().await?;
+        let _first = node.host::<Count>("first").spawn().await?;
+        let mut all = Vec::with_capacity(DAEMONS as usize);
+        let before = LIVE.load(Relaxed);
+        for number in 0..DAEMONS {
+            all.push(node.host::<Count>(format!("count/{number}")).spawn().await?);
+        }
+        for round in 1..=2 {
+            for (number, count) in (1..).zip(&all) {
+                for _ in 0..BURST {
+                    count.tell(&()).await?;
+                }
+                let told = ((round - 1) * DAEMONS + number) * BURST;
+                // One at a time, or there would be a thread for each.
+                soon("its events", async {
+                    while COUNTED.load(Relaxed) < told {
+                        tokio::task::yield_now().await;
+                    }
+                })
+                .await;
+            }
+            let each = (LIVE.load(Relaxed) - before) / DAEMONS as i64;
+            println!("{each} bytes for each idle daemon");
+            assert!(each <= MOST, "{each} bytes for each idle daemon");
+        }
         Ok(())
     })
 }

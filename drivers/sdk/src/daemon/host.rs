@@ -273,6 +273,6 @@ async fn send_off(seat: Hosted) -> Result<()> {
         rt::sleep(LOOKS).await;
     }
     seat.handle.life.close();
-    _ = seat.handle.running.recv().await;
+    seat.handle.life.gone().await;
     Ok(())
 }

@@ -17,6 +17,7 @@ use net_proto::mesh::index::Predicate;
 use net_proto::placement::{place, spread, zone};
 use serde::Serialize;
 
+use super::life::Life;
 use super::shared::{Gate, Mail, Mover, Shared};
 use super::{Aside, DaemonError, Event, Line, Result};
 use crate::Mesh;
@@ -46,11 +47,14 @@ pub(super) struct Handle {
     /// Its task keeps the node running.
     pub(super) mesh: Weak<Inner>,
     pub(super) shared: Arc<Shared>,
-    /// The daemon ends when this is closed, or gone.
-    pub(super) life: Sender<()>,
-    /// These are only closed: when it has begun, or failed to; and when it is gone.
-    pub(super) begun: Receiver<()>,
-    pub(super) running: Receiver<()>,
+    /// The daemon ends when this is closed.
+    pub(super) life: Arc<Life>,
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.life.close();
+    }
 }
 
 /// A daemon on this node, from [`Spawning::spawn`](super::Spawning::spawn) or a [`Host`](super::Host). Clones share it. When the last is
@@ -190,7 +194,7 @@ impl Hosted {
     pub async fn stop(&self) -> Result<()> {
         self.handle.shared.state().is_stopped = true;
         self.handle.life.close();
-        _ = self.handle.running.recv().await;
+        self.handle.life.gone().await;
         match self.why_not_here() {
             DaemonError::Ended => Ok(()),
             why => Err(why),
@@ -200,10 +204,9 @@ impl Hosted {
     /// Waits until it does not run here, and says why: [`DaemonError::Ended`] if it was stopped, or the mesh was; [`DaemonError::Moved`] if
     /// it has left. Dropping the future has no effect.
     pub async fn ended(&self) -> DaemonError {
-        let stay = self.handle.shared.state().stay.clone();
-        _ = stay.recv().await;
+        self.handle.life.left().await;
         if self.handle.shared.state().is_over {
-            _ = self.handle.running.recv().await;
+            self.handle.life.gone().await;
             return self.why_not_here();
         }
         // It may even be back by now.
@@ -213,7 +216,7 @@ impl Hosted {
 
     pub(super) fn why_not_here(&self) -> DaemonError {
         let state = self.handle.shared.state();
-        match (state.gate, state.end.clone().unwrap_or(DaemonError::Ended)) {
+        match (state.gate, state.why_over()) {
             (Gate::Moved(to), DaemonError::Ended) => DaemonError::Moved { to },
             (_, why) => why,
         }
@@ -221,12 +224,12 @@ impl Hosted {
 
     /// Waits until its seat has begun. After `Err` its name is free.
     pub(super) async fn begun(&self) -> Result<()> {
-        _ = self.handle.begun.recv().await;
+        self.handle.life.begun().await;
         if !self.handle.shared.state().is_over {
             return Ok(());
         }
-        _ = self.handle.running.recv().await;
-        Err(self.handle.shared.state().end.clone().unwrap_or(DaemonError::Ended))
+        self.handle.life.gone().await;
+        Err(self.handle.shared.state().why_over())
     }
 
     pub(super) fn mesh(&self) -> Result<Mesh> {

@@ -40,6 +40,7 @@ mod group;
 mod host;
 mod hosted;
 mod kind;
+mod life;
 mod lines;
 mod member;
 mod plan;

@@ -1,23 +1,17 @@
-//! What is needed to start the seat of a daemon: its name, and what the node knows of it.
+//! What is needed to start the seat of a daemon beside its name: what the node knows of it.
 
 use std::sync::Arc;
 
-use async_channel::{Receiver, Sender};
 use net_proto::daemon::Image;
 use net_proto::handover::Title;
 
 use super::hosted::Hosted;
+use super::life::Claim;
 use crate::Mesh;
 use crate::hosts::Store;
 
 /// Starts a seat with the code of a kind.
 pub(super) type Start = fn(&Mesh, Claim, Plan) -> Hosted;
-
-/// A name that nobody else gets while this is there: both ends of the channels by which the roster knows who has it.
-pub(super) struct Claim {
-    pub(super) life: (Sender<()>, Receiver<()>),
-    pub(super) running: (Sender<()>, Receiver<()>),
-}
 
 /// What a seat begins with.
 pub(super) struct Plan {

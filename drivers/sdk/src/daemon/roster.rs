@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
-use async_channel::Receiver;
 use net_proto::codec::Wire;
 use net_proto::handover::{DaemonId, Standing, Title};
 use net_proto::identity::Identity;
 
 use super::hosted::{Handle, Hosted};
 use super::kind::Kind;
+use super::life::{Claim, Life};
 use super::member::Member;
-use super::plan::Claim;
 use crate::Served;
 
 /// Bytes of titles of volatile daemons that a node remembers.
@@ -22,13 +21,14 @@ const TITLES: usize = 16 << 20;
 #[derive(Clone)]
 struct Tenant {
     handle: Weak<Handle>,
-    /// Closed when nobody wants it any more,
-    wanted: Receiver<()>,
-    /// and when it is gone.
-    running: Receiver<()>,
+    life: Arc<Life>,
 }
 
 impl Tenant {
+    fn is_wanted(&self) -> bool {
+        !self.life.is_closed() && !self.life.is_gone()
+    }
+
     fn hosted(&self) -> Option<Hosted> {
         self.handle.upgrade().map(|handle| Hosted { handle })
     }
@@ -36,7 +36,10 @@ impl Tenant {
 
 #[derive(Default)]
 struct Lists {
-    tenants: BTreeMap<String, Tenant>,
+    /// Some may be gone.
+    tenants: BTreeMap<Arc<str>, Tenant>,
+    /// When there are more than so many, those are removed.
+    crowd: usize,
     kinds: BTreeMap<String, Weak<Kind>>,
     /// Of daemons with a standby. Their names are among the tenants, without a handle.
     members: BTreeMap<DaemonId, Weak<Member>>,
@@ -77,12 +80,16 @@ impl Roster {
     pub(super) async fn claim(&self, name: &str, meant: Option<DaemonId>) -> Result<Claim, Option<Hosted>> {
         loop {
             let earlier = {
-                let tenants = &mut self.lists().tenants;
-                tenants.retain(|_, tenant| !tenant.running.is_closed());
-                let Some(earlier) = tenants.get(name).cloned() else {
-                    let claim = Claim { life: async_channel::bounded(1), running: async_channel::bounded(1) };
-                    let (wanted, running) = (claim.life.1.clone(), claim.running.1.clone());
-                    tenants.insert(name.into(), Tenant { handle: Weak::new(), wanted, running });
+                let mut lists = self.lists();
+                if lists.tenants.len() > lists.crowd {
+                    lists.tenants.retain(|_, tenant| !tenant.life.is_gone());
+                    lists.crowd = 2 * lists.tenants.len();
+                }
+                let Some(earlier) = lists.tenants.get(name).filter(|it| !it.life.is_gone()).cloned() else {
+                    let claim = Claim { name: name.into(), life: Arc::default() };
+                    lists
+                        .tenants
+                        .insert(claim.name.clone(), Tenant { handle: Weak::new(), life: claim.life.clone() });
                     return Ok(claim);
                 };
                 earlier
@@ -91,13 +98,13 @@ impl Roster {
                 // It cannot begin to come back meanwhile.
                 let state = other.handle.shared.state();
                 if state.is_away {
-                    earlier.wanted.close();
+                    earlier.life.close();
                 }
             }
-            if !earlier.wanted.is_closed() {
+            if earlier.is_wanted() {
                 return Err(earlier.hosted());
             }
-            _ = earlier.running.recv().await;
+            earlier.life.gone().await;
         }
     }
 
@@ -114,7 +121,7 @@ impl Roster {
     /// All daemons that somebody wants, by name: also those that are on their way here, or have left.
     pub(super) fn all(&self) -> Vec<Hosted> {
         let lists = self.lists();
-        lists.tenants.values().filter(|it| !it.wanted.is_closed()).filter_map(Tenant::hosted).collect()
+        lists.tenants.values().filter(|it| it.is_wanted()).filter_map(Tenant::hosted).collect()
     }
 
     pub(super) fn find(&self, id: DaemonId) -> Option<Hosted> {
@@ -176,7 +183,7 @@ impl Roster {
     /// The node has ended: no daemon goes on.
     pub(crate) fn close(&self) {
         self.is_closed.store(true, Ordering::Release);
-        self.lists().tenants.values().for_each(|tenant| _ = tenant.wanted.close());
+        self.lists().tenants.values().for_each(|tenant| tenant.life.close());
     }
 }
 

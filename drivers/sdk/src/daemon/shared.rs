@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
 use net_proto::bus::MAX_EVENT;
+use net_proto::codec::Wire;
 use net_proto::daemon::{Cell, Cuts, Image, Origin, Phase};
 use net_proto::handover::{self, DaemonId, Failure, Progress, Request, Title};
 use net_proto::identity::EntityId;
@@ -16,6 +17,7 @@ use net_proto::standby;
 use net_shell::runtime::Runtime;
 use serde::{Deserialize, Serialize};
 
+use super::life::{Claim, Life};
 use super::lines::{Line, Lines};
 use super::step::Answer;
 use super::{DaemonError, Event};
@@ -105,19 +107,53 @@ pub(super) struct Shared {
     pub(super) name: Arc<str>,
     pub(super) runtime: Arc<dyn Runtime>,
     state: Mutex<State>,
-    /// There may be something to do.
-    bell: Sender<()>,
+    life: Arc<Life>,
+}
+
+/// The title of a daemon. As bytes it takes a third of the room.
+pub(super) enum Kept {
+    Whole(Arc<Title>),
+    /// Only of one that this node owns, and that can be read again.
+    Packed(Box<[u8]>),
+}
+
+impl Kept {
+    pub(super) fn get(&self) -> Arc<Title> {
+        match self {
+            Self::Whole(title) => title.clone(),
+            Self::Packed(bytes) => {
+                Arc::new(Title::decode_exact(bytes).expect("it was read when it was packed"))
+            }
+        }
+    }
+
+    fn is_owned(&self) -> bool {
+        match self {
+            Self::Whole(title) => title.standing.owns(),
+            Self::Packed(_) => true,
+        }
+    }
+
+    /// That of a durable daemon stays whole: the store has it anyway.
+    fn pack(&mut self) {
+        let Self::Whole(title) = &*self else { return };
+        if title.terms.is_durable || !title.standing.owns() {
+            return;
+        }
+        let bytes = title.to_vec();
+        if Title::decode_exact(&bytes).is_ok_and(|read| read == **title) {
+            *self = Self::Packed(bytes.as_slice().into());
+        }
+    }
 }
 
 pub(super) struct State {
     /// An empty one while the daemon is not here.
     pub(super) cell: Cell<Event>,
-    pub(super) title: Arc<Title>,
+    pub(super) title: Kept,
     pub(super) gate: Gate,
     /// This node has nothing to do with it at present but to keep its channels open.
     pub(super) is_away: bool,
-    /// Closed when the daemon leaves, or ends.
-    pub(super) stay: Receiver<()>,
     /// Its last image here, from when it is frozen until another node runs it.
     pub(super) frozen: Option<Arc<Blob>>,
     /// How a large state was cut last.
@@ -130,7 +166,7 @@ pub(super) struct State {
     /// Who waits for room.
     wakers: Vec<Waker>,
     /// It takes nothing more, and why.
-    pub(super) end: Option<DaemonError>,
+    pub(super) end: Option<Box<DaemonError>>,
     /// Nobody reads its mail any more.
     pub(super) is_over: bool,
     /// It ends because somebody said so, and not only with its handles.
@@ -144,6 +180,26 @@ pub(super) struct State {
 }
 
 impl State {
+    /// It takes nothing more. An earlier reason stays.
+    pub(super) fn close(&mut self) {
+        self.end.get_or_insert_with(|| Box::new(DaemonError::Ended));
+    }
+
+    pub(super) fn why_over(&self) -> DaemonError {
+        self.end.as_deref().cloned().unwrap_or(DaemonError::Ended)
+    }
+
+    /// Gives back the memory that a daemon does not need while nothing happens.
+    pub(super) fn shrink(&mut self) {
+        self.cell.shrink();
+        self.title.pack();
+        self.mail.shrink_to_fit();
+        // An empty map keeps its first node.
+        if self.callers.is_empty() {
+            self.callers.clear();
+        }
+    }
+
     /// How far it is behind with what it reads, and how much else waits.
     fn backlog(&self, reads: &[String], now: Duration) -> (Vec<Input>, u64) {
         let (mut parts, mut told) = (BTreeMap::<&str, (u64, Duration)>::new(), 0);
@@ -176,16 +232,13 @@ pub(super) fn no_cell() -> Cell<Event> {
 }
 
 impl Shared {
-    /// With what rings when there may be something to do.
-    pub(super) fn new(runtime: Arc<dyn Runtime>, title: Arc<Title>) -> (Arc<Self>, Receiver<()>) {
-        let (bell, rings) = async_channel::bounded(1);
-        let (id, name) = (title.chain.id(), title.chain.name().into());
+    pub(super) fn new(runtime: Arc<dyn Runtime>, title: Arc<Title>, claim: &Claim) -> Arc<Self> {
+        let (id, name, life) = (title.chain.id(), claim.name.clone(), claim.life.clone());
         let state = State {
             cell: no_cell(),
             gate: if title.standing.owns() { Gate::Closed } else { Gate::Moved(title.chain.deed().owner) },
-            title,
+            title: Kept::Whole(title),
             is_away: false,
-            stay: async_channel::bounded(1).1,
             frozen: None,
             cuts: None,
             memory: 0,
@@ -200,7 +253,7 @@ impl Shared {
             errors: 0,
             lines: None,
         };
-        (Arc::new(Self { id, name, runtime, state: Mutex::new(state), bell }), rings)
+        Arc::new(Self { id, name, runtime, state: Mutex::new(state), life })
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
@@ -208,7 +261,7 @@ impl Shared {
     }
 
     pub(super) fn title(&self) -> Arc<Title> {
-        self.state().title.clone()
+        self.state().title.get()
     }
 
     /// An image of the daemon as a blob. Only what has changed since the last one is hashed.
@@ -222,8 +275,8 @@ impl Shared {
     /// Its title and the memory of its seat, if this node has given it away and still has the image.
     pub(super) fn kept(&self) -> Option<(Arc<Title>, u64)> {
         let state = self.state();
-        let is_kept = state.title.standing == handover::Standing::Given && state.frozen.is_some();
-        is_kept.then(|| (state.title.clone(), state.memory))
+        let title = state.frozen.as_ref().map(|_| state.title.get())?;
+        (title.standing == handover::Standing::Given).then_some((title, state.memory))
     }
 
     pub(super) fn lines(&self) -> Vec<Line> {
@@ -238,13 +291,14 @@ impl Shared {
     /// Whether it runs here.
     pub(super) fn is_here(&self) -> bool {
         let state = self.state();
-        state.title.standing.owns() && state.end.is_none()
+        state.title.is_owned() && state.end.is_none()
     }
 
     /// `None`: it does not run here.
     pub(super) fn about(&self) -> Option<About> {
         let state = self.state();
-        let Title { chain, terms, standing } = &*state.title;
+        let title = state.title.get();
+        let Title { chain, terms, standing } = &*title;
         let (inputs, told) = state.backlog(&terms.reads, self.runtime.wall().unix);
         (standing.owns() && state.end.is_none()).then(|| About {
             id: self.id,
@@ -281,8 +335,8 @@ impl Shared {
             if let Gate::Moved(to) = state.gate {
                 return Poll::Ready(Err(DaemonError::Moved { to }));
             }
-            if let Some(end) = &state.end {
-                return Poll::Ready(Err(end.clone()));
+            if state.end.is_some() {
+                return Poll::Ready(Err(state.why_over()));
             }
             // Room for an event of a channel always stays: those come from the task alone.
             if state.gate == Gate::Closed || !state.cell.has_room(len + limit) {
@@ -317,8 +371,7 @@ impl Shared {
     }
 
     pub(super) fn ring(&self) {
-        // If it has rung already, the task looks all the same.
-        _ = self.bell.try_send(());
+        self.life.ring();
     }
 
     pub(super) fn set_gate(&self, gate: Gate) {

@@ -45,7 +45,7 @@ impl Hosted {
         let (mesh, shared, name): (_, _, String) = (self.mesh()?, &self.handle.shared, name.into());
         let (title, image) = {
             let state = shared.state();
-            (state.title.clone(), state.cell.image().clone())
+            (state.title.get(), state.cell.image().clone())
         };
         if !title.standing.owns() || !self.is_here() {
             return Err(self.why_not_here());

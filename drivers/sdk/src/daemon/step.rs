@@ -228,7 +228,7 @@ impl<D: Daemon> Step<D> {
         }
         let state = catch_unwind(AssertUnwindSafe(|| value_record(D::VERSION, &value)));
         let state = state.map_err(|panic| format!("its state panicked: {}", last_words(&*panic)))?;
-        cx.ran.state = state.map_err(|why| why.to_string())?.into();
+        cx.ran.state = state.map_err(|why| why.to_string())?.into_boxed_slice().into();
         Ok(Done { value, ran: cx.ran, answers })
     }
 }

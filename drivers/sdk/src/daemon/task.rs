@@ -9,7 +9,6 @@ use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
-use async_channel::Receiver;
 use bytes::Bytes;
 use futures_core::Stream;
 use futures_util::FutureExt;
@@ -21,6 +20,7 @@ use net_proto::storage::Ticket;
 use net_shell::log::record_value;
 
 use super::book::Pen;
+use super::life::Life;
 use super::shared::Shared;
 use super::step::{Answer, Progress, Step};
 use super::{Daemon, DaemonError, Event};
@@ -61,9 +61,8 @@ pub(super) fn revive<D: Daemon>(name: &str, state: &[u8]) -> Result<D, DaemonErr
 pub(super) struct Task<D: Daemon> {
     pub(super) mesh: Mesh,
     pub(super) shared: Arc<Shared>,
-    rings: Receiver<()>,
     /// Closed when nobody wants the daemon any more.
-    pub(super) wanted: Receiver<()>,
+    pub(super) wanted: Arc<Life>,
     /// Where its images are kept; `None`: in memory.
     pub(super) store: Option<Arc<Store>>,
     /// There if they are kept in a log of its own instead, and with them all that it says.
@@ -80,7 +79,7 @@ pub(super) struct Task<D: Daemon> {
     /// Where it says something.
     channels: Vec<Channel>,
     /// Takes the calls of others.
-    pub(super) served: Option<Served>,
+    pub(super) served: Option<Box<Served>>,
 }
 
 /// What a task notes from step to step.
@@ -97,16 +96,10 @@ struct Pace {
 }
 
 impl<D: Daemon> Task<D> {
-    pub(super) fn new(
-        mesh: Mesh,
-        (shared, rings): (Arc<Shared>, Receiver<()>),
-        wanted: Receiver<()>,
-        store: Option<Arc<Store>>,
-    ) -> Self {
+    pub(super) fn new(mesh: Mesh, shared: Arc<Shared>, wanted: Arc<Life>, store: Option<Arc<Store>>) -> Self {
         Self {
             mesh,
             shared,
-            rings,
             wanted,
             store,
             pen: None,
@@ -130,7 +123,9 @@ impl<D: Daemon> Task<D> {
                 self.channels.push(opening.open().await?);
             }
         }
-        self.publishes = terms.publishes.clone().into();
+        if *self.publishes != *terms.publishes {
+            self.publishes = terms.publishes.clone().into();
+        }
         Ok(())
     }
 
@@ -158,7 +153,7 @@ impl<D: Daemon> Task<D> {
             let to = Arc::downgrade(&self.shared);
             let served =
                 self.mesh.serve_bytes(&self.shared.name, move |caller, body| ask(to.clone(), caller, body));
-            self.served = Some(served.await.map_err(|why| match why {
+            self.served = Some(served.await.map(Box::new).map_err(|why| match why {
                 Error::Shutdown => DaemonError::Ended,
                 why => DaemonError::Service(why.to_string()),
             })?);
@@ -213,7 +208,7 @@ impl<D: Daemon> Task<D> {
         let effect = state.cell.poll_effect();
         if self.wanted.is_closed() {
             // From now on it takes nothing, and ends when it has dealt with what it was told.
-            state.end.get_or_insert(DaemonError::Ended);
+            state.close();
             if matches!(effect, None | Some(Effect::Run(..))) && state.cell.told().next().is_none() {
                 return Err(DaemonError::Ended);
             }
@@ -283,8 +278,7 @@ impl<D: Daemon> Task<D> {
         if let Some(store) = &self.store {
             let blob = self.shared.blob(image).await?;
             store.commit(self.shared.id, &blob).await?;
-        }
-        if let Some(pen) = &mut self.pen {
+        } else if let Some(pen) = &mut self.pen {
             // Its future is large, and most daemons never need it.
             Box::pin(pen.commit(image, &self.pace.answers)).await?;
         }
@@ -354,24 +348,23 @@ impl<D: Daemon> Task<D> {
         }
     }
 
+    /// Whether [`Self::wait`] would wait for nothing but a ring.
+    pub(super) fn awaits_ring(&self) -> bool {
+        self.sources.is_empty()
+            && self.pace.leaving.is_empty()
+            && self.shared.state().cell.poll_timeout().is_none()
+    }
+
     /// Waits until there may be something to do, and no longer than this.
     pub(super) async fn wait(&mut self, until: Option<Instant>) -> Result<(), DaemonError> {
         let (due, has_room) = {
             let state = self.shared.state();
             (state.cell.poll_timeout(), !self.is_paused && state.cell.has_room(MAX_EVENT as usize))
         };
-        let Self { shared, rings, wanted, sources, channels, pace, .. } = self;
+        let Self { shared, wanted, sources, channels, pace, .. } = self;
         let (runtime, now) = (&*shared.runtime, shared.now());
         let is_over = wanted.is_closed();
-        let rung = async {
-            let ended = async {
-                if is_over {
-                    pending::<()>().await;
-                }
-                _ = wanted.recv().await;
-            };
-            _ = rt::first(rings.recv(), ended).await;
-        };
+        let rung = wanted.rung();
         let due = due.map(|due| runtime.now() + Duration::from_micros(due.saturating_sub(now)));
         let timer = async {
             let Some(due) = due.into_iter().chain(until).min() else { return pending().await };

@@ -335,6 +335,12 @@ impl<E: Clone> Cell<E> {
         self.go(now);
     }
 
+    /// Gives back the room of events and effects that are gone: for a cell that may be idle for long.
+    pub fn shrink(&mut self) {
+        self.inbox.shrink_to_fit();
+        self.effects.shrink_to_fit();
+    }
+
     /// What is to be done next.
     pub fn poll_effect(&mut self) -> Option<Effect<E>> {
         self.effects.pop_front()

@@ -8,10 +8,10 @@ mod forced;
 mod source;
 mod target;
 
+use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_channel::Sender;
 use net_proto::authority::covers;
 use net_proto::codec::Wire;
 use net_proto::daemon::{Cell, Image};
@@ -21,8 +21,9 @@ use net_proto::mesh::index::caps;
 
 use super::courier::Courier;
 use super::hosted::{Handle, Hosted};
-use super::plan::{Claim, Past, Plan};
-use super::shared::{Gate, Mail, Mover, Shared};
+use super::life::{Claim, Stay};
+use super::plan::{Past, Plan};
+use super::shared::{Gate, Kept, Mail, Mover, Shared};
 use super::tags::announce;
 use super::task::Task;
 use super::{Daemon, DaemonError, Result};
@@ -41,35 +42,46 @@ const OWES: Duration = Duration::from_secs(60);
 
 /// Starts the seat of a daemon. [`Hosted::begun`] says how that went.
 pub(super) fn start<D: Daemon>(mesh: &Mesh, claim: Claim, plan: Plan) -> Hosted {
-    let (Claim { life: (life, wanted), running: (alive, running) }, runtime) = (claim, mesh.rt());
+    let (life, runtime) = (claim.life.clone(), mesh.rt());
     let Plan { title, past, store, is_passing } = plan;
     let memory = store.as_ref().map_or(mesh.inner.daemons.memory(), |store| store.memory);
     let stored = (!matches!(past, Past::Offered)).then(|| (title.chain.deed(), title.standing));
-    let (shared, rings) = Shared::new(runtime.clone(), title);
+    let shared = Shared::new(runtime.clone(), title, &claim);
     shared.state().memory = memory;
-    let (beginning, begun) = async_channel::bounded(1);
-    let handle = Handle { mesh: Arc::downgrade(&mesh.inner), shared: shared.clone(), life, begun, running };
+    let handle = Handle { mesh: Arc::downgrade(&mesh.inner), shared: shared.clone(), life: life.clone() };
     let hosted = Hosted { handle: Arc::new(handle) };
     mesh.inner.daemons.enter(&hosted);
-    let seat = Seat::<D> {
-        task: Task::new(mesh.clone(), (shared, rings), wanted, store),
+    let seat = Box::new(Seat::<D> {
+        task: Task::new(mesh.clone(), shared, life, store),
         handover: Handover::new(memory, stored),
         is_passing,
         is_freezing: false,
         stay: None,
         mover: None,
-        courier: Courier::default(),
+        courier: None,
         errand: None,
         stage: None,
         shown: None,
         herald: None,
         left: None,
         unwanted: None,
-        beginning: Some(beginning),
-        _running: alive,
-    };
-    drop(rt::spawn_on(runtime, Box::pin(seat.run(past))));
+        is_idle: false,
+        _claim: claim,
+    });
+    runtime.spawn("net daemon", Box::pin(live(seat, past)));
     hosted
+}
+
+/// The task of a seat. All that it may do takes some KiB, so that is there only while it has something to do.
+async fn live<D: Daemon>(mut seat: Box<Seat<D>>, past: Past) {
+    let mut past = Some(past);
+    loop {
+        let busy = Box::pin(rt::enter(seat.task.mesh.rt(), Box::pin(seat.run(past.take()))));
+        let Some(idle) = busy.await else { return };
+        seat = idle;
+        seat.task.shared.state().shrink();
+        seat.task.wanted.rung().await;
+    }
 }
 
 struct Seat<D: Daemon> {
@@ -80,9 +92,10 @@ struct Seat<D: Daemon> {
     /// The hand-over waits for the daemon to stand still.
     is_freezing: bool,
     /// There while the daemon is here.
-    stay: Option<Sender<()>>,
+    stay: Option<Stay>,
     mover: Option<Mover>,
-    courier: Courier,
+    /// There during a move.
+    courier: Option<Courier>,
     /// The question under way.
     errand: Option<rt::Task<()>>,
     stage: Option<Box<target::Stage<D>>>,
@@ -94,10 +107,10 @@ struct Seat<D: Daemon> {
     left: Option<Instant>,
     /// Since when it has no handle.
     unwanted: Option<Instant>,
-    /// There until it has begun.
-    beginning: Option<Sender<()>>,
+    /// It has nothing to do until somebody rings.
+    is_idle: bool,
     /// Another daemon of this name may begin when this is gone, which is the last of all.
-    _running: Sender<()>,
+    _claim: Claim,
 }
 
 impl<D: Daemon> Drop for Seat<D> {
@@ -105,7 +118,7 @@ impl<D: Daemon> Drop for Seat<D> {
     fn drop(&mut self) {
         {
             let mut state = self.task.shared.state();
-            state.end.get_or_insert(DaemonError::Ended);
+            state.close();
             state.is_over = true;
             // Nobody answers them any more.
             state.callers.clear();
@@ -120,14 +133,21 @@ impl<D: Daemon> Drop for Seat<D> {
 }
 
 impl<D: Daemon> Seat<D> {
-    async fn run(mut self, past: Past) {
-        let mut done = self.begin(past).await;
-        let has_begun = done.is_ok();
-        if has_begun {
-            self.beginning = None;
-            self.proclaim();
+    /// Begins, if it is told with what, and goes on until it is idle. `None`: it is over.
+    async fn run(mut self: Box<Self>, past: Option<Past>) -> Option<Box<Self>> {
+        let mut done = Ok(());
+        if let Some(past) = past {
+            done = Box::pin(self.begin(past)).await;
+            if done.is_ok() {
+                self.task.wanted.begin();
+                self.proclaim();
+            }
         }
+        let has_begun = done.is_ok();
         while done.is_ok() {
+            if mem::take(&mut self.is_idle) {
+                return Some(self);
+            }
             done = self.turn().await;
         }
         match done {
@@ -136,7 +156,7 @@ impl<D: Daemon> Seat<D> {
             | Err(DaemonError::Log(LogError::Closed) | DaemonError::Channel(ChannelError::Shutdown)) => {}
             Err(DaemonError::Ended) => {
                 if let Err(why) = self.note_stop().await {
-                    self.task.shared.state().end = Some(why);
+                    self.task.shared.state().end = Some(Box::new(why));
                 }
                 self.task.flush().await;
             }
@@ -144,9 +164,10 @@ impl<D: Daemon> Seat<D> {
                 if has_begun {
                     tracing::error!(daemon = %self.task.shared.name, %why, "a daemon has ended");
                 }
-                self.task.shared.state().end = Some(why);
+                self.task.shared.state().end = Some(Box::new(why));
             }
         }
+        None
     }
 
     /// A daemon that came from elsewhere and was told to stop does not begin again with its node.
@@ -208,12 +229,11 @@ impl<D: Daemon> Seat<D> {
 
     /// The daemon is here from now on, with this image.
     async fn settle(&mut self, image: Image) -> Result<()> {
-        let (stays, stay) = async_channel::bounded(1);
-        (self.stay, self.left, self.task.is_paused) = (Some(stays), None, self.is_passing);
+        (self.stay, self.left, self.task.is_paused) = (Some(self.task.wanted.stay()), None, self.is_passing);
         {
             let mut state = self.task.shared.state();
-            state.cell = Cell::new(state.title.chain.deed().epoch, image);
-            (state.stay, state.events, state.steps, state.errors) = (stay, 0, 0, 0);
+            state.cell = Cell::new(state.title.get().chain.deed().epoch, image);
+            (state.events, state.steps, state.errors) = (0, 0, 0);
             state.lines = None;
             if self.is_passing {
                 state.cell.freeze(0);
@@ -269,7 +289,9 @@ impl<D: Daemon> Seat<D> {
             }
         }
         let lingers = self.linger(now);
-        self.task.wait(self.handover.poll_timeout().into_iter().chain(lingers).min()).await
+        let until = self.handover.poll_timeout().into_iter().chain(lingers).min();
+        self.is_idle = until.is_none() && self.task.awaits_ring();
+        if self.is_idle { Ok(()) } else { self.task.wait(until).await }
     }
 
     /// Gives up what a daemon that has left needs no longer. Answers when to look again.
@@ -343,7 +365,7 @@ impl<D: Daemon> Seat<D> {
             Some(store) => store.entitle(&title, blob).await?,
             None => self.task.mesh.inner.daemons.entitle(&title),
         }
-        self.task.shared.state().title = title;
+        self.task.shared.state().title = Kept::Whole(title);
         Ok(())
     }
 

@@ -28,7 +28,7 @@ impl<D: Daemon> Seat<D> {
             _ => match self.handover.handle_move(to) {
                 Err(why) => Err(DaemonError::Move { to, why }),
                 Ok(()) => {
-                    (self.courier, self.mover) = (Courier::new(mover.tells.clone()), Some(mover));
+                    (self.courier, self.mover) = (Some(Courier::new(mover.tells.clone())), Some(mover));
                     return;
                 }
             },
@@ -43,17 +43,17 @@ impl<D: Daemon> Seat<D> {
             _ = mover.tells.try_send(news);
         }
         if is_over {
-            (self.mover, self.courier) = (None, Courier::default());
+            (self.mover, self.courier) = (None, None);
         }
     }
 
     /// Asks in a task of its own, while the daemon runs on.
     pub(super) fn ask(&mut self, to: EntityId, attempt: u64, question: Question) {
         let (mesh, shared, courier) =
-            (self.task.mesh.clone(), self.task.shared.clone(), self.courier.clone());
+            (self.task.mesh.clone(), self.task.shared.clone(), self.courier.clone().unwrap_or_default());
         let (Title { chain, mut terms, .. }, frozen, image) = {
             let state = shared.state();
-            ((*state.title).clone(), state.frozen.clone(), state.cell.image().clone())
+            (Arc::unwrap_or_clone(state.title.get()), state.frozen.clone(), state.cell.image().clone())
         };
         terms.version = terms.version.max(D::VERSION);
         let (epoch, is_awaited) = (chain.deed().epoch, self.mover.is_some());

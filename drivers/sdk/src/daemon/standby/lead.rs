@@ -5,7 +5,6 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_channel::Receiver;
 use net_proto::bus::MAX_EVENT;
 use net_proto::daemon::{Cell, Image};
 use net_proto::handover::{Chain, Standing, Title};
@@ -14,6 +13,7 @@ use net_proto::mesh::index::{Capabilities, caps};
 use net_proto::standby::{self, Ledger};
 
 use crate::daemon::book::{Pen, of_log};
+use crate::daemon::life::Claim;
 use crate::daemon::member::Member;
 use crate::daemon::shared::Shared;
 use crate::daemon::tags::announce;
@@ -30,13 +30,13 @@ const LOST: Duration = Duration::from_secs(30);
 const AGAIN: Duration = Duration::from_secs(2);
 
 /// Runs the daemon whenever this node leads. It ends only with an error.
-pub(super) async fn run<D: Daemon>(member: &Member, first: &Image, wanted: &Receiver<()>) -> Result<()> {
+pub(super) async fn run<D: Daemon>(member: &Member, first: &Image, claim: &Claim) -> Result<()> {
     let me = Some(member.mesh.id());
     loop {
         let term = member.until(move |status| status.leader == me).await?.term;
         let deposed = member.until(move |status| (status.leader, status.term) != (me, term));
         // A step that is given up half-way counts, or does not, as the log decides.
-        let ended = rt::first(deposed, Box::pin(reign::<D>(member, term, first, wanted))).await;
+        let ended = rt::first(deposed, Box::pin(reign::<D>(member, term, first, claim))).await;
         match ended {
             Ok(deposed) => _ = deposed?,
             Err(Err(DaemonError::Moved { .. } | DaemonError::Log(LogError::Unsure))) => {
@@ -73,14 +73,14 @@ impl Drop for Shown<'_> {
 }
 
 /// Takes the daemon over in this term, and runs it until something fails.
-async fn reign<D: Daemon>(member: &Member, term: u64, first: &Image, wanted: &Receiver<()>) -> Result<()> {
+async fn reign<D: Daemon>(member: &Member, term: u64, first: &Image, claim: &Claim) -> Result<()> {
     let Member { mesh, book, terms, .. } = member;
     let (pen, image) = Pen::take_over(book, mesh.id(), term, first).await?;
     let moves = book.read().await?.moves();
-    let mut task = Task::<D>::new(mesh.clone(), Shared::new(mesh.rt(), title(member)), wanted.clone(), None);
+    let shared = Shared::new(mesh.rt(), title(member), claim);
+    let mut task = Task::<D>::new(mesh.clone(), shared.clone(), claim.life.clone(), None);
     task.write_with(pen, terms);
     task.subscribe(terms, &image).await?;
-    let shared = task.shared.clone();
     shared.state().cell = Cell::new(term, image);
     task.begin().await?;
     let _shown = Shown::new(member, shared.clone(), moves);

@@ -7,7 +7,6 @@ mod lead;
 use std::fmt;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use async_channel::{Receiver, Sender};
 use bytes::Bytes;
 use net_proto::codec::Wire;
 use net_proto::daemon::Image;
@@ -19,8 +18,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::book::{Book, of_log};
+use super::life::{Claim, Life};
 use super::member::Member;
-use super::plan::Claim;
 use super::spawn::first_image;
 use super::tags::announce;
 use super::{Aside, Daemon, DaemonError, DaemonId, DaemonRef, Health, Result, Spawning, service, sighting};
@@ -102,7 +101,6 @@ impl<D: Daemon> StandbySpawning<D> {
         let Ok(claim) = mesh.inner.daemons.claim(&name, None).await else {
             return Err(DaemonError::InUse { name });
         };
-        let Claim { life: (life, wanted), running: (alive, running) } = claim;
         let opening = mesh.log(&name).keep(keep);
         let opening = match founders {
             Some(nodes) => opening.voters(nodes),
@@ -123,8 +121,9 @@ impl<D: Daemon> StandbySpawning<D> {
         };
         member.mesh.inner.daemons.enter_member(&member);
         announce(&member.mesh, &part(id), &sighting::tags(id));
-        drop(rt::spawn(Box::pin(run::<D>(member.clone(), first, front, (wanted, alive)))));
-        Ok(Standby { member, reference, life, running })
+        let wanted = Arc::new(Wanted(claim.life.clone()));
+        drop(rt::spawn(Box::pin(run::<D>(member.clone(), first, front, claim))));
+        Ok(Standby { member, reference, wanted })
     }
 }
 
@@ -143,17 +142,13 @@ async fn join(member: &Arc<Member>) -> Result<Front> {
     }
 }
 
-/// The life of a member. Another daemon of its name may begin here when `_alive` is gone.
-async fn run<D: Daemon>(
-    member: Arc<Member>,
-    first: Image,
-    front: Front,
-    (wanted, _alive): (Receiver<()>, Sender<()>),
-) {
+/// The life of a member. Another daemon of its name may begin here when the claim is gone.
+async fn run<D: Daemon>(member: Arc<Member>, first: Image, front: Front, claim: Claim) {
     let others = rt::first(front.run(&member), lead::keep_voters(&member));
-    let ended = rt::first(wanted.recv(), rt::first(others, lead::run::<D>(&member, &first, &wanted))).await;
+    let ended =
+        rt::first(claim.life.closed(), rt::first(others, lead::run::<D>(&member, &first, &claim))).await;
     let why = match ended {
-        Ok(_) => None,
+        Ok(()) => None,
         Err(Ok(Ok(ended) | Err(ended)) | Err(ended)) => ended.err(),
     };
     let why = match why {
@@ -175,10 +170,16 @@ async fn run<D: Daemon>(
 pub struct Standby {
     member: Arc<Member>,
     reference: DaemonRef,
-    /// This node leaves when this is closed, or gone.
-    life: Sender<()>,
-    /// Closed when it has.
-    running: Receiver<()>,
+    wanted: Arc<Wanted>,
+}
+
+/// This node leaves when the life is closed, or this is gone.
+struct Wanted(Arc<Life>);
+
+impl Drop for Wanted {
+    fn drop(&mut self) {
+        self.0.close();
+    }
 }
 
 impl fmt::Debug for Standby {
@@ -277,7 +278,7 @@ impl Standby {
     ///
     /// Fails if this node had left by itself, and says why.
     pub async fn stop(&self) -> Result<()> {
-        self.life.close();
+        self.wanted.0.close();
         match self.ended().await {
             DaemonError::Ended => Ok(()),
             why => Err(why),
@@ -287,7 +288,7 @@ impl Standby {
     /// Waits until this node has left, and says why: [`DaemonError::Ended`] if it was stopped, or the mesh was. A leader that cannot run the
     /// daemon leaves, so that another one can. Dropping the future has no effect.
     pub async fn ended(&self) -> DaemonError {
-        _ = self.running.recv().await;
+        self.wanted.0.gone().await;
         self.member.end.get().cloned().unwrap_or(DaemonError::Ended)
     }
 }
