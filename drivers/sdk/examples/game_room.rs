@@ -65,6 +65,15 @@ impl Daemon for Room {
     }
 }
 
+/// Waits until a node knows that a server hosts rooms.
+async fn hears_of(node: &Mesh, server: EntityId) {
+    let servers = pred!(host("Room"));
+    let mut news = node.watch_nodes(&servers);
+    while !node.find_nodes(&servers).iter().any(|found| found.id == server) {
+        news.next().await;
+    }
+}
+
 /// Plays a game. Answers how many guesses the players made, and how many the room counted.
 pub async fn run() -> Result<(u32, u32)> {
     let lobby = Mesh::builder().bind("127.0.0.1:0").start().await?;
@@ -72,13 +81,11 @@ pub async fn run() -> Result<(u32, u32)> {
     let (old, new, players) = (node().await?, node().await?, [node().await?, node().await?]);
 
     let mut first = Some(old.hosts::<Room>().offers("players", 500).await?);
+    hears_of(&lobby, old.id()).await;
     let room = lobby.host::<Room>("room/7").serves().publishes(NEWS).needs("players", 2);
     let room = room.spawn_on(old.id()).await?;
     let _second = new.hosts::<Room>().offers("players", 500).await?;
-    let mut hosts = old.watch_nodes(pred!(host("Room")));
-    while !old.find_nodes(pred!(host("Room"))).iter().any(|found| found.id == new.id()) {
-        hosts.next().await;
-    }
+    hears_of(&old, new.id()).await;
 
     let (mut range, mut made) = (0..1_000_u32, 0);
     loop {
