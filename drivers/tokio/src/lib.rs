@@ -197,6 +197,14 @@ impl UdpRx for Receiver {
         loop {
             let ready = self.filled.poll(cx);
             if ready.is_pending() {
+                if self.socket.inner.queues_errors() && self.filled.poll_error(cx)?.is_ready() {
+                    match self.socket.inner.fill(&mut self.memory) {
+                        // A send has met them.
+                        Err(e) if e.kind() == io::ErrorKind::WouldBlock => continue,
+                        Err(e) => return Poll::Ready(Err(e)),
+                        Ok(()) => return Poll::Ready(Ok(self.memory.batch())),
+                    }
+                }
                 self.memory.rest();
             }
             ready!(ready)?;
@@ -298,5 +306,24 @@ mod tests {
         let at = runtime.now() + Duration::from_millis(5);
         let due = std::future::poll_fn(|cx| timer.poll(cx, Some(at)));
         tokio::time::timeout(Duration::from_secs(60), due).await.expect("due after 5 ms");
+    }
+
+    /// Else they would fill the socket of a node that sends nothing, and no datagram could wake it any more.
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn who_waits_for_datagrams_takes_reports_of_errors_out_of_the_socket() {
+        let at: SocketAddr = "127.0.0.1:0".parse().unwrap();
+        let (tx, mut rx) = Tokio::current().unwrap().bind(at, &UdpOptions::default()).unwrap();
+        // A socket that is connected takes nothing from others.
+        let deaf = std::net::UdpSocket::bind(at).unwrap();
+        deaf.connect("127.0.0.1:9").unwrap();
+        let (to, ecn) = (deaf.local_addr().unwrap(), net_proto::path::Ecn::NotEct);
+        assert!(tx.take_vacant().is_empty());
+        for _ in 0..2 {
+            tx.try_send(&Transmit { to, from: None, ecn, data: &[0], segment: None }).unwrap();
+            let failed = std::future::poll_fn(|cx| rx.poll_recv(cx).map(|came| came.is_err()));
+            assert!(tokio::time::timeout(Duration::from_secs(60), failed).await.expect("it is woken"));
+            assert_eq!(tx.take_vacant(), [to]);
+        }
     }
 }

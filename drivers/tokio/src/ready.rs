@@ -5,7 +5,9 @@
 
 use std::io;
 use std::net::UdpSocket;
-use std::task::{Context, Poll};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 
 use tokio::io::Interest;
 
@@ -16,8 +18,10 @@ type Inner = tokio::net::UdpSocket;
 
 /// The readiness of a socket in one direction. It is forgotten when it is dropped.
 pub(crate) struct Ready {
-    inner: Inner,
+    inner: Arc<Inner>,
     interest: Interest,
+    /// Tokio tells of errors only by a future.
+    error: Option<Pin<Box<dyn Future<Output = io::Result<()>> + Send>>>,
 }
 
 impl Ready {
@@ -30,7 +34,7 @@ impl Ready {
         let inner = unsafe { Inner::register_with_interest(copy, interest) }?;
         #[cfg(not(unix))]
         let inner = Inner::from_std(copy)?;
-        Ok(Self { inner, interest })
+        Ok(Self { inner: Arc::new(inner), interest, error: None })
     }
 
     /// Ready when the socket may be; it stays so until [`Ready::asked`] finds that it is not.
@@ -49,6 +53,14 @@ impl Ready {
         };
     }
 
+    /// Ready once for the errors that the socket has got since the last time. For tokio they do not make it readable.
+    pub(crate) fn poll_error(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let error = self.error.get_or_insert_with(|| Box::pin(next_error(self.inner.clone())));
+        let result = ready!(error.as_mut().poll(cx));
+        self.error = None;
+        Poll::Ready(result)
+    }
+
     /// Asks the socket if it may be ready. `WouldBlock`: it is not, and will say when.
     pub(crate) fn asked<T>(&self, ask: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
         #[cfg(unix)]
@@ -56,6 +68,17 @@ impl Ready {
         #[cfg(not(unix))]
         return self.inner.try_io(self.interest, ask);
     }
+}
+
+#[cfg(unix)]
+async fn next_error(socket: Arc<Inner>) -> io::Result<()> {
+    socket.ready(Interest::ERROR).await?.clear_ready();
+    Ok(())
+}
+
+#[cfg(not(unix))]
+async fn next_error(_: Arc<Inner>) -> io::Result<()> {
+    std::future::pending().await
 }
 
 #[cfg(all(test, unix))]

@@ -14,7 +14,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use super::{MAX_SLOTS, SLOT, Slots};
 use crate::bell::lock;
 use crate::runtime::{Batch, Slot, Transmit, UdpCaps, UdpOptions};
-use vacancy::Vacancies;
+use vacancy::{REPORTS, Vacancies};
 
 /// Datagrams that leave one by one after a batch was refused, before the next is tried: so many at first, twice
 /// as many each time, and never more than the second number. Some network cards refuse every batch, others
@@ -104,13 +104,18 @@ impl UdpSocket {
             match self.send(&batch) {
                 Err(e) if e.kind() == ErrorKind::Interrupted => {}
                 Err(e) if e.kind() != ErrorKind::WouldBlock && self.vacancies.is_on() => {
-                    self.vacancies.collect(&self.io, self.local);
+                    let reports = self.vacancies.collect(&self.io, self.local);
                     // The interface's queue has dropped it, which only such a socket is told: a loss like any other.
                     if e.raw_os_error() == Some(errno::ENOBUFS) {
                         break Ok(());
                     }
                     if repeats == REPEATS {
-                        break Err(e);
+                        // The error of a report is about another datagram, or forged: it says nothing of this one, or of its address.
+                        break Err(match reports {
+                            0 => e,
+                            REPORTS => ErrorKind::ResourceBusy.into(),
+                            _ => ErrorKind::ConnectionRefused.into(),
+                        });
                     }
                     repeats += 1;
                 }
@@ -123,6 +128,12 @@ impl UdpSocket {
     /// As [`UdpTx::take_vacant`](crate::runtime::UdpTx::take_vacant) says. Only Linux tells of any.
     pub fn take_vacant(&self) -> Vec<SocketAddr> {
         self.vacancies.take(&self.io, self.local)
+    }
+
+    /// Whether the system queues errors for it, since [`Self::take_vacant`] was called. They fill the receive buffer without making the
+    /// socket readable, so a runtime has to receive when it has an error, too.
+    pub fn queues_errors(&self) -> bool {
+        self.vacancies.is_on()
     }
 
     fn send(&self, batch: &quinn_udp::Transmit<'_>) -> io::Result<()> {
@@ -189,7 +200,7 @@ impl UdpSocket {
                 match self.state.recv(io, &mut buffers[..count], &mut meta[..count]) {
                     Err(e) if e.kind() == ErrorKind::Interrupted => {}
                     Err(e) if e.kind() != ErrorKind::WouldBlock && self.vacancies.is_on() => {
-                        let came_back = self.vacancies.collect(&self.io, self.local);
+                        let came_back = self.vacancies.collect(&self.io, self.local) > 0;
                         return Err(if came_back { ErrorKind::ConnectionRefused.into() } else { e });
                     }
                     other => break other?,

@@ -185,3 +185,19 @@ fn an_address_without_a_socket_is_told_and_costs_others_no_datagram() {
         }
     }
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_heap_of_reports_delays_a_datagram_to_somebody_else_and_does_not_lose_it() {
+    let (a, b) = pair("127.0.0.1:0", UdpOptions::default());
+    let deaf = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    deaf.connect(b.local_addr()).unwrap();
+    assert!(a.take_vacant().is_empty());
+    // Past the code that would read them. Every other send fails for the one before.
+    let astray = || a.std().send_to(&[0], deaf.local_addr().unwrap()).is_ok();
+    assert_eq!((0..100_000).filter(|_| astray()).take(2_000).count(), 2_000);
+    let honest = Transmit { to: b.local_addr(), from: None, ecn: Ecn::NotEct, data: &[7], segment: None };
+    let mut answers = (0..10).map(|_| a.try_send(&honest).map_err(|error| error.kind()));
+    assert_eq!(answers.find(|answer| *answer != Err(std::io::ErrorKind::ResourceBusy)), Some(Ok(())));
+    assert_eq!(collect(&b, 1), [(Ecn::NotEct, vec![7])]);
+}

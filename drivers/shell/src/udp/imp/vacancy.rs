@@ -2,7 +2,9 @@
 //!
 //! Linux tells an unconnected socket of that only if it asks (`IP_RECVERR`), and then in two ways: a report waits in the socket's queue of
 //! errors, and the next call on the socket fails, whatever it was for. So the queue is read whenever a call has failed, and costs nothing
-//! otherwise. A second, connected socket would be simpler, but it would ask too late: a machine sends only a few such answers to one
+//! otherwise. Anybody can forge reports, and those that wait take the room of datagrams: who receives has to wake for them.
+//!
+//! A second, connected socket would be simpler, but it would ask too late: a machine sends only a few such answers to one
 //! address in a second, and the datagrams of the first socket have used them up.
 
 use std::mem;
@@ -14,7 +16,7 @@ use crate::bell::lock;
 /// Addresses that are kept until somebody takes them. Others come again.
 const KEPT: usize = 16;
 /// Reports that are read at once. If more wait, the next call fails, too.
-const REPORTS: usize = 256;
+pub(super) const REPORTS: usize = 256;
 
 /// What a socket has heard of them.
 #[derive(Debug, Default)]
@@ -36,16 +38,16 @@ impl Vacancies {
         mem::take(&mut *lock(&self.found))
     }
 
-    /// A call has failed: reads the reports. Whether there were any.
-    pub(super) fn collect(&self, socket: &UdpSocket, local: SocketAddr) -> bool {
-        let mut any = false;
+    /// A call has failed: reads the reports. How many.
+    pub(super) fn collect(&self, socket: &UdpSocket, local: SocketAddr) -> usize {
+        let mut count = 0;
         for vacant in (0..REPORTS).map_while(|_| system::report(socket, local).ok()) {
-            any = true;
+            count += 1;
             let mut found = lock(&self.found);
             let new = vacant.filter(|addr| found.len() < KEPT && !found.contains(addr));
             found.extend(new);
         }
-        any
+        count
     }
 }
 
