@@ -17,6 +17,8 @@ const MOST: usize = 3 << 10;
 const PARTS: usize = 8;
 /// The kind of tags that say what a node publishes.
 const CHANNEL: &str = "chan";
+/// The kind of those that say which replicated logs it has open.
+const REPLICA: &str = "replica";
 
 /// What is offered.
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +40,7 @@ impl What {
             Self::Calls => ("calls", "nrpc"),
             Self::Events => ("logs", "log"),
             Self::Channels => ("channels", CHANNEL),
-            Self::Replicas => ("replicas", "replica"),
+            Self::Replicas => ("replicas", REPLICA),
         }
     }
 }
@@ -84,14 +86,109 @@ pub(crate) struct Offers {
     said: Mutex<Said>,
 }
 
+/// A name, and whose bearers are told of it.
+type Tag = (String, String);
+/// Each with its mark, if it has one.
+type Tags = BTreeMap<Tag, Option<u32>>;
+
+/// A tag stays in its part. Parts reach others one by one, so one that moved would be missing there for a while.
 #[derive(Debug, Default)]
 struct Said {
-    /// By name and number: the next one of a name may begin before the last one is over.
-    names: BTreeSet<(String, u64)>,
-    /// Those that are said with a value, and that.
-    marked: BTreeMap<(String, u64), u32>,
-    /// What each part says.
-    parts: Vec<Vec<u8>>,
+    /// By name and number, with their marks: the next one of a name may begin before the last one is over.
+    names: BTreeMap<(String, u64), Option<u32>>,
+    parts: Vec<Part>,
+    /// What no part has room for.
+    waiting: Tags,
+}
+
+#[derive(Debug, Default)]
+struct Part {
+    tags: Tags,
+    bytes: usize,
+    /// What the mesh was told last, and whether it may have to be told something else.
+    body: Vec<u8>,
+    is_touched: bool,
+}
+
+impl Part {
+    /// Takes a tag, if it has room for it.
+    fn put(&mut self, kind: &str, tag: &Tag, mark: Option<u32>) -> bool {
+        let bytes = self.bytes + length(kind, tag, mark);
+        if bytes <= MOST {
+            self.tags.insert(tag.clone(), mark);
+            (self.bytes, self.is_touched) = (bytes, true);
+        }
+        bytes <= MOST
+    }
+
+    fn caps(&self, kind: &str) -> Capabilities {
+        self.tags.iter().fold(caps(), |all, ((name, to), mark)| tell(all, to, kind, name, *mark))
+    }
+}
+
+impl Said {
+    /// Makes the tags of a name what they should be. New ones wait for [`Self::settle`].
+    fn update(&mut self, kind: &str, sight: &Sight, name: &str) {
+        let newest = self.names.range((String::from(name), 0)..=(String::from(name), u64::MAX)).next_back();
+        let mut wanted = Tags::new();
+        if let Some((_, &mark)) = newest {
+            let told = sight.of(name).into_iter();
+            let told = told.filter(|to| tell(caps(), to, kind, name, mark).check().is_ok());
+            wanted.extend(told.map(|to| ((String::from(name), to), mark)));
+        }
+        take_out(&mut self.waiting, name);
+        for part in &mut self.parts {
+            for (tag, old) in take_out(&mut part.tags, name) {
+                (part.bytes, part.is_touched) = (part.bytes - length(kind, &tag, old), true);
+                if wanted.get(&tag).is_some_and(|mark| part.put(kind, &tag, *mark)) {
+                    wanted.remove(&tag);
+                }
+            }
+        }
+        self.waiting.extend(wanted);
+    }
+
+    /// Finds room for what waits. The parts that say something else now, by their numbers.
+    fn settle(&mut self, kind: &str) -> Vec<(usize, Vec<u8>)> {
+        let Self { parts, waiting, .. } = self;
+        waiting.retain(|tag, mark| {
+            !(0..PARTS).any(|at| {
+                parts.resize_with(parts.len().max(at + 1), Part::default);
+                parts.get_mut(at).is_some_and(|part| part.put(kind, tag, *mark))
+            })
+        });
+        let mut changed = Vec::new();
+        for (at, part) in parts.iter_mut().enumerate().filter(|(_, part)| part.is_touched) {
+            part.is_touched = false;
+            let body =
+                if part.tags.is_empty() { Vec::new() } else { part.caps(kind).check().unwrap_or_default() };
+            if body != part.body {
+                part.body.clone_from(&body);
+                changed.push((at, body));
+            }
+        }
+        changed
+    }
+}
+
+/// Removes the tags of a name, and returns them.
+fn take_out(tags: &mut Tags, name: &str) -> Tags {
+    let from = tags.range((String::from(name), String::new())..);
+    let own: Tags =
+        from.take_while(|(tag, _)| tag.0 == name).map(|(tag, mark)| (tag.clone(), *mark)).collect();
+    for tag in own.keys() {
+        tags.remove(tag);
+    }
+    own
+}
+
+/// The bytes that a tag takes in its part, at most.
+fn length(kind: &str, (name, to): &Tag, mark: Option<u32>) -> usize {
+    // That of a replicated log will get a mark, and has the room for it from the start.
+    let mark = mark.or((kind == REPLICA).then_some(1));
+    // Whom it is kept to stands in front of each tag.
+    let kept = if to.is_empty() { 0 } else { 2 * to.len() + 8 };
+    name.len() + 8 + mark.map_or(0, |mark| 1 + mark.to_string().len()) + kept
 }
 
 impl Offers {
@@ -101,17 +198,19 @@ impl Offers {
 
     /// What has this name and number begins, or ends. Whether the mesh is told of all.
     pub(crate) fn change(&self, name: &str, number: u64, begins: bool) -> bool {
-        let name = (String::from(name), number);
         self.say(|said| {
-            said.marked.remove(&name);
-            if begins { said.names.insert(name) } else { said.names.remove(&name) }
+            let key = (String::from(name), number);
+            _ = if begins { said.names.insert(key, None) } else { said.names.remove(&key) };
+            [name.into()].into()
         })
     }
 
     /// It begins, or goes on, with a mark: 1 if this node has a copy of a replicated log, and for events in which log they are.
     pub(crate) fn mark(&self, name: &str, number: u64, mark: u32) -> bool {
-        let name = (String::from(name), number);
-        self.say(|said| said.marked.insert(name.clone(), mark).is_none() | said.names.insert(name))
+        self.say(|said| {
+            said.names.insert((name.into(), number), Some(mark));
+            [name.into()].into()
+        })
     }
 
     /// The key under which nodes say this name.
@@ -131,57 +230,22 @@ impl Offers {
 
     /// Says everything again after a guard changed: it may be for others now.
     pub(crate) fn again(&self) {
-        self.say(|_| true);
+        self.say(|said| said.names.keys().map(|(name, _)| name.clone()).collect());
     }
 
-    fn say(&self, change: impl FnOnce(&mut Said) -> bool) -> bool {
+    /// `change` answers of which names something else may have to be said.
+    fn say(&self, change: impl FnOnce(&mut Said) -> BTreeSet<String>) -> bool {
         let mut said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
-        change(&mut said);
         let (speaker, kind) = self.what.said_as();
-        let names = said.names.iter().map(|name| (&*name.0, said.marked.get(name).copied()));
-        let mut parts = parts(kind, &self.sight, names);
-        let all = parts.len() <= PARTS;
-        parts.truncate(PARTS);
-        let parts: Vec<_> = parts.into_iter().map(|part| part.check().unwrap_or_default()).collect();
+        for name in change(&mut said) {
+            said.update(kind, &self.sight, &name);
+        }
         // In the order of the changes: what is told last holds.
-        for at in 0..parts.len().max(said.parts.len()) {
-            if parts.get(at) != said.parts.get(at) {
-                let (part, body) =
-                    (format!("{speaker} {at}").into(), parts.get(at).cloned().unwrap_or_default());
-                self.port.tell(Command::Say { call: UNASKED, part, body });
-            }
+        for (at, body) in said.settle(kind) {
+            self.port.tell(Command::Say { call: UNASKED, part: format!("{speaker} {at}").into(), body });
         }
-        said.parts = parts;
-        all
+        said.waiting.is_empty()
     }
-}
-
-/// What is said of these names, each with a mark or without, in as many parts as it takes.
-fn parts<'a>(
-    kind: &str,
-    sight: &Sight,
-    names: impl Iterator<Item = (&'a str, Option<u32>)>,
-) -> Vec<Capabilities> {
-    let (mut parts, mut bytes) = (Vec::new(), 0);
-    for (name, mark) in names {
-        let told = sight.of(name);
-        for to in told.iter().filter(|to| tell(caps(), to, kind, name, mark).check().is_ok()) {
-            // Whom it is kept to stands in front of each tag.
-            let len = name.len()
-                + 8
-                + mark.map_or(0, |mark| 1 + mark.to_string().len())
-                + if to.is_empty() { 0 } else { 2 * to.len() + 8 };
-            bytes += len;
-            if parts.is_empty() || bytes > MOST {
-                parts.push(caps());
-                bytes = len;
-            }
-            if let Some(part) = parts.last_mut() {
-                *part = tell(std::mem::take(part), to, kind, name, mark);
-            }
-        }
-    }
-    parts
 }
 
 /// Adds what is said of one name to those who bear `to`, or to all.
@@ -223,6 +287,49 @@ pub(crate) fn channel(tag: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// What is said of these names, each with a mark or without.
+    fn parts<'a>(
+        kind: &str,
+        sight: &Sight,
+        names: impl Iterator<Item = (&'a str, Option<u32>)>,
+    ) -> Vec<Capabilities> {
+        let mut said = Said::default();
+        for (name, mark) in names {
+            said.names.insert((name.into(), 0), mark);
+            said.update(kind, sight, name);
+        }
+        said.settle(kind);
+        said.parts.iter().map(|part| part.caps(kind)).collect()
+    }
+
+    /// A log is open, with a mark or without, or is not. The parts that are said anew.
+    fn set(said: &mut Said, name: &str, to: Option<Option<u32>>) -> Vec<usize> {
+        match to {
+            Some(mark) => said.names.insert((name.into(), 0), mark),
+            None => said.names.remove(&(name.into(), 0)),
+        };
+        said.update(REPLICA, &Sight::new(&MeshId([7; 32])), name);
+        said.settle(REPLICA).into_iter().map(|(at, _)| at).collect()
+    }
+
+    #[test]
+    fn a_name_stays_in_its_part_and_one_without_room_gets_the_next_that_is_free() {
+        let mut said = Said::default();
+        // Each comes before all others in the alphabet.
+        let name = |n: usize| format!("{:064}", 999 - n);
+        let each = MOST / 74;
+        for n in 0..PARTS * each {
+            assert_eq!(set(&mut said, &name(n), Some(None)), [n / each]);
+        }
+        for n in [0, each - 1, each, PARTS * each - 1] {
+            assert_eq!(set(&mut said, &name(n), Some(Some(1))), [n / each]);
+        }
+        assert!(set(&mut said, &name(999), Some(None)).is_empty() && said.waiting.len() == 1);
+        assert_eq!(set(&mut said, &name(each), None), [1]);
+        assert!(said.waiting.is_empty());
+        assert!(said.parts[1].caps(REPLICA).get(&format!("{REPLICA}:{}", name(999))).is_some());
+    }
 
     #[test]
     fn what_is_for_some_is_said_to_them_and_to_nobody_else() {

@@ -285,10 +285,13 @@ async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
         loop {
             let status = group.status();
             let is_early = status.log.is_none() && node.runtime.now() < heard_all;
-            match (has_copy.replace(status.log.is_some()), status.log) {
-                (None, None) => _ = node.replicas.change(&name, number, true),
-                (None | Some(false), Some(_)) => _ = node.replicas.mark(&name, number, 1),
-                _ => {}
+            let is_told = match (has_copy.replace(status.log.is_some()), status.log) {
+                (None, None) => node.replicas.change(&name, number, true),
+                (None | Some(false), Some(_)) => node.replicas.mark(&name, number, 1),
+                _ => true,
+            };
+            if !is_told {
+                tracing::warn!(log = %name, "not all replicated logs of this node fit into its tags: use shorter names, or name their voters");
             }
             if let Some(leader) = status.leader.filter(|leader| led.replace(*leader) != Some(*leader)) {
                 node.hub.tell(&Notice::Leader(name.clone(), leader, status.term));
