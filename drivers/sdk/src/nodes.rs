@@ -74,6 +74,13 @@ impl Mesh {
         NodeWatch { changes: self.inner.known.watch(query), abroad: self.inner.look_abroad(abroad) }
     }
 
+    /// Who offers a replicated log or another name with a tag of its own. A thousand such watches are not all woken for each of those tags.
+    pub(crate) fn watch_offer(&self, offers: &Offers, name: &str) -> NodeWatch {
+        let query = offers.query(name);
+        let abroad = self.inner.look_abroad(|| Want::from(&query));
+        NodeWatch { changes: self.inner.known.watch_key(query, offers.key(name)), abroad }
+    }
+
     /// All members of the mesh that this node knows, by id; also those that cannot be reached now.
     pub fn nodes(&self) -> Vec<EntityId> {
         self.inner.known.read(|known| known.nodes().map(|(id, _)| *id).collect())

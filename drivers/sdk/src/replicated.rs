@@ -275,7 +275,7 @@ async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
     let node = &*mesh.inner;
     let (query, number) = (offers::replicas(&name), node.hub.number());
     let connect = async {
-        let mut changes = mesh.watch_nodes(&query);
+        let mut changes = mesh.watch_offer(&node.replicas, &name);
         let (mut dials, mut dialled) = (FuturesUnordered::new(), BTreeSet::new());
         let (mut news, mut has_copy, mut led) = (Some(News::of(node)), None, None);
         let mut strangers = BTreeSet::new();

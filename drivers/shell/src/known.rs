@@ -1,6 +1,6 @@
 //! What a node knows of its mesh, behind a lock: its driver writes, applications read on their own threads.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::future::poll_fn;
 use std::task::{Context, Poll};
@@ -20,14 +20,42 @@ struct Inside {
     known: Known,
     /// Who waits for a change.
     waiting: Waiters,
+    /// Who waits only for one under a key, and how many watches have that key.
+    by_key: BTreeMap<String, (Waiters, usize)>,
     /// The driver is gone: nothing changes any more.
     over: bool,
+}
+
+impl Inside {
+    fn waiters(&mut self, key: Option<&str>) -> &mut Waiters {
+        match key.and_then(|key| self.by_key.get_mut(key)) {
+            Some((waiters, _)) => waiters,
+            None => &mut self.waiting,
+        }
+    }
+
+    /// Calls all whom the last change may concern.
+    fn call(&mut self) -> (Wakers, Vec<Wakers>) {
+        let keys = if self.by_key.is_empty() || self.over { None } else { self.known.index.take_changed() };
+        let by_key = match keys {
+            Some(keys) => {
+                keys.iter().filter_map(|key| Some(self.by_key.get_mut(key)?.0.call_all())).collect()
+            }
+            None => self.by_key.values_mut().map(|(waiters, _)| waiters.call_all()).collect(),
+        };
+        (self.waiting.call_all(), by_key)
+    }
 }
 
 impl Shared {
     /// Of a node that knows nobody yet; and what its driver writes by. Once that is dropped, who watches hears of the end.
     pub fn new(me: EntityId) -> (Arc<Self>, Arc<dyn View>) {
-        let inside = Inside { known: Known::new(me), waiting: Waiters::default(), over: false };
+        let inside = Inside {
+            known: Known::new(me),
+            waiting: Waiters::default(),
+            by_key: BTreeMap::new(),
+            over: false,
+        };
         let shared = Arc::new(Self(Mutex::new(inside)));
         (shared.clone(), Arc::new(Writer(shared)))
     }
@@ -39,7 +67,21 @@ impl Shared {
 
     /// Who fits now, and from then on who begins and who ceases to.
     pub fn watch(self: &Arc<Self>, query: Predicate) -> Watching {
-        Watching { shared: self.clone(), watch: Watch::new(query), ready: VecDeque::new(), ticket: None }
+        Watching {
+            shared: self.clone(),
+            watch: Watch::new(query),
+            key: None,
+            ready: VecDeque::new(),
+            ticket: None,
+        }
+    }
+
+    /// The same for a query that asks only for this key. Its reader is not woken when a node says something else under other keys.
+    pub fn watch_key(self: &Arc<Self>, query: Predicate, key: String) -> Watching {
+        lock(&self.0).by_key.entry(key.clone()).or_default().1 += 1;
+        let mut watching = self.watch(query);
+        watching.key = Some(key);
+        watching
     }
 
     /// Tells from now on when [something changed](Known::turn).
@@ -53,9 +95,12 @@ impl Shared {
         let before = (inside.known.turn(), inside.over);
         what(&mut inside);
         let changed = before != (inside.known.turn(), inside.over);
-        let woken = changed.then(|| inside.waiting.call_all());
+        let woken = changed.then(|| inside.call());
         drop(inside);
-        woken.into_iter().for_each(Wakers::wake);
+        if let Some((all, by_key)) = woken {
+            all.wake();
+            by_key.into_iter().for_each(Wakers::wake);
+        }
     }
 }
 
@@ -85,6 +130,7 @@ impl Drop for Writer {
 pub struct Watching {
     shared: Arc<Shared>,
     watch: Watch,
+    key: Option<String>,
     /// Found, and not taken yet: each node at most twice, as who left its place is told before who came there.
     ready: VecDeque<Change>,
     ticket: Option<u64>,
@@ -100,7 +146,7 @@ impl Watching {
                 if inside.over {
                     return Poll::Ready(None);
                 }
-                inside.waiting.enter(&mut self.ticket, cx);
+                inside.waiters(self.key.as_deref()).enter(&mut self.ticket, cx);
                 return Poll::Pending;
             }
         }
@@ -111,7 +157,14 @@ impl Watching {
 impl Drop for Watching {
     fn drop(&mut self) {
         if let Some(ticket) = self.ticket {
-            lock(&self.shared.0).waiting.leave(ticket);
+            lock(&self.shared.0).waiters(self.key.as_deref()).leave(ticket);
+        }
+        let Some(key) = &self.key else { return };
+        let mut inside = lock(&self.shared.0);
+        let Some((_, watches)) = inside.by_key.get_mut(key) else { return };
+        *watches -= 1;
+        if *watches == 0 {
+            inside.by_key.remove(key);
         }
     }
 }
@@ -145,5 +198,57 @@ impl Drop for Turns {
         if let Some(ticket) = self.ticket {
             lock(&self.shared.0).waiting.leave(ticket);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::task::{Wake, Waker};
+
+    use net_proto::mesh::index::{Capabilities, caps};
+    use net_proto::pred;
+    use net_proto::time::Duration;
+
+    use super::*;
+
+    struct Flag(AtomicBool);
+
+    impl Wake for Flag {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn a_watch_for_one_key_sleeps_through_changes_of_others() {
+        let (me, other) = (EntityId([1; 32]), EntityId([2; 32]));
+        let (shared, view) = Shared::new(me);
+        let mut watching = shared.watch_key(pred!(gpu), "gpu".into());
+        let flag = Arc::new(Flag(AtomicBool::new(false)));
+        let waker = Waker::from(flag.clone());
+        let mut wakes = |change: &dyn Fn()| {
+            while watching.poll_next(&Context::from_waker(&waker)).is_ready() {}
+            change();
+            flag.0.swap(false, Ordering::Relaxed)
+        };
+        let reach = |rtt: Option<Duration>| view.with(&mut |known| known.index.reach(&other, rtt));
+        let say = |said: Capabilities| {
+            let body = said.check().expect("it fits");
+            view.with(&mut |known| known.index.says(other, b"app", &body));
+        };
+        assert!(wakes(&|| reach(Some(Duration::ZERO))));
+        assert!(!wakes(&|| say(caps().tag("disk"))));
+        assert!(wakes(&|| say(caps().tag("disk").tag("gpu"))));
+        assert!(!wakes(&|| say(caps().tag("gpu"))));
+        assert!(wakes(&|| say(caps().number("gpu", 1))));
+        assert!(wakes(&|| reach(None)));
+        assert!(wakes(&|| reach(Some(Duration::ZERO))));
+        assert!(wakes(&|| say(caps().tag("disk"))));
+        assert!(!wakes(&|| ()));
+        drop(view);
+        assert!(flag.0.load(Ordering::Relaxed), "it hears of the end");
+        drop(watching);
+        assert!(lock(&shared.0).by_key.is_empty());
     }
 }

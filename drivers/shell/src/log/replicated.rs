@@ -244,7 +244,8 @@ impl Group {
 
     /// Whether it is in this folder, and was closed or dropped. It may still have its files.
     pub fn is_leaving(&self, folder: &Path) -> bool {
-        self.0.folder == Some(folder.display().to_string()) && lock(&self.0.state).is_closing
+        let is_closing = lock(&self.0.state).is_closing;
+        is_closing && self.0.folder == Some(folder.display().to_string())
     }
 }
 

@@ -67,6 +67,8 @@ const LEVELS: usize = 8;
 const LOAD: &str = "load";
 /// Of a node that says more bytes than this, a watch looks up what it asks for.
 const MOST_READ: usize = 256;
+/// Most keys that are noted for [`Index::take_changed`].
+const MAX_NOTED: usize = 256;
 /// Most different tags that are entered, all nodes together,
 const MAX_ENTERED: usize = 1 << 20;
 /// and bytes that they take.
@@ -132,6 +134,8 @@ pub struct Index {
     most: usize,
     /// Some were not, as there was no room.
     missing: bool,
+    /// What [`Self::take_changed`] answers next.
+    noted: Option<Vec<String>>,
 }
 
 impl Index {
@@ -147,6 +151,7 @@ impl Index {
             tags: BTreeMap::new(),
             most: MAX_ENTERED,
             missing: false,
+            noted: None,
         };
         index.reach(&me, Some(Duration::ZERO));
         index
@@ -199,6 +204,7 @@ impl Index {
         if shown != rtt.is_some() {
             self.turn += 1;
             node.changed = self.turn;
+            self.noted = None;
         }
         self.settle(place);
     }
@@ -298,6 +304,22 @@ impl Index {
     /// Another number whenever something changed that a [`Watch`] may tell.
     pub const fn turn(&self) -> u64 {
         self.turn
+    }
+
+    /// The keys under which somebody has said something else since the last call. `None`: it may be any, as they are many, a node came or
+    /// went, or this is the first call. So who has a thousand watches, each for one key, need not poll them all.
+    pub fn take_changed(&mut self) -> Option<Vec<String>> {
+        self.noted.replace(Vec::new())
+    }
+
+    fn note(&mut self, before: &BTreeMap<String, Value>, after: &BTreeMap<String, Value>) {
+        let Some(noted) = &mut self.noted else { return };
+        let other = before.iter().filter(|(key, value)| after.get(*key) != Some(*value)).map(|(key, _)| key);
+        let new = after.keys().filter(|key| !before.contains_key(*key));
+        noted.extend(other.chain(new).take(MAX_NOTED + 1).cloned());
+        if noted.len() > MAX_NOTED {
+            self.noted = None;
+        }
     }
 
     /// Places of nodes that became others.
@@ -429,6 +451,7 @@ impl Index {
                 node.load = after.get(LOAD).and_then(Value::number);
                 let loads = after.iter().filter(|(key, _)| says_load(key));
                 node.loads = loads.filter_map(|(key, value)| Some((key.clone(), value.number()?))).collect();
+                self.note(&before, &after);
                 self.strike(*place, &before, &after);
                 self.enter(*place, &before, after);
             }
