@@ -201,7 +201,7 @@ impl Offers {
         self.say(|said| {
             let key = (String::from(name), number);
             _ = if begins { said.names.insert(key, None) } else { said.names.remove(&key) };
-            [name.into()].into()
+            BTreeSet::from([name.into()])
         })
     }
 
@@ -209,7 +209,7 @@ impl Offers {
     pub(crate) fn mark(&self, name: &str, number: u64, mark: u32) -> bool {
         self.say(|said| {
             said.names.insert((name.into(), number), Some(mark));
-            [name.into()].into()
+            BTreeSet::from([name.into()])
         })
     }
 

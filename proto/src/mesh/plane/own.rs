@@ -170,7 +170,13 @@ impl Own {
     }
 
     pub(super) fn say(&mut self, call: u64, part: Vec<u8>, body: Vec<u8>) {
-        self.says.push_back((call, part, body));
+        // What found no room would be said behind this.
+        self.refused.remove(&part);
+        // Of a thousand changes at once only the last is signed, and read by the index.
+        match self.says.iter_mut().rev().find(|(_, other, _)| *other == part) {
+            Some((UNASKED, _, earlier)) if call == UNASKED => *earlier = body,
+            _ => self.says.push_back((call, part, body)),
+        }
     }
 
     /// A link has this round trip now, or is gone. `soon`: others need to know if that is news.
@@ -327,5 +333,26 @@ impl MeshPlane {
             Notes::Second
         };
         self.flood.note(self.now, peer, told);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::identity::{Identity, MeshId};
+
+    #[test]
+    fn of_what_a_part_says_at_once_the_last_counts_unless_somebody_waits() {
+        let issuer = Issuer::new(MeshId([1; 32]), Identity::from_seed(&[7; 32]));
+        let mut own = Own::new(issuer, Incarnation { epoch: 1, random: 1 });
+        own.refused.insert([1].into(), [0].into());
+        for (call, part, body) in
+            [(UNASKED, 1, 1), (UNASKED, 2, 2), (UNASKED, 1, 3), (7, 1, 4), (UNASKED, 1, 5)]
+        {
+            own.say(call, [part].into(), [body].into());
+        }
+        let bodies: Vec<u8> = own.says.iter().map(|(.., body)| body[0]).collect();
+        assert_eq!(bodies, [3, 2, 4, 5]);
+        assert!(own.refused.is_empty());
     }
 }
