@@ -373,7 +373,7 @@ impl Replica {
             In::Written => {
                 if let Some(write) = self.writes.pop_front() {
                     self.durable = self.durable.max(write.end);
-                    self.pace.wrote(now.since(write.since));
+                    self.pace.wrote(write.since, now);
                 }
             }
             In::Read { to, term, from, runs } => self.have_read(to, term, from, runs, out),

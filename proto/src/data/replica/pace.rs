@@ -1,6 +1,6 @@
 //! How long a replica waits for others: as long as round trips and disks take, within limits.
 
-use crate::time::Duration;
+use crate::time::{Duration, Instant};
 
 /// The limits of the time that an election or a hand-over gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -30,17 +30,27 @@ pub(super) struct Pace {
     pub limits: Timeouts,
     /// To the furthest voter.
     pub rtt: Duration,
-    /// How long the last write took, and the faster one of the last two: a disk that hung once is no slow disk.
+    /// How long the last write took, and when it became durable, since the clock began.
     last: Duration,
+    ended: Duration,
+    /// How long the disk worked on its last commit, and on the faster one of the last two: a disk that hung once is no slow disk.
+    commit: Duration,
     sync: Duration,
     /// Elections in which it stood in vain since it last heard a leader: the disks of others may be slower than its own.
     pub lost: u32,
 }
 
 impl Pace {
-    /// A write became durable after this time.
-    pub fn wrote(&mut self, took: Duration) {
-        (self.sync, self.last) = (took.min(self.last), took);
+    /// A write that was asked for at `since` became durable.
+    pub fn wrote(&mut self, since: Instant, now: Instant) {
+        self.last = now.since(since);
+        // All that waited behind a write which hung took as long as that one. Writes that end together have shared a commit.
+        let began = since.max(Instant::ZERO + self.ended);
+        self.ended = now.since(Instant::ZERO);
+        if began < now || since == now {
+            let took = now.since(began);
+            (self.sync, self.commit) = (took.min(self.commit), took);
+        }
     }
 
     /// How long a leader waits for its disk: `usual`, or longer for one that is known to be slow, as the others may have no faster ones.
@@ -74,16 +84,31 @@ mod tests {
         Duration::from_millis(n)
     }
 
+    fn at(n: u64) -> Instant {
+        Instant::ZERO + millis(n)
+    }
+
+    #[test]
+    fn writes_that_waited_behind_one_that_hung_do_not_make_a_slow_disk() {
+        for later in [0, 5] {
+            let mut pace = Pace::default();
+            for (since, now) in [(0, 9_000), (1, 9_000 + later), (2, 9_000 + later)] {
+                pace.wrote(at(since), at(now));
+            }
+            assert_eq!(pace.patience(), millis(450));
+        }
+    }
+
     #[test]
     fn times_follow_what_was_measured_within_their_limits() {
         let mut pace = Pace { rtt: millis(1), ..Pace::default() };
         let delays = |pace: &Pace| [0, 1, 2, 9].map(|tries| pace.delay(1, tries).as_millis());
         assert_eq!(delays(&pace), [50, 500, 1_000, 4_000]);
-        pace.wrote(millis(9_000));
+        pace.wrote(at(0), at(9_000));
         assert_eq!(delays(&pace), [50, 500, 1_000, 4_000], "one slow write");
-        pace.wrote(millis(2_000));
+        pace.wrote(at(9_000), at(11_000));
         assert_eq!(delays(&pace), [2_002, 10_006, 18_002, 18_002]);
-        pace.wrote(millis(0));
+        pace.wrote(at(11_000), at(11_000));
         pace.rtt = millis(200);
         assert_eq!(delays(&pace), [400, 1_200, 2_400, 9_600]);
         pace.limits = Timeouts::new(millis(90), millis(400));
