@@ -907,3 +907,20 @@ fn what_a_leader_wrote_while_it_was_cut_off_is_appended_again_or_called_unsure()
         (0..3).for_each(|host| net.has_all(host, if closes { 2 } else { 3 }));
     }
 }
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_record_without_a_receipt_does_not_vanish_untold_behind_what_others_have_trimmed() {
+    let mut net = Net::new(1, [TRIMS; 3]);
+    net.elect(0);
+    net.write(0, 0..1, 0);
+    net.world.schedule_fault(Fault::new(millis(0), LONG, What::partition(Nodes::one(0), Nodes::of(1..3))));
+    net.wait(10);
+    net.on(0, async |member| drop(member.log.typed(1).append(&(0usize, text(999))).expect("room")));
+    net.write(1, 1..100, 0);
+    net.wait(2_000);
+    assert!(net.has_trimmed(1) && net.has_trimmed(2) && net.board.status(0).unsure == 0);
+    net.world.heal();
+    net.until("it is told", |board| board.status(0).unsure == 1);
+    net.write(0, 100..101, 0);
+    assert!(!net.read(1).0.contains(&999));
+}

@@ -522,6 +522,11 @@ impl Task {
         if status.is_full && !desk.status.is_full {
             tracing::warn!(log = %self.how.name, "the disk of a replicated log is full");
         }
+        // Their receipts may have been dropped.
+        if status.unsure > desk.status.unsure {
+            let records = status.unsure - desk.status.unsure;
+            tracing::warn!(log = %self.how.name, records, "records that were not confirmed may be missing in a replicated log");
+        }
         if let Some(positions) = status.damaged.first().filter(|_| desk.status.damaged.is_empty()) {
             tracing::warn!(log = %self.how.name, ?positions, "records are damaged, and are taken from other members");
         }

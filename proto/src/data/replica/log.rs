@@ -181,6 +181,8 @@ pub struct Replicated {
     steering: Steering,
     outbox: Outbox,
     intake: Intake,
+    /// Records of whose outcome it cannot know.
+    unsure: u64,
     /// All first voters have a copy.
     is_founded: bool,
     out: Vec<Out>,
@@ -211,6 +213,7 @@ impl Replicated {
             steering: Steering::default(),
             outbox: Outbox::default(),
             intake: Intake::default(),
+            unsure: 0,
             is_founded: false,
             out: Vec::new(),
             told: VecDeque::new(),
@@ -269,6 +272,7 @@ impl Replicated {
         }
         (status.full, status.damaged) = (self.full(), self.damaged());
         status.folds.extend(self.trimming.snapshots.known.iter().cloned());
+        status.unsure = self.unsure;
         status.is_full = status.full.contains(&self.me);
         status.is_current &= !self.mending.is_renewed;
         status
@@ -724,6 +728,7 @@ impl Replicated {
         if self.disk.skip(upto) {
             self.told.push_back(Told::From(self.disk.start));
             while let Some(own) = self.outbox.pop() {
+                self.unsure += u64::from(own.len());
                 self.told.push_back(Told::Settled(own, Outcome::Unknown));
             }
         }

@@ -35,6 +35,9 @@ pub struct Status {
     pub members: Vec<MemberStatus>,
     /// Whether this node has a leader, and all records of the leaders before it. Else what it appends waits.
     pub is_current: bool,
+    /// How many records that this node appended may be in the log or not, since it opened it: it had sent them, and then missed records
+    /// that all have trimmed. Their receipts say so, too.
+    pub unsure: u64,
     /// Whether its disk has no room, or may not be written. Others go on without it.
     pub is_full: bool,
     /// The members of which that is so, among this one and those that it can talk to.
