@@ -13,6 +13,10 @@ use crate::bell::lock;
 use crate::pool::{POOL, Pool};
 use crate::runtime::BoxFuture;
 
+/// Polls that a busy task gets once its future is dropped. In so many a log writes all that it had taken; one that is fed on and on would
+/// keep its runtime from ending.
+const LAST: u32 = 32;
+
 struct Shared {
     pool: &'static Pool,
     state: Mutex<State>,
@@ -58,17 +62,20 @@ impl Shared {
         let mut state = lock(&self.state);
         let Some(mut task) = state.task.take() else { return };
         state.polls = Some(thread::current().id());
+        let mut left = LAST;
         loop {
             state.is_due = false;
             drop(state);
             let poll = AssertUnwindSafe(|| task.as_mut().poll(&mut Context::from_waker(&waker)));
             let waits = catch_unwind(poll).is_ok_and(|polled| polled.is_pending());
             state = lock(&self.state);
-            if !waits || state.is_gone {
+            let is_due = state.is_due;
+            if !waits || state.is_gone && (!is_due || left == 0) {
                 break;
             }
-            let is_due = state.is_due;
-            if !is_due || self.pool.is_short() {
+            if state.is_gone {
+                left -= 1;
+            } else if !is_due || self.pool.is_short() {
                 state.task = Some(task);
                 state.polls = None;
                 drop(state);
@@ -91,10 +98,10 @@ impl Shared {
     }
 }
 
-/// Ends when its task does. Dropped before, it ends the task after the poll under way, and waits for that.
+/// Ends when its task does. Dropped before, it ends the task once that has nothing to do, or has had [`LAST`] more polls, and waits for that.
 pub(crate) struct Apart(Arc<Shared>);
 
-/// Polls `task` where it may block. The task does not see the runtime's context. If it can be busy for long, it asks [`gives_way`].
+/// Polls `task` where it may block. The task does not see the runtime's context. After each piece of work it has to [`give_way`].
 pub(crate) fn apart(task: BoxFuture) -> io::Result<Apart> {
     on(&POOL, task)
 }
@@ -107,13 +114,10 @@ fn on(pool: &'static Pool, task: BoxFuture) -> io::Result<Apart> {
     Ok(Apart(shared))
 }
 
-/// Whether others wait for the thread of a task that is apart. Then it returns `Pending`, and is polled again after them.
-pub(crate) fn gives_way(cx: &Context<'_>) -> bool {
-    let is_short = POOL.is_short();
-    if is_short {
-        cx.waker().wake_by_ref();
-    }
-    is_short
+/// What a task that is apart returns between two pieces of work. It is polled again at once, unless others wait for its thread or it is to end.
+pub(crate) fn give_way(cx: &Context<'_>) -> Poll<()> {
+    cx.waker().wake_by_ref();
+    Poll::Pending
 }
 
 impl Future for Apart {
@@ -134,10 +138,18 @@ impl Drop for Apart {
         let me = thread::current().id();
         let mut state = lock(&self.0.state);
         state.is_gone = true;
+        // It belongs to whoever drops this, who must not be woken meanwhile.
+        let waker = state.waker.take();
+        if state.is_due {
+            // If no thread has begun it, this one does: the pool may have none for a long time.
+            drop(state);
+            self.0.clone().work();
+            state = lock(&self.0.state);
+        }
         while state.polls.is_some_and(|thread| thread != me) {
             state = self.0.ended.wait(state).unwrap_or_else(PoisonError::into_inner);
         }
-        let left = (state.task.take(), state.waker.take());
+        let left = (state.task.take(), waker);
         // Outside the lock: what it drops may wake it.
         drop(state);
         drop(left);
@@ -198,15 +210,26 @@ mod tests {
     #[test]
     fn neither_a_task_that_waits_nor_a_busy_one_keeps_the_thread() {
         static ONE: Pool = Pool::new(1, Duration::ZERO);
-        let busy = poll_fn(|cx| {
-            cx.waker().wake_by_ref();
-            Poll::<()>::Pending
-        });
+        let busy = poll_fn(|cx| give_way(cx));
         let (tell, told) = mpsc::channel();
         let _waits = on(&ONE, Box::pin(std::future::pending::<()>())).unwrap();
         let _busy = on(&ONE, Box::pin(busy)).unwrap();
         let _third = on(&ONE, Box::pin(async move { tell.send(()).unwrap() })).unwrap();
         told.recv_timeout(Duration::from_secs(60)).expect("it has its turn");
+    }
+
+    #[test]
+    fn dropped_while_it_waits_for_a_thread_it_does_what_it_had_to() {
+        static ONE: Pool = Pool::new(1, Duration::ZERO);
+        let (_keeps, kept) = holder();
+        ONE.run(move || _ = kept.recv());
+        let (tell, told) = mpsc::channel();
+        let endless = poll_fn(move |cx| {
+            tell.send(()).unwrap();
+            give_way(cx)
+        });
+        drop(on(&ONE, Box::pin(endless)).unwrap());
+        assert_eq!(told.try_iter().count(), 1 + LAST as usize);
     }
 
     fn pollster(apart: Apart) {

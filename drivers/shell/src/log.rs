@@ -20,7 +20,7 @@ use net_proto::time::{Duration, Instant, nanos};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::apart::{apart, gives_way};
+use crate::apart::{apart, give_way};
 use crate::bell::{Bell, lock};
 use crate::runtime::{BoxFuture, Runtime, Timer};
 use crate::wait::Waiters;
@@ -643,8 +643,8 @@ impl Task {
             }
             moved |= self.tell();
             if moved {
-                if self.is_apart && gives_way(cx) {
-                    return Poll::Pending;
+                if self.is_apart {
+                    return give_way(cx);
                 }
                 continue;
             }

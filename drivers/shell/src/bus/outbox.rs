@@ -10,7 +10,7 @@ use net_proto::storage::{Storage, StoreError};
 use net_proto::time::{Duration, Instant};
 
 use super::Bus;
-use crate::apart::{apart, gives_way};
+use crate::apart::{apart, give_way};
 use crate::bell::{Bell, lock};
 use crate::runtime::{BoxFuture, Timer};
 use crate::wait::Waiters;
@@ -232,8 +232,8 @@ impl Task {
             }
             self.tell();
             if moved {
-                if self.apart && gives_way(cx) {
-                    return Poll::Pending;
+                if self.apart {
+                    return give_way(cx);
                 }
                 continue;
             }
