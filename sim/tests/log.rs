@@ -161,6 +161,37 @@ fn what_found_no_room_is_written_before_the_log_is_closed() {
     assert_eq!(found.load(Relaxed), 2, "records are there");
 }
 
+/// As when a fold has caught up with a writer that filled the disk. The commit that would say so waits behind one that has no room.
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_hold_that_moves_makes_room_on_a_full_disk() {
+    let is_over = Arc::new(AtomicU64::new(0));
+    let mut world = Sim::new(1).world();
+    let (host, over) = (world.host(), is_over.clone());
+    world.disk(host, "log").resize(400_000);
+    world.start_task(host, |runtime| {
+        rt::enter(runtime.clone(), async move {
+            let log = net_shell::log::Log::open(runtime, Path::new("log"), Sizes { file: 1, all: 1 });
+            let log = log.await.expect("it opens");
+            log.hold("somebody", Some(1));
+            let waits = loop {
+                let mut receipt = log.append(&[vec![7u8; 70_000]], None).expect("room in memory");
+                if rt::timeout(millis(3_000), &mut receipt).await.is_err() {
+                    break receipt;
+                }
+            };
+            log.hold("somebody", Some(3));
+            waits.await.expect("it is durable");
+            log.close().await;
+            let log = Log::folder("log").open().await.expect("it opens again");
+            let oldest = log.tail(Start::Oldest).next().await.expect("it can be read");
+            assert!(matches!(oldest, Entry::Record(record) if record.position == 3), "what is held stays");
+            over.store(1, Relaxed);
+        })
+    });
+    world.run_plan(&Plan::quiet("log", 1, 1, millis(20_000))).unwrap();
+    assert_eq!(is_over.load(Relaxed), 1, "somebody waits for ever");
+}
+
 #[cfg_attr(not(feature = "planted"), test)]
 fn what_was_promised_survives_each_loss_of_power() {
     (0..40).for_each(storm);

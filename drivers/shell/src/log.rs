@@ -396,7 +396,8 @@ impl Log {
     }
 
     /// Keeps the records from this position on for somebody who has that name, whatever the log's size; `None`: nobody needs them any
-    /// more. On disk it is durable with the next commit.
+    /// more. On disk it is durable with the next commit. A full disk does not wait for that to remove the records before it, so move it only
+    /// when they are not needed after a crash either.
     pub fn hold(&self, name: &str, from: Option<u64>) {
         let shared = &self.0.shared;
         let value = from.map(|from| from.to_le_bytes().to_vec()).unwrap_or_default();
@@ -675,6 +676,7 @@ impl Task {
                 return Poll::Pending;
             }
             self.due = None;
+            self.files.make_room();
             self.files.retry();
             self.files.seal();
         }

@@ -654,6 +654,15 @@ impl Files {
         }
     }
 
+    /// While the disk [is full](Self::is_full): holds that have moved count now, as no commit may have room for them before files are gone.
+    /// For an owner that moves a hold only when it will not need those records after a crash either.
+    pub fn make_room(&mut self) {
+        if self.is_full() {
+            self.held = self.hold();
+            self.release(0);
+        }
+    }
+
     /// Removes the oldest file if the log is too large, or it was released, and nobody needs it.
     fn trim(&mut self) {
         // One at a time, so that a crash leaves no gap.
