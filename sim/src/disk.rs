@@ -6,7 +6,7 @@
 //! subset of unsynced changes show only after a crash.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll};
 
 use net_proto::storage::{Storage, StoreError, StoreOp, StoreResult, Stored, Ticket};
@@ -75,11 +75,18 @@ struct Medium {
     injured: u64,
     /// Most bytes in files.
     size: u64,
+    /// Another one whose files take the same room.
+    beside: Weak<Mutex<Self>>,
 }
 
 impl Medium {
+    fn used(&self) -> u64 {
+        self.files.values().map(|file| file.view.len() as u64).sum()
+    }
+
     fn free(&self) -> u64 {
-        self.size.saturating_sub(self.files.values().map(|file| file.view.len() as u64).sum())
+        let beside = self.beside.upgrade().map(Disk).map_or(0, |other| other.medium().used());
+        self.size.saturating_sub(self.used() + beside)
     }
 
     fn draw(&self, what: Chance, number: u64) -> u64 {
@@ -136,6 +143,7 @@ impl Disk {
             faults: BTreeMap::new(),
             injured: 0,
             size: u64::MAX,
+            beside: Weak::new(),
         })))
     }
 
@@ -176,6 +184,18 @@ impl Disk {
     /// From now on its files take at most so many bytes. What is there stays.
     pub fn resize(&self, bytes: u64) {
         self.medium().size = bytes;
+    }
+
+    /// From now on its files and those of another disk take at most so many bytes together, as two folders of one device do.
+    ///
+    /// # Panics
+    /// If both are the same disk.
+    pub fn share(&self, other: &Self, bytes: u64) {
+        assert!(!Arc::ptr_eq(&self.0, &other.0), "it takes two disks");
+        for (disk, beside) in [(self, other), (other, self)] {
+            let mut medium = disk.medium();
+            (medium.size, medium.beside) = (bytes, Arc::downgrade(&beside.0));
+        }
     }
 
     /// How long the next operation takes.

@@ -257,6 +257,63 @@ fn a_snapshot_has_only_durable_records() {
     (0..5).for_each(closed_early);
 }
 
+/// Opens the database, finds all tasks that were confirmed, and creates `most` more of a kilobyte, or as many as have room.
+async fn fill(confirmed: &mut Vec<u64>, most: usize) -> Result<NetDb, FoldError> {
+    let db = NetDb::open("db").await?;
+    let tasks = db.tasks().read().await?;
+    assert!(confirmed.iter().all(|id| tasks.get(id).is_some()), "a task is missing");
+    drop(tasks);
+    for _ in 0..most {
+        match rt::timeout(millis(3_000), db.tasks().create("x".repeat(1_000))).await {
+            Ok(Ok(id)) => confirmed.push(id),
+            Ok(Err(why)) if !why.is_retryable() => return Err(why),
+            _ => break,
+        }
+    }
+    Ok(db)
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_device_that_is_full_under_a_log_and_its_snapshots_costs_no_task() {
+    for seed in 0..3 {
+        let is_over = Arc::new(AtomicU64::new(0));
+        let mut world = Sim::new(seed).world();
+        let (host, over) = (world.host(), is_over.clone());
+        let (disk, snapshots) = (world.disk(host, "db"), world.disk(host, "db/fold-netdb"));
+        disk.share(&snapshots, 128 << 10);
+        let work = async move {
+            let mut confirmed = Vec::new();
+            for _ in 0..2 {
+                fill(&mut confirmed, 10).await?.close().await;
+            }
+            let newer = snapshots.content("1");
+            assert!(snapshots.content("0").is_some() && newer.is_some(), "there are two snapshots");
+
+            // The log takes the rest. Then the next snapshot has no room, and costs the older one, whose room the log takes, too.
+            for _ in 0..2 {
+                let before = confirmed.len();
+                fill(&mut confirmed, 200).await?.close().await;
+                assert!((before + 1..128).contains(&confirmed.len()), "{before}, then {}", confirmed.len());
+                assert!(snapshots.content("0").is_none() && snapshots.content("1") == newer);
+            }
+
+            // It opens without any room, and goes on once there is some.
+            let db = fill(&mut confirmed, 200).await?;
+            disk.share(&snapshots, u64::MAX);
+            rt::sleep(millis(2_000)).await;
+            confirmed.push(db.tasks().create("on it goes").await?);
+            db.close().await;
+            assert!(snapshots.content("0").is_some(), "there is no new snapshot");
+            fill(&mut confirmed, 0).await?;
+            over.store(1, Relaxed);
+            Ok::<_, FoldError>(())
+        };
+        world.start_task(host, |runtime| rt::enter(runtime, async { work.await.expect("nothing fails") }));
+        world.run_plan(&Plan::quiet("fold", seed, 1, millis(60_000))).unwrap();
+        assert_eq!(is_over.load(Relaxed), 1, "somebody waits for ever");
+    }
+}
+
 /// What is confirmed of each task.
 type Confirmed = Arc<Mutex<BTreeMap<u64, Status>>>;
 
