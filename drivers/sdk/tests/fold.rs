@@ -29,6 +29,8 @@ on_every_runtime! {
     another_version_is_migrated_or_computed_anew
     who_keeps_a_state_holds_up_nobody
     a_watcher_misses_no_last_answer
+    a_slow_watcher_can_have_each_answer
+    a_watcher_that_the_log_left_behind_is_told
     what_the_log_lost_is_told
     a_full_log_keeps_what_somebody_needs
     a_copy_goes_on_by_itself
@@ -476,6 +478,62 @@ async fn a_watcher_misses_no_last_answer(_: &str) -> Result<()> {
     }
     soon("close", sum.close()).await;
     assert_eq!(soon("the end", sums.next()).await, Err(FoldError::Log(LogError::Closed)));
+    Ok(())
+}
+
+async fn a_slow_watcher_can_have_each_answer(on: &str) -> Result<()> {
+    let folder = fresh(&format!("fold-each-{on}"));
+    for builder in [Log::memory(), Log::folder(&folder)] {
+        let log = soon("open", builder.open()).await?;
+        let sum = soon("fold", log.fold::<Sum>()).await?;
+        drop(soon("the first", sum.after(sum.append(&Change::Add(7))?.await?)).await?);
+        let mut sums = soon("a copy", sum.watch(|state| state.sum).each()).await?;
+        let mut answers = vec![(7, 1)];
+        for round in 1..=300 {
+            answers.push((7 + round, sum.append(&Change::Add(round))?.position()));
+            // None of these changes the answer.
+            sum.append(if round == 150 { &Change::Panic } else { &Change::Refuse })?;
+            sum.append(&Change::Add(0))?;
+            // Who looks at the newest state only sees nothing of it all.
+            answers.push((7, sum.append(&Change::Add(-round))?.position()));
+        }
+        drop(soon("the last", sum.through(log.last())).await?);
+        for answer in answers {
+            assert_eq!((soon("an answer", sums.next()).await?, sums.through()), answer);
+        }
+        assert!(rt::timeout(Duration::ZERO, sums.next()).await.is_err(), "nothing has changed");
+        let receipt = sum.append(&Change::Add(1))?;
+        assert_eq!(soon("a new answer", sums.next()).await?, 8);
+        assert_eq!(receipt.await?, sums.through());
+        drop(soon("one more", sum.after(sum.append(&Change::Add(1))?.await?)).await?);
+        soon("close", sum.close()).await;
+        assert_eq!(soon("the last answer", sums.next()).await?, 9);
+        assert_eq!(soon("the end", sums.next()).await, Err(FoldError::Log(LogError::Closed)));
+        soon("close", log.close()).await;
+    }
+    std::fs::remove_dir_all(&folder).unwrap();
+    Ok(())
+}
+
+async fn a_watcher_that_the_log_left_behind_is_told(_: &str) -> Result<()> {
+    let log = Log::memory().keep(500).open().await?;
+    let sum = log.fold::<Sum>().await?;
+    let mut sums = soon("a copy", sum.watch(|state| state.sum).each()).await?;
+    for _ in 0..20 {
+        sum.append(&Change::Add(1))?;
+    }
+    drop(soon("the last", sum.after(20)).await?);
+    // From now on nothing holds the records.
+    soon("close", sum.close()).await;
+    sum.append(&Change::Add(1))?;
+    assert_eq!(soon("the first answer", sums.next()).await?, 0);
+    for _ in 0..2 {
+        let why = soon("a gap", sums.next()).await.unwrap_err();
+        assert!(
+            matches!(&why, FoldError::Gap { positions, why: Gone::Expired } if positions.start == 1),
+            "{why}"
+        );
+    }
     Ok(())
 }
 

@@ -144,7 +144,7 @@ impl Memories<'_> {
         Ok(self.0.read().await?.part(|models| &models.memories))
     }
 
-    /// Asks the memories now, and again whenever one of them changes: see [`Watch::next`].
+    /// Asks the memories now, and again whenever one of them changes: see [`Watch::next`] and [`Watch::each`].
     pub fn watch<R>(&self, query: impl FnMut(&Table<u64, Memory>) -> R + Send + 'static) -> Watch<Models, R> {
         self.0.fold.watch_table(|models| &models.memories, query)
     }

@@ -105,7 +105,7 @@ impl Tasks<'_> {
         Ok(self.0.read().await?.part(|models| &models.tasks))
     }
 
-    /// Asks the tasks now, and again whenever one of them changes: see [`Watch::next`].
+    /// Asks the tasks now, and again whenever one of them changes: see [`Watch::next`] and [`Watch::each`].
     pub fn watch<R>(&self, query: impl FnMut(&Table<u64, Task>) -> R + Send + 'static) -> Watch<Models, R> {
         self.0.fold.watch_table(|models| &models.tasks, query)
     }

@@ -48,6 +48,7 @@
 //!
 //! `docs/STATE.md` is the guide.
 
+mod each;
 mod files;
 mod restored;
 mod table;
@@ -73,6 +74,7 @@ use crate::log::shelf::Ask;
 use crate::log::{Follower, Gone, Log, LogError, Receipt};
 use crate::rt;
 
+pub use each::Each;
 pub(crate) use files::is_foreign;
 pub use table::{Row, Table};
 use task::Task;
@@ -539,21 +541,15 @@ impl<F: Fold, R> fmt::Debug for Watch<F, R> {
 }
 
 impl<F: Fold, R: Clone + PartialEq> Watch<F, R> {
-    /// The first answer at once, then each that differs from the one before. Slow readers get the newest one only, and nobody waits for them.
-    /// Fails once the fold has ended and its last answer was given. Dropping the future loses nothing.
+    /// The first answer at once, then each that differs from the one before. Slow readers get the newest one only, and nobody waits for them;
+    /// [`Self::each`] leaves none out. Fails once the fold has ended and its last answer was given. Dropping the future loses nothing.
     pub async fn next(&mut self) -> Result<R, FoldError> {
         loop {
             let (now, end, told) = self.fold.handle.shared.look();
             if let Some(now) = now {
                 let held = now.read_arc().await;
-                let turn = Some((self.turn)(&held));
-                if !held.is_spoilt && self.asked != turn {
-                    let answer = (self.query)(&held.state);
-                    self.asked = turn;
-                    if self.last.as_ref() != Some(&answer) {
-                        self.last = Some(answer.clone());
-                        return Ok(answer);
-                    }
+                if let Some(answer) = self.ask(&held) {
+                    return Ok(answer);
                 }
             }
             if let Some(end) = end {
@@ -561,6 +557,21 @@ impl<F: Fold, R: Clone + PartialEq> Watch<F, R> {
             }
             _ = told.recv().await;
         }
+    }
+
+    /// What this state answers, if that differs from the answer before.
+    fn ask(&mut self, held: &Held<F>) -> Option<R> {
+        let turn = Some((self.turn)(held));
+        if held.is_spoilt || self.asked == turn {
+            return None;
+        }
+        let answer = (self.query)(&held.state);
+        self.asked = turn;
+        if self.last.as_ref() == Some(&answer) {
+            return None;
+        }
+        self.last = Some(answer.clone());
+        Some(answer)
     }
 }
 

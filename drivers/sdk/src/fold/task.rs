@@ -441,7 +441,7 @@ async fn copy<F: Fold>(now: &Lock<F>) -> Result<Lock<F>, rt::Gone> {
 }
 
 /// Lets other tasks run.
-async fn give_way() {
+pub(super) async fn give_way() {
     let mut gave_way = false;
     poll_fn(|cx| {
         if mem::replace(&mut gave_way, true) {
