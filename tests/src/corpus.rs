@@ -1,5 +1,7 @@
 //! Seeds of the fuzzers, and the mutations that every run of the tests tries on them.
 
+mod db;
+
 use std::time::Duration;
 
 use net_proto::authority::{Grant, Guard, Right};
@@ -28,7 +30,7 @@ use net_proto::stream::{Limits, frame_message};
 /// Every decoder: those of `net_proto::registry`, and what drivers read by themselves.
 pub fn decoders() -> impl Iterator<Item = Decoder> {
     let redis = Decoder { name: "resp", check: net_redis::check_answer };
-    registry::decoders().iter().copied().chain([redis])
+    registry::decoders().iter().copied().chain([redis]).chain(db::DECODERS)
 }
 
 /// Seeds of the decoder `name`, small and valid ones first. Empty for a decoder without any: a test
@@ -65,6 +67,8 @@ pub fn seeds(name: &str) -> Vec<Vec<u8>> {
         "bus-run" => frame_samples().iter().flat_map(bus_runs).collect(),
         "log-commit" => net_proto::log::samples().iter().map(Wire::to_vec).collect(),
         "fold-snapshot" => net_proto::fold::samples().iter().map(Wire::to_vec).collect(),
+        "db-change" => db::changes().iter().map(db::record).collect(),
+        "db-state" => [0, 1, 2].map(|rows| db::state(&db::models(rows))).into(),
         "replica-members" => replica::members_samples().iter().map(Wire::to_vec).collect(),
         "replica-kept" => replica::kept_samples().iter().map(Wire::to_vec).collect(),
         "replica-message" => {
