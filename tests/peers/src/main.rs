@@ -54,9 +54,9 @@ struct Cli {
 pub struct Compare {
     /// Rows to measure; all but `build` if none is named. `list` names them
     pub rows: Vec<String>,
-    /// What to compare with
-    #[arg(long, value_enum, default_value_t = default_stack())]
-    pub peer: Stack,
+    /// What to compare with; several with commas between them, each in the rows that it can do
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = [default_stack()])]
+    pub peer: Vec<Stack>,
     /// Times that each side runs, in turn
     #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u32).range(1..=99))]
     pub pairs: u32,

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use crate::measure::{Run, Setting, run};
 use crate::rows::{JOBS, Job, ROWS, Row, Who};
 use crate::verdict::Samples;
-use crate::{Compare, Result, report};
+use crate::{Compare, Result, Stack, report};
 
 /// The repository.
 pub fn root() -> PathBuf {
@@ -37,7 +37,7 @@ pub fn compare(args: &Compare) -> Result<()> {
         }
     }
     let wanted = |id: &str| args.rows.is_empty() || args.rows.iter().any(|row| row == id);
-    let stack = args.peer.name();
+    let names = args.peer.iter().map(|peer| peer.name()).collect::<Vec<_>>().join(", ");
     let only_build = args.rows == ["build"];
     let net = match &args.net {
         Some(net) => net.clone(),
@@ -45,7 +45,7 @@ pub fn compare(args: &Compare) -> Result<()> {
         None => net()?,
     };
     let mut all = json!({
-        "peer": stack,
+        "peer": names,
         "pairs": args.pairs,
         "seconds": args.seconds,
         "cores": std::thread::available_parallelism().map_or(1, usize::from),
@@ -58,27 +58,26 @@ pub fn compare(args: &Compare) -> Result<()> {
         if rows.is_empty() {
             continue;
         }
-        let is_other = args.peer.subject() != job.subject();
-        if is_other && args.rows.is_empty() {
-            continue;
+        let peers = peers_for(job, &args.peer);
+        let is_other = args.peer.iter().all(|peer| peer.subject() != job.subject());
+        if peers.is_empty() && !(is_other && args.rows.is_empty()) {
+            eprintln!("{}: {names} cannot do this", job.id);
         }
-        if is_other || !args.peer.can(job) && job.sides.iter().any(|side| side.who == Who::Peer) {
-            eprintln!("{}: {stack} cannot do this", job.id);
-            continue;
-        }
-        let runs = match take_turns(job, args, &net) {
-            Ok(runs) => runs,
-            Err(error) => {
-                eprintln!("{}: {error}", job.id);
-                failed = true;
-                continue;
-            }
-        };
-        for row in rows {
-            let figures = evaluate(row, job, &runs, &stack)?;
-            report::print(&figures);
-            if let Some(rows) = all["rows"].as_array_mut() {
-                rows.push(figures);
+        for peer in peers {
+            let runs = match take_turns(job, peer, args, &net) {
+                Ok(runs) => runs,
+                Err(error) => {
+                    eprintln!("{}, {}: {error}", job.id, peer.name());
+                    failed = true;
+                    continue;
+                }
+            };
+            for row in &rows {
+                let figures = evaluate(row, job, &runs, &peer.name())?;
+                report::print(&figures);
+                if let Some(rows) = all["rows"].as_array_mut() {
+                    rows.push(figures);
+                }
             }
         }
     }
@@ -96,8 +95,18 @@ pub fn compare(args: &Compare) -> Result<()> {
     if failed { Err("not every row could be measured".into()) } else { Ok(()) }
 }
 
+/// With which of these a job is done. One that needs no peer is done once.
+fn peers_for(job: &Job, peers: &[Stack]) -> Vec<Stack> {
+    let of_its_kind = peers.iter().copied().filter(|peer| peer.subject() == job.subject());
+    if job.sides.iter().any(|side| side.who == Who::Peer) {
+        of_its_kind.filter(|peer| peer.can(job)).collect()
+    } else {
+        of_its_kind.take(1).collect()
+    }
+}
+
 /// The runs of each side.
-fn take_turns(job: &Job, args: &Compare, net: &Path) -> Result<Vec<Vec<Run>>> {
+fn take_turns(job: &Job, peer: Stack, args: &Compare, net: &Path) -> Result<Vec<Vec<Run>>> {
     let (times, seconds) = job.fixed.unwrap_or((args.pairs, args.seconds));
     let mut runs: Vec<Vec<Run>> = job.sides.iter().map(|_| Vec::new()).collect();
     for time in 0..times {
@@ -105,7 +114,7 @@ fn take_turns(job: &Job, args: &Compare, net: &Path) -> Result<Vec<Vec<Run>>> {
         for (side, runs) in job.sides.iter().zip(&mut runs) {
             let setting = Setting {
                 net: net.to_path_buf(),
-                peer: args.peer,
+                peer,
                 seconds,
                 loss: job.loss,
                 key: u64::from(time),
@@ -192,4 +201,19 @@ fn processor() -> String {
     let info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let name = info.lines().find_map(|line| line.strip_prefix("model name"));
     name.map_or("unknown", |name| name.trim_start_matches([' ', '\t', ':'])).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[test]
+    fn each_peer_does_what_it_can_and_what_needs_none_is_done_once() {
+        let peers =
+            crate::Cli::parse_from(["net-peers", "--peer", "redis,bare,redis", "log-open"]).compare.peer;
+        let count = |id: &str| peers_for(JOBS.iter().find(|job| job.id == id).unwrap(), &peers).len();
+        assert_eq!(["log-durable-64", "log-append", "log-open", "reliable-64"].map(count), [2, 0, 1, 0]);
+    }
 }
