@@ -316,6 +316,25 @@ fn who_revokes_hears_from_other_subnets_or_that_it_does_not() {
     });
 }
 
+/// Nothing else says that there is such a subnet.
+#[test]
+fn who_revokes_the_last_gateway_hears_that_its_other_subnet_is_not_asked() {
+    check("who_revokes_the_last_gateway_hears_that_its_other_subnet_is_not_asked", 1, |s: Sim| {
+        let (world, root) = (&mut world(&s), identity(9));
+        let (_, gateway) = node(world, placed(1, &["@eu", "@us"]).root(&root))?;
+        let grant = |n, name: &str| root.grant(identity(n).id()).join().bear(name).issue(EPOCH).unwrap();
+        let joins = |n, name: &str| placed(n, &[name]).grant(&grant(n, name)).join(&gateway.invite());
+        let (eu, near) = node(world, joins(2, "@eu"))?;
+        let _far = node(world, joins(3, "@us"))?;
+        world.run_for(secs(10))?;
+        let subnets = on(world, eu, "it revokes the gateway", async move {
+            let revoked = near.revoke(&identity(9), identity(1).id()).await.unwrap();
+            revoked.missing_subnets().to_vec()
+        })?;
+        ensure(world, subnets == ["@us"], || format!("not asked: {subnets:?}"))
+    });
+}
+
 /// The gateway knows nothing of what the asking node guards itself, and tells the offer.
 #[test]
 fn who_asks_once_goes_by_rights_and_not_by_the_word_of_the_gateway() {

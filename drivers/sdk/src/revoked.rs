@@ -69,13 +69,27 @@ impl fmt::Debug for Revoked {
 }
 
 impl Revoked {
-    /// All have to know. Gateways are asked who is in other subnets.
-    pub(crate) async fn new(mesh: &Mesh, out: BTreeSet<EntityId>, said: &Statement) -> Self {
-        let (mut there, mut subnets, all) = (mesh.nodes(), Vec::new(), Predicate::default());
+    /// All have to know. Gateways are asked who is in other subnets. `behind`: the subnets of gateways that are `out`.
+    pub(crate) async fn new(
+        mesh: &Mesh,
+        out: BTreeSet<EntityId>,
+        mut behind: BTreeSet<String>,
+        said: &Statement,
+    ) -> Self {
+        let (mut there, mut subnets, all) = (mesh.nodes(), Vec::<String>::new(), Predicate::default());
         let abroad = mesh.inner.look_abroad(|| Want::from(&all));
         if let Some(abroad) = &abroad {
             abroad.answered(Instant::FAR).await;
-            subnets = abroad.missing();
+            let silent = abroad.missing();
+            // Of a subnet whose last gateway is out this node knows nothing any more, and there that one is still a member.
+            for id in mesh.nodes().iter().filter(|id| !out.contains(*id)) {
+                for subnet in subnets_of(mesh, id) {
+                    behind.remove(&subnet);
+                }
+            }
+            behind.retain(|subnet| !mesh.inner.subnets.contains(subnet));
+            behind.extend(silent);
+            subnets.extend(behind);
             there.extend(mesh.find_nodes(all).into_iter().map(|found| found.id));
         }
         let missing = there.into_iter().filter(|id| *id != mesh.id() && !out.contains(id)).collect();
@@ -127,10 +141,20 @@ impl Revoked {
 
     /// Other [subnets](crate::MeshBuilder::subnet) in which there may be nodes that nobody asks: no gateway answered when it was revoked, or
     /// they have more than 1,000 nodes. They hear of it all the same, as soon as a gateway leads there; to have that confirmed, revoke
-    /// again at a node of theirs. A subnet that shares no gateway with this node's is neither asked nor named.
+    /// again at a node of theirs. Do so in any case if it was their last gateway that was revoked: nobody else tells them.
+    ///
+    /// Neither asked nor named are a subnet that shares no gateway with this node's, and nodes that their gateway does not reach just now.
     pub fn missing_subnets(&self) -> &[String] {
         &self.subnets
     }
+}
+
+/// The subnets to which a member limits itself. With several it is a gateway.
+pub(crate) fn subnets_of(mesh: &Mesh, id: &EntityId) -> Vec<String> {
+    mesh.inner
+        .known
+        .read(|known| known.node(id).map(|node| node.subnets().map(String::from).collect()))
+        .unwrap_or_default()
 }
 
 fn question(slot: &Slot, serial: u64) -> Vec<u8> {

@@ -182,6 +182,8 @@ impl Mesh {
 
     /// Tells that something was revoked. These joined by that: they are out unless they have something else.
     pub(crate) async fn end(&self, void: &Statement, joined: Vec<EntityId>) -> Result<Revoked> {
+        // What they say is forgotten with them.
+        let joined: Vec<_> = joined.into_iter().map(|id| (id, revoked::subnets_of(self, &id))).collect();
         let (port, statement) = (Port::<MeshPlane>::new(&self.inner.builtin), void.to_vec());
         said(port.call(|call| Command::Spread { call, statement }).await?)?;
         // What nobody would go by, this node has forgotten already.
@@ -191,13 +193,16 @@ impl Mesh {
                        mesh's root that is still valid";
             return Err(Error::Config(why.into()));
         }
-        let mut out = BTreeSet::new();
-        for id in joined {
+        let (mut out, mut behind) = (BTreeSet::new(), BTreeSet::new());
+        for (id, subnets) in joined {
             if self.may(id, Right::Join, "").await?.is_err() {
                 out.insert(id);
+                if subnets.len() > 1 {
+                    behind.extend(subnets);
+                }
             }
         }
-        Ok(Revoked::new(self, out, void).await)
+        Ok(Revoked::new(self, out, behind, void).await)
     }
 
     /// Whether a node may do something with a name, or with all names of a pattern, as this node has it now: until when, as time since
