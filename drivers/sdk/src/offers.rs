@@ -59,11 +59,10 @@ impl Sight {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).guard(on, guard)
     }
 
-    /// Whether the guard on exactly this name or pattern speaks for other rights than this one.
-    pub(crate) fn guards_more(&self, on: &str, than: Right) -> bool {
-        let is_more =
-            |guard: &Guard| Right::ALL.into_iter().any(|right| right != than && guard.speaks_for(right));
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).own_guard(on).is_some_and(is_more)
+    /// Whether another guard than this one holds on exactly this name or pattern.
+    pub(crate) fn has_other(&self, on: &str, than: &Guard) -> bool {
+        let is_other = |guard: &Guard| guard != than && !guard.is_over();
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).own_guard(on).is_some_and(is_other)
     }
 
     /// The names whose bearers hear of this one; the empty name is everybody.

@@ -304,6 +304,9 @@ async fn guarding_a_channel_frees_no_other_right(_: &str) -> Result<()> {
     assert_eq!(opened, Err(ChannelError::Guarded { name: "plant/*".into() }));
     // A narrower guard stands beside it.
     let _seven = b.channel("plant/7").guarded_by(ops).open().await?;
+    // Nor does who fails to open it once more become its guard.
+    let opened = b.channel("plant/7").guarded_by(stranger).open().await.map(drop);
+    assert_eq!(opened, Err(ChannelError::Guarded { name: "plant/7".into() }));
     for right in [Right::Call, Right::Read] {
         assert_eq!(b.may(stranger, right, "plant/7").await?, Err(No::Missing), "{right:?}");
     }

@@ -48,10 +48,10 @@ pub enum ChannelError {
         /// What is missing.
         why: No,
     },
-    /// [`Opening::guarded_by`](super::Opening::guarded_by) would take the place of a guard of other rights, and leave those to everybody.
+    /// [`Opening::guarded_by`](super::Opening::guarded_by) would take the place of another guard, and let in some whom that keeps out.
     /// Nothing was changed.
     #[error(
-        "this node guards more than reading on `{name}`, and `guarded_by` would end that: name `Right::Read` in that guard instead"
+        "this node has another guard on `{name}`, and `guarded_by` would end that: say with `Mesh::guard` who may read"
     )]
     Guarded {
         /// The channel.

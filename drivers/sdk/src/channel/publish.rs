@@ -114,8 +114,8 @@ impl Opening {
 
     /// Reading takes a grant from this entity, from the first event on. Call it again for others whose grants count.
     ///
-    /// It is short for [`Mesh::guard`] with [`Right::Read`] before `open`: it replaces this node's guard of the same name or pattern, and stays
-    /// when the channel is closed, or cannot be opened. If that guard names other rights, `open` fails with [`ChannelError::Guarded`].
+    /// It is short for [`Mesh::guard`] with [`Right::Read`] before `open`: the guard stays when the channel is closed, or cannot be opened.
+    /// If this node has another guard on the same name or pattern, `open` fails with [`ChannelError::Guarded`].
     pub fn guarded_by(mut self, by: EntityId) -> Self {
         self.guard = Some(self.guard.unwrap_or_else(|| Guard::new([Right::Read])).by(by));
         self
@@ -157,7 +157,7 @@ impl Opening {
         let hosting = self.hosting().await?;
         let Self { mesh, name, guard, producer, log, .. } = self;
         if let Some(guard) = guard {
-            if mesh.inner.sight.guards_more(&name, Right::Read) {
+            if mesh.inner.sight.has_other(&name, &guard) {
                 return Err(ChannelError::Guarded { name });
             }
             // What is a channel's name can be guarded.
