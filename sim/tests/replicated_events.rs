@@ -269,6 +269,27 @@ fn who_is_no_member_reads_and_appends_as_far_as_it_may_and_adds_no_events() {
 }
 
 #[test]
+fn a_channel_is_not_guarded_in_a_log_that_everybody_may_read() {
+    let mut all = machines();
+    let (log, member, mesh) = (all.log(0), all.node(0), all.node(3));
+    let (ticket, _plant) = all.on(0, async move {
+        let opening = || member.channel("plant/*").on(&log).guarded_by(id(0));
+        let refused = ChannelError::Unguarded { name: "plant/*".into(), log: "orders".into() };
+        assert_eq!(opening().open().await.map(drop), Err(refused));
+        let voters = net_sdk::Guard::new([net_sdk::Right::Host]).by(id(0)).by(id(1)).by(id(2));
+        member.guard("orders", voters).await.expect("a name");
+        let plant = opening().open().await.expect("it opens");
+        plant.publish("plant/7", &7).expect("room");
+        plant.stored().await.expect("it is committed");
+        (member.ticket(), plant)
+    });
+    all.on(3, async move {
+        let log = mesh.connect(ticket).await.expect("it is there").log("orders");
+        assert!(log.read(1).await.is_err(), "it gets past the channel");
+    });
+}
+
+#[test]
 fn a_channel_waits_to_be_opened_while_its_log_takes_no_more() {
     let mut all = machines();
     let (mesh, log) = (all.node(0), all.log(0));

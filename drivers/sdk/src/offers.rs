@@ -65,6 +65,11 @@ impl Sight {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).own_guard(on).is_some_and(is_other)
     }
 
+    /// Whether this node's guards leave a right on this name to every member.
+    pub(crate) fn is_open(&self, right: Right, name: &str) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).opens(right, name).iter().any(String::is_empty)
+    }
+
     /// The names whose bearers hear of this one; the empty name is everybody.
     fn of(&self, name: &str) -> Vec<String> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).opens(Right::See, name)
@@ -72,7 +77,7 @@ impl Sight {
 
     /// Whether everybody hears of it.
     pub(crate) fn has_all(&self, name: &str) -> bool {
-        self.of(name).iter().any(String::is_empty)
+        self.is_open(Right::See, name)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
-use net_proto::authority::{Grant, Guard, No, Over, Right, void};
+use net_proto::authority::{Grant, Guard, No, Over, Right, covers, void};
 use net_proto::codec::Wire;
 use net_proto::identity::{EntityId, Identity};
 use net_proto::mesh::{Ask, Command, Event, MeshPlane};
@@ -231,6 +231,15 @@ impl Mesh {
         let is_guarded =
             || known.read(|known| known.guards_of(root).any(|guard| guard.speaks_for(Right::Host)));
         id == self.id() || !is_guarded() || !matches!(self.may(id, Right::Host, name).await, Ok(Err(_)))
+    }
+
+    /// Whether every member has a right on a name here: neither the root guards it, nor this node.
+    pub(crate) fn is_open(&self, right: Right, name: &str) -> bool {
+        let around =
+            self.guards().into_iter().filter(|(on, guard)| guard.speaks_for(right) && covers(on, name));
+        let narrowest = around.max_by_key(|(on, _)| (on.as_str() == name, on.len()));
+        narrowest.is_none_or(|(_, guard)| guard.opens().iter().any(String::is_empty))
+            && self.inner.sight.is_open(right, name)
     }
 
     /// Has this node answer [`Peer::may`].

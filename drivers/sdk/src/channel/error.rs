@@ -57,6 +57,17 @@ pub enum ChannelError {
         /// The channel.
         name: String,
     },
+    /// [`Opening::guarded_by`](super::Opening::guarded_by) would keep nobody out: the channel is in a replicated log that every member of the
+    /// mesh may read. Nothing was changed.
+    #[error(
+        "every member may keep the log `{log}`, and so read `{name}` without a grant: guard `Right::Host` on `{log}` first"
+    )]
+    Unguarded {
+        /// The channel.
+        name: String,
+        /// The log.
+        log: String,
+    },
     /// The event's name does not belong to the channel; nothing was published.
     #[error("`{name}` does not belong to the channel `{channel}`: publish it on one that covers it")]
     Name {

@@ -116,6 +116,9 @@ impl Opening {
     ///
     /// It is short for [`Mesh::guard`] with [`Right::Read`] before `open`: the guard stays when the channel is closed, or cannot be opened.
     /// If this node has another guard on the same name or pattern, `open` fails with [`ChannelError::Guarded`].
+    ///
+    /// Whoever may [`Host`](Right::Host) a [replicated log](Self::on) can read all of it. So each of its members has to guard the channel and
+    /// that right, unless the root does; `open` fails with [`ChannelError::Unguarded`] if this node leaves it to everybody.
     pub fn guarded_by(mut self, by: EntityId) -> Self {
         self.guard = Some(self.guard.unwrap_or_else(|| Guard::new([Right::Read])).by(by));
         self
@@ -159,6 +162,9 @@ impl Opening {
         if let Some(guard) = guard {
             if mesh.inner.sight.has_other(&name, &guard) {
                 return Err(ChannelError::Guarded { name });
+            }
+            if let Some(log) = log.as_ref().and_then(ReplicatedLog::open_to_all) {
+                return Err(ChannelError::Unguarded { name, log });
             }
             // What is a channel's name can be guarded.
             mesh.guard(&name, guard).await.map_err(|_| ChannelError::Shutdown)?;

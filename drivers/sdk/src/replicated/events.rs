@@ -115,6 +115,12 @@ impl ReplicatedLog {
         self.forget_fold(&Image::fold(name));
     }
 
+    /// Its name, if every member of the mesh may keep a copy, and so have all events in it.
+    pub(crate) fn open_to_all(&self) -> Option<String> {
+        let name = self.group.name().to_string();
+        self.mesh.is_open(Right::Host, &name).then_some(name)
+    }
+
     /// Opens an outlet, which nobody reads yet. `Err(None)`: the node has ended. Dropping the future leaves nothing.
     pub(crate) async fn outlet(
         &self,
