@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use net_proto::identity::{base32, unbase32};
-use net_sdk::{EntityId, Grant, Granting, Identity, Invite, Mesh, MeshBuilder, Resident, rt};
+use net_sdk::{EntityId, Grant, Granting, Identity, Invite, Mesh, MeshBuilder, Resident, Revoked, rt};
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -190,6 +190,30 @@ async fn arrive(mesh: &Mesh, told: Vec<Grant>) -> Result<()> {
     ))
 }
 
+/// `net revoke --older`, through one node: whom the grant is for, and who knows it.
+async fn older(
+    mesh: &Mesh,
+    root: &Identity,
+    than: &str,
+    through: EntityId,
+    output: Output,
+) -> Result<(EntityId, Revoked)> {
+    let than =
+        than.parse::<Grant>().map_err(|why| Failure::usage(format_args!("--older takes a grant: {why}")))?;
+    let has = mesh.grants_of(through).await?;
+    if !has.is_empty() && has.iter().all(|grant| grant.rests_on_older(&than)) {
+        let what =
+            "the node that is to tell the others is a member by an older grant, and would be out itself";
+        return Err(Failure::usage(what).remedy("`net grant --renew 400` gives new grants to all members"));
+    }
+    let revoked = mesh.revoke_older(root, &than).await?;
+    output.say(format!(
+        "All older grants are over, and with them the membership of {}.",
+        several(revoked.out().len() as u64, "node")
+    ));
+    Ok((than.to(), revoked))
+}
+
 /// `net revoke`: it is over when every node says that it has it, or when time is.
 pub async fn revoke(args: args::Revoke, config: &Config, output: Output) -> Result<()> {
     let root = args.root.as_deref().map(root).transpose()?;
@@ -209,9 +233,11 @@ pub async fn revoke(args: args::Revoke, config: &Config, output: Output) -> Resu
             (host.identity().clone(), Mesh::builder().beside(&host))
         }
     };
-    let (by, is_root) = (&by, args.root.is_some());
+    let (by, is_root, through) = (&by, args.root.is_some(), door.ticket.entity);
     say(visitor, &door, config, |mesh| async move {
-        let (node, mut revoked) = if let Ok(grant) = args.node.parse::<Grant>() {
+        let (node, mut revoked) = if args.older {
+            older(&mesh, by, &args.node, through, output).await?
+        } else if let Ok(grant) = args.node.parse::<Grant>() {
             let revoked = mesh.revoke_grant(by, &grant).await?;
             output.say(format!("That grant of {} is over.", grant.to()));
             if revoked.out().contains(&grant.to()) {

@@ -143,7 +143,61 @@ impl Mesh {
         // The root's clock may have been ahead, and then the grant ends later, too. Nobody goes by a time ahead that others sign.
         let given = grant.signed_by(&EntityId(self.mesh_id().0));
         let now = member::micros(self.inner.runtime.wall().unix).max(given);
-        let (over, id) = (Over::Grant(grant.name()), by.id());
+        let by_it = |id: &EntityId| self.grant_of(*id).is_some_and(|shown| shown.rests_on_grant(grant));
+        let joined = self.nodes().into_iter().filter(by_it).collect();
+        self.revoke_as(by, grant, now, Over::Grant(grant.name()), joined).await
+    }
+
+    /// Ends all grants that `by` made before `than`, and all that rests on them: for when nobody knows any more who has what. `than` stays,
+    /// and so does what `by` granted later. Otherwise as [`Mesh::revoke_grant`].
+    ///
+    /// **It cannot be taken back, and ends memberships, too.** So first [give](Mesh::grant) new grants to all that are to stay, wait until
+    /// they [show](Mesh::grant_of) them, and name the first of these. If `by` is the root, this ends the older grants of everybody, and
+    /// those whom its older [guards](Mesh::guard_all) name count no more: say these again. If it is a node, programs
+    /// [beside](crate::MeshBuilder::beside) it are out until it has a new grant itself.
+    ///
+    /// ```
+    /// # async fn run(b: net_sdk::Mesh, ops: net_sdk::Identity, stays: net_sdk::EntityId) -> net_sdk::Result<()> {
+    /// let new = ops.grant(stays).in_mesh(b.mesh_id()).read("plant/*").issue(net_sdk::rt::unix()).expect("a short name");
+    /// b.revoke_older(&ops, &new).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotTheirs`] if somebody else made `than`; [`Error::Config`] if it is of another mesh, or if this node would be no member any
+    /// more, and so could tell nobody.
+    pub async fn revoke_older(&self, by: &Identity, than: &Grant) -> Result<Revoked> {
+        if than.mesh() != self.mesh_id() || !than.is_signed(&self.mesh_id()) {
+            return Err(Error::Config("the grant is not of this mesh".into()));
+        }
+        if than.by() != by.id() {
+            return Err(Error::NotTheirs { by: by.id(), node: than.to(), granted: Some(than.by()) });
+        }
+        let mut own = self.grants_of(self.id()).await?;
+        if own.is_empty() {
+            own.extend(self.inner.grant.clone());
+        }
+        if !own.is_empty() && own.iter().all(|grant| grant.rests_on_older(than)) {
+            let why =
+                "this node is a member by an older grant, and could tell nobody: give it a new one first";
+            return Err(Error::Config(why.into()));
+        }
+        let by_one = |id: &EntityId| self.grant_of(*id).is_some_and(|shown| shown.rests_on_older(than));
+        let joined = self.nodes().into_iter().filter(by_one).collect();
+        self.revoke_as(by, than, than.since().saturating_sub(1), Over::Everything, joined).await
+    }
+
+    /// Has `by` revoke something as of `now`, in the part that it has in `grant`: as the root, under a grant of its own, or as a guard.
+    async fn revoke_as(
+        &self,
+        by: &Identity,
+        grant: &Grant,
+        now: u64,
+        over: Over,
+        joined: Vec<EntityId>,
+    ) -> Result<Revoked> {
+        let id = by.id();
         // What it granted rests on nobody else.
         let mut is_guard = false;
         let said = if id.0 == self.mesh_id().0 {
@@ -167,8 +221,6 @@ impl Mesh {
         if is_guard && !is_node() && self.ends_here(&said).await? {
             return Ok(Revoked::here(self, &said));
         }
-        let by_it = |id: &EntityId| self.grant_of(*id).is_some_and(|shown| shown.rests_on_grant(grant));
-        let joined = self.nodes().into_iter().filter(by_it).collect();
         self.end(&said, joined).await
     }
 

@@ -31,6 +31,8 @@ on_every_runtime! {
     a_publisher_that_refuses_keeps_nobody_from_others
     who_passed_a_grant_on_revokes_that_one
     who_guards_revokes_what_it_granted
+    an_issuer_revokes_its_older_grants_and_no_others
+    who_is_a_member_by_an_older_grant_is_out
     who_is_refused_by_one_server_is_served_by_another
     a_writer_that_may_not_for_a_moment_goes_on
     who_may_not_host_a_service_hears_no_call_for_it
@@ -447,6 +449,59 @@ async fn who_guards_revokes_what_it_granted(_: &str) -> Result<()> {
     let mut revoked = d.revoke_grant(&chief, &to_c).await?;
     while soon("all know it", revoked.next()).await.is_some() {}
     assert_eq!(calls(&c).await, refused);
+    Ok(())
+}
+
+/// One guards, and one passes on what the root gave it.
+async fn an_issuer_revokes_its_older_grants_and_no_others(_: &str) -> Result<()> {
+    let (root, deputy, ops) = (identity(1), identity(5), identity(9));
+    let b = Mesh::builder().root(&root).bind("127.0.0.1:0").start().await?;
+    b.guard("deploy", Guard::new([Right::Call]).by(root.id()).by(ops.id())).await?;
+    let _on = b.serve("deploy", |_, n: u8| async move { Ok(n + 1) }).await?;
+    let (now, to) = (rt::unix(), identity(2).id());
+    let before = now - Duration::from_micros(1);
+    let held = root.grant(deputy.id()).call("deploy").hops(1).issue(before).expect("a grant");
+    let of_ops = |at| ops.grant(to).in_mesh(b.mesh_id()).call("deploy").issue(at).expect("a grant");
+    let of_deputy = |at| deputy.grant(to).under(&held).call("deploy").issue(at).expect("a grant");
+    let a = joins(&b, 2).show(&of_ops(before)).start().await?;
+    let peer = soon("connect", a.connect(b.ticket())).await?;
+    let calls = async || outcome(soon("answer", peer.call::<u8>("deploy", &1)).await);
+    let refused = Err((Cause::NoGrant(No::Revoked, Ran::No), Ran::No));
+
+    let no = b.revoke_older(&ops, &of_deputy(now)).await.map(drop);
+    assert!(matches!(no, Err(Error::NotTheirs { .. })), "{no:?}");
+    assert_eq!(calls().await, Ok(2));
+    b.revoke_older(&ops, &of_ops(now)).await?;
+    assert_eq!(calls().await, refused);
+    a.show(&of_deputy(before)).await?;
+    assert_eq!(calls().await, Ok(2), "it is as old, and of somebody else");
+    b.revoke_older(&deputy, &of_deputy(now)).await?;
+    assert_eq!(calls().await, refused);
+    a.show(&of_deputy(now)).await?;
+    assert_eq!(calls().await, Ok(2), "the one that was named stays");
+    Ok(())
+}
+
+async fn who_is_a_member_by_an_older_grant_is_out(_: &str) -> Result<()> {
+    let root = identity(1);
+    let b = Mesh::builder().root(&root).bind("127.0.0.1:0").start().await?;
+    let (a, c) = (joins(&b, 2).start().await?, joins(&b, 3).start().await?);
+    until("all are known", async || b.nodes().len() == 3).await;
+    // By then no grant of these is as new, however coarse the clock is.
+    let later = rt::unix() + Duration::from_millis(1);
+    let [of_a, of_b] =
+        [a.id(), b.id()].map(|id| root.grant(id).join().hops(1).issue(later).expect("a grant"));
+    let no = b.revoke_older(&root, &of_a).await.map(drop);
+    assert!(matches!(no, Err(Error::Config(_))), "it would be out itself: {no:?}");
+
+    b.grant(&of_a).await?;
+    b.grant(&of_b).await?;
+    let shows = |new: &Grant| [&a, &b].iter().all(|at| at.grant_of(new.to()).as_ref() == Some(new));
+    until("they show the new ones", async || shows(&of_a) && shows(&of_b)).await;
+    let mut revoked = b.revoke_older(&root, &of_a).await?;
+    assert_eq!(*revoked.out(), BTreeSet::from([c.id()]));
+    assert_eq!(soon("it knows it", revoked.next()).await, Some(a.id()));
+    assert_eq!(revoked.next().await, None);
     Ok(())
 }
 

@@ -261,6 +261,9 @@ pub struct Revoke {
     /// The node, by its name or the beginning of its id; or a single grant
     #[arg(value_name = "NODE|GRANT")]
     pub node: String,
+    /// End all grants that are older than this grant, instead of it. Renew those that are to stay first: this cannot be taken back
+    #[arg(long, requires = "root")]
+    pub older: bool,
     /// The file with the key of the mesh's root. Without it the node of the state directory revokes a node that it admitted itself
     #[arg(long, value_name = "FILE")]
     pub root: Option<PathBuf>,

@@ -226,4 +226,10 @@ fn a_mesh_with_a_root_is_operated_like_one_without() {
     // And who is shut out hears why.
     all.done("first", &["revoke", "desk", "--root", &key]);
     assert!(text(&desk.event("alone")["refused"]).contains("the grant was revoked"));
+
+    // All that run were renewed after the laptop got its grant, and none since.
+    let (refused, why) = all.run("first", &["revoke", &all.grant(&id), "--older", "--root", &key], &[]);
+    assert!(refused == Some(2) && text(&why[0]["remedy"]).contains("--renew"), "{why:?}");
+    let revoked = all.done("first", &["revoke", &grant, "--older", "--root", &key]);
+    assert_eq!(revoked[0]["out"], Value::Array(Vec::new()), "{revoked:?}");
 }

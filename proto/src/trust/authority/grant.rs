@@ -189,6 +189,12 @@ impl Grant {
         self.chain.iter().any(|(said, _)| name(said) == revoked.name())
     }
 
+    /// Whether it is over when the issuer of another one revokes [all that is older](super::Over::Everything) than that.
+    pub fn rests_on_older(&self, than: &Self) -> bool {
+        let top = self.chain.iter().rposition(|(said, _)| said.issuer == than.by());
+        top.is_some_and(|top| self.chain[..=top].iter().any(|(said, _)| said.serial < than.since()))
+    }
+
     /// The mesh for which it is.
     pub fn mesh(&self) -> MeshId {
         let of = |(said, _): &(Statement, _)| said.key[..].try_into().unwrap_or(said.issuer.0);
