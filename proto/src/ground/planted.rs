@@ -251,6 +251,12 @@ impl Bug {
         self as u8 >= Self::RingSkipped as u8
     }
 
+    /// Whether it is one of subnets that a few nodes and one gateway can show. The others take a second gateway, a thousand nodes, or a
+    /// look into a summary.
+    pub const fn of_subnets(self) -> bool {
+        matches!(self, Self::KeptShown | Self::VoidStays | Self::NameUnproven)
+    }
+
     /// Whether it is one of the log.
     pub const fn of_log(self) -> bool {
         self as u8 >= Self::LogUnsynced as u8 && (self as u8) < Self::FoldEarly as u8

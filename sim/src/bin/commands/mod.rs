@@ -205,6 +205,8 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
             _ if of_hosts(bug) => ("daemons", 4, o.seconds, seed),
             _ if bug.of_plane() => ("discover", 6, o.seconds.min(10), seed),
             _ if bug.of_channels() => ("channels", 5, o.seconds.min(10), seed),
+            // Every third seed has subnets.
+            _ if bug.of_subnets() => ("channels", 5, o.seconds.min(10), 3 * seed + 2),
             _ if bug.of_calls() && seed % 4 == 3 => ("calls", 4, o.seconds, seed / 4),
             _ if bug.of_calls() => ("storm", 4, o.seconds, seed / 4 * 3 + seed % 4),
             0 => ("pair", 4, o.seconds.min(10), seed / 7),
@@ -225,7 +227,12 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
             bug,
             Bug::RepeatableEverywhere | Bug::HedgesUnbounded | Bug::RoomForOne | Bug::OldTermCounted
         );
-        bug.of_mesh() && !bug.of_plane() && !bug.of_channels() && !of_replicas(*bug) && !of_hosts(*bug)
+        bug.of_mesh()
+            && !bug.of_plane()
+            && !bug.of_channels()
+            && !bug.of_subnets()
+            && !of_replicas(*bug)
+            && !of_hosts(*bug)
             || rare
     };
     let mut bugs: Vec<_> = ALL.iter().filter(|(bug, ..)| !elsewhere(bug)).collect();
@@ -238,7 +245,15 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
     choose(Bug::None);
     let mut planes: Vec<_> = bugs.iter().map(|(bug, ..)| *bug).collect();
     planes.dedup_by_key(|bug| {
-        (bug.of_bus(), bug.of_calls(), bug.of_plane(), bug.of_channels(), of_replicas(*bug), of_hosts(*bug))
+        (
+            bug.of_bus(),
+            bug.of_calls(),
+            bug.of_plane(),
+            bug.of_channels(),
+            bug.of_subnets(),
+            of_replicas(*bug),
+            of_hosts(*bug),
+        )
     });
     for (seed, like) in (0..o.runs.min(20)).flat_map(|seed| planes.iter().map(move |like| (seed, *like))) {
         run(seed, like).map_err(|failure| format!("without a bug seed {seed} fails: {failure}"))?;
