@@ -2,6 +2,7 @@
 //!
 //! ```sh
 //! cargo run --release -p net-tests --bin mesh [PART]   # all without it
+//! cargo run --release -p net-tests --bin mesh revoked 1000   # among so many nodes, and not 24
 //! ```
 //!
 //! Parts are `overlay`, `rings`, `ways`, `flood`, `index`, `dead`, `gap`, `revoked`, `rest`, `relay` and `channel`.
@@ -85,18 +86,22 @@ async fn main() -> std::result::Result<(), Box<dyn std::error::Error + Send + Sy
     if wanted.as_deref() == Some(channel::READERS) {
         return channel::readers(std::env::args().skip(2)).await;
     }
+    let nodes = std::env::args().nth(2).map_or(Ok(24), |nodes| nodes.parse::<u32>())?;
+    if nodes < 2 {
+        return Err("it takes two nodes: one revokes the other".into());
+    }
     let wants = |part: &str| wanted.as_deref().is_none_or(|wanted| wanted == part);
     println!("{:<64} {:>12} {:>10}", "", "measured", "bar");
-    let parts: [(&str, fn()); 9] = [
-        ("overlay", overlay::print),
-        ("rings", overlay::rings),
-        ("ways", overlay::ways),
-        ("flood", flood::print),
-        ("index", index::print),
-        ("dead", world::dead),
-        ("gap", world::gap),
-        ("revoked", world::revoked),
-        ("rest", world::rest),
+    let parts: [(&str, &dyn Fn()); 9] = [
+        ("overlay", &overlay::print),
+        ("rings", &overlay::rings),
+        ("ways", &overlay::ways),
+        ("flood", &flood::print),
+        ("index", &index::print),
+        ("dead", &world::dead),
+        ("gap", &world::gap),
+        ("revoked", &|| world::revoked(nodes)),
+        ("rest", &world::rest),
     ];
     parts.iter().filter(|(name, _)| wants(name)).for_each(|(_, print)| print());
     if wants("relay") {
