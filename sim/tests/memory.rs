@@ -8,6 +8,7 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use common::script::{node, on};
 use common::secs;
 use net_proto::bus::mesh::{BusPlane, Frame, Hosting, KIND, RunBuilder};
 use net_proto::bus::{EventId, ProducerId};
@@ -24,6 +25,8 @@ use net_proto::statement::Statement;
 use net_proto::storage::{StoreOp, Ticket};
 use net_proto::stream::Config;
 use net_proto::time::{Duration, Instant, WallClock};
+use net_sdk::channel::Item;
+use net_sdk::{Mesh, rt};
 use net_sim::traffic::Station;
 use net_sim::{App, Ctx, LinkConfig, Sim, World};
 
@@ -215,4 +218,61 @@ fn a_writer_that_hears_nothing_takes_little_of_who_keeps_its_events() {
     let held = LIVE.load(Ordering::Relaxed) - before;
     println!("{held} bytes for 64 lanes with 16,000 links each");
     assert!(held < 10 << 20, "{held} bytes held");
+}
+
+/// Most subscribers take nothing, and all that is published waits for them. Theirs is the same heap, so a copy would show there, too.
+#[test]
+fn an_event_is_in_memory_once_however_many_subscribe() {
+    const READERS: usize = 16;
+    const READ_ON: usize = 2;
+    const EVENT: usize = 32 << 10;
+    /// Twice the window of a subscriber.
+    const BEFORE: usize = 64;
+    const EVENTS: usize = 192;
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut config = Sim::new(1).config().link(LinkConfig::default());
+    config.invariants_every = 1_000;
+    let world = &mut World::new(config);
+    let builder = || Mesh::builder().bind("0.0.0.0:777");
+    let (host, mesh) = node(world, builder()).unwrap();
+    let (invite, came) = (mesh.invite(), Arc::new(AtomicUsize::new(0)));
+    let plant =
+        on(world, host, "it opens", async move { mesh.channel("plant").open().await.unwrap() }).unwrap();
+    for reader in 0..READERS {
+        let (at, mesh) = node(world, builder().join(&invite)).unwrap();
+        let came = came.clone();
+        let follows = async move {
+            let mut items = mesh.subscribe("plant").await.unwrap();
+            while !matches!(items.next().await, Some(Item::Joined { .. }) | None) {}
+            rt::spawn(async move {
+                let _runs = mesh;
+                if reader >= READ_ON {
+                    std::future::pending::<()>().await;
+                }
+                while let Some(item) = items.next().await {
+                    came.fetch_add(usize::from(matches!(item, Item::Event(_))), Ordering::Relaxed);
+                }
+            });
+        };
+        on(world, at, "it follows", follows).unwrap();
+    }
+    let mut all = 0;
+    let mut publish = |events: usize| {
+        let plant = plant.clone();
+        let publishes = async move {
+            for _ in 0..events {
+                plant.publish_bytes("plant", vec![7u8; EVENT]).unwrap();
+                rt::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        on(world, host, "it publishes", publishes).unwrap();
+        all += events * READ_ON;
+        world.eventually(secs(60), "who reads on has all", |_| came.load(Ordering::Relaxed) == all).unwrap();
+        world.run_for(secs(2)).unwrap();
+        LIVE.load(Ordering::Relaxed)
+    };
+    let before = publish(BEFORE);
+    let (held, once) = (publish(EVENTS).saturating_sub(before), EVENTS * EVENT);
+    println!("{held} bytes for {once} that {READERS} subscribe to");
+    assert!(once / 2 < held && held < once + once / 2, "{held} bytes held for {once}");
 }
