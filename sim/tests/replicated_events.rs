@@ -244,6 +244,30 @@ fn a_member_adds_no_events_without_the_right_to_write_them() {
 }
 
 #[test]
+fn channels_at_rest_cost_no_more_than_one() {
+    let datagrams = [1, 30].map(|count| {
+        let mut all = Machines::new(&[""; 3]);
+        all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+        let mut open = Vec::new();
+        for n in 0..count {
+            let name = format!("plant/{n}");
+            let opening = all.node(0).channel(name.as_str()).on(&all.log(0));
+            open.push(all.on(0, async move {
+                let plant = opening.open().await.expect("it opens");
+                plant.publish(&name, &1).expect("room");
+                plant.stored().await.expect("it is committed");
+                plant
+            }));
+        }
+        all.run_for(secs(20));
+        let before = all.world.link_stats().offered;
+        all.run_for(secs(10));
+        all.world.link_stats().offered - before
+    });
+    assert!(datagrams[0] > 0 && 4 * datagrams[1] < 5 * datagrams[0], "{datagrams:?}");
+}
+
+#[test]
 fn who_is_no_member_reads_and_appends_as_far_as_it_may_and_adds_no_events() {
     let mut all = machines();
     let (_log, member, mesh) = (all.log(0), all.node(0), all.node(3));

@@ -1,10 +1,13 @@
 //! Events of the bus, or of a channel, in a replicated log: a task carries records between the log and the plane that serves them.
 
-use std::future::pending;
+use std::future::{pending, poll_fn};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::join_all;
 use net_proto::authority::{No, Right};
 use net_proto::bus::crc32c;
 use net_proto::bus::mesh::{BusPlane, Command, Event, Hosting, Image, Keeping, Run, Why};
@@ -23,10 +26,8 @@ use crate::{EntityId, Mesh, Predicate, rt};
 const CUT_OFF: Duration = Duration::from_secs(3);
 /// Between attempts to append while the log has no room.
 const AGAIN: Duration = Duration::from_millis(50);
-/// Between two looks at who else serves the events; a voter that is asked has as long to answer.
+/// Between two looks at who else serves the events, at least; a voter that is asked has as long to answer.
 const LOOK: Duration = Duration::from_secs(1);
-/// After so many looks the voters are asked again whether this node may write.
-const LOOKS: usize = 5;
 /// Of the snapshots.
 const VERSION: u8 = 1;
 
@@ -238,8 +239,8 @@ impl Keeper {
     }
 
     async fn run(self, reading: Reading) {
-        let (records, rest) =
-            (rt::first(self.submit(), self.follow(reading)), rt::first(self.watch(), self.look()));
+        let told = async { rt::first(self.look(), self.ask()).await.unwrap_or_else(|ended| ended) };
+        let (records, rest) = (rt::first(self.submit(), self.follow(reading)), rt::first(self.watch(), told));
         let (Ok(Ok(ended) | Err(ended)) | Err(Ok(ended) | Err(ended))) = rt::first(records, rest).await;
         if let Err(why) = ended {
             self.complain(&why);
@@ -350,13 +351,24 @@ impl Keeper {
         }
     }
 
-    /// Tells the plane again and again who else serves the events, and whether this node may add some.
+    /// Tells the plane who else serves the events, whenever that may have changed.
     async fn look(&self) -> Result<(), LogError> {
+        let mut changes = self.log.mesh.inner.known.watch(self.offers.query(&self.name));
         loop {
-            for _ in 0..LOOKS {
-                pause(&self.log.mesh, LOOK).await;
-                self.tell(Keeping::Others(self.others())).await?;
-            }
+            while poll_fn(|cx| changes.poll_next(cx)).now_or_never().flatten().is_some() {}
+            self.tell(Keeping::Others(self.others())).await?;
+            pause(&self.log.mesh, LOOK).await;
+            poll_fn(|cx| changes.poll_next(cx)).await.ok_or(LogError::Closed)?;
+        }
+    }
+
+    /// Tells the plane whether this node may add events, for as long as it does.
+    async fn ask(&self) -> Result<(), LogError> {
+        loop {
+            let (call, name) = (self.feed.number(), self.name.clone());
+            let writes =
+                self.ports.call(|answer| Command::Replicated { call, name, what: Keeping::Watch { answer } });
+            writes.await.map_err(|_| LogError::Closed)?;
             self.tell(Keeping::Bar(self.bar().await)).await?;
         }
     }
@@ -373,19 +385,28 @@ impl Keeper {
         if let Ok(Err(no)) = mesh.may_offer(&self.name).await {
             return Some(no);
         }
+        let mut asked = Vec::new();
         for member in self.log.status().members {
-            if !member.votes || !member.is_heard || member.node == mesh.id() {
-                continue;
-            }
-            let asked = async {
-                let peer = mesh.connect(member.node).await.ok()?;
-                peer.may(Right::Write, &self.name).await.ok()
-            };
-            if let Ok(Some(Err(no))) = rt::first(Box::pin(asked), pause(mesh, LOOK)).await {
-                return Some(no);
+            if member.votes && member.is_heard && member.node != mesh.id() {
+                asked.push(self.bar_at(member.node));
             }
         }
-        None
+        join_all(asked).await.into_iter().flatten().next()
+    }
+
+    /// The same by one voter, if that answers.
+    async fn bar_at(&self, voter: EntityId) -> Option<No> {
+        let mesh = &self.log.mesh;
+        let asked = async {
+            let peer = mesh.connect(voter).await.ok()?;
+            if mesh.inner.shows.load(Ordering::Relaxed) {
+                // The question must not overtake the grant: a no ends the channel.
+                let now = mesh.inner.runtime.now();
+                mesh.inner.has_seen(voter, now, now + LOOK / 2).await;
+            }
+            peer.may(Right::Write, &self.name).await.ok()?.err()
+        };
+        rt::first(Box::pin(asked), pause(mesh, LOOK)).await.ok().flatten()
     }
 
     /// Serves others only while this member can go on. Ends when the log is another one.

@@ -294,6 +294,11 @@ pub enum Event {
         /// `None`: the name is not kept any more.
         image: Option<alloc::boxed::Box<Image>>,
     },
+    /// The answer to [`Keeping::Watch`].
+    Writes {
+        /// The call.
+        call: u64,
+    },
     /// What is kept, and what came amiss. `None`: nothing of that name.
     Counts {
         /// The call.
@@ -970,6 +975,7 @@ impl Plane for BusPlane {
             Event::Hosted { call, .. }
             | Event::Records { call, .. }
             | Event::Image { call, .. }
+            | Event::Writes { call }
             | Event::Counts { call, .. }
             | Event::Part { call, .. }
             | Event::Lent { call, .. }

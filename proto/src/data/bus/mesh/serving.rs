@@ -696,7 +696,7 @@ impl Serving {
     /// Whether it waits for the disk.
     fn act(&mut self, now: Instant, way: Way, entity: EntityId, frame: Frame) -> bool {
         let len = if self.holds() { frame.size() } else { 0 };
-        if let Some(waits) = self.for_log(way, &frame, len) {
+        if let Some(waits) = self.for_log(now, way, &frame, len) {
             return waits;
         }
         let served = self.ways.get_mut(&way).filter(|served| served.close.is_none());

@@ -26,7 +26,7 @@ use crate::bus::{EventId, MAX_EVENT, ProducerId, Shard};
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
 use crate::data::event::name;
 use crate::identity::EntityId;
-use crate::time::Instant;
+use crate::time::{Duration, Instant};
 use lender::{Lending, Lent};
 
 /// The longest event of a name that is in a replicated log, in bytes: it has to fit into a record.
@@ -38,6 +38,10 @@ const BATCH: usize = MAX_EVENT as usize;
 /// Bytes that wait for the log, with so many for each record; a lane that brings more is closed.
 const MAX_WAITING: usize = 64 << 20;
 const EACH: usize = 128;
+/// A node that writes itself is asked whether it still may, if it was told so this long ago;
+const AGEING: Duration = Duration::from_secs(3);
+/// after this time its events wait for the answer.
+const STALE: Duration = Duration::from_secs(5);
 
 /// What the one who has the log does for its events.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -73,6 +77,11 @@ pub enum Keeping {
     Others(Vec<EntityId>),
     /// Why this node may not write there itself, if so.
     Bar(Option<No>),
+    /// Answered by [`Event::Writes`] when it is time to tell [`Self::Bar`] again. That is never while this node writes nothing.
+    Watch {
+        /// The number under which the answer comes.
+        answer: u64,
+    },
     /// Whether other nodes may use them here. While this member is cut off they had better go to another one.
     Serve(bool),
     /// The log cannot be used any more.
@@ -182,7 +191,7 @@ struct Logged {
     is_served: bool,
     has_failed: bool,
     is_asked: bool,
-    bar: Option<No>,
+    own: Own,
     /// What is not collected yet,
     records: VecDeque<Bytes>,
     /// and how many of those leave before there are new notes of groups.
@@ -193,7 +202,48 @@ struct Logged {
     lending: Lending,
 }
 
+/// Whether this node may write there itself.
+#[derive(Debug, Default)]
+struct Own {
+    bar: Option<No>,
+    /// When that was told.
+    since: Option<Instant>,
+    /// It is to be told again, and who waits to hear that.
+    is_due: bool,
+    watcher: Option<u64>,
+    /// What waits for it. These have no numbers yet.
+    held: Vec<(Waiter, Entry)>,
+}
+
+impl Own {
+    /// It writes. Whether that has to wait.
+    fn writes(&mut self, now: Instant) -> bool {
+        let age = self.since.map_or(STALE, |since| now.since(since));
+        self.is_due |= age >= AGEING;
+        age >= STALE
+    }
+
+    /// The answer to [`Keeping::Watch`], if it is time for that.
+    fn watched(&mut self) -> Option<Event> {
+        let is_due = self.is_due;
+        self.watcher.take_if(|_| is_due).map(|call| Event::Writes { call })
+    }
+}
+
 impl Logged {
+    /// The entry with the next number is to be appended.
+    fn submit(&mut self, waiter: Waiter, record: Bytes) {
+        (self.bytes, self.next) = (self.bytes + record.len() + EACH, self.next.wrapping_add(1));
+        self.records.push_back(record.clone());
+        self.waiting.push_back((waiter, record));
+    }
+
+    /// All who wait, in order. They do so no longer.
+    fn give_up(&mut self) -> Vec<Waiter> {
+        let held = mem::take(&mut self.own.held).into_iter().map(|(waiter, _)| waiter);
+        mem::take(&mut self.waiting).into_iter().map(|(waiter, _)| waiter).chain(held).collect()
+    }
+
     /// The answer to [`Keeping::Collect`], if it is time for that.
     fn collected(&mut self, name: &str) -> Option<Event> {
         if self.is_asked && self.noted == 0 && self.lending.has_news() {
@@ -241,10 +291,9 @@ impl Logs {
 impl Serving {
     /// What is to be told to those who have the logs.
     pub fn poll_logs(&mut self) -> Option<Event> {
-        self.logs
-            .told
-            .pop_front()
-            .or_else(|| self.logs.all.iter_mut().find_map(|(name, it)| it.collected(name)))
+        let Logs { all, told } = &mut self.logs;
+        told.pop_front()
+            .or_else(|| all.iter_mut().find_map(|(name, it)| it.own.watched().or_else(|| it.collected(name))))
     }
 
     /// One of them says something. What an earlier keeper of the name says counts for nothing.
@@ -281,7 +330,20 @@ impl Serving {
             },
             Keeping::Restore(image) => self.leap(now, &name, *image),
             Keeping::Others(others) => logged.lending.others = others,
-            Keeping::Bar(bar) => logged.bar = bar,
+            Keeping::Bar(bar) => {
+                (logged.own.bar, logged.own.since, logged.own.is_due) = (bar, Some(now), false);
+                let held = mem::take(&mut logged.own.held);
+                if let Some(no) = bar {
+                    return held
+                        .into_iter()
+                        .for_each(|(waiter, _)| self.answer(waiter, Some(Why::NoGrant(no))));
+                }
+                for (waiter, entry) in held {
+                    let record = Entry { keeper: logged.next, ..entry }.to_vec();
+                    logged.submit(waiter, record.into());
+                }
+            }
+            Keeping::Watch { answer } => logged.own.watcher = Some(answer),
             Keeping::Put { first, run, is_old } => {
                 let Some(topic) = self.topics.get_mut(&name) else { return };
                 let unix = self.disks.unix(now).filter(|_| is_old);
@@ -294,7 +356,7 @@ impl Serving {
             Keeping::GiveUp => self.unhost(&name),
             Keeping::Fail => {
                 (logged.has_failed, logged.records, logged.bytes) = (true, VecDeque::new(), 0);
-                for (waiter, _) in mem::take(&mut logged.waiting) {
+                for waiter in logged.give_up() {
                     self.answer(waiter, Some(Why::Disk));
                 }
                 self.send_away(&name);
@@ -330,16 +392,16 @@ impl Serving {
 
     /// Nobody keeps the name any more. What came for it may still get into the log.
     pub(super) fn close_log(&mut self, name: &str) {
-        let Some(Logged { call, mut records, waiting, mut lending, .. }) = self.logs.all.remove(name) else {
-            return;
-        };
+        let Some(mut logged) = self.logs.all.remove(name) else { return };
+        let waiting = logged.give_up();
+        let Logged { call, mut records, mut lending, .. } = logged;
         records.extend(lending.notes(name));
         self.logs.told.push_back(Event::Records { call, records: records.into(), is_last: true });
-        waiting.into_iter().for_each(|(waiter, _)| self.answer(waiter, Some(Why::NoTopic)));
+        waiting.into_iter().for_each(|waiter| self.answer(waiter, Some(Why::NoTopic)));
     }
 
     /// Deals with a frame if that is other here than for other names. Whether it then waits for the log.
-    pub(super) fn for_log(&mut self, way: Way, frame: &Frame, len: usize) -> Option<bool> {
+    pub(super) fn for_log(&mut self, now: Instant, way: Way, frame: &Frame, len: usize) -> Option<bool> {
         let served = self.ways.get_mut(&way)?;
         let logged = self.logs.all.get_mut(&served.topic)?;
         let (Frame::Append { link, shard, first, run }, Role::Write) = (frame, served.role) else {
@@ -348,27 +410,32 @@ impl Serving {
         let (link, shard, first) = (*link, *shard, *first);
         let shards = self.topics.get(&served.topic)?.hosting.limits.shards;
         let (name, keeper, from) = (served.topic.clone(), logged.next, served.who);
-        let record = Bytes::from(Entry { name, keeper, from, shard, run: run.clone() }.to_vec());
-        let refused = match logged.bar {
+        let entry = Entry { name, keeper, from, shard, run: run.clone() };
+        let record = Bytes::from(entry.to_vec());
+        // Other writers were looked at themselves.
+        let is_own = served.peer.is_none();
+        let is_held = is_own && logged.own.writes(now);
+        let refused = match logged.own.bar {
             _ if logged.has_failed => Some(Why::Disk),
-            // Other writers were looked at themselves.
-            Some(no) if served.peer.is_none() => Some(Why::NoGrant(no)),
+            Some(no) if is_own && !is_held => Some(Why::NoGrant(no)),
             _ => (shard >= shards || record.len() > MAX_EVENT as usize).then_some(Why::Limit),
         };
         if let Some(why) = refused {
             served.links.insert((link, true), Frame::Failed { link, why });
             return Some(false);
         }
-        let cost = record.len() + EACH;
-        if served.peer.is_some() && logged.bytes + cost > MAX_WAITING {
+        if !is_own && logged.bytes + record.len() + EACH > MAX_WAITING {
             // Nothing behind it may be taken: this would count as a repetition when it comes again.
             served.close = Some(Why::Full);
             return Some(false);
         }
         let upto = first.saturating_add(run.len().into()).saturating_sub(1);
-        (logged.bytes, logged.next) = (logged.bytes + cost, keeper.wrapping_add(1));
-        logged.records.push_back(record.clone());
-        logged.waiting.push_back((Waiter { way, link, upto, len }, record));
+        let waiter = Waiter { way, link, upto, len };
+        if is_held {
+            logged.own.held.push((waiter, entry));
+        } else {
+            logged.submit(waiter, record);
+        }
         Some(true)
     }
 
@@ -422,8 +489,32 @@ mod tests {
             Keeping::Begin { hosting: Hosting::default(), major: 5, keeper, node: EntityId([1; 32]) },
         );
         assert_eq!(serving.poll_logs(), Some(Event::Hosted { call: 1, refused: None }));
+        serving.keeping(NOW, 1, "plant".into(), Keeping::Bar(None));
         serving.opened_here(WAY, EntityId([1; 32]), Role::Write, "plant");
         serving
+    }
+
+    #[test]
+    fn a_member_is_asked_for_its_right_only_when_it_writes_and_after_a_rest_its_events_wait_for_that() {
+        for (rest, bar) in [(AGEING, None), (STALE, None), (STALE, Some(No::Missing))] {
+            let (mut serving, [entry, ..], now) = (member(1), Entry::samples(), NOW + rest);
+            let tell = |serving: &mut Serving, what: Keeping| {
+                serving.keeping(now, 1, "plant".into(), what);
+                serving.poll_logs()
+            };
+            assert_eq!(tell(&mut serving, Keeping::Watch { answer: 2 }), None);
+            serving.received(now, WAY, Some(Frame::Append { link: 3, shard: 0, first: 1, run: entry.run }));
+            assert_eq!(serving.poll_logs(), Some(Event::Writes { call: 2 }));
+            let early = tell(&mut serving, Keeping::Collect);
+            assert_eq!(early.is_some(), rest < STALE);
+            let late = tell(&mut serving, Keeping::Bar(bar));
+            if let Some(Event::Records { records, .. }) = early.or(late) {
+                tell(&mut serving, Keeping::Keep { record: records[0].clone(), is_old: false });
+            }
+            let failed = bar.map(|no| Frame::Failed { link: 3, why: Why::NoGrant(no) });
+            assert_eq!(serving.poll(now, WAY, PART), failed.or(Some(Frame::Appended { link: 3, upto: 1 })));
+            assert_eq!(tell(&mut serving, Keeping::Watch { answer: 4 }), None);
+        }
     }
 
     #[test]
