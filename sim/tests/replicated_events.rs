@@ -170,6 +170,37 @@ fn a_log_with_events_is_trimmed_and_its_members_go_on_from_snapshots() {
     }
 }
 
+/// Three members whose log keeps 256 KiB.
+fn trimming() -> Machines {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(256 << 10));
+    all
+}
+
+/// Restarts one of those, so that it has only what is on its disk. Whether it has removed records.
+fn restart(all: &mut Machines, host: u32) -> bool {
+    all.crash(host);
+    all.start(host);
+    all.open([host], |log| log.keep(256 << 10));
+    let log = all.log(host);
+    matches!(all.on(host, async move { log.tail(Start::At(1)).next().await }), Ok(Entry::Lost { .. }))
+}
+
+#[test]
+fn a_log_at_rest_is_trimmed_once_there_is_room_for_the_snapshot_of_its_events() {
+    let mut all = trimming();
+    let opening = all.node(0).channel("plant/*").keep(4, 1 << 20).on(&all.log(0));
+    let plant = all.on(0, async { opening.open().await.expect("it opens") });
+    all.run_for(secs(1));
+    let disk = all.world.disk(0, "node/net-logs/orders/snapshots");
+    disk.resize(0);
+    publish(&mut all, 0, &plant, 0..100);
+    all.run_for(secs(2));
+    disk.resize(u64::MAX);
+    all.run_for(secs(10));
+    assert!(restart(&mut all, 2));
+}
+
 #[test]
 fn workers_go_on_at_another_member_with_the_jobs_that_are_not_done() {
     let mut all = machines();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use async_channel::Sender;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -28,6 +29,8 @@ const CUT_OFF: Duration = Duration::from_secs(3);
 const AGAIN: Duration = Duration::from_millis(50);
 /// Between two looks at who else serves the events, at least; a voter that is asked has as long to answer.
 const LOOK: Duration = Duration::from_secs(1);
+/// The pause after a snapshot that the disk did not take: at first, and at most.
+const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(240));
 /// Of the snapshots.
 const VERSION: u8 = 1;
 
@@ -37,8 +40,8 @@ struct Reading {
     /// Position of the last record.
     at: u64,
     pace: Pace,
-    /// The last snapshot, which may not be durable yet.
-    saving: Option<rt::Task<()>>,
+    /// The last snapshot, which may not be durable yet. It is tried again until the sender is dropped.
+    saving: Option<(Sender<()>, rt::Task<()>)>,
 }
 
 struct Keeper {
@@ -295,7 +298,8 @@ impl Keeper {
         if !reading.pace.is_behind() {
             return Ok(());
         }
-        if let Some(earlier) = reading.saving.take() {
+        if let Some((wanted, earlier)) = reading.saving.take() {
+            drop(wanted);
             _ = earlier.await;
         }
         let (call, name) = (self.feed.number(), self.name.clone());
@@ -305,11 +309,23 @@ impl Keeper {
         reading.pace = Pace::after(image.bytes());
         let (shelf, fold, mut progress) = (self.shelf.clone(), self.fold.clone(), Progress::default());
         progress.applied(reading.at);
-        reading.saving = Some(rt::spawn(async move {
-            if let Ok(Ok(state)) = rt::blocking(move || value_record(VERSION, &image)).await {
-                shelf.offer(&fold, Snapshot { log: 0, progress, state }).await;
+        let (image, (wanted, unwanted)) = (Arc::<Image>::from(image), async_channel::bounded::<()>(1));
+        let task = rt::spawn(async move {
+            let mut wait = PAUSES.0;
+            loop {
+                let (image, progress) = (image.clone(), progress.clone());
+                let Ok(Ok(state)) = rt::blocking(move || value_record(VERSION, &*image)).await else {
+                    return;
+                };
+                let is_taken = shelf.offer(&fold, Snapshot { log: 0, progress, state }).await;
+                // No record may come that makes the next one due.
+                if is_taken || rt::timeout(wait, unwanted.recv()).await.is_ok() {
+                    return;
+                }
+                wait = PAUSES.1.min(wait * 2);
             }
-        }));
+        });
+        reading.saving = Some((wanted, task));
         Ok(())
     }
 
