@@ -720,6 +720,21 @@ fn a_fold_is_open_only_when_a_majority_keeps_its_records() {
     assert!(ledger.lock().unwrap().is_some() && !net.has_trimmed(1) && !net.has_trimmed(2));
 }
 
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_fold_that_comes_too_late_keeps_no_member_from_trimming() {
+    let mut net = Net::new(1, [TRIMS; 3]);
+    net.write(0, 0..100, 0);
+    net.wait(1_000);
+    net.stop(2);
+    net.join(2, TRIMS);
+    assert!(net.on(2, async |member| member.log.fold::<Ledger>().await.is_err()));
+    net.write(0, 100..200, 0);
+    net.wait(3_000);
+    for host in 0..3 {
+        assert!(size(&net.world.disk(host, FOLDER)) < 2 * KEEP, "{host} has not trimmed");
+    }
+}
+
 /// Only the machines 0 and 1 have the records from 20 on, and all are down. A backup of 1 from before them.
 fn confirmed_by_two() -> (Net, Vec<(String, Vec<u8>)>) {
     let mut net = Net::new(1, [Setup { keep: Some(4 * KEEP), ..TRIMS }; 3]);

@@ -298,7 +298,7 @@ impl Log {
     /// fold ends, on disk until [`Self::forget_fold`]. A log has one fold of a [name](Fold::NAME) at a time: clone it if you need it twice.
     ///
     /// On a replicated log it also waits until a majority of the voters keeps those records, unless this node has seen that since it opened
-    /// the log.
+    /// the log. If it fails as records were removed, no member keeps any more for it than before.
     pub async fn fold<F: Fold>(&self) -> Result<Folded<F>, FoldError> {
         const { assert!(is_name(F::NAME), "a fold's name has 1 to 64 letters, digits, `-` and `_`") };
         let runtime = rt::current().ok_or(LogError::NoRuntime)?;
@@ -319,6 +319,14 @@ impl Log {
         drop(rt::spawn_on(runtime, task.run()));
         let fold = Folded { handle: Arc::new(Handle { shared, life }) };
         if let Some(shelf) = self.shelf() {
+            // First: for a state that cannot be computed, all members would keep all records from now on.
+            if let Err(why) = fold.read().await {
+                if matches!(why, FoldError::Gap { why: Gone::Expired, .. }) {
+                    // The snapshots that members pass on protect what there is of it.
+                    self.inner().hold(&files::mark(F::NAME), None);
+                }
+                return Err(why);
+            }
             shelf.need(F::NAME).await?;
         }
         fold.read().await?;
