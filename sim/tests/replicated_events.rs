@@ -202,6 +202,106 @@ fn a_log_at_rest_is_trimmed_once_there_is_room_for_the_snapshot_of_its_events() 
 }
 
 #[test]
+fn a_new_name_is_opened_on_a_log_that_has_removed_records_and_a_forgotten_one_is_not() {
+    let mut all = trimming();
+    let (old, log) = (all.node(0).channel("old").on(&all.log(0)), all.log(0));
+    all.on(0, async move {
+        let old = old.open().await.expect("it opens");
+        old.publish("old", &1).expect("room");
+        old.stored().await.expect("it is committed");
+        drop(old);
+        log.forget_events("old");
+        for _ in 0..100 {
+            log.append(vec![7u8; 8 << 10]).expect("room").await.expect("it is committed");
+        }
+    });
+    all.run_for(secs(2));
+    assert!(restart(&mut all, 1) && restart(&mut all, 2));
+    let old = all.node(1).channel("old").on(&all.log(1));
+    assert!(all.on(1, async { old.open().await.is_err() }), "its events would get numbers that others had");
+
+    // One after the other, and both at once.
+    let mut open = Vec::new();
+    for (name, between) in [("plant", secs(1)), ("stock", MS)] {
+        let opened = [1, 2].map(|host| {
+            let opening = all.node(host).channel(name).on(&all.log(host));
+            let opened = all.begin(host, async move {
+                let channel = opening.open().await.expect("it opens");
+                channel.publish(name, &host).expect("room");
+                channel.stored().await.expect("it is committed");
+                channel
+            });
+            all.run_for(between);
+            opened
+        });
+        open.extend(opened.map(|opened| all.end(&opened)));
+        all.run_for(secs(4));
+        let got = [1, 2].map(|host| {
+            let mesh = all.node(host);
+            all.on(host, async move {
+                let mut items = mesh.subscribe(name).after(Cursor::default()).await.expect("it subscribes");
+                [items.next().await, items.next().await, items.next().await]
+            })
+        });
+        let is_second = matches!(&got[0][2], Some(Item::Event(event)) if event.position.minor == 2);
+        assert!(is_second && got[0] == got[1], "{got:?}");
+    }
+}
+
+#[test]
+fn a_log_that_trims_takes_no_name_whose_events_it_would_not_keep() {
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.voters([id(0)]).keep(256 << 10));
+    let (mesh, log) = (all.node(0), all.log(0));
+    all.on(0, async move {
+        (0..255).for_each(|n| log.forget_fold(&format!("z{n}")));
+        rt::sleep(secs(30)).await;
+        let opened = mesh.channel("plant/*").on(&log).open().await;
+        assert!(matches!(opened, Err(ChannelError::Open { why: Why::Full, .. })), "{opened:?}");
+    });
+}
+
+#[test]
+fn a_member_that_begins_with_a_snapshot_knows_which_jobs_are_done() {
+    let mut all = trimming();
+    let open = |all: &mut Machines, host: u32| {
+        let opening = all.node(host).channel("plant/*").on(&all.log(host));
+        all.on(host, async { opening.open().await.expect("it opens") })
+    };
+    let first = open(&mut all, 0);
+    publish(&mut all, 0, &first, 0..5);
+    let (mesh, log) = (all.node(0), all.log(0));
+    all.on(0, async move {
+        let mut jobs = mesh.subscribe("plant/7").group("workers").await.expect("it subscribes");
+        for n in 0..3 {
+            let job = jobs.next().await.expect("a job");
+            let said = if n == 1 { job.later(secs(3_600)).await } else { job.done().await };
+            said.expect("it is this worker's");
+        }
+        drop(jobs);
+        rt::sleep(secs(1)).await;
+        // The notes of that are among the records that go.
+        for _ in 0..100 {
+            log.append(vec![7u8; 8 << 10]).expect("room").await.expect("it is committed");
+        }
+    });
+    all.run_for(secs(2));
+    assert!(restart(&mut all, 2));
+    all.on(0, async move { drop(first) });
+    let (_third, mesh) = (open(&mut all, 2), all.node(2));
+    all.run_for(secs(4));
+    all.on(2, async move {
+        let mut jobs = mesh.subscribe("plant/7").group("workers").await.expect("it subscribes");
+        for n in 3..5 {
+            let job = jobs.next().await.expect("a job");
+            assert_eq!(job.json::<(u32, String)>().map(|(n, _)| n), Ok(n));
+            job.done().await.expect("it is this worker's");
+        }
+        assert!(rt::timeout(secs(5), jobs.next()).await.is_err(), "the others are done, or put off");
+    });
+}
+
+#[test]
 fn workers_go_on_at_another_member_with_the_jobs_that_are_not_done() {
     let mut all = machines();
     let first = channel(&mut all, 0);

@@ -18,6 +18,8 @@ pub(crate) enum Ask {
     /// No member is to remove records that are not in a snapshot of it. The channel gets something if the log has too many folds for that,
     /// and is else closed.
     Need(String, Sender<()>),
+    /// The channel gets something if the log has room for such a fold, and has never had one; else it is closed.
+    IsNew(String, Sender<()>),
     /// It needs none any more; the log ends at this position.
     Forget(String, u64),
     /// Others may have this snapshot. The channel is closed when it is durable, or of no use; a message says that the disk did not take it.
@@ -41,8 +43,15 @@ impl Shelf {
         _ = self.asks.try_send(ask);
     }
 
-    /// Waits until a majority of the voters keeps the records for this fold.
-    pub async fn need(&self, name: &str) -> Result<(), LogError> {
+    /// Whether the log could have such a fold, and nobody whom this copy has heard ever needed records for it.
+    pub async fn is_new(&self, name: &str) -> bool {
+        let (answer, answered) = async_channel::bounded(1);
+        self.ask(Ask::IsNew(name.into(), answer));
+        answered.recv().await.is_ok()
+    }
+
+    /// Waits until a majority of the voters keeps the records for this fold. False: the log has too many folds for that.
+    pub async fn need(&self, name: &str) -> Result<bool, LogError> {
         loop {
             let (tells, too_many) = async_channel::bounded(1);
             self.ask(Ask::Need(name.into(), tells));
@@ -55,8 +64,8 @@ impl Shelf {
             };
             let known = self.group.until(|status: &Status| status.folds.iter().any(|fold| fold == name));
             match rt::first(known, is_in_vain).await {
-                Ok(status) => return status.map(drop),
-                Err(true) => return Ok(()),
+                Ok(status) => return status.map(|_| true),
+                Err(true) => return Ok(false),
                 Err(false) => {}
             }
         }

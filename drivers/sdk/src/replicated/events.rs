@@ -18,7 +18,7 @@ use net_shell::log::{record_value, value_record};
 
 use super::{ReplicatedLog, pause};
 use crate::log::shelf::Shelf;
-use crate::log::{Entry, LogError, Receipt, Start, Tail};
+use crate::log::{Entry, Gone, LogError, Receipt, Start, Tail};
 use crate::offers::Offers;
 use crate::port::{Events, Port};
 use crate::{EntityId, Mesh, Predicate, rt};
@@ -33,6 +33,16 @@ const LOOK: Duration = Duration::from_secs(1);
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(240));
 /// Of the snapshots.
 const VERSION: u8 = 1;
+
+/// Which records are read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Age {
+    /// They were there before anybody kept the name. If some are gone they had none of its events: those are removed only behind a snapshot.
+    Unused,
+    /// They were there before this member did.
+    Old,
+    New,
+}
 
 /// How far the plane has the log.
 struct Reading {
@@ -210,15 +220,25 @@ impl Keeper {
         Ok(self.offers.mark(&self.name, self.feed.number(), self.mark))
     }
 
-    /// Gives the plane all that was confirmed, and then as [`Self::serve`].
+    /// Gives the plane all that was confirmed, and then as [`Self::serve`]. False, too, if the log trims and has no room for its fold.
     async fn open(&self, reading: &mut Reading) -> Result<bool, LogError> {
+        let age = if self.shelf.is_new(&self.fold).await { Age::Unused } else { Age::Old };
         let has_snapshot = self.load(reading, 1).await?;
-        self.catch_up(reading).await?;
+        self.catch_up(reading, age).await?;
+        if age == Age::Unused {
+            // The first that other members hear of the name is where it begins: they may lack the records before that.
+            self.save(reading).await?;
+            if let Some((_wanted, saving)) = reading.saving.take() {
+                _ = saving.await;
+            }
+        }
         // Not before: if the first records are gone, it is of no use to keep the others.
-        self.shelf.need(&self.fold).await?;
+        if !self.shelf.need(&self.fold).await? && self.shelf.every.is_some() {
+            return Ok(false);
+        }
         if !has_snapshot && self.shelf.every.is_some() {
             // For those that were removed meanwhile.
-            self.catch_up(reading).await?;
+            self.catch_up(reading, age).await?;
             self.save(reading).await?;
         }
         self.tell(Keeping::Bar(self.bar().await)).await?;
@@ -226,7 +246,7 @@ impl Keeper {
         self.serve().await
     }
 
-    async fn catch_up(&self, reading: &mut Reading) -> Result<(), LogError> {
+    async fn catch_up(&self, reading: &mut Reading, age: Age) -> Result<(), LogError> {
         let end = loop {
             match self.log.latest().await {
                 Err(why) if why.is_retryable() || why == LogError::Unsure => {
@@ -236,7 +256,7 @@ impl Keeper {
             }
         };
         while reading.at < end {
-            self.apply(reading, true).await?;
+            self.apply(reading, age).await?;
         }
         Ok(())
     }
@@ -254,25 +274,31 @@ impl Keeper {
     /// Gives the plane all that is committed from now on.
     async fn follow(&self, mut reading: Reading) -> Result<(), LogError> {
         loop {
-            self.apply(&mut reading, false).await?;
+            self.apply(&mut reading, Age::New).await?;
         }
     }
 
     /// Gives the plane the next record of the log, or a snapshot that stands in for it.
-    async fn apply(&self, reading: &mut Reading, is_old: bool) -> Result<(), LogError> {
+    async fn apply(&self, reading: &mut Reading, age: Age) -> Result<(), LogError> {
         match reading.tail.next().await? {
             Entry::Record(record) => {
                 reading.at = record.position;
                 reading.pace.record(record.value.len());
-                self.tell(Keeping::Keep { record: record.value, is_old }).await?;
-                if self.shelf.every.is_some_and(|bytes| reading.pace.is_due_after(bytes)) {
+                self.tell(Keeping::Keep { record: record.value, is_old: age != Age::New }).await?;
+                let is_due = self.shelf.every.is_some_and(|bytes| reading.pace.is_due_after(bytes));
+                if is_due && age != Age::Unused {
                     self.save(reading).await?;
                 }
             }
             Entry::Lost { positions, why } => {
-                if !self.load(reading, positions.end - 1).await? {
+                if self.load(reading, positions.end - 1).await? {
+                    return Ok(());
+                }
+                if age != Age::Unused || why != Gone::Expired {
                     return Err(LogError::Value { position: positions.start, why: format!("it was {why}") });
                 }
+                reading.at = positions.end - 1;
+                reading.pace.hurry();
             }
         }
         Ok(())

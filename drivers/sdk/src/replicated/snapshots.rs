@@ -142,8 +142,9 @@ impl Keeper {
         self.held.get(name).map(|(saved, _)| saved)
     }
 
+    /// One fold too many is not: the copy would hear of it in the place of another one, and remove what that needs.
     fn is_better(&self, saved: &Saved) -> bool {
-        self.held(&saved.name).is_none_or(|held| saved.replaces(held))
+        self.held(&saved.name).map_or(self.held.len() < MAX_FOLDS, |held| saved.replaces(held))
     }
 
     fn say(&self) {
@@ -229,6 +230,12 @@ impl Keeper {
                 // It asks again and again while the disk is full.
                 self.own.retain(|own| own.name != name || own.form != Form::Needed);
                 self.own.push(Saved { name, through, form: Form::Needed });
+            }
+            Ask::IsNew(name, answer) => {
+                let is_known = self.held.contains_key(&name) || self.offers.keys().any(|it| it.name == name);
+                if !is_known && self.held.len() < MAX_FOLDS {
+                    _ = answer.try_send(());
+                }
             }
             Ask::Forget(name, last) if Saved::is_name(&name) => {
                 let through = self.held(&name).map_or(0, |held| held.through).max(last);
