@@ -101,7 +101,7 @@ async fn run(
         Some(Command::Send(args)) => transfer::send(args, &config()?, output).await,
         Some(Command::Bus(args)) => bus::run(args, &config()?, output).await,
         Some(Command::Daemon(args)) => daemon::run(args, &config()?, output).await,
-        Some(Command::Db(args)) => db::run(args, output).await,
+        Some(Command::Db(args)) => db::run(args, config, output).await,
         Some(Command::Log(args)) => log::run(args, config, output).await,
         Some(Command::Call(args)) => call::run(args, &config()?, output).await,
         Some(Command::Services(args)) => call::services(args, &config()?, output).await,

@@ -1,8 +1,8 @@
 //! The command line of `net db`.
 
-use std::path::{Path, PathBuf};
-
 use clap::{Args, Subcommand};
+
+use super::log::LogPlace;
 
 #[derive(Debug, Subcommand)]
 pub enum Db {
@@ -14,18 +14,11 @@ pub enum Db {
     Memories(DbMemories),
 }
 
-#[derive(Debug, Args)]
-pub struct Database {
-    /// The folder of the database; no other program may have it open
-    #[arg(value_name = "FOLDER")]
-    pub folder: PathBuf,
-}
-
 /// What is changed.
 #[derive(Debug, Args)]
 pub struct Row {
     #[command(flatten)]
-    pub at: Database,
+    pub at: LogPlace,
     /// The number that `ls` shows
     #[arg(value_name = "ID")]
     pub id: u64,
@@ -36,7 +29,7 @@ pub enum DbTasks {
     /// List the tasks that are not done
     Ls {
         #[command(flatten)]
-        at: Database,
+        at: LogPlace,
         /// List those that are done, too
         #[arg(short, long)]
         all: bool,
@@ -44,7 +37,7 @@ pub enum DbTasks {
     /// Create a task, and the database if it is missing
     Create {
         #[command(flatten)]
-        at: Database,
+        at: LogPlace,
         /// What is to be done
         title: String,
     },
@@ -66,7 +59,7 @@ pub enum DbMemories {
     /// List memories: all, or those that match each option
     Ls {
         #[command(flatten)]
-        at: Database,
+        at: LogPlace,
         /// Only those with this tag, may be repeated
         #[arg(long, value_name = "TAG")]
         tag: Vec<String>,
@@ -80,7 +73,7 @@ pub enum DbMemories {
     /// Store a memory, and create the database if it is missing
     Store {
         #[command(flatten)]
-        at: Database,
+        at: LogPlace,
         /// What it says
         content: String,
         /// What it is about, may be repeated
@@ -115,8 +108,8 @@ pub enum DbMemories {
 
 impl Db {
     /// Where the database is, and whether it may be a new one.
-    pub fn place(&self) -> (&Path, bool) {
-        let (at, may_be_new) = match self {
+    pub fn place(&self) -> (&LogPlace, bool) {
+        match self {
             Self::Tasks(DbTasks::Create { at, .. }) | Self::Memories(DbMemories::Store { at, .. }) => {
                 (at, true)
             }
@@ -129,7 +122,6 @@ impl Db {
                 | DbMemories::Unpin(row)
                 | DbMemories::Delete(row),
             ) => (&row.at, false),
-        };
-        (&at.folder, may_be_new)
+        }
     }
 }

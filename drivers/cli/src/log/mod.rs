@@ -24,6 +24,7 @@ use replicated::Order;
 
 pub use keep::keep;
 pub use reader::Extent;
+pub use replicated::{member, refused};
 
 /// Between two looks at whether a disk is full.
 const LOOK: Duration = Duration::from_millis(200);

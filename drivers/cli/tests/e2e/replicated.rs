@@ -56,3 +56,33 @@ fn an_operator_moves_the_lead_changes_the_voters_and_recovers_the_log() {
     assert_eq!((&status["leader"], status["members"].as_array().map(Vec::len)), (&ready["id"], Some(1)));
     assert_eq!(one.event("leader")["log"], "orders");
 }
+
+#[test]
+fn tasks_are_kept_in_a_replicated_log_unless_that_has_something_else() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let path = |name: &str| dir.path().join(name).to_str().expect("UTF-8").to_string();
+    let (config, desk) = (path("config.toml"), path("desk"));
+    let logs = ["notes", "orders"].map(|name| format!("[[log]]\nname = \"{name}\"\nreplicas = 1\n"));
+    std::fs::write(&config, logs.concat()).expect("a file");
+    let mut node =
+        Running::start(&["node", "--dir", &path("one"), "--bind", "127.0.0.1:0", "--config", &config]);
+    let ready = node.event("ready");
+    let at = ["--to", ready["invite"].as_str().expect("an invite"), "--dir", &desk, "--json"];
+    for _ in &logs {
+        node.event("keeps");
+    }
+    let tasks = |args: &[&str], code| {
+        let done = run(&[&["db", "tasks"][..], args, &at[..]].concat());
+        assert_eq!(done.status.code(), Some(code), "{args:?}: {done:?}");
+        told(&done)
+    };
+    let id = |told: &[Value], event: &str| {
+        told.iter().find(|line| line["event"] == event).expect("a line")["id"].to_string()
+    };
+    let created = id(&tasks(&["create", "notes", "water"], 0), "created");
+    assert_eq!(id(&tasks(&["ls", "notes"], 0), "task"), created);
+    tasks(&["complete", "notes", "999"], 1);
+
+    assert!(fed(&[&["log", "append", "orders"][..], &at[..]].concat(), b"one\n").status.success());
+    tasks(&["create", "orders", "water"], 1);
+}

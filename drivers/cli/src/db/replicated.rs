@@ -1,0 +1,76 @@
+//! A database in a replicated log. The command becomes no member: it computes the state from the records that one gives it.
+
+use net_sdk::db::{Change, Models};
+use net_sdk::fold::Fold;
+use net_sdk::log::{Entry, Gone};
+use net_sdk::{Mesh, RemoteLog};
+use net_shell::log::value_record;
+
+use crate::failure::{Failure, Result};
+use crate::log::{member, refused};
+use crate::output::{Output, printable};
+
+/// The version of the records of a fold.
+const RECORD: u8 = 1;
+
+/// The state as of a position.
+pub struct Remote {
+    log: RemoteLog,
+    output: Output,
+    pub models: Models,
+    through: u64,
+    /// The log has records that are no changes.
+    has_others: bool,
+}
+
+impl Remote {
+    /// With all that the member which knows most has committed.
+    pub async fn open(mesh: &Mesh, name: &str, output: Output) -> Result<Self> {
+        let log = member(mesh, name).await?;
+        let last = log.last().await.map_err(refused)?;
+        let is_known = log.status().await.map_err(refused)?.folds.iter().any(|fold| fold == Models::NAME);
+        let mut db = Self { log, output, models: Models::default(), through: 0, has_others: false };
+        db.read(last).await?;
+        if db.has_others && !is_known {
+            return Err(Failure::failed(format_args!("the log `{}` has no database", printable(name))));
+        }
+        Ok(db)
+    }
+
+    /// Makes a change; its position. `Ok`: a majority has it, and it had its effect.
+    pub async fn write(&mut self, change: &Change) -> Result<u64> {
+        let record = value_record(RECORD, change)?;
+        let position = self.log.append_all(&[record]).await.map_err(refused)?;
+        self.read(position).await?.map_or(Ok(position), |why| Err(Failure::failed(why)))
+    }
+
+    /// Goes on up to this record. Why that was skipped, if it was.
+    async fn read(&mut self, last: u64) -> Result<Option<String>> {
+        let mut skipped = None;
+        while self.through < last {
+            for entry in self.log.read(self.through + 1).await.map_err(refused)? {
+                match entry {
+                    Entry::Record(record) => {
+                        let change = Models::decode(&record.value);
+                        self.has_others |= change.is_err();
+                        let apply = |change| self.models.apply(record.position, record.time, change);
+                        (skipped, self.through) = (change.and_then(apply).err(), record.position);
+                    }
+                    Entry::Lost { positions, why: Gone::Damaged } => {
+                        super::lost(&positions, "no voter has them any more", self.output);
+                        (skipped, self.through) = (None, positions.end - 1);
+                    }
+                    Entry::Lost { .. } => {
+                        return Err(Failure::failed("the log has removed its first records").remedy(
+                            "only a member gets the snapshot that has them: use `NetDb::on` in a program",
+                        ));
+                    }
+                }
+                if self.through >= last {
+                    break;
+                }
+            }
+        }
+        Ok(skipped)
+    }
+}
