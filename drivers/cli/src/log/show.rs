@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use net_proto::log::{Finding, Part};
-use net_sdk::Mesh;
 use net_sdk::log::{Entry, Gone};
+use net_sdk::{Mesh, RemoteLog};
 use serde_json::json;
 use tokio::task::block_in_place;
 
@@ -53,7 +53,7 @@ pub async fn tail_replicated(name: &str, args: &LogTail, config: &Config, output
     let work = async |mesh: &Mesh| {
         let mut log = member(mesh, name).await?;
         let last = log.last().await.map_err(refused)?;
-        let mut next = last.saturating_sub(args.last) + 1;
+        let mut next = first_of(&log, last, args.last).await?;
         let (mut printer, end) = (Printer::new(output, false, u64::MAX), End::new());
         let mut has_failed = false;
         while args.follow || next <= last {
@@ -61,7 +61,7 @@ pub async fn tail_replicated(name: &str, args: &LogTail, config: &Config, output
                 () = end.asked() => break,
                 read = log.read(next) => read,
             };
-            let entries = match read {
+            let mut entries = match read {
                 Ok(entries) => entries,
                 Err(error) if has_failed => return Err(refused(error)),
                 Err(_) => {
@@ -70,11 +70,12 @@ pub async fn tail_replicated(name: &str, args: &LogTail, config: &Config, output
                 }
             };
             has_failed = false;
-            next = match entries.last() {
-                Some(Entry::Record(record)) => record.position.saturating_add(1),
-                Some(Entry::Lost { positions, .. }) => positions.end,
-                None => next,
-            };
+            // A member that is cut off from the others would answer with nothing for as long as that lasts.
+            if entries.is_empty() && log.status().await.is_ok_and(|status| !status.is_current) {
+                log = member(mesh, name).await?;
+            }
+            next = entries.last().map_or(next, behind);
+            entries.retain(|entry| args.follow || !matches!(entry, Entry::Record(it) if it.position > last));
             match block_in_place(|| printer.entries(&entries)) {
                 Err(error) if error.kind() == ErrorKind::BrokenPipe => break,
                 written => written?,
@@ -83,6 +84,41 @@ pub async fn tail_replicated(name: &str, args: &LogTail, config: &Config, output
         printer.end()
     };
     visit::ask(&args.log.at, config, output, work).await
+}
+
+/// The position behind it.
+fn behind(entry: &Entry) -> u64 {
+    match entry {
+        Entry::Record(record) => record.position.saturating_add(1),
+        Entry::Lost { positions, .. } => positions.end,
+    }
+}
+
+/// Where the `count` records up to `last` begin. The log has some positions for itself, so this looks ever further back.
+async fn first_of(log: &RemoteLog, last: u64, count: u64) -> Result<u64> {
+    if count == 0 || count >= last {
+        return Ok(last.saturating_sub(count).saturating_add(1));
+    }
+    let mut span = count;
+    loop {
+        let from = last.saturating_sub(span) + 1;
+        let (mut next, mut found, mut has_all) = (from, Vec::new(), from == 1);
+        while next <= last {
+            for entry in log.read(next).await.map_err(refused)? {
+                next = behind(&entry);
+                match entry {
+                    Entry::Record(record) if record.position <= last => found.push(record.position),
+                    Entry::Lost { why: Gone::Expired, .. } => has_all = true,
+                    _ => {}
+                }
+            }
+        }
+        match found.len().checked_sub(count as usize) {
+            Some(first) => return Ok(found[first]),
+            None if has_all => return Ok(1),
+            None => span = span.saturating_mul(2),
+        }
+    }
 }
 
 /// `net log export`.

@@ -48,6 +48,12 @@ fn an_operator_moves_the_lead_changes_the_voters_and_recovers_the_log() {
     let status = log(&["members", "orders", "one", "two"], 0);
     assert_eq!((&member(&status, "three")["role"], &status["placed"]), (&json!("learner"), &json!(false)));
 
+    // Those changes took positions.
+    assert!(fed(&[&["log", "append"][..], &at[..]].concat(), b"four\n").status.success());
+    let tail = told(&run(&[&["log", "tail", "-n", "2"][..], &at[..]].concat()));
+    let records: Vec<_> = tail.iter().filter_map(|line| line["data"].as_str()).collect();
+    assert_eq!(records, ["three", "four"]);
+
     two.kill();
     three.kill();
     let status = log(&["status", "orders"], 9);
