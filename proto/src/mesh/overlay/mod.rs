@@ -45,6 +45,8 @@ const GATHER: Duration = Duration::from_secs(1);
 const FEW: usize = 2;
 /// Of a long line of silent members so many are looked at.
 const LOOK: usize = 16;
+/// Who reaches no more members than these may be shut in with them behind one router.
+const ISLAND: usize = 32;
 
 /// What the node has to do for its links.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -463,6 +465,7 @@ impl Overlay {
         }
         self.try_newcomers(now, round);
         self.try_second(now);
+        self.try_outside(now);
     }
 
     /// The two links of the least round trip. One that was chosen stays unless another is a fifth shorter.
@@ -657,6 +660,20 @@ impl Overlay {
             let Some((id, member)) = self.around(side, false).nth(1) else { continue };
             let id = *id;
             if !member.dialable && !self.met(&id) && (round || self.me < id) {
+                self.dial(now, id);
+            }
+        }
+    }
+
+    /// Nodes behind one router keep their links with each other when their only relay dies, so none of them is alone. Another one may
+    /// take dials though nobody has found that out, and it cannot dial them. Half of a [`BURST`] is left for other dials.
+    fn try_outside(&mut self, now: Instant) {
+        let is_small = |side: &Side| self.around(*side, false).nth(ISLAND).is_none();
+        let Some(side) = sides().next().filter(|side| !self.is_alone() && is_small(side)) else { return };
+        let untried = self.around(side, true).filter(|(id, member)| !member.dialable && !self.met(id));
+        let untried: Vec<_> = untried.map(|(id, _)| *id).take(BURST as usize / 2).collect();
+        for id in untried {
+            if self.paced < now + PACE * (BURST / 2) {
                 self.dial(now, id);
             }
         }

@@ -245,6 +245,26 @@ fn a_node_without_a_link_tries_also_whom_nobody_has_dialled() {
     assert!(dialled.contains(&id(3)), "{dialled:?}");
 }
 
+/// Numbers 1 and 2 are behind the same router as this node, and number 3 is their way out. Nobody has dialled number 4 yet.
+#[test]
+fn few_who_lose_their_way_out_try_once_whom_nobody_has_dialled() {
+    let mut overlay = Overlay::new(id(9));
+    [9, 1, 2, 3, 4].into_iter().for_each(|n| overlay.member(at(0), id(n), n != 4));
+    (1..=3).for_each(|n| overlay.up(at(0), id(n), RTT));
+    assert!((0..10).all(|second| answered(&mut overlay, at(second), |_| false).is_empty()));
+    overlay.down(at(10), &id(3));
+    (3..=4).for_each(|n| overlay.reach(at(10), &id(n), None));
+    assert_eq!(answered(&mut overlay, at(10), |_| false), [id(4)]);
+    assert!((11..600).all(|second| !answered(&mut overlay, at(second), |_| false).contains(&id(4))));
+
+    // Among many it is one more that came for a moment.
+    let mut overlay = among(100, false);
+    answered(&mut overlay, at(0), |_| true);
+    overlay.member(at(5), id(200), false);
+    overlay.reach(at(5), &id(200), None);
+    assert!((5..600).all(|second| !answered(&mut overlay, at(second), |_| false).contains(&id(200))));
+}
+
 /// Two that nobody has reached yet find out whether they can be; the smaller id begins.
 #[test]
 fn a_newcomer_is_tried_once() {
