@@ -13,6 +13,8 @@ use crate::time::{Duration, Instant};
 const MOST: usize = 1024;
 /// Neighbours are compared with so much later, once for all who are back by then.
 const PAUSE: Duration = Duration::from_secs(5);
+/// But not sooner than this after the last time: any member can lose its own `node` again and again, at all nodes.
+const REST: Duration = Duration::from_secs(60);
 
 /// Of whom something was lost.
 #[derive(Clone, Debug, Default)]
@@ -21,14 +23,30 @@ pub struct Lost {
     ends: BTreeMap<[u8; 16], Micros>,
     /// When neighbours are compared with.
     pub due: Option<Instant>,
+    /// Until when they are not.
+    rests: Option<Instant>,
 }
 
 impl Lost {
+    /// Neighbours are to be compared with.
+    fn miss(&mut self, now: Instant) {
+        self.due = self.due.or(self.rests.max(Some(now + PAUSE)));
+    }
+
+    /// Whether that is to be done now.
+    fn take_due(&mut self, now: Instant) -> bool {
+        let is_due = self.due.take_if(|at| *at <= now).is_some();
+        if is_due {
+            self.rests = Some(now + REST);
+        }
+        is_due
+    }
+
     fn add(&mut self, now: Instant, who: [u8; 16], end: Micros) {
         if self.ends.len() >= MOST {
             // Whoever makes up issuers must not push others out. What is asked for now is there in the end, or lost and noted anew.
             self.ends.clear();
-            self.due.get_or_insert(now + PAUSE);
+            self.miss(now);
         }
         let last = self.ends.entry(who).or_default();
         *last = end.max(*last);
@@ -52,7 +70,7 @@ impl Flood {
     pub fn recall(&mut self, now: Instant, who: &EntityId) {
         if self.lost.ends.remove(&who.short()).is_some_and(|end| end > self.clock.1) && !planted!(LostForGood)
         {
-            self.lost.due.get_or_insert(now + PAUSE);
+            self.lost.miss(now);
         }
     }
 
@@ -77,7 +95,7 @@ impl Flood {
 
     /// Has all neighbours compared with, if it is time for that.
     pub(super) fn look_for_lost(&mut self, now: Instant) {
-        if self.lost.due.take_if(|at| *at <= now).is_some() {
+        if self.lost.take_due(now) {
             self.links.keys().for_each(|seat| self.turns.again(*seat));
         }
     }
@@ -95,5 +113,16 @@ mod tests {
             assert!(lost.ends.len() <= MOST);
             assert_eq!(lost.due.is_none(), lost.ends.contains_key(&[0; 16]), "after {n}");
         }
+    }
+
+    #[test]
+    fn who_is_lost_all_the_time_has_neighbours_compared_with_once_a_minute() {
+        let mut lost = Lost::default();
+        let is_due = |second: &u64| {
+            let now = Instant::ZERO + Duration::from_secs(*second);
+            lost.miss(now);
+            lost.take_due(now)
+        };
+        assert_eq!((0..200).filter(is_due).collect::<Vec<_>>(), [5, 65, 125, 185]);
     }
 }
