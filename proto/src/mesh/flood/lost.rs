@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 
 use super::{Class, Flood};
 use crate::identity::EntityId;
-use crate::statement::{Change, Micros, Statement};
+use crate::statement::{Change, Micros, Slot, Statement};
 use crate::time::{Duration, Instant};
 
 /// Most issuers that are remembered.
@@ -72,6 +72,12 @@ impl Flood {
         {
             self.lost.miss(now);
         }
+    }
+
+    /// What gave way to something newer in a slot, by the [news](Flood::poll_news) that nobody has taken yet.
+    pub fn displaced(&self, slot: Slot) -> impl Iterator<Item = &Statement> {
+        let news = self.news.iter().filter(move |change| change.stands && change.slot == slot);
+        news.filter_map(|change| change.old.as_ref())
     }
 
     /// What took the place of this statement does not count: it stands there again.

@@ -192,10 +192,25 @@ impl MeshPlane {
         }
     }
 
-    /// A statement came that does not let its issuer in, and took the place of `before`. A `node` that stood there is looked at again:
-    /// an earlier life may have had a clock that was ahead and a grant that is over, and anybody can show what it said.
-    pub(super) fn shut_out(&mut self, said: &Statement, before: Option<Statement>) {
-        match before.filter(is_node) {
+    /// Whether a `node` lets its issuer in.
+    pub(super) fn counts(&self, fx: &mut dyn Effects, wall: Micros, node: &Statement) -> bool {
+        let Some(authority) = judge(self.rooted, NODE, fx) else { return true };
+        let book = self.flood.book();
+        times(wall, &self.clock).any(|wall| admit(authority, wall, book, &self.me, node, false).is_some())
+    }
+
+    /// A statement stands that does not let its issuer in. The newest `node` that counts stands there again, of `before` and those that
+    /// came and went since: an earlier life may have had a clock that was ahead and a grant that is over, and anybody can show what it said.
+    pub(super) fn shut_out(
+        &mut self,
+        fx: &mut dyn Effects,
+        wall: Micros,
+        said: &Statement,
+        before: Option<&Statement>,
+    ) {
+        let earlier = before.into_iter().chain(self.flood.displaced(said.slot()));
+        let earlier = earlier.filter(|node| is_node(node) && self.counts(fx, wall, node));
+        match earlier.max_by_key(|node| node.rank()).cloned() {
             Some(node) => self.flood.put_back(node),
             None => {
                 self.kept.forget(&said.issuer);

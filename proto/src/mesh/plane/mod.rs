@@ -372,6 +372,9 @@ impl MeshPlane {
         let (said, before) = if stands { (self.flood.book().get(&slot).cloned(), old) } else { (old, None) };
         let (Some(mut said), Some(wall)) = (said, self.wall()) else { return };
         let elsewhere = stands && self.is_elsewhere(&said);
+        if elsewhere && !self.counts(fx, wall, &said) {
+            return self.shut_out(fx, wall, &said, before.as_ref());
+        }
         if stands && self.refuses_far(&slot, &said) {
             return;
         }
@@ -384,7 +387,7 @@ impl MeshPlane {
                 Some(body) => said.body = body,
                 None if self.flood.book().stands_alone(&said) => return self.flood.refuse(&slot),
                 // Nobody was told yet.
-                None => return self.shut_out(&said, before),
+                None => return self.shut_out(fx, wall, &said, before.as_ref()),
             }
         }
         if is_far {

@@ -506,3 +506,34 @@ fn a_node_that_does_not_count_displaces_none_that_does() {
     node.wait(Duration::from_secs(1));
     assert!(!node.knows(&identity(4)));
 }
+
+/// What number 4 said in a life whose clock was a day ahead, and whose grant is over.
+fn said_ahead(node: NodeSays) -> Statement {
+    let proof = NodeSays::decode_exact(&said_before(DAY * 2, DAY).body).unwrap().proof;
+    let (wall, body) = ((NOON + DAY).as_micros() as Micros, NodeSays { proof, ..node }.to_vec());
+    Issuer::new(mesh(), identity(4)).issue(wall, NODE, b"", 6 * 3600, &body).unwrap()
+}
+
+/// Both are checked before the plane looks at either. Who brought the right one, too, does not bring it again.
+#[test]
+fn a_node_that_does_not_count_displaces_none_that_came_with_it() {
+    let (present, lie) = (said_before(Duration::ZERO, DAY), said_ahead(NodeSays::default()));
+    for known in [None, Some(said_before(DAY / 12, DAY))] {
+        let mut node = Alone::between_two();
+        known.iter().for_each(|known| node.is_given(0, known));
+        node.gets(1, &Frame::Give(vec![present.clone(), lie.clone()]).to_vec());
+        assert!(node.has(&present), "known before: {}", known.is_some());
+    }
+}
+
+#[test]
+fn a_node_that_does_not_count_moves_nobody_to_another_subnet() {
+    let in_subnet = |name: &str| NodeSays { apart: true, names: vec![name.into()], ..NodeSays::default() };
+    let (present, tags) = (said_before(Duration::ZERO, DAY), its_tags());
+    let mut node = Alone::between_two();
+    node.plane.subnets = crate::mesh::subnets::Subnets::of(&in_subnet("@eu"));
+    for said in [&present, &tags, &said_ahead(in_subnet("@us"))] {
+        node.is_given(0, said);
+    }
+    assert!(node.has(&present) && node.has(&tags));
+}
