@@ -93,6 +93,10 @@ impl<'t> Program<'t> {
         if parser.peek() != END {
             parser.either();
         }
+        if parser.peek() == b':' {
+            // As lists of tags show it.
+            parser.fail("a tag `kind:name` is asked for as `kind(\"name\")`");
+        }
         if parser.peek() != END {
             parser.fail("`&&` or `||` has to stand here, or the end");
         }

@@ -336,6 +336,7 @@ fn tags_without_end_do_not_fill_the_memory() {
     }
     assert_eq!(index.find(&pred!(gpu)).len(), 19, "who says what others say is found");
     assert_eq!(index.find(&pred!("1900")), []);
+    assert_eq!(index.value(&node(19), "1900"), Some(Value::Set), "who is asked about says it all the same");
     // Once there is room, all are found by all that they say.
     (1..13).for_each(|n| index.says(node(n), b"", &[]));
     for n in 13..20 {
@@ -520,6 +521,7 @@ fn mistakes_in_predicates_are_named_where_they_are() {
     for (text, what, before) in [
         ("a b", "`&&` or `||` has to stand here, or the end", "a"),
         ("a &&", "a tag has to stand here: a word, or any text in quotes", "a &&"),
+        ("nrpc:echo", "a tag `kind:name` is asked for as `kind(\"name\")`", "nrpc"),
         ("a = 5", "two `=` compare", "a"),
         ("a >= ", "a number or a text in quotes has to stand here", "a >="),
         ("a >= b", "a number or a text in quotes has to stand here", "a >="),
