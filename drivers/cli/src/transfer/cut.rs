@@ -3,7 +3,7 @@
 use std::io;
 
 use net_sdk::call::Cause;
-use net_sdk::{CallError, DialError, Error};
+use net_sdk::{CallError, Error};
 
 use crate::failure::{Code, Failure};
 
@@ -34,7 +34,7 @@ impl From<Failure> for Cut {
     fn from(failure: Failure) -> Self {
         match failure.code {
             // A node that was named may have just begun.
-            Code::Unreachable => Self::Interrupted(Error::Dial(DialError::Unknown).into()),
+            Code::Unreachable => Self::Interrupted(failure),
             _ => Self::For(failure),
         }
     }

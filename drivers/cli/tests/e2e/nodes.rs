@@ -104,6 +104,10 @@ fn commands_go_through_the_node_that_runs_here() {
     std::fs::write(&file, b"content").expect("a file");
     done(&["send", &file, "--to", "inbox"]);
     assert_eq!(std::fs::read(dir.path().join("inbox/file")).expect("it arrived"), b"content");
+    let mut astray = Running::start(&["send", &file, "--to", "inbxo", "--dir", &state]);
+    let why = astray.event("interrupted");
+    assert!(why["error"].as_str().expect("a text").contains("has the name inbxo"), "{why}");
+    astray.kill();
     // A ticket alone does not say which mesh is meant: that of the node here.
     assert_eq!(command(&["ping", &ticket, "-c", "1"]).status.code(), Some(0));
 
