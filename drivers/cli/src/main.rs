@@ -1,6 +1,7 @@
 //! The program `net`. `docs/CLI.md` describes it.
 #![forbid(unsafe_code)]
 
+mod alone;
 mod args;
 mod bench;
 mod bus;

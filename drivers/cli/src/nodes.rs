@@ -13,7 +13,7 @@ use crate::config::Config;
 use crate::end::End;
 use crate::failure::{Code, Failure, Result};
 use crate::output::{Output, millis, printable, several};
-use crate::{args, invite, log, member, ping, rights, state, stats, visit};
+use crate::{alone, args, invite, log, member, ping, rights, state, stats, visit};
 
 /// `net node`.
 pub async fn run(args: args::Node, config: &Config, output: Output) -> Result<()> {
@@ -51,11 +51,14 @@ pub async fn run(args: args::Node, config: &Config, output: Output) -> Result<()
             "Each needs a grant, too: `net grant ID --root {root}` prints it, for the id that `net id` says there.\n"
         ));
     }
-    let by = args.listen.join.and_then(|join| join.trim().parse().ok());
+    // Who joins is told in any case. Without an invite only this command waits for others.
+    if args.listen.join.is_none_or(|join| join.is_empty()) {
+        tokio::spawn(alone::tell(mesh.clone(), None, output));
+    }
     tokio::select! {
         ended = ping::answer(&mesh) => ended?,
         ended = log::keep(&mesh, &config.log, output) => ended?,
-        () = others::tell(&mesh, by.as_ref(), output) => {}
+        () = others::tell(&mesh, output) => {}
         () = end.asked() => {}
     }
     mesh.shutdown_within(visit::GOODBYE).await;

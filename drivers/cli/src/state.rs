@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use crate::args::{self, Listen};
 use crate::config::Config;
 use crate::failure::{Code, Failure, Result};
-use crate::invite;
 use crate::output::Output;
+use crate::{alone, invite};
 
 /// An invite to the addresses that a node has bound, or its last run had. It gives nothing away: the directory holds the key of the
 /// mesh anyway.
@@ -83,6 +83,9 @@ pub async fn listen(
         mesh.announce(says).await?;
     }
     tokio::spawn(warn(mesh.events(), output));
+    if join.is_some() {
+        tokio::spawn(alone::tell(mesh.clone(), join, output));
+    }
     Ok(mesh)
 }
 

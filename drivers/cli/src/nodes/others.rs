@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use net_sdk::{DialError, EntityId, Error, Invite, Mesh, pred};
+use net_sdk::{EntityId, Mesh, pred};
 use serde_json::{Value, json};
 
-use crate::failure::Failure;
 use crate::output::{Output, several};
 use crate::visit;
 
@@ -15,14 +14,6 @@ use crate::visit;
 const LOOK: Duration = Duration::from_secs(1);
 /// Nodes that are named a look; of more only the number is told.
 const NAMED: usize = 4;
-/// Looks without anybody after which a node says that it is alone.
-const ALONE: u32 = 5;
-
-/// What to do about it, if nobody answers.
-const SILENCE: &str = "whoever gave the invite does not answer. Does it run, and does its UDP port let this machine in? Or does another node run with \
-                       a copy of this state directory? It is tried again";
-/// Who refuses says so within this time.
-const ANSWER: Duration = Duration::from_secs(2);
 
 /// Nodes with their names. Who is gone may be forgotten by the mesh.
 type Nodes = BTreeMap<EntityId, Option<String>>;
@@ -32,8 +23,6 @@ type Nodes = BTreeMap<EntityId, Option<String>>;
 struct News {
     came: Nodes,
     gone: Nodes,
-    /// Nobody else is there, for a while now.
-    alone: bool,
 }
 
 /// The others, as they were told.
@@ -41,8 +30,6 @@ struct News {
 struct Others {
     told: Nodes,
     last: BTreeSet<EntityId>,
-    /// Looks in a row without anybody.
-    empty: u32,
 }
 
 impl Others {
@@ -54,14 +41,13 @@ impl Others {
         let gone: Nodes = away.map(|(id, name)| (*id, name.clone())).collect();
         self.told.extend(came.clone());
         self.told.retain(|id, _| !gone.contains_key(id));
-        self.empty = if now.is_empty() { self.empty.saturating_add(1) } else { 0 };
         self.last = now;
-        News { came, gone, alone: self.empty == ALONE }
+        News { came, gone }
     }
 }
 
-/// Tells it until the mesh ends. `by`: whose invite the node has.
-pub async fn tell(mesh: &Mesh, by: Option<&Invite>, output: Output) {
+/// Tells it until the mesh ends.
+pub async fn tell(mesh: &Mesh, output: Output) {
     let (mut others, mut looks) = (Others::default(), tokio::time::interval(LOOK));
     loop {
         looks.tick().await;
@@ -73,28 +59,7 @@ pub async fn tell(mesh: &Mesh, by: Option<&Invite>, output: Output) {
             }));
             output.say(line(&news, others.told.len()));
         }
-        if news.alone {
-            let refused = match by {
-                Some(by) => refused(mesh, by).await,
-                None => None,
-            };
-            output.emit(&json!({"event": "alone", "refused": refused}));
-            let remedy = match (by, refused) {
-                (None, _) => "others join with the invite above".into(),
-                (_, Some(why)) => why,
-                (Some(_), None) => SILENCE.into(),
-            };
-            output.say(format!("Nobody else is in this mesh now: {remedy}"));
-        }
     }
-}
-
-/// Why a node is not let in any more, if that is so.
-async fn refused(mesh: &Mesh, by: &Invite) -> Option<String> {
-    let asked = tokio::time::timeout(ANSWER, mesh.connect(by)).await;
-    let Ok(Err(why @ Error::Dial(DialError::NotAdmitted(_)))) = asked else { return None };
-    let Failure { what, remedy, .. } = why.into();
-    Some([Some(what), remedy].into_iter().flatten().collect::<Vec<_>>().join(": "))
 }
 
 /// All of them, for programs.
@@ -103,7 +68,7 @@ fn listed(nodes: &Nodes) -> Value {
 }
 
 /// One line, however many they are.
-fn line(News { came, gone, .. }: &News, others: usize) -> String {
+fn line(News { came, gone }: &News, others: usize) -> String {
     let who = |nodes: &Nodes, what: &str| {
         let names = nodes.iter().map(|(id, name)| visit::called(*id, name.as_deref()));
         match nodes.len() {
@@ -129,23 +94,21 @@ mod tests {
         let mut others = Others::default();
         let mut look = |now: &[u8]| {
             let now = nodes(now.iter().copied()).into_keys().collect();
-            let News { came, gone, alone } = others.look(now, |id| Some(format!("n{}", id.0[0])));
-            (came, gone, alone)
+            let News { came, gone } = others.look(now, |id| Some(format!("n{}", id.0[0])));
+            (came, gone)
         };
-        let quiet = (nodes([]), nodes([]), false);
+        let quiet = (nodes([]), nodes([]));
         assert_eq!(look(&[1]), quiet, "it may say its name yet");
-        assert_eq!(look(&[1, 2]), (nodes([1]), nodes([]), false));
+        assert_eq!(look(&[1, 2]), (nodes([1]), nodes([])));
         assert_eq!(look(&[1]), quiet, "2 flickered");
         assert_eq!(look(&[]), quiet);
         assert_eq!(look(&[1]), quiet, "so did 1");
-        assert_eq!((look(&[]), look(&[])), (quiet.clone(), (nodes([]), nodes([1]), false)));
-        assert_eq!((look(&[]), look(&[])), (quiet.clone(), quiet.clone()));
-        assert_eq!((look(&[]).2, look(&[]).2), (true, false), "told once");
+        assert_eq!((look(&[]), look(&[])), (quiet.clone(), (nodes([]), nodes([1]))));
     }
 
     #[test]
     fn hundreds_take_one_line() {
-        let news = |came, gone| News { came: nodes(0..came), gone: nodes(0..gone), alone: false };
+        let news = |came, gone| News { came: nodes(0..came), gone: nodes(0..gone) };
         assert_eq!(line(&news(1, 0), 1), "n0 (aaaaaaaaaa…) came; 1 other in the mesh");
         assert_eq!(line(&news(200, 1), 200), "200 nodes came, n0 (aaaaaaaaaa…) went; 200 others in the mesh");
     }

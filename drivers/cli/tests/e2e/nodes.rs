@@ -135,6 +135,20 @@ fn commands_go_through_the_node_that_runs_here() {
     assert!(lost.contains("no way leads to"), "{lost}");
 }
 
+#[test]
+fn a_service_whose_invite_leads_to_nobody_says_so() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let start = |command: &[&str], name: &str| {
+        let state = dir.path().join(name).to_str().expect("UTF-8").to_string();
+        Running::start(&[command, &["--dir", &state, "--bind", "127.0.0.1:0"]].concat())
+    };
+    let mut first = start(&["node"], "first");
+    let invite = first.event("ready")["invite"].as_str().expect("an invite").to_string();
+    first.kill();
+    let mut echo = start(&["serve", "--echo", "--join", &invite], "echo");
+    assert_eq!(echo.event("alone")["refused"], Value::Null);
+}
+
 /// Three machines whose nodes all joined by one invite. Nobody can dial the one on the left, which is behind address translation,
 /// nor a node on the right that is behind a firewall. The two public nodes are on the right and on the machine between them.
 #[test]
