@@ -93,8 +93,12 @@ async fn measure(mesh: &Mesh, ticket: Ticket, args: &args::Ping, output: Output)
             }
         }
         let time = times[times.len() - 1];
-        output.say(format!("{seq:3}  {}", millis(time)));
-        output.emit(&json!({"event": "echo", "seq": seq, "micros": time.as_micros() as u64}));
+        let through = peer.stats().await?.through;
+        let way = through.map(|relay| format!("  through {}", visit::shown(mesh, relay))).unwrap_or_default();
+        output.say(format!("{seq:3}  {}{way}", millis(time)));
+        output.emit(&json!({
+            "event": "echo", "seq": seq, "micros": time.as_micros() as u64, "through": through.map(|relay| relay.to_string()),
+        }));
     }
     if times.is_empty() {
         return Err(nothing());

@@ -149,23 +149,35 @@ fn a_service_whose_invite_leads_to_nobody_says_so() {
     assert_eq!(echo.event("alone")["refused"], Value::Null);
 }
 
-/// Three machines whose nodes all joined by one invite. Nobody can dial the one on the left, which is behind address translation,
-/// nor a node on the right that is behind a firewall. The two public nodes are on the right and on the machine between them.
+/// A machine with two nodes that do not relay: one answers calls, one receives files.
+#[cfg(unix)]
+struct Machine<'a> {
+    name: &'a str,
+    wrapper: &'a [&'a str],
+    echo: String,
+    recv: String,
+    _nodes: [Running; 2],
+}
+
+/// Three machines join by one invite. The one on the left is behind address translation, and can dial only the first node and the two
+/// relays, which are on the right and on the machine between them.
+#[cfg(unix)]
 #[test]
 fn nodes_behind_others_are_reached_while_one_of_the_others_lives() {
     let test = "nodes_behind_others_are_reached_while_one_of_the_others_lives";
     let Some(world) = World::open(test, &[Fault::Cut, Fault::Nat]) else { return };
-    // The port of the printer, and whoever is on the left, are closed to who was not spoken to first.
     world.router(
         "nft add rule ip nat post oifname right meta l4proto udp masquerade
-         nft add rule inet lab forward iifname left udp dport 7003 ct state new drop
+         nft 'add chain inet lab input { type filter hook input priority 0; }'
+         nft add rule inet lab input iifname left udp dport 7010-7039 ct state new drop
+         nft add rule inet lab forward iifname left udp dport 7010-7039 ct state new drop
          nft add rule inet lab forward iifname right oifname left ct state new drop
          nft add rule inet lab output oifname left meta l4proto udp ct state new drop",
     );
     let dir = tempfile::tempdir().expect("a folder");
     let path = |name: &str| dir.path().join(name).to_str().expect("UTF-8").to_string();
-    let start = |wrapper: &[&str], command: &[&str], name: &str, bind: &str, more: &[&str]| {
-        let state = path(name);
+    let start = |wrapper: &[&str], command: &[&str], bind: &str, more: &[&str]| {
+        let state = path(bind);
         let mut node =
             Running::inside(wrapper, &[command, &["--dir", &state, "--bind", bind], more].concat());
         let ready = node.event("ready");
@@ -173,45 +185,86 @@ fn nodes_behind_others_are_reached_while_one_of_the_others_lives() {
         (node, said("invite"), said("id"))
     };
     let (left, right, between) = (world.on_left(), world.on_right(), world.on_router());
-    let (first, invite, _) = start(&right, &["node"], "first", "10.77.2.2:7001", &[]);
-    let join = ["--join", &invite];
-    let (_second, other, second) = start(&between, &["node"], "second", "10.77.2.1:7002", &join);
-    let (_echo, _, echo) = start(&right, &["serve", "--echo"], "echo", "10.77.2.2:7003", &join);
-    let inbox = path("inbox");
-    let (_inbox, _, recv) = start(&left, &["recv", &inbox], "recv", "10.77.1.2:7004", &join);
+    let (mut first, invite, _) = start(&right, &["node"], "10.77.2.2:7001", &[]);
+    let mut relays = vec![
+        start(&right, &["node"], "10.77.2.2:7002", &["--join", &invite]),
+        start(&between, &["node"], "10.77.2.1:7003", &["--join", &invite]),
+    ];
+    let (config, content) = (path("config.toml"), vec![7_u8; 512 << 10]);
+    std::fs::write(&config, "[transport]\nrelay = false\n").expect("a file");
+    // Nodes beside a relay join through that, so it knows at once that it can be dialled.
+    let machines = [
+        ("right", &right, "10.77.2.2:701", &relays[0].1),
+        ("between", &between, "10.77.2.1:702", &relays[1].1),
+        ("left", &left, "10.77.1.2:703", &invite),
+    ]
+    .map(|(name, wrapper, ports, by)| {
+        std::fs::write(path(name), &content).expect("a file");
+        let (inbox, more) =
+            (path(&format!("to-{name}")), ["--join", by.as_str(), "--config", config.as_str()]);
+        let (serves, _, echo) = start(wrapper, &["serve", "--echo"], &format!("{ports}1"), &more);
+        let (receives, _, recv) = start(wrapper, &["recv", &inbox], &format!("{ports}2"), &more);
+        Machine { name, wrapper, echo, recv, _nodes: [serves, receives] }
+    });
 
-    let file = path("file");
-    std::fs::write(&file, vec![7; 3 << 20]).expect("a file");
-    let done = |wrapper: &[&str], args: &[&str]| {
-        let done = inside(wrapper, args).output().expect("the program runs");
-        assert_eq!(done.status.code(), Some(0), "{args:?}: {done:?}");
-        String::from_utf8(done.stdout).expect("UTF-8")
+    let done = |on: &Machine<'_>, args: &[&str]| {
+        let done = inside(on.wrapper, args).output().expect("the program runs");
+        assert_eq!(done.status.code(), Some(0), "on {}, {args:?}: {done:?}", on.name);
+        done
     };
-    let works = |through: &str| {
+    let between_two = |through: &str, from: &Machine<'_>, to: &Machine<'_>| {
         until("all know each other", || {
-            let listed = done(&left, &["nodes", "--to", through, "--where", "nrpc(\"echo\")"]);
-            listed.contains(&echo[..10]).then_some(())
+            let fits = "nrpc(\"echo\") || nrpc(\"inbox\")";
+            let listed = told(&done(from, &["nodes", "--to", through, "--where", fits, "--json"]));
+            let is_listed = |id: &String| listed.iter().any(|node| node["id"] == *id);
+            (listed.len() == 6 && is_listed(&to.echo) && is_listed(&to.recv)).then_some(())
         });
-        assert_eq!(done(&left, &["call", "echo", "7", "--to", &format!("{through}/{echo}")]), "7\n");
-        done(&right, &["send", &file, "--to", &format!("{through}/{recv}")]);
-        let arrived = std::path::Path::new(&inbox).join("file");
-        assert_eq!(std::fs::read(&arrived).expect("it arrived").len(), 3 << 20);
+        assert_eq!(
+            done(from, &["call", "echo", "7", "--to", &format!("{through}/{}", to.echo)]).stdout,
+            b"7\n"
+        );
+        done(from, &["send", &path(from.name), "--to", &format!("{through}/{}", to.recv)]);
+        let arrived = path(&format!("to-{}/{}", to.name, from.name));
+        assert!(std::fs::read(&arrived).expect("it arrived") == content, "{arrived}");
         std::fs::remove_file(arrived).expect("room for the next one");
     };
-    works(&invite);
-    until("the other public node is linked with who cannot be dialled, too", || {
-        let way =
-            inside(&right, &["path", &recv, "--to", &other, "--json"]).output().expect("the program runs");
-        let way: Vec<_> = told(&way).iter().map(|hop| hop["id"].clone()).collect();
-        (way == [second.as_str(), recv.as_str()]).then_some(())
+    // All at once: a command spends most of its time waiting for news.
+    let between_any_two = |through: &str| {
+        std::thread::scope(|scope| {
+            for from in &machines {
+                for to in machines.iter().filter(|to| to.name != from.name) {
+                    scope.spawn(move || between_two(through, from, to));
+                }
+            }
+        });
+    };
+    between_any_two(&invite);
+    crate::common::signal(first.id(), "TERM");
+    assert_eq!(first.wait(), Some(0));
+    between_any_two(&relays[0].1);
+
+    let [on_right, _, on_left] = &machines;
+    until("all are linked with both relays", || {
+        let graph = told(&done(on_right, &["graph", "--to", &relays[1].1, "--json"]));
+        let is_linked = |a: &String, b: &String| {
+            graph.iter().any(|link| link["ends"] == json!([a, b]) || link["ends"] == json!([b, a]))
+        };
+        let mut nodes = machines.iter().flat_map(|machine| [&machine.echo, &machine.recv]);
+        nodes.all(|node| relays.iter().all(|(.., relay)| is_linked(node, relay))).then_some(())
     });
-    // Who invited them is killed: it was a way for all of them. Two that are talking over it go on.
-    let whom = format!("{invite}/{recv}");
+    // Two that are talking go on when the relay is killed that passed on their last echo.
+    let whom = format!("{}/{}", relays[0].1, on_left.recv);
     let mut ping = Running::inside(&right, &["ping", &whom, "--count", "300", "--interval", "10"]);
-    (0..100).for_each(|_| _ = ping.event("echo"));
-    drop(first);
-    assert_eq!(ping.event("done")["echoes"], 300);
-    works(&other);
+    let mut relay_after = |echoes: usize| {
+        (1..echoes).for_each(|_| _ = ping.event("echo"));
+        ping.event("echo")["through"].as_str().expect("there is no direct path").to_string()
+    };
+    let in_use = relay_after(100);
+    let in_use = relays.iter().position(|(.., id)| *id == in_use).expect("only these two relay");
+    relays.remove(in_use).0.kill();
+    let (_, other, id) = &relays[0];
+    assert_eq!(relay_after(200), *id);
+    between_any_two(other);
 }
 
 /// A machine gets another address, as by DHCP. Who never met its node reaches it there by its id, and not through others.
