@@ -10,7 +10,7 @@ use net_sdk::{EntityId, Guard, Invite, Mesh, ReplicatedLog, Right, rt};
 use net_sim::plan::What;
 use net_sim::{Failure, Fault, Sim, World};
 
-use crate::common::machines::{id, identity};
+use crate::common::machines::{Machines, id, identity};
 
 const LONG: Duration = Duration::from_secs(90);
 
@@ -257,6 +257,50 @@ async fn values(log: &ReplicatedLog) -> Vec<Vec<u8>> {
             return all;
         }
     }
+}
+
+/// No voter hears another one: votes and records go over one of two relays, which have no copy.
+#[test]
+fn a_log_is_kept_over_relays_as_it_is_directly_and_outlives_the_one_in_use() {
+    const VOTERS: [u32; 3] = [2, 3, 4];
+    let mut all = Machines::new(&[""; 5]);
+    all.world.partition(&[2], &[3, 4], true);
+    all.world.partition(&[3], &[4], true);
+    all.run_for(millis(30_000));
+    all.open(VOTERS, |log| log.voters(VOTERS.map(id)));
+    let mut records = Vec::new();
+    // Each voter appends one record, of many datagrams, and reads all.
+    let mut write = |all: &mut Machines| {
+        for host in VOTERS {
+            let (log, record) = (all.log(host), vec![records.len() as u8; 50_000]);
+            records.push(record.clone());
+            all.on(host, async move { log.append(&record).expect("room").await.expect("it is committed") });
+        }
+        for host in VOTERS {
+            let log = all.log(host);
+            assert!(all.on(host, async move { values(&log).await }) == records, "at {host}");
+        }
+    };
+    // Those by which the leader reaches the two others.
+    let relays = |all: &mut Machines| {
+        let leader = all.status(2).leader;
+        let leader = VOTERS.into_iter().find(|host| Some(id(*host)) == leader).expect("a voter leads");
+        let mut relays = Vec::new();
+        for other in VOTERS.into_iter().filter(|host| *host != leader) {
+            let node = all.node(leader);
+            let through = all.on(leader, async move {
+                let peer = node.connect(id(other)).await.expect("there is a way");
+                peer.stats().await.expect("figures").through
+            });
+            relays.push((0..2).find(|host| through == Some(id(*host))).expect("there is no direct path"));
+        }
+        relays
+    };
+    write(&mut all);
+    let in_use = relays(&mut all)[0];
+    all.crash(in_use);
+    write(&mut all);
+    assert_eq!(relays(&mut all), [1 - in_use; 2]);
 }
 
 #[test]
