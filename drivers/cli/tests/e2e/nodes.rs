@@ -2,7 +2,9 @@
 
 use serde_json::{Value, json};
 
-use net_tests::lab::space::{Fault, World};
+#[cfg(unix)]
+use net_tests::lab::space::Fault;
+use net_tests::lab::space::World;
 use net_tests::lab::until;
 
 use crate::common::{Running, inside, last, net, run, told};
