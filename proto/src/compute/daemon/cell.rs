@@ -160,8 +160,10 @@ impl<E: Clone> Cell<E> {
             image.outbox.iter_mut().for_each(|output| output.sequence += count);
             image.sequence += count;
         }
-        // An owner that a force has overruled may have said more than the image knows. No number is used for two things.
-        image.sequence = image.sequence.max((epoch >> 48) << 46);
+        // An owner that a force has overruled may have said more than the image knows. No number is used for two things, also
+        // where two forces did not know of each other: the channels of the one that lost would drop what the other says there later.
+        let (forces, lot) = (epoch >> 48, (epoch >> 32) & 0xffff);
+        image.sequence = image.sequence.max((forces << 46) | (lot << 29));
         let mut cell = Self {
             epoch,
             phase: Phase::Restoring,

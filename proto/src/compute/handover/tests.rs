@@ -114,11 +114,17 @@ fn a_daemon_that_was_forced_uses_no_number_of_an_output_again() {
     let sequence = |epoch, sequence| {
         crate::daemon::Cell::<()>::new(epoch, Image { sequence, ..Image::default() }).image().sequence
     };
-    let (moved, forced) = (operated().deed().epoch, force(&operated(), 1, 2).deed().epoch);
+    let moved = operated().deed().epoch;
+    let forced = |over, lot| Deed::forced(over, EntityId([0; 32]), lot, ROOT).unwrap().epoch;
+    let first = forced(moved, 0);
     assert_eq!(
-        [sequence(moved, 9), sequence(forced, 9), sequence(forced, (1 << 46) + 9)],
+        [sequence(moved, 9), sequence(first, 9), sequence(first + 1, (1 << 46) + 9)],
         [9, 1 << 46, (1 << 46) + 9]
     );
+    // Of two forces that did not know of each other, the one that wins is ahead of the other.
+    assert_eq!(sequence(forced(moved, 1), 9) - sequence(first, 9), 1 << 29);
+    let last = forced(moved, 0xffff);
+    assert!(sequence(forced(last, 0), 9) - sequence(last, 9) > 1 << 45);
 }
 
 #[test]
