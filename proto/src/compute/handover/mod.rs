@@ -29,7 +29,7 @@ pub use wire::{Answer, Offer, Request, SERVICE};
 
 /// Titles, requests and answers for tests and fuzzers: one of each kind.
 #[doc(hidden)]
-pub fn samples() -> ([Title; 3], [Request; 5], [Answer; 7]) {
+pub fn samples() -> ([Title; 3], [Request; 6], [Answer; 8]) {
     use crate::exchange::{BlobId, List};
     use crate::identity::{Identity, MeshId};
 
@@ -59,6 +59,10 @@ pub fn samples() -> ([Title; 3], [Request; 5], [Answer; 7]) {
         title(&given, &all, Standing::Given),
         title(&given, &few, Standing::Gone),
     ];
+    let birth =
+        Birth { name: "total".into(), operators: [b.id()].into(), parent: Some((born.id(), deed.root)) };
+    let fork = Chain::new(&mesh, &a, 7, birth, 9, [5; 32]);
+    let forced = fork.force(&mesh, &b, 8, Deed { epoch: (1 << 48) | 1, ..deed });
     let (daemon, mut list) = (born.id(), List::new());
     _ = list.add(b"three");
     let requests = [
@@ -67,15 +71,17 @@ pub fn samples() -> ([Title; 3], [Request; 5], [Answer; 7]) {
         Request::Own(Offer { attempt: 1, chain: given.clone(), terms: all }),
         Request::Cancel { daemon, attempt: 1 },
         Request::Where(daemon),
+        Request::Force(forced),
     ];
     let answers = [
         Answer::Take { memory: 8 },
         Answer::Lacks([1, 3].into()),
         Answer::Ready(deed.root),
         Answer::Live,
-        Answer::Owned { chain: given, runs: true },
+        Answer::Owned { chain: given.clone(), runs: true },
         Answer::Refused(Refusal::NoKind),
         Answer::Refused(Refusal::NoRoom("memory_mb".into())),
+        Answer::Kept { chain: given, memory: 9 },
     ];
     (titles, requests, answers)
 }
