@@ -89,7 +89,7 @@ impl<D: Daemon> Spawning<D> {
     /// and for the [operators](Self::operator) that were named then.
     ///
     /// `Ok`: it runs here, and each other copy ends as soon as this node reaches it. **All that it did since the image is lost**, and it gets
-    /// the events since then again. Dropping the future forces nothing, unless it is durable and that was stored already.
+    /// the events since then again. Dropping the future may leave it forced, with no copy that runs.
     ///
     /// # Errors
     ///

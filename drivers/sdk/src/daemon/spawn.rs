@@ -19,6 +19,7 @@ use net_proto::rpc::services::OWN;
 
 use super::hosted::verdicts;
 use super::plan::{Past, Plan};
+use super::shared::Gate;
 use super::task::HANGING;
 use super::{Daemon, DaemonError, DaemonRef, Hosted, Result, Verdicts, seat, service};
 use crate::hosts::{Blob, Store};
@@ -43,11 +44,12 @@ impl Hosted {
     /// [`DaemonError::Settings`] if it is not of the kind of `D`; [`DaemonError::Moved`] or why it has ended, if it is not here.
     pub async fn fork<D: Daemon>(&self, name: impl Into<String>) -> Result<Spawning<D>> {
         let (mesh, shared, name): (_, _, String) = (self.mesh()?, &self.handle.shared, name.into());
-        let (title, image) = {
+        let (title, image, gate) = {
             let state = shared.state();
-            (state.title.get(), state.cell.image().clone())
+            (state.title.get(), state.cell.image().clone(), state.gate)
         };
-        if !title.standing.owns() || !self.is_here() {
+        // One that arrives has its title a moment before its image.
+        if matches!(gate, Gate::Moved(_)) || !title.standing.owns() || !self.is_here() {
             return Err(self.why_not_here());
         }
         if title.terms.kind != D::kind() {
@@ -165,13 +167,14 @@ impl<D: Daemon> Spawning<D> {
     /// [is here](Hosted::is_here). So a program can spawn the same at each of its starts. With one that another node has spawned and that has
     /// come here, this goes on only if that node is named as an [operator](Self::operator); else it fails with [`DaemonError::Settings`].
     pub async fn spawn(self) -> Result<Hosted> {
-        rt::enter(self.mesh.rt(), Box::pin(self.begin(false))).await
+        rt::enter(self.mesh.rt(), Box::pin(self.begin(false))).await.map(|(hosted, _)| hosted)
     }
 
     /// Starts it on another node, which [hosts](Mesh::hosts) its kind. `Ok`: it was given to that node, and runs there until it is
     /// [stopped](DaemonRef::stop), whatever becomes of this one. Dropping the future is as for a [`Moving`](super::Moving).
     ///
     /// A node with a directory remembers a durable daemon by its name, as with [`Self::spawn`], and answers the same one again, wherever it is.
+    /// If that has come back to this node and does not run, it goes on, and moves.
     pub async fn spawn_on(self, node: EntityId) -> Result<DaemonRef> {
         if node == self.mesh.id() {
             return Err(DaemonError::Settings(
@@ -189,9 +192,10 @@ impl<D: Daemon> Spawning<D> {
     /// Without a node: to the best one that is far from the `siblings`.
     pub(super) async fn pass(self, to: Option<EntityId>, siblings: &[EntityId]) -> Result<DaemonRef> {
         let mesh = self.mesh.clone();
-        let hosted = rt::enter(mesh.rt(), Box::pin(self.begin(true))).await?;
+        let (hosted, is_started) = rt::enter(mesh.rt(), Box::pin(self.begin(true))).await?;
         let title = || hosted.handle.shared.title();
-        if title().chain.deed().epoch == 1 {
+        // Here it would end with this handle.
+        if is_started && title().standing.owns() {
             match to {
                 Some(node) => hosted.move_to(node).await?,
                 None => _ = hosted.move_apart(siblings).await?,
@@ -214,7 +218,8 @@ impl<D: Daemon> Spawning<D> {
         terms.tags.check().map(drop).map_err(|why| DaemonError::Settings(why.to_string()))
     }
 
-    async fn begin(self, is_passing: bool) -> Result<Hosted> {
+    /// With `false` it had its seat already, and somebody else has a handle.
+    async fn begin(self, is_passing: bool) -> Result<(Hosted, bool)> {
         self.check()?;
         let Self { mesh, name, terms, image, parent, .. } = self;
         let store = if terms.is_durable { mesh.inner.hosts.store().await? } else { None };
@@ -239,7 +244,7 @@ impl<D: Daemon> Spawning<D> {
             Err(Some(same))
                 if Some(same.id()) == meant && same.handle.shared.title().chain.deed().epoch > 1 =>
             {
-                return same.begun().await.map(|()| same);
+                return same.begun().await.map(|()| (same, false));
             }
             Err(_) => return Err(DaemonError::InUse { name }),
         };
@@ -260,7 +265,7 @@ impl<D: Daemon> Spawning<D> {
         };
         let is_passing = is_passing && title.chain.deed().epoch == 1;
         let hosted = seat::start::<D>(&mesh, claim, Plan { title, past, store, is_passing });
-        hosted.begun().await.map(|()| hosted)
+        hosted.begun().await.map(|()| (hosted, true))
     }
 }
 
