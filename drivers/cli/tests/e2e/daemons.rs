@@ -1,7 +1,7 @@
 //! Daemons from a terminal.
 
 use net_sdk::Mesh;
-use net_sdk::daemon::{Cx, Daemon, Event};
+use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Failure, Progress};
 use serde::{Deserialize, Serialize};
 
 use crate::common::{last, run, told};
@@ -47,6 +47,42 @@ async fn anybody_sees_a_daemon_and_its_operator_moves_and_stops_it() -> net_sdk:
     assert_eq!(last(&net(&ops, &["move", "count"]))["host"], b.id().to_string());
     assert_eq!(last(&net(&other, &["stats", &count.id().to_string()[..8]]))["moves"], 1);
     assert_eq!((net(&ops, &["stop", "count"]).status.code(), host.daemons().len()), (Some(0), 0));
+    Ok(())
+}
+
+/// On one thread, so the target is gone before it hears of the commit.
+#[tokio::test]
+async fn an_operator_forces_a_daemon_back_whose_target_is_gone() -> net_sdk::Result<()> {
+    let dir = tempfile::tempdir().expect("a folder");
+    let ops = dir.path().join("ops").to_str().expect("UTF-8").to_string();
+    let operator =
+        last(&run(&["id", "--dir", &ops, "--json"]))["id"].as_str().expect("an id").parse().expect("an id");
+    let a = Mesh::builder().bind("127.0.0.1:0").start().await?;
+    let b = Mesh::builder().bind("127.0.0.1:0").join(&a.invite()).start().await?;
+    let host = b.hosts::<Count>().await?;
+    let count = a.host::<Count>("count").serves().operator(operator).spawn().await?;
+    assert_eq!(b.daemon(count.id()).call::<u64>(&()).await?, 1);
+    let mut moving = count.move_to(b.id());
+    let (tells, committed) = tokio::sync::oneshot::channel();
+    let outcome = tokio::spawn(async move {
+        while moving.next().await.expect("it is committed") != Progress::Cutover {}
+        drop(host);
+        _ = tells.send(());
+        moving.await
+    });
+    committed.await.expect("a commit");
+
+    let invite = a.invite().to_string();
+    let force =
+        move || run(&["daemon", "move", "count", "--force", "--to", &invite, "--dir", &ops, "--json"]);
+    let forced = tokio::task::spawn_blocking(force).await.expect("it runs");
+    assert_eq!(forced.status.code(), Some(0), "{forced:?}");
+    assert_eq!(last(&forced)["host"], a.id().to_string());
+    assert_eq!(
+        outcome.await.expect("it ends"),
+        Err(DaemonError::Move { to: b.id(), why: Failure::Overruled })
+    );
+    assert_eq!(b.daemon(count.id()).call::<u64>(&()).await?, 2);
     Ok(())
 }
 
