@@ -92,7 +92,7 @@ impl Hosted {
 
     /// Tells it a value, as JSON of at most 1 MiB: [`Event::Told`]. Waits while 3 MiB wait for the daemon, and while it pauses for a move.
     ///
-    /// `Ok`: it is in memory, and the daemon will deal with it, unless this program crashes or the mesh ends before. To know that it has,
+    /// `Ok`: it is in memory, and the daemon will deal with it, unless this program crashes, or the mesh ends or the daemon [fails](Self::ended) before. To know that it has,
     /// [call](super::Spawning::serves) it instead. After [`DaemonError::Moved`] it was not told. Dropping the future before tells nothing.
     pub async fn tell(&self, value: &(impl Serialize + ?Sized)) -> Result<()> {
         let json = serde_json::to_vec(value).map_err(|why| DaemonError::Json(why.to_string()))?;

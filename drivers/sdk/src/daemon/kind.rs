@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_channel::Sender;
@@ -14,7 +13,6 @@ use net_proto::rpc::services::OWN;
 
 use super::plan::Start;
 use super::tags::announce;
-use super::task::HANGING;
 use super::{DaemonError, Hosted};
 use crate::Mesh;
 
@@ -97,7 +95,7 @@ impl Kind {
                 return Err(Refusal::NoRight(name.into()));
             }
         }
-        if self.mesh.inner.hosts.hanging(self.name).load(Ordering::Acquire) >= HANGING {
+        if self.mesh.inner.hosts.crew(self.name).hangs() {
             return Err(Refusal::Cannot(DaemonError::Hangs.to_string()));
         }
         if terms.is_durable && self.mesh.inner.hosts.dir().is_none() {

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use net_proto::authority::covers;
@@ -20,7 +19,6 @@ use net_proto::rpc::services::OWN;
 use super::hosted::verdicts;
 use super::plan::{Past, Plan};
 use super::shared::Gate;
-use super::task::HANGING;
 use super::{Daemon, DaemonError, DaemonRef, Hosted, Result, Verdicts, seat, service};
 use crate::hosts::{Blob, Store};
 use crate::{Mesh, rt};
@@ -212,7 +210,7 @@ impl<D: Daemon> Spawning<D> {
         if let Some((one, other)) = overlap(&terms.reads) {
             return Err(DaemonError::Overlap { one: one.clone(), other: other.clone() });
         }
-        if mesh.inner.hosts.hanging(D::kind()).load(Ordering::Acquire) >= HANGING {
+        if mesh.inner.hosts.crew(D::kind()).hangs() {
             return Err(DaemonError::Hangs);
         }
         terms.tags.check().map(drop).map_err(|why| DaemonError::Settings(why.to_string()))

@@ -1,7 +1,7 @@
 //! A step: the code of a daemon at some events, on a thread where it may take its time.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -20,6 +20,8 @@ use crate::fold::last_words;
 
 /// A step that said so much ends there.
 const MUCH: usize = 1 << 20;
+/// A step reads the clock after each of its first so many events, and then after every so many: it costs more than a small event.
+const STRIDE: usize = 16;
 
 /// An answer to a call, as JSON.
 pub(super) type Answer = Result<Vec<u8>, Refused>;
@@ -123,54 +125,22 @@ impl Cx {
     }
 }
 
-const RUNS: u8 = 0;
-const OVER: u8 = 1;
-const LEFT: u8 = 2;
-
 /// How far a step is, for who waits for it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Progress {
     /// Which event it is at.
     at: AtomicUsize,
-    stage: AtomicU8,
     /// What it has written. They are here, as a step that hangs gives nothing back.
     lines: Mutex<Lines>,
-    /// Steps of its kind that nobody waits for any more, and that are not over.
-    hanging: Arc<AtomicUsize>,
 }
 
 impl Progress {
-    pub(super) fn new(hanging: &Arc<AtomicUsize>) -> Arc<Self> {
-        let (at, stage) = (AtomicUsize::new(0), AtomicU8::new(RUNS));
-        Arc::new(Self { at, stage, lines: Mutex::default(), hanging: hanging.clone() })
-    }
-
     pub(super) fn at(&self) -> usize {
         self.at.load(Ordering::Relaxed)
     }
 
     pub(super) fn lines(&self) -> MutexGuard<'_, Lines> {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Nobody waits for the step any more.
-    pub(super) fn leave(&self) {
-        // Whoever comes second settles it.
-        self.hanging.fetch_add(1, Ordering::AcqRel);
-        if self.stage.swap(LEFT, Ordering::AcqRel) == OVER {
-            self.hanging.fetch_sub(1, Ordering::AcqRel);
-        }
-    }
-}
-
-/// Tells that a step is over, however it ends.
-struct Over(Arc<Progress>);
-
-impl Drop for Over {
-    fn drop(&mut self) {
-        if self.0.stage.swap(OVER, Ordering::AcqRel) == LEFT {
-            self.0.hanging.fetch_sub(1, Ordering::AcqRel);
-        }
     }
 }
 
@@ -195,9 +165,10 @@ pub(super) struct Done<D> {
 
 impl<D: Daemon> Step<D> {
     /// Runs the daemon's code. `Err`: it failed at the event where [`Progress::at`] is, and the value is not to be trusted.
-    pub(super) fn run(self) -> Result<Done<D>, String> {
+    /// Once the step `is_long`, it reads the clock after each event, so that none is blamed for the time of those before it.
+    pub(super) fn run(self, is_long: impl Fn() -> bool) -> Result<Done<D>, String> {
         let Self { mut value, events, publishes, slice, runtime, progress } = self;
-        let (_over, begin) = (Over(progress.clone()), runtime.now());
+        let begin = runtime.now();
         let (ran, now) = (Ran::default(), runtime.wall().unix);
         let mut cx =
             Cx { now, publishes, ran, said: 0, answer: None, mistake: None, progress: progress.clone() };
@@ -222,7 +193,8 @@ impl<D: Daemon> Step<D> {
             let answer = cx.answer.take();
             answers.extend(call.map(|number| (number, answer)));
             cx.ran.events = at + 1;
-            if cx.said >= MUCH || runtime.now().since(begin) >= slice {
+            let looks = at < STRIDE || at.is_multiple_of(STRIDE) || is_long();
+            if cx.said >= MUCH || looks && runtime.now().since(begin) >= slice {
                 break;
             }
         }
@@ -235,22 +207,41 @@ impl<D: Daemon> Step<D> {
 
 #[cfg(test)]
 mod tests {
+    use net_proto::daemon::{Cell, Effect, Image};
+    use serde::Deserialize;
+
     use super::*;
 
-    /// Whoever is faster: the step, or who waits for it.
+    const SLICE: Duration = Duration::from_millis(50);
+
+    /// Its 19th event takes a whole slice.
+    #[derive(Default, Serialize, Deserialize)]
+    struct Tires(usize);
+
+    impl Daemon for Tires {
+        fn handle(&mut self, _: &mut Cx, _: Event) {
+            self.0 += 1;
+            if self.0 == 19 {
+                smol::block_on(smol::Timer::after(SLICE));
+            }
+        }
+    }
+
     #[test]
-    fn a_step_hangs_from_when_nobody_waits_until_it_is_over() {
-        let hanging = Arc::new(AtomicUsize::new(0));
-        let count = || hanging.load(Ordering::Relaxed);
-        let slow = Progress::new(&hanging);
-        let over = Over(slow.clone());
-        slow.leave();
-        assert_eq!(count(), 1);
-        drop(over);
-        assert_eq!(count(), 0);
-        let quick = Progress::new(&hanging);
-        drop(Over(quick.clone()));
-        quick.leave();
-        assert_eq!(count(), 0);
+    fn a_step_ends_soon_after_its_slice_and_at_once_if_it_is_long() {
+        for (is_long, most) in [(false, 2 * STRIDE + 1), (true, 19)] {
+            let mut cell = Cell::new(1, Image::default());
+            let Some(Effect::Restore(ticket, _)) = cell.poll_effect() else { panic!("it begins so") };
+            for _ in 0..100 {
+                cell.handle_told(0, Event::Told(Bytes::new()), 0).unwrap();
+            }
+            cell.handle_restored(0, ticket);
+            let Some(Effect::Run(_, events)) = cell.poll_effect() else { panic!("events wait") };
+            let runtime: Arc<dyn Runtime> = Arc::new(net_smol::Smol::new());
+            let (publishes, progress) = (Arc::default(), Arc::default());
+            let step = Step { value: Tires(0), events, publishes, slice: SLICE / 2, runtime, progress };
+            let events = step.run(|| is_long).unwrap().ran.events;
+            assert!(events <= most, "{events}");
+        }
     }
 }

@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::future::{pending, poll_fn};
 use std::mem;
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
@@ -26,7 +25,7 @@ use super::step::{Answer, Progress, Step};
 use super::{Daemon, DaemonError, Event};
 use crate::channel::{Channel, ChannelError, Cursor, Item, Subscription};
 use crate::fold::Old;
-use crate::hosts::Store;
+use crate::hosts::{Crew, Store, Undone};
 use crate::rt::Instant;
 use crate::{Caller, Error, Mesh, Refused, Served, rt};
 
@@ -34,8 +33,8 @@ use crate::{Caller, Error, Mesh, Refused, Served, rt};
 pub(super) const MEANT: &str = "net-daemon";
 /// How long a step may take at one event.
 const BUDGET: Duration = Duration::from_secs(5);
-/// Steps of a kind that may hang on a node at a time.
-pub(super) const HANGING: usize = 4;
+/// How long the code of a daemon may take to read a state, which may have 64 MiB and another version.
+const READS: Duration = Duration::from_secs(30);
 /// A step ends after so long, unless commits take their time: they get a tenth of it.
 const SLICES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(1));
 /// Events of channels that are taken between two steps.
@@ -56,6 +55,22 @@ pub(super) fn revive<D: Daemon>(name: &str, state: &[u8]) -> Result<D, DaemonErr
         let why = || wrong(format!("it has version {version}, not {}: write `migrate`", D::VERSION));
         D::migrate(old).ok_or_else(why)
     }
+}
+
+/// Has the crew of a daemon do work that reads its state.
+pub(super) async fn read_state<T: Send + 'static>(
+    crew: Arc<Crew>,
+    name: Arc<str>,
+    read: impl FnOnce(&str) -> T + Send + 'static,
+) -> Result<T, DaemonError> {
+    let same = name.clone();
+    let why = match crew.run(READS, move |_| read(&same)).await {
+        Ok(done) => return Ok(done),
+        Err(Undone::Hangs) => return Err(DaemonError::Hangs),
+        Err(Undone::Panicked) => "the code that reads it panicked",
+        Err(Undone::Late) => "the code that reads it took more than 30 s",
+    };
+    Err(DaemonError::State { name: String::from(&*name), why: why.into() })
 }
 
 pub(super) struct Task<D: Daemon> {
@@ -111,6 +126,11 @@ impl<D: Daemon> Task<D> {
             channels: Vec::new(),
             served: None,
         }
+    }
+
+    /// The threads on which its code runs.
+    pub(super) fn crew(&self) -> Arc<Crew> {
+        self.mesh.inner.hosts.crew(D::kind())
     }
 
     /// Opens the channels on which the daemon publishes. Those that are open from an earlier stay go on.
@@ -222,19 +242,17 @@ impl<D: Daemon> Task<D> {
         events: Vec<net_proto::daemon::Event<Event>>,
     ) -> Result<(), DaemonError> {
         let Some(value) = self.value.take() else { return Ok(()) };
-        let hanging = self.mesh.inner.hosts.hanging(D::kind());
-        let progress = Progress::new(&hanging);
+        let (crew, progress) = (self.crew(), Arc::new(Progress::default()));
         let (publishes, slice) = (self.publishes.clone(), self.pace.slice);
         let (runtime, seen) = (self.shared.runtime.clone(), progress.clone());
         let step = Step { value, events, publishes, slice, runtime, progress };
-        let mut work = rt::blocking(move || step.run());
-        let done = rt::timeout(slice + BUDGET, &mut work).await;
+        let done = crew.run(slice + BUDGET, move |shift| step.run(|| shift.is_long())).await;
         let (now, lines) = (self.shared.now(), mem::take(&mut *seen.lines()));
         if !lines.is_empty() {
             self.shared.state().lines.get_or_insert_default().append(lines);
         }
         let why = match done {
-            Ok(Ok(Ok(done))) => {
+            Ok(Ok(done)) => {
                 (self.value, self.pace.answers) = (Some(done.value), done.answers);
                 let mut state = self.shared.state();
                 state.steps += 1;
@@ -242,15 +260,10 @@ impl<D: Daemon> Task<D> {
                 state.cell.handle_ran(now, ticket, done.ran);
                 return Ok(());
             }
-            Ok(Ok(Err(why))) => why,
-            Ok(Err(rt::Gone)) => "it panicked when its value was dropped".into(),
-            Err(rt::Elapsed) => {
-                seen.leave();
-                if hanging.load(Ordering::Acquire) >= HANGING {
-                    return Err(DaemonError::Hangs);
-                }
-                "it took more than 5 s".into()
-            }
+            Ok(Err(why)) => why,
+            Err(Undone::Panicked) => "it panicked when its value was dropped".into(),
+            Err(Undone::Late) => "it took more than 5 s".into(),
+            Err(Undone::Hangs) => return Err(DaemonError::Hangs),
         };
         tracing::warn!(daemon = %self.shared.name, %why, "the code of a daemon failed at an event");
         let mut state = self.shared.state();
@@ -262,13 +275,8 @@ impl<D: Daemon> Task<D> {
 
     async fn restore(&mut self, ticket: Ticket, state: Bytes) -> Result<(), DaemonError> {
         self.pace.answers.clear();
-        let name = self.shared.name.clone();
-        let value = rt::blocking(move || revive::<D>(&name, &state)).await;
-        let panicked = |rt::Gone| DaemonError::State {
-            name: String::from(&*self.shared.name),
-            why: "the code that reads it panicked".into(),
-        };
-        self.value = Some(value.map_err(panicked)??);
+        let (crew, name) = (self.crew(), self.shared.name.clone());
+        self.value = Some(read_state(crew, name, move |name| revive::<D>(name, &state)).await??);
         self.shared.state().cell.handle_restored(self.shared.now(), ticket);
         Ok(())
     }

@@ -1,14 +1,16 @@
-//! What the daemons of a node share: the log that has their images and titles.
+//! What the daemons of a node share: the log that has their images and titles, and the threads of each kind.
 
+mod crew;
 mod store;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::log::LogError;
 
+pub(crate) use crew::{Crew, Undone};
 pub(crate) use store::{Blob, Store};
 
 /// The log's folder in the directory of the node.
@@ -22,8 +24,8 @@ pub(crate) struct Hosts {
     /// Open from the first durable daemon on.
     store: async_lock::Mutex<Option<Arc<Store>>>,
     is_closed: AtomicBool,
-    /// Threads that hang in the code of daemons, by their kind.
-    hanging: Mutex<BTreeMap<&'static str, Arc<AtomicUsize>>>,
+    /// By their kind.
+    crews: Mutex<BTreeMap<&'static str, Arc<Crew>>>,
 }
 
 impl Hosts {
@@ -32,13 +34,13 @@ impl Hosts {
             dir,
             store: async_lock::Mutex::new(None),
             is_closed: AtomicBool::new(false),
-            hanging: Mutex::default(),
+            crews: Mutex::default(),
         }
     }
 
-    /// Counts the threads that hang in the code of this kind of daemons.
-    pub(crate) fn hanging(&self, kind: &'static str) -> Arc<AtomicUsize> {
-        self.hanging.lock().unwrap_or_else(PoisonError::into_inner).entry(kind).or_default().clone()
+    /// The threads of this kind of daemons.
+    pub(crate) fn crew(&self, kind: &'static str) -> Arc<Crew> {
+        self.crews.lock().unwrap_or_else(PoisonError::into_inner).entry(kind).or_default().clone()
     }
 
     /// The node's directory, if it has one.

@@ -12,10 +12,9 @@ use net_proto::identity::EntityId;
 
 use super::Seat;
 use crate::channel::ChannelError;
-use crate::daemon::task::revive;
+use crate::daemon::task::{read_state, revive};
 use crate::daemon::{Daemon, DaemonError, Result};
 use crate::hosts::Blob;
-use crate::rt;
 
 /// A daemon that is on its way here.
 pub(super) struct Stage<D> {
@@ -40,10 +39,6 @@ fn make_ready<D: Daemon>(name: &str, blob: Blob) -> Result<(Blob, Image, D), Ref
     }
     let value = revive::<D>(name, &image.state).map_err(cannot)?;
     Ok((blob, image, value))
-}
-
-fn panicked(_: rt::Gone) -> Refusal {
-    cannot("the code that reads its state panicked")
 }
 
 impl<D: Daemon> Seat<D> {
@@ -144,15 +139,15 @@ impl<D: Daemon> Seat<D> {
         }
         let (mut parts, name) = (mem::take(&mut stage.parts), self.task.shared.name.clone());
         stage.ready = None;
-        let read = rt::blocking(move || {
+        let read = read_state(self.task.crew(), name, move |name| {
             let lacks = parts.take(&list, chunks)?;
             if !lacks.is_empty() {
                 return Ok((parts, Err(lacks)));
             }
             let bytes = Bytes::from(parts.whole(&list));
-            make_ready::<D>(&name, Blob { list, bytes }).map(|ready| (parts, Ok(ready)))
+            make_ready::<D>(name, Blob { list, bytes }).map(|ready| (parts, Ok(ready)))
         });
-        let (parts, ready) = read.await.map_err(panicked)??;
+        let (parts, ready) = read.await.map_err(cannot)??;
         stage.parts = parts;
         let (blob, image, value) = match ready {
             Ok(ready) => ready,
@@ -178,8 +173,9 @@ impl<D: Daemon> Seat<D> {
     pub(super) async fn restage(&mut self, chain: Chain) -> Result<(), Refusal> {
         let (terms, name) = (self.task.shared.title().terms.clone(), self.task.shared.name.clone());
         let frozen = self.task.shared.state().frozen.clone().ok_or(Refusal::Unknown)?;
-        let read = rt::blocking(move || make_ready::<D>(&name, Blob::clone(&frozen)));
-        let (blob, image, value) = read.await.map_err(panicked)??;
+        let read =
+            read_state(self.task.crew(), name, move |name| make_ready::<D>(name, Blob::clone(&frozen)));
+        let (blob, image, value) = read.await.map_err(cannot)??;
         self.task.is_paused = true;
         self.task.open(&terms).await.map_err(cannot)?;
         self.task.serve(&terms).await.map_err(cannot)?;
