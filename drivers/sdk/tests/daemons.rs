@@ -16,6 +16,7 @@ on_every_runtime! {
     what_its_code_fails_at_is_set_aside
     timers_ring
     the_lag_of_each_input_is_told
+    who_tells_gets_a_turn_while_the_daemon_is_behind
     what_cannot_run_is_refused
     a_state_of_another_version_is_migrated_or_refused
 }
@@ -209,6 +210,49 @@ async fn the_lag_of_each_input_is_told(_: &str) -> Result<()> {
     let about = soon("a list", b.daemons_of(b.id())).await?.remove(0);
     let inputs: Vec<_> = about.inputs.iter().map(|it| (&*it.names, it.waiting, it.lag.is_zero())).collect();
     assert_eq!((inputs, about.told), (vec![("plant/*", 1, false), ("dock/*", 0, true)], 1));
+    Ok(())
+}
+
+/// Counts what is published. Each of that takes a step of its own.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Slow(u64);
+
+impl Daemon for Slow {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        match event {
+            Event::Published(_) => {
+                self.0 += 1;
+                std::thread::sleep(Duration::from_millis(6));
+            }
+            _ => cx.log(self.0.to_string()),
+        }
+    }
+}
+
+async fn who_tells_gets_a_turn_while_the_daemon_is_behind(_: &str) -> Result<()> {
+    let (b, large) = (node().await?, "x".repeat(256 << 10));
+    let plant = b.channel("plant/*").open().await?;
+    let slow = soon("spawn", b.host::<Slow>("slow").reads("plant/*").spawn()).await?;
+    let mut published = 0;
+    // It is kept so far behind that its channel could take all the room that it makes.
+    let flood = async {
+        loop {
+            let dealt = b.daemons_of(b.id()).await.expect("a list")[0].events;
+            while published < dealt + 24 && plant.publish_bytes("plant/7", large.as_bytes()).is_ok() {
+                published += 1;
+            }
+            assert!(dealt < 500, "what it is told never gets in");
+            rt::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    let told = async {
+        while b.daemons_of(b.id()).await.expect("a list")[0].events < 3 {
+            rt::sleep(Duration::from_millis(1)).await;
+        }
+        slow.tell_bytes(large.clone()).await.expect("it runs");
+        until("it has dealt with that", || !slow.lines().is_empty()).await;
+    };
+    smol::future::or(told, flood).await;
     Ok(())
 }
 

@@ -200,6 +200,11 @@ impl State {
         }
     }
 
+    /// Whether the room that a commit has made is for those who tell or call: they wait for it, and channels have had their turn.
+    pub(super) fn owes_room(&self) -> bool {
+        !self.wakers.is_empty() && self.cell.waiting().any(|event| matches!(event.from, Origin::Source(..)))
+    }
+
     /// How far it is behind with what it reads, and how much else waits.
     fn backlog(&self, reads: &[String], now: Duration) -> (Vec<Input>, u64) {
         let (mut parts, mut told) = (BTreeMap::<&str, (u64, Duration)>::new(), 0);

@@ -306,7 +306,9 @@ impl<D: Daemon> Task<D> {
             // Who does not wait any more needs none.
             _ = caller.try_send(answer.unwrap_or_else(none));
         }
-        self.gather()?;
+        if !self.sources.is_empty() && !self.shared.state().owes_room() {
+            self.gather()?;
+        }
         self.shared.wake();
         Ok(())
     }
