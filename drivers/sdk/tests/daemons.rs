@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 on_every_runtime! {
     each_event_counts_once
     a_durable_daemon_goes_on_in_the_next_life_of_its_node
+    the_newest_lines_of_a_durable_daemon_outlive_its_node
     what_its_code_fails_at_is_set_aside
     timers_ring
     the_lag_of_each_input_is_told
@@ -140,6 +141,26 @@ async fn a_durable_daemon_goes_on_in_the_next_life_of_its_node(on: &str) -> Resu
         }
         soon("shutdown", b.shutdown()).await;
     }
+    std::fs::remove_dir_all(&dir).unwrap();
+    Ok(())
+}
+
+async fn the_newest_lines_of_a_durable_daemon_outlive_its_node(on: &str) -> Result<()> {
+    let (dir, mut lines) = (fresh(&format!("daemon-lines-{on}")), Vec::new());
+    for life in 1..=4 {
+        let b = Mesh::builder().bind("127.0.0.1:0").dir(&dir).start().await?;
+        let total = b.host::<Total>("total").publishes("total").serves().durable();
+        let total = soon("spawn", total.spawn()).await?;
+        assert_eq!(total.lines(), lines, "life {life}");
+        for _ in 0..400 {
+            soon("tell", total.tell(&life)).await?;
+        }
+        ask(&b, "sum").await?;
+        lines = total.lines();
+        assert_eq!(lines.last().map(|line| line.number), Some(400 * life));
+        soon("shutdown", b.shutdown()).await;
+    }
+    assert_eq!(lines.len(), (64 << 10) / (64 + "adds 1".len()));
     std::fs::remove_dir_all(&dir).unwrap();
     Ok(())
 }

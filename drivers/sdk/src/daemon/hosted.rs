@@ -115,8 +115,8 @@ impl Hosted {
         self.handle.shared.state().cell.image().aside.iter().cloned().collect()
     }
 
-    /// The newest lines that it [wrote](super::Cx::log) since it last began on this node, and those that tell where its code failed: 64 KiB, of
-    /// which each takes 64 bytes more than it has. They are in memory, and stay here when it moves.
+    /// The newest lines that it [wrote](super::Cx::log) on this node, and those that tell where its code failed: 64 KiB, of
+    /// which each takes 64 bytes more than it has. Those of a durable daemon outlive a restart. They stay here when it moves, in memory.
     pub fn lines(&self) -> Vec<Line> {
         self.handle.shared.lines()
     }

@@ -2,7 +2,10 @@
 
 use std::collections::VecDeque;
 
+use net_proto::handover::DaemonId;
 use serde::{Deserialize, Serialize};
+
+use crate::hosts::Store;
 
 /// Bytes of a line; the rest is cut off.
 const LONGEST: usize = 1 << 10;
@@ -15,7 +18,7 @@ const AROUND: usize = 64;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Line {
-    /// Counts the lines since the daemon began on this host, from 1. Those before the first one are forgotten.
+    /// Counts the lines since the daemon came to this host, or began there if it is volatile, from 1. Those before the first one are forgotten.
     pub number: u64,
     /// When, in microseconds since 1970 by the clock of the host.
     pub at: u64,
@@ -30,9 +33,37 @@ pub(super) struct Lines {
     bytes: usize,
     /// How many there ever were.
     count: u64,
+    /// The store has them up to this one.
+    saved: u64,
 }
 
 impl Lines {
+    /// Those of earlier runs. `None`: there are none.
+    pub(super) fn load(store: &Store, id: DaemonId) -> Option<Box<Self>> {
+        let mut all = Self::default();
+        for some in store.lines(id) {
+            for line in postcard::from_bytes::<Vec<Line>>(&some).unwrap_or_default() {
+                all.count = line.number.saturating_sub(1);
+                all.write(line.at, &line.text);
+            }
+        }
+        all.saved = all.count;
+        (!all.is_empty()).then(|| Box::new(all))
+    }
+
+    /// Gives the store the new ones. What it has no room for goes with the next.
+    pub(super) fn save(&mut self, store: &Store, id: DaemonId) {
+        debug_assert!(self.saved < self.count, "a record without lines would take the place of the last one");
+        let first = self.kept.partition_point(|line| line.number <= self.saved);
+        let new: Vec<&Line> = self.kept.range(first..).collect();
+        if let Some(oldest) = self.kept.front()
+            && let Ok(bytes) = postcard::to_allocvec(&new)
+            && store.add_lines(id, (oldest.number, self.count), &bytes)
+        {
+            self.saved = self.count;
+        }
+    }
+
     pub(super) fn write(&mut self, at: u64, text: &str) {
         let end = (0..=text.len().min(LONGEST)).rfind(|end| text.is_char_boundary(*end)).unwrap_or(0);
         self.count += 1;

@@ -20,6 +20,7 @@ use net_shell::log::record_value;
 
 use super::book::Pen;
 use super::life::Life;
+use super::lines::Lines;
 use super::shared::Shared;
 use super::step::{Answer, Progress, Step};
 use super::{Daemon, DaemonError, Event};
@@ -249,7 +250,7 @@ impl<D: Daemon> Task<D> {
         let done = crew.run(slice + BUDGET, move |shift| step.run(|| shift.is_long())).await;
         let (now, lines) = (self.shared.now(), mem::take(&mut *seen.lines()));
         if !lines.is_empty() {
-            self.shared.state().lines.get_or_insert_default().append(lines);
+            self.write(|all| all.append(lines));
         }
         let why = match done {
             Ok(Ok(done)) => {
@@ -266,11 +267,21 @@ impl<D: Daemon> Task<D> {
             Err(Undone::Hangs) => return Err(DaemonError::Hangs),
         };
         tracing::warn!(daemon = %self.shared.name, %why, "the code of a daemon failed at an event");
+        self.write(|all| all.write(now, &format!("a step failed: {why}")));
         let mut state = self.shared.state();
         state.errors += 1;
-        state.lines.get_or_insert_default().write(now, &format!("a step failed: {why}"));
         state.cell.handle_failed(now, ticket, seen.at(), &why);
         Ok(())
+    }
+
+    /// Adds to its lines.
+    fn write(&self, add: impl FnOnce(&mut Lines)) {
+        let mut state = self.shared.state();
+        let lines: &mut Lines = state.lines.get_or_insert_default();
+        add(lines);
+        if let Some(store) = &self.store {
+            lines.save(store, self.shared.id);
+        }
     }
 
     async fn restore(&mut self, ticket: Ticket, state: Bytes) -> Result<(), DaemonError> {
@@ -350,7 +361,7 @@ impl<D: Daemon> Task<D> {
         let Aside { from, why } = aside;
         tracing::error!(daemon = %self.shared.name, ?from, %why, "a daemon goes on without an event");
         let line = format!("it goes on without an event: {why}");
-        self.shared.state().lines.get_or_insert_default().write(self.shared.now(), &line);
+        self.write(|all| all.write(self.shared.now(), &line));
         let Origin::Told(number) = from else { return };
         let caller = self.shared.state().callers.remove(number);
         if let Some(caller) = caller {

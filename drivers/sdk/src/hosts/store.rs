@@ -23,8 +23,10 @@ const CHUNK: u8 = 0;
 const IMAGE: u8 = 2;
 /// what this node is to a daemon;
 const TITLE: u8 = 3;
-/// or the number that tells this log from any other.
+/// the number that tells this log from any other;
 const MEMORY: u8 = 4;
+/// or some lines that a daemon wrote.
+const LINES: u8 = 5;
 /// Under which name the log keeps what is needed.
 const HOLD: &str = "daemons";
 /// Bytes that are kept though nobody needs them, beside twice as many as are needed.
@@ -80,6 +82,8 @@ enum Key {
     Image(DaemonId),
     Title(DaemonId),
     Memory,
+    /// With the number of the last one.
+    Lines(DaemonId, u64),
 }
 
 /// What the log has, and what of it counts.
@@ -125,10 +129,17 @@ impl Index {
             (&TITLE, rest) => {
                 let title = Title::decode_exact(rest).ok()?;
                 let id = title.chain.id();
+                self.end_lines(&title);
                 self.titles.insert(id, Arc::new(title));
                 Key::Title(id)
             }
             (&MEMORY, _) => Key::Memory,
+            (&LINES, rest) => {
+                let (id, rest) = rest.split_first_chunk()?;
+                let (oldest, rest) = rest.split_first_chunk()?;
+                self.forget_lines(DaemonId(*id), u64::from_le_bytes(*oldest));
+                Key::Lines(DaemonId(*id), u64::from_le_bytes(*rest.first_chunk()?))
+            }
             _ => return None,
         };
         self.newest.insert(key, (record.into(), place));
@@ -138,6 +149,21 @@ impl Index {
     fn forget_image(&mut self, id: DaemonId) {
         self.images.remove(&id);
         self.newest.remove(&Key::Image(id));
+    }
+
+    /// Forgets the records whose lines all come before this one.
+    fn forget_lines(&mut self, id: DaemonId, oldest: u64) {
+        let old = Key::Lines(id, 0)..Key::Lines(id, oldest);
+        while let Some(key) = self.newest.range(old.clone()).next().map(|(key, _)| *key) {
+            self.newest.remove(&key);
+        }
+    }
+
+    /// Lines are kept only of a daemon that goes on here.
+    fn end_lines(&mut self, title: &Title) {
+        if title.standing != Standing::Here {
+            self.forget_lines(title.chain.id(), u64::MAX);
+        }
     }
 
     /// Forgets chunks that no image has. Answers the first position that is needed.
@@ -278,7 +304,11 @@ impl Store {
             // It is durable when the record behind it is.
             drop(self.write(|index| self.image(index, id, blob)).await?);
         }
-        let receipt = self.write(|index| self.note(index, Key::Title(id), &record)).await?;
+        let note = |index: &mut Index| {
+            index.end_lines(title);
+            self.note(index, Key::Title(id), &record)
+        };
+        let receipt = self.write(note).await?;
         let stored = receipt.await;
         let mut index = self.index();
         stored.inspect_err(|why| index.broken = Some(why.clone()))?;
@@ -287,6 +317,25 @@ impl Store {
             index.forget_image(id);
         }
         Ok(())
+    }
+
+    /// Keeps some lines of a daemon, up to the one with the number `last`, and none before `oldest` any more. They are durable with its next
+    /// image at the latest. It never waits; `false`: the log has no room now.
+    pub(crate) fn add_lines(&self, id: DaemonId, (oldest, last): (u64, u64), lines: &[u8]) -> bool {
+        let record = [&[LINES][..], &id.0, &oldest.to_le_bytes(), &last.to_le_bytes(), lines].concat();
+        let mut index = self.index();
+        let is_taken = self.note(&mut index, Key::Lines(id, last), &record).is_ok();
+        if is_taken {
+            index.forget_lines(id, oldest);
+        }
+        is_taken
+    }
+
+    /// What is kept of those, the oldest first.
+    pub(crate) fn lines(&self, id: DaemonId) -> Vec<Vec<u8>> {
+        let (index, head) = (self.index(), 1 + id.0.len() + 2 * size_of::<u64>());
+        let all = index.newest.range(Key::Lines(id, 0)..=Key::Lines(id, u64::MAX));
+        all.map(|(_, (record, _))| record.get(head..).unwrap_or_default().to_vec()).collect()
     }
 
     /// Keeps the chunks of an image that may become that of a daemon, until the next one or [`Self::unstage`]. `Ok`: they are durable.

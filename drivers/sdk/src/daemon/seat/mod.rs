@@ -22,6 +22,7 @@ use net_proto::mesh::index::caps;
 use super::courier::Courier;
 use super::hosted::{Handle, Hosted};
 use super::life::{Claim, Stay};
+use super::lines::Lines;
 use super::plan::{Past, Plan};
 use super::shared::{Gate, Kept, Mail, Mover, Shared};
 use super::tags::announce;
@@ -234,7 +235,7 @@ impl<D: Daemon> Seat<D> {
             let mut state = self.task.shared.state();
             state.cell = Cell::new(state.title.get().chain.deed().epoch, image);
             (state.events, state.steps, state.errors) = (0, 0, 0);
-            state.lines = None;
+            state.lines = self.task.store.as_ref().and_then(|store| Lines::load(store, self.task.shared.id));
             if self.is_passing {
                 state.cell.freeze(0);
             }
