@@ -19,6 +19,7 @@ use serde::Serialize;
 
 use super::life::Life;
 use super::shared::{Gate, Mail, Mover, Shared};
+use super::told::Draft;
 use super::{Aside, DaemonError, Event, Line, Result};
 use crate::Mesh;
 use crate::mesh::{Inner, News};
@@ -95,18 +96,22 @@ impl Hosted {
     /// `Ok`: it is in memory, and the daemon will deal with it, unless this program crashes, or the mesh ends or the daemon [fails](Self::ended) before. To know that it has,
     /// [call](super::Spawning::serves) it instead. After [`DaemonError::Moved`] it was not told. Dropping the future before tells nothing.
     pub async fn tell(&self, value: &(impl Serialize + ?Sized)) -> Result<()> {
-        let json = serde_json::to_vec(value).map_err(|why| DaemonError::Json(why.to_string()))?;
-        self.tell_bytes(json).await
+        let mut json = Draft::new();
+        serde_json::to_writer(&mut json, value).map_err(|why| DaemonError::Json(why.to_string()))?;
+        let len = json.size();
+        self.open()?.put(move |state| Event::Told(json.finish(&mut state.block)), len, None).await
     }
 
     /// The same with bytes as they are.
     pub async fn tell_bytes(&self, bytes: impl Into<Bytes>) -> Result<()> {
         let bytes = bytes.into();
-        if self.handle.life.is_closed() {
-            return Err(DaemonError::Ended);
-        }
         let len = bytes.len();
-        self.handle.shared.put(Event::Told(bytes), len, None).await
+        self.open()?.put(move |_| Event::Told(bytes), len, None).await
+    }
+
+    /// Where it is told something, unless it is ending.
+    fn open(&self) -> Result<&Shared> {
+        if self.handle.life.is_closed() { Err(DaemonError::Ended) } else { Ok(&self.handle.shared) }
     }
 
     /// The newest events without which it goes on, as its code failed at them three times: up to 64, with those of earlier runs if it is

@@ -2,18 +2,21 @@
 
 use std::future::poll_fn;
 use std::mem;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 
 use async_channel::{Receiver, Sender};
 
 #[derive(Default)]
-pub(super) struct Life(Mutex<Now>);
+pub(super) struct Life {
+    now: Mutex<Now>,
+    /// Nobody wants it any more. Each `tell` asks that, so it needs no lock to be read.
+    is_closed: AtomicBool,
+}
 
 #[derive(Default)]
 struct Now {
-    /// Nobody wants it any more.
-    is_closed: bool,
     has_begun: bool,
     is_gone: bool,
     /// Its task may have something to do,
@@ -30,7 +33,7 @@ struct Now {
 
 impl Life {
     fn now(&self) -> MutexGuard<'_, Now> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.now.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Now) -> T) -> T {
@@ -80,17 +83,17 @@ impl Life {
 
     /// Nobody wants it any more.
     pub(super) fn close(&self) {
-        self.change(|now| now.is_closed = true);
+        self.change(|_| self.is_closed.store(true, Ordering::Release));
         self.ring();
     }
 
     /// Waits for that, without taking a ring from its task.
     pub(super) async fn closed(&self) {
-        self.until(|now| now.is_closed).await;
+        self.until(|_| self.is_closed()).await;
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.now().is_closed
+        self.is_closed.load(Ordering::Acquire)
     }
 
     pub(super) fn begin(&self) {

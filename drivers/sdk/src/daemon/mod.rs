@@ -57,6 +57,7 @@ mod step;
 mod survey;
 mod tags;
 mod task;
+mod told;
 
 use std::sync::Arc;
 

@@ -8,6 +8,7 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
+use bytes::BytesMut;
 use net_proto::bus::MAX_EVENT;
 use net_proto::codec::Wire;
 use net_proto::daemon::{Cell, Cuts, Image, Origin, Phase};
@@ -163,6 +164,8 @@ pub(super) struct State {
     pub(super) mail: VecDeque<Mail>,
     /// Callers who wait, by the number of their call in the cell.
     pub(super) callers: BTreeMap<u64, Sender<Answer>>,
+    /// Where the next short thing goes that it is told.
+    pub(super) block: Option<Box<BytesMut>>,
     /// Who waits for room.
     wakers: Vec<Waker>,
     /// It takes nothing more, and why.
@@ -194,6 +197,7 @@ impl State {
         self.cell.shrink();
         self.title.pack();
         self.mail.shrink_to_fit();
+        self.block = None;
         // An empty map keeps its first node.
         if self.callers.is_empty() {
             self.callers.clear();
@@ -249,6 +253,7 @@ impl Shared {
             memory: 0,
             mail: VecDeque::new(),
             callers: BTreeMap::new(),
+            block: None,
             wakers: Vec::new(),
             end: None,
             is_over: false,
@@ -323,10 +328,10 @@ impl Shared {
         })
     }
 
-    /// Gives the daemon an event of so many bytes, as soon as there is room; for a call with the way back.
+    /// Gives the daemon an event of so many bytes, which is made as soon as there is room; for a call with the way back.
     pub(super) async fn put(
         &self,
-        event: Event,
+        event: impl FnOnce(&mut State) -> Event,
         bytes: usize,
         mut caller: Option<Sender<Answer>>,
     ) -> Result<(), DaemonError> {
@@ -351,10 +356,11 @@ impl Shared {
             // A cell that is busy begins no step, so it needs no time; and its task looks again anyway.
             let is_idle = state.cell.phase() == Phase::Idle;
             let now = if is_idle { self.now() } else { 0 };
-            if let Some(event) = event.take()
+            if let Some(event) = event.take().map(|make| make(state))
                 && let Ok(number) = state.cell.handle_told(now, event, len)
+                && let Some(caller) = caller.take()
             {
-                state.callers.extend(caller.take().map(|caller| (number, caller)));
+                state.callers.insert(number, caller);
             }
             Poll::Ready(Ok(is_idle))
         })

@@ -475,7 +475,8 @@ async fn ask(to: Weak<Shared>, caller: Caller, body: Vec<u8>) -> Answer {
     if caller.header(MEANT).is_some_and(|meant| meant != daemon.id.0) {
         return Err(Refused::moved());
     }
-    let told = daemon.put(Event::Called { from: caller.id(), bytes: body.into() }, len, Some(back)).await;
+    let event = Event::Called { from: caller.id(), bytes: body.into() };
+    let told = daemon.put(move |_| event, len, Some(back)).await;
     told.map_err(|why| match why {
         DaemonError::TooLarge { .. } => Refused::new(why.to_string()),
         DaemonError::Moved { .. } => Refused::moved(),
