@@ -1,10 +1,14 @@
 //! A program that is nothing but the host of a daemon.
 
 use std::error::Error;
+use std::future::pending;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use super::{Daemon, Spawning};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+
+use super::{Daemon, DaemonError, Hosted, Spawning};
 use crate::{Invite, Mesh, rt};
 
 /// How long its daemons have to leave. Kubernetes kills a program 30 s after it has asked it to end.
@@ -38,6 +42,8 @@ const GOODBYE: Duration = Duration::from_secs(2);
 ///
 /// On SIGTERM or Ctrl-C all daemons of the kind have 20 s to move to other hosts. The exit code is 0 if they did. Otherwise it is 1: a durable
 /// one goes on when the program is started again, and a volatile one is gone.
+///
+/// It ends in the same way, with code 1 and the reason, when its daemon fails or the kind [hangs](crate::daemon::DaemonError::Hangs): have it started again then.
 #[macro_export]
 macro_rules! daemon_main {
     ($kind:ty, $name:expr $(, $method:ident $(: $argument:expr)?)* $(,)?) => {
@@ -117,9 +123,68 @@ async fn run<D: Daemon>(
         println!("NET_INVITE={}", mesh.invite());
     }
     let host = mesh.hosts::<D>().await?;
-    let _own = if variable("NET_SPARE").is_none() { Some(daemon(&mesh).spawn().await?) } else { None };
-    asked.await;
+    let own = if variable("NET_SPARE").is_none() { Some(daemon(&mesh).spawn().await?) } else { None };
+    let ended = rt::first(asked, failure(&host, own.as_ref())).await;
     let left = rt::timeout(LEAVES, host.leave()).await;
     mesh.shutdown_within(GOODBYE).await;
+    ended?;
     Ok(left.map_err(|rt::Elapsed| "a daemon has not left within 20 s")??)
+}
+
+/// Waits for something that only a new start of the program mends. Of a daemon that another node brought that is only that the kind hangs.
+async fn failure(host: &super::Host, own: Option<&Hosted>) -> DaemonError {
+    let end = |daemon: Hosted| async move { (daemon.id(), daemon.ended().await) };
+    let mut ends: FuturesUnordered<_> = own.cloned().into_iter().map(end).collect();
+    loop {
+        let ended = async {
+            let Some(ended) = ends.next().await else { return pending().await };
+            ended
+        };
+        let news = rt::first(host.arrival(), ended).await;
+        match news {
+            Ok(daemon) => ends.push(end(daemon)),
+            Err((_, DaemonError::Ended | DaemonError::Moved { .. })) => {}
+            Err((id, why)) if why == DaemonError::Hangs || own.map(Hosted::id) == Some(id) => return why,
+            Err((id, why)) => eprintln!("the daemon {id} has ended: {why}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use serde::{Deserialize, Serialize};
+
+    use super::*;
+    use crate::daemon::{Cx, Event};
+
+    /// It panics at its second event, and what it wrote after the first cannot be read.
+    #[derive(Default, Serialize, Deserialize)]
+    struct Brittle {
+        #[serde(skip_serializing)]
+        events: u8,
+    }
+
+    impl Daemon for Brittle {
+        fn handle(&mut self, cx: &mut Cx, _: Event) {
+            self.events += 1;
+            assert_eq!(self.events, 1, "as planned");
+            cx.answer(&());
+        }
+    }
+
+    #[test]
+    fn a_program_hears_that_its_daemon_has_failed() {
+        let test = async {
+            let mesh = Mesh::builder().bind("127.0.0.1:0").start().await.unwrap();
+            let host = mesh.hosts::<Brittle>().await.unwrap();
+            let own = mesh.host::<Brittle>("brittle").serves().spawn().await.unwrap();
+            mesh.call::<()>("brittle", &()).await.unwrap();
+            own.tell(&()).await.unwrap();
+            let why = rt::timeout(LEAVES, failure(&host, Some(&own))).await;
+            assert!(matches!(why, Ok(DaemonError::State { .. })), "{why:?}");
+        };
+        smol::block_on(rt::enter(Arc::new(net_smol::Smol::new()), Box::pin(test)));
+    }
 }
