@@ -374,6 +374,64 @@ fn a_member_adds_no_events_without_the_right_to_write_them() {
     });
 }
 
+/// Lets only the third member write, beside this one.
+fn bar_second(all: &mut Machines, host: u32) {
+    let (mesh, guard) = (all.node(host), net_sdk::Guard::new([net_sdk::Right::Write]).by(id(2)));
+    all.on(host, async move { mesh.guard("plant/*", guard).await.expect("a pattern") });
+}
+
+/// Opens the channel for one event. Whether that is stored, rather than refused.
+fn may_write(all: &mut Machines, host: u32) -> bool {
+    let plant = channel(all, host);
+    let stored = all.on(host, async move {
+        plant.publish("plant/7", &7).expect("room");
+        plant.stored().await
+    });
+    all.run_for(secs(1));
+    assert!(matches!(stored, Ok(()) | Err(ChannelError::NoGrant { .. })), "{stored:?}");
+    stored.is_ok()
+}
+
+#[test]
+fn the_refusal_of_a_dead_voter_stands_until_it_takes_that_back_and_others_write_meanwhile() {
+    let mut all = machines();
+    bar_second(&mut all, 0);
+    assert!(!may_write(&mut all, 1));
+    all.crash(0);
+    assert!(!may_write(&mut all, 1));
+    assert!(may_write(&mut all, 2));
+
+    all.start(0);
+    let (mesh, open) = (all.node(0), net_sdk::Guard::new([net_sdk::Right::Write]).open());
+    all.on(0, async move { mesh.guard("plant/*", open).await.expect("a pattern") });
+    all.open([0], |log| log);
+    all.append(0);
+    all.run_for(secs(10));
+    assert!(may_write(&mut all, 1));
+}
+
+#[test]
+fn a_member_that_hears_no_voter_does_not_take_that_for_a_yes() {
+    let mut all = machines();
+    let plant = channel(&mut all, 1);
+    let cut = |all: &mut Machines, is_cut: bool| {
+        for (a, b) in [0, 2, 3].into_iter().flat_map(|other| [(1, other), (other, 1)]) {
+            all.world.link(a, b).config.cut = is_cut;
+        }
+    };
+    cut(&mut all, true);
+    bar_second(&mut all, 0);
+    bar_second(&mut all, 2);
+    all.run_for(secs(6));
+    let stored = all.begin(1, async move {
+        plant.publish("plant/7", &7).expect("room");
+        plant.stored().await
+    });
+    all.run_for(secs(3));
+    cut(&mut all, false);
+    assert!(matches!(all.end(&stored), Err(ChannelError::NoGrant { .. })));
+}
+
 #[test]
 fn channels_at_rest_cost_no_more_than_one() {
     let datagrams = [1, 30].map(|count| {

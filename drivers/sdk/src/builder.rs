@@ -493,6 +493,7 @@ impl MeshBuilder {
             replicas: Offers::new(port.clone(), What::Replicas, &sight),
             logs: Mutex::default(),
             operated: OnceLock::new(),
+            refusals: Mutex::default(),
             zone,
             channels: Offers::new(port, What::Channels, &sight),
             lines: Lines::default(),

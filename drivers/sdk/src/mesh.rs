@@ -3,13 +3,13 @@
 mod abroad;
 mod news;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use net_proto::authority::Grant;
+use net_proto::authority::{Grant, No};
 use net_proto::handshake::MAX_PATHS;
 use net_proto::identity::{EntityId, HostName, Invite, MAX_TICKET_ADDRS, Mesh as MeshSecret, MeshId, Ticket};
 use net_proto::lane::Trouble;
@@ -66,6 +66,8 @@ pub(crate) struct Inner {
     pub(crate) logs: Mutex<Vec<Group>>,
     /// Answers operators about them, once there is one.
     pub(crate) operated: OnceLock<[Served; 2]>,
+    /// Voters of those whose last word was that this node may not write a name. Opening the name again does not undo that.
+    pub(crate) refusals: Mutex<BTreeMap<(EntityId, String), No>>,
     /// The first name with `@` that it bears: where it is. Empty if there is none.
     pub(crate) zone: String,
     /// Channels on which this node publishes.

@@ -1,8 +1,8 @@
 //! Events of the bus, or of a channel, in a replicated log: a task carries records between the log and the plane that serves them.
 
 use std::future::{pending, poll_fn};
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use async_channel::Sender;
@@ -27,8 +27,10 @@ use crate::{EntityId, Mesh, Predicate, rt};
 const CUT_OFF: Duration = Duration::from_secs(3);
 /// Between attempts to append while the log has no room.
 const AGAIN: Duration = Duration::from_millis(50);
-/// Between two looks at who else serves the events, at least; a voter that is asked has as long to answer.
+/// Between two looks at who else serves the events, at least, and between two questions that no voter has answered.
 const LOOK: Duration = Duration::from_secs(1);
+/// A voter that is heard has so long to answer.
+const PATIENCE: Duration = Duration::from_secs(10);
 /// The pause after a snapshot that the disk did not take: at first, and at most.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(240));
 /// Of the snapshots.
@@ -241,7 +243,7 @@ impl Keeper {
             self.catch_up(reading, age).await?;
             self.save(reading).await?;
         }
-        self.tell(Keeping::Bar(self.bar().await)).await?;
+        self.tell(Keeping::Bar(self.bar().await?)).await?;
         self.tell(Keeping::Others(self.others())).await?;
         self.serve().await
     }
@@ -411,7 +413,7 @@ impl Keeper {
             let writes =
                 self.ports.call(|answer| Command::Replicated { call, name, what: Keeping::Watch { answer } });
             writes.await.map_err(|_| LogError::Closed)?;
-            self.tell(Keeping::Bar(self.bar().await)).await?;
+            self.tell(Keeping::Bar(self.bar().await?)).await?;
         }
     }
 
@@ -422,23 +424,35 @@ impl Keeper {
     }
 
     /// Why this node may not add events of its own. Other nodes keep and serve them, so it is not enough that they are its own to offer.
-    async fn bar(&self) -> Option<No> {
+    ///
+    /// One voter's no is enough, and stands while that is silent. It waits until one of the others has answered: without them nothing would
+    /// be committed either.
+    async fn bar(&self) -> Result<Option<No>, LogError> {
         let mesh = &self.log.mesh;
-        if let Ok(Err(no)) = mesh.may_offer(&self.name).await {
-            return Some(no);
-        }
-        let mut asked = Vec::new();
-        for member in self.log.status().members {
-            if member.votes && member.is_heard && member.node != mesh.id() {
-                asked.push(self.bar_at(member.node));
+        loop {
+            if let Ok(Err(no)) = mesh.may_offer(&self.name).await {
+                return Ok(Some(no));
+            }
+            let status = self.log.status();
+            let voters: Vec<EntityId> = status.voters().filter(|voter| *voter != mesh.id()).collect();
+            let mut asked = Vec::new();
+            for voter in &voters {
+                asked.push(self.ask_voter(*voter));
+            }
+            let answers = join_all(asked).await;
+            let refusal = self.note(&voters, &answers);
+            if refusal.is_some() || voters.is_empty() || answers.iter().any(Option::is_some) {
+                return Ok(refusal);
+            }
+            if let Ok(changed) = rt::first(self.log.changed(&status), pause(mesh, LOOK)).await {
+                changed?;
             }
         }
-        join_all(asked).await.into_iter().flatten().next()
     }
 
-    /// The same by one voter, if that answers.
-    async fn bar_at(&self, voter: EntityId) -> Option<No> {
-        let mesh = &self.log.mesh;
+    /// Whether a voter lets this node write. `None`: it is not heard, or gives no answer.
+    async fn ask_voter(&self, voter: EntityId) -> Option<Result<(), No>> {
+        let ReplicatedLog { group, mesh, .. } = &self.log;
         let asked = async {
             let peer = mesh.connect(voter).await.ok()?;
             if mesh.inner.shows.load(Ordering::Relaxed) {
@@ -446,9 +460,25 @@ impl Keeper {
                 let now = mesh.inner.runtime.now();
                 mesh.inner.has_seen(voter, now, now + LOOK / 2).await;
             }
-            peer.may(Right::Write, &self.name).await.ok()?.err()
+            Some(peer.may(Right::Write, &self.name).await.ok()?.map(drop))
         };
-        rt::first(Box::pin(asked), pause(mesh, LOOK)).await.ok().flatten()
+        let is_silent = |now: &Status| !now.members.iter().any(|it| it.node == voter && it.is_heard);
+        let over = rt::first(group.until(is_silent), pause(mesh, PATIENCE));
+        rt::first(over, Box::pin(asked)).await.err().flatten()
+    }
+
+    /// Remembers what these voters have answered. The first refusal of one of them that stands.
+    fn note(&self, voters: &[EntityId], answers: &[Option<Result<(), No>>]) -> Option<No> {
+        let mut refusals = self.log.mesh.inner.refusals.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = |voter: &EntityId| (*voter, self.name.clone());
+        for (voter, answer) in voters.iter().zip(answers) {
+            match answer {
+                Some(Ok(())) => _ = refusals.remove(&key(voter)),
+                Some(Err(no)) => _ = refusals.insert(key(voter), *no),
+                None => {}
+            }
+        }
+        voters.iter().find_map(|voter| refusals.get(&key(voter)).copied())
     }
 
     /// Serves others only while this member can go on. Ends when the log is another one.
