@@ -554,6 +554,34 @@ fn a_member_whose_disk_hangs_serves_nobody_until_that_is_over() {
 }
 
 #[test]
+fn events_go_on_after_reads_have_failed_for_a_while() {
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.voters([id(0)]));
+    let log = all.log(0);
+    all.run_for(secs(1));
+    // While it notes that the name is needed, more records come than memory has.
+    let [records, notes] =
+        ["", "/snapshots"].map(|end| all.world.disk(0, format!("node/net-logs/orders{end}")));
+    notes.worsen(0, &DiskFault::Slow(secs(10)));
+    let opening = all.node(0).channel("plant/*").on(&log);
+    let opened = all.begin(0, async { opening.open().await.expect("it opens") });
+    all.run_for(secs(1));
+    all.on(0, async move {
+        for _ in 0..20 {
+            log.append(vec![7u8; 256 << 10]).expect("room").await.expect("it is committed");
+        }
+    });
+    all.run_for(secs(3));
+    records.worsen(0, &DiskFault::Errors(1_000_000));
+    notes.mend(0);
+    let plant = all.end(&opened);
+    all.run_for(secs(2));
+    assert!(records.injured() > 0, "nothing was read");
+    records.mend(0);
+    publish(&mut all, 0, &plant, 0..1);
+}
+
+#[test]
 fn a_subscriber_that_all_members_refused_comes_back_to_one_that_lets_it_read() {
     let mut all = machines();
     let _channels = [0, 1].map(|host| channel(&mut all, host));

@@ -185,6 +185,11 @@ impl Log {
         &self.inner
     }
 
+    /// Whether only a read has failed, and not the log.
+    pub(crate) fn may_pass(&self, why: &LogError) -> bool {
+        matches!(why, LogError::Files { .. }) && !self.inner.has_failed()
+    }
+
     /// Notes who computes the state with this name from now on. There is one at a time: `Err` is who does already.
     pub(crate) fn follow(&self, name: &'static str, follower: &Follower) -> Result<(), Follower> {
         let mut followers = self.followers.lock().unwrap_or_else(PoisonError::into_inner);

@@ -209,7 +209,7 @@ impl<F: Fold> Task<F> {
             match next {
                 Ok(Ok(entry)) => batch.push_back(entry),
                 // It may pass, as when the program has too many files open. Who is opening the state hears of it at once.
-                Ok(Err(why)) if is_shown && tries < TRIES && self.may_pass(&why) => {
+                Ok(Err(why)) if is_shown && tries < TRIES && self.shared.log.may_pass(&why) => {
                     tracing::warn!(fold = F::NAME, %why, "records cannot be read now; the state waits for them");
                     tries += 1;
                     _ = rt::timeout(AGAIN, self.life.recv()).await;
@@ -248,11 +248,6 @@ impl<F: Fold> Task<F> {
                 }
             }
         }
-    }
-
-    /// Whether only a read has failed, and not the log.
-    fn may_pass(&self, why: &LogError) -> bool {
-        matches!(why, LogError::Files { .. }) && !self.shared.log.inner().has_failed()
     }
 
     /// The state to go on from: that of the newest snapshot, or the one before the first record.

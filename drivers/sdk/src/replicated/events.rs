@@ -33,6 +33,8 @@ const LOOK: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The pause after a snapshot that the disk did not take: at first, and at most.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(240));
+/// How often in a row records are read again that the disk did not give, and the pause before that.
+const REREADS: (u32, Duration) = (60, Duration::from_millis(500));
 /// Of the snapshots.
 const VERSION: u8 = 1;
 
@@ -275,8 +277,17 @@ impl Keeper {
 
     /// Gives the plane all that is committed from now on.
     async fn follow(&self, mut reading: Reading) -> Result<(), LogError> {
+        let mut tries = 0;
         loop {
-            self.apply(&mut reading, Age::New).await?;
+            match self.apply(&mut reading, Age::New).await {
+                Ok(()) => tries = 0,
+                Err(why) if tries < REREADS.0 && self.log.may_pass(&why) => {
+                    tracing::warn!(name = %self.name, %why, "records cannot be read now; the events wait for them");
+                    tries += 1;
+                    pause(&self.log.mesh, REREADS.1).await;
+                }
+                Err(why) => return Err(why),
+            }
         }
     }
 
