@@ -18,7 +18,7 @@ use net_sim::plan::{DiskFault, Moment, Nodes, What};
 use net_sim::{Fault, Sim, World};
 use serde::{Deserialize, Serialize};
 
-use crate::common::machines::{id, identity};
+use crate::common::machines::{Machines, id, identity};
 
 const FOLDER: &str = "node/net-logs/orders";
 const SNAPSHOTS: &str = "node/net-logs/orders/snapshots";
@@ -890,6 +890,28 @@ fn a_member_with_a_full_disk_is_replaced_if_it_was_told_to() {
     net.write(1, 20..21, 0);
     net.world.disk(0, FOLDER).resize(u64::MAX);
     net.has_all(0, 21);
+}
+
+/// The commit that would say so waits behind one that has no room.
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_member_with_a_full_disk_removes_what_a_fold_has_let_go() {
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    let log = all.log(0);
+    all.world.disk(0, FOLDER).resize(3 * KEEP);
+    all.on(0, async move {
+        drop(log.fold::<Ledger>().await.expect("there is a state"));
+        rt::sleep(millis(1_000)).await;
+        let waits = loop {
+            let mut receipt = log.append(text(0)).expect("room in memory");
+            if rt::timeout(millis(3_000), &mut receipt).await.is_err() {
+                break receipt;
+            }
+        };
+        assert!(log.status().is_full);
+        log.forget_fold(Ledger::NAME);
+        waits.await.expect("it is committed");
+    });
 }
 
 // --- what nobody committed

@@ -386,6 +386,7 @@ impl Replicated {
             replica.handle_timeout(now, &mut self.out);
         }
         if self.due.take_if(|due| *due <= now).is_some() {
+            self.disk.files.make_room();
             self.disk.files.retry();
             self.seal();
         }
