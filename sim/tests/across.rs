@@ -316,6 +316,30 @@ fn who_revokes_hears_from_other_subnets_or_that_it_does_not() {
     });
 }
 
+#[test]
+fn who_revokes_waits_for_a_node_that_its_gateway_does_not_reach() {
+    check("who_revokes_waits_for_a_node_that_its_gateway_does_not_reach", 1, |s: Sim| {
+        let (world, root) = (&mut world(&s), identity(9));
+        let (_, gateway) = node(world, placed(1, &["@eu", "@us"]).root(&root))?;
+        let grant = |n, name: &str| root.grant(identity(n).id()).join().bear(name).issue(EPOCH).unwrap();
+        let joins = |n, name: &str| placed(n, &[name]).grant(&grant(n, name)).join(&gateway.invite());
+        let (eu, near) = node(world, joins(2, "@eu"))?;
+        let _far = [node(world, joins(3, "@us"))?, node(world, joins(4, "@us"))?];
+        let (away, _its) = node(world, joins(5, "@us"))?;
+        world.run_for(secs(10))?;
+        world.crash_host(away);
+        world.run_for(secs(60))?;
+        let over = grant(4, "@us");
+        let (missing, subnets) = on(world, eu, "the others confirm it", async move {
+            let mut revoked = near.revoke_grant(&identity(9), &over).await.unwrap();
+            while let Ok(Some(_)) = rt::timeout(secs(3), revoked.next()).await {}
+            (revoked.missing().clone(), revoked.missing_subnets().to_vec())
+        })?;
+        let is_named = missing == BTreeSet::from([identity(5).id()]) && subnets.is_empty();
+        ensure(world, is_named, || format!("{missing:?}, and {subnets:?}"))
+    });
+}
+
 /// Nothing else says that there is such a subnet.
 #[test]
 fn who_revokes_the_last_gateway_hears_that_its_other_subnet_is_not_asked() {

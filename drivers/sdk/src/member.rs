@@ -196,7 +196,7 @@ impl Mesh {
     ///
     /// `Ok`: this node acts on it, and its neighbours are being told. All nodes of a mesh know after moments, and [`Revoked`] says which of
     /// them do; who was away is told when it comes back. In a mesh with [subnets](crate::MeshBuilder::subnet) it then asks the gateways who
-    /// else has to know, which takes up to 6 s if they are silent. If the future is dropped, the node may be revoked all the same.
+    /// else has to know, which takes up to 11 s if they are silent. If the future is dropped, the node may be revoked all the same.
     ///
     /// # Errors
     ///

@@ -106,7 +106,7 @@ pub(crate) struct Inner {
     /// and those that it runs.
     pub(crate) daemons: crate::Roster,
     /// Answers nodes of other subnets about them, if there are several.
-    pub(crate) gateway: OnceLock<[Served; 2]>,
+    pub(crate) gateway: OnceLock<[Served; 3]>,
 }
 
 /// Where others reach a node.

@@ -6,14 +6,17 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::{Predicate, Want};
+use net_proto::mesh::inquiry::{GATEWAYS, MOST};
 use net_proto::statement::{GIVEN, Slot, Statement};
 use net_proto::time::{Duration, Instant};
 
 use crate::call::Cause;
 use crate::mesh::Interest;
+use crate::subnets::MEMBERS;
 use crate::{Caller, Error, Grant, Mesh, Peer, Result, rt};
 
 /// The service that says whether a node acts on a revocation, or on a grant that was told: the slot and the serial of that, which
@@ -77,10 +80,24 @@ impl Revoked {
         said: &Statement,
     ) -> Self {
         let (mut there, mut subnets, all) = (mesh.nodes(), Vec::<String>::new(), Predicate::default());
+        let said = question(&said.slot(), said.serial);
         let abroad = mesh.inner.look_abroad(|| Want::from(&all));
         if let Some(abroad) = &abroad {
             abroad.answered(Instant::FAR).await;
-            let silent = abroad.missing();
+            let mut silent = abroad.missing();
+            // Those answers have only whom the gateways reach.
+            let mut lists = Vec::new();
+            for (subnet, gateways) in abroad.leads() {
+                if !silent.contains(&subnet) {
+                    lists.push(members_of(mesh.clone(), subnet, gateways, said.clone()));
+                }
+            }
+            for (subnet, members) in join_all(lists).await {
+                match members {
+                    Some(members) => there.extend(members),
+                    None => silent.push(subnet),
+                }
+            }
             // Of a subnet whose last gateway is out this node knows nothing any more, and there that one is still a member.
             for id in mesh.nodes().iter().filter(|id| !out.contains(*id)) {
                 for subnet in subnets_of(mesh, id) {
@@ -93,7 +110,7 @@ impl Revoked {
             there.extend(mesh.find_nodes(all).into_iter().map(|found| found.id));
         }
         let missing = there.into_iter().filter(|id| *id != mesh.id() && !out.contains(id)).collect();
-        Self { subnets, _abroad: abroad, ..Self::of(mesh, out, missing, question(&said.slot(), said.serial)) }
+        Self { subnets, _abroad: abroad, ..Self::of(mesh, out, missing, said) }
     }
 
     /// Nobody else has to know.
@@ -143,7 +160,7 @@ impl Revoked {
     /// they have more than 1,000 nodes. They hear of it all the same, as soon as a gateway leads there; to have that confirmed, revoke
     /// again at a node of theirs. Do so in any case if it was their last gateway that was revoked: nobody else tells them.
     ///
-    /// Neither asked nor named are a subnet that shares no gateway with this node's, and nodes that their gateway does not reach just now.
+    /// A subnet that shares no gateway with this node's is neither asked nor named.
     pub fn missing_subnets(&self) -> &[String] {
         &self.subnets
     }
@@ -155,6 +172,35 @@ pub(crate) fn subnets_of(mesh: &Mesh, id: &EntityId) -> Vec<String> {
         .known
         .read(|known| known.node(id).map(|node| node.subnets().map(String::from).collect()))
         .unwrap_or_default()
+}
+
+/// All members of another subnet, by the first of its gateways that answers. `None`: none does, or they are too many.
+async fn members_of(
+    mesh: Mesh,
+    subnet: String,
+    gateways: Vec<EntityId>,
+    said: Vec<u8>,
+) -> (String, Option<Vec<EntityId>>) {
+    let mut asked = FuturesUnordered::new();
+    for gateway in gateways.into_iter().take(GATEWAYS) {
+        let (mesh, subnet, said) = (mesh.clone(), subnet.clone(), said.clone());
+        asked.push(async move {
+            // Until it has heard, it names those who are out, too, and they never confirm.
+            while !ask(mesh.clone(), gateway, said.clone()).await.1? {}
+            let peer = mesh.connect(gateway).await.ok()?;
+            peer.call::<Option<Vec<EntityId>>>(MEMBERS, &subnet).await.ok()
+        });
+    }
+    let answer = async {
+        loop {
+            if let Some(members) = asked.next().await? {
+                break members.filter(|members| members.len() <= MOST);
+            }
+        }
+    };
+    let runtime = mesh.rt();
+    let members = rt::first(answer, rt::sleep_until(&*runtime, runtime.now() + PATIENCE)).await;
+    (subnet, members.ok().flatten())
 }
 
 fn question(slot: &Slot, serial: u64) -> Vec<u8> {

@@ -27,6 +27,8 @@ use crate::{Caller, Error, Mesh, Peer, Refused, Result, Served, places, rt};
 
 /// The service of gateways that says where a node is.
 const WHERE: &str = "net/where";
+/// And the one that says who is in a subnet, whether it can be reached or not.
+pub(crate) const MEMBERS: &str = "net/members";
 /// Questions that a gateway holds at a time.
 const OPEN: u32 = 1 << 16;
 /// Between two looks for one of them is this time for each member, beside the least,
@@ -163,6 +165,18 @@ impl Gateway {
         Ok(fit)
     }
 
+    /// The members of a subnet that it knows, also those that it does not reach. `None`: more than an answer holds.
+    async fn members(&self, to: EntityId, subnet: &str) -> Result<Option<Vec<EntityId>>, Refused> {
+        let who = (to, false);
+        self.turn(who, self.runtime.now() + PATIENCE).await?;
+        let (count, there) = self.known.read(|known| {
+            let there = known.nodes().filter(|(_, node)| node.subnets().any(|at| at == subnet));
+            (known.nodes().len(), there.map(|(id, _)| *id).take(MOST + 1).collect::<Vec<_>>())
+        });
+        self.shares().spend(self.runtime.now(), who, EACH_MEMBER * count as u32);
+        Ok((there.len() <= MOST).then_some(there))
+    }
+
     /// The subnets of which it hears.
     fn subnets(&self) -> Vec<String> {
         self.known.read(|known| {
@@ -173,10 +187,15 @@ impl Gateway {
 }
 
 /// Has a gateway answer nodes of its other subnets.
-pub(crate) async fn answer(mesh: &Mesh) -> Result<[Served; 2]> {
+pub(crate) async fn answer(mesh: &Mesh) -> Result<[Served; 3]> {
     let (known, plane) = (mesh.inner.known.clone(), Port::new(&mesh.inner.builtin));
     let (root, shares) = (EntityId(mesh.mesh_id().0), Mutex::default());
     let gateway = Arc::new(Gateway { known, plane, runtime: mesh.rt(), root, shares });
+    let lists = gateway.clone();
+    let members = move |caller: Caller, subnet: String| {
+        let gateway = lists.clone();
+        async move { gateway.members(caller.id(), &subnet).await }
+    };
     let find = move |caller: Caller, question: Question| {
         let gateway = gateway.clone();
         async move { gateway.answer(caller.id(), question).await }
@@ -191,7 +210,7 @@ pub(crate) async fn answer(mesh: &Mesh) -> Result<[Served; 2]> {
         async move { Ok::<_, Refused>(place) }
     };
     let find = mesh.serve(FIND, find).limit(OPEN).repeatable();
-    Ok([find.own().await?, mesh.serve(WHERE, place).own().await?])
+    Ok([find.own().await?, mesh.serve(WHERE, place).own().await?, mesh.serve(MEMBERS, members).own().await?])
 }
 
 impl Inner {

@@ -149,6 +149,11 @@ impl Interest {
         _ = rt::first(all, rt::sleep_until(&*asking.runtime, end)).await;
     }
 
+    /// The subnets that are asked, each with its gateways, the best first.
+    pub(crate) fn leads(&self) -> BTreeMap<String, Vec<EntityId>> {
+        self.asking.leads()
+    }
+
     /// Subnets of which the index may lack nodes that fit.
     pub(crate) fn missing(&self) -> Vec<String> {
         let Asking { known, mesh, mine, sieve, .. } = &*self.asking;
