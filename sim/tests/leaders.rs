@@ -307,3 +307,23 @@ fn an_operator_sees_who_lags_and_recovers_a_log_that_is_open() {
     );
     assert_eq!(*ask(&mut all, 3, 4, |log| log.status()).expect_err("it may not").cause(), Cause::NotAllowed);
 }
+
+#[test]
+fn logs_that_miss_a_member_cost_no_more_than_one() {
+    let polls = [1, 20].map(|count| {
+        let mut all = Machines::new(&[""; 3]);
+        let mut opened = Vec::new();
+        for (n, host) in (0..count).flat_map(|n| [(n, 0), (n, 1), (n, 2)]) {
+            let log = all.node(host).log(&format!("log-{n}")).voters([0, 1, 2].map(id));
+            opened.push(all.begin(host, async { log.open().await.expect("it opens") }));
+        }
+        let _logs: Vec<_> = opened.iter().map(|log| all.end(log)).collect();
+        all.crash(2);
+        all.run_for(secs(60));
+        let before = all.world.stats().polls;
+        all.run_for(secs(10));
+        all.world.stats().polls - before
+    });
+    // One poll in a second for each log on each node would be 380 more.
+    assert!(polls[0] > 0 && polls[1] < polls[0] + 300, "{polls:?}");
+}

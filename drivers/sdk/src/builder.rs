@@ -36,7 +36,7 @@ use crate::busy::Busy;
 use crate::hosts::Hosts;
 use crate::lines::Lines;
 use crate::member::Membership;
-use crate::mesh::{Inner, Interests, Spot};
+use crate::mesh::{Inner, Interests, Spot, Ties};
 use crate::offers::{Offers, Sight, What};
 use crate::places::{self, IntoPlace, Need, Place};
 use crate::port::Port;
@@ -494,6 +494,7 @@ impl MeshBuilder {
             logs: Mutex::default(),
             operated: OnceLock::new(),
             refusals: Mutex::default(),
+            ties: Ties::default(),
             zone,
             channels: Offers::new(port, What::Channels, &sight),
             lines: Lines::default(),

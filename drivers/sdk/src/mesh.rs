@@ -2,6 +2,7 @@
 
 mod abroad;
 mod news;
+mod ties;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -27,6 +28,7 @@ use net_shell::runtime::Runtime;
 pub(crate) use abroad::{AT_ONCE, FIND, Interest, Interests, PAUSE};
 pub use net_shell::hub::Drained;
 pub(crate) use news::News;
+pub(crate) use ties::Ties;
 
 use crate::busy::Busy;
 use crate::hosts::Hosts;
@@ -68,6 +70,8 @@ pub(crate) struct Inner {
     pub(crate) operated: OnceLock<[Served; 2]>,
     /// Voters of those whose last word was that this node may not write a name. Opening the name again does not undo that.
     pub(crate) refusals: Mutex<BTreeMap<(EntityId, String), No>>,
+    /// To whom it stays connected for its logs.
+    pub(crate) ties: Ties,
     /// The first name with `@` that it bears: where it is. Empty if there is none.
     pub(crate) zone: String,
     /// Channels on which this node publishes.

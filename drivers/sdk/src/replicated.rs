@@ -8,15 +8,13 @@ mod keeping;
 mod snapshots;
 mod store;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::future::pending;
 use std::ops::Deref;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use net_proto::identity::EntityId;
 use net_proto::replica::{Keeping, MAX_VOTERS, Opening, Site, Status, Timeouts, Voters, Wish};
 use net_proto::time::Instant;
@@ -25,7 +23,7 @@ use net_shell::log::{Group, LogError, Replicating};
 
 use crate::log::{Log, Refused};
 use crate::mesh::News;
-use crate::{Mesh, offers, places, rt};
+use crate::{Mesh, offers, rt};
 
 pub(crate) use events::Outlet;
 pub use operator::RemoteLog;
@@ -36,7 +34,7 @@ const FOLDER: &str = "net-logs";
 const MAX_NAME: usize = 64;
 /// A member of which nothing is heard for so long counts as gone, unless the application says otherwise.
 const SILENCE: Duration = Duration::from_millis(1_450);
-/// After this time a member that could not be dialled is dialled again, and a wish that was not granted is said again.
+/// After this time a node without a copy looks again who its peers are, and a wish that was not granted is said again.
 const AGAIN: Duration = Duration::from_millis(500);
 /// Who has waited so long for a log to open says for what.
 const LONG: Duration = Duration::from_secs(10);
@@ -276,7 +274,7 @@ async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
     let (query, number) = (offers::replicas(&name), node.hub.number());
     let connect = async {
         let mut changes = mesh.watch_offer(&node.replicas, &name);
-        let (mut dials, mut dialled) = (FuturesUnordered::new(), BTreeSet::new());
+        let mut ties = BTreeMap::new();
         let (mut news, mut has_copy, mut led) = (Some(News::of(node)), None, None);
         let mut strangers = BTreeSet::new();
         // Of two nodes that both wait so long the later one sees the other, so they do not found a log each.
@@ -306,19 +304,11 @@ async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
             wanted.extend(voters.map(|member| member.node));
             wanted.extend(named.iter().filter(|_| status.members.is_empty()));
             wanted.remove(&mesh.id());
-            let is_connected = |id: &EntityId| node.hub.peer(id).is_some_and(|peer| peer.is_wanted());
-            for id in wanted.iter().copied().filter(|id| !is_connected(id) && dialled.insert(*id)) {
-                let mesh = &mesh;
-                dials.push(async move {
-                    if mesh.connect_now(&places::by_id(id)).await.is_err() {
-                        pause(mesh, AGAIN).await;
-                    }
-                    id
-                });
+            ties.retain(|id: &EntityId, _| wanted.contains(id));
+            for id in &wanted {
+                ties.entry(*id).or_insert_with(|| mesh.tie(*id));
             }
-            let is_heard =
-                |id: &EntityId| status.members.iter().any(|member| member.node == *id && member.is_heard);
-            let is_whole = wanted.iter().all(is_heard);
+            let seeks = status.log.is_none() && !wanted.is_empty();
             // Tags can be held back. A neighbour that has opened the name says so itself, and the others refuse the lane.
             if status.log.is_none() && named.is_empty() {
                 wanted.extend(node.hub.peers().iter().take(ASKED).map(|peer| peer.entity));
@@ -339,19 +329,13 @@ async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
                         }
                     }
                     _ if is_early => rt::sleep_until(&*node.runtime, heard_all).await,
-                    // An association that ends after its node fell silent changes nothing else.
-                    _ if !is_whole => pause(&mesh, AGAIN).await,
+                    // Nothing tells it of a new peer.
+                    _ if seeks => pause(&mesh, AGAIN).await,
                     _ => pending().await,
                 }
             };
-            let dial = async {
-                match dials.next().await {
-                    Some(id) => dialled.remove(&id),
-                    None => pending().await,
-                }
-            };
             let change = rt::first(changes.next(), group.until(|now| !is_like(now, &status)));
-            if let Ok(Ok(None) | Err(Err(_))) = rt::first(change, rt::first(time, dial)).await {
+            if let Ok(Ok(None) | Err(Err(_))) = rt::first(change, time).await {
                 return;
             }
         }

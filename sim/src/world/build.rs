@@ -80,6 +80,7 @@ impl World {
             invariants_every: self.config.invariants_every,
         };
         self.watch = stage::play(stage, || self.exec.run(self.now, turn, &mut ran));
+        self.stats.polls += ran.polled.len() as u64;
         for (host, number) in ran.polled.drain(..) {
             self.places[host as usize].chain.numbers(&[self.now, 8, number]);
         }

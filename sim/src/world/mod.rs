@@ -147,6 +147,8 @@ pub struct Stats {
     pub jobs: u64,
     /// Calls of nodes for a timer.
     pub timeouts: u64,
+    /// Polls of the tasks of machines.
+    pub polls: u64,
 }
 
 /// Who an address belongs to.
