@@ -27,7 +27,12 @@ impl Replica {
             self.adopt(term, out);
         }
         match say {
-            Say::Vote { is_asking, last } => self.asked(from, replica, is_asking, last, out),
+            Say::Vote { is_asking, last } => {
+                self.asked(from, replica, is_asking, last, out);
+                if is_asking && last < self.last() {
+                    self.hurry(now, from);
+                }
+            }
             Say::Grant { is_asking } => {
                 let role = if is_asking { Role::Asking } else { Role::Candidate { is_told: true } };
                 if self.role == role {
@@ -213,6 +218,17 @@ impl Replica {
             self.follow(None);
             // It has time to win.
             (self.wake, self.tries) = (None, self.tries.max(1));
+        }
+    }
+
+    /// A voter that lacks records misses the leader, too, and so would grant now what it may have refused before. Those who can win do not
+    /// wait for it, or for voters that are away; but they keep their order, and an election that is under way keeps its time.
+    fn hurry(&mut self, now: Instant, behind: EntityId) {
+        if self.role == Role::Asking || self.role == Role::Follower && self.tries == 0 {
+            let before = self.members().aim.iter().take_while(|(node, _)| *node != self.me);
+            let place = before.filter(|(node, votes)| *votes && *node != behind && self.hears(node)).count();
+            let turn = now + self.pace.delay(place as u32, 0);
+            self.wake = self.wake.map(|wake| wake.min(turn));
         }
     }
 

@@ -292,6 +292,18 @@ fn who_asked_in_vain_while_it_was_cut_off_does_not_wait_when_the_others_are_back
 }
 
 #[test]
+fn who_is_asked_by_a_voter_that_lacks_records_stands_without_waiting_for_that_one() {
+    let due = |mut replica: Replica| {
+        hear(&mut replica, 2, 0, Say::Vote { is_asking: true, last: place(1, 9) });
+        replica.poll_timeout().map(|(due, _)| due.since(NOW).as_millis())
+    };
+    let [follower, asking, candidate, _] = states();
+    let mut last = asking.clone();
+    last.kept.settled.1.aim.reverse();
+    assert_eq!([follower, asking, last, candidate].map(due), [None, Some(0), Some(50), Some(450)]);
+}
+
+#[test]
 fn a_candidate_waits_ever_longer_for_voters_whose_disks_are_slow() {
     let [_, mut candidate, ..] = states();
     let (mut now, mut waits) = (NOW, Vec::new());
