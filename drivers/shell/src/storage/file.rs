@@ -3,6 +3,7 @@
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -33,6 +34,18 @@ struct Shared {
     /// An operation is done, after the pool was told to begin no more.
     done: Condvar,
     files: Mutex<Files>,
+    /// [`run`], unless a test wants something to go wrong.
+    work: fn(&Mutex<Files>, &StoreOp) -> StoreResult,
+}
+
+impl Shared {
+    /// Carries out an operation. One that panics has an answer, too, as somebody waits for that; nobody knows what it did to its files.
+    fn run(&self, op: &StoreOp) -> StoreResult {
+        catch_unwind(AssertUnwindSafe(|| (self.work)(&self.files, op))).unwrap_or_else(|_| {
+            lock(&self.files).poisoned.extend(files_of(op).into_iter().flatten().map(String::from));
+            Err(StoreError::Io)
+        })
+    }
 }
 
 /// What was submitted, and what came of it.
@@ -86,7 +99,7 @@ impl FileStorage {
         make_dir(dir)?;
         POOL.ready()?;
         let (turns, done, files) = (Mutex::default(), Condvar::new(), Mutex::new(Files::new(dir)));
-        Ok(Self { shared: Arc::new(Shared { turns, done, files }), inline: false })
+        Ok(Self { shared: Arc::new(Shared { turns, done, files, work: run }), inline: false })
     }
 
     /// Waits for what is under way. What has not begun is left to the caller, as the pool may have no thread for it.
@@ -153,7 +166,7 @@ fn serve(shared: &Arc<Shared>) {
     while let Some((ticket, op)) = turns.begin() {
         help(shared, &mut turns);
         drop(turns);
-        let result = run(&shared.files, &op);
+        let result = shared.run(&op);
         turns = lock(&shared.turns);
         turns.under_way.retain(|other| !Arc::ptr_eq(other, &op));
         turns.results.push_back((ticket, result));
@@ -186,7 +199,7 @@ impl Storage for FileStorage {
             // Nothing waits: nobody will have to be woken.
             let Some((ticket, op)) = turns.waiting.pop_front() else { return Poll::Pending };
             drop(turns);
-            return Poll::Ready((ticket, run(&self.shared.files, &op)));
+            return Poll::Ready((ticket, self.shared.run(&op)));
         }
         turns.waker = Some(cx.waker().clone());
         Poll::Pending
@@ -203,7 +216,7 @@ impl Drop for FileStorage {
     fn drop(&mut self) {
         self.end();
         let left = std::mem::take(&mut lock(&self.shared.turns).waiting);
-        left.into_iter().for_each(|(_, op)| _ = run(&self.shared.files, &op));
+        left.into_iter().for_each(|(_, op)| _ = self.shared.run(&op));
         // The locks go now, though a thread that was called may come later.
         let mut files = lock(&self.shared.files);
         let closed = Files::new(&files.dir);
@@ -526,6 +539,27 @@ mod tests {
         assert_eq!(files.file("f").err(), Some(StoreError::NotFound), "it can be opened again");
         assert_eq!(files.spoilt(&["f"], io::ErrorKind::Other.into()), StoreError::Io);
         assert_eq!(files.file("f").err(), Some(StoreError::Poisoned));
+    }
+
+    #[test]
+    fn an_operation_that_panics_fails_and_its_storage_can_be_dropped() {
+        let (tell, told) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            let mut storage = FileStorage::open(&std::env::temp_dir()).unwrap();
+            Arc::get_mut(&mut storage.shared).unwrap().work = |_, _| panic!("as planned");
+            storage.submit(Ticket(0), StoreOp::Sync { file: "f".into() });
+            let result = loop {
+                match storage.poll_done(&mut Context::from_waker(Waker::noop())) {
+                    Poll::Ready((_, result)) => break result,
+                    Poll::Pending => std::thread::yield_now(),
+                }
+            };
+            let later = lock(&storage.shared.files).file("f").err();
+            drop(storage);
+            tell.send([result.err(), later]).unwrap();
+        });
+        let errors = told.recv_timeout(std::time::Duration::from_secs(60));
+        assert_eq!(errors, Ok([Some(StoreError::Io), Some(StoreError::Poisoned)]));
     }
 
     #[test]
