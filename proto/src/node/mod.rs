@@ -42,7 +42,7 @@ pub use trace::{Output, Step};
 pub use warm::DEPTHS;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -142,6 +142,8 @@ pub struct Node {
     /// When the driver last came so late that what it then took out of its sockets may have been old.
     late_at: Instant,
     heeds_vacancies: bool,
+    /// Slots whose peers may pause, and some that did: only to these does it matter that an address is vacant.
+    pausing: BTreeSet<u32>,
     now: Instant,
     stats: NodeStats,
 }
@@ -210,6 +212,7 @@ impl Node {
             next_dial: 0,
             late_at: Instant::ZERO,
             heeds_vacancies: false,
+            pausing: BTreeSet::new(),
             now,
             stats: NodeStats::default(),
         })
@@ -403,14 +406,7 @@ impl Node {
             }
             Command::Shutdown => self.shutdown(now),
             Command::Halt => self.halt(now),
-            Command::Vacant(addr) => {
-                for slot in 0..self.slots.len() as u32 {
-                    let session = self.slots[slot as usize].session.as_deref_mut();
-                    if session.is_some_and(|session| session.vacant(now, addr)) {
-                        self.touched(now, slot);
-                    }
-                }
-            }
+            Command::Vacant(addr) => self.vacant(now, addr),
         }
     }
 
@@ -422,6 +418,21 @@ impl Node {
     fn allow_pause(&mut self, now: Instant, by: u8, peer: Peer, pause: Duration) {
         self.heeds_vacancies |= !pause.is_zero();
         self.with(now, peer, |session, _, _| session.allow_pause(by, pause));
+        if !pause.is_zero() {
+            self.pausing.insert(peer.slot());
+        }
+    }
+
+    /// Anybody can have this called, so it must not cost more for each association that the node has.
+    fn vacant(&mut self, now: Instant, addr: core::net::SocketAddr) {
+        let (slots, mut meant) = (&mut self.slots, Vec::new());
+        self.pausing.retain(|slot| {
+            let session = slots.get_mut(*slot as usize).and_then(|entry| entry.session.as_deref_mut());
+            let Some(session) = session.filter(|session| session.may_pause()) else { return false };
+            meant.extend(session.vacant(now, addr).then_some(*slot));
+            true
+        });
+        meant.into_iter().for_each(|slot| self.touched(now, slot));
     }
 
     fn shutdown(&mut self, now: Instant) {

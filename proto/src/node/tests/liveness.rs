@@ -610,6 +610,18 @@ fn who_may_pause_is_silent_later_unless_its_socket_is_said_to_be_gone() {
 }
 
 #[test]
+fn a_vacant_address_is_looked_for_only_among_peers_that_may_pause() {
+    let (mut net, peer) = dormant();
+    net.command(0, Command::Watch { peer, within: MS * 450 });
+    for (pause, looked_at) in [(0, 0), (1_000, 1), (0, 0)] {
+        let now = net.now;
+        net.nodes[0].allow_pause(now, 0, peer, MS * pause);
+        net.command(0, Command::Vacant(addr(0)));
+        assert_eq!(net.nodes[0].pausing.len(), looked_at);
+    }
+}
+
+#[test]
 fn a_watch_at_heavy_loss_tells_no_lies() {
     let (mut net, peer) = dormant();
     let mut draws = Entropy::new(&[3; 32], "faults");

@@ -134,6 +134,11 @@ impl Session {
         watches.filter(|watch| watch.by == by).for_each(|watch| watch.pause = pause);
     }
 
+    /// Whether a watcher allows it a pause.
+    pub fn may_pause(&self) -> bool {
+        self.watches.as_ref().is_some_and(|watches| watches.0.iter().any(|watch| !watch.pause.is_zero()))
+    }
+
     /// Somebody says that no socket is at this address. That proves nothing, and counts until the peer is heard. Whether it concerns a watch.
     pub fn vacant(&mut self, now: Instant, addr: SocketAddr) -> bool {
         let is_meant = self.watches.is_some() && self.path().udp_addr() == Some(addr);
