@@ -380,7 +380,7 @@ impl<D: Daemon> Task<D> {
     pub(super) async fn wait(&mut self, until: Option<Instant>) -> Result<(), DaemonError> {
         let (due, has_room) = {
             let state = self.shared.state();
-            (state.cell.poll_timeout(), !self.is_paused && state.cell.has_room(MAX_EVENT as usize))
+            (state.cell.poll_timeout(), !self.is_paused && state.cell.has_room(self.room()))
         };
         let Self { shared, wanted, sources, channels, pace, .. } = self;
         let (runtime, now) = (&*shared.runtime, shared.now());
@@ -417,13 +417,15 @@ impl<D: Daemon> Task<D> {
         Ok(())
     }
 
+    /// Bytes that have to be free in the cell before it takes from a channel. The inputs of a log keep a share of their own.
+    const fn room(&self) -> usize {
+        MAX_EVENT as usize * if self.pen.is_some() { 2 } else { 1 }
+    }
+
     /// Takes what the channels have by now.
     pub(super) fn gather(&mut self) -> Result<(), DaemonError> {
         for _ in 0..GATHER {
-            if self.is_paused
-                || self.wanted.is_closed()
-                || !self.shared.state().cell.has_room(MAX_EVENT as usize)
-            {
+            if self.is_paused || self.wanted.is_closed() || !self.shared.state().cell.has_room(self.room()) {
                 break;
             }
             let next = next_item(&mut self.sources, &mut self.pace.turn).now_or_never();

@@ -1,6 +1,6 @@
 //! What a member does while it leads the log: it runs the daemon, and has voters replaced that are lost.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +28,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 const LOST: Duration = Duration::from_secs(30);
 /// and from then on a spare is looked for so often.
 const AGAIN: Duration = Duration::from_secs(2);
+/// What an input counts in a cell beside its bytes.
+const AROUND: usize = 64;
 
 /// Runs the daemon whenever this node leads. It ends only with an error.
 pub(super) async fn run<D: Daemon>(member: &Member, first: &Image, claim: &Claim) -> Result<()> {
@@ -85,14 +87,15 @@ async fn reign<D: Daemon>(member: &Member, term: u64, first: &Image, claim: &Cla
     task.begin().await?;
     let _shown = Shown::new(member, shared.clone(), moves);
     tracing::info!(daemon = %member.name, epoch = term, "this node has taken a daemon over");
-    let mut fed = 0;
+    let mut fed = Fed::default();
     loop {
         let ledger = book.read().await?;
-        let is_full = feed(&ledger, &shared, &mut fed)?;
+        let is_full = fed.feed(&ledger, &mut shared.state().cell, shared.now())?;
         drop(ledger);
         // A cell that is full has work.
         if !task.work().await? && !is_full {
-            let more = book.until(move |ledger| ledger.inputs(fed).next().map(drop));
+            let through = fed.through;
+            let more = book.until(move |ledger| ledger.inputs(through).next().map(drop));
             let (Ok(woken) | Err(woken)) = rt::first(task.wait(None), more).await;
             woken?;
         }
@@ -106,24 +109,44 @@ fn title(member: &Member) -> Arc<Title> {
     Arc::new(Title { chain, terms: member.terms.clone(), standing: Standing::Here })
 }
 
-/// Gives the cell the inputs behind the position `fed`. Whether it had no room for some.
-fn feed(ledger: &Ledger, shared: &Shared, fed: &mut u64) -> Result<bool> {
-    let cell = &mut shared.state().cell;
-    for (position, input) in ledger.inputs(*fed) {
-        let (bytes, len) = (input.bytes.clone(), input.bytes.len());
-        // Room for an event of a channel always stays.
-        if !cell.has_room(len + MAX_EVENT as usize) {
-            return Ok(true);
+/// The inputs that a cell was given. They have one share of it and the channels the rest, so neither keeps the other out.
+#[derive(Default)]
+struct Fed {
+    /// The position of the last one.
+    through: u64,
+    /// Position and weight of those that are not committed,
+    open: VecDeque<(u64, usize)>,
+    /// and the sum of that.
+    weight: usize,
+}
+
+impl Fed {
+    /// Gives the cell the next ones. Whether it had no room for some.
+    fn feed(&mut self, ledger: &Ledger, cell: &mut Cell<Event>, now: u64) -> Result<bool> {
+        let oldest = ledger.inputs(0).next().map_or(u64::MAX, |(position, _)| position);
+        while let Some((position, weight)) = self.open.front().copied()
+            && position < oldest
+        {
+            self.open.pop_front();
+            self.weight -= weight;
         }
-        let event = match input.call {
-            Some(call) => Event::Called { from: call.from, bytes },
-            None => Event::Told(bytes),
-        };
-        cell.handle_event(shared.now(), standby::origin(position), event, len)
-            .map_err(|_| DaemonError::Sources)?;
-        *fed = position;
+        for (position, input) in ledger.inputs(self.through) {
+            let (bytes, len) = (input.bytes.clone(), input.bytes.len());
+            let weight = AROUND + len;
+            if (self.weight > 0 && self.weight + weight > MAX_EVENT as usize) || !cell.has_room(len) {
+                return Ok(true);
+            }
+            let event = match input.call {
+                Some(call) => Event::Called { from: call.from, bytes },
+                None => Event::Told(bytes),
+            };
+            cell.handle_event(now, standby::origin(position), event, len)
+                .map_err(|_| DaemonError::Sources)?;
+            self.open.push_back((position, weight));
+            (self.through, self.weight) = (position, self.weight + weight);
+        }
+        Ok(false)
     }
-    Ok(false)
 }
 
 /// Gives the votes of those that are lost to spares. Every member keeps count of who is silent, so a new leader does not begin again. It ends
@@ -170,4 +193,29 @@ async fn replace(member: &Member, status: &Status, lost: EntityId) -> Result<()>
         _ = rt::timeout(AGAIN, member.log.members(next)).await;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use net_proto::standby::{Input, MAX_INPUT, Record};
+
+    use super::*;
+
+    #[test]
+    fn inputs_and_channels_do_not_keep_each_other_out_of_the_cell() {
+        let (mut ledger, most) = (Ledger::default(), MAX_EVENT as usize);
+        for position in 1..=4 {
+            let input = Input { call: None, bytes: vec![7; MAX_INPUT].into() };
+            assert_eq!(ledger.handle_record(position, 0, Record::Input(input)), Ok(()));
+        }
+        for from_channels in [0, 3] {
+            let (mut cell, mut fed) = (Cell::new(1, Image::default()), Fed::default());
+            for _ in 0..from_channels {
+                assert!(cell.handle_told(0, Event::Told(Bytes::new()), most - AROUND).is_ok());
+            }
+            assert_eq!((fed.feed(&ledger, &mut cell, 0), fed.through), (Ok(true), 1));
+            assert_eq!(cell.has_room(2 * most), from_channels == 0);
+        }
+    }
 }
