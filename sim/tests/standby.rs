@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use net_proto::codec::Wire;
+use net_proto::daemon::Image;
 use net_sdk::channel::{Cursor, Item};
 use net_sdk::daemon::{Cx, Daemon, DaemonError, DaemonId, Event, Failure, Health, Standby, StandbySpawning};
 use net_sdk::log::{Entry, Start};
@@ -382,4 +384,36 @@ async fn oldest(log: &Log) -> u64 {
         Entry::Record(record) => record.position,
         Entry::Lost { positions, .. } => positions.end,
     }
+}
+
+#[test]
+fn a_voter_that_has_only_opened_the_log_does_not_keep_the_lead() {
+    let mut all = Machines::new(&[""; 3]);
+    let opening = all.node(2).log("count").voters([0, 1, 2].map(id));
+    let opened = all.begin(2, async { opening.open().await.expect("it opens") });
+    let [count, _second] = spawn(&mut all, [0, 1], |it| it.voters([0, 1, 2].map(id)));
+    let witness = all.end(&opened);
+    let log = witness.clone();
+    all.on(2, async move { log.elect(id(2)).await.expect("it votes") });
+    all.run_for(secs(15));
+    all.on(0, async move {
+        count.tell(&()).await.expect("it is committed");
+        assert_eq!(count.call::<u64>(&()).await, Ok(1));
+    });
+}
+
+#[test]
+fn the_image_that_it_starts_from_is_committed_before_any_step() {
+    let mut all = Machines::new(&[""; 4]);
+    // Version 1 of a `Count(41)`.
+    let image = Image { state: vec![1_u8, 41].into(), ..Image::default() }.to_vec();
+    let begun = [0, 1, 2].map(|host| {
+        let count = all.node(host).host::<Count>("count").starting_from(image.clone()).standby(3);
+        all.begin(host, async { count.spawn().await.expect("it is a member") })
+    });
+    let _first = begun.map(|later| all.end(&later));
+    all.run_for(secs(1));
+    let [spare] = spawn(&mut all, [3], |it| it);
+    let known = all.on(3, async move { spare.image().await.expect("it is a member") });
+    assert_eq!(known, image);
 }

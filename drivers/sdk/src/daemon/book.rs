@@ -61,6 +61,11 @@ impl Book {
         self.ledger.read().await.map_err(|why| of_fold(&self.name, why))
     }
 
+    /// The same once it has the record at this position.
+    pub(super) async fn through(&self, position: u64) -> Result<State<Ledger>> {
+        self.ledger.through(position).await.map_err(|why| of_fold(&self.name, why))
+    }
+
     /// Waits until something is found in the ledger. Dropping the future has no effect.
     pub(super) async fn until<T: Clone + PartialEq + Send + 'static>(
         &self,
@@ -119,8 +124,14 @@ impl Pen {
     ) -> Result<(Self, Image)> {
         let mut pen = Self { book: book.clone(), scribe: Scribe::new(term), me };
         pen.write(&pen.scribe.lead(me)).await?;
-        let ledger = book.read().await?;
-        let image = pen.scribe.resume(&ledger, first);
+        let (image, is_first) = {
+            let ledger = book.read().await?;
+            (pen.scribe.resume(&ledger, first), ledger.head().is_none())
+        };
+        // The next leader may not have been given it.
+        if is_first && image != Image::default() {
+            pen.commit(Arc::new(image.clone()), &[]).await?;
+        }
         Ok((pen, image))
     }
 

@@ -114,6 +114,11 @@ impl Ledger {
         self.leader
     }
 
+    /// Whether the daemon waits for the leader of this term to take it over.
+    pub fn is_vacant(&self, term: u64) -> bool {
+        self.leader.is_none_or(|(epoch, _)| epoch < term)
+    }
+
     /// How often the daemon has gone to another node.
     pub const fn moves(&self) -> u64 {
         self.moves

@@ -28,6 +28,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 const LOST: Duration = Duration::from_secs(30);
 /// and from then on a spare is looked for so often.
 const AGAIN: Duration = Duration::from_secs(2);
+/// A leader that has not taken the daemon over after so long is asked for the lead.
+const IDLE: Duration = Duration::from_secs(10);
 /// What an input counts in a cell beside its bytes.
 const AROUND: usize = 64;
 
@@ -47,6 +49,39 @@ pub(super) async fn run<D: Daemon>(member: &Member, first: &Image, claim: &Claim
             Err(ended) => return ended,
         }
     }
+}
+
+/// Asks for the lead when a node has it that does not run the daemon, as one that has only opened the log. It ends only with an error.
+pub(super) async fn relieve(member: &Member) -> Result<()> {
+    let me = member.mesh.id();
+    loop {
+        let status = member.log.status();
+        let follows = status.leader.is_some_and(|leader| leader != me) && status.voters().any(|it| it == me);
+        let term = status.term;
+        let step = async move { if follows { relieve_in(member, term).await } else { pending().await } };
+        let woken = rt::first(member.log.changed(&status), step).await;
+        match woken {
+            Ok(changed) => _ = changed.map_err(of_log)?,
+            Err(stepped) => stepped?,
+        }
+    }
+}
+
+async fn relieve_in(member: &Member, term: u64) -> Result<()> {
+    let Member { mesh, log, book, .. } = member;
+    book.until(move |ledger| ledger.is_vacant(term).then_some(())).await?;
+    let taken = rt::timeout(IDLE, book.until(move |ledger| (!ledger.is_vacant(term)).then_some(()))).await;
+    if let Ok(taken) = taken {
+        return taken;
+    }
+    // This copy may only be behind.
+    let Ok(last) = log.latest().await else { return Ok(()) };
+    let is_vacant = book.through(last).await?.is_vacant(term);
+    if is_vacant {
+        tracing::warn!(daemon = %member.name, "the leader of its log does not run a daemon: this node asks for the lead");
+        _ = rt::timeout(AGAIN, log.elect(mesh.id())).await;
+    }
+    Ok(())
 }
 
 /// For as long as this is there, the node shows that it runs the daemon.

@@ -5,9 +5,12 @@ mod front;
 mod lead;
 
 use std::fmt;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use net_proto::codec::Wire;
 use net_proto::daemon::Image;
 use net_proto::identity::EntityId;
@@ -142,16 +145,21 @@ async fn join(member: &Arc<Member>) -> Result<Front> {
     }
 }
 
+/// Something that a member does all the time. It leaves when one of them ends.
+type Duty<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
+
 /// The life of a member. Another daemon of its name may begin here when the claim is gone.
 async fn run<D: Daemon>(member: Arc<Member>, first: Image, front: Front, claim: Claim) {
-    let others = rt::first(front.run(&member), lead::keep_voters(&member));
-    let ended =
-        rt::first(claim.life.closed(), rt::first(others, lead::run::<D>(&member, &first, &claim))).await;
-    let why = match ended {
-        Ok(()) => None,
-        Err(Ok(Ok(ended) | Err(ended)) | Err(ended)) => ended.err(),
-    };
-    let why = match why {
+    let duties: [Duty<'_>; 4] = [
+        Box::pin(front.run(&member)),
+        Box::pin(lead::keep_voters(&member)),
+        Box::pin(lead::relieve(&member)),
+        Box::pin(lead::run::<D>(&member, &first, &claim)),
+    ];
+    let mut duties = FuturesUnordered::from_iter(duties);
+    let ended = rt::first(claim.life.closed(), duties.next()).await;
+    drop(duties);
+    let why = match ended.err().flatten().and_then(Result::err) {
         None | Some(DaemonError::Ended | DaemonError::Channel(ChannelError::Shutdown)) => DaemonError::Ended,
         Some(why) => {
             tracing::error!(daemon = %member.name, %why, "this node leaves a daemon to its other members");
