@@ -350,7 +350,6 @@ fn its_log_is_trimmed_and_a_new_member_serves_and_moves_it() {
         let listed = mesh.daemons_of(to).await.expect("it answers");
         assert!(listed.iter().map(|it| (it.id, it.voters)).eq([(member.id(), Some((3, 3)))]), "{listed:?}");
         assert_eq!(mesh.daemons_of(from).await, Ok(Vec::new()));
-        assert!(daemon.stop().await.is_err(), "another one would take over");
 
         let mut items = mesh.subscribe("count").after(Cursor::default()).await.expect("it subscribes");
         member.tell(&()).await.expect("it is committed");
@@ -416,4 +415,35 @@ fn the_image_that_it_starts_from_is_committed_before_any_step() {
     let [spare] = spawn(&mut all, [3], |it| it);
     let known = all.on(3, async move { spare.image().await.expect("it is a member") });
     assert_eq!(known, image);
+}
+
+#[test]
+fn it_is_stopped_on_all_members_and_goes_on_when_it_is_spawned_again() {
+    let mut all = Machines::new(&[""; 3]);
+    let (members, mesh) = (spawn(&mut all, [0, 1, 2], |it| it), all.node(0));
+    let count = members[0].clone();
+    all.on(0, async move {
+        count.tell(&()).await.expect("it is committed");
+        mesh.daemon(count.id()).stop().await.expect("a member may");
+        assert_eq!(count.tell(&()).await, Err(DaemonError::Ended));
+    });
+    for (host, member) in (0..).zip(members) {
+        assert_eq!(all.on(host, async move { member.ended().await }), DaemonError::Ended);
+    }
+    let [count, _second] = spawn(&mut all, [0, 1], |it| it);
+    assert_eq!(all.on(0, async move { count.call::<u64>(&()).await }), Ok(1));
+}
+
+#[test]
+fn a_host_that_leaves_hands_over_the_lead() {
+    let mut all = Machines::new(&[""; 3]);
+    let ([count, _second, third], mesh) = (spawn(&mut all, [0, 1, 2], |it| it), all.node(2));
+    all.on(2, async move {
+        let host = mesh.hosts::<Count>().await.expect("it hosts");
+        third.move_to(id(2)).await.expect("it votes");
+        host.leave().await.expect("there are two more voters");
+        assert_eq!(third.ended().await, DaemonError::Ended);
+    });
+    let leader = all.on(0, async move { count.status().leader });
+    assert!(leader == Some(id(0)) || leader == Some(id(1)), "no election is needed: {leader:?}");
 }

@@ -8,12 +8,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_channel::Receiver;
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, future, stream};
 use net_proto::handover::{DaemonId, Failure, Standing, Title};
 use net_proto::mesh::index::caps;
 use net_proto::placement::{DAEMONS, Room};
 
 use super::kind::{Arrival, Guests, Kind, Rule};
+use super::member::Member;
 use super::plan::{Past, Plan, Start};
 use super::seat::{self, LINGERS};
 use super::tags::announce;
@@ -239,6 +240,7 @@ impl Host {
 
     /// Hosts the kind no longer, and [moves away](Hosted::move_away) all daemons of it that run here or are on their way here, also those that
     /// this node has spawned. `Ok`: they run elsewhere, and subscribers had 10 s to get what they said here. Their handles are of no more use.
+    /// Of those with a [standby](super::Spawning::standby) this node hands over the lead, if it has that, and is a member no longer.
     ///
     /// # Errors
     ///
@@ -250,9 +252,13 @@ impl Host {
         mesh.inner.daemons.remove_kind(kind);
         let mut seats = mesh.inner.daemons.all();
         seats.retain(|seat| seat.handle.shared.title().terms.kind == kind);
+        let mut members = mesh.inner.daemons.members();
+        members.retain(|member| member.terms.kind == kind);
         drop(self);
+        let handed = stream::iter(members).map(Member::leave).buffer_unordered(LEAVING).collect::<Vec<_>>();
         let left = stream::iter(seats).map(send_off).buffer_unordered(LEAVING).collect::<Vec<_>>();
-        rt::enter(mesh.rt(), Box::pin(left)).await.into_iter().collect()
+        let (handed, left) = rt::enter(mesh.rt(), Box::pin(future::join(handed, left))).await;
+        handed.into_iter().chain(left).collect()
     }
 }
 

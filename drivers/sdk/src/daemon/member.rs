@@ -9,6 +9,7 @@ use net_proto::identity::EntityId;
 use net_proto::standby::{Call, Input, MAX_INPUT, Record};
 
 use super::book::{Book, of_log};
+use super::life::Life;
 use super::shared::Shared;
 use super::step::Answer;
 use super::{About, DaemonError, Line, Result, Verdicts};
@@ -29,6 +30,8 @@ pub(super) struct Member {
     pub(super) book: Book,
     /// While it runs here: its cell, and how often it has moved.
     pub(super) running: Mutex<Option<(Arc<Shared>, u64)>>,
+    /// It leaves when this is closed.
+    pub(super) life: Arc<Life>,
     /// Why this node is a member no longer.
     pub(super) end: OnceLock<DaemonError>,
 }
@@ -77,7 +80,12 @@ impl Member {
         if bytes.len() > MAX_INPUT {
             return Err(DaemonError::TooLarge { len: bytes.len(), limit: MAX_INPUT });
         }
-        self.book.until(|ledger| ledger.has_room().then_some(())).await?;
+        let runs = self
+            .book
+            .until(|ledger| (ledger.has_room() || ledger.is_stopped()).then_some(!ledger.is_stopped()));
+        if !runs.await? {
+            return Err(DaemonError::Ended);
+        }
         Ok(self.book.enter(&Record::Input(Input { call, bytes })).await?.is_none())
     }
 
@@ -138,6 +146,27 @@ impl Member {
             }
         }
         Err(DaemonError::Unplaced(out))
+    }
+
+    /// `Ok`: no step counts any more, on any member, until one of them [starts](Self::start) it.
+    pub(super) async fn stop(&self) -> Result<()> {
+        self.book.enter(&Record::Stop).await.map(drop)
+    }
+
+    /// `Ok`: it is not stopped.
+    pub(super) async fn start(&self) -> Result<()> {
+        self.book.enter(&Record::Start).await.map(drop)
+    }
+
+    /// Hands the lead over if this node has it, and leaves. `Err`: nobody took it, and this node stays.
+    pub(super) async fn leave(self: Arc<Self>) -> Result<()> {
+        let is_stopped = self.book.read().await?.is_stopped();
+        if !is_stopped && self.log.status().leader == Some(self.mesh.id()) {
+            self.move_away().await?;
+        }
+        self.life.close();
+        self.life.gone().await;
+        Ok(())
     }
 
     /// When this returns the log can be opened again.

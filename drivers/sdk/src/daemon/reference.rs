@@ -175,7 +175,8 @@ impl DaemonRef {
     }
 
     /// Has its host [stop](super::Hosted::stop) it. A durable daemon stays there, and goes on only if it is
-    /// [spawned](super::Spawning::spawn) there by its name.
+    /// [spawned](super::Spawning::spawn) there by its name. One with a [standby](super::Spawning::standby) ends on all of its members, until
+    /// one of them spawns it again.
     pub async fn stop(&self) -> Result<()> {
         self.order(Order::Stop(self.id)).await.map(drop)
     }

@@ -292,9 +292,8 @@ async fn obey_as(member: &Member, from: EntityId, order: Order) -> Result<Outcom
         Order::Lines(_) => Ok(Outcome::Lines(member.lines())),
         Order::Move(_, Some(to)) => member.move_to(to).await.map(|()| Outcome::Moved(to)),
         Order::Move(_, None) => member.move_away().await.map(Outcome::Moved),
-        _ => Err(DaemonError::Settings(
-            "it has a standby, which would take over: stop it on each of its members".into(),
-        )),
+        Order::Stop(_) => member.stop().await.map(|()| Outcome::Stopped),
+        _ => Ok(Outcome::Elsewhere),
     })
 }
 

@@ -46,6 +46,19 @@ pub enum Refused {
     /// Answers are forgotten that came after the call began, and its own may be among them.
     #[error("nobody knows any more whether this call has run")]
     Stale,
+    /// It was stopped.
+    #[error("the daemon was stopped: spawn it again")]
+    Stopped,
+}
+
+/// Whether the daemon is to run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+enum Phase {
+    /// It is, as soon as a leader takes over. So no step counts that lacks records because of a stop.
+    #[default]
+    Due,
+    Led,
+    Stopped,
 }
 
 /// A standby daemon, as far as its log has been read.
@@ -55,6 +68,7 @@ pub struct Ledger {
     kind: Option<String>,
     /// Of all who have ever joined.
     zones: BTreeMap<EntityId, String>,
+    phase: Phase,
     /// Who took over last, with which epoch,
     leader: Option<(u64, EntityId)>,
     /// and how often that was another node than before.
@@ -91,6 +105,10 @@ impl Ledger {
     pub fn handle_record(&mut self, position: u64, stamp: u64, record: Record) -> Result<(), Refused> {
         match record {
             Record::Joined { node, zone, kind, publishes } => self.join(node, zone, kind, publishes)?,
+            Record::Stop => self.phase = Phase::Stopped,
+            Record::Start if self.is_stopped() => self.phase = Phase::Due,
+            Record::Start => {}
+            Record::Input(_) | Record::Lead { .. } if self.is_stopped() => return Err(Refused::Stopped),
             Record::Input(input) => self.take(position, input)?,
             Record::Lead { epoch, node } => self.lead(epoch, node)?,
             Record::Chunk { epoch, hash, bytes } => {
@@ -116,7 +134,12 @@ impl Ledger {
 
     /// Whether the daemon waits for the leader of this term to take it over.
     pub fn is_vacant(&self, term: u64) -> bool {
-        self.leader.is_none_or(|(epoch, _)| epoch < term)
+        !self.is_stopped() && self.leader.is_none_or(|(epoch, _)| epoch < term)
+    }
+
+    /// Whether it was stopped, and not started since.
+    pub fn is_stopped(&self) -> bool {
+        self.phase == Phase::Stopped
     }
 
     /// How often the daemon has gone to another node.
@@ -233,13 +256,13 @@ impl Ledger {
             return Err(Refused::Deposed);
         }
         self.moves += u64::from(self.leader.is_some_and(|(_, last)| last != node));
-        self.leader = Some((epoch, node));
+        (self.leader, self.phase) = (Some((epoch, node)), Phase::Led);
         self.tidy();
         Ok(())
     }
 
     fn hears(&self, epoch: u64) -> Result<(), Refused> {
-        let is_leader = self.leader.is_some_and(|(last, _)| last == epoch);
+        let is_leader = self.phase == Phase::Led && self.leader.is_some_and(|(last, _)| last == epoch);
         if is_leader || planted!(OldHeard) { Ok(()) } else { Err(Refused::Deposed) }
     }
 

@@ -66,6 +66,10 @@ pub enum Record {
         /// and those of the state.
         state: Vec<[u8; 32]>,
     },
+    /// The daemon is to run nowhere, and takes no inputs. Those that wait stay.
+    Stop,
+    /// It is to run again, if it was stopped.
+    Start,
 }
 
 /// What a daemon is told, or asked.

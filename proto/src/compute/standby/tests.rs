@@ -266,6 +266,22 @@ fn only_chunks_that_changed_are_written_and_an_image_counts_with_all_of_them() {
     assert!(log.0.image() == Some(after));
 }
 
+#[cfg_attr(not(feature = "planted"), test)]
+fn behind_a_stop_no_step_counts_until_it_is_started_and_taken_over() {
+    let (mut log, mut scribe) = Log::led();
+    assert_eq!((log.add(input(call(0, 0))), log.add(Record::Stop)), (Ok(()), Ok(())));
+    assert_eq!(log.add(input(call(1, 0))), Err(Refused::Stopped));
+    assert_eq!(log.add(Scribe::new(2).lead(node(1))), Err(Refused::Stopped));
+    let step = scribe.commit(Chunks::of(&Image::default()), []);
+    for _ in 0..2 {
+        step.iter().for_each(|record| assert_eq!(log.add(record.clone()), Err(Refused::Deposed)));
+        assert_eq!(log.add(Record::Start), Ok(()));
+    }
+    assert_eq!((log.add(scribe.lead(node(0))), log.add(Record::Start)), (Ok(()), Ok(())));
+    step.into_iter().for_each(|record| assert_eq!(log.add(record), Ok(())));
+    assert!(log.0.waits(&call(0, 0)));
+}
+
 /// `cargo test -p net-proto --features planted --lib standby`
 #[cfg(feature = "planted")]
 #[test]

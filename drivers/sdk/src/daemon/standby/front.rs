@@ -60,7 +60,8 @@ async fn ask(to: Weak<Member>, caller: Caller, body: Vec<u8>) -> Answer {
     if caller.header(MEANT).is_some_and(|meant| meant != member.id.0) {
         return Err(Refused::moved());
     }
-    if member.lacking(&member.log.status()).is_none() {
+    let is_stopped = member.book.read().await.is_ok_and(|ledger| ledger.is_stopped());
+    if is_stopped || member.lacking(&member.log.status()).is_none() {
         // Another member may have a majority.
         return Err(Refused::busy());
     }

@@ -37,12 +37,16 @@ const AROUND: usize = 64;
 pub(super) async fn run<D: Daemon>(member: &Member, first: &Image, claim: &Claim) -> Result<()> {
     let me = Some(member.mesh.id());
     loop {
+        member.book.until(|ledger| (!ledger.is_stopped()).then_some(())).await?;
         let term = member.until(move |status| status.leader == me).await?.term;
+        let stopped = member.book.until(|ledger| ledger.is_stopped().then_some(()));
         let deposed = member.until(move |status| (status.leader, status.term) != (me, term));
         // A step that is given up half-way counts, or does not, as the log decides.
-        let ended = rt::first(deposed, Box::pin(reign::<D>(member, term, first, claim))).await;
+        let ended =
+            rt::first(rt::first(deposed, stopped), Box::pin(reign::<D>(member, term, first, claim))).await;
         match ended {
-            Ok(deposed) => _ = deposed?,
+            Ok(Ok(deposed)) => _ = deposed?,
+            Ok(Err(stopped)) => stopped?,
             Err(Err(DaemonError::Moved { .. } | DaemonError::Log(LogError::Unsure))) => {
                 rt::sleep(PAUSE).await
             }

@@ -7,6 +7,7 @@ mod lead;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -33,6 +34,8 @@ use front::Front;
 
 /// Bytes of its log that a member keeps, unless it says otherwise.
 const KEEP: u64 = 16 << 20;
+/// How long a member stays when the daemon was stopped.
+const LINGERS: Duration = Duration::from_secs(2);
 
 impl<D: Daemon> Spawning<D> {
     /// It outlives its machine: so many nodes, 3 to 7, keep it in a [replicated log](crate::Mesh::log) that has its name, and whichever leads
@@ -113,8 +116,18 @@ impl<D: Daemon> StandbySpawning<D> {
         let book = Book::open(&log, &name, mesh.rt()).await?;
         let (id, end) = (standby::id(&mesh.mesh_id(), &name), OnceLock::new());
         let reference = mesh.daemon(id);
-        let member =
-            Arc::new(Member { mesh, id, name, terms, voters, log, book, running: Mutex::new(None), end });
+        let member = Arc::new(Member {
+            mesh,
+            id,
+            name,
+            terms,
+            voters,
+            log,
+            book,
+            running: Mutex::new(None),
+            life: claim.life.clone(),
+            end,
+        });
         let front = match join(&member).await {
             Ok(front) => front,
             Err(why) => {
@@ -141,7 +154,21 @@ async fn join(member: &Arc<Member>) -> Result<Front> {
     let (kind, publishes) = (member.terms.kind.clone(), member.terms.publishes.clone());
     match member.book.enter(&Record::Joined { node, zone, kind, publishes }).await? {
         Some(why) => Err(DaemonError::Settings(format!("cannot join `{}`: {why}", member.name))),
-        None => Front::open(member).await,
+        None => {
+            member.start().await?;
+            Front::open(member).await
+        }
+    }
+}
+
+/// Waits until the daemon was stopped, and the other members have had time to hear of that: they need a majority for it.
+async fn until_stopped(member: &Member) -> Result<()> {
+    loop {
+        member.book.until(|ledger| ledger.is_stopped().then_some(())).await?;
+        rt::sleep(LINGERS).await;
+        if member.book.read().await?.is_stopped() {
+            return Ok(());
+        }
     }
 }
 
@@ -150,7 +177,8 @@ type Duty<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
 
 /// The life of a member. Another daemon of its name may begin here when the claim is gone.
 async fn run<D: Daemon>(member: Arc<Member>, first: Image, front: Front, claim: Claim) {
-    let duties: [Duty<'_>; 4] = [
+    let duties: [Duty<'_>; 5] = [
+        Box::pin(until_stopped(&member)),
         Box::pin(front.run(&member)),
         Box::pin(lead::keep_voters(&member)),
         Box::pin(lead::relieve(&member)),
@@ -234,7 +262,7 @@ impl Standby {
     /// while there is no majority.
     ///
     /// `Ok`: a majority has it on disk, and the daemon deals with it once, whoever runs it then. If the future is dropped, or this node ends
-    /// meanwhile, it may be told all the same.
+    /// meanwhile, it may be told all the same. [`DaemonError::Ended`] also if the daemon was stopped.
     pub async fn tell(&self, value: &(impl Serialize + ?Sized)) -> Result<()> {
         let json = serde_json::to_vec(value).map_err(|why| DaemonError::Json(why.to_string()))?;
         self.tell_bytes(json).await
@@ -281,7 +309,7 @@ impl Standby {
         Ok(image.unwrap_or_default().to_vec().into())
     }
 
-    /// This node leaves. The daemon goes on if a majority is left, and ends when it was stopped on all; their directories keep it for the next
+    /// This node leaves. The daemon goes on if a majority is left; [`DaemonRef::stop`] ends it on all. Their directories keep it for the next
     /// `spawn`. `Ok`: its name is free here. Dropping the future leaves it leaving.
     ///
     /// Fails if this node had left by itself, and says why.
