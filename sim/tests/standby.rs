@@ -9,7 +9,7 @@ use net_proto::daemon::Image;
 use net_sdk::channel::{Cursor, Item};
 use net_sdk::daemon::{Cx, Daemon, DaemonError, DaemonId, Event, Failure, Health, Standby, StandbySpawning};
 use net_sdk::log::{Entry, Start};
-use net_sdk::{EntityId, Invite, Log, Mesh, rt};
+use net_sdk::{EntityId, Invite, Log, Mesh, MeshEvent, rt};
 use net_sim::keyed::mix;
 use net_sim::{Sim, World, check, ensure};
 use serde::{Deserialize, Serialize};
@@ -446,4 +446,27 @@ fn a_host_that_leaves_hands_over_the_lead() {
     });
     let leader = all.on(0, async move { count.status().leader });
     assert!(leader == Some(id(0)) || leader == Some(id(1)), "no election is needed: {leader:?}");
+}
+
+#[test]
+fn the_health_of_a_standby_and_of_a_group_is_an_event_of_the_mesh() {
+    let mut all = Machines::new(&[""; 3]);
+    let _members = spawn(&mut all, [0, 1, 2], |it| it);
+    let (mesh, other) = (all.node(0), all.node(2));
+    let _host = all.on(2, async move { other.hosts::<Total>().await.expect("it hosts") });
+    all.run_for(secs(2));
+    let (_group, mut events) = all.on(0, async move {
+        let group = mesh.host::<Total>("pool").replicas(1).await.expect("one is placed");
+        assert_eq!(group.health(), Health::Healthy);
+        (group, mesh.events())
+    });
+    all.crash(2);
+    all.on(0, async move {
+        let mut due = vec![("count", Health::Degraded(1)), ("pool", Health::Dead)];
+        while !due.is_empty() {
+            if let MeshEvent::Health { daemon, health } = events.next().await.expect("the mesh goes on") {
+                due.retain(|it| (it.0, it.1) != (daemon.as_str(), health));
+            }
+        }
+    });
 }

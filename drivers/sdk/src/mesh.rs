@@ -17,6 +17,7 @@ use net_proto::lane::Trouble;
 use net_proto::mesh::{Command, MeshPlane};
 use net_proto::node::{Builtin, DialError, DownReason, Lost, NodeStats};
 use net_proto::path::{Nick, Path, Way, paths_to};
+use net_proto::placement::Health;
 use net_proto::servers::Servers;
 use net_proto::time::{Duration, Instant};
 use net_shell::hub::{CallRoom, Control, Hub, Notice, PeerShared, Planes, Reply, reply};
@@ -533,6 +534,7 @@ impl Events {
             }
             Notice::Leader(log, leader, term) => MeshEvent::Leader { log, leader, term },
             Notice::TwoLogs(log, node) => MeshEvent::TwoLogs { log, node },
+            Notice::Health(daemon, health) => MeshEvent::Health { daemon, health },
             Notice::GrantRenewed => MeshEvent::GrantRenewed,
             Notice::Trouble(Trouble::IdentityInUse) => MeshEvent::IdentityInUse,
             Notice::Trouble(Trouble::IdentityFree) => MeshEvent::IdentityFree,
@@ -617,6 +619,14 @@ pub enum MeshEvent {
         log: String,
         /// Who keeps the other one.
         node: EntityId,
+    },
+    /// How a [group](crate::daemon::Group) that this node keeps is doing, or a daemon with a [standby](crate::daemon::Standby) of which it is
+    /// a member: told when it begins here, and at each change. Of changes within a moment only the last may be told.
+    Health {
+        /// The daemon's name.
+        daemon: String,
+        /// How it is doing now.
+        health: Health,
     },
     /// So many events were dropped because this reader is too slow.
     Missed(u64),

@@ -8,6 +8,7 @@ use net_proto::identity::EntityId;
 use net_proto::lane::Trouble;
 use net_proto::node::{DialError, DownReason, JobDone, Lost, NodeStats, PathStats, PeerStats, StreamError};
 use net_proto::path::Path;
+use net_proto::placement::Health;
 use net_proto::rpc::LONG;
 use net_proto::session::Peer;
 use net_proto::session::aead::Cipher;
@@ -215,6 +216,8 @@ pub enum Notice {
     Leader(String, EntityId, u64),
     /// This node keeps another replicated log of this name.
     TwoLogs(String, EntityId),
+    /// The daemons of this name are doing so.
+    Health(String, Health),
 }
 
 impl Notice {

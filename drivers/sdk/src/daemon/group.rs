@@ -10,7 +10,9 @@ use async_channel::{Receiver, Sender};
 use futures_util::{FutureExt, StreamExt, stream};
 use net_proto::handover::{Answer, Chain, DaemonId, Failure, Request};
 use net_proto::identity::{EntityId, MeshId};
+use net_proto::placement::Health;
 use net_proto::pred;
+use net_shell::hub::Notice;
 
 use super::courier::{self, AT_ONCE, SOON};
 use super::{Daemon, DaemonError, DaemonRef, Result, Spawning};
@@ -26,17 +28,6 @@ const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_sec
 const CALM: Duration = Duration::from_millis(100);
 /// So often it is looked whether a new replica only waits for its host to say that it runs it.
 const OWED: Duration = Duration::from_secs(10);
-
-/// How a [`Group`] is doing, or a daemon with a [`Standby`](super::Standby).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Health {
-    /// All replicas run; all voters are there.
-    Healthy,
-    /// So many lack.
-    Degraded(usize),
-    /// None runs; no majority of the voters is there.
-    Dead,
-}
 
 /// What was seen of a group last.
 struct Seen {
@@ -130,11 +121,19 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
     let mut news = News::of(&mesh.inner);
     while news.wait(&mesh.inner, Instant::FAR).await {}
     let (mut hosts, mut pause) = (mesh.watch_nodes(pred!(host({ D::kind() }))), PAUSES.0);
+    let mut told = None;
+    let mut report = || {
+        let health = group.health(&group.seen());
+        if told.replace(health) != Some(health) {
+            mesh.inner.hub.tell(&Notice::Health(like.name.clone(), health));
+        }
+    };
     loop {
         while let Some(Some(_)) = hosts.next().now_or_never() {}
         let (mut members, mut is_sure) = look(&like).await;
         if group.seen().has_looked {
             group.tell(|seen| seen.members.clone_from(&members));
+            report();
         }
         let mut trouble = None;
         while members.len() < group.wanted && trouble.is_none() && !wanted.is_closed() {
@@ -149,6 +148,7 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
         }
         let is_settled = is_sure && trouble.is_none();
         group.tell(|seen| (seen.members, seen.trouble, seen.has_looked) = (members, trouble, true));
+        report();
         let again = async { if is_settled { pending().await } else { rt::sleep(pause).await } };
         if let Ok(_) | Err(Ok(None)) = rt::first(wanted.recv(), rt::first(hosts.next(), again)).await {
             return;

@@ -65,6 +65,7 @@ use bytes::Bytes;
 pub use net_proto::daemon::{Aside, Origin, Source};
 pub use net_proto::handover::{DaemonId, Failure, Progress, Refusal, Terms};
 use net_proto::identity::EntityId;
+pub use net_proto::placement::Health;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -72,7 +73,7 @@ use crate::channel;
 pub use crate::fold::Old;
 
 pub use error::DaemonError;
-pub use group::{Group, Health};
+pub use group::Group;
 pub use host::{Host, Hosting};
 pub use hosted::{Hosted, Moving, Verdicts};
 pub use kind::Arrival;

@@ -21,6 +21,17 @@ pub const DAEMONS: &str = "daemons";
 /// Hosts that stay free by a share so near to that of the best one count as equal, in thousandths.
 const NEAR: u32 = 100;
 
+/// How a group of replicas is doing, or a daemon with a standby.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Health {
+    /// All replicas run; all voters are there.
+    Healthy,
+    /// So many lack.
+    Degraded(usize),
+    /// None runs; no majority of the voters is there.
+    Dead,
+}
+
 /// What a node has for the daemons of one kind, and what of it is taken.
 #[derive(Clone, Debug)]
 pub struct Room {

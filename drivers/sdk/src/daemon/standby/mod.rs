@@ -18,6 +18,7 @@ use net_proto::identity::EntityId;
 use net_proto::mesh::index::caps;
 use net_proto::replica::MAX_VOTERS;
 use net_proto::standby::{self, MIN_VOTERS, Record};
+use net_shell::hub::Notice;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -177,7 +178,8 @@ type Duty<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
 
 /// The life of a member. Another daemon of its name may begin here when the claim is gone.
 async fn run<D: Daemon>(member: Arc<Member>, first: Image, front: Front, claim: Claim) {
-    let duties: [Duty<'_>; 5] = [
+    let duties: [Duty<'_>; 6] = [
+        Box::pin(report(&member)),
         Box::pin(until_stopped(&member)),
         Box::pin(front.run(&member)),
         Box::pin(lead::keep_voters(&member)),
@@ -326,6 +328,16 @@ impl Standby {
     pub async fn ended(&self) -> DaemonError {
         self.wanted.0.gone().await;
         self.member.end.get().cloned().unwrap_or(DaemonError::Ended)
+    }
+}
+
+/// Tells the node's events each health that it has. It ends only with an error.
+async fn report(member: &Member) -> Result<()> {
+    let mut now = health(member, &member.log.status());
+    loop {
+        member.mesh.inner.hub.tell(&Notice::Health(member.name.clone(), now));
+        let status = member.until(move |status| health(member, status) != now).await?;
+        now = health(member, &status);
     }
 }
 
