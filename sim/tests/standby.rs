@@ -7,7 +7,9 @@ use std::time::Duration;
 use net_proto::codec::Wire;
 use net_proto::daemon::Image;
 use net_sdk::channel::{Cursor, Item};
-use net_sdk::daemon::{Cx, Daemon, DaemonError, DaemonId, Event, Failure, Health, Standby, StandbySpawning};
+use net_sdk::daemon::{
+    Cx, Daemon, DaemonError, DaemonId, Event, Failure, Health, Host, Standby, StandbySpawning,
+};
 use net_sdk::log::{Entry, Start};
 use net_sdk::{EntityId, Invite, Log, Mesh, MeshEvent, rt};
 use net_sim::keyed::mix;
@@ -468,5 +470,39 @@ fn the_health_of_a_standby_and_of_a_group_is_an_event_of_the_mesh() {
                 due.retain(|it| (it.0, it.1) != (daemon.as_str(), health));
             }
         }
+    });
+}
+
+#[test]
+fn hosts_that_fit_are_recruited_replace_what_is_lost_and_come_back_by_themselves() {
+    fn host(all: &mut Machines, place: u32, memory: u32) -> Host {
+        let hosting = all.node(place).hosts::<Count>().offers("memory_mb", memory);
+        all.on(place, async { hosting.await.expect("it hosts") })
+    }
+    let mut all = Machines::new(&[""; 5]);
+    let _hosts = [host(&mut all, 1, 64), host(&mut all, 2, 64), host(&mut all, 3, 8)];
+    let like = all.node(0).host::<Count>("count").serves().needs("memory_mb", 16).standby(3);
+    let count = all.on(0, async { like.spawn().await.expect("two hosts fit") });
+    until_voting(&mut all, &count, [id(1), id(2)]);
+    let (daemon, told) = (count.id(), count.clone());
+    all.on(0, async move { told.tell(&()).await.expect("it is committed") });
+
+    let _spare = host(&mut all, 4, 64);
+    all.crash(2);
+    until_voting(&mut all, &count, [id(1), id(4)]);
+    all.on(0, async move { count.stop().await.expect("it was well") });
+
+    // No node that has spawned it is left, and the others lose their power together.
+    [1, 4].into_iter().for_each(|place| all.crash(place));
+    [1, 4].into_iter().for_each(|place| all.start(place));
+    let _back = [host(&mut all, 1, 64), host(&mut all, 4, 64)];
+    all.run_for(secs(20));
+    let mesh = all.node(1);
+    all.on(1, async move {
+        assert_eq!(mesh.daemon(daemon).call::<u64>(&()).await, Ok(1));
+        mesh.daemon(daemon).stop().await.expect("a member may");
+        let again = mesh.host::<Count>("count").serves().standby(3).spawn().await.expect("it is a member");
+        again.tell(&()).await.expect("the other recruit has stayed");
+        assert_eq!(again.call::<u64>(&()).await, Ok(2));
     });
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::{Future, IntoFuture};
+use std::mem;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -15,10 +16,10 @@ use net_proto::placement::{DAEMONS, Room};
 
 use super::kind::{Arrival, Guests, Kind, Rule};
 use super::member::Member;
-use super::plan::{Past, Plan, Start};
+use super::plan::{Past, Plan, Serve, Start};
 use super::seat::{self, LINGERS};
 use super::tags::announce;
-use super::{Daemon, DaemonError, Hosted, Result, service};
+use super::{Daemon, DaemonError, Hosted, Result, recruit, service, standby};
 use crate::{Mesh, rt};
 
 /// Daemons of a kind that a node takes, unless it says otherwise.
@@ -35,7 +36,8 @@ const LEAVING: usize = 16;
 const LOOKS: Duration = Duration::from_millis(10);
 
 impl Mesh {
-    /// Lets other nodes move daemons of this kind here, and spawn them here. Await it.
+    /// Lets other nodes move daemons of this kind here, and spawn them here. Those with a [standby](super::Spawning::standby) may
+    /// recruit this node as a member. Await it.
     pub fn hosts<D: Daemon>(&self) -> Hosting {
         let (mesh, all) = (self.clone(), [(DAEMONS.into(), ROOM)].into());
         Hosting {
@@ -46,6 +48,7 @@ impl Mesh {
             rule: None,
             remembers: REMEMBERS,
             start: seat::start::<D>,
+            serve: standby::serve::<D>,
         }
     }
 }
@@ -67,6 +70,7 @@ pub struct Hosting {
     rule: Option<Rule>,
     remembers: u64,
     start: Start,
+    serve: Serve,
 }
 
 impl fmt::Debug for Hosting {
@@ -106,7 +110,7 @@ impl Hosting {
     }
 
     async fn begin(self) -> Result<Host> {
-        let Self { mesh, kind: name, version, all, rule, remembers, start } = self;
+        let Self { mesh, kind: name, version, all, rule, remembers, start, serve } = self;
         let wrong = |why: String| DaemonError::Settings(format!("cannot host the kind `{name}`: {why}"));
         let (store, part) = (mesh.inner.hosts.store().await?, format!("host {name}"));
         let life = rt::rng().first_chunk().copied().map_or(0, u32::from_le_bytes);
@@ -117,7 +121,12 @@ impl Hosting {
         let said = mesh.inner.known.read(|known| known.index.check(part.as_bytes(), &room.tags()));
         said.map_err(|why| wrong(why.to_string()))?;
         let (arrives, arrivals) = async_channel::bounded(UNTOLD);
-        let guests = Mutex::new(Guests { room, seats: BTreeMap::new(), is_announced: false });
+        let guests = Mutex::new(Guests {
+            room,
+            seats: BTreeMap::new(),
+            recruits: BTreeMap::new(),
+            is_announced: false,
+        });
         let kind = Arc::new(Kind {
             mesh: mesh.clone(),
             name,
@@ -125,6 +134,7 @@ impl Hosting {
             rule,
             remembers,
             start,
+            serve,
             guests,
             arrives,
             coming: Arc::new(()),
@@ -163,6 +173,9 @@ impl Hosting {
             };
             kind.guests().seats.extend(seat.clone().map(|seat| (chain.id(), seat)));
             seats.push((chain, seat));
+        }
+        if let Some(store) = &store {
+            recruit::resume(&kind, store).await;
         }
         service::begin(&mesh).await?;
         for (chain, seat) in seats {
@@ -254,6 +267,7 @@ impl Host {
         seats.retain(|seat| seat.handle.shared.title().terms.kind == kind);
         let mut members = mesh.inner.daemons.members();
         members.retain(|member| member.terms.kind == kind);
+        let _recruits = mem::take(&mut self.kind.guests().recruits);
         drop(self);
         let handed = stream::iter(members).map(Member::leave).buffer_unordered(LEAVING).collect::<Vec<_>>();
         let left = stream::iter(seats).map(send_off).buffer_unordered(LEAVING).collect::<Vec<_>>();

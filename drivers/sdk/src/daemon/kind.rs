@@ -11,7 +11,8 @@ use net_proto::identity::EntityId;
 use net_proto::placement::{Room, judge};
 use net_proto::rpc::services::OWN;
 
-use super::plan::Start;
+use super::life::Wanted;
+use super::plan::{Serve, Start};
 use super::tags::announce;
 use super::{DaemonError, Hosted};
 use crate::Mesh;
@@ -31,7 +32,7 @@ pub struct Arrival<'a> {
     pub name: &'a str,
     /// The node that brings it,
     pub from: EntityId,
-    /// and the one that spawned it: both proven.
+    /// and the one that spawned it: both proven. For a daemon with a standby, both are the member that asks.
     pub creator: EntityId,
     /// What it would read, publish, announce and need here.
     pub terms: &'a Terms,
@@ -41,6 +42,8 @@ pub(super) struct Guests {
     pub(super) room: Room,
     /// Of daemons that are on their way here, are here, or have just left.
     pub(super) seats: BTreeMap<DaemonId, Hosted>,
+    /// Keep this node a member of the daemons with a standby for which it was recruited.
+    pub(super) recruits: BTreeMap<DaemonId, Arc<Wanted>>,
     pub(super) is_announced: bool,
 }
 
@@ -54,6 +57,7 @@ pub(super) struct Kind {
     /// See [`Hosting::remembers`](super::Hosting::remembers).
     pub(super) remembers: u64,
     pub(super) start: Start,
+    pub(super) serve: Serve,
     pub(super) guests: Mutex<Guests>,
     pub(super) arrives: Sender<DaemonId>,
     /// Each daemon that is on its way has a clone.
@@ -83,7 +87,13 @@ impl Kind {
         from: EntityId,
         Offer { chain, terms, .. }: &Offer,
     ) -> Result<(), Refusal> {
-        let name = chain.name();
+        self.admits(Arrival { id: chain.id(), name: chain.name(), from, creator: chain.creator(), terms })
+            .await
+    }
+
+    /// The same for any daemon, with owners or with a standby.
+    pub(super) async fn admits(&self, arrival: Arrival<'_>) -> Result<(), Refusal> {
+        let Arrival { name, from, terms, .. } = arrival;
         if name.starts_with(OWN) {
             return Err(Refusal::NoRight(name.into()));
         }
@@ -102,7 +112,6 @@ impl Kind {
             return judge(terms, &self.guests().room.tags()).and(Err(Refusal::NoDirectory));
         }
         let Some(rule) = &self.rule else { return Ok(()) };
-        let arrival = Arrival { id: chain.id(), name, from, creator: chain.creator(), terms };
         let said = catch_unwind(AssertUnwindSafe(|| rule(&arrival)));
         said.unwrap_or_else(|_| Err("it panicked".into())).map_err(Refusal::Rule)
     }
@@ -118,6 +127,11 @@ impl Kind {
             guests.seats.insert(seat.id(), seat);
             Ok(self.coming.clone())
         })
+    }
+
+    /// What keeps this node a member of a daemon for which it was recruited, unless it has left that.
+    pub(super) fn recruit(&self, id: &DaemonId) -> Option<Arc<Wanted>> {
+        self.guests().recruits.get(id).filter(|it| !it.0.is_closed() && !it.0.is_gone()).cloned()
     }
 
     pub(super) fn has_arrived(&self, id: DaemonId) {

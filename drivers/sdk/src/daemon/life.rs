@@ -142,6 +142,15 @@ impl Drop for Stay {
     }
 }
 
+/// A life is closed when this is dropped.
+pub(super) struct Wanted(pub(super) Arc<Life>);
+
+impl Drop for Wanted {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
 /// A name that nobody else gets while this is there.
 pub(super) struct Claim {
     pub(super) name: Arc<str>,

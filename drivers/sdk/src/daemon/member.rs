@@ -26,6 +26,10 @@ pub(super) struct Member {
     pub(super) terms: Terms,
     /// How many are to vote.
     pub(super) voters: usize,
+    /// Bytes of the log that it keeps.
+    pub(super) keep: u64,
+    /// Another member has asked for it, and not the program of this node.
+    pub(super) is_recruit: bool,
     pub(super) log: ReplicatedLog,
     pub(super) book: Book,
     /// While it runs here: its cell, and how often it has moved.

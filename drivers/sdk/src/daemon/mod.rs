@@ -45,6 +45,7 @@ mod lines;
 mod member;
 mod plan;
 mod program;
+mod recruit;
 mod reference;
 mod roster;
 mod seat;

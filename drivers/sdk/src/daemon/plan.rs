@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use net_proto::daemon::Image;
-use net_proto::handover::Title;
+use net_proto::handover::{DaemonId, Terms, Title};
+use net_proto::identity::EntityId;
+use net_proto::standby;
 
 use super::hosted::Hosted;
 use super::life::Claim;
@@ -12,6 +14,28 @@ use crate::hosts::Store;
 
 /// Starts a seat with the code of a kind.
 pub(super) type Start = fn(&Mesh, Claim, Plan) -> Hosted;
+
+/// Makes the node a recruited member of a daemon with a standby, with the code of a kind.
+pub(super) type Serve = fn(Joining, Claim);
+
+/// How a node becomes a member of a daemon with a standby.
+pub(super) struct Joining {
+    pub(super) mesh: Mesh,
+    pub(super) name: String,
+    pub(super) terms: Terms,
+    /// How many are to vote.
+    pub(super) voters: usize,
+    /// Who may found its log; `None`: the first that come.
+    pub(super) founders: Option<Vec<EntityId>>,
+    /// Bytes of that log that the node keeps.
+    pub(super) keep: u64,
+}
+
+impl Joining {
+    pub(super) fn id(&self) -> DaemonId {
+        standby::id(&self.mesh.mesh_id(), &self.name)
+    }
+}
 
 /// What a seat begins with.
 pub(super) struct Plan {

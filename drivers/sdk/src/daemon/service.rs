@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::member::Member;
 use super::plan::{Past, Plan};
+use super::recruit::{self, Posting};
 use super::shared::Mail;
 use super::tags::announce;
 use super::{About, DaemonError, Hosted, Line, Result, Verdicts};
@@ -26,7 +27,7 @@ const TAG: &str = "daemons";
 /// Longer requests are read and checked where that holds nobody up.
 const LONG: usize = 4 << 10;
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Order {
     List,
@@ -39,6 +40,8 @@ pub(super) enum Order {
     Lines(DaemonId),
     /// Whether this node runs a daemon that has a standby.
     Find(DaemonId),
+    /// Become a member of such a daemon.
+    Enlist(Posting),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -52,6 +55,8 @@ pub(super) enum Outcome {
     Lines(Vec<Line>),
     /// It does: the daemon's name, and a position that its log has reached.
     Leads(String, u64),
+    /// It is becoming a member, and will after each of its starts.
+    Enlisted,
     /// Nothing happened: it does not run here.
     Elsewhere,
     NotOperator,
@@ -222,6 +227,10 @@ async fn may_see(mesh: &Mesh, who: EntityId, title: &Title) -> bool {
 
 async fn obey(node: Weak<Inner>, from: EntityId, order: Order) -> Result<Outcome, Refused> {
     let mesh = mesh_of(&node)?;
+    if let Order::Enlist(posting) = &order {
+        let enlisted = Box::pin(recruit::enlist(&mesh, from, posting)).await;
+        return Ok(enlisted.map_or_else(|why| Outcome::Failed(mesh.id(), why.into()), |()| Outcome::Enlisted));
+    }
     if matches!(order, Order::Kept) {
         let mut all = Vec::new();
         for seat in mesh.inner.daemons.all() {
@@ -268,7 +277,7 @@ async fn obey(node: Weak<Inner>, from: EntityId, order: Order) -> Result<Outcome
         Order::Stop(_) => seat.stop().await.map(|()| Outcome::Stopped),
         Order::Lines(_) => Ok(Outcome::Lines(seat.lines())),
         Order::Why(_) | Order::List | Order::Kept => seat.why().await.map(Outcome::Verdicts),
-        Order::Find(_) => Ok(Outcome::Elsewhere),
+        Order::Find(_) | Order::Enlist(_) => Ok(Outcome::Elsewhere),
     };
     outcome(done)
 }

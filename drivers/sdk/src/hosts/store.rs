@@ -25,8 +25,10 @@ const IMAGE: u8 = 2;
 const TITLE: u8 = 3;
 /// the number that tells this log from any other;
 const MEMORY: u8 = 4;
-/// or some lines that a daemon wrote.
+/// some lines that a daemon wrote;
 const LINES: u8 = 5;
+/// or a daemon with a standby for which this node was recruited, behind its id.
+const POSTING: u8 = 6;
 /// Under which name the log keeps what is needed.
 const HOLD: &str = "daemons";
 /// Bytes that are kept though nobody needs them, beside twice as many as are needed.
@@ -84,6 +86,7 @@ enum Key {
     Memory,
     /// With the number of the last one.
     Lines(DaemonId, u64),
+    Posting(DaemonId),
 }
 
 /// What the log has, and what of it counts.
@@ -140,6 +143,7 @@ impl Index {
                 self.forget_lines(DaemonId(*id), u64::from_le_bytes(*oldest));
                 Key::Lines(DaemonId(*id), u64::from_le_bytes(*rest.first_chunk()?))
             }
+            (&POSTING, rest) => Key::Posting(DaemonId(*rest.first_chunk()?)),
             _ => return None,
         };
         self.newest.insert(key, (record.into(), place));
@@ -336,6 +340,24 @@ impl Store {
         let (index, head) = (self.index(), 1 + id.0.len() + 2 * size_of::<u64>());
         let all = index.newest.range(Key::Lines(id, 0)..=Key::Lines(id, u64::MAX));
         all.map(|(_, (record, _))| record.get(head..).unwrap_or_default().to_vec()).collect()
+    }
+
+    /// Keeps how this node is a member of a daemon with a standby. `Ok`: that is durable.
+    pub(crate) async fn post(&self, id: DaemonId, posting: &[u8]) -> Result<(), LogError> {
+        let record = [&[POSTING][..], &id.0, posting].concat();
+        self.write(|index| self.note(index, Key::Posting(id), &record)).await?.await?;
+        Ok(())
+    }
+
+    /// The newest one of each such daemon.
+    pub(crate) fn postings(&self) -> Vec<Vec<u8>> {
+        let (index, mut all) = (self.index(), Vec::new());
+        for (key, (record, _)) in &index.newest {
+            if let Key::Posting(id) = key {
+                all.extend(record.get(1 + id.0.len()..).map(<[u8]>::to_vec));
+            }
+        }
+        all
     }
 
     /// Keeps the chunks of an image that may become that of a daemon, until the next one or [`Self::unstage`]. `Ok`: they are durable.

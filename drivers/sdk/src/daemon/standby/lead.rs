@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use net_proto::bus::MAX_EVENT;
 use net_proto::daemon::{Cell, Image};
-use net_proto::handover::{Chain, Standing, Title};
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::{Capabilities, caps};
 use net_proto::standby::{self, Ledger};
@@ -15,10 +14,11 @@ use net_proto::standby::{self, Ledger};
 use crate::daemon::book::{Pen, of_log};
 use crate::daemon::life::Claim;
 use crate::daemon::member::Member;
+use crate::daemon::plan::Joining;
 use crate::daemon::shared::Shared;
 use crate::daemon::tags::announce;
 use crate::daemon::task::Task;
-use crate::daemon::{Daemon, DaemonError, Event, Result};
+use crate::daemon::{Daemon, DaemonError, Event, Result, recruit};
 use crate::log::{LogError, Status};
 use crate::rt::{self, Instant};
 
@@ -118,7 +118,7 @@ async fn reign<D: Daemon>(member: &Member, term: u64, first: &Image, claim: &Cla
     let Member { mesh, book, terms, .. } = member;
     let (pen, image) = Pen::take_over(book, mesh.id(), term, first).await?;
     let moves = book.read().await?.moves();
-    let shared = Shared::new(mesh.rt(), title(member), claim);
+    let shared = Shared::new(mesh.rt(), Arc::new(recruit::title(mesh, &member.name, terms)), claim);
     let mut task = Task::<D>::new(mesh.clone(), shared.clone(), claim.life.clone(), None);
     task.write_with(pen, terms);
     task.subscribe(terms, &image).await?;
@@ -139,13 +139,6 @@ async fn reign<D: Daemon>(member: &Member, term: u64, first: &Image, claim: &Cla
             woken?;
         }
     }
-}
-
-/// What a cell wants to know of its daemon. It is shown to nobody: who runs this one, the log says.
-fn title(member: &Member) -> Arc<Title> {
-    let (mesh, now) = (&member.mesh, rt::unix().as_micros() as u64);
-    let chain = Chain::born(&mesh.mesh_id(), &mesh.inner.daemons.identity, now, &member.name, 0, member.id.0);
-    Arc::new(Title { chain, terms: member.terms.clone(), standing: Standing::Here })
 }
 
 /// The inputs that a cell was given. They have one share of it and the channels the rest, so neither keeps the other out.
@@ -191,12 +184,15 @@ impl Fed {
 /// Gives the votes of those that are lost to spares. Every member keeps count of who is silent, so a new leader does not begin again. It ends
 /// only with an error.
 pub(super) async fn keep_voters(member: &Member) -> Result<()> {
-    let mut silent = BTreeMap::new();
+    let (mut silent, mut asks) = (BTreeMap::new(), rt::now());
     loop {
         let (status, now) = (member.log.status(), rt::now());
         let lost = note_silence(&mut silent, &status, now);
         if let Some(lost) = lost.filter(|_| status.leader == Some(member.mesh.id())) {
-            replace(member, &status, lost).await?;
+            // One that was recruited has as long to join as a voter has to come back.
+            if !replace(member, &status, lost).await? && asks <= now && seek(member, &status, lost).await {
+                asks = rt::now() + LOST;
+            }
         }
         let due = silent.values().min().map(|since| (*since + LOST).max(now + AGAIN));
         let time = async {
@@ -216,7 +212,29 @@ fn note_silence(silent: &mut BTreeMap<EntityId, Instant>, status: &Status, now: 
     silent.iter().find(|(_, since)| **since + LOST <= now).map(|(node, _)| *node)
 }
 
-async fn replace(member: &Member, status: &Status, lost: EntityId) -> Result<()> {
+/// Asks a host of the daemon's kind to become a spare. Whether one does.
+async fn seek(member: &Member, status: &Status, lost: EntityId) -> bool {
+    // Before that its first image may not be committed, and a host does not have it.
+    if member.about().is_none() {
+        return false;
+    }
+    let (mut left, mut out) = (Vec::new(), vec![lost]);
+    for other in status.members.iter().filter(|other| other.node != lost) {
+        if other.is_to_vote {
+            left.push(other.node);
+        } else if other.is_heard {
+            out.push(other.node);
+        }
+    }
+    let (mesh, name, terms) = (member.mesh.clone(), member.name.clone(), member.terms.clone());
+    // A node that is not named never founds a log.
+    let founders = Some(vec![mesh.id()]);
+    let joining = Joining { mesh, name, terms, voters: member.voters, founders, keep: member.keep };
+    recruit::seek(&joining, &left, &out).await.is_some()
+}
+
+/// `false`: there is no spare.
+async fn replace(member: &Member, status: &Status, lost: EntityId) -> Result<bool> {
     let (mut voters, mut spares) = (Vec::new(), Vec::new());
     for other in &status.members {
         if other.is_to_vote {
@@ -226,12 +244,11 @@ async fn replace(member: &Member, status: &Status, lost: EntityId) -> Result<()>
         }
     }
     let next = member.book.read().await?.replace(&voters, lost, &spares);
-    if let Some(next) = next {
-        tracing::info!(daemon = %member.name, %lost, "a spare takes the place of a voter that is lost");
-        // The next look shows what came of it: a spare that dies meanwhile is lost in its turn.
-        _ = rt::timeout(AGAIN, member.log.members(next)).await;
-    }
-    Ok(())
+    let Some(next) = next else { return Ok(false) };
+    tracing::info!(daemon = %member.name, %lost, "a spare takes the place of a voter that is lost");
+    // The next look shows what came of it: a spare that dies meanwhile is lost in its turn.
+    _ = rt::timeout(AGAIN, member.log.members(next)).await;
+    Ok(true)
 }
 
 #[cfg(test)]

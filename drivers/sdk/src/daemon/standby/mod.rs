@@ -5,6 +5,7 @@ mod front;
 mod lead;
 
 use std::fmt;
+use std::future::pending;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -17,17 +18,20 @@ use net_proto::daemon::Image;
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::caps;
 use net_proto::replica::MAX_VOTERS;
-use net_proto::standby::{self, MIN_VOTERS, Record};
+use net_proto::standby::{MIN_VOTERS, Record};
 use net_shell::hub::Notice;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::book::{Book, of_log};
-use super::life::{Claim, Life};
+use super::life::{Claim, Wanted};
 use super::member::Member;
+use super::plan::Joining;
 use super::spawn::first_image;
 use super::tags::announce;
-use super::{Aside, Daemon, DaemonError, DaemonId, DaemonRef, Health, Result, Spawning, service, sighting};
+use super::{
+    Aside, Daemon, DaemonError, DaemonId, DaemonRef, Health, Result, Spawning, recruit, service, sighting,
+};
 use crate::channel::ChannelError;
 use crate::log::Status;
 use crate::rt;
@@ -40,10 +44,11 @@ const LINGERS: Duration = Duration::from_secs(2);
 
 impl<D: Daemon> Spawning<D> {
     /// It outlives its machine: so many nodes, 3 to 7, keep it in a [replicated log](crate::Mesh::log) that has its name, and whichever leads
-    /// that runs it. Say this last, and spawn the same on each of these nodes. Those that come later are spares.
+    /// that runs it. Say this last. Each node that spawns the same is a member, and those that come later are spares.
     ///
-    /// It is [durable](Self::durable), so each needs a directory. It runs only where it is spawned: [`Self::on`] and [`Self::needs`] do not
-    /// count.
+    /// Voters that lack, 2 s after the spawn or when one is lost, are recruited among the nodes that [host](crate::Mesh::hosts) its kind, by
+    /// [`Self::on`], [`Self::needs`] and zones. But with [`Self::starting_from`] all first voters have to spawn it. It is
+    /// [durable](Self::durable), so each member needs a directory.
     pub fn standby(self, voters: usize) -> StandbySpawning<D> {
         StandbySpawning { like: self, voters, founders: None, keep: KEEP }
     }
@@ -78,7 +83,9 @@ impl<D: Daemon> StandbySpawning<D> {
 
     /// Joins it, and founds it if the mesh has none of this name. `Ok`: this node is a member, has all that was committed, takes calls and
     /// serves its channels. It waits until all first voters have come, and later for a majority: set a [limit](rt::timeout) if you need one.
-    /// If the future is dropped, the node may stay a voter until it is replaced.
+    /// If the future is dropped, the node may stay a voter until it is replaced, and hosts that it has recruited stay.
+    ///
+    /// A node that was recruited gets a handle to the member that it is. That stays one while its kind is hosted, until [`Standby::stop`].
     ///
     /// # Errors
     ///
@@ -105,43 +112,88 @@ impl<D: Daemon> StandbySpawning<D> {
         terms.is_durable = true;
         let first = image.map_or_else(|| Ok(Image::default()), |image| first_image(&name, &image))?;
         service::begin(&mesh).await?;
-        let Ok(claim) = mesh.inner.daemons.claim(&name, None).await else {
-            return Err(DaemonError::InUse { name });
-        };
-        let opening = mesh.log(&name).keep(keep);
-        let opening = match founders {
-            Some(nodes) => opening.voters(nodes),
-            None => opening.replicas(voters),
-        };
-        let log = opening.open().await.map_err(of_log)?;
-        let book = Book::open(&log, &name, mesh.rt()).await?;
-        let (id, end) = (standby::id(&mesh.mesh_id(), &name), OnceLock::new());
-        let reference = mesh.daemon(id);
-        let member = Arc::new(Member {
-            mesh,
-            id,
-            name,
-            terms,
-            voters,
-            log,
-            book,
-            running: Mutex::new(None),
-            life: claim.life.clone(),
-            end,
-        });
-        let front = match join(&member).await {
-            Ok(front) => front,
-            Err(why) => {
-                member.close().await;
-                return Err(why);
-            }
-        };
-        member.mesh.inner.daemons.enter_member(&member);
-        announce(&member.mesh, &part(id), &sighting::tags(id));
-        let wanted = Arc::new(Wanted(claim.life.clone()));
-        drop(rt::spawn(Box::pin(run::<D>(member.clone(), first, front, claim))));
-        Ok(Standby { member, reference, wanted })
+        let joining = Joining { mesh, name, terms, voters, founders, keep };
+        // A host would begin with the default state.
+        let may_recruit = first == Image::default();
+        let recruits = async { if may_recruit { recruit::found(&joining).await } else { pending().await } };
+        let joined = rt::first(Box::pin(own::<D>(&joining, first)), recruits).await;
+        let (member, wanted) = joined.unwrap_or(Err(DaemonError::Ended))?;
+        Ok(Standby { reference: joining.mesh.daemon(member.id), member, wanted })
     }
+}
+
+/// Makes this node a member for its program, unless it was recruited already.
+async fn own<D: Daemon>(joining: &Joining, first: Image) -> Result<(Arc<Member>, Arc<Wanted>)> {
+    let (id, roster) = (joining.id(), &joining.mesh.inner.daemons);
+    let recruited = roster.kind(D::kind()).and_then(|kind| kind.recruit(&id));
+    if let Some(wanted) = recruited {
+        wanted.0.begun().await;
+        let member = roster.members().into_iter().find(|member| member.id == id);
+        if let Some(member) = member {
+            member.start().await?;
+            return Ok((member, wanted));
+        }
+        wanted.0.gone().await;
+    }
+    let Ok(claim) = roster.claim(&joining.name, None).await else {
+        return Err(DaemonError::InUse { name: joining.name.clone() });
+    };
+    let (member, front) = enter(joining, &claim, false).await?;
+    let wanted = Arc::new(Wanted(claim.life.clone()));
+    drop(rt::spawn(Box::pin(run::<D>(member.clone(), first, front, claim))));
+    Ok((member, wanted))
+}
+
+/// Makes this node a member because it was recruited, until the life of the claim is closed.
+pub(super) fn serve<D: Daemon>(joining: Joining, claim: Claim) {
+    let runtime = joining.mesh.rt();
+    let life = async move {
+        let entered = rt::first(claim.life.closed(), enter(&joining, &claim, true)).await;
+        match entered {
+            Ok(()) | Err(Err(DaemonError::Ended)) => {}
+            Err(Ok((member, front))) => run::<D>(member, Image::default(), front, claim).await,
+            Err(Err(why)) => tracing::error!(daemon = %joining.name, %why, "this node cannot join a daemon"),
+        }
+    };
+    let life: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(life);
+    drop(rt::spawn_on(runtime, life));
+}
+
+/// Opens the daemon's log, and joins. `Ok`: this node is a member, and the mesh is being told.
+async fn enter(joining: &Joining, claim: &Claim, is_recruit: bool) -> Result<(Arc<Member>, Front)> {
+    let Joining { mesh, name, terms, voters, founders, keep } = joining;
+    let opening = mesh.log(name).keep(*keep);
+    let opening = match founders {
+        Some(nodes) => opening.voters(nodes.clone()),
+        None => opening.replicas(*voters),
+    };
+    let log = opening.open().await.map_err(of_log)?;
+    let book = Book::open(&log, name, mesh.rt()).await?;
+    let member = Arc::new(Member {
+        mesh: mesh.clone(),
+        id: joining.id(),
+        name: name.clone(),
+        terms: terms.clone(),
+        voters: *voters,
+        keep: *keep,
+        is_recruit,
+        log,
+        book,
+        running: Mutex::new(None),
+        life: claim.life.clone(),
+        end: OnceLock::new(),
+    });
+    let front = match join(&member).await {
+        Ok(front) => front,
+        Err(why) => {
+            member.close().await;
+            return Err(why);
+        }
+    };
+    mesh.inner.daemons.enter_member(&member);
+    announce(mesh, &part(member.id), &sighting::tags(member.id));
+    claim.life.begin();
+    Ok((member, front))
 }
 
 /// The part of the node that says that it is a member.
@@ -156,7 +208,9 @@ async fn join(member: &Arc<Member>) -> Result<Front> {
     match member.book.enter(&Record::Joined { node, zone, kind, publishes }).await? {
         Some(why) => Err(DaemonError::Settings(format!("cannot join `{}`: {why}", member.name))),
         None => {
-            member.start().await?;
+            if !member.is_recruit {
+                member.start().await?;
+            }
             Front::open(member).await
         }
     }
@@ -164,6 +218,10 @@ async fn join(member: &Arc<Member>) -> Result<Front> {
 
 /// Waits until the daemon was stopped, and the other members have had time to hear of that: they need a majority for it.
 async fn until_stopped(member: &Member) -> Result<()> {
+    if member.is_recruit {
+        // Nobody would ask it again when the daemon is to go on.
+        return pending().await;
+    }
     loop {
         member.book.until(|ledger| ledger.is_stopped().then_some(())).await?;
         rt::sleep(LINGERS).await;
@@ -209,15 +267,6 @@ pub struct Standby {
     member: Arc<Member>,
     reference: DaemonRef,
     wanted: Arc<Wanted>,
-}
-
-/// This node leaves when the life is closed, or this is gone.
-struct Wanted(Arc<Life>);
-
-impl Drop for Wanted {
-    fn drop(&mut self) {
-        self.0.close();
-    }
 }
 
 impl fmt::Debug for Standby {

@@ -1,0 +1,166 @@
+//! Members of a daemon with a standby that have not spawned it: they host its kind, and one of its members has asked them.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use net_proto::codec::Wire;
+use net_proto::handover::{Chain, Refusal, Standing, Terms, Title};
+use net_proto::identity::EntityId;
+use net_proto::placement::{spread, zone};
+use net_proto::pred;
+use net_proto::replica::MAX_VOTERS;
+use net_proto::standby::{self, MIN_VOTERS};
+use serde::{Deserialize, Serialize};
+
+use super::courier::SOON;
+use super::hosted::verdicts;
+use super::kind::{Arrival, Kind};
+use super::life::{Claim, Wanted};
+use super::plan::Joining;
+use super::service::{ORDERS, Order, Outcome};
+use crate::call::Callee;
+use crate::hosts::Store;
+use crate::{Mesh, offers, rt};
+
+/// How long others have to spawn a new daemon themselves before hosts are asked, and between two attempts at that.
+const WAITS: Duration = Duration::from_secs(2);
+
+/// A [`Joining`] as it is sent, and kept by the host.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Posting {
+    /// Only its name and its terms count.
+    title: Vec<u8>,
+    voters: usize,
+    founders: Option<Vec<EntityId>>,
+    keep: u64,
+}
+
+impl Posting {
+    fn of(Joining { mesh, name, terms, voters, founders, keep }: &Joining) -> Self {
+        let title = title(mesh, name, terms).to_vec();
+        Self { title, voters: *voters, founders: founders.clone(), keep: *keep }
+    }
+
+    fn read(&self, mesh: &Mesh) -> Option<Joining> {
+        let Title { chain, terms, .. } = Title::decode_exact(&self.title).ok()?;
+        let Self { voters, founders, keep, .. } = self.clone();
+        let is_sound = terms.is_durable
+            && (MIN_VOTERS..=MAX_VOTERS).contains(&voters)
+            && founders.as_ref().is_none_or(|it| (1..=voters).contains(&it.len()));
+        is_sound.then(|| Joining {
+            mesh: mesh.clone(),
+            name: chain.name().into(),
+            terms,
+            voters,
+            founders,
+            keep,
+        })
+    }
+}
+
+/// Name and terms of a daemon with a standby, in the form that other daemons have. It proves nothing: who runs this one, its log says.
+pub(super) fn title(mesh: &Mesh, name: &str, terms: &Terms) -> Title {
+    let (id, now) = (mesh.mesh_id(), rt::unix().as_micros() as u64);
+    let chain = Chain::born(&id, &mesh.inner.daemons.identity, now, name, 0, standby::id(&id, name).0);
+    Title { chain, terms: terms.clone(), standing: Standing::Here }
+}
+
+/// Asks hosts until one joins so, first those that are farthest from the `siblings`, and none of `out`. Which one that is.
+pub(super) async fn seek(joining: &Joining, siblings: &[EntityId], out: &[EntityId]) -> Option<EntityId> {
+    let Joining { mesh, name, terms, .. } = joining;
+    let kind = terms.kind.as_str();
+    if mesh.find_nodes(pred!(host({ kind }))).is_empty() {
+        return None;
+    }
+    let mut nodes = verdicts(mesh, joining.id().number(), name, terms).await;
+    spread(&mut nodes, siblings, |node| zone(kind, &mesh.caps_of(*node).unwrap_or_default()));
+    for (node, verdict) in nodes {
+        if verdict.is_ok() && !out.contains(&node) && ask(joining, node).await {
+            return Some(node);
+        }
+    }
+    None
+}
+
+/// Whether a node joins.
+async fn ask(joining: &Joining, node: EntityId) -> bool {
+    let Some(host) = Callee::node(&joining.mesh, node, SOON).await else { return false };
+    let answer = host.call::<Outcome>(ORDERS, &Order::Enlist(Posting::of(joining))).within(SOON).await;
+    tracing::debug!(daemon = %joining.name, %node, ?answer, "a host was asked to become a member");
+    matches!(answer, Ok(Outcome::Enlisted))
+}
+
+/// While this node waits for the log of a new daemon, asks hosts for the first voters that lack. It never ends.
+pub(super) async fn found(joining: &Joining) {
+    let Joining { mesh, name, voters, founders, .. } = joining;
+    let has_copy = |node: EntityId| mesh.is_marked(node, &mesh.inner.replicas, name);
+    loop {
+        rt::sleep(WAITS).await;
+        let mut there: Vec<EntityId> =
+            mesh.find_nodes(offers::replicas(name)).iter().map(|it| it.id).collect();
+        if there.iter().any(|node| has_copy(*node) == Some(true)) {
+            // It exists. Those who join it later cannot found another one.
+            return pending().await;
+        }
+        if !there.contains(&mesh.id()) {
+            // Its own copy is still being read.
+            continue;
+        }
+        if let Some(named) = founders {
+            for node in named {
+                if !there.contains(node) {
+                    ask(joining, *node).await;
+                }
+            }
+            continue;
+        }
+        while there.len() < *voters {
+            let Some(node) = seek(joining, &there, &[]).await else { break };
+            there.push(node);
+        }
+    }
+}
+
+/// A member asks this node to be one, too. `Ok`: it is joining, and will again whenever it hosts the kind.
+pub(super) async fn enlist(mesh: &Mesh, from: EntityId, posting: &Posting) -> Result<(), Refusal> {
+    let joining =
+        posting.read(mesh).ok_or_else(|| Refusal::Cannot("that is no daemon with a standby".into()))?;
+    let (id, Joining { name, terms, .. }) = (joining.id(), &joining);
+    let kind = mesh.inner.daemons.kind(&terms.kind).ok_or(Refusal::NoKind)?;
+    kind.admits(Arrival { id, name, from, creator: from, terms }).await?;
+    if kind.recruit(&id).is_some() {
+        return Ok(());
+    }
+    let store = mesh.inner.hosts.open_store().await.ok_or(Refusal::NoDirectory)?;
+    let json = serde_json::to_vec(posting).map_err(|why| Refusal::Cannot(why.to_string()))?;
+    let claim = mesh.inner.daemons.claim(name, None).await.map_err(|_| Refusal::NameTaken)?;
+    let said = mesh.caps_of(mesh.id()).unwrap_or_default();
+    kind.change(|guests| guests.room.take(id, terms, said))?;
+    // Before it can get a vote: after a power failure of all members nobody would ask again.
+    if let Err(why) = store.post(id, &json).await {
+        kind.give_back(&id);
+        return Err(Refusal::Cannot(why.to_string()));
+    }
+    begin(&kind, joining, claim);
+    Ok(())
+}
+
+/// Joins again the daemons of a kind for which this node was recruited.
+pub(super) async fn resume(kind: &Kind, store: &Store) {
+    for json in store.postings() {
+        let joining = serde_json::from_slice::<Posting>(&json).ok().and_then(|it| it.read(&kind.mesh));
+        let Some(joining) = joining.filter(|it| it.terms.kind == kind.name) else { continue };
+        // Else the program has spawned it by now.
+        let claim = kind.mesh.inner.daemons.claim(&joining.name, None).await.ok();
+        if let Some(claim) = claim {
+            kind.guests().room.keep(joining.id(), &joining.terms);
+            begin(kind, joining, claim);
+        }
+    }
+}
+
+fn begin(kind: &Kind, joining: Joining, claim: Claim) {
+    kind.guests().recruits.insert(joining.id(), Arc::new(Wanted(claim.life.clone())));
+    (kind.serve)(joining, claim);
+}
