@@ -4,6 +4,7 @@
 //! The first machine is the reference. It publishes, listens, calls and keeps the groups, and it never crashes: so it knows what has to
 //! come out.
 
+mod standby;
 mod truth;
 mod user;
 
@@ -85,6 +86,7 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
 fn run(world: &mut World, plan: &Plan, truth: &Truth) -> Result<(), Failure> {
     world
         .eventually(HEALED, "healed: that the counter moves before any fault", |_| truth.book().moves > 0)?;
+    standby::answers(world, plan.seed, truth)?;
     for fault in
         plan.faults.iter().filter(|fault| fault.at < plan.time && !matches!(fault.what, What::Crash(0)))
     {
@@ -99,6 +101,7 @@ fn run(world: &mut World, plan: &Plan, truth: &Truth) -> Result<(), Failure> {
     world.eventually(HEALED, "healed: that the counter answers", |_| truth.book().answers > answers + 1)?;
     world.eventually(HEALED, "once: that each total is heard", |_| truth.book().has_heard_all())?;
     world.eventually(HEALED, "healed: that the groups are whole", |_| truth.book().has_whole_groups())?;
+    standby::ends(world, plan.seed, truth)?;
     world.run_for(ECHO)?;
     world.at_end()
 }

@@ -8,6 +8,7 @@ use net_proto::identity::EntityId;
 use net_proto::time::Duration;
 use net_sdk::daemon::DaemonId;
 
+use super::standby::Tallied;
 use crate::checkers::{Broken, Checker, Seen, Wants};
 
 pub(super) const COPIED: &str = "a target has a copy of a daemon";
@@ -39,6 +40,7 @@ pub(super) struct Book {
     /// What went wrong last without breaking a rule.
     pub error: Option<String>,
     pub broken: Option<Broken>,
+    pub standby: Tallied,
 }
 
 impl Book {

@@ -9,6 +9,7 @@ use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Failure, Host, Hosted, Pro
 use net_sdk::{Mesh, rt};
 use serde::{Deserialize, Serialize};
 
+use super::standby;
 use super::truth::{Book, COPIED, FROZEN, GIVEN, MOVED, Truth, Verdict};
 use crate::checkers::Broken;
 use crate::fleet::Seat;
@@ -97,6 +98,7 @@ impl User {
     async fn runs(&self) -> Ended {
         let invite = self.seat.invite((self.node + 1) % self.nodes);
         let mesh = self.seat.mesh_builder().dir("disk").join(&invite).start().await?;
+        standby::begin(self.seed, &self.truth, &self.seat, &mesh);
         if self.node == 0 { self.reference(mesh).await } else { self.hosts(mesh).await }
     }
 
