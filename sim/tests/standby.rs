@@ -490,6 +490,8 @@ fn hosts_that_fit_are_recruited_replace_what_is_lost_and_come_back_by_themselves
     let _spare = host(&mut all, 4, 64);
     all.crash(2);
     until_voting(&mut all, &count, [id(1), id(4)]);
+    // The others get that list of voters, too.
+    all.run_for(secs(2));
     all.on(0, async move { count.stop().await.expect("it was well") });
 
     // No node that has spawned it is left, and the others lose their power together.

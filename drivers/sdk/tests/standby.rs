@@ -52,6 +52,7 @@ async fn one_spawn_recruits_two_hosts_and_goes_on_without_the_one_that_leads(on:
     for mesh in [first, second] {
         soon("shutdown", mesh.shutdown_within(Duration::from_millis(200))).await;
     }
-    std::fs::remove_dir_all(&dir).unwrap();
+    // A recruit may still be writing its last snapshot.
+    _ = std::fs::remove_dir_all(&dir);
     Ok(())
 }
