@@ -10,6 +10,9 @@ use crate::identity::EntityId;
 use crate::log::Run;
 use crate::time::Instant;
 
+/// Who has asked the voters so often asks all others, too.
+const IN_VAIN: u32 = 2;
+
 impl Replica {
     pub(super) fn frame(&mut self, now: Instant, from: EntityId, frame: Frame, out: &mut Vec<Out>) {
         let Frame { log, replica, term, say } = frame;
@@ -248,8 +251,12 @@ impl Replica {
     }
 
     pub(super) fn call_for_votes(&self, is_asking: bool, out: &mut Vec<Out>) {
-        for voter in self.members().voters().filter(|voter| voter.node != self.me) {
-            self.say(voter.node, Say::Vote { is_asking, last: self.last() }, out);
+        let is_voter = |node: &&EntityId| self.members().voters().any(|voter| voter.node == **node);
+        // It may have been removed, and only a leader that it does not know of can tell it.
+        let others = self.peers.keys().filter(|node| is_asking && self.tries > IN_VAIN && !is_voter(node));
+        let voters = self.members().voters().map(|voter| voter.node);
+        for node in voters.chain(others.copied()).filter(|node| *node != self.me) {
+            self.say(node, Say::Vote { is_asking, last: self.last() }, out);
         }
     }
 
