@@ -7,7 +7,7 @@ use net_sdk::{Mesh, rt};
 use net_sim::{Sim, check, ensure, scenario};
 use serde::{Deserialize, Serialize};
 
-use crate::common::script::{node, on};
+use crate::common::script::{joined, node, on};
 use crate::common::secs;
 
 #[derive(Default, Serialize, Deserialize)]
@@ -40,7 +40,7 @@ fn a_host_that_was_only_cut_off_gives_way_to_a_force() {
     check("a_host_that_was_only_cut_off_gives_way_to_a_force", 2, |s: Sim| {
         let (world, is_durable) = (&mut s.world(), s.seed().is_multiple_of(2));
         let (here, a) = node(world, Mesh::builder().dir("node"))?;
-        let (there, b) = node(world, Mesh::builder().dir("node").join(&a.invite()))?;
+        let (there, b) = joined(world, Mesh::builder().dir("node"), &a)?;
         let like = |mesh: &Mesh| {
             let count = mesh.host::<Count>("count").serves();
             if is_durable { count.durable() } else { count }

@@ -10,7 +10,7 @@ use net_sim::keyed::mix;
 use net_sim::{LinkConfig, Sim, World, check, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::common::script::{node, on};
+use crate::common::script::{joined, node, on};
 use crate::common::secs;
 
 /// Adds what it is called with, and answers the sum.
@@ -33,7 +33,7 @@ fn a_force_reaches_an_owner_that_has_the_daemon_only_on_its_disk() {
     check("a_force_reaches_an_owner_that_has_the_daemon_only_on_its_disk", 1, |s: Sim| {
         let world = &mut s.world();
         let (here, a) = node(world, Mesh::builder().dir("node"))?;
-        let (there, b) = node(world, Mesh::builder().dir("node").join(&a.invite()))?;
+        let (there, b) = joined(world, Mesh::builder().dir("node"), &a)?;
         let (hosting, spawning, to) = (b.hosts::<Sum>(), durable(&a), b.id());
         let host = on(world, there, "a host", async move { hosting.await.unwrap() })?;
         let daemon = on(world, here, "it is spawned", async move {
@@ -66,7 +66,7 @@ fn a_daemon_that_has_come_back_and_ended_is_spawned_elsewhere_again() {
     check("a_daemon_that_has_come_back_and_ended_is_spawned_elsewhere_again", 1, |s: Sim| {
         let world = &mut s.world();
         let (here, a) = node(world, Mesh::builder().dir("node"))?;
-        let (there, b) = node(world, Mesh::builder().dir("node").join(&a.invite()))?;
+        let (there, b) = joined(world, Mesh::builder().dir("node"), &a)?;
         let (hosting, mesh, to) = (b.hosts::<Sum>(), a.clone(), b.id());
         let host = on(world, there, "a host", async move { hosting.await.unwrap() })?;
         let answer = on(world, here, "there, back, and there", async move {
@@ -90,7 +90,7 @@ fn a_daemon_is_not_lost_if_its_target_passed_it_on_before_it_forgot() {
     check("a_daemon_is_not_lost_if_its_target_passed_it_on_before_it_forgot", 1, |s: Sim| {
         let world = &mut s.world();
         let (source, a) = node(world, Mesh::builder())?;
-        let (last, c) = node(world, Mesh::builder().join(&a.invite()))?;
+        let (last, c) = joined(world, Mesh::builder(), &a)?;
         let hosting = c.hosts::<Sum>();
         let host = on(world, last, "a host", async move { hosting.await.unwrap() })?;
         let (target, to) = (world.host(), Identity::from_seed(&[2; 32]).id());
@@ -170,7 +170,7 @@ fn the_pause_of_the_largest_state_costs_only_what_changed() {
         let link = LinkConfig { rate: Some(100_000_000), ..LinkConfig::default() };
         let world = &mut World::new(s.config().link(link));
         let (here, a) = node(world, Mesh::builder())?;
-        let (there, b) = node(world, Mesh::builder().join(&a.invite()))?;
+        let (there, b) = joined(world, Mesh::builder(), &a)?;
         let (hosting, mesh, to) = (b.hosts::<Large>(), a.clone(), b.id());
         let _host = on(world, there, "a host", async move { hosting.await.unwrap() })?;
         on(world, here, "it moves", async move {

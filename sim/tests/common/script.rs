@@ -32,6 +32,13 @@ pub fn node(world: &mut World, builder: MeshBuilder) -> Result<(u32, Mesh), Fail
     Ok((host, start(world, host, builder)?))
 }
 
+/// The same with one that joins this node, and is known there: before that, a dial from there by its id may fail at once.
+pub fn joined(world: &mut World, builder: MeshBuilder, first: &Mesh) -> Result<(u32, Mesh), Failure> {
+    let (host, mesh) = node(world, builder.join(&first.invite()))?;
+    world.eventually(secs(10), "a node has joined", |_| first.nodes().contains(&mesh.id()))?;
+    Ok((host, mesh))
+}
+
 /// Starts a node on a machine.
 pub fn start(world: &mut World, host: u32, builder: MeshBuilder) -> Result<Mesh, Failure> {
     on(world, host, "a node starts", async { builder.start().await.expect("it starts") })

@@ -141,6 +141,8 @@ impl Hosted {
     }
 
     /// Moves it to a node that [hosts](Mesh::hosts) its kind. The move begins at once; await it, or read how far it is.
+    ///
+    /// A node that has only just started may not be among [`Mesh::nodes`] yet. Then the move may fail as if it did not answer.
     pub fn move_to(&self, node: EntityId) -> Moving {
         let ((tells, news), (wants, wanted)) = (async_channel::unbounded(), async_channel::bounded(1));
         self.handle.shared.post(Mail::Move(node, Mover { tells, wanted }));
