@@ -29,6 +29,9 @@ struct Total {
     sum: u64,
     calls: u64,
     rings: u64,
+    /// The time of day at which the timer was set, and at which the last call came: each by the clock of who ran the daemon then.
+    set_at: Duration,
+    called_at: Duration,
     /// Each teller counts from 1: how often it told something, and the sum of that.
     told: BTreeMap<u64, (u64, u64)>,
 }
@@ -41,6 +44,7 @@ impl Daemon for Total {
                 self.sum += event.json::<u64>().expect("a number");
                 cx.emit("total", &(self.count, self.sum));
                 if self.count == 1 {
+                    self.set_at = cx.now();
                     cx.ring("tick", TICK);
                 }
             }
@@ -51,10 +55,12 @@ impl Daemon for Total {
             }
             Event::Called { .. } => {
                 self.calls += 1;
+                self.called_at = cx.now();
                 cx.answer(&*self);
             }
             Event::Rang(_) => {
                 self.rings += 1;
+                self.set_at = cx.now();
                 cx.ring("tick", TICK);
             }
             Event::Left { .. } => {}
@@ -175,12 +181,16 @@ impl Board {
 
     /// Everything was counted once, each total was heard once and in order, and the timer still rings.
     fn end(&self, world: &mut World) -> Result<(), net_sim::Failure> {
+        let host = self.calm(world)?;
         self.get().is_over = true;
-        let rings = self.get().answer.rings;
         world.eventually(secs(60), "all totals", |_| {
             let truth = self.get();
-            truth.heard.len() as u64 >= truth.published && truth.answer.rings > rings + 1
+            truth.heard.len() as u64 >= truth.published
         })?;
+        // Clocks differ by hours here. One that is behind gets to where the timer was set, and no further.
+        let Total { rings, set_at, called_at, .. } = self.get().answer.clone();
+        world.set_wall(host, set_at.saturating_sub(called_at).as_nanos() as i64);
+        world.eventually(secs(5), "the timer rings twice", |_| self.get().answer.rings > rings + 1)?;
         self.calm(world)?;
         let truth = self.get();
         let sum = |n: u64| (n, n * (n + 1) / 2);
@@ -240,7 +250,6 @@ fn each_event_counts_once_while_leaders_die_stand_still_and_are_cut_off() {
                 _ => board.start(&mut world, host),
             }
         }
-        board.calm(&mut world)?;
         board.end(&mut world)
     });
 }

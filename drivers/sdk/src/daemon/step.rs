@@ -89,6 +89,9 @@ impl Cx {
 
     /// Sets a timer: the daemon gets [`Event::Rang`] with this name after so long, also if it or its machine restarts meanwhile. One of the same name
     /// is replaced. The name has up to 64 bytes, and a daemon up to 1,024 timers.
+    ///
+    /// It is due at a [time of day](Self::now): after a move or a take-over it rings as much later as the clock of the new machine is behind,
+    /// or as much sooner as that is ahead.
     pub fn ring(&mut self, name: impl Into<String>, after: Duration) {
         let due = u64::try_from(self.now.saturating_add(after).as_micros()).unwrap_or(u64::MAX);
         self.ran.timers.push((name.into(), Some(due)));
