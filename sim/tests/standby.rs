@@ -490,11 +490,14 @@ fn hosts_that_fit_are_recruited_replace_what_is_lost_and_come_back_by_themselves
     }
     let mut all = Machines::new(&[""; 5]);
     let _hosts = [host(&mut all, 1, 64), host(&mut all, 2, 64), host(&mut all, 3, 8)];
-    let like = all.node(0).host::<Count>("count").serves().needs("memory_mb", 16).standby(3);
-    let count = all.on(0, async { like.spawn().await.expect("two hosts fit") });
+    let like = all.node(0).host::<Count>("count").publishes("count").serves().needs("memory_mb", 16);
+    let count = all.on(0, async { like.standby(3).spawn().await.expect("two hosts fit") });
     until_voting(&mut all, &count, [id(1), id(2)]);
     let (daemon, told) = (count.id(), count.clone());
-    all.on(0, async move { told.tell(&()).await.expect("it is committed") });
+    all.on(0, async move {
+        told.tell(&()).await.expect("it is committed");
+        assert_eq!(told.call::<u64>(&()).await, Ok(1), "set aside: {:?}", told.aside().await);
+    });
 
     let _spare = host(&mut all, 4, 64);
     all.crash(2);
@@ -512,7 +515,8 @@ fn hosts_that_fit_are_recruited_replace_what_is_lost_and_come_back_by_themselves
     all.on(1, async move {
         assert_eq!(mesh.daemon(daemon).call::<u64>(&()).await, Ok(1));
         mesh.daemon(daemon).stop().await.expect("a member may");
-        let again = mesh.host::<Count>("count").serves().standby(3).spawn().await.expect("it is a member");
+        let like = mesh.host::<Count>("count").publishes("count").serves();
+        let again = like.standby(3).spawn().await.expect("it is a member");
         again.tell(&()).await.expect("the other recruit has stayed");
         assert_eq!(again.call::<u64>(&()).await, Ok(2));
     });

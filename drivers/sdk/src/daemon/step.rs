@@ -70,6 +70,7 @@ impl Cx {
     }
 
     /// Publishes a value as JSON, under a name that [`Spawning::publishes`](super::Spawning::publishes) covers. Subscribers get it once.
+    /// Under any other name the step fails as if it had panicked, and in the end the event is [set aside](super::Hosted::aside).
     pub fn emit(&mut self, name: &str, value: &(impl Serialize + ?Sized)) {
         match serde_json::to_vec(value) {
             Ok(json) => self.emit_bytes(name, json),
