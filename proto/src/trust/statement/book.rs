@@ -263,15 +263,19 @@ impl Book {
     /// [`StatementError::TooMuch`]: others would forget something else that it revoked.
     pub fn keeps(&self, void: &Statement) -> Result<(), StatementError> {
         let Some(account) = self.issuers.get(&void.issuer) else { return Ok(()) };
-        let before = self.slots.get(&void.slot()).map_or(0, |entry| entry.bytes);
-        let (bytes, limit) = (account.bytes + void.to_vec().len() - before, room(&self.mesh, &void.issuer));
+        // Its `node` and its links may grow at any time, and would push out a void.
+        let (own, limit) = (void.to_vec().len(), room(&self.mesh, &void.issuer) - MAX_MESH);
+        if account.bytes + own <= limit || void.key.is_empty() {
+            return Ok(());
+        }
         let everything = self.get(&Slot::of(&void.issuer, VOID, b"")).map_or(0, |said| said.serial);
-        let matters = account.slots.first().is_some_and(|(stays, at, _)| match stays {
-            Stays::Briefly => false,
-            Stays::Long => *at > everything,
-            Stays::Longer | Stays::Longest => true,
-        });
-        if bytes > limit && matters && !void.key.is_empty() {
+        // The void of everything is the first that has to stay.
+        let needed = (Stays::Long, everything, Slot([0; 16]))..(Stays::Longest, 0, Slot([0; 16]));
+        let replaced = void.slot();
+        let others = account.slots.range(needed).filter(|(.., slot)| *slot != replaced);
+        let others = others.filter_map(|(.., slot)| self.slots.get(slot));
+        let bytes = own + others.map(|entry| entry.bytes).sum::<usize>();
+        if bytes > limit {
             return Err(StatementError::TooMuch { bytes, limit });
         }
         Ok(())

@@ -192,26 +192,44 @@ fn who_revokes_is_told_before_others_forget_what_it_revoked() {
         learn(&mut book, NOW, &void(last, &[last as u8]));
         last += 1;
     }
-    assert_eq!((last, book.of(&issuer(1).id()).count()), (102, 102));
+    assert_eq!((last, book.of(&issuer(1).id()).count()), (58, 58));
     // After that everything before is worth nothing.
     assert_eq!(book.keeps(&void(last, b"")), Ok(()));
     learn(&mut book, NOW, &void(last, b""));
     assert_eq!(book.keeps(&void(last + 1, &[last as u8])), Ok(()));
 }
 
-/// It revoked all that it could since it last said who it is.
+#[test]
+fn what_was_revoked_stays_so_whatever_its_issuer_says_later() {
+    let mut book = Book::new(MESH);
+    let void = |n: u64, key: &[u8]| issuer(1).issue(NOW + n, VOID, key, 60, &[1; 1000]).unwrap();
+    let mut kept = Vec::new();
+    for said in [void(0, b"")].into_iter().chain((1..120).map(|n| void(n, &[n as u8]))) {
+        if book.keeps(&said).is_ok() {
+            kept.push(said.slot());
+            book.tell(said);
+        }
+    }
+    let stand = |book: &Book| kept.iter().all(|slot| book.get(slot).is_some());
+    assert!(kept.len() > 50 && stand(&book), "later voids pushed out that of everything");
+    let mut linked = issuer(1);
+    for part in 0..11 {
+        book.tell(linked.issue(NOW, LINKS, &[part], 60, &[1; MAX_BODY]).unwrap());
+    }
+    assert!(stand(&book), "its links pushed out a void");
+}
+
+/// It revoked more than is kept since it last said who it is.
 #[test]
 fn who_has_to_revoke_everything_stays_a_member() {
     let mut book = Book::new(MESH);
     let node = issuer(1).issue(NOW, NODE, b"", 60, b"here").unwrap();
     learn(&mut book, NOW, &node);
     let void = |n: u64, key: &[u8]| issuer(1).issue(NOW + n, VOID, key, 60, &[1; 1000]).unwrap();
-    let mut last = 1;
-    while book.keeps(&void(last, &[last as u8])).is_ok() {
-        learn(&mut book, NOW, &void(last, &[last as u8]));
-        last += 1;
+    for n in 1..110 {
+        learn(&mut book, NOW, &void(n, &[n as u8]));
     }
-    let everything = void(last, b"");
+    let everything = void(110, b"");
     learn(&mut book, NOW, &everything);
     assert_eq!([&node, &everything].map(|said| book.get(&said.slot())), [Some(&node), Some(&everything)]);
 }
