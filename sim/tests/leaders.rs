@@ -1,6 +1,8 @@
 //! Who votes in a replicated log, who leads it, and what operators see and do.
 
 use std::collections::BTreeSet;
+use std::future::poll_fn;
+use std::task::Poll;
 
 use net_sdk::call::Cause;
 use net_sdk::log::Status;
@@ -250,6 +252,39 @@ fn ask(
 ) -> Result<Status, CallError> {
     let mesh = all.node(from);
     all.on(from, async move { what(mesh.connect(id(to)).await.expect("it is there").log("orders")).await })
+}
+
+/// Begins both, and gives the first one up.
+async fn overtake<T>(first: impl Future, second: impl Future<Output = T>) -> T {
+    let (mut first, mut second) = (Box::pin(first), Box::pin(second));
+    let wait = poll_fn(|cx| {
+        Poll::Ready([first.as_mut().poll(cx).is_pending(), second.as_mut().poll(cx).is_pending()])
+    })
+    .await;
+    assert_eq!(wait, [true; 2]);
+    drop(first);
+    second.await
+}
+
+#[test]
+fn a_node_answers_for_a_log_and_a_guard_though_one_that_began_before_them_was_given_up() {
+    let mut all = Machines::new(&[""; 2]);
+    let mesh = all.node(0);
+    let _log = all.on(0, async move {
+        let [first, second] = ["stock", "orders"].map(|name| mesh.log(name).voters([id(0)]));
+        let log = overtake(first.open(), second.open()).await.expect("it opens");
+        let first = mesh.guard("stock/*", Guard::new([Right::Write]));
+        overtake(first, mesh.guard("plant/*", Guard::new([Right::Write]))).await.expect("a pattern");
+        log
+    });
+    all.run_for(secs(2));
+    assert_eq!(ask(&mut all, 1, 0, |log| log.status()).expect("it answers").leader, Some(id(0)));
+    let mesh = all.node(1);
+    let may = all.on(1, async move {
+        let peer = mesh.connect(id(0)).await.expect("it is there");
+        peer.may(Right::Write, "plant/7").await.expect("it answers").is_ok()
+    });
+    assert!(!may, "it seems to guard nothing");
 }
 
 #[test]

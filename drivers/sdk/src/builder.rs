@@ -521,6 +521,7 @@ impl MeshBuilder {
             }),
             tells: OnceLock::new(),
             shows: AtomicBool::new(false),
+            first_use: async_lock::Semaphore::new(1),
             tells_rights: OnceLock::new(),
             subnets,
             interests: Interests::default(),

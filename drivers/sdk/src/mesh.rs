@@ -98,6 +98,9 @@ pub(crate) struct Inner {
     pub(crate) watch: Arc<Watch>,
     /// It shows grants beside that by which it joined.
     pub(crate) shows: AtomicBool,
+    /// Its one permit is held by whoever begins a service that the node has from its first use on. Who comes meanwhile waits, as the first
+    /// may be dropped half-way.
+    pub(crate) first_use: async_lock::Semaphore,
     /// Tells others what they may here, once something is guarded.
     pub(crate) tells_rights: OnceLock<Served>,
     /// Tells others what it heard of revocations; in a mesh with a root.

@@ -243,6 +243,7 @@ impl Mesh {
 
 /// Answers those who ask, as long as the node lives.
 pub(crate) async fn tell(mesh: &Mesh) -> Result<()> {
+    let _turn = mesh.inner.first_use.acquire().await;
     if mesh.inner.tells.get().is_some() {
         return Ok(());
     }
@@ -258,7 +259,6 @@ pub(crate) async fn tell(mesh: &Mesh) -> Result<()> {
         };
         async move { Ok(vec![u8::from(has)]) }
     };
-    // Who guards two names at once may have begun it meanwhile.
     if let Ok(served) = mesh.serve_bytes(NAME, answer).own().await {
         _ = mesh.inner.tells.set(served);
     }

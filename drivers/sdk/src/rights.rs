@@ -296,6 +296,7 @@ impl Mesh {
 
     /// Has this node answer [`Peer::may`].
     pub(crate) async fn tell_rights(&self) -> Result<()> {
+        let _turn = self.inner.first_use.acquire().await;
         if self.inner.tells_rights.get().is_some() {
             return Ok(());
         }
@@ -312,7 +313,6 @@ impl Mesh {
                 Ok([&[why][..], &until.to_le_bytes()].concat())
             }
         };
-        // Who guards two names at once may have begun it meanwhile.
         if let Ok(served) = self.serve_bytes(NAME, answer).own().await {
             _ = self.inner.tells_rights.set(served);
         }

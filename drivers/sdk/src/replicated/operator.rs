@@ -111,6 +111,7 @@ pub(super) fn open(mesh: &Mesh, name: &str) -> Option<Group> {
 
 /// Has this node answer operators.
 pub(super) async fn answer(mesh: &Mesh) {
+    let _turn = mesh.inner.first_use.acquire().await;
     if mesh.inner.operated.get().is_some() {
         return;
     }
@@ -129,7 +130,7 @@ pub(super) async fn answer(mesh: &Mesh) {
             records::answer(&log, asked, caller.until()).await
         }
     };
-    // Repeatable, so that a handler ends when nobody waits for it. Who opens two logs at once may have begun it meanwhile.
+    // Repeatable, so that a handler ends when nobody waits for it.
     let Ok(orders) = mesh.serve(SERVICE, orders).repeatable().own().await else { return };
     if let Ok(data) = mesh.serve(RECORDS, data).own().await {
         _ = mesh.inner.operated.set([orders, data]);
