@@ -487,7 +487,9 @@ async fn a_slow_watcher_can_have_each_answer(on: &str) -> Result<()> {
         let log = soon("open", builder.open()).await?;
         let sum = soon("fold", log.fold::<Sum>()).await?;
         drop(soon("the first", sum.after(sum.append(&Change::Add(7))?.await?)).await?);
-        let mut sums = soon("a copy", sum.watch(|state| state.sum).each()).await?;
+        let mut read = sum.watch(|state| state.sum);
+        assert_eq!(soon("an answer", read.next()).await?, 7, "and it is given once more");
+        let mut sums = soon("a copy", read.each()).await?;
         let mut answers = vec![(7, 1)];
         for round in 1..=300 {
             answers.push((7 + round, sum.append(&Change::Add(round))?.position()));

@@ -34,13 +34,14 @@ impl<F: Fold, R> fmt::Debug for Each<F, R> {
 impl<F: Fold, R> Watch<F, R> {
     /// The answer as it is now, then every change of it, however slowly they are read. Nobody waits for the reader, and no answers pile up:
     /// it gets a copy of the state, and applies each record once more. Dropping the future ends the watch.
-    pub async fn each(self) -> Result<Each<F, R>, FoldError> {
+    pub async fn each(mut self) -> Result<Each<F, R>, FoldError> {
         rt::current().ok_or(LogError::NoRuntime)?;
         let held = self.fold.read().await?.held;
         let copy =
             move || Held { state: held.state.clone(), progress: held.progress.clone(), is_spoilt: false };
         let own = rt::blocking(copy).await.map_err(|rt::Gone| LogError::Closed)?;
         let tail = self.fold.log().tail(Start::At(own.progress.through() + 1));
+        (self.asked, self.last) = (None, None);
         Ok(Each { watch: self, known: own.progress.clone(), own, tail, end: None })
     }
 }
