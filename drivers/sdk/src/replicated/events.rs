@@ -370,17 +370,10 @@ impl Keeper {
 
     /// Appends what the plane has, until the name is not kept any more. What comes during one commit goes with the next.
     async fn submit(&self) -> Result<(), LogError> {
-        let mut last: Option<(Receipt, Vec<Bytes>)> = None;
+        let mut last = None;
         loop {
             let collect = async {
-                if let Some((receipt, records)) = last.take() {
-                    let mut outcome = receipt.await;
-                    // Behind later ones they would count as repetitions.
-                    while outcome == Err(LogError::Unsure) {
-                        outcome = self.append(&records).await?.await;
-                    }
-                    outcome?;
-                }
+                self.settle(&mut last).await?;
                 self.tell(Keeping::Collect).await?;
                 pending().await
             };
@@ -388,12 +381,35 @@ impl Keeper {
                 rt::first(self.feed.next(), collect).await.or_else(|failed: Result<_, LogError>| failed)?;
             let Some(Event::Records { records, is_last, .. }) = event else { return Ok(()) };
             if is_last {
-                _ = records.iter().try_for_each(|record| self.log.inner().append(&[record], None).map(drop));
+                // None of these was confirmed. If they overtook what may have to be sent again, that would count as a repetition.
+                if matches!(rt::timeout(CUT_OFF, self.settle(&mut last)).await, Ok(Ok(()))) {
+                    let append = |record| self.log.inner().append(&[record], None).map(drop);
+                    _ = records.iter().try_for_each(append);
+                }
                 return Ok(());
             }
             let receipt = self.append(&records).await?;
-            last = Some((receipt, records));
+            last = Some((Some(receipt), records));
         }
+    }
+
+    /// Waits until the last batch is committed. Dropping the future leaves it to the next one.
+    async fn settle(&self, last: &mut Option<(Option<Receipt>, Vec<Bytes>)>) -> Result<(), LogError> {
+        while let Some((receipt, records)) = last {
+            let outcome = match receipt {
+                Some(receipt) => receipt.await,
+                None => receipt.insert(self.append(records).await?).await,
+            };
+            match outcome {
+                // Behind later ones they would count as repetitions.
+                Err(LogError::Unsure) => *receipt = None,
+                outcome => {
+                    *last = None;
+                    outcome?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// All or none of them, as soon as the log has room.
