@@ -521,3 +521,24 @@ fn hosts_that_fit_are_recruited_replace_what_is_lost_and_come_back_by_themselves
         assert_eq!(again.call::<u64>(&()).await, Ok(2));
     });
 }
+
+/// Of three hosts that on machine 1 has most room, and is asked first. The other two found the daemon with machine 0.
+fn recruit_without_the_best(all: &mut Machines) -> ([Host; 3], Standby) {
+    let hosts = [(1, 1_000), (2, 2), (3, 2)].map(|(place, room)| {
+        let hosting = all.node(place).hosts::<Count>().room(room);
+        all.on(place, async { hosting.await.expect("it hosts") })
+    });
+    all.run_for(secs(2));
+    let [count] = spawn(all, [0], |it| it);
+    until_voting(all, &count, [id(2), id(3)]);
+    (hosts, count)
+}
+
+#[test]
+fn a_recruit_does_not_take_the_name_of_a_daemon_on_its_disk() {
+    let mut all = Machines::new(&[""; 4]);
+    let [first, again] = [1, 1].map(|place| all.node(place).host::<Count>("count").durable());
+    all.on(1, async { first.spawn().await.expect("it is new").stop().await.expect("it was well") });
+    let _others = recruit_without_the_best(&mut all);
+    let _own = all.on(1, async { again.spawn().await.expect("it has its name") });
+}

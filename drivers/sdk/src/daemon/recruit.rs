@@ -135,6 +135,10 @@ pub(super) async fn enlist(mesh: &Mesh, from: EntityId, posting: &Posting) -> Re
     let store = mesh.inner.hosts.open_store().await.ok_or(Refusal::NoDirectory)?;
     let json = serde_json::to_vec(posting).map_err(|why| Refusal::Cannot(why.to_string()))?;
     let claim = mesh.inner.daemons.claim(name, None).await.map_err(|_| Refusal::NameTaken)?;
+    // One that does not run just now could never go on.
+    if !store.titles(|it| it.chain.name() == name.as_str() && it.standing.owns()).is_empty() {
+        return Err(Refusal::NameTaken);
+    }
     let said = mesh.caps_of(mesh.id()).unwrap_or_default();
     kind.change(|guests| guests.room.take(id, terms, said))?;
     // Before it can get a vote: after a power failure of all members nobody would ask again.
