@@ -542,3 +542,10 @@ fn a_recruit_does_not_take_the_name_of_a_daemon_on_its_disk() {
     let _others = recruit_without_the_best(&mut all);
     let _own = all.on(1, async { again.spawn().await.expect("it has its name") });
 }
+
+#[test]
+fn a_host_that_says_yes_and_cannot_join_is_passed_over() {
+    let mut all = Machines::new(&[""; 4]);
+    let _locked = all.on(1, async { Log::folder("node/net-logs/count").open().await.expect("it is new") });
+    let _others = recruit_without_the_best(&mut all);
+}

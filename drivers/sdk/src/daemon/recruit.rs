@@ -1,5 +1,6 @@
 //! Members of a daemon with a standby that have not spawned it: they host its kind, and one of its members has asked them.
 
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,10 +22,16 @@ use super::plan::Joining;
 use super::service::{ORDERS, Order, Outcome};
 use crate::call::Callee;
 use crate::hosts::Store;
-use crate::{Mesh, offers, rt};
+use crate::rt::{self, Instant};
+use crate::{Mesh, offers};
 
 /// How long others have to spawn a new daemon themselves before hosts are asked, and between two attempts at that.
 const WAITS: Duration = Duration::from_secs(2);
+/// A host that has said yes and still lacks after so long may be unable to join, and is asked last.
+const JOINS: Duration = Duration::from_secs(10);
+
+/// When each host has said yes.
+pub(super) type Promises = BTreeMap<EntityId, Instant>;
 
 /// A [`Joining`] as it is sent, and kept by the host.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -67,7 +74,12 @@ pub(super) fn title(mesh: &Mesh, name: &str, terms: &Terms) -> Title {
 }
 
 /// Asks hosts until one joins so, first those that are farthest from the `siblings`, and none of `out`. Which one that is.
-pub(super) async fn seek(joining: &Joining, siblings: &[EntityId], out: &[EntityId]) -> Option<EntityId> {
+pub(super) async fn seek(
+    joining: &Joining,
+    siblings: &[EntityId],
+    out: &[EntityId],
+    promises: &mut Promises,
+) -> Option<EntityId> {
     let Joining { mesh, name, terms, .. } = joining;
     let kind = terms.kind.as_str();
     if mesh.find_nodes(pred!(host({ kind }))).is_empty() {
@@ -75,8 +87,14 @@ pub(super) async fn seek(joining: &Joining, siblings: &[EntityId], out: &[Entity
     }
     let mut nodes = verdicts(mesh, joining.id().number(), name, terms).await;
     spread(&mut nodes, siblings, |node| zone(kind, &mesh.caps_of(*node).unwrap_or_default()));
+    let now = rt::now();
+    let is_overdue = move |since: &Instant| *since + JOINS <= now;
+    nodes.sort_by_key(|(node, _)| promises.get(node).copied().filter(is_overdue));
     for (node, verdict) in nodes {
         if verdict.is_ok() && !out.contains(&node) && ask(joining, node).await {
+            if promises.get(&node).is_none_or(is_overdue) {
+                promises.insert(node, now);
+            }
             return Some(node);
         }
     }
@@ -95,6 +113,7 @@ async fn ask(joining: &Joining, node: EntityId) -> bool {
 pub(super) async fn found(joining: &Joining) {
     let Joining { mesh, name, voters, founders, .. } = joining;
     let has_copy = |node: EntityId| mesh.is_marked(node, &mesh.inner.replicas, name);
+    let mut promises = Promises::new();
     loop {
         rt::sleep(WAITS).await;
         let mut there: Vec<EntityId> =
@@ -116,7 +135,7 @@ pub(super) async fn found(joining: &Joining) {
             continue;
         }
         while there.len() < *voters {
-            let Some(node) = seek(joining, &there, &[]).await else { break };
+            let Some(node) = seek(joining, &there, &[], &mut promises).await else { break };
             there.push(node);
         }
     }

@@ -15,6 +15,7 @@ use crate::daemon::book::{Pen, of_log};
 use crate::daemon::life::Claim;
 use crate::daemon::member::Member;
 use crate::daemon::plan::Joining;
+use crate::daemon::recruit::Promises;
 use crate::daemon::shared::Shared;
 use crate::daemon::tags::announce;
 use crate::daemon::task::Task;
@@ -184,13 +185,16 @@ impl Fed {
 /// Gives the votes of those that are lost to spares. Every member keeps count of who is silent, so a new leader does not begin again. It ends
 /// only with an error.
 pub(super) async fn keep_voters(member: &Member) -> Result<()> {
-    let (mut silent, mut asks) = (BTreeMap::new(), rt::now());
+    let (mut silent, mut asks, mut promises) = (BTreeMap::new(), rt::now(), Promises::new());
     loop {
         let (status, now) = (member.log.status(), rt::now());
         let lost = note_silence(&mut silent, &status, now);
         if let Some(lost) = lost.filter(|_| status.leader == Some(member.mesh.id())) {
             // One that was recruited has as long to join as a voter has to come back.
-            if !replace(member, &status, lost).await? && asks <= now && seek(member, &status, lost).await {
+            if !replace(member, &status, lost).await?
+                && asks <= now
+                && seek(member, &status, lost, &mut promises).await
+            {
                 asks = rt::now() + LOST;
             }
         }
@@ -213,7 +217,7 @@ fn note_silence(silent: &mut BTreeMap<EntityId, Instant>, status: &Status, now: 
 }
 
 /// Asks a host of the daemon's kind to become a spare. Whether one does.
-async fn seek(member: &Member, status: &Status, lost: EntityId) -> bool {
+async fn seek(member: &Member, status: &Status, lost: EntityId, promises: &mut Promises) -> bool {
     // Before that its first image may not be committed, and a host does not have it.
     if member.about().is_none() {
         return false;
@@ -230,7 +234,7 @@ async fn seek(member: &Member, status: &Status, lost: EntityId) -> bool {
     // A node that is not named never founds a log.
     let founders = Some(vec![mesh.id()]);
     let joining = Joining { mesh, name, terms, voters: member.voters, founders, keep: member.keep };
-    recruit::seek(&joining, &left, &out).await.is_some()
+    recruit::seek(&joining, &left, &out, promises).await.is_some()
 }
 
 /// `false`: there is no spare.
