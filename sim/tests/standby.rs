@@ -16,7 +16,7 @@ use net_sim::keyed::mix;
 use net_sim::{Sim, World, check, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::common::machines::{Machines, id, identity};
+use crate::common::machines::{Later, Machines, id, identity};
 use crate::common::{MS, secs};
 
 const MEMBERS: [u32; 3] = [1, 2, 3];
@@ -548,4 +548,23 @@ fn a_host_that_says_yes_and_cannot_join_is_passed_over() {
     let mut all = Machines::new(&[""; 4]);
     let _locked = all.on(1, async { Log::folder("node/net-logs/count").open().await.expect("it is new") });
     let _others = recruit_without_the_best(&mut all);
+}
+
+#[test]
+fn a_program_may_spawn_it_just_as_its_node_is_recruited() {
+    let mut all = Machines::new(&[""; 3]);
+    let own: Later<Result<Standby, DaemonError>> = Later::default();
+    let (mesh, put) = (all.node(1), own.clone());
+    let hasty = all.node(1).hosts::<Count>().rule(move |_| {
+        let (like, put) = (mesh.host::<Count>("count").standby(3), put.clone());
+        drop(rt::spawn(async move {
+            let member = like.spawn().await;
+            *put.lock().unwrap() = Some(member);
+        }));
+        Ok(())
+    });
+    let _hosts = [(1, hasty), (2, all.node(2).hosts::<Count>())]
+        .map(|(place, hosting)| all.on(place, async { hosting.await.expect("it hosts") }));
+    let [count] = spawn(&mut all, [0], |it| it);
+    assert_eq!(all.end(&own).map(|member| member.id()), Ok(count.id()));
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use net_proto::codec::Wire;
-use net_proto::handover::{Chain, Refusal, Standing, Terms, Title};
+use net_proto::handover::{Chain, DaemonId, Refusal, Standing, Terms, Title};
 use net_proto::identity::EntityId;
 use net_proto::placement::{spread, zone};
 use net_proto::pred;
@@ -160,12 +160,14 @@ pub(super) async fn enlist(mesh: &Mesh, from: EntityId, posting: &Posting) -> Re
     }
     let said = mesh.caps_of(mesh.id()).unwrap_or_default();
     kind.change(|guests| guests.room.take(id, terms, said))?;
+    // A `spawn` of this node's program waits for it from now on, and does not find the name in use.
+    want(&kind, id, &claim);
     // Before it can get a vote: after a power failure of all members nobody would ask again.
     if let Err(why) = store.post(id, &json).await {
         kind.give_back(&id);
         return Err(Refusal::Cannot(why.to_string()));
     }
-    begin(&kind, joining, claim);
+    (kind.serve)(joining, claim);
     Ok(())
 }
 
@@ -178,12 +180,13 @@ pub(super) async fn resume(kind: &Kind, store: &Store) {
         let claim = kind.mesh.inner.daemons.claim(&joining.name, None).await.ok();
         if let Some(claim) = claim {
             kind.guests().room.keep(joining.id(), &joining.terms);
-            begin(kind, joining, claim);
+            want(kind, joining.id(), &claim);
+            (kind.serve)(joining, claim);
         }
     }
 }
 
-fn begin(kind: &Kind, joining: Joining, claim: Claim) {
-    kind.guests().recruits.insert(joining.id(), Arc::new(Wanted(claim.life.clone())));
-    (kind.serve)(joining, claim);
+/// The kind keeps this node a member.
+fn want(kind: &Kind, id: DaemonId, claim: &Claim) {
+    kind.guests().recruits.insert(id, Arc::new(Wanted(claim.life.clone())));
 }
