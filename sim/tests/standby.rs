@@ -568,3 +568,18 @@ fn a_program_may_spawn_it_just_as_its_node_is_recruited() {
     let [count] = spawn(&mut all, [0], |it| it);
     assert_eq!(all.end(&own).map(|member| member.id()), Ok(count.id()));
 }
+
+#[test]
+fn a_host_does_not_leave_if_the_others_are_no_majority() {
+    let mut all = Machines::new(&[""; 3]);
+    let [count, _second, _third] = spawn(&mut all, [0, 1, 2], |it| it);
+    let (mesh, moved) = (all.node(0), count.clone());
+    all.on(0, async move { moved.move_to(id(1)).await.expect("it votes") });
+    all.crash(2);
+    until(&mut all, &count, Health::Degraded(1));
+    all.on(0, async move {
+        let left = mesh.hosts::<Count>().await.expect("it hosts").leave().await;
+        assert_eq!(left, Err(DaemonError::Unplaced(vec![(id(2), Failure::Unreachable)])));
+        count.tell(&()).await.expect("two voters are left");
+    });
+}

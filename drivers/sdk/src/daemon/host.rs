@@ -253,7 +253,8 @@ impl Host {
 
     /// Hosts the kind no longer, and [moves away](Hosted::move_away) all daemons of it that run here or are on their way here, also those that
     /// this node has spawned. `Ok`: they run elsewhere, and subscribers had 10 s to get what they said here. Their handles are of no more use.
-    /// Of those with a [standby](super::Spawning::standby) this node hands over the lead, if it has that, and is a member no longer.
+    /// Of those with a [standby](super::Spawning::standby) this node hands over the lead, if it has that, and is a member no longer. That fails
+    /// if the other voters that it hears are no majority: one that has left is replaced only after 30 s.
     ///
     /// # Errors
     ///

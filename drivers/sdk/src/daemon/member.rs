@@ -162,10 +162,17 @@ impl Member {
         self.book.enter(&Record::Start).await.map(drop)
     }
 
-    /// Hands the lead over if this node has it, and leaves. `Err`: nobody took it, and this node stays.
+    /// Hands the lead over if this node has it, and leaves. `Err`: nobody took it, or the others are no majority, and this node stays.
     pub(super) async fn leave(self: Arc<Self>) -> Result<()> {
         let is_stopped = self.book.read().await?.is_stopped();
-        if !is_stopped && self.log.status().leader == Some(self.mesh.id()) {
+        let (status, me) = (self.log.status(), self.mesh.id());
+        let votes = status.voters().any(|voter| voter == me);
+        // Without a majority no voter is replaced either.
+        if !is_stopped && votes && 2 * heard(&status).saturating_sub(1) <= status.voters().count() {
+            let out = self.why().into_iter().filter_map(|(node, verdict)| Some((node, verdict.err()?)));
+            return Err(DaemonError::Unplaced(out.collect()));
+        }
+        if !is_stopped && status.leader == Some(me) {
             self.move_away().await?;
         }
         self.life.close();
