@@ -8,8 +8,9 @@ use net_proto::handover::{Answer, Chain, DaemonId, Deed, Failure, Refusal, Reque
 use net_proto::identity::EntityId;
 
 use super::courier::{self, PATIENCE, SOON};
+use super::orders::{ORDERS, Order, Outcome};
 use super::plan::{Past, Plan};
-use super::service::{self, ORDERS, Order, Outcome};
+use super::service;
 use super::spawn::first_image;
 use super::survey::{Word, survey, word};
 use super::{Daemon, DaemonError, DaemonRef, Hosted, Result, Spawning, seat};

@@ -43,6 +43,7 @@ mod kind;
 mod life;
 mod lines;
 mod member;
+mod orders;
 mod plan;
 mod program;
 mod recruit;

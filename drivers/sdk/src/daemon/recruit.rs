@@ -12,14 +12,13 @@ use net_proto::placement::{spread, zone};
 use net_proto::pred;
 use net_proto::replica::MAX_VOTERS;
 use net_proto::standby::{self, MIN_VOTERS};
-use serde::{Deserialize, Serialize};
 
 use super::courier::SOON;
 use super::hosted::verdicts;
 use super::kind::{Arrival, Kind};
 use super::life::{Claim, Wanted};
+use super::orders::{ORDERS, Order, Outcome, Posting};
 use super::plan::Joining;
-use super::service::{ORDERS, Order, Outcome};
 use crate::call::Callee;
 use crate::hosts::Store;
 use crate::rt::{self, Instant};
@@ -32,16 +31,6 @@ const JOINS: Duration = Duration::from_secs(10);
 
 /// When each host has said yes.
 pub(super) type Promises = BTreeMap<EntityId, Instant>;
-
-/// A [`Joining`] as it is sent, and kept by the host.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Posting {
-    /// Only its name and its terms count.
-    title: Vec<u8>,
-    voters: usize,
-    founders: Option<Vec<EntityId>>,
-    keep: u64,
-}
 
 impl Posting {
     fn of(Joining { mesh, name, terms, voters, founders, keep }: &Joining) -> Self {

@@ -15,7 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::courier::{self, AT_ONCE, QUICKLY, SOON};
-use super::service::{ORDERS, Order, Outcome};
+use super::orders::{ORDERS, Order, Outcome};
 use super::sighting::{self, Once, Sighting};
 use super::task::MEANT;
 use super::{About, DaemonError, Line, Result, Verdicts};

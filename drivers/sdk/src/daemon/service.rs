@@ -5,64 +5,25 @@ use std::sync::{Arc, Weak};
 use net_proto::authority::Right;
 use net_proto::codec::Wire;
 use net_proto::handover::{
-    Answer, Chain, DaemonId, Failure, Offer, Refusal, Request, SERVICE, Standing, Title, reign,
+    Answer, Chain, DaemonId, Offer, Refusal, Request, SERVICE, Standing, Title, reign,
 };
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::caps;
-use serde::{Deserialize, Serialize};
 
 use super::member::Member;
+use super::orders::{ORDERS, Order, Outcome};
 use super::plan::{Past, Plan};
-use super::recruit::{self, Posting};
+use super::recruit;
 use super::shared::Mail;
 use super::tags::announce;
-use super::{About, DaemonError, Hosted, Line, Result, Verdicts};
+use super::{DaemonError, Hosted, Result};
 use crate::mesh::Inner;
 use crate::{Caller, Mesh, Refused, rt};
 
-/// The service for those who look at daemons or operate them. `docs/protocol/handover.md` has the JSON.
-pub(super) const ORDERS: &str = "net/daemons/1";
 /// The tag of a node that answers both services.
 const TAG: &str = "daemons";
 /// Longer requests are read and checked where that holds nobody up.
 const LONG: usize = 4 << 10;
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Order {
-    List,
-    /// Those that were given away, and whose image is still here.
-    Kept,
-    Why(DaemonId),
-    /// To the best node, if none is named.
-    Move(DaemonId, Option<EntityId>),
-    Stop(DaemonId),
-    Lines(DaemonId),
-    /// Whether this node runs a daemon that has a standby.
-    Find(DaemonId),
-    /// Become a member of such a daemon.
-    Enlist(Posting),
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Outcome {
-    Daemons(Vec<About>),
-    Kept(Vec<(DaemonId, String)>),
-    Verdicts(Verdicts),
-    Moved(EntityId),
-    Stopped,
-    Lines(Vec<Line>),
-    /// It does: the daemon's name, and a position that its log has reached.
-    Leads(String, u64),
-    /// It is becoming a member, and will after each of its starts.
-    Enlisted,
-    /// Nothing happened: it does not run here.
-    Elsewhere,
-    NotOperator,
-    Failed(EntityId, Failure),
-    Unplaced(Vec<(EntityId, Failure)>),
-}
 
 /// From now on this node answers.
 pub(super) async fn begin(mesh: &Mesh) -> Result<()> {

@@ -11,7 +11,7 @@ use net_proto::mesh::index::{Capabilities, caps};
 use net_proto::{pred, standby};
 
 use super::DaemonError;
-use super::service::{ORDERS, Order, Outcome};
+use super::orders::{ORDERS, Order, Outcome};
 use crate::call::{Callee, Ran};
 use crate::{Call, CallError, Caller, Mesh};
 

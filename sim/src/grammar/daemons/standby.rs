@@ -4,12 +4,12 @@
 use net_proto::identity::EntityId;
 use net_sdk::call::Ran;
 use net_sdk::channel::{Cursor, Item};
-use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Health, Standby};
+use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Standby};
 use net_sdk::{Mesh, rt};
 use serde::{Deserialize, Serialize};
 
 use super::HEALED;
-use super::truth::{Book, Truth, Verdict};
+use super::truth::{Book, Tallied, Truth, Verdict};
 use crate::checkers::Broken;
 use crate::fleet::Seat;
 use crate::grammar::work::ms;
@@ -41,42 +41,6 @@ impl Daemon for Tally {
                 cx.answer(&self.calls);
             }
             _ => {}
-        }
-    }
-}
-
-/// What the reference has seen of it.
-#[derive(Debug, Default)]
-pub(super) struct Tallied {
-    /// The totals up to this one were heard.
-    heard: u64,
-    /// Calls that were answered, those that may have run, and the last answer.
-    answers: u64,
-    unsure: u64,
-    answer: u64,
-    /// At that answer.
-    is_healthy: bool,
-}
-
-impl Tallied {
-    fn hears(&mut self, count: u64, sum: u64) -> Verdict {
-        self.heard += 1;
-        if count == self.heard && sum == count * (count + 1) / 2 {
-            Ok(())
-        } else {
-            Err(format!("standby: total {} is said as {count} with the sum {sum}", self.heard))
-        }
-    }
-
-    /// A call that was given up may count at any later time, but only once.
-    fn is_answered(&mut self, calls: u64, health: Health) -> Verdict {
-        self.answers += 1;
-        let possible = self.answer + 1..=self.answers + self.unsure;
-        (self.answer, self.is_healthy) = (calls, health == Health::Healthy);
-        if possible.contains(&calls) {
-            Ok(())
-        } else {
-            Err(format!("standby: call {calls} is not among {possible:?}"))
         }
     }
 }

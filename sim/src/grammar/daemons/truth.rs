@@ -6,9 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use net_proto::identity::EntityId;
 use net_proto::time::Duration;
-use net_sdk::daemon::DaemonId;
+use net_sdk::daemon::{DaemonId, Health};
 
-use super::standby::Tallied;
 use crate::checkers::{Broken, Checker, Seen, Wants};
 
 pub(super) const COPIED: &str = "a target has a copy of a daemon";
@@ -41,6 +40,42 @@ pub(super) struct Book {
     pub error: Option<String>,
     pub broken: Option<Broken>,
     pub standby: Tallied,
+}
+
+/// What the reference has seen of the counter with a standby.
+#[derive(Debug, Default)]
+pub(super) struct Tallied {
+    /// The totals up to this one were heard.
+    pub heard: u64,
+    /// Calls that were answered, those that may have run, and the last answer.
+    pub answers: u64,
+    pub unsure: u64,
+    answer: u64,
+    /// At that answer.
+    pub is_healthy: bool,
+}
+
+impl Tallied {
+    pub fn hears(&mut self, count: u64, sum: u64) -> Verdict {
+        self.heard += 1;
+        if count == self.heard && sum == count * (count + 1) / 2 {
+            Ok(())
+        } else {
+            Err(format!("standby: total {} is said as {count} with the sum {sum}", self.heard))
+        }
+    }
+
+    /// A call that was given up may count at any later time, but only once.
+    pub fn is_answered(&mut self, calls: u64, health: Health) -> Verdict {
+        self.answers += 1;
+        let possible = self.answer + 1..=self.answers + self.unsure;
+        (self.answer, self.is_healthy) = (calls, health == Health::Healthy);
+        if possible.contains(&calls) {
+            Ok(())
+        } else {
+            Err(format!("standby: call {calls} is not among {possible:?}"))
+        }
+    }
 }
 
 impl Book {

@@ -1,0 +1,57 @@
+//! What a node with daemons can be asked by those who look at them or operate them, and what it answers.
+
+use net_proto::handover::{DaemonId, Failure};
+use net_proto::identity::EntityId;
+use serde::{Deserialize, Serialize};
+
+use super::{About, Line, Verdicts};
+
+/// The service for those who look at daemons or operate them. `docs/protocol/handover.md` has the JSON.
+pub(super) const ORDERS: &str = "net/daemons/1";
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Order {
+    List,
+    /// Those that were given away, and whose image is still here.
+    Kept,
+    Why(DaemonId),
+    /// To the best node, if none is named.
+    Move(DaemonId, Option<EntityId>),
+    Stop(DaemonId),
+    Lines(DaemonId),
+    /// Whether this node runs a daemon that has a standby.
+    Find(DaemonId),
+    /// Become a member of such a daemon.
+    Enlist(Posting),
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Outcome {
+    Daemons(Vec<About>),
+    Kept(Vec<(DaemonId, String)>),
+    Verdicts(Verdicts),
+    Moved(EntityId),
+    Stopped,
+    Lines(Vec<Line>),
+    /// It does: the daemon's name, and a position that its log has reached.
+    Leads(String, u64),
+    /// It is becoming a member, and will after each of its starts.
+    Enlisted,
+    /// Nothing happened: it does not run here.
+    Elsewhere,
+    NotOperator,
+    Failed(EntityId, Failure),
+    Unplaced(Vec<(EntityId, Failure)>),
+}
+
+/// A [`Joining`](super::plan::Joining) as it is sent, and kept by the host.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Posting {
+    /// Only its name and its terms count.
+    pub title: Vec<u8>,
+    pub voters: usize,
+    pub founders: Option<Vec<EntityId>>,
+    pub keep: u64,
+}
