@@ -37,8 +37,6 @@ const RETRY: Duration = Duration::from_millis(500);
 const REST: Duration = Duration::from_secs(1);
 /// Looks in a row that find nothing new before the next commit begins without callers of the last one.
 const PATIENCE: u32 = 32;
-/// How long the first of them is looked for in any case. Its thread has to wake up, which takes longer than those looks on an idle core.
-const WAKING: Duration = Duration::from_micros(100);
 
 /// Why something could not be done with a log.
 ///
@@ -691,8 +689,7 @@ impl Task {
         }
         let last = || lock(&self.shared.state).tail.last();
         let (mut came, mut idle) = (last() - begin, 0);
-        let since = std::time::Instant::now();
-        while came < expected && (idle < PATIENCE || came == 0 && since.elapsed() < WAKING) {
+        while came < expected && idle < PATIENCE {
             std::thread::yield_now();
             let now = last() - begin;
             idle = if now > came { 0 } else { idle + 1 };
