@@ -4,13 +4,14 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use net_sdk::daemon::{Cx, Daemon, Event, Hosted, Progress, Spawning};
+use net_sdk::channel::{Cursor, Item};
+use net_sdk::daemon::{Cx, Daemon, Event, Host, Hosted, Progress, Spawning};
 use net_sdk::{Identity, Mesh, rt};
 use net_sim::keyed::mix;
-use net_sim::{LinkConfig, Sim, World, check, ensure};
+use net_sim::{Failure, LinkConfig, Sim, World, WorldConfig, check, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::common::script::{joined, node, on};
+use crate::common::script::{joined, node, on, start};
 use crate::common::secs;
 
 /// Adds what it is called with, and answers the sum.
@@ -139,6 +140,84 @@ fn a_daemon_is_not_lost_if_its_target_passed_it_on_before_it_forgot() {
         start(world);
         world.eventually(secs(120), "the move is over", |_| outcome().is_some())?;
         ensure(world, outcome() == Some(Ok(())), || format!("{:?}", outcome()))
+    });
+}
+
+/// Publishes what it is called with.
+#[derive(Default, Serialize, Deserialize)]
+struct Echo;
+
+impl Daemon for Echo {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        cx.emit("said", &event.json::<u64>().unwrap_or(0));
+        cx.answer(&());
+    }
+}
+
+/// The host of [`Echo`] loses its power, and begins again with a clock that is so many hours ahead.
+fn restart(world: &mut World, place: u32, first: &Mesh, hours: i64) -> Result<(Mesh, Host), Failure> {
+    world.crash_host(place);
+    world.set_wall(place, hours * 3_600_000_000_000);
+    let mesh = start(world, place, Mesh::builder().seed([2; 32]).dir("node").join(&first.invite()))?;
+    let hosting = mesh.hosts::<Echo>();
+    let host = on(world, place, "a host", async move { hosting.await.unwrap() })?;
+    world.run_for(secs(10))?;
+    Ok((mesh, host))
+}
+
+/// What a new subscriber gets of this publisher.
+fn said(world: &mut World, place: u32, reader: &Mesh, by: &Mesh) -> Result<Vec<u64>, Failure> {
+    let (subscribing, by) = (reader.subscribe("said").after(Cursor::default()), by.id());
+    on(world, place, "it is read", async move {
+        let (mut said, mut all) = (subscribing.await.unwrap(), Vec::new());
+        while let Ok(Some(item)) = rt::timeout(secs(10), said.next()).await {
+            match item {
+                Item::Event(event) if event.publisher == by => all.push(event.json().unwrap()),
+                _ => {}
+            }
+        }
+        all
+    })
+}
+
+/// To the host, a clock that is ahead is the same as having been off for so long.
+#[test]
+fn what_a_daemon_said_before_it_left_can_be_read_for_ten_minutes_whatever_the_clock_says() {
+    check::once_each("what_a_daemon_said_before_it_left_can_be_read_for_ten_minutes", 1, |s: Sim| {
+        let world = &mut World::new(WorldConfig { right_clocks: true, ..s.config() });
+        let (here, a) = node(world, Mesh::builder().dir("node"))?;
+        let hosting = a.hosts::<Echo>();
+        let _home = on(world, here, "a host", async move { hosting.await.unwrap() })?;
+        let there = world.spawn_task(|_| pending());
+        let visit = |world: &mut World, to: &Mesh, says: u64| {
+            let (echo, to, home) =
+                (a.host::<Echo>("echo").publishes("said").serves().durable(), to.id(), a.id());
+            on(world, here, "there and back", async move {
+                let echo = echo.spawn_on(to).await.unwrap();
+                echo.call::<()>(&says).await.unwrap();
+                echo.move_to(home).await.unwrap();
+                echo.stop().await.unwrap();
+            })
+        };
+        let expect = |world: &mut World, hours, wanted: &[u64]| {
+            let (b, host) = restart(world, there, &a, hours)?;
+            let said = said(world, here, &a, &b)?;
+            ensure(world, said == wanted, || format!("{said:?}, not {wanted:?}, at {hours} hours"))?;
+            Ok::<_, Failure>((b, host))
+        };
+        let (b, _host) = expect(world, 0, &[])?;
+        visit(world, &b, 7)?;
+        let _first = expect(world, 1, &[7])?;
+        let _second = expect(world, 2, &[7])?;
+        world.run_for(secs(600))?;
+        // These minutes are over for good, but that says nothing of its next stay.
+        let (b, _host) = expect(world, 0, &[])?;
+        visit(world, &b, 8)?;
+        let (b, _host) = expect(world, 3, &[7, 8])?;
+        let namesake = b.host::<Echo>("echo").durable();
+        let _namesake =
+            on(world, there, "its name is taken", async move { namesake.spawn().await.unwrap() })?;
+        expect(world, 0, &[]).map(drop)
     });
 }
 

@@ -10,16 +10,15 @@ use std::time::Duration;
 
 use async_channel::Receiver;
 use futures_util::{StreamExt, future, stream};
-use net_proto::handover::{DaemonId, Failure, Standing, Title};
+use net_proto::handover::{DaemonId, Failure, Standing};
 use net_proto::mesh::index::caps;
 use net_proto::placement::{DAEMONS, Room};
 
 use super::kind::{Arrival, Guests, Kind, Rule};
 use super::member::Member;
 use super::plan::{Past, Plan, Serve, Start};
-use super::seat::{self, LINGERS};
 use super::tags::announce;
-use super::{Daemon, DaemonError, Hosted, Result, recruit, service, standby};
+use super::{Daemon, DaemonError, Hosted, Result, recruit, seat, service, standby};
 use crate::{Mesh, rt};
 
 /// Daemons of a kind that a node takes, unless it says otherwise.
@@ -139,16 +138,13 @@ impl Hosting {
             arrives,
             coming: Arc::new(()),
         });
-        let now = rt::unix();
-        let is_due = |title: &Title| match title.standing {
+        let mut due = store.as_ref().map_or_else(Vec::new, |store| store.titles(|it| it.terms.kind == name));
+        due.retain(|title| match title.standing {
             Standing::Here => title.chain.deed().epoch > 1,
             Standing::Stopped => false,
             Standing::Given => true,
-            Standing::Gone => now.saturating_sub(LINGERS).as_micros() < title.chain.since().into(),
-        };
-        let mut due = store
-            .as_ref()
-            .map_or_else(Vec::new, |store| store.titles(|it| it.terms.kind == name && is_due(it)));
+            Standing::Gone => store.as_ref().is_some_and(|store| store.lingers(title)),
+        });
         // Of two with one name that one gets it which needs it more.
         due.sort_by_key(|title| title.standing);
         // Before anybody else can take their room.
@@ -171,6 +167,10 @@ impl Hosting {
                 }),
                 Err(other) => other.filter(|other| other.id() == chain.id()),
             };
+            // One that has left gives its name up.
+            if seat.is_none() && title.standing == Standing::Gone {
+                continue;
+            }
             kind.guests().seats.extend(seat.clone().map(|seat| (chain.id(), seat)));
             seats.push((chain, seat));
         }

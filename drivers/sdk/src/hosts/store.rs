@@ -27,8 +27,10 @@ const TITLE: u8 = 3;
 const MEMORY: u8 = 4;
 /// some lines that a daemon wrote;
 const LINES: u8 = 5;
-/// or a daemon with a standby for which this node was recruited, behind its id.
+/// a daemon with a standby for which this node was recruited, behind its id;
 const POSTING: u8 = 6;
+/// or that the channels of a daemon that is gone are closed for good.
+const CLOSED: u8 = 7;
 /// Under which name the log keeps what is needed.
 const HOLD: &str = "daemons";
 /// Bytes that are kept though nobody needs them, beside twice as many as are needed.
@@ -87,6 +89,7 @@ enum Key {
     /// With the number of the last one.
     Lines(DaemonId, u64),
     Posting(DaemonId),
+    Closed(DaemonId),
 }
 
 /// What the log has, and what of it counts.
@@ -144,6 +147,7 @@ impl Index {
                 Key::Lines(DaemonId(*id), u64::from_le_bytes(*rest.first_chunk()?))
             }
             (&POSTING, rest) => Key::Posting(DaemonId(*rest.first_chunk()?)),
+            (&CLOSED, rest) => Key::Closed(DaemonId(*rest.first_chunk()?)),
             _ => return None,
         };
         self.newest.insert(key, (record.into(), place));
@@ -170,6 +174,15 @@ impl Index {
         }
     }
 
+    /// See [`Store::lingers`].
+    fn lingers(&self, title: &Title) -> bool {
+        let is_closed = || {
+            let record = self.newest.get(&Key::Closed(title.chain.id()));
+            record.is_some_and(|(record, _)| *record == closed(title))
+        };
+        title.standing == Standing::Gone && !title.terms.publishes.is_empty() && !is_closed()
+    }
+
     /// Forgets chunks that no image has. Answers the first position that is needed.
     fn tidy(&mut self) -> u64 {
         let lists = self.images.values().chain(self.staged.values());
@@ -190,6 +203,11 @@ impl Index {
         let needed: u64 = self.places().map(|place| place.len).sum();
         (self.bytes - first > SLACK + 2 * needed).then_some(first + (self.bytes - first) / 2)
     }
+}
+
+/// The record that ends the lingering under this title. It has the epoch, so it says nothing of a later stay.
+fn closed(Title { chain, .. }: &Title) -> Vec<u8> {
+    [&[CLOSED][..], &chain.id().0, &chain.deed().epoch.to_le_bytes()].concat()
 }
 
 fn missing(position: u64, why: impl Into<String>) -> LogError {
@@ -304,6 +322,11 @@ impl Store {
     /// run to its end.
     pub(crate) async fn entitle(&self, title: &Arc<Title>, blob: Option<&Blob>) -> Result<(), LogError> {
         let (id, record) = (title.chain.id(), [&[TITLE][..], &title.to_vec()].concat());
+        if title.standing.owns() {
+            // Those that had its name before.
+            let earlier = self.titles(|it| it.chain.name() == title.chain.name() && it.chain.id() != id);
+            earlier.iter().for_each(|it| self.end_lingering(it));
+        }
         if let Some(blob) = blob {
             // It is durable when the record behind it is.
             drop(self.write(|index| self.image(index, id, blob)).await?);
@@ -321,6 +344,20 @@ impl Store {
             index.forget_image(id);
         }
         Ok(())
+    }
+
+    /// Whether the daemon is gone, and subscribers may still be owed what it said here. The wall clock cannot tell: it may be another one
+    /// after a restart, and it runs on while nobody can read.
+    pub(crate) fn lingers(&self, title: &Title) -> bool {
+        self.index().lingers(title)
+    }
+
+    /// They are owed it no longer. It never waits: if the record is lost, the channels are only opened once more.
+    pub(crate) fn end_lingering(&self, title: &Title) {
+        let mut index = self.index();
+        if index.lingers(title) {
+            _ = self.note(&mut index, Key::Closed(title.chain.id()), &closed(title));
+        }
     }
 
     /// Keeps some lines of a daemon, up to the one with the number `last`, and none before `oldest` any more. They are durable with its next

@@ -36,8 +36,8 @@ use crate::rt::{self, Instant};
 
 /// For so long after a daemon has left, its callers are told so: the mesh may not show its new host yet.
 const REDIRECTS: Duration = Duration::from_secs(5);
-/// For so long a host keeps the channels of a daemon that has left.
-pub(super) const LINGERS: Duration = Duration::from_secs(600);
+/// For so long a host keeps the channels of a daemon that has left; anew after a restart that cuts this short.
+const LINGERS: Duration = Duration::from_secs(600);
 /// For so long a seat without handles goes on telling the new owner.
 const OWES: Duration = Duration::from_secs(60);
 
@@ -306,6 +306,7 @@ impl<D: Daemon> Seat<D> {
             return Some(left + LINGERS);
         }
         self.left = None;
+        self.task.store.iter().for_each(|store| store.end_lingering(&self.task.shared.title()));
         self.dismiss();
         None
     }
