@@ -13,7 +13,7 @@ pub fn read(path: &Path) -> Result<Value> {
 /// A figure with its unit, at three digits.
 fn figure(value: f64, unit: &str) -> String {
     match unit {
-        "bytes" => format!("{:.1} MiB", value / f64::from(1 << 20)),
+        "bytes" if value >= f64::from(1 << 20) => format!("{:.1} MiB", value / f64::from(1 << 20)),
         "%" => format!("{value:.3} %"),
         _ if value >= 1e6 => format!("{:.2} M {unit}", value / 1e6),
         _ if value >= 1e4 => format!("{:.1} k {unit}", value / 1e3),
