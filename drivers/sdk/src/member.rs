@@ -171,7 +171,7 @@ impl Mesh {
     pub fn grant_of(&self, node: EntityId) -> Option<Grant> {
         self.inner.known.read(|known| {
             let shown = known.node(&node).map(|node| &node.proof);
-            Grant::decode_exact(shown.or_else(|| Some(&known.told(&node)?.grant))?).ok()
+            self.read_grant(shown.or_else(|| Some(&known.told(&node)?.grant))?)
         })
     }
 
@@ -184,10 +184,15 @@ impl Mesh {
         let shown = self.inner.known.read(|known| known.node(&node).map(|node| node.proof.clone()));
         match self.inner.ask_rights(Ask::Joins(node, shown.unwrap_or_default())).await? {
             Event::Joins { grants, .. } => {
-                Ok(grants.iter().filter_map(|grant| Grant::decode_exact(grant).ok()).collect())
+                Ok(grants.iter().filter_map(|grant| self.read_grant(grant)).collect())
             }
             _ => Err(Error::Shutdown),
         }
+    }
+
+    /// What counts of a grant by which somebody joined. By the rest he could make a revocation that rests on it one of another mesh.
+    fn read_grant(&self, shown: &[u8]) -> Option<Grant> {
+        Some(Grant::decode_exact(shown).ok()?.up_to(&EntityId(self.mesh_id().0)))
     }
 
     /// Ends the membership of a node, and all else that was granted to it or by it until now: whoever hears of it disconnects it, and

@@ -177,6 +177,15 @@ impl Grant {
         Some(Self { chain: chain.to_vec() })
     }
 
+    /// Without what stands behind the first part that `root` signed. Nobody judges that, so whoever shows a grant can put anything there,
+    /// and with it choose what [`Self::mesh`] says.
+    #[must_use]
+    pub fn up_to(mut self, root: &EntityId) -> Self {
+        let end = self.chain.iter().position(|(said, _)| said.issuer == *root);
+        self.chain.truncate(end.map_or(usize::MAX, |end| end + 1));
+        self
+    }
+
     /// Whether it is over when `by` [revokes](super::Over::Node) a node.
     pub fn rests_on(&self, node: &EntityId, by: &EntityId) -> bool {
         let of_it = |(said, says): &(Statement, GrantSays)| says.to == *node || said.issuer == *node;
@@ -416,5 +425,26 @@ impl<'a> Granting<'a> {
         // What lets somebody in has to fit into the handshake.
         let (len, most) = (grant.to_vec().len(), if joins { MAX_GRANT } else { SHOWABLE });
         if len > most { Err(GrantError::TooLong(len, most)) } else { Ok(grant) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_put_behind_the_root_does_not_spoil_a_revocation() {
+        let [root, deputy, node] = [1, 2, 3].map(|seed| Identity::from_seed(&[seed; 32]));
+        let (mesh, now) = (MeshId(root.id().0), Duration::from_secs(1_800_000_000));
+        let first = root.grant(deputy.id()).join().hops(1).issue(now).unwrap();
+        let second = deputy.grant(node.id()).join().under(&first).issue(now).unwrap();
+        let padded = Grant { chain: [&second.chain[..], &second.chain[..1]].concat() };
+        let is_revoked = |shown: &Grant| {
+            let held = shown.passed_on_by(&deputy.id()).unwrap();
+            held.void(&deputy, shown.since(), Some(node.id())).unwrap().check(&mesh, true).is_ok()
+        };
+        assert!(padded.is_signed(&mesh) && !is_revoked(&padded));
+        let cut = padded.up_to(&root.id());
+        assert!(cut == second && is_revoked(&cut));
     }
 }
