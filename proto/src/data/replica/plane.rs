@@ -155,6 +155,8 @@ pub struct ReplicaPlane {
     rtts: BTreeMap<EntityId, Option<Duration>>,
     measures: Instant,
     closing: Vec<(Lane, u16)>,
+    /// What logs are to hear once it was [judged](Self::judge): a message with the answer by which its sender was let in.
+    news: Vec<(Event, Option<Pass>)>,
     events: VecDeque<Event>,
     /// Links so far.
     links: u64,
@@ -181,6 +183,7 @@ impl ReplicaPlane {
             rtts: BTreeMap::new(),
             measures: Instant::ZERO,
             closing: Vec::new(),
+            news: Vec::new(),
             events: VecDeque::new(),
             links: 0,
             rights: 0,
@@ -193,7 +196,22 @@ impl ReplicaPlane {
     }
 
     fn tell(&mut self, (node, seat): Key, what: Link) {
-        self.events.push_back(Event { seat, node, what });
+        self.news.push((Event { seat, node, what }, None));
+    }
+
+    /// Lets logs hear what has happened, but no message of a node that may not host the name any more. Nothing tells that a grant has
+    /// expired, and between two followers nothing is sent that would have it looked at.
+    fn judge(&mut self, fx: &dyn Effects) {
+        for (event, pass) in self.news.drain(..) {
+            if pass.is_some_and(|pass| !fx.holds(&pass)) {
+                self.dirty.insert((event.node, event.seat));
+                let seat = self.seats.get(&event.seat);
+                if seat.is_none_or(|seat| fx.may(&event.node, Right::Host, &seat.name).is_err()) {
+                    continue;
+                }
+            }
+            self.events.push_back(event);
+        }
     }
 
     fn up(&mut self, key: Key) {
@@ -285,8 +303,8 @@ impl ReplicaPlane {
             {
                 line.coming.extend_from_slice(part);
                 if *more == 0 {
-                    let message = mem::take(&mut line.coming).into();
-                    self.tell(key, Link::Came(message));
+                    let what = Link::Came(mem::take(&mut line.coming).into());
+                    self.news.push((Event { seat: key.1, node: key.0, what }, line.pass));
                 }
             }
             _ => self.cut(key, Some(VIOLATION)),
@@ -491,6 +509,8 @@ impl Plane for ReplicaPlane {
     }
 
     fn drain(&mut self, fx: &mut dyn Effects) {
+        // Before the lines are served: one that has lost a message is cut in the same turn.
+        self.judge(fx);
         if !self.lines.is_empty() && mem::replace(&mut self.rights, fx.rights()) != self.rights {
             self.dirty.extend(self.lines.keys());
         }
@@ -501,6 +521,7 @@ impl Plane for ReplicaPlane {
             self.watch(fx, node);
         }
         self.measure(fx);
+        self.judge(fx);
         for (lane, code) in self.closing.drain(..) {
             fx.close(lane, code);
         }
@@ -512,7 +533,7 @@ impl Plane for ReplicaPlane {
 
     fn poll_timeout(&self) -> Option<(Instant, Reason)> {
         let is_done = self.dirty.is_empty() && self.changed.is_empty() && self.closing.is_empty();
-        if !is_done || !self.events.is_empty() {
+        if !is_done || !self.news.is_empty() || !self.events.is_empty() {
             return Some((self.now, Reason::Output));
         }
         self.resting.first().map(|(until, _)| (*until, Reason::Plane))
@@ -537,5 +558,77 @@ impl Plane for ReplicaPlane {
 
     fn addressee(event: &Event) -> Option<u64> {
         Some(event.seat)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::authority::No;
+    use crate::identity::Incarnation;
+    use crate::lane::{Ended, Job, forge};
+    use crate::storage::{StoreOp, Ticket};
+
+    /// A node at which a grant expires: [`Effects::rights`] stays the same.
+    #[derive(Default)]
+    struct Here {
+        has_expired: bool,
+        closed: Vec<(Lane, u16)>,
+    }
+
+    impl Effects for Here {
+        fn watch_for(&mut self, _: u8, _: Peer, _: Duration) {}
+        fn may(&self, _: &EntityId, _: Right, _: &str) -> Result<Pass, No> {
+            if self.has_expired { Err(No::Expired) } else { Ok(Pass::FREE) }
+        }
+        fn holds(&self, _: &Pass) -> bool {
+            !self.has_expired
+        }
+        fn open(&mut self, _: Peer, _: &LaneSpec<'_>) -> Option<Lane> {
+            None
+        }
+        fn largest(&self, _: Lane) -> Option<usize> {
+            None
+        }
+        fn reserve(&mut self, _: Lane, _: usize) -> Option<&mut [u8]> {
+            None
+        }
+        fn commit(&mut self, _: Lane, _: usize) -> u64 {
+            0
+        }
+        fn close(&mut self, lane: Lane, code: u16) {
+            self.closed.push((lane, code));
+        }
+        fn consumed(&mut self, _: Lane, _: usize) {}
+        fn store(&mut self, _: Ticket, _: StoreOp) {}
+        fn job(&mut self, _: Ticket, _: Job) {}
+    }
+
+    fn heard(plane: &mut ReplicaPlane, here: &mut Here) -> Vec<Link> {
+        plane.drain(here);
+        core::iter::from_fn(|| plane.poll_event()).map(|event| event.what).collect()
+    }
+
+    /// Also if it closes the lane right behind its message.
+    #[test]
+    fn a_log_hears_nothing_of_a_node_whose_grant_has_expired() {
+        for closes in [false, true] {
+            let (now, peer, lane) = (Instant::ZERO, forge::peer(1, 1), forge::lane(0, 0, KIND));
+            let (mut plane, mut here) = (ReplicaPlane::new(EntityId([1; 32])), Here::default());
+            plane.handle(now, In::Up(peer, EntityId([2; 32]), Incarnation { epoch: 1, random: 0 }));
+            plane.command(now, Command::Open { seat: 1, name: "orders".into(), silence: PAUSE });
+            plane.handle(now, In::Opened(peer, lane, b"\x01orders"));
+            assert_eq!(heard(&mut plane, &mut here), [Link::Up(1)]);
+            plane.handle(now, In::Msg(peer, lane, 0, b"\0one"));
+            assert_eq!(heard(&mut plane, &mut here), [Link::Came(Bytes::from_static(b"one"))]);
+
+            here.has_expired = true;
+            plane.handle(now, In::Msg(peer, lane, 0, b"\0two"));
+            if closes {
+                plane.handle(now, In::Closed(lane, Ended::ByPeer(OVER)));
+            }
+            assert_eq!(heard(&mut plane, &mut here), [Link::Down]);
+            assert_eq!(here.closed.pop(), (!closes).then_some((lane, NO_RIGHT)));
+        }
     }
 }
