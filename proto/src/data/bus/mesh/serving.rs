@@ -72,7 +72,7 @@ struct Served {
     line: VecDeque<u64>,
     /// Reads that came, ever.
     came: u64,
-    /// That it may write.
+    /// That it may write; on a lane for reading, that it may hear where shards end.
     pass: Option<Pass>,
     /// The last message that left, and the last one that arrived.
     sent: Option<u64>,
@@ -623,10 +623,12 @@ impl Serving {
         if served.peer.is_none() {
             return;
         }
-        let Served { who, topic, role, reads, out, pass, close, .. } = served;
+        let Served { who, topic, role, reads, asks, out, pass, close, .. } = served;
         let holds = |pass: Option<Pass>| pass.is_some_and(|pass| fx.holds(&pass));
-        if *role == Role::Write && !holds(*pass) {
-            let may = fx.may(who, Right::Write, topic);
+        let right = if *role == Role::Write { Right::Write } else { Right::Read };
+        // Questions that wait for room are answered with what there is by then.
+        if (*role == Role::Write || !asks.is_empty()) && !holds(*pass) {
+            let may = fx.may(who, right, topic);
             (*pass, *close) = (may.ok(), may.err().map(Why::NoGrant));
         }
         let mut refused = BTreeSet::new();

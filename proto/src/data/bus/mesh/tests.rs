@@ -218,6 +218,31 @@ fn who_lost_the_right_to_read_is_cut_off_at_once_and_learns_nothing_more() {
     assert_eq!(line.said, [2, 3, 4].map(|call| Frame::Refused { call, why }));
 }
 
+/// He has no read under way, and takes the answers as slowly as he likes.
+#[test]
+fn questions_that_wait_are_not_answered_to_who_lost_the_right() {
+    let (me, peer) = (EntityId([9; 32]), forge::peer(1, 1));
+    let (mut plane, mut line) = (BusPlane::new(me, 1), Line::default());
+    plane.handle(Instant::ZERO, In::Up(peer, entity(peer), Incarnation { epoch: 1, random: 0 }));
+    let (name, hosting) = ("plant".into(), Hosting::default());
+    plane.command(Instant::ZERO, Command::Host { call: 1, name, hosting });
+    let head = [&[VERSION, Role::Read as u8][..], b"plant"].concat();
+    let spec = LaneSpec { kind: KIND, mode: Mode::Reliable, priority: 16, head: &head, control: false };
+    let lane = line.open(peer, &spec).expect("there is always room");
+    plane.handle(Instant::ZERO, In::Opened(peer, lane, &head));
+    plane.blocked.insert(lane);
+    plane.handle(Instant::ZERO, In::Msg(peer, lane, 0, &Frame::Ask { call: 2 }.to_vec()));
+    plane.drain(&mut line);
+    assert!(line.lanes[lane.slot() as usize].1 == 0 && line.closed.is_empty());
+
+    line.guarded = true;
+    write(&mut plane, me, 1, 10);
+    plane.handle(Instant::ZERO, In::Writable(lane));
+    plane.drain(&mut line);
+    assert!(line.said.is_empty(), "{:?}", line.said);
+    assert_eq!(line.closed, [lane]);
+}
+
 /// A reader that saves its cursor counts back from there.
 #[test]
 fn no_event_lies_at_the_beginning() {
