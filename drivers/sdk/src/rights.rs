@@ -234,6 +234,11 @@ impl Mesh {
 
     /// Tells that something was revoked. These joined by that: they are out unless they have something else.
     pub(crate) async fn end(&self, void: &Statement, joined: Vec<EntityId>) -> Result<Revoked> {
+        // The plane believes what this node tells it. Its neighbours would take it for a liar, and revoke nothing.
+        let mesh = self.mesh_id();
+        if void.check(&mesh, false).is_err() || !Grant::are_signed(&mesh, &void.body) {
+            return Err(Error::Config("the grant is not of this mesh".into()));
+        }
         // What they say is forgotten with them.
         let joined: Vec<_> = joined.into_iter().map(|id| (id, revoked::subnets_of(self, &id))).collect();
         let (port, statement) = (Port::<MeshPlane>::new(&self.inner.builtin), void.to_vec());

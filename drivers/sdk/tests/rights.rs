@@ -446,6 +446,9 @@ async fn who_guards_revokes_what_it_granted(_: &str) -> Result<()> {
 
     let d = member(5).start().await?;
     until("b is known", async || d.nodes().contains(&b.id())).await;
+    let elsewhere = chief.grant(identity(3).id()).in_mesh(net_sdk::MeshId([7; 32])).call("deploy");
+    let no = d.revoke_grant(&chief, &elsewhere.issue(rt::unix())?).await.map(drop);
+    assert!(matches!(no, Err(Error::Config(_))), "nobody here would believe it: {no:?}");
     let mut revoked = d.revoke_grant(&chief, &to_c).await?;
     while soon("all know it", revoked.next()).await.is_some() {}
     assert_eq!(calls(&c).await, refused);
