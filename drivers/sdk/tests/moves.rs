@@ -15,6 +15,7 @@ on_every_runtime! {
     a_counter_moves_ten_times_while_events_flow
     only_what_changed_travels_during_the_pause
     a_refusal_says_why_and_the_daemon_runs_on
+    a_daemon_has_its_host_offer_nothing_that_its_sender_may_not
     a_move_is_cancelled_before_its_commit_only
     who_was_not_given_a_daemon_can_do_nothing_with_it
     daemons_go_where_there_is_room
@@ -199,6 +200,22 @@ async fn a_refusal_says_why_and_the_daemon_runs_on(on: &str) -> Result<()> {
     // No refusal has kept any room.
     soon("a move", total.move_to(b.id())).await?;
     end(&[c], Some(dirs)).await;
+    Ok(())
+}
+
+async fn a_daemon_has_its_host_offer_nothing_that_its_sender_may_not(_: &str) -> Result<()> {
+    let [a, b] = nodes(None).await?;
+    let _host = b.hosts::<Total>().await?;
+    b.guard("orders", Guard::new([Right::Host]).by(b.id())).await?;
+    for (name, tags) in [
+        ("serves", caps().tag("nrpc:orders")),
+        ("keeps", caps().tag("replica:orders")),
+        ("publishes", caps().only_for("acme", caps().tag("chan:orders"))),
+    ] {
+        let total = a.host::<Total>(name).announces(tags).spawn().await?;
+        let why = Refusal::NoRight("orders".into()).into();
+        assert_eq!(soon("a move", total.move_to(b.id())).await, Err(DaemonError::Move { to: b.id(), why }));
+    }
     Ok(())
 }
 

@@ -18,4 +18,4 @@ pub mod subnets;
 mod town;
 
 pub(crate) use plane::ProofFrame;
-pub use plane::{Across, Ask, Command, Event, Known, MeshPlane, SayError, UNASKED, View, held};
+pub use plane::{Across, Ask, Command, Event, Known, MeshPlane, SayError, UNASKED, View, held, hosted};

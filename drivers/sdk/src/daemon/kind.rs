@@ -97,7 +97,10 @@ impl Kind {
         if name.starts_with(OWN) {
             return Err(Refusal::NoRight(name.into()));
         }
-        let hosted = terms.publishes.iter().map(String::as_str).chain([name]).map(|name| (Right::Host, name));
+        // Its tags count as this node's word, also those that offer something.
+        let mut hosted = net_proto::mesh::hosted(&terms.tags);
+        hosted.extend(terms.publishes.iter().map(String::as_str).chain([name]));
+        let hosted = hosted.into_iter().map(|name| (Right::Host, name));
         let rights: Vec<_> =
             hosted.chain(terms.reads.iter().map(|names| (Right::Read, names.as_str()))).collect();
         for (right, name) in rights {

@@ -188,6 +188,11 @@ impl Capabilities {
         self.tags.get("").into_iter().flatten().map(|(key, value)| (key.as_str(), value))
     }
 
+    /// The keys of all tags, for whomever.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
+        self.tags.values().flat_map(BTreeMap::keys).map(String::as_str)
+    }
+
     /// How many tags there are, for whomever.
     pub fn len(&self) -> usize {
         self.tags.values().map(BTreeMap::len).sum()

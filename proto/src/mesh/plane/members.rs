@@ -104,6 +104,11 @@ pub(super) fn offered(key: &str) -> Option<&str> {
     kind.split('.').next().filter(|kind| OFFERS.contains(kind)).map(|_| name)
 }
 
+/// The names that a node has to be allowed to [host](Right::Host) for all of these tags to count.
+pub fn hosted(tags: &Capabilities) -> Vec<&str> {
+    tags.keys().filter_map(|key| key.strip_prefix(COPY).or_else(|| offered(key))).collect()
+}
+
 /// The body of a statement without offers under names that its issuer may not host, or `me` not see.
 pub(super) fn allowed(
     authority: &Authority,

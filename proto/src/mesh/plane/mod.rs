@@ -51,6 +51,7 @@ pub use file::held;
 use kept::Kept;
 pub use known::{Known, View};
 use lanes::OTHERS;
+pub use members::hosted;
 use own::Own;
 pub(crate) use proofs::Frame as ProofFrame;
 use proofs::{PROOFS, Proofs};
