@@ -489,6 +489,11 @@ fn a_channel_is_not_guarded_in_a_log_that_everybody_may_read() {
         let opening = || member.channel("plant/*").on(&log).guarded_by(id(0));
         let refused = ChannelError::Unguarded { name: "plant/*".into(), log: "orders".into() };
         assert_eq!(opening().open().await.map(drop), Err(refused));
+        // However the guard was set, and also if it is on one name of many.
+        member.guard("dock/7", net_sdk::Guard::new([net_sdk::Right::Read])).await.expect("a name");
+        let refused = ChannelError::Unguarded { name: "dock/*".into(), log: "orders".into() };
+        assert_eq!(member.channel("dock/*").on(&log).open().await.map(drop), Err(refused));
+        assert!(member.host_events_on(&log, "dock/7", Hosting::default()).await.is_err());
         let voters = net_sdk::Guard::new([net_sdk::Right::Host]).by(id(0)).by(id(1)).by(id(2));
         member.guard("orders", voters).await.expect("a name");
         let plant = opening().open().await.expect("it opens");

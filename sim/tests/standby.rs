@@ -583,3 +583,15 @@ fn a_host_does_not_leave_if_the_others_are_no_majority() {
         count.tell(&()).await.expect("two voters are left");
     });
 }
+
+/// Any node could append a call to its log, and read the answer there.
+#[test]
+fn a_daemon_is_not_guarded_in_a_log_that_everybody_may_keep() {
+    let mut all = Machines::new(&[""; 3]);
+    let mesh = all.node(0);
+    all.on(0, async move {
+        mesh.guard("count", net_sdk::Guard::new([net_sdk::Right::Call])).await.expect("a name");
+        let spawned = rt::timeout(secs(5), mesh.host::<Count>("count").serves().standby(3).spawn()).await;
+        assert!(matches!(spawned, Ok(Err(DaemonError::Settings(why))) if why.contains("`Right::Host`")));
+    });
+}

@@ -290,13 +290,15 @@ impl Mesh {
         id == self.id() || !is_guarded() || !matches!(self.may(id, Right::Host, name).await, Ok(Err(_)))
     }
 
-    /// Whether every member has a right on a name here: neither the root guards it, nor this node.
+    /// Whether every member has a right on a name here, or on all names of a pattern: neither the root guards it, nor this node.
     pub(crate) fn is_open(&self, right: Right, name: &str) -> bool {
-        let around =
-            self.guards().into_iter().filter(|(on, guard)| guard.speaks_for(right) && covers(on, name));
-        let narrowest = around.max_by_key(|(on, _)| (on.as_str() == name, on.len()));
-        narrowest.is_none_or(|(_, guard)| guard.opens().iter().any(String::is_empty))
-            && self.inner.sight.is_open(right, name)
+        leave_open(&self.guards(), right, name) && self.inner.sight.is_open(right, name)
+    }
+
+    /// Whether a right on a name is guarded in vain if that is kept in this replicated log: every member may keep a copy, and so has all that is
+    /// in it.
+    pub(crate) fn gives_away(&self, log: &str, right: Right, name: &str) -> bool {
+        !self.is_open(right, name) && self.is_open(Right::Host, log)
     }
 
     /// Has this node answer [`Peer::may`].
@@ -323,6 +325,15 @@ impl Mesh {
         }
         Ok(())
     }
+}
+
+/// Whether all of these guards are open that decide about a name or pattern: the narrowest around it, and those within.
+fn leave_open(guards: &[(String, Guard)], right: Right, name: &str) -> bool {
+    let all = || guards.iter().filter(move |(_, guard)| guard.speaks_for(right));
+    let around = all().filter(|(on, _)| covers(on, name));
+    let narrowest = around.max_by_key(|(on, _)| (on.as_str() == name, on.len()));
+    let within = all().filter(|(on, _)| covers(name, on));
+    within.chain(narrowest).all(|(_, guard)| guard.opens().iter().any(String::is_empty))
 }
 
 fn read(asked: &[u8]) -> Option<(Right, String)> {
@@ -368,6 +379,19 @@ mod tests {
         let asked = |len| [&[16, 0][..], &vec![b'/'; len]].concat();
         assert_eq!(read(&asked(128)), Some((Right::Call, "/".repeat(128))));
         assert_eq!([read(&asked(129)), read(&[16])], [None, None]);
+    }
+
+    #[test]
+    fn a_pattern_is_not_open_if_a_name_in_it_is_guarded() {
+        let closed = || Guard::new([Right::Read]);
+        let guards = [("*", closed()), ("plant/*", closed().open()), ("plant/a/7", closed())];
+        let guards = guards.map(|(on, guard)| (String::from(on), guard));
+        let names = ["dock", "plant/*", "plant/a/*", "plant/b/*", "plant/a/8"];
+        assert_eq!(
+            names.map(|name| leave_open(&guards, Right::Read, name)),
+            [false, false, false, true, true]
+        );
+        assert!(leave_open(&guards, Right::Write, "*"));
     }
 
     #[test]

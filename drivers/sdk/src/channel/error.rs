@@ -57,8 +57,8 @@ pub enum ChannelError {
         /// The channel.
         name: String,
     },
-    /// [`Opening::guarded_by`](super::Opening::guarded_by) would keep nobody out: the channel is in a replicated log that every member of the
-    /// mesh may read. Nothing was changed.
+    /// A guard on reading the channel would keep nobody out: it is in a replicated log that every member of the mesh may read.
+    /// Nothing was changed.
     #[error(
         "every member may keep the log `{log}`, and so read `{name}` without a grant: guard `Right::Host` on `{log}` first"
     )]

@@ -108,6 +108,9 @@ impl Opening {
     ///
     /// To publish, this node needs the right to [`Write`](Right::Write) there at the other voters. What it publishes without is not kept, and the
     /// channel says [`ChannelError::NoGrant`] until it is opened again; it serves subscribers all the same.
+    ///
+    /// If reading any of its names is guarded, and every member may [`Host`](Right::Host) the log, `open` fails with
+    /// [`ChannelError::Unguarded`].
     pub fn on(self, log: &ReplicatedLog) -> Self {
         Self { log: Some(log.clone()), ..self }
     }
@@ -168,6 +171,9 @@ impl Opening {
             }
             // What is a channel's name can be guarded.
             mesh.guard(&name, guard).await.map_err(|_| ChannelError::Shutdown)?;
+        }
+        if let Some(log) = log.as_ref().and_then(|log| log.gives_away(&name)) {
+            return Err(ChannelError::Unguarded { name, log });
         }
         let ports = Port::<BusPlane>::new(&mesh.inner.builtin);
         let hosted = match &log {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use net_proto::authority::Right;
 use net_proto::daemon::Image;
 use net_proto::handover::{DaemonId, Terms, Title};
 use net_proto::identity::EntityId;
@@ -34,6 +35,20 @@ pub(super) struct Joining {
 impl Joining {
     pub(super) fn id(&self) -> DaemonId {
         standby::id(&self.mesh.mesh_id(), &self.name)
+    }
+
+    /// Why not, if what the daemon reads, publishes or serves is guarded, and its log is not: whoever may host that reads its state, and
+    /// can tell it anything.
+    pub(super) fn check_guards(&self) -> Result<(), String> {
+        let Self { mesh, name, terms, .. } = self;
+        let read = terms.reads.iter().chain(&terms.publishes).map(|on| (Right::Read, on));
+        let mut all = read.chain(terms.serves.then_some((Right::Call, name)));
+        match all.find(|(right, on)| mesh.gives_away(name, *right, on)) {
+            Some((_, on)) => Err(format!(
+                "every member may keep the log of `{name}`, and so get past the guard on `{on}`: guard `Right::Host` on `{name}` first"
+            )),
+            None => Ok(()),
+        }
     }
 }
 

@@ -140,6 +140,7 @@ pub(super) async fn enlist(mesh: &Mesh, from: EntityId, posting: &Posting) -> Re
     if kind.recruit(&id).is_some() {
         return Ok(());
     }
+    joining.check_guards().map_err(Refusal::Cannot)?;
     let store = mesh.inner.hosts.open_store().await.ok_or(Refusal::NoDirectory)?;
     let json = serde_json::to_vec(posting).map_err(|why| Refusal::Cannot(why.to_string()))?;
     let claim = mesh.inner.daemons.claim(name, None).await.map_err(|_| Refusal::NameTaken)?;

@@ -68,12 +68,19 @@ impl Mesh {
     ///
     /// `Ok`: this node has all events. It waits while the log has no majority; dropping the future keeps nothing. Events have at most
     /// 1 MiB less 256 bytes. If the log fails, or is closed or recovered, the name is not served here any more.
+    ///
+    /// It is refused if reading the name is guarded, and every member may [`Host`](crate::Right::Host) the log, and so read all of it.
     pub async fn host_events_on(
         &self,
         log: &ReplicatedLog,
         name: &str,
         hosting: Hosting,
     ) -> Result<EventHost> {
+        if let Some(log) = log.gives_away(name) {
+            return Err(SdkError::Config(
+                crate::ChannelError::Unguarded { name: name.into(), log }.to_string(),
+            ));
+        }
         let kept = log.keep_events(self, &self.inner.keeps, name, hosting).await;
         kept.map_err(|why| why.map_or(SdkError::Shutdown, SdkError::Host))?;
         Ok(EventHost { mesh: self.clone(), ports: Ports::new(&self.inner.builtin), name: name.into() })

@@ -139,6 +139,12 @@ impl ReplicatedLog {
         self.mesh.is_open(Right::Host, &name).then_some(name)
     }
 
+    /// The same, if reading the events of this name is guarded.
+    pub(crate) fn gives_away(&self, events: &str) -> Option<String> {
+        let name = self.group.name().to_string();
+        self.mesh.gives_away(&name, Right::Read, events).then_some(name)
+    }
+
     /// Opens an outlet, which nobody reads yet. `Err(None)`: the node has ended. Dropping the future leaves nothing.
     pub(crate) async fn outlet(
         &self,

@@ -89,7 +89,8 @@ impl<D: Daemon> StandbySpawning<D> {
     ///
     /// # Errors
     ///
-    /// [`DaemonError::Settings`] for a wrong number of voters, or if the other members have another [kind](Daemon::kind) under this name;
+    /// [`DaemonError::Settings`] for a wrong number of voters, if the other members have another [kind](Daemon::kind) under this name, or if
+    /// what it reads, publishes or serves is guarded while every member may [`Host`](crate::Right::Host) its name;
     /// [`DaemonError::NoDirectory`]; [`DaemonError::InUse`]; [`DaemonError::Log`].
     pub async fn spawn(self) -> Result<Standby> {
         rt::enter(self.like.mesh.rt(), Box::pin(self.begin())).await
@@ -113,6 +114,7 @@ impl<D: Daemon> StandbySpawning<D> {
         let first = image.map_or_else(|| Ok(Image::default()), |image| first_image(&name, &image))?;
         service::begin(&mesh).await?;
         let joining = Joining { mesh, name, terms, voters, founders, keep };
+        joining.check_guards().map_err(DaemonError::Settings)?;
         // A host would begin with the default state.
         let may_recruit = first == Image::default();
         let recruits = async { if may_recruit { recruit::found(&joining).await } else { pending().await } };
