@@ -304,6 +304,9 @@ pub const REQUIRED_OF_CALLS: &[&str] = grammar::calls::REQUIRED;
 /// Those that the scenario `channels` must reach.
 pub const REQUIRED_OF_CHANNELS: &[&str] = grammar::channels::REQUIRED;
 
+/// Those that its seeds with jobs must reach.
+pub const REQUIRED_OF_JOBS: &[&str] = grammar::channels::REQUIRED_OF_JOBS;
+
 /// Those that the scenario `daemons` must reach.
 pub const REQUIRED_OF_DAEMONS: &[&str] = grammar::daemons::REQUIRED;
 

@@ -122,6 +122,10 @@ bugs! {
     CompleteLies: "an answer of a gateway that has no room for all says that it is whole",
     LentTwice: "an event that is lent again stays among those that wait",
     AsideSilent: "an event at which five have failed is not put aside, and nobody hears of it",
+    SixthTry: "an event at which five have failed is lent once more",
+    DoneComesBack: "an event that is done waits for the next reader of its group",
+    HeldForEver: "what a reader of a group has begun stays its own when it is gone, or silent",
+    TakeUnchecked: "who reads in a group is not asked whether it may",
     HopsIgnored: "whoever has a grant may pass it on",
     WithinIgnored: "who asks for a whole pattern is not asked by the guards within it",
     IssuedStays: "what a node granted before it was revoked holds again below its next grant",
@@ -255,6 +259,11 @@ impl Bug {
     /// look into a summary.
     pub const fn of_subnets(self) -> bool {
         matches!(self, Self::KeptShown | Self::VoidStays | Self::NameUnproven)
+    }
+
+    /// Whether it is one of groups of readers.
+    pub const fn of_jobs(self) -> bool {
+        self as u8 >= Self::LentTwice as u8 && self as u8 <= Self::TakeUnchecked as u8
     }
 
     /// Whether it is one of the log.

@@ -83,6 +83,7 @@ pub fn run(args: &[String]) -> Result<ExitCode, String> {
             scenario::REQUIRED_OF_CHANNELS,
             scenario::REQUIRED_OF_DAEMONS,
             scenario::REQUIRED_OF_DISCOVER,
+            scenario::REQUIRED_OF_JOBS,
             scenario::REQUIRED_OF_REPLICAS,
         ]
         .concat();

@@ -204,6 +204,8 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
             _ if of_replicas(bug) => ("replicas", 4, o.seconds, seed),
             _ if of_hosts(bug) => ("daemons", 4, o.seconds, seed),
             _ if bug.of_plane() => ("discover", 6, o.seconds.min(10), seed),
+            // Every fourth seed has jobs.
+            _ if bug.of_jobs() => ("channels", 5, o.seconds.min(10), 4 * seed + 1),
             _ if bug.of_channels() => ("channels", 5, o.seconds.min(10), seed),
             // Every third seed has subnets.
             _ if bug.of_subnets() => ("channels", 5, o.seconds.min(10), 3 * seed + 2),
@@ -231,6 +233,7 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
             && !bug.of_plane()
             && !bug.of_channels()
             && !bug.of_subnets()
+            && !bug.of_jobs()
             && !of_replicas(*bug)
             && !of_hosts(*bug)
             || rare
@@ -251,6 +254,7 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
             bug.of_plane(),
             bug.of_channels(),
             bug.of_subnets(),
+            bug.of_jobs(),
             of_replicas(*bug),
             of_hosts(*bug),
         )

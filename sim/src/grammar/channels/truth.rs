@@ -1,6 +1,8 @@
 //! What was published and granted in a run, and the promises of channels held against it. `docs/SIMULATION.md` has the rules that
 //! failures name.
 
+mod jobs;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -115,6 +117,8 @@ struct Book {
     readings: Vec<Reading>,
     /// Readings that can go on, and where: as on a disk, what is here survives a crash.
     kept: BTreeMap<(u32, Name), (usize, Cursor)>,
+    /// By log and place there.
+    jobs: BTreeMap<(usize, usize), jobs::Fate>,
     broken: Option<Broken>,
 }
 

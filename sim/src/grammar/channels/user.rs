@@ -1,5 +1,7 @@
 //! An application on the whole SDK that publishes, or reads what it may, as its habits say.
 
+mod jobs;
+
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::Relaxed};
@@ -10,7 +12,7 @@ use net_proto::mesh::index::Want;
 use net_proto::mesh::inquiry::{Answer, Question};
 use net_proto::statement::SKEW;
 use net_proto::time::Duration;
-use net_sdk::channel::Subscription;
+use net_sdk::channel::{DeadLetters, Subscription};
 use net_sdk::{Channel, ChannelError, Grant, Guard, Mesh, No, Right, rt};
 
 use super::subnets::{GATEWAY, PLACES, SUBNET};
@@ -24,7 +26,7 @@ use crate::keyed::{Domain, Rng, bytes32};
 /// written there, and who reads everything needs no right to it.
 const MARKS: Name = "mark/*";
 /// Bytes that a channel keeps: more than its events need.
-const KEPT: u64 = 1 << 20;
+const KEPT: u64 = 8 << 20;
 /// Two looks at what all do now.
 const LOOK: Duration = Duration::from_millis(500);
 /// Grants that a reader gets in a life, and shows again of those before. With two that give less and one in the end, a node may show no
@@ -122,6 +124,9 @@ impl User {
         let builder = self.seat.mesh_builder().join(&invite).grant(&join);
         let builder = names.iter().fold(builder, |builder, name| builder.subnet(name));
         let mesh = builder.start().await.expect("the node starts");
+        if self.run.work.has_jobs && !matches!(self.role(), Role::Publishes(_)) {
+            rt::spawn(self.clone().works(mesh.clone()));
+        }
         match self.role().clone() {
             Role::Publishes(habits) => self.publishes(&mesh, &habits).await,
             Role::Reads(habits) => {
@@ -156,6 +161,7 @@ impl User {
                 Err(error) => return self.breaks(format!("open: a channel that was closed: {error}")),
             };
             let log = truth.opens(self.seat.node(), habits.channel);
+            let mut letters = self.run.work.has_jobs.then(|| channel.dead_letters());
             if habits.rarely {
                 self.says(&channel, log, RARE, 1, habits.size);
             }
@@ -167,7 +173,7 @@ impl User {
                         mesh.guard(GUARDED, self.guard(Right::Read)).await.expect("a pattern");
                         truth.shuts(log);
                     }
-                    return self.speaks_in_calm(mesh, &channel, log, knows).await;
+                    return self.speaks_in_calm(mesh, &channel, &mut letters, log, knows).await;
                 }
                 for _ in 0..rng.range(1, habits.names) {
                     let name = NAMES[rng.below(NAMES.len() as u64) as usize];
@@ -189,7 +195,7 @@ impl User {
                 if turn.is_multiple_of(habits.closes) {
                     break;
                 }
-                rt::sleep(habits.pause).await;
+                self.pauses(&mut letters, habits.pause).await;
             }
             truth.closes(log);
         }
@@ -222,7 +228,14 @@ impl User {
         knows
     }
 
-    async fn speaks_in_calm(&self, mesh: &Mesh, channel: &Channel, log: usize, mut knows: bool) {
+    async fn speaks_in_calm(
+        &self,
+        mesh: &Mesh,
+        channel: &Channel,
+        letters: &mut Option<DeadLetters>,
+        log: usize,
+        mut knows: bool,
+    ) {
         let all = || NAMES.into_iter().for_each(|name| self.says(channel, log, name, 1, 0));
         self.run.truth.calms(log);
         // By the third time all have revoked what they are to lose.
@@ -232,7 +245,7 @@ impl User {
             }
             all();
             self.settled.store(knows && turn > 3, Relaxed);
-            rt::sleep(SPEAKS).await;
+            self.pauses(letters, SPEAKS).await;
             knows = self.asks(mesh, log).await;
         }
         rt::sleep(PARTED).await;

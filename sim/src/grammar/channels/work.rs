@@ -20,6 +20,8 @@ pub(super) const RARE: Name = "plant/9";
 const CHANNELS: [Name; 4] = ["plant/*", "plant/*", "*", "plant/7"];
 /// and what others want to read.
 const WANTS: [Name; 6] = ["plant/7", "plant/8", "plant/9", "plant/*", "*", "dock"];
+/// Where there are jobs, this reader may do them in the end.
+pub(super) const WORKER: u32 = 2;
 /// Keeps these draws apart from those of others.
 const KEY: u64 = 0x6368_616e;
 
@@ -33,6 +35,8 @@ pub(super) struct Work {
     pub roles: Vec<Role>,
     /// The mesh has subnets.
     pub division: Option<Division>,
+    /// All who do not publish are also workers of one group, whose jobs are the [`GUARDED`] events.
+    pub has_jobs: bool,
 }
 
 /// What a node does.
@@ -119,7 +123,29 @@ impl Work {
                 _ => Role::Reads(Reads::draw(&mut rng)),
             }
         });
-        Self { link, moves, roles: roles.collect(), division }
+        let has_jobs = seed % 4 == 1 && nodes > WORKER;
+        let roles =
+            (0..nodes).zip(roles).map(|(node, role)| if has_jobs { role.with_jobs(node) } else { role });
+        Self { link, moves, roles: roles.collect(), division, has_jobs }
+    }
+}
+
+impl Role {
+    /// The same so that no job has an excuse: none gives way, one worker can catch up with all, and one may.
+    fn with_jobs(self, node: u32) -> Self {
+        match self {
+            Self::Publishes(habits) => Self::Publishes(Publishes {
+                keeps: 1 << 16,
+                pause: habits.pause + ms(500),
+                names: habits.names.min(2),
+                batch: habits.batch.min(2),
+                ..habits
+            }),
+            Self::Reads(habits) if node == WORKER => {
+                Self::Reads(Reads { wants: GUARDED, may: true, ..habits })
+            }
+            role => role,
+        }
     }
 }
 
@@ -193,5 +219,8 @@ mod tests {
         assert!(reads(|r| r.ends == Ends::Narrowed && r.deputy) && reads(|r| r.ends == Ends::Expires));
         assert!(roles().any(|role| matches!(role, Role::Forges)) && works.iter().any(|w| w.moves.is_some()));
         assert!(works.iter().all(|work| matches!(work.roles[0], Role::Publishes(_))));
+        let with_jobs = || works.iter().filter(|work| work.has_jobs);
+        assert!(with_jobs().all(|work| matches!(&work.roles[WORKER as usize], Role::Reads(r) if r.may)));
+        assert!(with_jobs().any(|work| work.division.is_some() && matches!(work.roles[4], Role::Forges)));
     }
 }

@@ -90,6 +90,8 @@ impl State {
     /// The table.
     fn then(self, happens: Happens) -> Then {
         match (self, happens) {
+            (_, Happens::Said(Work::Done)) if planted!(DoneComesBack) => Then::Waits,
+            (Self::Begun, Happens::Gone | Happens::Over) if planted!(HeldForEver) => Then::Stays,
             (_, Happens::Said(Work::Done)) => Then::Done,
             (Self::Lent | Self::Begun, Happens::Said(Work::GoesOn)) => Then::Begun,
             (Self::Lent | Self::Begun, Happens::Said(Work::Later(micros))) => {
@@ -546,7 +548,7 @@ impl Groups {
             }
             Then::Fails(pause) => {
                 open.failed += 1;
-                open.state = if open.failed >= TRIES {
+                open.state = if open.failed >= TRIES + u8::from(planted!(SixthTry)) {
                     State::Failed
                 } else if pause.is_zero() {
                     State::Waiting

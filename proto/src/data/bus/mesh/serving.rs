@@ -636,6 +636,9 @@ impl Serving {
             if planted!(PlaceUnchecked) && matches!(asked.spots[..], [(_, Spot::Asked(Stand::At(_)))]) {
                 continue;
             }
+            if planted!(TakeUnchecked) && asked.group.is_some() {
+                continue;
+            }
             let may = |name: &str| fx.may(who, Right::Read, name);
             // What ends first counts.
             let first = |all: Result<Pass, No>, name: &String| -> Result<Pass, No> {
