@@ -12,6 +12,7 @@ mod channel;
 mod flood;
 mod index;
 mod overlay;
+mod revoked;
 #[path = "../../../../proto/tests/town/mod.rs"]
 #[allow(dead_code, reason = "tests use more of it")]
 mod town;
@@ -100,7 +101,7 @@ async fn main() -> std::result::Result<(), Box<dyn std::error::Error + Send + Sy
         ("index", &index::print),
         ("dead", &world::dead),
         ("gap", &world::gap),
-        ("revoked", &|| world::revoked(nodes)),
+        ("revoked", &|| revoked::print(nodes)),
         ("rest", &world::rest),
     ];
     parts.iter().filter(|(name, _)| wants(name)).for_each(|(_, print)| print());

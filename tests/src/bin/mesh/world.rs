@@ -1,15 +1,10 @@
 //! What happens to whole nodes, in simulated worlds.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
 use net_proto::mesh::says::RENEWAL;
-use net_sdk::channel::Item;
-use net_sdk::{Identity, Mesh, MeshId, rt};
 use net_sim::discover::{self, Member, talk};
-use net_sim::{Fleet, Sim, Topology, WorldConfig};
+use net_sim::{Fleet, Sim, Topology};
 
 use crate::{SECOND, at_most};
 
@@ -59,116 +54,6 @@ pub fn gap() {
     let mut gaps: Vec<f64> = (1..=9).map(gap).collect();
     gaps.sort_by(f64::total_cmp);
     at_most("a relay dies: the gap, in round trips of the way", gaps[4], "x", 10.0);
-}
-
-/// What one reads, and all others publish.
-#[derive(Default)]
-struct News {
-    /// Publishers that it follows.
-    joined: AtomicU32,
-    /// They publish, which costs more than all else: not before it follows all.
-    flow: AtomicBool,
-    /// Events that it got.
-    came: AtomicU32,
-}
-
-/// Runs until something is so. It looks once a second: among many nodes a look costs more than what they do in a millisecond.
-fn until(fleet: &mut Fleet<Member>, what: &str, is: impl Fn(&Fleet<Member>) -> bool) {
-    for _ in 0..(MINUTE * 30).as_secs() {
-        fleet.run_for(SECOND).expect(what);
-        if is(fleet) {
-            return;
-        }
-    }
-    panic!("{what}: not in half an hour");
-}
-
-/// How long one of so many nodes still gets something after it was revoked, against the time in which all others hear of it. They publish
-/// without a pause.
-pub fn revoked(nodes: u32) {
-    let root = Identity::from_seed(&[7; 32]);
-    let config = WorldConfig {
-        right_clocks: true,
-        // A node holds something of each other one.
-        invariants_every: nodes.saturating_mul(100),
-        // Else a task is now and then 60 ms late on purpose, which is six times the delay of a link.
-        late_tasks: 0,
-        by_node: true,
-        max_events_per_second: u64::MAX,
-        ..WorldConfig::new(1)
-    };
-    let mut fleet = Sim::new(1).fleet_with(Topology::Ring(nodes), config);
-    let grants = root.clone();
-    fleet.spawn_all(move |seat| {
-        let (member, seat, root) = (Member::default(), seat.clone(), grants.clone());
-        (member.clone(), async move {
-            let mut invite = seat.invite(0);
-            invite.mesh.id = MeshId(root.id().0);
-            let me = seat.ticket(seat.node()).entity;
-            let grant = root.grant(me).join().issue(rt::unix()).expect("a grant of a usual length");
-            member.run(seat.mesh_builder().join(&invite).grant(&grant)).await;
-        })
-    });
-    until(&mut fleet, "everybody shown by everybody", |fleet| fleet.view(discover::agree));
-    let mut meshes: Vec<Mesh> =
-        fleet.view(|view| view.running().filter_map(|(_, member)| member.mesh()).collect());
-    let (news, reader) = (Arc::new(News::default()), nodes / 2);
-    for (node, mesh) in (0..nodes).zip(&meshes) {
-        let (mesh, news) = (mesh.clone(), news.clone());
-        fleet.world().start_task(node, move |runtime| {
-            rt::enter(runtime, async move {
-                if node == reader { listen(&mesh, &news).await } else { speak(&mesh, node, &news).await }
-            })
-        });
-    }
-    until(&mut fleet, "one follows all others", |_| news.joined.load(Relaxed) == nodes - 1);
-    fleet.run_for(SECOND * 10).expect("the mesh comes to rest");
-    news.flow.store(true, Relaxed);
-    fleet.run_for(SECOND * 2).expect("they talk");
-    let (revokes, lost) = (meshes[0].clone(), meshes.remove(reader as usize).id());
-    let mut heard = news.came.load(Relaxed);
-    assert!(heard > 0, "it gets something");
-    fleet.world().start_task(0, |runtime| {
-        rt::enter(runtime, async move { _ = revokes.revoke(&root, lost).await.expect("it is the root") })
-    });
-    let (mut last, mut known) = (0, None);
-    for millis in 1..=3_000_u32 {
-        fleet.run_for(SECOND / 1_000).expect("the others go on");
-        if news.came.load(Relaxed) > heard {
-            (heard, last) = (news.came.load(Relaxed), millis);
-        }
-        if known.is_none() && meshes.iter().all(|mesh| mesh.grant_of(lost).is_none()) {
-            known = Some(millis);
-        }
-    }
-    let known = known.expect("all hear of it");
-    println!("revoked: the last event comes after {last} ms, and the last node knows it after {known} ms");
-    let work = format!("revoked: nothing more comes, of the time until {nodes} nodes know");
-    at_most(work, f64::from(last) / f64::from(known), "x", 3.0);
-}
-
-async fn speak(mesh: &Mesh, node: u32, news: &News) {
-    let channel = mesh.channel(format!("news/{node}")).open().await.expect("a channel");
-    while !news.flow.load(Relaxed) {
-        rt::sleep(SECOND).await;
-    }
-    while channel.publish_bytes(channel.name(), b"news").is_ok() {
-        rt::sleep(Duration::from_millis(5)).await;
-    }
-}
-
-async fn listen(mesh: &Mesh, news: &News) {
-    let mut items = mesh.subscribe("news/*").await.expect("they let it read");
-    let mut joined = BTreeSet::new();
-    while let Some(item) = items.next().await {
-        match item {
-            Item::Joined { publisher, .. } => {
-                _ = news.joined.fetch_add(u32::from(joined.insert(publisher)), Relaxed)
-            }
-            Item::Event(_) => _ = news.came.fetch_add(1, Relaxed),
-            _ => {}
-        }
-    }
 }
 
 /// What a node sends when nothing happens: to keep its links, and to say again what it said.
