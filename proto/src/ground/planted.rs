@@ -129,6 +129,7 @@ bugs! {
     HopsIgnored: "whoever has a grant may pass it on",
     WithinIgnored: "who asks for a whole pattern is not asked by the guards within it",
     IssuedStays: "what a node granted before it was revoked holds again below its next grant",
+    DatedStays: "voids that are dated after the revocation of the grant that they bring stay, however many",
     GuardUnchecked: "a service runs the calls of whoever asks, whatever guards its name",
     // From here on of the log: see `of_log`.
     LogUnsynced: "a log calls durable what was written and not synced",

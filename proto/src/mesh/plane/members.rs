@@ -162,7 +162,7 @@ fn lost(authority: &Authority, wall: Micros, clock: &Clock, book: &Book, me: &En
     nodes.filter(|said| times(wall, clock).all(|wall| is_out(*said, wall))).map(|said| said.issuer).collect()
 }
 
-/// Voids of those of whom the root revoked all that they gave.
+/// Voids that count no more by the grant that they bring.
 pub(super) fn idle(authority: &Authority, book: &Book) -> Vec<Slot> {
     let idle = book.iter().filter(|(_, said)| book.stands_alone(said) && !authority.is_deputy(said));
     idle.map(|(slot, _)| *slot).collect()

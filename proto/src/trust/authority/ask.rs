@@ -3,16 +3,19 @@
 use alloc::string::String;
 
 use super::guard::{Guard, covers};
-use super::{Authority, Grant, GrantSays, No, Over, Right, grant};
+use super::{Authority, Grant, GrantSays, MAX_LEFT, No, Over, Right, grant, void};
 use crate::codec::Wire;
 use crate::identity::EntityId;
-use crate::statement::{Micros, SKEW, Statement};
+use crate::statement::{Micros, SKEW, Slot, Statement};
 
 /// Names of a node that are looked at where something is open to its names.
 const MAX_NAMES: usize = 256;
 
 /// A statement of a grant, and what it says.
 type Part = (Statement, GrantSays);
+
+/// Where a void that brings a grant stands in line: below whom of those that the root named, and how far below. No date has a part in it.
+pub(super) type Place = (EntityId, usize, Slot);
 
 pub(super) struct Asker<'a> {
     pub(super) authority: &'a Authority,
@@ -158,13 +161,33 @@ impl Authority {
         self.root.is_some_and(|root| over(root, Over::Everything) || over(root, Over::Node(*who)))
     }
 
-    /// Whether a void counts by the grant that it brings: whoever says it may have passed on something by that, however long ago, and the
-    /// root did not revoke all of it since.
+    /// Whether a void counts by the grant that it brings: whoever says it may have passed on something by that, however long ago.
+    ///
+    /// If that grant is revoked, what the void ended could count again below another one. So such voids stay, but only a few for each
+    /// whom the root named: he may have made any number of deputies, and chose the dates of all that they say.
     pub fn is_deputy(&self, said: &Statement) -> bool {
         let Ok(grant) = Grant::decode_exact(&said.body) else { return false };
-        let asker = Asker { authority: self, now: 0, who: &said.issuer, shown: &[] };
-        let chain = asker.chain(&grant, &|id| asker.is_root(id));
-        chain.is_ok_and(|chain| chain[0].1.hops > 0) && !self.is_gone(&said.issuer, said.serial)
+        let Some(chain) = self.passes_on(&said.issuer, &grant) else { return false };
+        let (top, says) = &chain[chain.len() - 1];
+        if said.end() > void::last_end(top) || self.is_gone(&said.issuer, said.serial) {
+            return false;
+        }
+        let before = (says.to, 0, Slot([0; 16]))..(says.to, chain.len(), said.slot());
+        planted!(DatedStays) || !self.is_revoked(chain) || self.line.range(before).nth(MAX_LEFT - 1).is_none()
+    }
+
+    /// The statements of a grant from somebody up to the root, if he may pass it on. There is at least one.
+    pub(super) fn passes_on<'g>(&self, who: &EntityId, grant: &'g Grant) -> Option<&'g [Part]> {
+        let asker = Asker { authority: self, now: 0, who, shown: &[] };
+        let chain = asker.chain(grant, &|id| asker.is_root(id)).ok()?;
+        (chain[0].1.hops > 0).then_some(chain)
+    }
+
+    /// Of a void. `None`: it brings no grant that may be passed on.
+    pub(super) fn place(&self, said: &Statement) -> Option<Place> {
+        let grant = Grant::decode_exact(&said.body).ok()?;
+        let chain = self.passes_on(&said.issuer, &grant)?;
+        Some((chain.last()?.1.to, chain.len(), said.slot()))
     }
 
     /// Whether a right of some node here may rest on what somebody passed on, below the root or a guard.

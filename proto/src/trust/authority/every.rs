@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use super::tests::{NOW, SECOND, authority, who};
 use super::*;
+use crate::statement::Slot;
 
 /// All names there are.
 const NAMES: [&str; 5] = ["plant", "plant/7", "plant/8", "plant/9", "other"];
@@ -328,6 +329,73 @@ pub(super) fn every_grant_and_name() {
     assert_eq!(count, (24 + 24 * 24 + 24 * 24 * 24) * 3 * 2);
 }
 
+/// Whether a void of the asker that is dated `at` stays by the grant that it brings. `is_full`: no room is left for those whose grant is
+/// revoked.
+fn stays(world: &World, grant: &[Part], at: Micros, is_full: bool) -> bool {
+    const YEAR: Micros = (366 * 86_400 + 60) * SECOND;
+    let Some(top) = grant.iter().find(|part| part.by == ROOT) else { return false };
+    let failed = world.proves(grant, Right::Read, "other", &|id| id == ROOT).err();
+    // Tests 1 to 3 are about the form of a grant, and 5 is whether it was revoked.
+    let may = grant[0].hops > 0 && !matches!(failed, Some(1..=3));
+    let is_idle = at <= REVOKED && matches!(world.void, Some((ROOT, What::Everything | What::Node(ASKER))));
+    may && at <= top.at + 2 * YEAR && !is_idle && (!is_full || failed != Some(5))
+}
+
+/// Voids of any date, with grants of any date and anything behind the root's part.
+pub(super) fn every_void_and_revocation() {
+    let code = code();
+    let voids = [
+        None,
+        Some((ROOT, What::Everything)),
+        Some((ROOT, What::Node(DEPUTY))),
+        Some((ROOT, What::Node(ASKER))),
+        Some((DEPUTY, What::Node(ASKER))),
+    ];
+    let mut worlds = Vec::new();
+    for void in voids {
+        let world = World { void, ..World::default() };
+        let mut authority = code.authority(&world);
+        worlds.push((world.clone(), authority.clone(), false));
+        for id in code.ids {
+            authority.line.extend((0..MAX_LEFT as u128).map(|n| (id, 1, Slot(n.to_be_bytes()))));
+        }
+        worlds.push((world, authority, true));
+    }
+    let mut all = Vec::new();
+    for (by, to) in HANDS {
+        for at in [NOW - 50 * SECOND, NOW + 60 * SECOND] {
+            all.extend([1, 2].map(|hops| Part { by, to, hops, right: Right::Read, on: "other", at }));
+        }
+    }
+    all.push(Part { by: ROOT, to: ASKER, hops: 0, right: Right::Read, on: "other", at: LONG_AGO });
+    let mut stayed = 0;
+    for len in 1..=3 {
+        for nth in 0..all.len().pow(len) {
+            let parts: Vec<_> = (0..len).map(|at| all[nth / all.len().pow(at) % all.len()]).collect();
+            let bytes: Vec<_> = parts.iter().map(|part| code.part(*part)).collect();
+            let grant = Code::grant(&bytes.iter().map(Vec::as_slice).collect::<Vec<_>>());
+            for at in [REVOKED, NOW, NOW + 86_400 * SECOND, NOW + 1_000 * 86_400 * SECOND, Micros::MAX] {
+                let said = code.said(ASKER, VOID, at, b"", grant.to_vec());
+                for (world, authority, is_full) in &worlds {
+                    let expected = stays(world, &parts, at, *is_full);
+                    assert_eq!(
+                        authority.is_deputy(&said),
+                        expected,
+                        "{at} in {world:?}, {is_full}, by {parts:?}"
+                    );
+                    stayed += usize::from(expected);
+                }
+            }
+        }
+    }
+    assert!(stayed > 0);
+}
+
+#[test]
+fn which_voids_stay_after_every_revocation() {
+    every_void_and_revocation();
+}
+
 #[test]
 fn what_every_grant_proves_after_every_revocation() {
     every_grant_and_revocation();
@@ -355,4 +423,8 @@ fn planted_bugs_are_found() {
         choose(Bug::None);
         assert!(found, "{bug:?}");
     }
+    choose(Bug::DatedStays);
+    let found = std::panic::catch_unwind(every_void_and_revocation).is_err();
+    choose(Bug::None);
+    assert!(found, "DatedStays");
 }

@@ -10,7 +10,7 @@ mod guard;
 mod tests;
 mod void;
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -21,7 +21,7 @@ pub use grant::{Grant, GrantError, GrantSays, Granting};
 pub use guard::{Guard, covers};
 pub use void::{Over, void};
 
-use ask::Asker;
+use ask::{Asker, Place};
 use guard::Guards;
 
 use crate::codec::Wire;
@@ -35,6 +35,8 @@ pub const GRANT: u8 = 4;
 pub const LONGEST: u32 = 366 * 86_400;
 /// Most revocations that are remembered of the root, and of each whom a guard names; the oldest give way.
 const MAX_VOIDS: usize = 16 << 10;
+/// Most voids that stay when the grant that they bring is revoked, of one whom the root named and all below him. His own always fit.
+const MAX_LEFT: usize = 512;
 /// Most grants that one node has shown at a time; what was renewed gives way, and then what ends first.
 pub const MAX_SHOWN: usize = 8;
 /// Longest grant that can be shown beside the handshake, in bytes.
@@ -152,6 +154,8 @@ pub struct Authority {
     own: Guards,
     /// Until when somebody revoked what.
     voids: BTreeMap<(EntityId, Over), Micros>,
+    /// Those of them that bring a grant.
+    line: BTreeSet<Place>,
     /// Grants that were told, each by whom it is for and who told it: they count as if that node showed them.
     told: BTreeMap<(EntityId, EntityId), Grant>,
     /// What connected nodes showed.
@@ -173,6 +177,7 @@ impl Authority {
             rooted: Guards::default(),
             own: Guards::default(),
             voids: BTreeMap::new(),
+            line: BTreeSet::new(),
             told: BTreeMap::new(),
             shown: BTreeMap::new(),
             turn: 0,
@@ -273,7 +278,12 @@ impl Authority {
                     self.remember(now, (EntityId(id), said.issuer), &said.body);
                 }
             }
-            VOID => self.revoke(said),
+            VOID => {
+                if let Some(place) = self.place(said) {
+                    self.line.insert(place);
+                }
+                self.revoke(said);
+            }
             GUARD if Some(said.issuer) == self.root => {
                 let Ok(on) = core::str::from_utf8(&said.key) else { return };
                 let read = |body: &[u8]| Guard::decode_exact(body).unwrap_or_else(|_| Guard::unknown());
@@ -327,6 +337,11 @@ impl Authority {
             if self.told.get(&told) == Some(&grant) {
                 self.told.remove(&told);
             }
+        }
+        if said.kind == VOID
+            && let Some(place) = self.place(said)
+        {
+            self.line.remove(&place);
         }
         if said.kind == VOID
             && !self.decides(&said.issuer)

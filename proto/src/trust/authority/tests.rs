@@ -490,3 +490,25 @@ fn a_grant_is_signed_whole_and_looks_as_its_page_says() {
         ],
     );
 }
+
+/// What the deputy signed counts below any grant that it gets, and whoever has it can put it there.
+#[test]
+fn what_a_deputy_revoked_stays_so_when_its_grant_is_replaced() {
+    let (root, above, deputy, node) = (who(1), who(2), who(3), who(4).id());
+    let first = root.grant(above.id()).join().hops(2).issue(at(NOW)).unwrap();
+    let old = above.grant(deputy.id()).join().hops(1).under(&first).issue(at(NOW)).unwrap();
+    let new = root.grant(deputy.id()).join().hops(1).issue(at(NOW + 2)).unwrap();
+    let passed_on = deputy.grant(node).join().under(&new).issue(at(NOW + 3)).unwrap();
+    let said = old.void(&deputy, NOW + 4, Over::Node(node)).unwrap();
+    for over in [Over::Everything, Over::Node(above.id()), Over::Node(deputy.id()), Over::Grant(old.name())] {
+        let mut authority = authority();
+        authority.hear(NOW, &said);
+        authority.hear(NOW, &void(&root, NOW + 1, over).unwrap());
+        assert!(authority.is_deputy(&said), "{over:?}");
+        assert_eq!(authority.may(NOW, &node, Right::Join, "", Some(&passed_on)), Err(No::Revoked));
+        authority.forget(&said);
+        assert!(
+            authority.line.is_empty() && authority.may(NOW, &node, Right::Join, "", Some(&passed_on)).is_ok()
+        );
+    }
+}

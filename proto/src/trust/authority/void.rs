@@ -2,10 +2,21 @@
 
 use alloc::vec::Vec;
 
-use super::{Grant, GrantSays, LONGEST};
+use super::{Grant, GrantSays, LONGEST, grant};
 use crate::codec::Wire;
 use crate::identity::{EntityId, Identity, MeshId};
 use crate::statement::{Issuer, Micros, SKEW, Statement, StatementError, VOID};
+
+/// For how long a void holds, in seconds. A grant may begin a little later here than where it was made.
+const TTL: u32 = LONGEST + 2 * SKEW.as_secs() as u32;
+/// The same in microseconds.
+pub(super) const LASTS: Micros = TTL as u64 * 1_000_000;
+
+/// When a void ends at the latest that brings this statement of the root. What was passed on by that holds for a year more at most, and
+/// may be revoked on its last day.
+pub(super) fn last_end(top: &Statement) -> Micros {
+    grant::end(top).saturating_add(2 * LASTS)
+}
 
 /// What is revoked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,7 +89,5 @@ fn say(
         Over::Node(id) => id.0.into(),
         Over::Grant(name) => name.into(),
     };
-    // A grant may begin a little later here than where it was made.
-    let ttl = LONGEST + 2 * SKEW.as_secs() as u32;
-    Issuer::new(mesh, by.clone()).issue(now, VOID, &key, ttl, grant)
+    Issuer::new(mesh, by.clone()).issue(now, VOID, &key, TTL, grant)
 }

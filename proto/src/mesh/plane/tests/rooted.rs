@@ -331,6 +331,41 @@ fn many_revocations_are_read_before_all_members_are_looked_at() {
     assert!(again.plane.reviews <= 3, "{} times", again.plane.reviews);
 }
 
+/// It makes deputies without end, and they choose the dates of their voids.
+#[test]
+fn little_stays_of_what_was_said_below_a_revoked_deputy() {
+    let (root, deputy) = (root(), identity(2));
+    let grant = root.grant(identity(3).id()).join().issue(NOON + DAY).unwrap();
+    let above = root.grant(deputy.id()).join().hops(2).issue(NOON).unwrap();
+    let [now, ahead, far] = [0, 30, 3_000].map(|days| (NOON + DAY * days).as_micros() as Micros);
+    let own = above.void(&deputy, now + 1, Over::Grant([0; 16])).unwrap();
+    let mut all = vec![own.clone()];
+    for made in (10..20).map(identity) {
+        let below = deputy.grant(made.id()).join().hops(1).under(&above).issue(NOON).unwrap();
+        let said = below.void(&made, ahead, Over::Everything).unwrap();
+        // Whoever tells it has checked it.
+        all.extend((0..100).map(|n| Statement { key: vec![n; 16], ..said.clone() }));
+        all.push(Statement { serial: far, ..said });
+    }
+    let voids = |node: &Alone| -> Vec<_> {
+        let book = node.plane.flood.book();
+        book.iter().filter(|(_, said)| book.stands_alone(said)).map(|(slot, _)| *slot).collect()
+    };
+    for over in [Over::Node(deputy.id()), Over::Everything, Over::Grant(above.name())] {
+        let mut node = Alone::new(3, &grant, Disk::new());
+        all.iter().for_each(|said| node.hear(said));
+        assert_eq!(voids(&node).len(), 1_001, "none counts that outlasts its grant by years");
+        node.hear(&void(&root, now, over).unwrap());
+        node.wait(Duration::from_secs(60));
+        let left = voids(&node);
+        assert!(left.len() == 512 && left.contains(&own.slot()), "{} after {over:?}", left.len());
+        all.iter().for_each(|said| node.hear(said));
+        assert_eq!(voids(&node), left, "the others are refused when they come again");
+        node.wait(Duration::from_secs(60));
+        assert_eq!(voids(&Alone::new(3, &grant, node.desk.disk)), left);
+    }
+}
+
 /// Voids last for a year.
 #[test]
 fn neighbours_that_tell_a_later_time_keep_no_revocation_from_a_node() {
