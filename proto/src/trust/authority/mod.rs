@@ -27,14 +27,15 @@ use guard::Guards;
 use crate::codec::Wire;
 use crate::handshake::MAX_GRANT;
 use crate::identity::{EntityId, MeshId};
-use crate::statement::{GIVEN, GUARD, Micros, Statement, VOID};
+use crate::statement::{GIVEN, GUARD, MAX_ROOT, Micros, Statement, VOID};
 
 /// Kind of the statements that grants consist of. Nobody floods them: who wants them believed shows them.
 pub const GRANT: u8 = 4;
 /// For how long a grant holds at most, in seconds: a year. So nobody has to remember for longer what was revoked.
 pub const LONGEST: u32 = 366 * 86_400;
-/// Most revocations that are remembered of the root, and of each whom a guard names; the oldest give way.
-const MAX_VOIDS: usize = 16 << 10;
+/// Most revocations that are remembered one by one of the root, and of each whom a guard names. It is more than a book holds of anybody: no
+/// statement has fewer than 112 bytes.
+const MAX_VOIDS: usize = MAX_ROOT / 112;
 /// Most voids that stay when the grant that they bring is revoked, of one whom the root named and all below him. His own always fit.
 const MAX_LEFT: usize = 512;
 /// Most grants that one node has shown at a time; what was renewed gives way, and then what ends first.
@@ -218,7 +219,7 @@ impl Authority {
     pub fn end(&mut self, void: &Statement) -> bool {
         let guards = void.kind == VOID && self.own.name(&void.issuer);
         if guards {
-            self.revoke(void);
+            self.revoke(0, void);
         }
         guards
     }
@@ -282,7 +283,7 @@ impl Authority {
                 if let Some(place) = self.place(said) {
                     self.line.insert(place);
                 }
-                self.revoke(said);
+                self.revoke(now, said);
             }
             GUARD if Some(said.issuer) == self.root => {
                 let Ok(on) = core::str::from_utf8(&said.key) else { return };
@@ -294,7 +295,7 @@ impl Authority {
         }
     }
 
-    fn revoke(&mut self, said: &Statement) {
+    fn revoke(&mut self, now: Micros, said: &Statement) {
         let Some(over) = Over::from_key(&said.key) else { return };
         let slot = (said.issuer, over);
         if self.voids.get(&slot).is_some_and(|known| *known >= said.serial) {
@@ -305,10 +306,24 @@ impl Authority {
         let decides = self.decides(&said.issuer);
         let may = || decides || self.is_deputy(said) || self.rests_on(&said.issuer);
         self.turn += u64::from(!planted!(TurnKept) && may());
-        let all = || self.voids.iter().filter(|((by, _), _)| *by == said.issuer);
-        if decides && self.voids.len() > MAX_VOIDS && all().count() > MAX_VOIDS {
-            let oldest = all().min_by_key(|(_, until)| **until).map(|(slot, _)| *slot);
-            oldest.map(|slot| self.voids.remove(&slot));
+        if decides && self.voids.len() > MAX_VOIDS {
+            self.compact(now, said.issuer);
+        }
+    }
+
+    /// If somebody revoked too much, his oldest void gives way. Unless that is over, all ends in its place that he granted until then.
+    fn compact(&mut self, now: Micros, by: EntityId) {
+        let everything = (by, Over::Everything);
+        let his = || self.voids.range(everything..).take_while(|((other, _), _)| *other == by);
+        if his().count() <= MAX_VOIDS {
+            return;
+        }
+        let oldest = his().filter(|(slot, _)| **slot != everything).min_by_key(|(_, serial)| **serial);
+        let Some((slot, serial)) = oldest.map(|(slot, serial)| (*slot, *serial)) else { return };
+        self.voids.remove(&slot);
+        if serial.saturating_add(void::LASTS) > now {
+            let until = self.voids.entry(everything).or_default();
+            *until = serial.max(*until);
         }
     }
 

@@ -512,3 +512,24 @@ fn what_a_deputy_revoked_stays_so_when_its_grant_is_replaced() {
         );
     }
 }
+
+#[test]
+fn no_revocation_is_forgotten_while_what_it_ends_could_hold() {
+    let mut authority = authority();
+    let grant = |n, now| who(1).grant(who(n).id()).join().issue(at(now)).unwrap();
+    let all = [grant(2, NOW), grant(3, NOW), grant(3, NOW + 1)];
+    let may = |authority: &Authority| {
+        all.each_ref().map(|grant| authority.may(NOW, &grant.to(), Right::Join, "", Some(grant)).is_ok())
+    };
+    revokes(&mut authority, NOW, Some(who(2).id()));
+    let said = void(&who(1), NOW + 2, None).unwrap();
+    let nth = |n: usize| Statement { key: (n as u128).to_be_bytes().into(), ..said.clone() };
+    (1..MAX_VOIDS).for_each(|n| authority.hear(NOW, &nth(n)));
+    assert_eq!(may(&authority), [false, true, true]);
+    let mut later = authority.clone();
+    authority.hear(NOW, &nth(0));
+    assert_eq!(may(&authority), [false, false, true], "all that is as old ends with it");
+    // One that is over takes nothing along: guards hold for longer than grants.
+    later.hear(NOW + void::LASTS, &nth(0));
+    assert!(!later.voids.contains_key(&(who(1).id(), Over::Everything)) && later.voids.len() == MAX_VOIDS);
+}
