@@ -42,3 +42,12 @@ pub fn forged(root: &Identity, me: &Identity, right: Right, honest: &Grant, now:
     let [over, cut] = [over, cut].map(|grant| grant.expect("a grant"));
     vec![over, joined(&bent), joined(&widened), joined(&borrowed), cut]
 }
+
+/// A valid grant with one more statement behind the root's, which nobody judges: its first one again, and one of `me` that names another
+/// mesh and is dated years ahead.
+pub fn padded(grant: &Grant, me: &Identity) -> [Grant; 2] {
+    let all = parts(grant);
+    let ahead = grant.serial() + (DAY * 3_000).as_micros() as u64;
+    let own = Issuer::new(grant.mesh(), me.clone()).issue(ahead, GRANT, &[7; 32], 3600, &all[0].body);
+    [all[0].clone(), own.expect("it fits")].map(|last| joined(&[all.clone(), vec![last]].concat()))
+}

@@ -7,6 +7,7 @@ use net_proto::time::Duration;
 use net_sdk::{
     Grant, Identity, Invite, Mesh, MeshBuilder, MeshEvent, Reliable, Remote, Resident, caps, pred, rt,
 };
+use net_sim::forged::padded;
 use net_sim::{EPOCH, Sim, World, check, ensure};
 
 use crate::common::secs;
@@ -263,6 +264,37 @@ fn who_does_not_discover_hears_who_is_revoked() {
         let revokes = nodes.get(1);
         act(&mut world, places[1], async move { _ = revokes.revoke(&root(), lost).await.unwrap() });
         world.eventually(secs(3), "it is disconnected", |_| !has())
+    });
+}
+
+#[test]
+fn a_deputy_revokes_members_that_have_padded_their_grants() {
+    fn held() -> Grant {
+        root().grant(identity(1).id()).join().hops(1).issue(EPOCH).unwrap()
+    }
+    check("a_deputy_revokes_members_that_have_padded_their_grants", 2, |s: Sim| {
+        let mut world = World::new(s.config());
+        let nodes = Nodes::default();
+        let places = nodes.found(&mut world, 2, |n, builder| {
+            let builder = builder.identity(identity(n));
+            if n == 0 { builder.root(&root()) } else { builder.grant(&held()) }
+        });
+        for n in [2, 3] {
+            let honest = identity(1).grant(identity(n).id()).join().under(&held()).issue(EPOCH).unwrap();
+            let shown = padded(&honest, &identity(n))[n - 2].clone();
+            let (place, invite) = (on_time(&mut world), nodes.invite());
+            nodes.start(&mut world, place, move || {
+                Mesh::builder().identity(identity(n)).join(&invite).grant(&shown)
+            });
+        }
+        world.eventually(secs(30), "all know all", |_| nodes.agree(&[0, 1, 2, 3]))?;
+        let deputy = nodes.get(1);
+        act(&mut world, places[1], async move {
+            for n in [2, 3] {
+                _ = deputy.revoke(&identity(1), identity(n).id()).await.unwrap();
+            }
+        });
+        world.eventually(secs(30), "both are out", |_| nodes.agree(&[0, 1]))
     });
 }
 

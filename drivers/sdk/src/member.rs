@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Weak;
 use std::time::Duration;
 
-use net_proto::authority::{Authority, Grant, No, Right, void};
+use net_proto::authority::{Authority, Grant, No, Over, Right};
 use net_proto::codec::Wire;
 use net_proto::identity::{EntityId, Identity, MeshId};
 use net_proto::mesh::says::{MAX_SUBNETS, subnet};
@@ -219,12 +219,8 @@ impl Mesh {
         let ends = grants.iter().filter(|grant| grant.rests_on(&node, &by.id()));
         let granted = ends.map(Grant::since).max().unwrap_or(0);
         let now = micros(self.inner.runtime.wall().unix).max(granted);
-        let said = if by.id() == root {
-            void(by, now, Some(node))
-        } else {
-            self.passed_on(by.id(), node, &grants)?.void(by, now, Some(node))
-        };
-        let said = said.map_err(|why| Error::Say(why.into()))?;
+        let held = if by.id() == root { None } else { Some(self.passed_on(by.id(), node, &grants)?) };
+        let said = self.void(by, now, Over::Node(node), held)?;
         let rests = |id: &EntityId| self.grant_of(*id).is_some_and(|grant| grant.rests_on(&node, &by.id()));
         let joined = self.nodes().into_iter().filter(|id| *id == node || rests(id)).collect();
         self.end(&said, joined).await

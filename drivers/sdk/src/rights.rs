@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
-use net_proto::authority::{Grant, Guard, No, Over, Right, covers, void};
+use net_proto::authority::{Grant, Guard, No, Over, Right, covers, void_in};
 use net_proto::codec::Wire;
 use net_proto::identity::{EntityId, Identity};
 use net_proto::mesh::{Ask, Command, Event, MeshPlane};
@@ -198,30 +198,25 @@ impl Mesh {
         joined: Vec<EntityId>,
     ) -> Result<Revoked> {
         let id = by.id();
-        // What it granted rests on nobody else.
-        let mut is_guard = false;
-        let said = if id.0 == self.mesh_id().0 {
-            void(by, now, over)
-        } else if let Some(held) = grant.passed_on_by(&id) {
-            held.void(by, now, over)
-        } else if grant.deputies().any(|issuer| issuer == id) {
-            is_guard = true;
-            grant.void(by, now, over)
-        } else {
+        if id.0 != self.mesh_id().0 && grant.signed_by(&id) == 0 {
             return Err(Error::NotTheirs { by: id, node: grant.to(), granted: Some(grant.by()) });
-        };
-        // Only what brings a grant of the root outlasts who says it. Any that may be passed on will do.
-        let is_member = self.mesh_id().root().is_some_and(|root| root != id);
-        let said = match (said, self.grant_of(id).filter(|own| is_member && own.hops() > 0)) {
-            (Ok(said), Some(own)) if said.body.is_empty() => own.void(by, now, over),
-            (said, _) => said,
-        };
-        let said = said.map_err(|why| Error::Say(why.into()))?;
+        }
+        let held = grant.passed_on_by(&id);
+        let is_last = held.is_none();
+        let said = self.void(by, now, over, held)?;
+        // What it granted rests on nobody else, whatever its holder has put behind it.
+        let is_guard = id.0 != self.mesh_id().0 && (is_last || said.body.is_empty());
         let is_node = || id == self.id() || self.inner.known.read(|known| known.node(&id).is_some());
         if is_guard && !is_node() && self.ends_here(&said).await? {
             return Ok(Revoked::here(self, &said));
         }
         self.end(&said, joined).await
+    }
+
+    /// What `by` says to revoke something. Only what brings a grant of the root outlasts who says it: `held`, or that by which it joined.
+    pub(crate) fn void(&self, by: &Identity, now: u64, over: Over, held: Option<Grant>) -> Result<Statement> {
+        let held = held.into_iter().chain(self.grant_of(by.id()));
+        void_in(self.mesh_id(), by, now, over, held).map_err(|why| Error::Say(why.into()))
     }
 
     /// Has this node alone go by what was revoked. `false`: its guards do not name who says it.

@@ -274,6 +274,8 @@ impl MeshPlane {
     /// There is another grant for this node. Without a root it needs none, and nobody would choose among them.
     pub(super) fn get(&mut self, grant: &[u8]) {
         let grant = Grant::decode_exact(grant).ok().filter(|_| self.rooted && grant.len() <= MAX_GRANT);
+        // By what stands behind the root's part, whoever tells it could hide that he can revoke it.
+        let grant = grant.map(|grant| grant.up_to(&EntityId(self.flood.book().mesh().0)));
         if let Some(grant) = grant.filter(|grant| !self.given.contains(grant)) {
             self.given.push(grant);
             self.choose = true;

@@ -431,6 +431,7 @@ impl<'a> Granting<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::authority::void_in;
 
     #[test]
     fn what_is_put_behind_the_root_does_not_spoil_a_revocation() {
@@ -446,5 +447,28 @@ mod tests {
         assert!(padded.is_signed(&mesh) && !is_revoked(&padded));
         let cut = padded.up_to(&root.id());
         assert!(cut == second && is_revoked(&cut));
+    }
+
+    #[test]
+    fn a_void_brings_only_a_grant_by_which_others_believe_it() {
+        let [root, deputy, node] = [1, 2, 3].map(|seed| Identity::from_seed(&[seed; 32]));
+        let (mesh, now) = (MeshId(root.id().0), Duration::from_secs(1_800_000_000));
+        let day = Duration::from_secs(86_400);
+        let held = |to: &Identity, hops, at| root.grant(to.id()).join().hops(hops).issue(at).unwrap();
+        let brings = |held: &[Grant]| {
+            let said =
+                void_in(mesh, &deputy, now.as_micros() as Micros, Some(node.id()), held.to_vec()).unwrap();
+            assert_eq!(said.check(&mesh, true), Ok(()));
+            Grant::decode_exact(&said.body).ok()
+        };
+        let (old, new) = (held(&deputy, 1, now - day), held(&deputy, 1, now));
+        let own = node.grant(deputy.id()).join().hops(1).issue(now).unwrap();
+        let mut bent = new.clone();
+        bent.chain[0].0.serial += 1;
+        let padded = Grant { chain: [&new.chain[..], &own.chain[..]].concat() };
+        let worthless =
+            [own, bent, held(&node, 1, now), held(&deputy, 0, now), held(&deputy, 1, now - day * 800)];
+        assert_eq!(brings(&worthless), None);
+        assert_eq!(brings(&[old, padded]), Some(new));
     }
 }

@@ -19,7 +19,7 @@ use thiserror::Error;
 
 pub use grant::{Grant, GrantError, GrantSays, Granting};
 pub use guard::{Guard, covers};
-pub use void::{Over, void};
+pub use void::{Over, void, void_in};
 
 use ask::{Asker, Place};
 use guard::Guards;

@@ -1,8 +1,9 @@
 //! Revocations.
 
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 
-use super::{Grant, GrantSays, LONGEST, grant};
+use super::{Authority, Grant, GrantSays, LONGEST, SHOWABLE, grant};
 use crate::codec::Wire;
 use crate::identity::{EntityId, Identity, MeshId};
 use crate::statement::{Issuer, Micros, SKEW, Statement, StatementError, VOID};
@@ -62,8 +63,30 @@ pub fn void(root: &Identity, now: Micros, over: impl Into<Over>) -> Result<State
     say(root, MeshId(root.id().0), now, over.into(), &[])
 }
 
+/// What anybody says to revoke something in a mesh. Of the grants in `held` it brings the shortest by which others believe it, and of those
+/// the newest; none if there is no such one. They may come from whom it revokes: nothing in them can spoil it. Takes 70 µs for each of
+/// their statements.
+pub fn void_in(
+    mesh: MeshId,
+    by: &Identity,
+    now: Micros,
+    over: impl Into<Over>,
+    held: impl IntoIterator<Item = Grant>,
+) -> Result<Statement, StatementError> {
+    let (authority, root) = (Authority::of(&mesh), EntityId(mesh.0));
+    let is_believed = |grant: &Grant| {
+        let top = authority.passes_on(&by.id(), grant).and_then(|chain| chain.last());
+        let lasts = top.is_some_and(|(top, _)| now.saturating_add(LASTS) <= last_end(top));
+        lasts && by.id() != root && grant.to_vec().len() <= SHOWABLE && grant.is_signed(&mesh)
+    };
+    let held = held.into_iter().map(|grant| grant.up_to(&root)).filter(is_believed);
+    let best = held.min_by_key(|grant| (grant.says().count(), Reverse(grant.signed_by(&root))));
+    say(by, mesh, now, over.into(), &best.map(|grant| grant.to_vec()).unwrap_or_default())
+}
+
 impl Grant {
-    /// What the node that has this grant says to revoke something that it passed on, or that rests on what it passed on.
+    /// What the node that has this grant says to revoke something that it passed on, or that rests on what it passed on. For a grant that
+    /// others had in their hands, take [`void_in`].
     pub fn void(
         &self,
         by: &Identity,

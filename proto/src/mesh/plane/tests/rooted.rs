@@ -257,6 +257,25 @@ fn who_was_let_in_by_the_root_is_not_shut_out_by_a_deputy() {
     assert_eq!(again.shows(), next);
 }
 
+/// With a part of its own at the end it looks like the root of the grant, and like one that nobody else can revoke.
+#[test]
+fn a_deputy_does_not_pass_for_the_root_by_a_padded_grant() {
+    let (root, deputy, me) = (root(), identity(2), identity(3).id());
+    let above = root.grant(deputy.id()).join().hops(1).issue(NOON).unwrap();
+    let first = root.grant(me).join().ttl(DAY).issue(NOON).unwrap();
+    let longer = deputy.grant(me).join().under(&above).issue(NOON).unwrap();
+    let (both, last) = (longer.to_vec(), above.to_vec());
+    let again = &both[1..both.len() - (last.len() - 1)];
+    let padded = Grant::decode_exact(&[&[3][..], &both[1..], again].concat()).unwrap();
+    assert!(padded.is_signed(&mesh()) && padded.deputies().count() == 0);
+    let mut node = Alone::new(3, &first, Disk::new());
+    node.joined(&deputy, &above);
+    node.told(&deputy, &padded);
+    assert_eq!(node.shows(), first);
+    node.wait(DAY);
+    assert_eq!(node.shows(), longer);
+}
+
 /// Any member can tell one that is worth nothing, with any time: whoever went by that would revoke what is granted later, too.
 #[test]
 fn only_what_lets_a_node_in_counts_as_its_grant() {
