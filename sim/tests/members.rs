@@ -3,9 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
+use net_proto::identity::MeshId;
 use net_proto::time::Duration;
 use net_sdk::{
-    Grant, Identity, Invite, Mesh, MeshBuilder, MeshEvent, Reliable, Remote, Resident, caps, pred, rt,
+    Grant, Guard, Identity, Invite, Mesh, MeshBuilder, MeshEvent, Reliable, Remote, Resident, Right, caps,
+    pred, rt,
 };
 use net_sim::forged::padded;
 use net_sim::{EPOCH, Sim, World, check, ensure};
@@ -60,8 +62,13 @@ impl Nodes {
 
 /// A machine whose clock is right: others are wrong by up to an hour, and a minute is to mean something.
 fn on_time(world: &mut World) -> u32 {
+    ahead(world, Duration::ZERO)
+}
+
+/// One whose clock is so far ahead.
+fn ahead(world: &mut World, by: Duration) -> u32 {
     let (place, said) = (world.host(), Arc::new(Mutex::new(Duration::ZERO)));
-    let (says, now) = (said.clone(), EPOCH + world.now());
+    let (says, now) = (said.clone(), EPOCH + world.now() + by);
     act(world, place, async move { *says.lock().unwrap() = rt::unix() });
     world.run_for(secs(1) / 1000).unwrap();
     let said = said.lock().unwrap().as_nanos() as i64;
@@ -295,6 +302,55 @@ fn a_deputy_revokes_members_that_have_padded_their_grants() {
             }
         });
         world.eventually(secs(30), "both are out", |_| nodes.agree(&[0, 1]))
+    });
+}
+
+#[test]
+fn a_key_that_is_revoked_loses_a_guard_that_is_dated_ahead() {
+    const KEY: usize = 9;
+    check("a_key_that_is_revoked_loses_a_guard_that_is_dated_ahead", 2, |s: Sim| {
+        let mut world = World::new(s.config());
+        let nodes = Nodes::default();
+        let places = nodes.found(&mut world, 2, |n, builder| {
+            let calls = identity(KEY)
+                .grant(identity(n).id())
+                .in_mesh(MeshId(root().id().0))
+                .call("deploy")
+                .issue(EPOCH);
+            let builder = builder.identity(identity(n));
+            if n == 0 {
+                builder.root(&root())
+            } else {
+                builder.grant(&grant(n, MINUTE * 60)).show(&calls.unwrap())
+            }
+        });
+        let (place, invite) = (ahead(&mut world, MINUTE * 10), nodes.invite());
+        nodes.start(&mut world, place, move || {
+            Mesh::builder().identity(identity(2)).join(&invite).root(&root())
+        });
+        world.eventually(secs(30), "all know all", |_| nodes.agree(&[0, 1, 2]))?;
+        let early = nodes.get(2);
+        act(&mut world, place, async move {
+            let guard = Guard::new([Right::Call]).by(identity(KEY).id());
+            early.guard_all(&root(), "deploy", guard).await.unwrap();
+        });
+        world.eventually(secs(10), "it is guarded", |_| (0..2).all(|n| nodes.get(n).guards().len() == 1))?;
+        let (server, may) = (nodes.get(0), Arc::new(Mutex::new(false)));
+        let says = may.clone();
+        act(&mut world, places[0], async move {
+            while let Ok(answer) = server.may(identity(1).id(), Right::Call, "deploy").await {
+                *says.lock().unwrap() = answer.is_ok();
+                rt::sleep(secs(1) / 10).await;
+            }
+        });
+        world.eventually(secs(10), "the key's grant counts", |_| *may.lock().unwrap())?;
+        let revokes = nodes.get(1);
+        act(
+            &mut world,
+            places[1],
+            async move { _ = revokes.revoke(&root(), identity(KEY).id()).await.unwrap() },
+        );
+        world.eventually(secs(10), "it counts no more", |_| !*may.lock().unwrap())
     });
 }
 

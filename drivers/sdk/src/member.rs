@@ -197,7 +197,8 @@ impl Mesh {
 
     /// Ends the membership of a node, and all else that was granted to it or by it until now: whoever hears of it disconnects it, and
     /// does not let it in any more. `by` is the root of the mesh, or whoever let that node in by a grant that [may be passed
-    /// on](crate::Granting::hops). A grant that is made later holds.
+    /// on](crate::Granting::hops). A grant that is made later holds. If `by` is the root, its [guards](Mesh::guard_all) that name the node
+    /// are said again without it.
     ///
     /// `Ok`: this node acts on it, and its neighbours are being told. All nodes of a mesh know after moments, and [`Revoked`] says which of
     /// them do; who was away is told when it comes back. In a mesh with [subnets](crate::MeshBuilder::subnet) it then asks the gateways who
@@ -218,12 +219,16 @@ impl Mesh {
         // The clock that made them may have been ahead of this one.
         let ends = grants.iter().filter(|grant| grant.rests_on(&node, &by.id()));
         let granted = ends.map(Grant::since).max().unwrap_or(0);
+        // A deputy may be away, or no node: what the root gave it stands in the grants of those that it let in.
+        let below = self.nodes().into_iter().filter_map(|id| self.grant_of(id)?.passed_on_by(&node));
+        let given = below.filter(|held| by.id() == root && held.to() == node && held.by() == root);
+        let granted = given.map(|held| held.since()).fold(granted, u64::max);
         let now = micros(self.inner.runtime.wall().unix).max(granted);
         let held = if by.id() == root { None } else { Some(self.passed_on(by.id(), node, &grants)?) };
         let said = self.void(by, now, Over::Node(node), held)?;
         let rests = |id: &EntityId| self.grant_of(*id).is_some_and(|grant| grant.rests_on(&node, &by.id()));
         let joined = self.nodes().into_iter().filter(|id| *id == node || rests(id)).collect();
-        self.end(&said, joined).await
+        self.end(by, &said, joined).await
     }
 
     /// The grant by which `by` admitted a node that is a member by these grants. Without any, as the node may be away, the one by

@@ -533,3 +533,14 @@ fn no_revocation_is_forgotten_while_what_it_ends_could_hold() {
     later.hear(NOW + void::LASTS, &nth(0));
     assert!(!later.voids.contains_key(&(who(1).id(), Over::Everything)) && later.voids.len() == MAX_VOIDS);
 }
+
+#[test]
+fn a_guard_is_said_again_without_those_that_a_void_ends() {
+    let (one, other) = (who(2).id(), who(3).id());
+    let bare = Guard::new([Right::Read]).open_to("acme");
+    let guard = bare.clone().by(one).by(other);
+    let after = |since, over: Over| guard.after(since, &void(&who(1), NOW, over).unwrap());
+    assert_eq!(after(NOW + SECOND, Over::Node(one)), Some(bare.clone().by(other)), "whatever its date");
+    assert_eq!([NOW, NOW + 1].map(|since| after(since, Over::Everything)), [Some(bare), None]);
+    assert_eq!([Over::Node(who(4).id()), Over::Grant([0; 16])].map(|over| after(NOW, over)), [None, None]);
+}

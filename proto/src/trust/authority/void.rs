@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use super::{Authority, Grant, GrantSays, LONGEST, SHOWABLE, grant};
+use super::{Authority, Grant, GrantSays, Guard, LONGEST, SHOWABLE, grant};
 use crate::codec::Wire;
 use crate::identity::{EntityId, Identity, MeshId};
 use crate::statement::{Issuer, Micros, SKEW, Statement, StatementError, VOID};
@@ -97,6 +97,20 @@ impl Grant {
         let from_root = self.deputies().count() < self.says().count();
         let grant = if from_root { self.to_vec() } else { Vec::new() };
         say(by, self.mesh(), now, over.into(), &grant)
+    }
+}
+
+impl Guard {
+    /// What the root has to say in place of this guard, whose serial is `since`, along with a void: the same without those that the void
+    /// ends. `None`: it names none of them. A guard outlasts every void, and may be dated after one that was said later.
+    pub fn after(&self, since: Micros, void: &Statement) -> Option<Self> {
+        let mut next = self.clone();
+        match Over::from_key(&void.key)? {
+            Over::Node(id) => next.guards.retain(|named| *named != id),
+            Over::Everything if since <= void.serial => next.guards.clear(),
+            Over::Everything | Over::Grant(_) => {}
+        }
+        (next != *self).then_some(next)
     }
 }
 
