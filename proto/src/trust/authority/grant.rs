@@ -430,8 +430,8 @@ impl<'a> Granting<'a> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::void_in;
     use super::*;
-    use crate::authority::void_in;
 
     #[test]
     fn what_is_put_behind_the_root_does_not_spoil_a_revocation() {

@@ -356,7 +356,7 @@ fn little_stays_of_what_was_said_below_a_revoked_deputy() {
     let (root, deputy) = (root(), identity(2));
     let grant = root.grant(identity(3).id()).join().issue(NOON + DAY).unwrap();
     let above = root.grant(deputy.id()).join().hops(2).issue(NOON).unwrap();
-    let [now, ahead, far] = [0, 30, 3_000].map(|days| (NOON + DAY * days).as_micros() as Micros);
+    let [now, ahead, far] = [0u32, 30, 3_000].map(|days| (NOON + DAY * days).as_micros() as Micros);
     let own = above.void(&deputy, now + 1, Over::Grant([0; 16])).unwrap();
     let mut all = vec![own.clone()];
     for made in (10..20).map(identity) {
