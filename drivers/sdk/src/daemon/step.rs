@@ -151,7 +151,7 @@ impl Progress {
 /// A step to be.
 pub(super) struct Step<D> {
     pub(super) value: D,
-    pub(super) events: Vec<daemon::Event<Event>>,
+    pub(super) events: Arc<Vec<daemon::Event<Event>>>,
     pub(super) publishes: Arc<[String]>,
     /// After so long it ends with the event that it is at.
     pub(super) slice: Duration,
@@ -177,16 +177,16 @@ impl<D: Daemon> Step<D> {
         let mut cx =
             Cx { now, publishes, ran, said: 0, answer: None, mistake: None, progress: progress.clone() };
         let mut answers = Vec::new();
-        for (at, event) in events.into_iter().enumerate() {
+        for (at, event) in events.iter().enumerate() {
             progress.at.store(at, Ordering::Relaxed);
             let call = match (&event.from, &event.what) {
                 (Origin::Told(number), Some(Event::Called { .. })) => Some(*number),
                 (from, Some(Event::Called { .. })) => standby::position(from),
                 _ => None,
             };
-            let what = match (event.what, event.from) {
-                (Some(what), _) => what,
-                (None, Origin::Timer(name, _)) => Event::Rang(name),
+            let what = match (&event.what, &event.from) {
+                (Some(what), _) => what.clone(),
+                (None, Origin::Timer(name, _)) => Event::Rang(name.clone()),
                 (None, _) => continue,
             };
             let handled = catch_unwind(AssertUnwindSafe(|| value.handle(&mut cx, what)));

@@ -240,7 +240,7 @@ impl<D: Daemon> Task<D> {
     async fn step(
         &mut self,
         ticket: Ticket,
-        events: Vec<net_proto::daemon::Event<Event>>,
+        events: Arc<Vec<net_proto::daemon::Event<Event>>>,
     ) -> Result<(), DaemonError> {
         let Some(value) = self.value.take() else { return Ok(()) };
         let (crew, progress) = (self.crew(), Arc::new(Progress::default()));

@@ -9,14 +9,14 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use super::image::{Aside, Image, MAX_OUTPUTS, MAX_SOURCES, Origin, Output, Source};
+use super::inbox::{Inbox, MAX_STEP};
+use super::lazy::Lazy;
 use crate::bus::Position;
 use crate::fold::shorten;
 use crate::storage::Ticket;
 
 /// Bytes of events that may wait for a daemon, and be in the step under way.
 pub const MAX_INBOX: usize = 4 << 20;
-/// Most events in a step.
-pub const MAX_STEP: usize = 4096;
 /// An event at which the code fails so often is set aside.
 pub const TRIES: u32 = 3;
 /// What an event counts beside its bytes.
@@ -92,8 +92,9 @@ pub struct Ran {
 /// What a cell wants done. An effect with a ticket is answered once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect<E> {
-    /// Run the daemon's code on these events, in order. Answer: [`Cell::handle_ran`] or [`Cell::handle_failed`].
-    Run(Ticket, Vec<Event<E>>),
+    /// Run the daemon's code on these events, in order. Answer: [`Cell::handle_ran`] or [`Cell::handle_failed`]. The cell shares
+    /// them, as they may have to come again: drop them before the answer, or it makes a copy.
+    Run(Ticket, Arc<Vec<Event<E>>>),
     /// Make this image durable. Answer: [`Cell::handle_committed`]. If that is impossible, drop the cell: nothing of the step has left it.
     Commit(Ticket, Arc<Image>),
     /// Throw the daemon's value away, and make it again from this state; a new one if it is empty. Answer: [`Cell::handle_restored`].
@@ -127,28 +128,28 @@ pub struct Cell<E> {
     is_new: bool,
     /// Of the last effect that has one.
     ticket: Ticket,
-    inbox: VecDeque<Event<E>>,
+    inbox: Lazy<Inbox<Event<E>>>,
     /// Events of the step under way.
-    step: Vec<Event<E>>,
+    step: Option<Arc<Vec<Event<E>>>>,
     /// Bytes of both.
     waiting: usize,
     /// The last event that came from each source.
-    seen: BTreeMap<Source, Position>,
+    seen: Lazy<BTreeMap<Source, Position>>,
     /// Events that were told.
     told: u64,
     /// The last step began with a timer.
     was_timer: bool,
     /// Events at which the code failed: how often, and how the last time.
-    failed: BTreeMap<Origin, (u32, String)>,
+    failed: Lazy<BTreeMap<Origin, (u32, String)>>,
     /// The newest one that is durable,
     image: Arc<Image>,
     /// and the one that is being made so.
     next: Option<Arc<Image>>,
     /// Outputs in the newest image that have arrived,
-    delivered: BTreeSet<u64>,
+    delivered: Lazy<BTreeSet<u64>>,
     /// and bytes of the others.
     unsent: usize,
-    effects: VecDeque<Effect<E>>,
+    effects: Lazy<VecDeque<Effect<E>>>,
 }
 
 impl<E: Clone> Cell<E> {
@@ -170,18 +171,18 @@ impl<E: Clone> Cell<E> {
             is_to_freeze: false,
             is_new: true,
             ticket: Ticket(0),
-            inbox: VecDeque::new(),
-            step: Vec::new(),
+            inbox: Lazy::default(),
+            step: None,
             waiting: 0,
-            seen: image.cursors.clone(),
+            seen: Lazy::from(image.cursors.clone()),
             told: 0,
             was_timer: false,
-            failed: BTreeMap::new(),
+            failed: Lazy::default(),
             unsent: image.outbox.iter().map(Output::weight).sum(),
             image: Arc::new(image),
             next: None,
-            delivered: BTreeSet::new(),
-            effects: VecDeque::new(),
+            delivered: Lazy::default(),
+            effects: Lazy::default(),
         };
         cell.restore();
         cell
@@ -204,7 +205,7 @@ impl<E: Clone> Cell<E> {
 
     /// The events that it took and that are not committed, the oldest first.
     pub fn waiting(&self) -> impl Iterator<Item = &Event<E>> {
-        self.step.iter().chain(&self.inbox)
+        self.step().iter().chain(self.inbox.made().into_iter().flat_map(|inbox| inbox.iter()))
     }
 
     /// What was told and is not committed: whoever runs the daemon next does not get it from a source.
@@ -253,7 +254,7 @@ impl<E: Clone> Cell<E> {
         }
         let size = bytes.saturating_add(AROUND);
         self.waiting = self.waiting.saturating_add(size);
-        self.inbox.push_back(Event { from, what: Some(what), size });
+        self.inbox.push(Event { from, what: Some(what), size });
         Ok(())
     }
 
@@ -282,14 +283,16 @@ impl<E: Clone> Cell<E> {
             return;
         }
         let Some(next) = self.next.take() else { return };
-        for event in core::mem::take(&mut self.step) {
+        let step = self.take_step();
+        for event in &step {
             self.waiting = self.waiting.saturating_sub(event.size);
             if let Some((times, why)) = self.failed.remove(&event.from)
                 && times >= TRIES
             {
-                self.effects.push_back(Effect::Aside(Aside { from: event.from, why }));
+                self.effects.push_back(Effect::Aside(Aside { from: event.from.clone(), why }));
             }
         }
+        self.inbox.reuse(step);
         // Of a timer that was stopped nobody asks any more.
         self.failed.retain(|from, _| match from {
             Origin::Timer(name, due) => next.timers.get(name) == Some(due),
@@ -339,8 +342,11 @@ impl<E: Clone> Cell<E> {
 
     /// Gives back the room of events and effects that are gone: for a cell that may be idle for long.
     pub fn shrink(&mut self) {
-        self.inbox.shrink_to_fit();
-        self.effects.shrink_to_fit();
+        self.inbox.forget_if(Inbox::is_empty);
+        self.seen.forget_if(BTreeMap::is_empty);
+        self.failed.forget_if(BTreeMap::is_empty);
+        self.delivered.forget_if(BTreeSet::is_empty);
+        self.effects.forget_if(VecDeque::is_empty);
     }
 
     /// What is to be done next.
@@ -356,6 +362,15 @@ impl<E: Clone> Cell<E> {
     /// Whether a step could begin.
     fn is_free(&self) -> bool {
         self.phase == Phase::Idle && self.unsent < MAX_OUTPUTS
+    }
+
+    fn step(&self) -> &[Event<E>] {
+        self.step.as_deref().map(Vec::as_slice).unwrap_or_default()
+    }
+
+    /// They are copied only if a thread that was given up still has them.
+    fn take_step(&mut self) -> Vec<Event<E>> {
+        self.step.take().map(Arc::unwrap_or_clone).unwrap_or_default()
     }
 
     fn awaits(&self, ticket: Ticket, phase: Phase) -> bool {
@@ -396,15 +411,17 @@ impl<E: Clone> Cell<E> {
         if !self.is_free() {
             return;
         }
-        self.step = self.next_step(now);
-        let Some(first) = self.step.first() else { return };
+        let step = self.next_step(now);
+        let Some(first) = step.first() else { return };
         let is_hopeless = self.failed.get(&first.from).is_some_and(|(times, _)| *times >= TRIES);
+        let events = Arc::new(step);
         self.turn(Turn::Begins);
         if is_hopeless {
+            self.step = Some(events);
             let state = self.image.state.clone();
             return self.end(now, Ran { state, ..Ran::default() });
         }
-        let events = self.step.clone();
+        self.step = Some(events.clone());
         self.ask(|ticket| Effect::Run(ticket, events));
     }
 
@@ -419,29 +436,34 @@ impl<E: Clone> Cell<E> {
             what: None,
             size: 0,
         };
-        let mut step: Vec<_> = due.map(timer).into_iter().collect();
-        self.was_timer = !step.is_empty();
-        while step.len() < MAX_STEP
-            && let Some(next) = self.inbox.front()
+        let timer = due.map(timer);
+        self.was_timer = timer.is_some();
+        let mut step = self.inbox.take();
+        if let Some(timer) = timer {
+            step.insert(0, timer);
+        }
+        let mut most = MAX_STEP;
+        if !self.failed.is_empty()
+            && let Some(suspect) = step.iter().position(|event| self.failed.contains_key(&event.from))
         {
-            let is_suspect = |event: &Event<E>| self.failed.contains_key(&event.from);
-            if step.first().is_some_and(|first| is_suspect(first) || is_suspect(next)) {
-                break;
-            }
-            step.extend(self.inbox.pop_front());
+            most = suspect.clamp(1, MAX_STEP);
+        }
+        if step.len() > most {
+            self.inbox.put_back(step.split_off(most));
         }
         step
     }
 
     /// The step is over: what it did is to be committed together.
     fn end(&mut self, now: u64, ran: Ran) {
-        let events = ran.events.clamp(1, self.step.len().max(1));
+        let events = ran.events.clamp(1, self.step().len().max(1));
         let next = self.after(now, events, ran);
         if let Some(why) = next.excess(self.image.sequence + 1) {
             return self.fail(now, events - 1, why);
         }
-        let rest = self.step.split_off(events);
-        rest.into_iter().rev().for_each(|event| self.inbox.push_front(event));
+        if let Some(step) = self.step.as_mut().filter(|step| events < step.len()) {
+            self.inbox.put_back(Arc::make_mut(step).split_off(events));
+        }
         self.turn(Turn::Ends);
         if planted!(EmitsEarly) {
             self.send(&next);
@@ -458,7 +480,7 @@ impl<E: Clone> Cell<E> {
         let mut next = Image {
             epoch: self.epoch,
             sequence: last.sequence,
-            cursors: if planted!(CursorRunsAhead) { self.seen.clone() } else { last.cursors.clone() },
+            cursors: if planted!(CursorRunsAhead) { (*self.seen).clone() } else { last.cursors.clone() },
             timers: last.timers.clone(),
             outbox: waits.cloned().collect(),
             aside: last.aside.clone(),
@@ -467,7 +489,7 @@ impl<E: Clone> Cell<E> {
         if planted!(TimerLost) {
             next.timers.retain(|_, due| *due > now);
         }
-        for event in self.step.iter().take(events) {
+        for event in self.step().iter().take(events) {
             match &event.from {
                 Origin::Source(source, position) => {
                     let at = next.cursors.entry(source.clone()).or_default();
@@ -498,14 +520,14 @@ impl<E: Clone> Cell<E> {
 
     /// Nothing of the step counts. Its events wait again; timers are still there.
     fn fail(&mut self, now: u64, event: usize, why: &str) {
-        let event = event.min(self.step.len().saturating_sub(1));
-        if let Some(event) = self.step.get(event) {
+        let mut step = self.take_step();
+        if let Some(event) = step.get(event).or(step.last()) {
             let (times, last) = self.failed.entry(event.from.clone()).or_default();
             *times += 1;
             *last = shorten(why).into();
         }
-        let events = core::mem::take(&mut self.step).into_iter().rev();
-        events.filter(|event| event.what.is_some()).for_each(|event| self.inbox.push_front(event));
+        step.retain(|event| event.what.is_some());
+        self.inbox.put_back(step);
         self.turn(Turn::Fails);
         if planted!(PanicKeepsState) {
             self.turn(Turn::Restores);

@@ -13,16 +13,20 @@
 mod cell;
 mod cuts;
 mod image;
+mod inbox;
+mod lazy;
 #[cfg(test)]
 mod tests;
 
-pub use cell::{Cell, Effect, Event, MAX_INBOX, MAX_STEP, Phase, Ran, Refused, TRIES};
+pub use cell::{Cell, Effect, Event, MAX_INBOX, Phase, Ran, Refused, TRIES};
 pub(crate) use cuts::CHUNK;
 pub use cuts::Cuts;
 pub use image::{
     Aside, Image, MAX_ASIDE, MAX_OUTPUTS, MAX_SOURCES, MAX_STATE, MAX_TIMERS, Origin, Output, Source,
 };
 pub(crate) use image::{count, text};
+pub use inbox::MAX_STEP;
+pub use lazy::Lazy;
 
 /// Images for tests and fuzzers: a new daemon, one that has counted, and one with everything that there can be.
 #[doc(hidden)]

@@ -369,7 +369,7 @@ fn idle() -> Cell<u8> {
 
 fn step(cell: &mut Cell<u8>) -> (Ticket, Vec<Option<u8>>) {
     let Some(Effect::Run(ticket, events)) = cell.poll_effect() else { panic!("there is something to do") };
-    (ticket, events.into_iter().map(|event| event.what).collect())
+    (ticket, events.iter().map(|event| event.what).collect())
 }
 
 /// Runs a step to its end, and answers what leaves.
@@ -402,6 +402,20 @@ fn late_answers_change_nothing() {
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
+fn a_step_copies_no_event_and_comes_again_though_its_thread_keeps_it() {
+    let mut cell = idle();
+    cell.handle_told(1, 7, 1).unwrap();
+    let Some(Effect::Run(ticket, kept)) = cell.poll_effect() else { panic!("it was told") };
+    assert!(cell.waiting().map(core::ptr::from_ref).eq([kept.as_ptr()]));
+    cell.handle_failed(1, ticket, 0, "took too long");
+    // What waits is not given back.
+    cell.shrink();
+    let Some(Effect::Restore(ticket, _)) = cell.poll_effect() else { panic!("it has failed") };
+    cell.handle_restored(1, ticket);
+    assert_eq!(step(&mut cell).1, [kept[0].what]);
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
 fn an_event_that_panics_three_times_is_set_aside_and_told() {
     let mut cell = idle();
     for what in 1..=3 {
@@ -426,7 +440,7 @@ fn an_event_that_panics_three_times_is_set_aside_and_told() {
         match cell.poll_effect() {
             Some(Effect::Restore(ticket, _)) => cell.handle_restored(1, ticket),
             Some(Effect::Run(ticket, events)) => {
-                let events: Vec<_> = events.into_iter().filter_map(|event| event.what).collect();
+                let events: Vec<_> = events.iter().filter_map(|event| event.what).collect();
                 if events == [2] {
                     tries += 1;
                     cell.handle_failed(1, ticket, 0, "as planned");

@@ -103,7 +103,7 @@ impl Member {
                 Effect::Run(ticket, events) => {
                     let mut ran = Ran { events: events.len(), ..Ran::default() };
                     self.answers.clear();
-                    for event in events {
+                    for event in events.iter() {
                         self.count += 1;
                         let count = bytes(self.count);
                         ran.outputs.push(("total".into(), count.clone()));
