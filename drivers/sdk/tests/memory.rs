@@ -164,7 +164,7 @@ fn an_idle_daemon_holds_less_than_2_kib_and_wakes_up() -> Result<()> {
     const DAEMONS: u64 = 1000;
     const BURST: u64 = 20;
     /// What is asked of the allocator. `net bench daemon idle` counts what that takes for itself, too.
-    const MOST: i64 = 2048;
+    const MOST: i64 = 1700;
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(async {

@@ -11,7 +11,7 @@ use async_channel::{Receiver, Sender};
 use bytes::BytesMut;
 use net_proto::bus::MAX_EVENT;
 use net_proto::codec::Wire;
-use net_proto::daemon::{Cell, Cuts, Image, Origin, Phase};
+use net_proto::daemon::{Cell, Cuts, Image, Lazy, Origin, Phase};
 use net_proto::handover::{self, DaemonId, Failure, Progress, Request, Title};
 use net_proto::identity::EntityId;
 use net_proto::standby;
@@ -161,13 +161,13 @@ pub(super) struct State {
     pub(super) cuts: Option<Arc<Cuts>>,
     /// That of its seat: see [`Deed::memory`](handover::Deed::memory).
     pub(super) memory: u64,
-    pub(super) mail: VecDeque<Mail>,
+    pub(super) mail: Lazy<VecDeque<Mail>>,
     /// Callers who wait, by the number of their call in the cell.
-    pub(super) callers: BTreeMap<u64, Sender<Answer>>,
+    pub(super) callers: Lazy<BTreeMap<u64, Sender<Answer>>>,
     /// Where the next short thing goes that it is told.
     pub(super) block: Option<Box<BytesMut>>,
     /// Who waits for room.
-    wakers: Vec<Waker>,
+    wakers: Lazy<Vec<Waker>>,
     /// It takes nothing more, and why.
     pub(super) end: Option<Box<DaemonError>>,
     /// Nobody reads its mail any more.
@@ -196,12 +196,10 @@ impl State {
     pub(super) fn shrink(&mut self) {
         self.cell.shrink();
         self.title.pack();
-        self.mail.shrink_to_fit();
+        self.mail.forget_if(VecDeque::is_empty);
+        self.callers.forget_if(BTreeMap::is_empty);
+        self.wakers.forget_if(Vec::is_empty);
         self.block = None;
-        // An empty map keeps its first node.
-        if self.callers.is_empty() {
-            self.callers.clear();
-        }
     }
 
     /// Whether the room that a commit has made is for those who tell or call: they wait for it, and channels have had their turn.
@@ -251,10 +249,10 @@ impl Shared {
             frozen: None,
             cuts: None,
             memory: 0,
-            mail: VecDeque::new(),
-            callers: BTreeMap::new(),
+            mail: Lazy::default(),
+            callers: Lazy::default(),
             block: None,
-            wakers: Vec::new(),
+            wakers: Lazy::default(),
             end: None,
             is_over: false,
             is_stopped: false,
@@ -392,7 +390,7 @@ impl Shared {
 
     /// Wakes all who wait for room.
     pub(super) fn wake(&self) {
-        let wakers = mem::take(&mut self.state().wakers);
+        let wakers = mem::take(&mut *self.state().wakers);
         wakers.into_iter().for_each(Waker::wake);
     }
 }

@@ -13,7 +13,7 @@ use futures_core::Stream;
 use futures_util::FutureExt;
 use net_proto::authority::covers;
 use net_proto::bus::{MAX_EVENT, ProducerId};
-use net_proto::daemon::{Aside, Effect, Image, Origin, Output, Phase, Source};
+use net_proto::daemon::{Aside, Effect, Image, Lazy, Origin, Output, Phase, Source};
 use net_proto::handover::Terms;
 use net_proto::storage::Ticket;
 use net_shell::log::record_value;
@@ -87,7 +87,7 @@ pub(super) struct Task<D: Daemon> {
     /// `None` while its code runs.
     pub(super) value: Option<D>,
     /// What came of the last step.
-    pace: Pace,
+    pace: Lazy<Pace>,
     /// What it reads, each with its names.
     pub(super) sources: Vec<(String, Subscription)>,
     /// It takes nothing from those.
@@ -99,7 +99,6 @@ pub(super) struct Task<D: Daemon> {
 }
 
 /// What a task notes from step to step.
-#[derive(Default)]
 struct Pace {
     /// How long the next step may take.
     slice: Duration,
@@ -109,6 +108,12 @@ struct Pace {
     leaving: VecDeque<(u64, usize)>,
     /// Which source is looked at first.
     turn: usize,
+}
+
+impl Default for Pace {
+    fn default() -> Self {
+        Self { slice: SLICES.0, answers: Vec::new(), leaving: VecDeque::new(), turn: 0 }
+    }
 }
 
 impl<D: Daemon> Task<D> {
@@ -121,12 +126,18 @@ impl<D: Daemon> Task<D> {
             pen: None,
             publishes: Arc::default(),
             value: None,
-            pace: Pace { slice: SLICES.0, ..Pace::default() },
+            pace: Lazy::default(),
             sources: Vec::new(),
             is_paused: false,
             channels: Vec::new(),
             served: None,
         }
+    }
+
+    /// Gives back the memory that it does not need while nothing happens.
+    pub(super) fn shrink(&mut self) {
+        self.pace.forget_if(|pace| pace.answers.is_empty() && pace.leaving.is_empty());
+        self.shared.state().shrink();
     }
 
     /// The threads on which its code runs.

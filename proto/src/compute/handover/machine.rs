@@ -132,6 +132,20 @@ pub struct Handover {
     effects: VecDeque<Effect>,
 }
 
+/// All that there is to a [`Handover`] whose daemon runs here and stays. It becomes that again by `From`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Resting {
+    memory: u64,
+    epoch: u64,
+    attempt: u64,
+}
+
+impl From<Resting> for Handover {
+    fn from(Resting { memory, epoch, attempt }: Resting) -> Self {
+        Self { epoch, attempt, phase: Phase::Running, ..Self::new(memory, None) }
+    }
+}
+
 impl Handover {
     /// Goes on with what a node has stored of a daemon, if anything. It may run the daemon at once if [`Self::may_run`].
     pub fn new(memory: u64, stored: Option<(Deed, Standing)>) -> Self {
@@ -147,6 +161,12 @@ impl Handover {
             Some((_, Standing::Gone)) | None => {}
         }
         machine
+    }
+
+    /// The same in less room, if nothing is lost by that.
+    pub fn resting(&self) -> Option<Resting> {
+        let resting = Resting { memory: self.memory, epoch: self.epoch, attempt: self.attempt };
+        (Self::from(resting) == *self).then_some(resting)
     }
 
     /// Whether this node may begin steps of the daemon.

@@ -21,7 +21,7 @@ mod tests;
 mod wire;
 
 pub use chain::{Birth, Chain, DaemonId, Deed, MAX_OWNERS, OWNER, reign};
-pub use machine::{AGAIN, Effect, FREEZE, Handover, Progress, Question, RESERVED};
+pub use machine::{AGAIN, Effect, FREEZE, Handover, Progress, Question, RESERVED, Resting};
 pub use parts::{MAX_BATCH, Parts, batch};
 pub use refusal::{Failure, Refusal};
 pub use terms::{Standing, Terms, Title};

@@ -179,6 +179,16 @@ fn effects(machine: &mut Handover) -> Vec<Effect> {
     core::iter::from_fn(|| machine.poll_effect()).collect()
 }
 
+#[test]
+fn a_machine_rests_only_while_it_has_nothing_to_do() {
+    let mut machine = copying(EntityId([2; 32]));
+    assert_eq!(machine.resting(), None);
+    machine.handle_cancel();
+    assert_eq!(machine.resting(), None, "its effects wait");
+    effects(&mut machine);
+    assert_eq!(machine.resting().map(Handover::from), Some(machine));
+}
+
 /// A source whose offer was taken.
 fn copying(to: EntityId) -> Handover {
     let born = Deed { epoch: 1, owner: EntityId([1; 32]), memory: 0, root: ROOT };

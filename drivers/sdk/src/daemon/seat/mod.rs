@@ -4,6 +4,7 @@
 //! the daemon said here. `source` has what it does to pass the daemon on, `target` what it does to get it, and `forced`
 //! what it does about a force.
 
+mod compact;
 mod forced;
 mod source;
 mod target;
@@ -19,6 +20,7 @@ use net_proto::handover::{Chain, Effect, Handover, Standing, Title};
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::caps;
 
+use self::compact::Compact;
 use super::courier::Courier;
 use super::hosted::{Handle, Hosted};
 use super::life::{Claim, Stay};
@@ -54,7 +56,7 @@ pub(super) fn start<D: Daemon>(mesh: &Mesh, claim: Claim, plan: Plan) -> Hosted 
     mesh.inner.daemons.enter(&hosted);
     let seat = Box::new(Seat::<D> {
         task: Task::new(mesh.clone(), shared, life, store),
-        handover: Handover::new(memory, stored),
+        handover: Compact::new(Handover::new(memory, stored)),
         is_passing,
         is_freezing: false,
         stay: None,
@@ -80,21 +82,22 @@ async fn live<D: Daemon>(mut seat: Box<Seat<D>>, past: Past) {
         let busy = Box::pin(rt::enter(seat.task.mesh.rt(), Box::pin(seat.run(past.take()))));
         let Some(idle) = busy.await else { return };
         seat = idle;
-        seat.task.shared.state().shrink();
+        seat.handover.shrink();
+        seat.task.shrink();
         seat.task.wanted.rung().await;
     }
 }
 
 struct Seat<D: Daemon> {
     task: Task<D>,
-    handover: Handover,
+    handover: Compact,
     /// The daemon does not run here: its cell is frozen from the start.
     is_passing: bool,
     /// The hand-over waits for the daemon to stand still.
     is_freezing: bool,
     /// There while the daemon is here.
     stay: Option<Stay>,
-    mover: Option<Mover>,
+    mover: Option<Box<Mover>>,
     /// There during a move.
     courier: Option<Courier>,
     /// The question under way.

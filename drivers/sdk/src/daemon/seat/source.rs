@@ -28,7 +28,8 @@ impl<D: Daemon> Seat<D> {
             _ => match self.handover.handle_move(to) {
                 Err(why) => Err(DaemonError::Move { to, why }),
                 Ok(()) => {
-                    (self.courier, self.mover) = (Some(Courier::new(mover.tells.clone())), Some(mover));
+                    self.courier = Some(Courier::new(mover.tells.clone()));
+                    self.mover = Some(Box::new(mover));
                     return;
                 }
             },
