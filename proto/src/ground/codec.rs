@@ -63,9 +63,14 @@ pub trait Wire: Sized {
         Ok(value)
     }
 
+    /// Bytes that the encoding is likely to fit into. Where it does not, [`Self::to_vec`] begins again with twice as many.
+    fn likely_len(&self) -> usize {
+        256
+    }
+
     /// The encoding as a vector. For messages off the packet path; allocates.
     fn to_vec(&self) -> Vec<u8> {
-        let mut size = 256;
+        let mut size = self.likely_len().max(1);
         loop {
             let mut out = alloc::vec![0; size];
             let mut w = Writer::new(&mut out);

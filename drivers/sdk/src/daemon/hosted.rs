@@ -133,7 +133,9 @@ impl Hosted {
     pub fn image(&self) -> Result<Bytes> {
         let state = self.handle.shared.state();
         if let Gate::Moved(to) = state.gate {
-            return state.frozen.as_ref().map(|blob| blob.bytes.clone()).ok_or(DaemonError::Moved { to });
+            let frozen = state.frozen.clone();
+            drop(state);
+            return frozen.map(|blob| blob.bytes.clone().into_bytes()).ok_or(DaemonError::Moved { to });
         }
         let image = state.cell.image().clone();
         drop(state);

@@ -56,7 +56,7 @@ impl Hosted {
         let Blob { list, bytes } = rt::enter(mesh.rt(), Blob::of(image)).await?;
         let (terms, parent) =
             (Terms { version: D::VERSION, ..title.terms.clone() }, Some((self.id(), list.id())));
-        Ok(Spawning { mesh, name, terms, image: Some(bytes), parent, of: PhantomData })
+        Ok(Spawning { mesh, name, terms, image: Some(bytes.into_bytes()), parent, of: PhantomData })
     }
 }
 

@@ -4,17 +4,18 @@
 //! and then, so that the rest can go.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use net_proto::codec::Wire;
-use net_proto::daemon::{Cuts, Image};
+use net_proto::daemon::{Cuts, Encoded, Image};
 use net_proto::exchange::List;
 use net_proto::handover::{DaemonId, Standing, Title};
 
-use crate::log::{Entry, Log, LogError, Receipt, Refused, Start};
+use crate::log::{Entry, Log, LogError, Receipt, Refused, Start, Tail};
 use crate::rt;
 
 /// What a record is, by its first byte: a chunk, with its hash;
@@ -39,6 +40,8 @@ const SLACK: u64 = 64 << 20;
 const LOOK: u64 = 16 << 20;
 /// Images above this are cut and hashed where that holds nobody up.
 const LARGE: usize = 64 << 10;
+/// Bytes of chunks that are appended together.
+const GROUP: usize = 128 << 10;
 /// A byte of a title is in memory for ever, and counts as so many on the disk.
 const DEAR: u64 = 64;
 /// How long a full disk is left alone.
@@ -57,7 +60,7 @@ struct Place {
 #[derive(Clone, Debug)]
 pub(crate) struct Blob {
     pub(crate) list: List,
-    pub(crate) bytes: Bytes,
+    pub(crate) bytes: Encoded,
 }
 
 impl Blob {
@@ -70,13 +73,12 @@ impl Blob {
         image: Arc<Image>,
         earlier: Option<Arc<Cuts>>,
     ) -> Result<(Self, Option<Arc<Cuts>>), LogError> {
-        if image.state.len() < LARGE {
-            let (list, bytes) = image.blob();
-            return Ok((Self { list, bytes: bytes.into() }, None));
-        }
-        let cutting = rt::blocking(move || image.blob_after(&earlier.unwrap_or_default()));
-        let (list, bytes, cuts) = cutting.await.map_err(|rt::Gone| LogError::Closed)?;
-        Ok((Self { list, bytes: bytes.into() }, Some(Arc::new(cuts))))
+        let (earlier, is_large) = (earlier.unwrap_or_default(), image.state.len() >= LARGE);
+        let takes_long = is_large && !earlier.are_of(&image.state);
+        let cut = move || image.blob_after(&earlier);
+        let (list, bytes, cuts) =
+            if takes_long { rt::blocking(cut).await.map_err(|rt::Gone| LogError::Closed)? } else { cut() };
+        Ok((Self { list, bytes }, is_large.then(|| Arc::new(cuts))))
     }
 }
 
@@ -294,19 +296,27 @@ impl Store {
             let at = index.newest.get(&Key::Image(id)).map_or(0, |(_, place)| place.position);
             (index.images.get(&id).cloned().ok_or_else(|| missing(at, "the image of a daemon is gone"))?, at)
         };
-        let mut bytes = Vec::new();
+        let (mut bytes, mut next) = (Vec::with_capacity(list.size() as usize), None);
         for item in 1..=list.count() {
             let hash = list.hash(item).copied().unwrap_or_default();
             let chunk = self.index().chunks.get(&hash).copied();
             let chunk = chunk.ok_or_else(|| missing(at, "a chunk of this image is gone"))?;
-            bytes.extend_from_slice(self.read(chunk).await?.get(1 + hash.len()..).unwrap_or_default());
+            bytes.extend_from_slice(
+                self.read(chunk, &mut next).await?.get(1 + hash.len()..).unwrap_or_default(),
+            );
         }
-        let image = Image::decode_exact(&bytes).map_err(|why| missing(at, why.to_string()))?;
+        let bytes = Bytes::from(bytes);
+        let image = Image::decode_shared(&bytes).map_err(|why| missing(at, why.to_string()))?;
         Ok((Blob { list, bytes: bytes.into() }, image))
     }
 
-    async fn read(&self, place: Place) -> Result<Vec<u8>, LogError> {
-        match self.log.tail(Start::At(place.position)).next().await? {
+    /// `next` is where the last one left off: records that follow each other come from the disk together.
+    async fn read(&self, place: Place, next: &mut Option<(u64, Tail)>) -> Result<Vec<u8>, LogError> {
+        let there = next.take().filter(|(position, _)| *position == place.position);
+        let mut tail = there.map_or_else(|| self.log.tail(Start::At(place.position)), |(_, tail)| tail);
+        let entry = tail.next().await?;
+        *next = Some((place.position + 1, tail));
+        match entry {
             Entry::Record(record) => Ok(record.value.to_vec()),
             Entry::Lost { why, .. } => Err(missing(place.position, format!("it was {why}"))),
         }
@@ -314,7 +324,7 @@ impl Store {
 
     /// Keeps an image of a daemon instead of the last one. `Ok`: it is durable. While the disk is full, this waits, here and below.
     pub(crate) async fn commit(&self, id: DaemonId, blob: &Blob) -> Result<(), LogError> {
-        self.write(|index| self.image(index, id, blob)).await?.await?;
+        self.write(|index| self.image(index, id, blob, None)).await?.await?;
         self.tidy_now_and_then().await
     }
 
@@ -327,13 +337,13 @@ impl Store {
             let earlier = self.titles(|it| it.chain.name() == title.chain.name() && it.chain.id() != id);
             earlier.iter().for_each(|it| self.end_lingering(it));
         }
-        if let Some(blob) = blob {
-            // It is durable when the record behind it is.
-            drop(self.write(|index| self.image(index, id, blob)).await?);
-        }
         let note = |index: &mut Index| {
             index.end_lines(title);
-            self.note(index, Key::Title(id), &record)
+            // An image that the log has is durable when a record behind it is.
+            match blob.filter(|blob| index.images.get(&id) != Some(&blob.list)) {
+                Some(blob) => self.image(index, id, blob, Some(record.as_slice())),
+                None => self.note(index, Key::Title(id), &record),
+            }
         };
         let receipt = self.write(note).await?;
         let stored = receipt.await;
@@ -400,10 +410,13 @@ impl Store {
     /// Keeps the chunks of an image that may become that of a daemon, until the next one or [`Self::unstage`]. `Ok`: they are durable.
     pub(crate) async fn stage(&self, id: DaemonId, blob: &Blob) -> Result<(), LogError> {
         self.index().staged.insert(id, blob.list.clone());
-        self.write(|index| self.chunks(index, blob).and_then(|()| self.log.append_all::<&[u8]>(&[])))
-            .await?
-            .await?;
+        self.write(|index| self.chunks(index, blob, &[])).await?.await?;
         self.tidy_now_and_then().await
+    }
+
+    /// Begins to write them, as far as there is room, so that [`Self::stage`] waits less. It never waits, and promises nothing.
+    pub(crate) fn write_ahead(&self, blob: &Blob) {
+        _ = self.chunks(&mut self.index(), blob, &[]);
     }
 
     pub(crate) fn unstage(&self, id: &DaemonId) {
@@ -440,26 +453,64 @@ impl Store {
         }
     }
 
-    /// Appends the chunks that the log does not have. What came so far stays if there is no room for more.
-    fn chunks(&self, index: &mut Index, Blob { list, bytes }: &Blob) -> Result<(), LogError> {
+    /// Appends the chunks that the log does not have, and these records together with the last of them: so a small change takes one sync.
+    /// What came so far stays if there is no room for more.
+    fn chunks(&self, index: &mut Index, blob: &Blob, behind: &[(Key, &[u8])]) -> Result<Receipt, LogError> {
+        let (Blob { list, bytes }, mut size) = (blob, 0);
+        let mut group: Vec<([u8; 32], Vec<u8>)> = Vec::new();
         for item in 1..=list.count() {
-            let (Some(hash), Some(range)) = (list.hash(item), list.place(item)) else { continue };
-            if !index.chunks.contains_key(hash) {
-                let chunk = bytes.get(range.start as usize..range.end as usize).unwrap_or_default();
-                let record = [&[CHUNK][..], hash, chunk].concat();
-                let position = self.log.append(&record)?.position();
-                let place = index.place(position, &record);
-                index.chunks.insert(*hash, place);
+            let (Some(hash), Some(place)) = (list.hash(item), list.place(item)) else { continue };
+            if index.chunks.contains_key(hash) || group.iter().any(|(other, _)| other == hash) {
+                continue;
             }
+            let record = [&[CHUNK][..], hash, &bytes.chunk(place).unwrap_or_default()[..]].concat();
+            size += record.len();
+            if size > GROUP {
+                drop(self.together(index, &mem::take(&mut group), &[])?);
+                size = record.len();
+            }
+            group.push((*hash, record));
         }
-        Ok(())
+        if size > GROUP {
+            drop(self.together(index, &mem::take(&mut group), &[])?);
+        }
+        self.together(index, &group, behind)
     }
 
-    /// The same, then the image itself.
-    fn image(&self, index: &mut Index, id: DaemonId, blob: &Blob) -> Result<Receipt, LogError> {
-        self.chunks(index, blob)?;
-        let receipt =
-            self.note(index, Key::Image(id), &[&[IMAGE][..], &id.0, &blob.list.to_vec()].concat())?;
+    /// Appends chunks and other records, all or none.
+    fn together(
+        &self,
+        index: &mut Index,
+        chunks: &[([u8; 32], Vec<u8>)],
+        others: &[(Key, &[u8])],
+    ) -> Result<Receipt, LogError> {
+        let records = chunks.iter().map(|(_, record)| record.as_slice());
+        let records: Vec<&[u8]> = records.chain(others.iter().map(|(_, record)| *record)).collect();
+        let receipt = self.log.append_all(records.as_slice())?;
+        let first = receipt.position() + 1 - records.len() as u64;
+        for (position, (hash, record)) in (first..).zip(chunks) {
+            let place = index.place(position, record);
+            index.chunks.insert(*hash, place);
+        }
+        for (position, (key, record)) in (first + chunks.len() as u64..).zip(others) {
+            let place = index.place(position, record);
+            index.newest.insert(*key, (record.to_vec(), place));
+        }
+        Ok(receipt)
+    }
+
+    /// The chunks of an image, the image itself, and the record of a title that names it.
+    fn image(
+        &self,
+        index: &mut Index,
+        id: DaemonId,
+        blob: &Blob,
+        title: Option<&[u8]>,
+    ) -> Result<Receipt, LogError> {
+        let record = [&[IMAGE][..], &id.0, &blob.list.to_vec()].concat();
+        let mut behind = vec![(Key::Image(id), record.as_slice())];
+        behind.extend(title.map(|title| (Key::Title(id), title)));
+        let receipt = self.chunks(index, blob, &behind)?;
         index.images.insert(id, blob.list.clone());
         Ok(receipt)
     }
@@ -506,13 +557,15 @@ impl Store {
 
     /// Appends again what is needed, and lies before this byte.
     async fn move_up(&self, before: u64) -> Result<(), LogError> {
-        let old: Vec<_> = {
+        let mut old: Vec<_> = {
             let index = self.index();
             let old = index.chunks.iter().filter(|(_, place)| place.before < before);
             old.map(|(hash, place)| (*hash, *place)).collect()
         };
+        old.sort_unstable_by_key(|(_, place)| place.position);
+        let mut next = None;
         for (hash, place) in old {
-            let record = self.read(place).await?;
+            let record = self.read(place, &mut next).await?;
             let append = |index: &mut Index| {
                 // Who needed it may have another image by now.
                 if index.chunks.contains_key(&hash) {

@@ -2,14 +2,14 @@
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
-use alloc::vec::Vec;
 
 use bytes::Bytes;
 
 use super::cuts::{CHUNK, Cuts};
+use super::encoded::Encoded;
 use crate::bus::mesh::MAX_NAME;
 use crate::bus::{MAX_EVENT, Position};
-use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
+use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer, varint_bytes};
 use crate::exchange::List;
 use crate::fold::MAX_WHY;
 use crate::identity::EntityId;
@@ -98,18 +98,22 @@ pub struct Image {
 }
 
 impl Image {
-    /// The image as a blob: its bytes, and the list of their chunks. The state has chunks of its own, cut by its content, so two images
+    /// The image as a blob: the list of its chunks, and its bytes. The state has chunks of its own, cut by its content, so two images
     /// share those that did not change. Hashes everything: about half a millisecond for a MiB.
-    pub fn blob(&self) -> (List, Vec<u8>) {
+    pub fn blob(&self) -> (List, Encoded) {
         let (list, bytes, _) = self.blob_after(&Cuts::default());
         (list, bytes)
     }
 
     /// The same blob, and how its state was cut. What is as in an earlier state is only compared with that, and neither cut nor hashed.
-    pub fn blob_after(&self, earlier: &Cuts) -> (List, Vec<u8>, Cuts) {
-        let bytes = self.to_vec();
+    pub fn blob_after(&self, earlier: &Cuts) -> (List, Encoded, Cuts) {
+        // An empty state is its length, in the last byte.
+        let mut front = Self { state: Bytes::new(), ..self.clone() }.to_vec();
+        let (len, used) = varint_bytes(self.state.len() as u64);
+        front.pop();
+        front.extend_from_slice(&len[..used]);
         let (mut list, mut fits) = (List::new(), true);
-        for chunk in bytes[..bytes.len().saturating_sub(self.state.len())].chunks(CHUNK) {
+        for chunk in front.chunks(CHUNK) {
             fits &= list.add(chunk);
         }
         let cuts = earlier.of(&self.state);
@@ -117,7 +121,15 @@ impl Image {
             fits &= list.push(*hash, chunk.len() as u32);
         }
         debug_assert!(fits, "an image has few chunks");
-        (list, bytes, cuts)
+        (list, Encoded { front: front.into(), back: self.state.clone() }, cuts)
+    }
+
+    /// As [`Wire::decode_exact`], but the state is not copied: it keeps these bytes.
+    pub fn decode_shared(bytes: &Bytes) -> Result<Self, DecodeError> {
+        let mut r = Reader::new(bytes);
+        let image = Self::read(&mut r, |state| bytes.slice_ref(state))?;
+        r.end()?;
+        Ok(image)
     }
 
     /// The output with this number, if it is in the outbox.
@@ -217,10 +229,8 @@ impl Origin {
     }
 }
 
-impl Wire for Image {
-    const NAME: &'static str = "daemon-image";
-
-    fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+impl Image {
+    fn read(r: &mut Reader<'_>, keep: impl FnOnce(&[u8]) -> Bytes) -> Result<Self, DecodeError> {
         if r.array::<4>("magic")? != MAGIC {
             return Err(DecodeError::Invalid("magic"));
         }
@@ -257,8 +267,21 @@ impl Wire for Image {
         for _ in 0..count(r, MAX_ASIDE, "events set aside")? {
             image.aside.push_back(Aside { from: Origin::read(r)?, why: text(r, MAX_WHY, "why")? });
         }
-        image.state = Bytes::copy_from_slice(r.bytes(MAX_STATE, "state")?);
+        image.state = keep(r.bytes(MAX_STATE, "state")?);
         Ok(image)
+    }
+}
+
+impl Wire for Image {
+    const NAME: &'static str = "daemon-image";
+
+    fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Self::read(r, Bytes::copy_from_slice)
+    }
+
+    fn likely_len(&self) -> usize {
+        let entries = 1 + self.cursors.len() + self.timers.len() + 2 * self.aside.len();
+        256 * entries + self.outbox.iter().map(Output::weight).sum::<usize>() + self.state.len()
     }
 
     fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {

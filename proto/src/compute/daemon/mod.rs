@@ -12,6 +12,7 @@
 
 mod cell;
 mod cuts;
+mod encoded;
 mod image;
 mod inbox;
 mod lazy;
@@ -21,6 +22,7 @@ mod tests;
 pub use cell::{Cell, Effect, Event, MAX_INBOX, Phase, Ran, Refused, TRIES};
 pub(crate) use cuts::CHUNK;
 pub use cuts::Cuts;
+pub use encoded::Encoded;
 pub use image::{
     Aside, Image, MAX_ASIDE, MAX_OUTPUTS, MAX_SOURCES, MAX_STATE, MAX_TIMERS, Origin, Output, Source,
 };

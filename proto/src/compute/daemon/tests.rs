@@ -49,7 +49,9 @@ fn an_image_says_what_it_is() {
             assert!(Image::decode_exact(&bytes[..len]).is_err(), "{len} bytes");
         }
         let (list, blob) = image.blob();
-        assert_eq!((list.size(), &blob), (bytes.len() as u64, &bytes));
+        let blob = blob.into_bytes();
+        assert_eq!((list.size(), &blob[..]), (bytes.len() as u64, &bytes[..]));
+        assert_eq!(Image::decode_shared(&blob), Ok(image));
     }
 }
 
@@ -81,9 +83,8 @@ fn images_share_the_chunks_of_a_state() {
     let chunks = |image: Image| {
         let (list, bytes) = image.blob();
         let ranges = (1..=list.count()).filter_map(|item| list.place(item));
-        let all: Vec<Vec<u8>> =
-            ranges.map(|range| bytes[range.start as usize..range.end as usize].to_vec()).collect();
-        assert_eq!(all.concat(), bytes);
+        let all: Vec<Vec<u8>> = ranges.map(|range| bytes.chunk(range).unwrap().to_vec()).collect();
+        assert!(all.concat() == image.to_vec());
         all
     };
     let before = chunks(image(1, &state));

@@ -7,23 +7,22 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::refusal::Refusal;
-use crate::daemon::{CHUNK, MAX_OUTPUTS, MAX_STATE};
+use crate::daemon::{CHUNK, Encoded, MAX_OUTPUTS, MAX_STATE};
 use crate::exchange::List;
 
 /// Bytes of chunks that travel in one request.
 pub const MAX_BATCH: usize = 4 << 20;
-/// Most chunks of an image that moves: about 220 for each 64 MiB are usual, and 1,024 possible.
+/// Most chunks of an image that moves: its state has up to 1,024, and mostly no more than half of that.
 pub(super) const MAX_ITEMS: usize = 2048;
 /// Its most bytes: the state, and cursors, timers and the like.
 const MAX_IMAGE: u64 = (MAX_STATE + MAX_OUTPUTS) as u64;
 
 /// The first of these chunks of an image, as many as travel together, and each once.
-pub fn batch(list: &List, bytes: &Bytes, items: impl IntoIterator<Item = u32>) -> Vec<(u32, Bytes)> {
+pub fn batch(list: &List, bytes: &Encoded, items: impl IntoIterator<Item = u32>) -> Vec<(u32, Bytes)> {
     let (mut chunks, mut seen, mut size) = (Vec::new(), BTreeSet::new(), 0);
     for item in items {
-        let Some(place) = list.place(item).filter(|place| place.end <= bytes.len() as u64) else { continue };
+        let Some(chunk) = list.place(item).and_then(|place| bytes.chunk(place)) else { continue };
         if seen.insert(list.hash(item)) {
-            let chunk = bytes.slice(place.start as usize..place.end as usize);
             size += chunk.len();
             if size > MAX_BATCH {
                 break;
@@ -68,9 +67,13 @@ impl Parts {
             .collect())
     }
 
-    /// The bytes of the image, once nothing of it is missing.
-    pub fn whole(&self, list: &List) -> Vec<u8> {
+    /// The bytes of the image, once nothing of it is missing. They take the place of what is in `room`: memory that was used before is
+    /// much faster to fill than new one.
+    pub fn whole(&self, list: &List, mut room: Vec<u8>) -> Vec<u8> {
         let chunks = (1..=list.count()).filter_map(|item| self.chunks.get(list.hash(item)?));
-        chunks.map(|chunk| &chunk[..]).collect::<Vec<_>>().concat()
+        room.clear();
+        room.reserve_exact(list.size().min(MAX_IMAGE) as usize);
+        chunks.for_each(|chunk| room.extend_from_slice(chunk));
+        room
     }
 }

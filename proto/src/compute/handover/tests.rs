@@ -140,11 +140,11 @@ fn what_is_written_is_read() {
 /// Sends an image until it is whole; how many bytes of chunks that took.
 fn carry(parts: &mut Parts, state: &[u8]) -> usize {
     let (list, bytes) = Image { state: Bytes::copy_from_slice(state), ..Image::default() }.blob();
-    let (bytes, mut chunks, mut sent) = (Bytes::from(bytes), Vec::new(), 0);
+    let (mut chunks, mut sent) = (Vec::new(), 0);
     loop {
         let lacks = parts.take(&list, chunks).unwrap();
         if lacks.is_empty() {
-            assert!(parts.whole(&list) == bytes);
+            assert!(parts.whole(&list, alloc::vec![7]) == bytes.into_bytes());
             return sent;
         }
         chunks = batch(&list, &bytes, lacks);
@@ -162,6 +162,20 @@ fn only_changed_chunks_travel_again() {
     assert_eq!(carry(&mut parts, &state), 0);
     state.insert(3 << 20, 7);
     assert!((1..1 << 20).contains(&carry(&mut parts, &state)));
+}
+
+#[test]
+fn a_hundredth_of_a_mib_travels_with_little_else() {
+    let (mut parts, mut state) = (Parts::default(), alloc::vec![0; 1 << 20]);
+    let mut entropy = Entropy::new(&[2; 32], "state");
+    entropy.fill(&mut state);
+    carry(&mut parts, &state);
+    let mut sent = 0;
+    for tenth in 0..10 {
+        entropy.fill(&mut state[tenth * 100_000..][..10_000]);
+        sent += carry(&mut parts, &state);
+    }
+    assert!((100_000..500_000).contains(&sent), "{sent} bytes for ten changes");
 }
 
 #[test]

@@ -141,6 +141,11 @@ impl Wire for Request {
         })
     }
 
+    fn likely_len(&self) -> usize {
+        let Self::Image { list, chunks, .. } = self else { return 1024 };
+        64 + list.likely_len() + chunks.iter().map(|(_, chunk)| 8 + chunk.len()).sum::<usize>()
+    }
+
     fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
         match self {
             Self::Offer(offer) | Self::Own(offer) => {

@@ -24,8 +24,14 @@ const NUMBERS: [u64; 256] = {
 ///
 /// `docs/protocol/exchange.md` has the rule: the same content, cut differently, has another id.
 pub fn cut(bytes: &[u8]) -> usize {
+    cut_within(bytes, [(MIN_CHUNK, USUAL, 20), (USUAL, MAX_CHUNK, 16)])
+}
+
+/// The same with other lengths: from which to which a chunk ends where the sum begins with so many zeros, 1 to 63. It ends with the last.
+#[inline]
+pub(crate) fn cut_within<const N: usize>(bytes: &[u8], lengths: [(usize, usize, u32); N]) -> usize {
     let (numbers, mut sum) = (&NUMBERS, 0u64);
-    for (from, to, zeros) in [(MIN_CHUNK, USUAL, 20), (USUAL, MAX_CHUNK, 16)] {
+    for (from, to, zeros) in lengths {
         let part = bytes.get(from..to.min(bytes.len())).unwrap_or_default();
         for (at, byte) in part.iter().enumerate() {
             // Each step moves older bytes up, and out after 64.
@@ -35,5 +41,5 @@ pub fn cut(bytes: &[u8]) -> usize {
             }
         }
     }
-    bytes.len().min(MAX_CHUNK)
+    bytes.len().min(lengths.last().map_or(0, |(_, to, _)| *to))
 }

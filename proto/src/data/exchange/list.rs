@@ -152,6 +152,10 @@ impl Wire for List {
         Ok(list)
     }
 
+    fn likely_len(&self) -> usize {
+        Self::len_of(self.count())
+    }
+
     fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
         w.put(HEAD)?;
         let mut start = 0;

@@ -39,6 +39,7 @@ pub use catalogue::{
     CATALOGUE, Catalogue, Content, Entry, MAX_CATALOGUE, MAX_PATH, MAX_RECORD, PathError, Record, check_link,
     check_path,
 };
+pub(crate) use cut::cut_within;
 pub use cut::{MIN_CHUNK, cut};
 use fetch::{Fetch, HOLDERS, ITEMS};
 pub use list::{BlobId, ContentId, Has, List, MAX_CHUNK, MAX_CHUNKS};

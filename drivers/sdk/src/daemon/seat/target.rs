@@ -4,7 +4,6 @@ use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use net_proto::codec::Wire;
 use net_proto::daemon::Image;
 use net_proto::exchange::List;
 use net_proto::handover::{Answer, Chain, Offer, Parts, Refusal, Request, Standing, Title};
@@ -33,7 +32,7 @@ fn cannot(why: impl ToString) -> Refusal {
 
 /// Runs the daemon's code, and takes its time.
 fn make_ready<D: Daemon>(name: &str, blob: Blob) -> Result<(Blob, Image, D), Refusal> {
-    let image = Image::decode_exact(&blob.bytes).map_err(cannot)?;
+    let image = Image::decode_shared(&blob.bytes.clone().into_bytes()).map_err(cannot)?;
     if !image.outbox.is_empty() || image.sequence > u64::MAX / 2 {
         return Err(cannot("that is no image of a daemon that moves"));
     }
@@ -138,14 +137,23 @@ impl<D: Daemon> Seat<D> {
             return Ok(Answer::Ready(list.id()));
         }
         let (mut parts, name) = (mem::take(&mut stage.parts), self.task.shared.name.clone());
-        stage.ready = None;
+        let earlier = stage.ready.take();
+        // Only behind an image that was taken: who brings none but bad ones must not fill the disk.
+        let store = self.task.store.clone().filter(|_| earlier.is_some());
         let read = read_state(self.task.crew(), name, move |name| {
+            // Its state is dropped first, so the bytes have no other owner, and their memory can be used again.
+            let earlier = earlier.map(|(blob, _image, _value)| blob.bytes.into_bytes());
             let lacks = parts.take(&list, chunks)?;
             if !lacks.is_empty() {
                 return Ok((parts, Err(lacks)));
             }
-            let bytes = Bytes::from(parts.whole(&list));
-            make_ready::<D>(name, Blob { list, bytes }).map(|ready| (parts, Ok(ready)))
+            let bytes = Bytes::from(parts.whole(&list, earlier.map(Vec::from).unwrap_or_default()));
+            let blob = Blob { list, bytes: bytes.into() };
+            // The disk works while the daemon's code reads.
+            if let Some(store) = store {
+                store.write_ahead(&blob);
+            }
+            make_ready::<D>(name, blob).map(|ready| (parts, Ok(ready)))
         });
         let (parts, ready) = read.await.map_err(cannot)??;
         stage.parts = parts;
