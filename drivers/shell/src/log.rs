@@ -128,8 +128,15 @@ impl LogError {
 
 /// A value as a record: the version of its type, then postcard.
 pub fn value_record<T: Serialize>(version: u8, value: &T) -> Result<Vec<u8>, LogError> {
+    sized_record(version, value, 1)
+}
+
+/// The same for a record that is likely to fit into so many bytes: a large one is not copied while it grows.
+pub fn sized_record<T: Serialize>(version: u8, value: &T, bytes: usize) -> Result<Vec<u8>, LogError> {
+    let mut record = Vec::with_capacity(bytes);
+    record.push(version);
     let why = |why: postcard::Error| LogError::Value { position: 0, why: why.to_string() };
-    postcard::to_extend(value, vec![version]).map_err(why)
+    postcard::to_extend(value, record).map_err(why)
 }
 
 /// The value of a record that [`value_record`] made with the same version.

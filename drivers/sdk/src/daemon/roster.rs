@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use net_proto::codec::Wire;
-use net_proto::handover::{DaemonId, Standing, Title};
+use net_proto::handover::{Chain, DaemonId, Standing, Title};
 use net_proto::identity::Identity;
 
 use super::hosted::{Handle, Hosted};
@@ -49,6 +49,8 @@ struct Lists {
     size: usize,
     /// Names them: another one in each run of the program, and whenever they are forgotten.
     memory: u64,
+    /// That of the last offer, whose signatures are right.
+    offered: Option<Arc<Chain>>,
 }
 
 pub(crate) struct Roster {
@@ -69,6 +71,16 @@ impl Roster {
     /// That of volatile daemons. A seat keeps the one with which it began.
     pub(super) fn memory(&self) -> u64 {
         self.lists().memory
+    }
+
+    /// A chain that need not be checked again when its daemon is given to this node, and waits for that.
+    pub(super) fn offered(&self) -> Option<Arc<Chain>> {
+        self.lists().offered.clone()
+    }
+
+    /// Notes the chain of an offer that is proven.
+    pub(super) fn note_offered(&self, chain: &Chain) {
+        self.lists().offered = Some(Arc::new(chain.clone()));
     }
 
     fn lists(&self) -> MutexGuard<'_, Lists> {

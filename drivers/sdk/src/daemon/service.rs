@@ -24,6 +24,8 @@ use crate::{Caller, Mesh, Refused, rt};
 const TAG: &str = "daemons";
 /// Longer requests are read and checked where that holds nobody up.
 const LONG: usize = 4 << 10;
+/// The same for images, which are only copied here.
+const LONG_IMAGE: usize = 256 << 10;
 
 /// From now on this node answers.
 pub(super) async fn begin(mesh: &Mesh) -> Result<()> {
@@ -47,9 +49,16 @@ fn mesh_of(node: &Weak<Inner>) -> Result<Mesh, Refused> {
 
 async fn host(node: Weak<Inner>, from: EntityId, body: Vec<u8>) -> Result<Vec<u8>, Refused> {
     let mesh = mesh_of(&node)?;
-    let (id, me, is_long) = (mesh.mesh_id(), mesh.id(), body.len() > LONG);
-    let read = move || Request::decode_exact(&body).map(|it| it.is_proven(&id, from, me).then_some(it));
+    let (id, me, offered) = (mesh.mesh_id(), mesh.id(), mesh.inner.daemons.offered());
+    let is_long = body.len() > if Request::is_image(&body) { LONG_IMAGE } else { LONG };
+    let read = move || {
+        Request::decode_exact(&body)
+            .map(|it| it.is_proven_after(offered.as_deref(), &id, from, me).then_some(it))
+    };
     let request = if is_long { rt::blocking(read).await? } else { read() }?;
+    if let Some(Request::Offer(offer)) = &request {
+        mesh.inner.daemons.note_offered(&offer.chain);
+    }
     let answer = match request {
         Some(request) => answer(&mesh, from, request).await,
         None => Err(Refusal::NotOwner),

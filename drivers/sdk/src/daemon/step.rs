@@ -9,7 +9,7 @@ use bytes::Bytes;
 use net_proto::authority::covers;
 use net_proto::daemon::{self, Origin, Ran};
 use net_proto::standby;
-use net_shell::log::value_record;
+use net_shell::log::sized_record;
 use net_shell::runtime::Runtime;
 use serde::Serialize;
 
@@ -151,6 +151,8 @@ impl Progress {
 /// A step to be.
 pub(super) struct Step<D> {
     pub(super) value: D,
+    /// Bytes of its state so far. The next one has mostly as many, or a few more.
+    pub(super) size: usize,
     pub(super) events: Arc<Vec<daemon::Event<Event>>>,
     pub(super) publishes: Arc<[String]>,
     /// After so long it ends with the event that it is at.
@@ -171,7 +173,7 @@ impl<D: Daemon> Step<D> {
     /// Runs the daemon's code. `Err`: it failed at the event where [`Progress::at`] is, and the value is not to be trusted.
     /// Once the step `is_long`, it reads the clock after each event, so that none is blamed for the time of those before it.
     pub(super) fn run(self, is_long: impl Fn() -> bool) -> Result<Done<D>, String> {
-        let Self { mut value, events, publishes, slice, runtime, progress } = self;
+        let Self { mut value, size, events, publishes, slice, runtime, progress } = self;
         let begin = runtime.now();
         let (ran, now) = (Ran::default(), runtime.wall().unix);
         let mut cx =
@@ -202,7 +204,8 @@ impl<D: Daemon> Step<D> {
                 break;
             }
         }
-        let state = catch_unwind(AssertUnwindSafe(|| value_record(D::VERSION, &value)));
+        let state =
+            catch_unwind(AssertUnwindSafe(|| sized_record(D::VERSION, &value, size + size / 1024 + 8)));
         let state = state.map_err(|panic| format!("its state panicked: {}", last_words(&*panic)))?;
         cx.ran.state = state.map_err(|why| why.to_string())?.into_boxed_slice().into();
         Ok(Done { value, ran: cx.ran, answers })
@@ -243,7 +246,8 @@ mod tests {
             let Some(Effect::Run(_, events)) = cell.poll_effect() else { panic!("events wait") };
             let runtime: Arc<dyn Runtime> = Arc::new(net_smol::Smol::new());
             let (publishes, progress) = (Arc::default(), Arc::default());
-            let step = Step { value: Tires(0), events, publishes, slice: SLICE / 2, runtime, progress };
+            let step =
+                Step { value: Tires(0), size: 0, events, publishes, slice: SLICE / 2, runtime, progress };
             let events = step.run(|| is_long).unwrap().ran.events;
             assert!(events <= most, "{events}");
         }

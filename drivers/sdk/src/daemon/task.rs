@@ -257,7 +257,8 @@ impl<D: Daemon> Task<D> {
         let (crew, progress) = (self.crew(), Arc::new(Progress::default()));
         let (publishes, slice) = (self.publishes.clone(), self.pace.slice);
         let (runtime, seen) = (self.shared.runtime.clone(), progress.clone());
-        let step = Step { value, events, publishes, slice, runtime, progress };
+        let size = self.shared.state().cell.image().state.len();
+        let step = Step { value, size, events, publishes, slice, runtime, progress };
         let done = crew.run(slice + BUDGET, move |shift| step.run(|| shift.is_long())).await;
         let (now, lines) = (self.shared.now(), mem::take(&mut *seen.lines()));
         if !lines.is_empty() {

@@ -57,12 +57,16 @@ fn only_an_owner_can_offer_or_give_a_daemon() {
     assert!(!proven(&given, 1, 3), "it was given to another");
     assert!(!proven(&Request::Own(offer(&born)), 1, 1), "a birth gives nothing");
     assert!(!given.is_proven(&MeshId([8; 32]), node(1).id(), node(2).id()), "in another mesh");
+    let behind_offer =
+        |request: &Request| request.is_proven_after(Some(&born), &MESH, node(1).id(), node(2).id());
+    assert!(behind_offer(&given) && !Request::is_image(&given.to_vec()));
     // Whatever byte of the chain is changed.
     let (bytes, terms) = (given.to_vec(), 10);
     for at in (9..bytes.len() - terms).step_by(5) {
         let mut forged = bytes.clone();
         forged[at] ^= 1;
         assert!(!Request::decode_exact(&forged).is_ok_and(|forged| proven(&forged, 1, 2)), "byte {at}");
+        assert!(!Request::decode_exact(&forged).is_ok_and(|forged| behind_offer(&forged)), "byte {at}");
     }
 }
 

@@ -59,6 +59,11 @@ pub enum Request {
 }
 
 impl Request {
+    /// Whether these bytes, if they are a request, are [`Self::Image`], which has no signatures.
+    pub fn is_image(bytes: &[u8]) -> bool {
+        bytes.first() == Some(&2)
+    }
+
     /// Which daemon it is about.
     pub const fn daemon(&self) -> DaemonId {
         match self {
@@ -70,14 +75,32 @@ impl Request {
 
     /// Whether it proves what it claims: that the node `from` owns the daemon, or has given it to `me`; or that there was a force. Checks signatures.
     pub fn is_proven(&self, mesh: &MeshId, from: EntityId, me: EntityId) -> bool {
+        self.is_proven_after(None, mesh, from, me)
+    }
+
+    /// The same with the chain of a request that was proven in this mesh. What begins as that does is not checked again: so behind its
+    /// offer, OWN costs one signature.
+    pub fn is_proven_after(
+        &self,
+        proven: Option<&Chain>,
+        mesh: &MeshId,
+        from: EntityId,
+        me: EntityId,
+    ) -> bool {
         match self {
             Self::Offer(Offer { chain, .. }) => {
-                from != me && chain.deed().owner == from && chain.may_grow() && chain.check(mesh).is_ok()
+                from != me
+                    && chain.deed().owner == from
+                    && chain.may_grow()
+                    && chain.check_after(proven, mesh).is_ok()
             }
             Self::Own(Offer { chain, .. }) => {
-                from != me && chain.giver() == from && chain.deed().owner == me && chain.check(mesh).is_ok()
+                from != me
+                    && chain.giver() == from
+                    && chain.deed().owner == me
+                    && chain.check_after(proven, mesh).is_ok()
             }
-            Self::Force(chain) => chain.ends_with_force() && chain.check(mesh).is_ok(),
+            Self::Force(chain) => chain.ends_with_force() && chain.check_after(proven, mesh).is_ok(),
             Self::Image { .. } | Self::Cancel { .. } | Self::Where(_) => true,
         }
     }
