@@ -32,6 +32,10 @@ pub(super) async fn ask(
     within: Duration,
 ) -> Result<Answer, Failure> {
     let host = Callee::node(mesh, to, within.min(SOON)).await.ok_or(Failure::Unreachable)?;
+    call(&host, request, within).await
+}
+
+async fn call(host: &Callee, request: &Request, within: Duration) -> Result<Answer, Failure> {
     match host.call_bytes(SERVICE, request.to_vec()).within(within).await {
         Ok(answer) => Answer::decode_exact(&answer).map_err(|why| Refusal::Cannot(why.to_string()).into()),
         Err(error) => Err(match error.cause() {
@@ -60,6 +64,8 @@ struct Carried {
     /// The chunks of the last image that arrived.
     there: BTreeSet<[u8; 32]>,
     bytes: u64,
+    /// The target, if it has taken the last chunks.
+    host: Option<Callee>,
 }
 
 /// Brings the images of one move to its target.
@@ -79,6 +85,26 @@ impl Courier {
         self.carried.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Asks the target once. One that has just taken chunks is not looked for again: the daemon may be waiting.
+    pub(super) async fn ask(
+        &self,
+        mesh: &Mesh,
+        to: EntityId,
+        request: &Request,
+        within: Duration,
+    ) -> Result<Answer, Failure> {
+        let known = self.carried().host.take();
+        let host = match known {
+            Some(host) => host,
+            None => Callee::node(mesh, to, within.min(SOON)).await.ok_or(Failure::Unreachable)?,
+        };
+        let answer = call(&host, request, within).await?;
+        if matches!(answer, Answer::Lacks(_) | Answer::Ready(_)) {
+            self.carried().host = Some(host);
+        }
+        Ok(answer)
+    }
+
     /// Sends what the target does not have of an image: without being asked what was not in the last one, so that a small change takes one
     /// round trip.
     pub(super) async fn carry(
@@ -96,9 +122,8 @@ impl Courier {
         loop {
             let chunks = batch(list, bytes, lacks);
             let size: usize = chunks.iter().map(|(_, chunk)| chunk.len()).sum();
-            let answer =
-                ask(mesh, to, &Request::Image { daemon, attempt, list: list.clone(), chunks }, PATIENCE)
-                    .await?;
+            let request = Request::Image { daemon, attempt, list: list.clone(), chunks };
+            let answer = self.ask(mesh, to, &request, PATIENCE).await?;
             let mut carried = self.carried();
             carried.bytes += size as u64;
             if let Some(tells) = &self.tells {
