@@ -76,8 +76,10 @@ async fn answer(mesh: &Mesh, from: EntityId, request: Request) -> Result<Answer,
             store.map_err(|why| Refusal::Cannot(why.to_string()))?;
             // That is owed whether the daemon can run here now or not.
             let epoch = title(mesh, daemon).await.map_or(0, |title| title.chain.deed().epoch);
-            if matches!(request, Request::Own(_)) && offer.chain.deed().epoch <= epoch {
-                return Ok(Answer::Live);
+            if matches!(request, Request::Own(_))
+                && let Some(answer) = Answer::if_past(epoch, offer.chain.deed().epoch)
+            {
+                return Ok(answer);
             }
             (seat_for(mesh, from, offer).await?, true)
         }

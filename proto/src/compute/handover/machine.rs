@@ -245,6 +245,7 @@ impl Handover {
                 self.effects.push_back(Effect::Give(deed));
             }
             (Phase::Given(_), Answer::Live) => self.complete(),
+            (Phase::Given(_), Answer::Refused(Refusal::Overruled)) => self.abandon(from),
             // It has restarted since it was ready.
             (Phase::Given(_), Answer::Take { .. }) => self.ask(from, Question::Image),
             (Phase::Given(deed), Answer::Ready(root)) if root == deed.root => self.ask(from, Question::Own),
@@ -298,8 +299,8 @@ impl Handover {
     /// is not here, and all is as after an offer.
     pub fn handle_own(&mut self, now: Instant, from: EntityId, attempt: u64, deed: Deed) -> Option<Answer> {
         let forgets = planted!(TakenTwice) && matches!(self.phase, Phase::Away | Phase::Expecting { .. });
-        if deed.epoch <= self.epoch && !forgets {
-            return Some(Answer::Live);
+        if let Some(answer) = Answer::if_past(self.epoch, deed.epoch).filter(|_| !forgets) {
+            return Some(answer);
         }
         if deed.memory != self.memory && !planted!(MemoryIgnored) {
             return Some(Answer::Refused(Refusal::Forgotten));
@@ -424,6 +425,12 @@ impl Handover {
         self.effects.extend([Effect::Release, Effect::Progress(Progress::Complete)]);
     }
 
+    /// A force has overruled the move that was committed.
+    fn abandon(&mut self, to: EntityId) {
+        (self.phase, self.due) = (Phase::Away, None);
+        self.effects.extend([Effect::Release, Effect::Failed(to, Failure::Overruled)]);
+    }
+
     fn discard(&mut self) {
         (self.phase, self.due) = (Phase::Away, None);
         self.effects.push_back(Effect::Discard);
@@ -434,7 +441,8 @@ impl Handover {
         let is_news = epoch > self.epoch || planted!(TakenTwice);
         match self.phase {
             Phase::Away if is_news => {}
-            // So the node to which it was given has run it, or a force has overruled that.
+            Phase::Given(given) if reign(epoch) > reign(self.epoch) => self.abandon(given.owner),
+            // So the node to which it was given has run it.
             Phase::Given(_) if epoch > self.epoch => self.complete(),
             Phase::Expecting { from: before, epoch: same, .. } if (before, same) == (from, epoch) => {}
             Phase::Expecting { epoch: older, .. } if older < epoch => self.discard(),

@@ -37,6 +37,9 @@ pub enum Refusal {
     /// It has lost the memory to which the daemon was given.
     #[error("it has forgotten all that it knew when it took the daemon")]
     Forgotten,
+    /// It knows of a force that has overruled whoever gave it the daemon.
+    #[error("it knows that an operator has forced another owner")]
+    Overruled,
     /// It does not say of itself what the daemon asks for: this clause.
     #[error("it does not fit `{0}`")]
     Unfit(String),
@@ -56,7 +59,7 @@ pub enum Refusal {
 
 impl Refusal {
     /// Those without a text, by their numbers from 1.
-    const PLAIN: [Self; 8] = [
+    const PLAIN: [Self; 9] = [
         Self::NoKind,
         Self::OlderVersion,
         Self::NoDirectory,
@@ -65,6 +68,7 @@ impl Refusal {
         Self::NotOwner,
         Self::Unknown,
         Self::Forgotten,
+        Self::Overruled,
     ];
 
     pub(super) fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {

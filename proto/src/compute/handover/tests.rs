@@ -243,3 +243,28 @@ fn copies_go_on_while_they_get_shorter_and_a_long_pause_is_given_up() {
         assert!(machine.may_run() && effects(&mut machine).is_empty(), "that comes too late");
     }
 }
+
+#[test]
+fn a_move_that_a_force_has_overruled_does_not_end_well() {
+    let [from, to, third] = [1, 2, 3].map(|n| EntityId([n; 32]));
+    let given = Deed { epoch: 2, owner: to, memory: 8, root: ROOT };
+    let force = Deed::forced(given.epoch, third, 0, ROOT).unwrap();
+    let source = || {
+        let mut machine = Handover::new(0, Some((given, Standing::Given)));
+        effects(&mut machine);
+        machine
+    };
+    let overruled = [Effect::Release, Effect::Failed(to, Failure::Overruled)];
+
+    // The target hears of the force first.
+    let (mut told, mut target) = (source(), Handover::new(8, None));
+    assert_eq!(target.handle_force(to, force), Some(Answer::Live));
+    let answer = target.handle_own(NOW, from, 0, given).unwrap();
+    told.handle_answer(NOW, to, 0, Answer::decode_exact(&answer.to_vec()).unwrap());
+    assert_eq!(effects(&mut told), overruled);
+
+    // The forced owner offers it.
+    let mut asked = source();
+    assert_eq!(asked.handle_offer(NOW, third, 1, force.epoch), Answer::Take { memory: 0 });
+    assert_eq!(effects(&mut asked), overruled);
+}

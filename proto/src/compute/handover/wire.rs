@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::chain::{Chain, DaemonId};
+use super::chain::{Chain, DaemonId, reign};
 use super::parts::MAX_ITEMS;
 use super::refusal::Refusal;
 use super::terms::Terms;
@@ -137,6 +137,16 @@ pub enum Answer {
     },
     /// No.
     Refused(Refusal),
+}
+
+impl Answer {
+    /// What a node that has stored an epoch says when it is given the daemon in another one. `None`: that one is news.
+    pub fn if_past(stored: u64, given: u64) -> Option<Self> {
+        if reign(given) < reign(stored) {
+            return Some(Self::Refused(Refusal::Overruled));
+        }
+        (given <= stored).then_some(Self::Live)
+    }
 }
 
 impl Wire for Request {

@@ -86,7 +86,7 @@ impl<D: Daemon> Seat<D> {
     pub(super) fn answered(&mut self, now: Instant, from: EntityId, attempt: u64, answer: Answer) {
         if let Answer::Refused(why) = &answer
             && self.handover.is_given()
-            && *why != Refusal::Busy
+            && !matches!(why, Refusal::Busy | Refusal::Overruled)
         {
             tracing::warn!(daemon = %self.task.shared.name, owner = %from, %why, "a daemon waits for its new owner");
         }
