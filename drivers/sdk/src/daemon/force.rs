@@ -13,7 +13,7 @@ use super::plan::{Past, Plan};
 use super::service;
 use super::spawn::first_image;
 use super::survey::{Word, survey, word};
-use super::{Daemon, DaemonError, DaemonRef, Hosted, Result, Spawning, seat};
+use super::{Daemon, DaemonError, DaemonRef, Hosted, Result, Spawning, herald, seat, titles};
 use crate::call::{Callee, Cause};
 use crate::hosts::Blob;
 use crate::{Mesh, rt};
@@ -112,7 +112,7 @@ impl<D: Daemon> Spawning<D> {
         let image = image.map_or_else(|| Ok(Image::default()), |image| first_image(&name, &image))?;
         let root = Blob::of(Arc::new(image.clone())).await?.list.id();
         let words = survey(&mesh, id, daemon.last_host()).await;
-        let own = service::title(&mesh, id).await;
+        let own = titles::title(&mesh, id).await;
         let known = daemon.last_chain().into_iter().chain(own.as_ref().map(|title| title.chain.clone()));
         let over = newest(&words, known).ok_or(DaemonError::NotFound(id))?;
         if over.name() != name || own.as_ref().is_some_and(|title| title.terms.is_durable != terms.is_durable)
@@ -129,7 +129,7 @@ impl<D: Daemon> Spawning<D> {
         // Only now nobody changes what is stored under this name.
         let is_in_the_way = |it: &Title| it.chain.name() == name && it.standing != Standing::Gone;
         let is_taken = store.as_ref().is_some_and(|store| !store.titles(is_in_the_way).is_empty());
-        if is_taken || service::title(&mesh, id).await != own {
+        if is_taken || titles::title(&mesh, id).await != own {
             return Err(DaemonError::InUse { name });
         }
         let (title, is_kept) = (Arc::new(Title { chain, terms, standing: Standing::Here }), store.is_some());
@@ -138,6 +138,7 @@ impl<D: Daemon> Spawning<D> {
         hosted.begun().await?;
         if !is_kept {
             roster.entitle(&title);
+            herald::rouse(&mesh);
         }
         daemon.runs_by(title.chain.clone());
         Ok(hosted)

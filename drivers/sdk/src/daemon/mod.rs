@@ -37,6 +37,7 @@ mod courier;
 mod error;
 mod force;
 mod group;
+mod herald;
 mod host;
 mod hosted;
 mod kind;
@@ -59,6 +60,7 @@ mod step;
 mod survey;
 mod tags;
 mod task;
+mod titles;
 mod told;
 
 use std::sync::Arc;

@@ -8,6 +8,8 @@ use super::{About, Line, Verdicts};
 
 /// The service for those who look at daemons or operate them. `docs/protocol/handover.md` has the JSON.
 pub(super) const ORDERS: &str = "net/daemons/1";
+/// Most daemons in an [`Order::Later`].
+pub(super) const MAX_COMPARED: usize = 1024;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -24,6 +26,8 @@ pub(super) enum Order {
     Find(DaemonId),
     /// Become a member of such a daemon.
     Enlist(Posting),
+    /// Of which of these daemons this node has stored a higher epoch.
+    Later(Vec<(DaemonId, u64)>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -39,6 +43,7 @@ pub(super) enum Outcome {
     Leads(String, u64),
     /// It is becoming a member, and will after each of its starts.
     Enlisted,
+    Later(Vec<DaemonId>),
     /// Nothing happened: it does not run here.
     Elsewhere,
     NotOperator,

@@ -8,6 +8,7 @@ use net_proto::codec::Wire;
 use net_proto::handover::{Chain, DaemonId, Standing, Title};
 use net_proto::identity::Identity;
 
+use super::herald::Herald;
 use super::hosted::{Handle, Hosted};
 use super::kind::Kind;
 use super::life::{Claim, Life};
@@ -59,13 +60,15 @@ pub(crate) struct Roster {
     lists: Mutex<Lists>,
     /// Answers other nodes, from the first daemon or kind on.
     pub(super) served: async_lock::Mutex<Option<[Served; 2]>>,
+    pub(super) herald: Herald,
     is_closed: AtomicBool,
 }
 
 impl Roster {
     pub(crate) fn new(identity: Identity, memory: u64) -> Self {
         let (served, is_closed) = (async_lock::Mutex::new(None), AtomicBool::new(false));
-        Self { identity, lists: Mutex::new(Lists { memory, ..Lists::default() }), served, is_closed }
+        let lists = Mutex::new(Lists { memory, ..Lists::default() });
+        Self { identity, lists, served, herald: Herald::default(), is_closed }
     }
 
     /// That of volatile daemons. A seat keeps the one with which it began.
@@ -171,6 +174,11 @@ impl Roster {
 
     pub(super) fn title(&self, id: &DaemonId) -> Option<Arc<Title>> {
         self.lists().titles.get(id).cloned()
+    }
+
+    /// All such titles of which something is so.
+    pub(super) fn titles(&self, is: impl Fn(&Title) -> bool) -> Vec<Arc<Title>> {
+        self.lists().titles.values().filter(|title| is(title)).cloned().collect()
     }
 
     /// Notes the epoch of a volatile daemon. Its image ends with its task, so whoever reads this finds it gone.

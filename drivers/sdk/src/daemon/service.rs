@@ -11,12 +11,13 @@ use net_proto::identity::EntityId;
 use net_proto::mesh::index::caps;
 
 use super::member::Member;
-use super::orders::{ORDERS, Order, Outcome};
+use super::orders::{MAX_COMPARED, ORDERS, Order, Outcome};
 use super::plan::{Past, Plan};
 use super::recruit;
 use super::shared::Mail;
 use super::tags::announce;
-use super::{DaemonError, Hosted, Result};
+use super::titles::{supersede, title};
+use super::{DaemonError, Hosted, Result, herald};
 use crate::mesh::Inner;
 use crate::{Caller, Mesh, Refused, rt};
 
@@ -40,6 +41,8 @@ pub(super) async fn begin(mesh: &Mesh) -> Result<()> {
         *served = Some([hosts.own().await.map_err(ended)?, orders.own().await.map_err(ended)?]);
         announce(mesh, TAG, &caps().tag(TAG));
     }
+    drop(served);
+    herald::resume(mesh).await;
     Ok(())
 }
 
@@ -95,37 +98,31 @@ async fn answer(mesh: &Mesh, from: EntityId, request: Request) -> Result<Answer,
     answer.recv().await.map_err(|_| Refusal::Busy)
 }
 
-/// Notes a force in the title of a daemon that has no seat, so that it does not begin here again. `Some`: it has this one by now.
+/// Notes a force in the title of a daemon that has no seat. `Some`: it has this one by now.
 async fn overrule(mesh: &Mesh, force: &Chain) -> Result<Option<Hosted>, Refusal> {
-    let (roster, daemon, forced) = (&mesh.inner.daemons, force.id(), force.deed());
-    let store = mesh.inner.hosts.store().await.map_err(|why| Refusal::Cannot(why.to_string()))?;
-    let is_behind = move |title: &Arc<Title>| reign(title.chain.deed().epoch) < reign(forced.epoch);
-    if !title(mesh, daemon).await.as_ref().is_some_and(is_behind) {
-        return Ok(None);
+    fn is_overruled(title: &Title, force: &Chain) -> bool {
+        reign(title.chain.deed().epoch) < reign(force.deed().epoch)
     }
-    // Nothing here could take it back.
-    if forced.owner == mesh.id() {
-        return Err(Refusal::Unknown);
+    let seat = supersede(mesh, force, is_overruled).await?;
+    if title(mesh, force.id()).await.is_some() {
+        herald::rouse(mesh);
     }
-    let _claim = match roster.claim(force.name(), Some(daemon)).await {
-        Ok(claim) => claim,
-        Err(Some(same)) if same.id() == daemon => return Ok(Some(same)),
-        Err(_) => return Err(Refusal::Busy),
-    };
-    let Some(before) = title(mesh, daemon).await.filter(is_behind) else { return Ok(None) };
-    let gone =
-        Arc::new(Title { chain: force.clone(), terms: before.terms.clone(), standing: Standing::Gone });
-    match store.filter(|_| gone.terms.is_durable) {
-        Some(store) => store.entitle(&gone, None).await.map_err(|why| Refusal::Cannot(why.to_string()))?,
-        None => roster.entitle(&gone),
-    }
-    Ok(None)
+    Ok(seat)
 }
 
-/// What this node has stored of a daemon, durable or not.
-pub(super) async fn title(mesh: &Mesh, daemon: DaemonId) -> Option<Arc<Title>> {
-    let durable = mesh.inner.hosts.open_store().await.and_then(|store| store.title(&daemon));
-    durable.or_else(|| mesh.inner.daemons.title(&daemon))
+/// Those of these daemons of which this node has stored a higher epoch, as far as `from` may see them.
+async fn later(mesh: &Mesh, from: EntityId, epochs: &[(DaemonId, u64)]) -> Result<Outcome> {
+    mesh.inner.hosts.store().await?;
+    let mut all = Vec::new();
+    for &(daemon, epoch) in epochs.iter().take(MAX_COMPARED) {
+        if let Some(title) = title(mesh, daemon).await
+            && title.chain.deed().epoch > epoch
+            && may_see(mesh, from, &title).await
+        {
+            all.push(daemon);
+        }
+    }
+    Ok(Outcome::Later(all))
 }
 
 async fn owner(
@@ -203,6 +200,9 @@ async fn obey(node: Weak<Inner>, from: EntityId, order: Order) -> Result<Outcome
         let enlisted = Box::pin(recruit::enlist(&mesh, from, posting)).await;
         return Ok(enlisted.map_or_else(|why| Outcome::Failed(mesh.id(), why.into()), |()| Outcome::Enlisted));
     }
+    if let Order::Later(epochs) = &order {
+        return outcome(later(&mesh, from, epochs).await);
+    }
     if matches!(order, Order::Kept) {
         let mut all = Vec::new();
         for seat in mesh.inner.daemons.all() {
@@ -249,7 +249,7 @@ async fn obey(node: Weak<Inner>, from: EntityId, order: Order) -> Result<Outcome
         Order::Stop(_) => seat.stop().await.map(|()| Outcome::Stopped),
         Order::Lines(_) => Ok(Outcome::Lines(seat.lines())),
         Order::Why(_) | Order::List | Order::Kept => seat.why().await.map(Outcome::Verdicts),
-        Order::Find(_) | Order::Enlist(_) => Ok(Outcome::Elsewhere),
+        Order::Find(_) | Order::Enlist(_) | Order::Later(_) => Ok(Outcome::Elsewhere),
     };
     outcome(done)
 }

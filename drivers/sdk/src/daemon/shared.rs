@@ -12,7 +12,7 @@ use bytes::BytesMut;
 use net_proto::bus::MAX_EVENT;
 use net_proto::codec::Wire;
 use net_proto::daemon::{Cell, Cuts, Image, Lazy, Origin, Phase};
-use net_proto::handover::{self, DaemonId, Failure, Progress, Request, Title};
+use net_proto::handover::{self, Chain, DaemonId, Failure, Progress, Request, Title};
 use net_proto::identity::EntityId;
 use net_proto::standby;
 use net_shell::runtime::Runtime;
@@ -91,6 +91,8 @@ pub(super) enum Mail {
     },
     /// What came of a question to this node, in this attempt.
     Answered(EntityId, u64, Box<Result<handover::Answer, Failure>>),
+    /// Another node has shown this chain, by which this one may have given the daemon away already.
+    Outrun(Box<Chain>),
 }
 
 /// Whether the daemon takes what it is told.

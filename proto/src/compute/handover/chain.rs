@@ -211,6 +211,13 @@ impl Chain {
         self.is_forced() && self.moves.len() == 1
     }
 
+    /// Whether it proves to a node which owns the daemon in this epoch that the daemon has gone on since, as when the node's directory was
+    /// restored. Only a later statement of that node does, or of one that may force: any other past owner could make one up.
+    pub fn outruns(&self, node: &EntityId, epoch: u64) -> bool {
+        let mut later = self.moves.iter().filter(|(_, deed)| deed.epoch > epoch);
+        later.any(|(statement, _)| statement.issuer == *node || self.may_force(&statement.issuer))
+    }
+
     fn is_forced(&self) -> bool {
         reign(self.deed().epoch) > 0
     }

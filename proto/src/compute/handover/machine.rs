@@ -78,7 +78,7 @@ pub enum Effect {
     Start,
     /// Store [`Standing::Gone`], and forget the image.
     Release,
-    /// End the daemon at once if it is here, store this force as [`Standing::Gone`], and forget the image.
+    /// End the daemon at once if it is here, store this force or later deed as [`Standing::Gone`], and forget the image.
     Yield(Deed),
     /// The daemon that was expected does not come: give back what it was to have.
     Discard,
@@ -336,20 +336,18 @@ impl Handover {
             _ if is_mine => return Some(Answer::Refused(Refusal::Unknown)),
             Phase::Expecting { epoch, .. } if is_over(epoch) => {}
             Phase::Running if planted!(ForceUnheard) => {}
-            phase => {
-                let target = self.target();
-                if matches!(phase, Phase::Expecting { .. }) {
-                    self.discard();
-                }
-                (self.phase, self.epoch, self.due) = (Phase::Away, force.epoch, None);
-                self.effects.push_back(Effect::Yield(force));
-                if let Some(to) = target {
-                    self.effects
-                        .extend([Effect::Cancel(to, self.attempt), Effect::Failed(to, Failure::Overruled)]);
-                }
-            }
+            _ => self.give_way(force),
         }
         Some(Answer::Live)
+    }
+
+    /// A chain that ends with this deed [outruns](super::Chain::outruns) what is stored here. If this node takes itself for the owner, it is
+    /// wrong.
+    pub fn handle_outrun(&mut self, later: Deed) {
+        let owns = self.phase == Phase::Running || (self.target().is_some() && !self.is_given());
+        if owns && later.epoch > self.epoch {
+            self.give_way(later);
+        }
     }
 
     /// A node brings an image, or a part of one. `Ok`: it is expected, and takes the place of the one that was ready.
@@ -423,6 +421,19 @@ impl Handover {
     fn complete(&mut self) {
         (self.phase, self.due) = (Phase::Away, None);
         self.effects.extend([Effect::Release, Effect::Progress(Progress::Complete)]);
+    }
+
+    /// Nothing goes on here: the daemon belongs to another node by this deed.
+    fn give_way(&mut self, deed: Deed) {
+        let target = self.target();
+        if matches!(self.phase, Phase::Expecting { .. }) {
+            self.discard();
+        }
+        (self.phase, self.epoch, self.due) = (Phase::Away, deed.epoch, None);
+        self.effects.push_back(Effect::Yield(deed));
+        if let Some(to) = target {
+            self.effects.extend([Effect::Cancel(to, self.attempt), Effect::Failed(to, Failure::Overruled)]);
+        }
     }
 
     /// A force has overruled the move that was committed.

@@ -130,8 +130,9 @@ pub enum Failure {
     /// answers has had the daemon since; one that does not answer may have it.
     #[error("it was given the daemon, and has forgotten that: force the daemon back")]
     Lost,
-    /// An operator has forced another owner meanwhile, which may be the node that wanted to give it away.
-    #[error("an operator has forced another owner")]
+    /// An operator has forced another owner meanwhile, which may be the node that wanted to give it away. Or that node had given it away
+    /// before, and its directory was restored since.
+    #[error("an operator has forced another owner, or this node has given the daemon away before")]
     Overruled,
 }
 

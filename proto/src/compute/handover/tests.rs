@@ -268,3 +268,24 @@ fn a_move_that_a_force_has_overruled_does_not_end_well() {
     assert_eq!(asked.handle_offer(NOW, third, 1, force.epoch), Answer::Take { memory: 0 });
     assert_eq!(effects(&mut asked), overruled);
 }
+
+#[test]
+fn an_owner_believes_only_itself_and_operators_that_the_daemon_has_gone_on() {
+    let at_three = operated();
+    let (three, epoch) = (node(3).id(), at_three.deed().epoch);
+    assert!(!at_three.outruns(&three, epoch));
+    assert!(pass(&at_three, 3, 4).outruns(&three, epoch));
+    // The loop through node 3 is left out of these.
+    let again =
+        |by| at_three.give(&MESH, &node(by), 8, Deed { epoch: 9, owner: node(4).id(), ..at_three.deed() });
+    assert!(shown(&again(1)).unwrap().outruns(&three, epoch), "the creator");
+    assert!(!shown(&again(2)).unwrap().outruns(&three, epoch), "a past owner could end any copy");
+
+    let (to, later) = (node(5).id(), again(1).deed());
+    let mut machine = copying(to);
+    machine.handle_outrun(Deed { epoch: 1, ..later });
+    assert!(machine.may_run());
+    machine.handle_outrun(later);
+    let ends = [Effect::Yield(later), Effect::Cancel(to, 1), Effect::Failed(to, Failure::Overruled)];
+    assert!(effects(&mut machine) == ends && machine.is_away());
+}

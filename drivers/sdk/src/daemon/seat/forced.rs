@@ -1,10 +1,9 @@
 //! What a seat does about a force: it takes its daemon back, gives way, or shows others that they have to.
 
-use net_proto::handover::{Answer, Chain, Failure, Standing, Title};
+use net_proto::handover::{Answer, Chain, Failure, Standing, Title, reign};
 
 use super::Seat;
-use crate::daemon::{Daemon, DaemonError, Result, survey};
-use crate::rt;
+use crate::daemon::{Daemon, DaemonError, Result, herald};
 
 impl<D: Daemon> Seat<D> {
     /// Answers a node that shows a force. `Err`: the seat is over.
@@ -35,12 +34,23 @@ impl<D: Daemon> Seat<D> {
         Ok(answer.unwrap_or(Answer::Live))
     }
 
-    /// Another node has the daemon by the force that was shown. What this copy has not committed counts for nothing.
+    /// Gives way if a chain proves that this node has given the daemon away already. `Err`: the seat is over.
+    pub(super) async fn outrun(&mut self, later: Box<Chain>) -> Result<()> {
+        if later.outruns(&self.me(), self.task.shared.title().chain.deed().epoch) {
+            self.handover.handle_outrun(later.deed());
+            self.shown = Some(later);
+            self.drive().await?;
+            self.shown = None;
+        }
+        Ok(())
+    }
+
+    /// Another node has the daemon by the chain that was shown. What this copy has not committed counts for nothing.
     pub(super) async fn give_way(&mut self) -> Result<()> {
         let chain = *self.shown.take().ok_or(DaemonError::Ended)?;
         let (owner, terms) = (chain.deed().owner, self.task.shared.title().terms.clone());
         if self.stay.is_some() {
-            tracing::warn!(daemon = %self.task.shared.name, %owner, "a daemon ends here: an operator has forced another owner");
+            tracing::warn!(daemon = %self.task.shared.name, %owner, "a daemon ends here: it has another owner, by a force or by a move that this node has forgotten");
         }
         self.entitle(Title { chain, terms, standing: Standing::Gone }, None).await?;
         self.is_freezing = false;
@@ -51,12 +61,10 @@ impl<D: Daemon> Seat<D> {
         Ok(())
     }
 
-    /// Shows other nodes the force in the title, if there is one, from now on and for as long as the title is not that of a daemon that is gone.
-    pub(super) fn proclaim(&mut self) {
-        self.herald.take().iter().for_each(rt::Task::abort);
-        let title = self.task.shared.title();
-        if let Some(force) = title.chain.until_force().filter(|_| title.standing != Standing::Gone) {
-            self.herald = Some(rt::spawn(Box::pin(survey::proclaim(self.task.mesh.clone(), force))));
+    /// Has the node show others the force in the title, if there is one.
+    pub(super) fn proclaim(&self) {
+        if reign(self.task.shared.title().chain.deed().epoch) > 0 {
+            herald::rouse(&self.task.mesh);
         }
     }
 }

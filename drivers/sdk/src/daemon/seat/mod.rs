@@ -65,7 +65,6 @@ pub(super) fn start<D: Daemon>(mesh: &Mesh, claim: Claim, plan: Plan) -> Hosted 
         errand: None,
         stage: None,
         shown: None,
-        herald: None,
         left: None,
         unwanted: None,
         is_idle: false,
@@ -103,10 +102,8 @@ struct Seat<D: Daemon> {
     /// The question under way.
     errand: Option<rt::Task<()>>,
     stage: Option<Box<target::Stage<D>>>,
-    /// The force that the hand-over deals with.
+    /// The force, or the later chain, that the hand-over deals with.
     shown: Option<Box<Chain>>,
-    /// Shows other nodes the force by which this one has the daemon.
-    herald: Option<rt::Task<()>>,
     /// When the daemon left, unless that is long ago.
     left: Option<Instant>,
     /// Since when it has no handle.
@@ -129,7 +126,7 @@ impl<D: Daemon> Drop for Seat<D> {
             state.mail.clear();
         }
         self.task.shared.wake();
-        self.errand.iter().chain(&self.herald).for_each(rt::Task::abort);
+        self.errand.iter().for_each(rt::Task::abort);
         self.withdraw_tags();
         self.vacate();
         self.dismiss();
@@ -335,6 +332,7 @@ impl<D: Daemon> Seat<D> {
                     let answer = Box::pin(self.asked(from, *request, is_allowed)).await?;
                     _ = back.try_send(answer);
                 }
+                Mail::Outrun(chain) => Box::pin(self.outrun(chain)).await?,
             }
         }
         self.handover.handle_timeout(now);

@@ -11,7 +11,7 @@ use net_proto::identity::EntityId;
 use super::Seat;
 use crate::daemon::courier::{self, Courier, SOON};
 use crate::daemon::shared::{Gate, Mail, Mover, no_cell};
-use crate::daemon::survey::has_gone_on;
+use crate::daemon::survey::{has_gone_on, heir, survey};
 use crate::daemon::{Daemon, DaemonError, Result};
 use crate::rt::{self, Instant};
 
@@ -59,6 +59,14 @@ impl<D: Daemon> Seat<D> {
         terms.version = terms.version.max(D::VERSION);
         let (epoch, is_awaited) = (chain.deed().epoch, self.mover.is_some());
         let errand = async move {
+            // Else a directory that was restored would begin a second chain.
+            if question == Question::Offer && mesh.inner.daemons.herald.doubts(&shared.id, epoch) {
+                let words = survey(&mesh, shared.id, None).await;
+                if let Some(later) = heir(&words, mesh.id(), epoch) {
+                    shared.post(Mail::Outrun(Box::new(later)));
+                    return;
+                }
+            }
             let offer = Offer { attempt, chain, terms };
             let answer = match (question, frozen) {
                 (Question::Offer, _) => courier::offer(&mesh, to, offer).await,

@@ -1,0 +1,215 @@
+//! How copies are found that should not run. A node shows each force that it has stored to all others, and asks them whether the daemons
+//! that it has found in its directory are still its own.
+//!
+//! That is a duty of the node, and not of a seat: the other copy may turn up long after the daemon has left, or was stopped.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::pending;
+use std::mem;
+use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
+
+use async_channel::{Receiver, Sender};
+use futures_util::{FutureExt, StreamExt, stream};
+use net_proto::handover::{Answer, Chain, DaemonId, Failure, Request, Title, reign};
+use net_proto::identity::EntityId;
+use net_proto::mesh::index::Change;
+use net_proto::pred;
+
+use super::courier::{self, AT_ONCE, SOON};
+use super::orders::{MAX_COMPARED, ORDERS, Order, Outcome};
+use super::shared::Mail;
+use super::survey::{heir, survey};
+use super::titles::{supersede, title};
+use crate::call::Callee;
+use crate::mesh::Inner;
+use crate::{Mesh, NodeWatch, rt};
+
+/// Pauses before a node that did not answer is tried again: the first, and the longest.
+const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
+
+/// What a node keeps for that.
+#[derive(Default)]
+pub(super) struct Herald {
+    /// Has its task read the titles again. There is none before it has something to do.
+    bell: OnceLock<Sender<()>>,
+    /// The daemons that the directory said this node owns, with their epochs. It may have been restored from a backup.
+    found: OnceLock<BTreeMap<DaemonId, u64>>,
+}
+
+impl Herald {
+    /// Whether this node has only its directory's word that it owns the daemon in this epoch.
+    pub(super) fn doubts(&self, daemon: &DaemonId, epoch: u64) -> bool {
+        self.found.get().and_then(|found| found.get(daemon)) == Some(&epoch)
+    }
+}
+
+fn is_forced(title: &Title) -> bool {
+    reign(title.chain.deed().epoch) > 0
+}
+
+/// Goes on with what the directory says, the first time that it is open.
+pub(super) async fn resume(mesh: &Mesh) {
+    let found = &mesh.inner.daemons.herald.found;
+    if found.get().is_some() {
+        return;
+    }
+    let Some(store) = mesh.inner.hosts.open_store().await else { return };
+    let titles = store.titles(|it| it.standing.owns() || is_forced(it));
+    let owned =
+        titles.iter().filter(|it| it.standing.owns()).map(|it| (it.chain.id(), it.chain.deed().epoch));
+    if found.set(owned.collect()).is_ok() && !titles.is_empty() {
+        rouse(mesh);
+    }
+}
+
+/// A title was stored that may have a new force.
+pub(super) fn rouse(mesh: &Mesh) {
+    let bell = mesh.inner.daemons.herald.bell.get_or_init(|| {
+        let (bell, rings) = async_channel::bounded(1);
+        let rounds = rounds(Arc::downgrade(&mesh.inner), mesh.watch_nodes(pred!(daemons)), rings);
+        drop(rt::spawn_on(mesh.rt(), Box::pin(rounds)));
+        bell
+    });
+    _ = bell.try_send(());
+}
+
+/// What is to be done with each node.
+#[derive(Default, PartialEq)]
+struct Errands {
+    forces: Vec<Chain>,
+    /// The directory was read.
+    has_found: bool,
+}
+
+impl Errands {
+    async fn of(mesh: &Mesh) -> Self {
+        let mut titles = mesh.inner.daemons.titles(is_forced);
+        if let Some(store) = mesh.inner.hosts.open_store().await {
+            titles.extend(store.titles(is_forced));
+        }
+        let forces = titles.iter().filter_map(|title| title.chain.until_force()).collect();
+        Self { forces, has_found: mesh.inner.daemons.herald.found.get().is_some() }
+    }
+}
+
+/// Visits each node that has daemons, and again whenever that comes back or says something new, as it does when it takes a daemon. So it finds
+/// each copy that a force has overruled, wherever that has gone. Between its rounds it does not keep the node running.
+async fn rounds(own: Weak<Inner>, mut hosts: NodeWatch, rings: Receiver<()>) {
+    let (mut there, mut due) = (BTreeSet::<EntityId>::new(), BTreeSet::<EntityId>::new());
+    let (mut errands, mut compared, mut pause) = (Errands::default(), BTreeSet::<EntityId>::new(), PAUSES.0);
+    loop {
+        let is_done = due.is_empty();
+        let again = async move { if is_done { pending().await } else { rt::sleep(pause).await } };
+        let woken = rt::first(rings.recv(), rt::first(hosts.next(), again)).await;
+        let (has_rung, first) = match woken {
+            Ok(Err(_)) | Err(Ok(None)) => return,
+            Ok(Ok(())) => (true, None),
+            Err(Ok(change)) => (false, change),
+            Err(Err(())) => (false, None),
+        };
+        let mut next = first.or_else(|| hosts.next().now_or_never().flatten());
+        while let Some(change) = next {
+            match change {
+                Change::Came(found) | Change::Changed(found) => {
+                    there.insert(found.id);
+                    due.insert(found.id);
+                }
+                Change::Gone(node) => {
+                    there.remove(&node);
+                    due.remove(&node);
+                }
+            }
+            next = hosts.next().now_or_never().flatten();
+        }
+        let Some(inner) = own.upgrade() else { return };
+        let mesh = Mesh { inner };
+        if has_rung {
+            let now = Errands::of(&mesh).await;
+            if now != errands {
+                (errands, due) = (now, there.clone());
+            }
+        }
+        due.remove(&mesh.id());
+        let visits: Vec<(EntityId, bool)> = mem::take(&mut due)
+            .into_iter()
+            .map(|node| (node, errands.has_found && !compared.contains(&node)))
+            .collect();
+        let (mesh, forces) = (&mesh, errands.forces.as_slice());
+        let visit = |(node, compares): (EntityId, bool)| async move {
+            let is_shown = show(mesh, node, forces).await;
+            let is_compared = compares && compare(mesh, node).await.is_some();
+            (node, is_compared, is_shown && is_compared == compares)
+        };
+        let mut answers = stream::iter(visits).map(visit).buffer_unordered(AT_ONCE);
+        while let Some((node, is_compared, is_over)) = answers.next().await {
+            compared.extend(is_compared.then_some(node));
+            due.extend((!is_over).then_some(node));
+        }
+        pause = if is_done { PAUSES.0 } else { PAUSES.1.min(pause * 2) };
+    }
+}
+
+/// `false`: they have to be shown again.
+async fn show(mesh: &Mesh, node: EntityId, forces: &[Chain]) -> bool {
+    let mut is_shown = true;
+    for force in forces {
+        if mesh.lets_host(node, force.name()).await {
+            let request = Request::Force(force.clone());
+            match courier::ask(mesh, node, &request, SOON).await {
+                Ok(Answer::Live) => {}
+                Err(Failure::Unreachable) => return false,
+                _ => is_shown = false,
+            }
+        }
+    }
+    is_shown
+}
+
+/// Asks a node of which daemons in the directory it knows a later owner, and ends those of which that is proved. `None`: ask it again.
+async fn compare(mesh: &Mesh, node: EntityId) -> Option<()> {
+    let found = mesh.inner.daemons.herald.found.get()?;
+    let mut epochs: Vec<(DaemonId, u64)> = Vec::new();
+    for (&daemon, &epoch) in found {
+        if let Some(own) = title(mesh, daemon).await
+            && own.chain.deed().epoch == epoch
+            && mesh.lets_host(node, own.chain.name()).await
+        {
+            epochs.push((daemon, epoch));
+        }
+    }
+    let mut is_settled = true;
+    for some in epochs.chunks(MAX_COMPARED) {
+        let (host, order) = (Callee::node(mesh, node, SOON).await?, Order::Later(some.to_vec()));
+        let answer = host.call::<Outcome>(ORDERS, &order).within(SOON).await.ok()?;
+        let Outcome::Later(later) = answer else { return None };
+        for &(daemon, epoch) in some {
+            if !later.contains(&daemon) {
+                continue;
+            }
+            let words = survey(mesh, daemon, Some(node)).await;
+            is_settled &= words.iter().any(|word| word.node == node);
+            if let Some(chain) = heir(&words, mesh.id(), epoch) {
+                // The next visit finds another title, unless something has come between.
+                is_settled = false;
+                give_way(mesh, chain).await;
+            }
+        }
+    }
+    is_settled.then_some(())
+}
+
+/// Has the copy of this node end, with a seat or without.
+async fn give_way(mesh: &Mesh, later: Chain) {
+    fn is_outrun(title: &Title, later: &Chain) -> bool {
+        let own = title.chain.deed();
+        title.standing.owns() && later.outruns(&own.owner, own.epoch)
+    }
+    let mut seat = mesh.inner.daemons.find(later.id());
+    if seat.is_none() {
+        seat = supersede(mesh, &later, is_outrun).await.ok().flatten();
+    }
+    if let Some(seat) = seat {
+        seat.handle.shared.post(Mail::Outrun(Box::new(later)));
+    }
+}
