@@ -595,3 +595,32 @@ fn a_daemon_is_not_guarded_in_a_log_that_everybody_may_keep() {
         assert!(matches!(spawned, Ok(Err(DaemonError::Settings(why))) if why.contains("`Right::Host`")));
     });
 }
+
+fn hosting(all: &mut Machines, place: u32) -> Host {
+    let hosting = all.node(place).hosts::<Count>();
+    all.on(place, async { hosting.await.expect("it hosts") })
+}
+
+#[test]
+fn it_is_not_founded_again_while_all_its_members_are_cut_off() {
+    let mut all = Machines::new(&[""; 6]);
+    let members = spawn(&mut all, [3, 4, 5], |it| it);
+    let told = members[0].clone();
+    all.on(3, async move { told.tell(&()).await.expect("it is committed") });
+    let _hosts = [1, 2].map(|place| hosting(&mut all, place));
+    all.run_for(secs(5));
+
+    all.world.partition(&[0, 1, 2], &[3, 4, 5], true);
+    let mesh = all.node(0);
+    all.world
+        .eventually(secs(120), "they are lost", |_| mesh.find_nodes(net_sdk::pred!()).len() == 3)
+        .unwrap();
+    let like = mesh.host::<Count>("count").publishes("count").serves().standby(3);
+    let joined = all.begin(0, async { like.spawn().await.expect("it is a member") });
+    all.run_for(secs(20));
+    assert!(joined.lock().unwrap().is_none(), "a second one was founded");
+
+    all.world.partition(&[0, 1, 2], &[3, 4, 5], false);
+    let count = all.end(&joined);
+    assert_eq!(all.on(0, async move { count.call::<u64>(&()).await }), Ok(1));
+}

@@ -21,13 +21,16 @@ use super::orders::{ORDERS, Order, Outcome, Posting};
 use super::plan::Joining;
 use crate::call::Callee;
 use crate::hosts::Store;
+use crate::log::LogError;
 use crate::rt::{self, Instant};
-use crate::{Mesh, offers};
+use crate::{Mesh, ReplicatedLog, offers};
 
 /// How long others have to spawn a new daemon themselves before hosts are asked, and between two attempts at that.
 const WAITS: Duration = Duration::from_secs(2);
 /// A host that has said yes and still lacks after so long may be unable to join, and is asked last.
 const JOINS: Duration = Duration::from_secs(10);
+/// So often a node that waits for a daemon's log looks who is known to keep it: more often than a founding takes.
+const LOOKS: Duration = Duration::from_millis(200);
 
 /// When each host has said yes.
 pub(super) type Promises = BTreeMap<EntityId, Instant>;
@@ -98,6 +101,54 @@ async fn ask(joining: &Joining, node: EntityId) -> bool {
     matches!(answer, Ok(Outcome::Enlisted))
 }
 
+/// The other nodes that have said that they have a copy of the daemon's log, also those that cannot be reached now.
+fn keepers(mesh: &Mesh, name: &str) -> Vec<EntityId> {
+    let mut nodes = mesh.nodes();
+    nodes
+        .retain(|node| *node != mesh.id() && mesh.is_marked(*node, &mesh.inner.replicas, name) == Some(true));
+    nodes
+}
+
+/// One of them, if there are some and all are away.
+fn absent_keeper(mesh: &Mesh, name: &str) -> Option<EntityId> {
+    let keepers = keepers(mesh, name);
+    let is_there = mesh.find_nodes(offers::replicas(name)).iter().any(|it| keepers.contains(&it.id));
+    keepers.first().copied().filter(|_| !is_there)
+}
+
+/// Opens the log of a daemon. Without named voters it founds none while the mesh knows of a copy, though nobody can reach that.
+pub(super) async fn open(joining: &Joining) -> Result<ReplicatedLog, LogError> {
+    let Joining { mesh, name, voters, founders, keep, .. } = joining;
+    let opening = mesh.log(name).keep(*keep);
+    if let Some(nodes) = founders {
+        return opening.voters(nodes.clone()).open().await;
+    }
+    loop {
+        let absent = absent_keeper(mesh, name);
+        // A node that is not named never founds a log.
+        let opening = match absent {
+            Some(node) => opening.clone().voters([node]),
+            None => opening.clone().replicas(*voters),
+        };
+        let outdated = async move {
+            loop {
+                rt::sleep(LOOKS).await;
+                let has_changed = match absent {
+                    Some(_) => keepers(mesh, name).is_empty(),
+                    None => absent_keeper(mesh, name).is_some(),
+                };
+                // To a node with a copy it is all the same.
+                if has_changed && mesh.is_marked(mesh.id(), &mesh.inner.replicas, name) == Some(false) {
+                    break;
+                }
+            }
+        };
+        if let Ok(opened) = rt::first(Box::pin(opening.open()), outdated).await {
+            return opened;
+        }
+    }
+}
+
 /// While this node waits for the log of a new daemon, asks hosts for the first voters that lack. It never ends.
 pub(super) async fn found(joining: &Joining) {
     let Joining { mesh, name, voters, founders, .. } = joining;
@@ -123,7 +174,7 @@ pub(super) async fn found(joining: &Joining) {
             }
             continue;
         }
-        while there.len() < *voters {
+        while there.len() < *voters && keepers(mesh, name).is_empty() {
             let Some(node) = seek(joining, &there, &[], &mut promises).await else { break };
             there.push(node);
         }

@@ -71,7 +71,7 @@ impl<D> fmt::Debug for StandbySpawning<D> {
 
 impl<D: Daemon> StandbySpawning<D> {
     /// Only these nodes found it, all together, and are its first voters: as many as were asked for. Without this the first ones that come
-    /// do, also if they only cannot hear of one that exists. See [`ReplicatedLogBuilder::voters`](crate::ReplicatedLogBuilder::voters).
+    /// do, unless they have heard of a member, which may be away. Those that never have may found it a second time. See [`ReplicatedLogBuilder::voters`](crate::ReplicatedLogBuilder::voters).
     pub fn voters(self, nodes: impl IntoIterator<Item = EntityId>) -> Self {
         Self { founders: Some(nodes.into_iter().collect()), ..self }
     }
@@ -163,13 +163,8 @@ pub(super) fn serve<D: Daemon>(joining: Joining, claim: Claim) {
 
 /// Opens the daemon's log, and joins. `Ok`: this node is a member, and the mesh is being told.
 async fn enter(joining: &Joining, claim: &Claim, is_recruit: bool) -> Result<(Arc<Member>, Front)> {
-    let Joining { mesh, name, terms, voters, founders, keep } = joining;
-    let opening = mesh.log(name).keep(*keep);
-    let opening = match founders {
-        Some(nodes) => opening.voters(nodes.clone()),
-        None => opening.replicas(*voters),
-    };
-    let log = opening.open().await.map_err(of_log)?;
+    let Joining { mesh, name, terms, voters, keep, .. } = joining;
+    let log = recruit::open(joining).await.map_err(of_log)?;
     let book = Book::open(&log, name, mesh.rt()).await?;
     let member = Arc::new(Member {
         mesh: mesh.clone(),
