@@ -624,3 +624,66 @@ fn it_is_not_founded_again_while_all_its_members_are_cut_off() {
     let count = all.end(&joined);
     assert_eq!(all.on(0, async move { count.call::<u64>(&()).await }), Ok(1));
 }
+
+#[test]
+fn a_host_that_leaves_hands_its_vote_to_a_recruit() {
+    let mut all = Machines::new(&[""; 4]);
+    let [count, _second, third] = spawn(&mut all, [0, 1, 2], |it| it);
+    let (leaves, _stays) = (hosting(&mut all, 2), hosting(&mut all, 3));
+    all.run_for(secs(2));
+    all.on(2, async move {
+        third.move_to(id(2)).await.expect("it votes");
+        leaves.leave().await.expect("another host takes its vote");
+    });
+    // With the vote of the node that has left there would be no majority now.
+    all.crash(1);
+    all.on(0, async move {
+        count.tell(&()).await.expect("it is committed");
+        assert!(count.status().voters().all(|voter| voter != id(2)));
+    });
+}
+
+/// Whether a host has none of its room taken, as it says itself.
+fn is_empty(mesh: &Mesh) -> bool {
+    let said = mesh.caps_of(mesh.id()).expect("it knows itself");
+    said.get("host.free.daemons:Count") == said.get("host.all.daemons:Count")
+}
+
+#[test]
+fn a_recruit_that_was_replaced_is_dismissed_for_good() {
+    let mut all = Machines::new(&[""; 4]);
+    let _hosts = [1, 2].map(|place| hosting(&mut all, place));
+    let [count] = spawn(&mut all, [0], |it| it);
+    until_voting(&mut all, &count, [id(1), id(2)]);
+    let _spare = hosting(&mut all, 3);
+    all.crash(2);
+    until_voting(&mut all, &count, [id(1), id(3)]);
+
+    all.start(2);
+    let (_back, mesh) = (hosting(&mut all, 2), all.node(2));
+    all.run_for(secs(5));
+    assert!(!is_empty(&mesh), "it is a spare");
+    all.world.eventually(secs(120), "it is dismissed", |_| is_empty(&mesh)).unwrap();
+    assert!(!is_empty(&all.node(1)) && !is_empty(&all.node(3)), "voters stay");
+
+    all.crash(2);
+    all.start(2);
+    let _again = hosting(&mut all, 2);
+    all.run_for(secs(5));
+    assert!(is_empty(&all.node(2)), "it has joined again");
+}
+
+#[test]
+fn a_recruit_hears_of_a_stop_and_takes_no_room_behind_it() {
+    let mut all = Machines::new(&[""; 3]);
+    let _hosts = [1, 2].map(|place| hosting(&mut all, place));
+    let [count] = spawn(&mut all, [0], |it| it);
+    let [recruit] = spawn(&mut all, [1], |it| it);
+    let (mesh, other) = (all.node(0), all.node(2));
+    all.on(0, async move { mesh.daemon(count.id()).stop().await.expect("a member may") });
+    assert_eq!(all.on(1, async move { recruit.ended().await }), DaemonError::Ended);
+    all.world.eventually(secs(10), "its room is free", |_| is_empty(&other)).unwrap();
+
+    let [_again] = spawn(&mut all, [1], |it| it);
+    all.world.eventually(secs(10), "it takes its room again", |_| !is_empty(&other)).unwrap();
+}

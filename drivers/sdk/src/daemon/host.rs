@@ -15,7 +15,6 @@ use net_proto::mesh::index::caps;
 use net_proto::placement::{DAEMONS, Room};
 
 use super::kind::{Arrival, Guests, Kind, Rule};
-use super::member::Member;
 use super::plan::{Past, Plan, Serve, Start};
 use super::tags::announce;
 use super::{Daemon, DaemonError, Hosted, Result, recruit, seat, service, standby};
@@ -253,8 +252,9 @@ impl Host {
 
     /// Hosts the kind no longer, and [moves away](Hosted::move_away) all daemons of it that run here or are on their way here, also those that
     /// this node has spawned. `Ok`: they run elsewhere, and subscribers had 10 s to get what they said here. Their handles are of no more use.
-    /// Of those with a [standby](super::Spawning::standby) this node hands over the lead, if it has that, and is a member no longer. That fails
-    /// if the other voters that it hears are no majority: one that has left is replaced only after 30 s.
+    /// Of those with a [standby](super::Spawning::standby) this node hands over the lead, if it has that, gives its vote to a spare or to a
+    /// host that it recruits, and is a member no longer. If none takes the vote within 10 s it leaves all the same, unless the other voters that it
+    /// hears are no majority.
     ///
     /// # Errors
     ///
@@ -270,7 +270,7 @@ impl Host {
         members.retain(|member| member.terms.kind == kind);
         let _recruits = mem::take(&mut self.kind.guests().recruits);
         drop(self);
-        let handed = stream::iter(members).map(Member::leave).buffer_unordered(LEAVING).collect::<Vec<_>>();
+        let handed = stream::iter(members).map(standby::leave).buffer_unordered(LEAVING).collect::<Vec<_>>();
         let left = stream::iter(seats).map(send_off).buffer_unordered(LEAVING).collect::<Vec<_>>();
         let (handed, left) = rt::enter(mesh.rt(), Box::pin(future::join(handed, left))).await;
         handed.into_iter().chain(left).collect()

@@ -30,6 +30,8 @@ pub(super) struct Member {
     pub(super) keep: u64,
     /// Another member has asked for it, and not the program of this node.
     pub(super) is_recruit: bool,
+    /// It was given no image to start from.
+    pub(super) is_blank: bool,
     pub(super) log: ReplicatedLog,
     pub(super) book: Book,
     /// While it runs here: its cell, and how often it has moved.
@@ -162,24 +164,6 @@ impl Member {
         self.book.enter(&Record::Start).await.map(drop)
     }
 
-    /// Hands the lead over if this node has it, and leaves. `Err`: nobody took it, or the others are no majority, and this node stays.
-    pub(super) async fn leave(self: Arc<Self>) -> Result<()> {
-        let is_stopped = self.book.read().await?.is_stopped();
-        let (status, me) = (self.log.status(), self.mesh.id());
-        let votes = status.voters().any(|voter| voter == me);
-        // Without a majority no voter is replaced either.
-        if !is_stopped && votes && 2 * heard(&status).saturating_sub(1) <= status.voters().count() {
-            let out = self.why().into_iter().filter_map(|(node, verdict)| Some((node, verdict.err()?)));
-            return Err(DaemonError::Unplaced(out.collect()));
-        }
-        if !is_stopped && status.leader == Some(me) {
-            self.move_away().await?;
-        }
-        self.life.close();
-        self.life.gone().await;
-        Ok(())
-    }
-
     /// When this returns the log can be opened again.
     pub(super) async fn close(&self) {
         self.book.close().await;
@@ -188,7 +172,7 @@ impl Member {
 }
 
 /// How many voters a member hears, itself included.
-fn heard(status: &Status) -> usize {
+pub(super) fn heard(status: &Status) -> usize {
     status.members.iter().filter(|member| member.votes && member.is_heard).count()
 }
 

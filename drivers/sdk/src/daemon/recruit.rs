@@ -227,6 +227,26 @@ pub(super) async fn resume(kind: &Kind, store: &Store) {
     }
 }
 
+/// The daemon takes no room here any more.
+pub(super) fn vacate(mesh: &Mesh, kind: &str, id: &DaemonId) {
+    if let Some(kind) = mesh.inner.daemons.kind(kind) {
+        kind.give_back(id);
+    }
+}
+
+/// This node is a recruit no longer, also after its next start. It leaves, unless its program has a handle.
+pub(super) async fn dismiss(mesh: &Mesh, kind: &str, id: DaemonId) -> Result<(), LogError> {
+    if let Some(store) = mesh.inner.hosts.open_store().await {
+        store.post(id, &[]).await?;
+    }
+    vacate(mesh, kind, &id);
+    if let Some(kind) = mesh.inner.daemons.kind(kind) {
+        let wanted = kind.guests().recruits.remove(&id);
+        drop(wanted);
+    }
+    Ok(())
+}
+
 /// The kind keeps this node a member.
 fn want(kind: &Kind, id: DaemonId, claim: &Claim) {
     kind.guests().recruits.insert(id, Arc::new(Wanted(claim.life.clone())));

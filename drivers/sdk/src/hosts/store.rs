@@ -389,7 +389,7 @@ impl Store {
         all.map(|(_, (record, _))| record.get(head..).unwrap_or_default().to_vec()).collect()
     }
 
-    /// Keeps how this node is a member of a daemon with a standby. `Ok`: that is durable.
+    /// Keeps how this node is a member of a daemon with a standby; nothing, if it was dismissed. `Ok`: that is durable.
     pub(crate) async fn post(&self, id: DaemonId, posting: &[u8]) -> Result<(), LogError> {
         let record = [&[POSTING][..], &id.0, posting].concat();
         self.write(|index| self.note(index, Key::Posting(id), &record)).await?.await?;

@@ -1,36 +1,31 @@
-//! What a member does while it leads the log: it runs the daemon, and has voters replaced that are lost.
+//! What a member does while it leads the log: it runs the daemon.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
 use net_proto::bus::MAX_EVENT;
 use net_proto::daemon::{Cell, Image};
-use net_proto::identity::EntityId;
 use net_proto::mesh::index::{Capabilities, caps};
 use net_proto::standby::{self, Ledger};
 
 use crate::daemon::book::{Pen, of_log};
 use crate::daemon::life::Claim;
 use crate::daemon::member::Member;
-use crate::daemon::plan::Joining;
-use crate::daemon::recruit::Promises;
 use crate::daemon::shared::Shared;
 use crate::daemon::tags::announce;
 use crate::daemon::task::Task;
 use crate::daemon::{Daemon, DaemonError, Event, Result, recruit};
-use crate::log::{LogError, Status};
-use crate::rt::{self, Instant};
+use crate::log::LogError;
+use crate::rt;
 
 /// A leader whose record did not count takes over again after so long, if it still leads.
 const PAUSE: Duration = Duration::from_millis(100);
-/// A voter that is not heard for so long is lost,
-const LOST: Duration = Duration::from_secs(30);
-/// and from then on a spare is looked for so often.
-const AGAIN: Duration = Duration::from_secs(2);
-/// A leader that has not taken the daemon over after so long is asked for the lead.
+/// A leader that has not taken the daemon over after so long is asked for the lead,
 const IDLE: Duration = Duration::from_secs(10);
+/// and has so long to hand it over.
+const YIELDS: Duration = Duration::from_secs(2);
 /// What an input counts in a cell beside its bytes.
 const AROUND: usize = 64;
 
@@ -84,7 +79,7 @@ async fn relieve_in(member: &Member, term: u64) -> Result<()> {
     let is_vacant = book.through(last).await?.is_vacant(term);
     if is_vacant {
         tracing::warn!(daemon = %member.name, "the leader of its log does not run a daemon: this node asks for the lead");
-        _ = rt::timeout(AGAIN, log.elect(mesh.id())).await;
+        _ = rt::timeout(YIELDS, log.elect(mesh.id())).await;
     }
     Ok(())
 }
@@ -180,79 +175,6 @@ impl Fed {
         }
         Ok(false)
     }
-}
-
-/// Gives the votes of those that are lost to spares. Every member keeps count of who is silent, so a new leader does not begin again. It ends
-/// only with an error.
-pub(super) async fn keep_voters(member: &Member) -> Result<()> {
-    let (mut silent, mut asks, mut promises) = (BTreeMap::new(), rt::now(), Promises::new());
-    loop {
-        let (status, now) = (member.log.status(), rt::now());
-        let lost = note_silence(&mut silent, &status, now);
-        if let Some(lost) = lost.filter(|_| status.leader == Some(member.mesh.id())) {
-            // One that was recruited has as long to join as a voter has to come back.
-            if !replace(member, &status, lost).await?
-                && asks <= now
-                && seek(member, &status, lost, &mut promises).await
-            {
-                asks = rt::now() + LOST;
-            }
-        }
-        let due = silent.values().min().map(|since| (*since + LOST).max(now + AGAIN));
-        let time = async {
-            let Some(due) = due else { return pending::<()>().await };
-            rt::sleep_until(&*member.mesh.inner.runtime, due).await;
-        };
-        if let Ok(Err(why)) = rt::first(member.log.changed(&status), time).await {
-            return Err(of_log(why));
-        }
-    }
-}
-
-/// Notes since when each voter is silent. One that is lost by now.
-fn note_silence(silent: &mut BTreeMap<EntityId, Instant>, status: &Status, now: Instant) -> Option<EntityId> {
-    let unheard = status.members.iter().filter(|member| member.is_to_vote && !member.is_heard);
-    *silent = unheard.map(|member| (member.node, silent.get(&member.node).copied().unwrap_or(now))).collect();
-    silent.iter().find(|(_, since)| **since + LOST <= now).map(|(node, _)| *node)
-}
-
-/// Asks a host of the daemon's kind to become a spare. Whether one does.
-async fn seek(member: &Member, status: &Status, lost: EntityId, promises: &mut Promises) -> bool {
-    // Before that its first image may not be committed, and a host does not have it.
-    if member.about().is_none() {
-        return false;
-    }
-    let (mut left, mut out) = (Vec::new(), vec![lost]);
-    for other in status.members.iter().filter(|other| other.node != lost) {
-        if other.is_to_vote {
-            left.push(other.node);
-        } else if other.is_heard {
-            out.push(other.node);
-        }
-    }
-    let (mesh, name, terms) = (member.mesh.clone(), member.name.clone(), member.terms.clone());
-    // A node that is not named never founds a log.
-    let founders = Some(vec![mesh.id()]);
-    let joining = Joining { mesh, name, terms, voters: member.voters, founders, keep: member.keep };
-    recruit::seek(&joining, &left, &out, promises).await.is_some()
-}
-
-/// `false`: there is no spare.
-async fn replace(member: &Member, status: &Status, lost: EntityId) -> Result<bool> {
-    let (mut voters, mut spares) = (Vec::new(), Vec::new());
-    for other in &status.members {
-        if other.is_to_vote {
-            voters.push(other.node);
-        } else if other.is_heard && !status.full.contains(&other.node) {
-            spares.push(other.node);
-        }
-    }
-    let next = member.book.read().await?.replace(&voters, lost, &spares);
-    let Some(next) = next else { return Ok(false) };
-    tracing::info!(daemon = %member.name, %lost, "a spare takes the place of a voter that is lost");
-    // The next look shows what came of it: a spare that dies meanwhile is lost in its turn.
-    _ = rt::timeout(AGAIN, member.log.members(next)).await;
-    Ok(true)
 }
 
 #[cfg(test)]

@@ -1,8 +1,9 @@
 //! Daemons with a standby: several nodes keep one in a replicated log, and whichever leads that runs it. `lead` has what the leader does,
-//! `front` what all members do.
+//! `front` what all members do, and `voters` how votes are passed on.
 
 mod front;
 mod lead;
+mod voters;
 
 use std::fmt;
 use std::future::pending;
@@ -36,6 +37,7 @@ use crate::channel::ChannelError;
 use crate::log::Status;
 use crate::rt;
 use front::Front;
+pub(super) use voters::leave;
 
 /// Bytes of its log that a member keeps, unless it says otherwise.
 const KEEP: u64 = 16 << 20;
@@ -140,9 +142,10 @@ async fn own<D: Daemon>(joining: &Joining, first: Image) -> Result<(Arc<Member>,
     let Ok(claim) = roster.claim(&joining.name, None).await else {
         return Err(DaemonError::InUse { name: joining.name.clone() });
     };
-    let (member, front) = enter(joining, &claim, false).await?;
+    let (member, front) = enter(joining, &claim, Some(&first)).await?;
     let wanted = Arc::new(Wanted(claim.life.clone()));
-    drop(rt::spawn(Box::pin(run::<D>(member.clone(), first, front, claim))));
+    let same = member.clone();
+    drop(rt::spawn(Box::pin(async move { run::<D>(same, first, front, &claim).await })));
     Ok((member, wanted))
 }
 
@@ -150,19 +153,23 @@ async fn own<D: Daemon>(joining: &Joining, first: Image) -> Result<(Arc<Member>,
 pub(super) fn serve<D: Daemon>(joining: Joining, claim: Claim) {
     let runtime = joining.mesh.rt();
     let life = async move {
-        let entered = rt::first(claim.life.closed(), enter(&joining, &claim, true)).await;
+        let entered = rt::first(claim.life.closed(), enter(&joining, &claim, None)).await;
         match entered {
             Ok(()) | Err(Err(DaemonError::Ended)) => {}
-            Err(Ok((member, front))) => run::<D>(member, Image::default(), front, claim).await,
+            Err(Ok((member, front))) => run::<D>(member, Image::default(), front, &claim).await,
             Err(Err(why)) => tracing::error!(daemon = %joining.name, %why, "this node cannot join a daemon"),
         }
+        // Before the name is free: the next member of this node takes room under the same id.
+        recruit::vacate(&joining.mesh, &joining.terms.kind, &joining.id());
+        drop(claim);
     };
     let life: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(life);
     drop(rt::spawn_on(runtime, life));
 }
 
-/// Opens the daemon's log, and joins. `Ok`: this node is a member, and the mesh is being told.
-async fn enter(joining: &Joining, claim: &Claim, is_recruit: bool) -> Result<(Arc<Member>, Front)> {
+/// Opens the daemon's log, and joins. `Ok`: this node is a member, and the mesh is being told. `first` is the image that its program
+/// starts the daemon from; a recruit has none.
+async fn enter(joining: &Joining, claim: &Claim, first: Option<&Image>) -> Result<(Arc<Member>, Front)> {
     let Joining { mesh, name, terms, voters, keep, .. } = joining;
     let log = recruit::open(joining).await.map_err(of_log)?;
     let book = Book::open(&log, name, mesh.rt()).await?;
@@ -173,7 +180,8 @@ async fn enter(joining: &Joining, claim: &Claim, is_recruit: bool) -> Result<(Ar
         terms: terms.clone(),
         voters: *voters,
         keep: *keep,
-        is_recruit,
+        is_recruit: first.is_none(),
+        is_blank: first.is_none_or(|image| *image == Image::default()),
         log,
         book,
         running: Mutex::new(None),
@@ -215,10 +223,6 @@ async fn join(member: &Arc<Member>) -> Result<Front> {
 
 /// Waits until the daemon was stopped, and the other members have had time to hear of that: they need a majority for it.
 async fn until_stopped(member: &Member) -> Result<()> {
-    if member.is_recruit {
-        // Nobody would ask it again when the daemon is to go on.
-        return pending().await;
-    }
     loop {
         member.book.until(|ledger| ledger.is_stopped().then_some(())).await?;
         rt::sleep(LINGERS).await;
@@ -231,15 +235,18 @@ async fn until_stopped(member: &Member) -> Result<()> {
 /// Something that a member does all the time. It leaves when one of them ends.
 type Duty<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
 
-/// The life of a member. Another daemon of its name may begin here when the claim is gone.
-async fn run<D: Daemon>(member: Arc<Member>, first: Image, front: Front, claim: Claim) {
-    let duties: [Duty<'_>; 6] = [
+/// The life of a member.
+async fn run<D: Daemon>(member: Arc<Member>, first: Image, front: Front, claim: &Claim) {
+    // Nobody would ask a recruit again when the daemon is to go on.
+    let stopped = async { if member.is_recruit { pending().await } else { until_stopped(&member).await } };
+    let duties: [Duty<'_>; 7] = [
         Box::pin(report(&member)),
-        Box::pin(until_stopped(&member)),
+        Box::pin(stopped),
         Box::pin(front.run(&member)),
-        Box::pin(lead::keep_voters(&member)),
+        Box::pin(voters::keep_voters(&member)),
+        Box::pin(voters::serve_out(&member)),
         Box::pin(lead::relieve(&member)),
-        Box::pin(lead::run::<D>(&member, &first, &claim)),
+        Box::pin(lead::run::<D>(&member, &first, claim)),
     ];
     let mut duties = FuturesUnordered::from_iter(duties);
     let ended = rt::first(claim.life.closed(), duties.next()).await;
@@ -363,15 +370,26 @@ impl Standby {
     /// Fails if this node had left by itself, and says why.
     pub async fn stop(&self) -> Result<()> {
         self.wanted.0.close();
-        match self.ended().await {
+        match self.left().await {
             DaemonError::Ended => Ok(()),
             why => Err(why),
         }
     }
 
     /// Waits until this node has left, and says why: [`DaemonError::Ended`] if it was stopped, or the mesh was. A leader that cannot run the
-    /// daemon leaves, so that another one can. Dropping the future has no effect.
+    /// daemon leaves, so that another one can. On a recruit this also returns when the daemon was stopped, though the node keeps its vote for
+    /// the next `spawn`. Dropping the future has no effect.
     pub async fn ended(&self) -> DaemonError {
+        if self.member.is_recruit {
+            let stopped = rt::enter(self.member.mesh.rt(), until_stopped(&self.member));
+            if let Err(Ok(())) = rt::first(self.wanted.0.gone(), stopped).await {
+                return DaemonError::Ended;
+            }
+        }
+        self.left().await
+    }
+
+    async fn left(&self) -> DaemonError {
         self.wanted.0.gone().await;
         self.member.end.get().cloned().unwrap_or(DaemonError::Ended)
     }

@@ -1,0 +1,188 @@
+//! Who votes in the log of a daemon: the vote of a member that is lost or leaves goes to a spare, and a recruit without one is dismissed.
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use net_proto::identity::EntityId;
+
+use crate::daemon::book::of_log;
+use crate::daemon::member::{Member, heard};
+use crate::daemon::plan::Joining;
+use crate::daemon::recruit::{self, Promises};
+use crate::daemon::{DaemonError, Result};
+use crate::log::Status;
+use crate::rt::{self, Instant};
+
+/// A voter that is not heard for so long is lost,
+const LOST: Duration = Duration::from_secs(30);
+/// and from then on a spare is looked for so often.
+const AGAIN: Duration = Duration::from_secs(2);
+/// How long a member that leaves tries to pass its vote on,
+const PASSES: Duration = Duration::from_secs(10);
+/// and how often it looks how far that is.
+const LOOKS: Duration = Duration::from_millis(100);
+/// A recruit that is not needed for so long is dismissed.
+const NEEDLESS: Duration = Duration::from_secs(60);
+
+/// Gives the votes of those that are lost to spares. Every member keeps count of who is silent, so a new leader does not begin again. It ends
+/// only with an error.
+pub(super) async fn keep_voters(member: &Member) -> Result<()> {
+    let (mut silent, mut asks, mut promises) = (BTreeMap::new(), rt::now(), Promises::new());
+    loop {
+        let (status, now) = (member.log.status(), rt::now());
+        let lost = note_silence(&mut silent, &status, now);
+        if let Some(lost) = lost.filter(|_| status.leader == Some(member.mesh.id())) {
+            // One that was recruited has as long to join as a voter has to come back.
+            if !replace(member, &status, lost).await?
+                && asks <= now
+                && seek(member, &status, lost, &mut promises).await
+            {
+                asks = rt::now() + LOST;
+            }
+        }
+        let due = silent.values().min().map(|since| (*since + LOST).max(now + AGAIN));
+        let time = async {
+            let Some(due) = due else { return pending::<()>().await };
+            rt::sleep_until(&*member.mesh.inner.runtime, due).await;
+        };
+        if let Ok(Err(why)) = rt::first(member.log.changed(&status), time).await {
+            return Err(of_log(why));
+        }
+    }
+}
+
+/// Notes since when each voter is silent. One that is lost by now.
+fn note_silence(silent: &mut BTreeMap<EntityId, Instant>, status: &Status, now: Instant) -> Option<EntityId> {
+    let unheard = status.members.iter().filter(|member| member.is_to_vote && !member.is_heard);
+    *silent = unheard.map(|member| (member.node, silent.get(&member.node).copied().unwrap_or(now))).collect();
+    silent.iter().find(|(_, since)| **since + LOST <= now).map(|(node, _)| *node)
+}
+
+/// Asks a host of the daemon's kind to become a spare. Whether one does.
+async fn seek(member: &Member, status: &Status, lost: EntityId, promises: &mut Promises) -> bool {
+    // A host does not have the image that it starts from, so that has to be committed.
+    let has_begun = member.is_blank || member.book.read().await.is_ok_and(|ledger| ledger.head().is_some());
+    if !has_begun {
+        return false;
+    }
+    let (mut left, mut out) = (Vec::new(), vec![lost]);
+    for other in status.members.iter().filter(|other| other.node != lost) {
+        if other.is_to_vote {
+            left.push(other.node);
+        } else if other.is_heard {
+            out.push(other.node);
+        }
+    }
+    let (mesh, name, terms) = (member.mesh.clone(), member.name.clone(), member.terms.clone());
+    // A node that is not named never founds a log.
+    let founders = Some(vec![mesh.id()]);
+    let joining = Joining { mesh, name, terms, voters: member.voters, founders, keep: member.keep };
+    recruit::seek(&joining, &left, &out, promises).await.is_some()
+}
+
+/// `false`: there is no spare.
+async fn replace(member: &Member, status: &Status, lost: EntityId) -> Result<bool> {
+    let (mut voters, mut spares) = (Vec::new(), Vec::new());
+    for other in &status.members {
+        if other.is_to_vote {
+            voters.push(other.node);
+        } else if other.is_heard && !status.full.contains(&other.node) {
+            spares.push(other.node);
+        }
+    }
+    let next = member.book.read().await?.replace(&voters, lost, &spares);
+    let Some(next) = next else { return Ok(false) };
+    tracing::info!(daemon = %member.name, %lost, "a spare takes the place of a voter that is lost, or leaves");
+    // The next look shows what came of it: a spare that dies meanwhile is lost in its turn.
+    _ = rt::timeout(AGAIN, member.log.members(next)).await;
+    Ok(true)
+}
+
+/// Whether a node votes, or is to.
+fn has_say(status: &Status, node: EntityId) -> bool {
+    status.members.iter().any(|it| it.node == node && (it.votes || it.is_to_vote))
+}
+
+/// Hands over the lead and the vote of this node, and leaves. `Err`: nobody took the lead, or nobody the vote and the others are no majority;
+/// this node stays.
+pub(in crate::daemon) async fn leave(member: Arc<Member>) -> Result<()> {
+    let (is_stopped, me) = (member.book.read().await?.is_stopped(), member.mesh.id());
+    if !is_stopped {
+        if member.log.status().leader == Some(me) {
+            member.move_away().await?;
+        }
+        rt::timeout(PASSES, pass_vote(&member)).await.unwrap_or(Ok(()))?;
+        let status = member.log.status();
+        let votes = status.voters().any(|voter| voter == me);
+        // Without a majority no voter is replaced either.
+        if votes && 2 * heard(&status).saturating_sub(1) <= status.voters().count() {
+            let out = member.why().into_iter().filter_map(|(node, verdict)| Some((node, verdict.err()?)));
+            return Err(DaemonError::Unplaced(out.collect()));
+        }
+    }
+    member.life.close();
+    member.life.gone().await;
+    Ok(())
+}
+
+/// Gives the vote of this node to a spare, which is recruited if there is none. `Ok`: it has no vote, or no host wants it.
+async fn pass_vote(member: &Member) -> Result<()> {
+    let (me, mut promises) = (member.mesh.id(), Promises::new());
+    loop {
+        let status = member.log.status();
+        if !has_say(&status, me) {
+            // The list without this node counts for good only when it is committed.
+            return member.log.latest().await.map(drop).map_err(of_log);
+        }
+        let is_to_vote = status.members.iter().any(|it| it.node == me && it.is_to_vote);
+        if is_to_vote
+            && !replace(member, &status, me).await?
+            && promises.is_empty()
+            && !seek(member, &status, me, &mut promises).await
+        {
+            return Ok(());
+        }
+        rt::sleep(LOOKS).await;
+    }
+}
+
+/// Counts the room of a recruit only while the daemon is not stopped, and dismisses it when it is not needed. It ends only with an error.
+pub(super) async fn serve_out(member: &Member) -> Result<()> {
+    if member.is_recruit {
+        let (Ok(done) | Err(done)) = rt::first(until_needless(member), count_room(member)).await;
+        done?;
+        recruit::dismiss(&member.mesh, &member.terms.kind, member.id).await?;
+    }
+    pending().await
+}
+
+/// Waits until all voters have been there for a while, and this node is none of them.
+async fn until_needless(member: &Member) -> Result<()> {
+    let me = member.mesh.id();
+    let is_needless = move |status: &Status| {
+        let is_whole = status.members.iter().all(|it| it.votes == it.is_to_vote);
+        status.is_current && is_whole && member.lacking(status) == Some(0) && !has_say(status, me)
+    };
+    loop {
+        member.until(is_needless).await?;
+        match rt::timeout(NEEDLESS, member.until(move |status| !is_needless(status))).await {
+            Ok(needed) => _ = needed?,
+            Err(rt::Elapsed) => return Ok(()),
+        }
+    }
+}
+
+/// A recruit keeps its vote behind a stop, but needs no room for that. It ends only with an error.
+async fn count_room(member: &Member) -> Result<()> {
+    let Member { mesh, id, terms, book, .. } = member;
+    loop {
+        book.until(|ledger| ledger.is_stopped().then_some(())).await?;
+        recruit::vacate(mesh, &terms.kind, id);
+        book.until(|ledger| (!ledger.is_stopped()).then_some(())).await?;
+        if let Some(kind) = mesh.inner.daemons.kind(&terms.kind) {
+            kind.change(|guests| guests.room.keep(*id, terms));
+        }
+    }
+}
