@@ -1,6 +1,8 @@
 //! Daemons and their hosts: whatever breaks, which is the scenario `daemons`; a host that is overruled; zones; a publisher that is gone.
 
 use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use net_sdk::daemon::{Cx, Daemon, DaemonError, Event};
 use net_sdk::{Mesh, rt};
@@ -8,7 +10,7 @@ use net_sim::{Sim, check, ensure, scenario};
 use serde::{Deserialize, Serialize};
 
 use crate::common::script::{joined, node, on};
-use crate::common::secs;
+use crate::common::{MS, secs};
 
 #[derive(Default, Serialize, Deserialize)]
 struct Count {
@@ -99,6 +101,34 @@ fn replicas_are_spread_over_zones() {
         on(world, here, "a group", async move { drop(like.replicas(2).await.unwrap()) })?;
         let running: Vec<_> = hosts.iter().map(|host| host.daemons().len()).collect();
         ensure(world, (running[0] + running[1], running[2]) == (1, 1), || format!("{running:?}"))
+    });
+}
+
+#[test]
+fn a_group_whose_replicas_keep_ending_spawns_ever_more_rarely() {
+    check("a_group_whose_replicas_keep_ending_spawns_ever_more_rarely", 1, |s: Sim| {
+        let world = &mut s.world();
+        let (here, mesh) = node(world, Mesh::builder())?;
+        let (there, other) = joined(world, Mesh::builder(), &mesh)?;
+        let arrivals = Arc::new(AtomicU32::new(0));
+        let counted = arrivals.clone();
+        let ends_each = async move {
+            let host = other.hosts::<Count>().await.unwrap();
+            loop {
+                let replica = host.arrival().await;
+                counted.fetch_add(1, Ordering::Relaxed);
+                rt::sleep(1_500 * MS).await;
+                _ = replica.stop().await;
+            }
+        };
+        world.start_task(there, |runtime| rt::enter(runtime, ends_each));
+        let like = mesh.host::<Count>("count");
+        let _group = on(world, here, "a group", async move { like.replicas(1).await.unwrap() })?;
+        world.run_for(secs(40))?;
+        arrivals.store(0, Ordering::Relaxed);
+        world.run_for(secs(60))?;
+        let spawned = arrivals.load(Ordering::Relaxed);
+        ensure(world, (2..=13).contains(&spawned), || format!("{spawned} replicas in a minute"))
     });
 }
 

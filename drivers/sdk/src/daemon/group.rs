@@ -26,6 +26,8 @@ const MOST: usize = 256;
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 /// News of hosts that come within so long are looked at together.
 const CALM: Duration = Duration::from_millis(100);
+/// Longest rest after replicas were spawned, or not. Both is news of a host, so news cannot cut it short.
+const REST: Duration = Duration::from_secs(5);
 /// So often it is looked whether a new replica only waits for its host to say that it runs it.
 const OWED: Duration = Duration::from_secs(10);
 
@@ -121,7 +123,7 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
     let mut news = News::of(&mesh.inner);
     while news.wait(&mesh.inner, Instant::FAR).await {}
     let (mut hosts, mut pause) = (mesh.watch_nodes(pred!(host({ D::kind() }))), PAUSES.0);
-    let mut told = None;
+    let (mut told, mut rest, mut rested) = (None, CALM, rt::now());
     let mut report = || {
         let health = group.health(&group.seen());
         if told.replace(health) != Some(health) {
@@ -130,7 +132,9 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
     };
     loop {
         while let Some(Some(_)) = hosts.next().now_or_never() {}
+        let began = rt::now();
         let (mut members, mut is_sure) = look(&like).await;
+        let lacks = members.len() < group.wanted;
         if group.seen().has_looked {
             group.tell(|seen| seen.members.clone_from(&members));
             report();
@@ -146,6 +150,10 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
         for (daemon, _) in members.split_off(group.wanted.min(members.len())) {
             is_sure &= mesh.daemon(daemon).stop().await.is_ok();
         }
+        if lacks {
+            rest = if began < rested + REST { REST.min(rest * 2) } else { CALM };
+            rested = rt::now() + rest;
+        }
         let is_settled = is_sure && trouble.is_none();
         group.tell(|seen| (seen.members, seen.trouble, seen.has_looked) = (members, trouble, true));
         report();
@@ -154,7 +162,10 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
             return;
         }
         pause = if is_settled { PAUSES.0 } else { PAUSES.1.min(pause * 2) };
-        rt::sleep(CALM).await;
+        let calm = rt::sleep_until(&*mesh.inner.runtime, rested.max(rt::now() + CALM));
+        if rt::first(wanted.recv(), calm).await.is_ok() {
+            return;
+        }
     }
 }
 
