@@ -26,7 +26,7 @@ const MOST: usize = 256;
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
 /// News of hosts that come within so long are looked at together.
 const CALM: Duration = Duration::from_millis(100);
-/// Longest rest after replicas were spawned, or not. Both is news of a host, so news cannot cut it short.
+/// Longest rest after an attempt to spawn replicas. The attempt itself makes hosts say something new, so news does not cut it short.
 const REST: Duration = Duration::from_secs(5);
 /// So often it is looked whether a new replica only waits for its host to say that it runs it.
 const OWED: Duration = Duration::from_secs(10);

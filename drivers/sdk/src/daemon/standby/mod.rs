@@ -73,7 +73,8 @@ impl<D> fmt::Debug for StandbySpawning<D> {
 
 impl<D: Daemon> StandbySpawning<D> {
     /// Only these nodes found it, all together, and are its first voters: as many as were asked for. Without this the first ones that come
-    /// do, unless they have heard of a member, which may be away. Those that never have may found it a second time. See [`ReplicatedLogBuilder::voters`](crate::ReplicatedLogBuilder::voters).
+    /// do, unless they have heard of a member, which may be away. Those that never have may found it a second time. See
+    /// [`ReplicatedLogBuilder::voters`](crate::ReplicatedLogBuilder::voters).
     pub fn voters(self, nodes: impl IntoIterator<Item = EntityId>) -> Self {
         Self { founders: Some(nodes.into_iter().collect()), ..self }
     }

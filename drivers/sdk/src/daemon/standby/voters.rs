@@ -63,8 +63,8 @@ fn note_silence(silent: &mut BTreeMap<EntityId, Instant>, status: &Status, now: 
 /// Asks a host of the daemon's kind to become a spare. Whether one does.
 async fn seek(member: &Member, status: &Status, lost: EntityId, promises: &mut Promises) -> bool {
     // A host does not have the image that it starts from, so that has to be committed.
-    let has_begun = member.is_blank || member.book.read().await.is_ok_and(|ledger| ledger.head().is_some());
-    if !has_begun {
+    let ledger = member.book.read().await;
+    if !ledger.is_ok_and(|ledger| !ledger.is_stopped() && (member.is_blank || ledger.head().is_some())) {
         return false;
     }
     let (mut left, mut out) = (Vec::new(), vec![lost]);
