@@ -87,7 +87,9 @@ fn two_logs_that_were_founded_apart_are_told_of_and_never_mix() {
     all.run_for(secs(10));
     let events = [0, 1].map(|host| all.node(host).events());
     all.world.partition(&[0], &[1], true);
-    all.open(0..2, |log| log.replicas(1));
+    for host in 0..2 {
+        all.open([host], |log| log.voters([id(host)]));
+    }
     let last = [0, 0, 1].map(|host| all.append(host));
     all.world.partition(&[0], &[1], false);
     for (host, mut events) in (0..).zip(events) {

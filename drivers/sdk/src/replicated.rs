@@ -1,6 +1,7 @@
 //! A log that several nodes keep: it goes on, and loses nothing, while a majority of its voters is there.
 
 mod events;
+mod founding;
 mod operator;
 mod records;
 
@@ -38,10 +39,6 @@ const SILENCE: Duration = Duration::from_millis(1_450);
 const AGAIN: Duration = Duration::from_millis(500);
 /// Who has waited so long for a log to open says for what.
 const LONG: Duration = Duration::from_secs(10);
-/// Within this time a tag reaches all of a small mesh that is near, also if they are only told of it and have to ask;
-const SPREAD: Duration = Duration::from_millis(650);
-/// slow links add at most so much to the wait for it.
-const FURTHER: Duration = Duration::from_secs(3);
 /// So many of its peers a node asks whether they have opened a name, before it founds a log by number.
 const ASKED: usize = 32;
 
@@ -89,15 +86,17 @@ impl ReplicatedLogBuilder {
     /// comes later gets all records and may append. It votes only if the log is safer for that: it takes the place of a voter that shares
     /// its zone with another one. A node's zone is the first name with `@` that it [bears](crate::MeshBuilder::bear).
     ///
-    /// New nodes cannot know of a log whose members are all away or cut off, and would found a second one. [`Self::voters`] rules that out,
-    /// as long as one of those that it names has its copy.
+    /// Of the two sides of a partition only one founds: a node waits until most of the mesh answers it, and for every node that had the name
+    /// open and cannot be reached. The mesh forgets a node that has died only after four to six hours; [`Self::voters`] need no majority of it.
+    /// Nobody can know of a log that no member has open, or whose members the mesh has forgotten, and new nodes would found a second one.
+    /// [`Self::voters`] rules that out, as long as one of those that it names has its copy.
     pub fn replicas(mut self, count: usize) -> Self {
         self.voters = Voters::Any(count);
         self
     }
 
-    /// As [`Self::replicas`], but only these 1 to 7 nodes found the log, all of them together. It does not change a log that exists:
-    /// [`ReplicatedLog::members`] does.
+    /// As [`Self::replicas`], but only these 1 to 7 nodes found the log, all of them together, and not while the mesh knows of a copy that
+    /// they cannot reach. It does not change a log that exists: [`ReplicatedLog::members`] does.
     pub fn voters(mut self, nodes: impl IntoIterator<Item = EntityId>) -> Self {
         self.voters = Voters::These(nodes.into_iter().collect());
         self
@@ -258,15 +257,6 @@ async fn pause(mesh: &Mesh, time: Duration) {
     rt::sleep_until(runtime, runtime.now() + time).await;
 }
 
-/// How long it takes to hear of a node that has opened a name just now.
-fn spread(mesh: &Mesh) -> Duration {
-    if mesh.inner.hub.peers().is_empty() {
-        return Duration::ZERO;
-    }
-    let slowest = mesh.links().iter().map(|link| link.rtt).max().unwrap_or_default();
-    SPREAD + slowest.saturating_mul(4).min(FURTHER)
-}
-
 /// For as long as a log is open: tells the mesh so, and keeps this node connected to the voters and to all who say the same. `named` are
 /// those who are to found it.
 async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
@@ -277,12 +267,13 @@ async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
         let mut ties = BTreeMap::new();
         let (mut news, mut has_copy, mut led) = (Some(News::of(node)), None, None);
         let mut strangers = BTreeSet::new();
-        // Of two nodes that both wait so long the later one sees the other, so they do not found a log each.
-        let wait = if named.is_empty() { spread(&mesh) } else { Duration::ZERO };
-        let heard_all = node.runtime.now() + wait;
+        // Named voters are each other's witnesses.
+        let mut witnessed = named.is_empty().then(|| Box::pin(founding::witnessed(&mesh, &name)));
         loop {
             let status = group.status();
-            let is_early = status.log.is_none() && node.runtime.now() < heard_all;
+            if status.log.is_some() {
+                witnessed = None;
+            }
             let is_told = match (has_copy.replace(status.log.is_some()), status.log) {
                 (None, None) => node.replicas.change(&name, number, true),
                 (None | Some(false), Some(_)) => node.replicas.mark(&name, number, 1),
@@ -298,7 +289,16 @@ async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
                 tracing::error!(log = %name, node = %other, "another log has the same name, and they never mix: remove the copies of one");
                 node.hub.tell(&Notice::TwoLogs(name.clone(), other));
             }
-            let shown: BTreeSet<EntityId> = mesh.find_nodes(&query).iter().map(|found| found.id).collect();
+            let mut shown: BTreeSet<EntityId> =
+                mesh.find_nodes(&query).iter().map(|found| found.id).collect();
+            let mut blank = BTreeSet::new();
+            if status.log.is_none() {
+                let is_blank = |id: &EntityId| mesh.is_marked(*id, &node.replicas, &name) == Some(false);
+                blank.extend(shown.iter().copied().filter(is_blank));
+                // Who is away may have founded the log since, but not without those who are named.
+                let away = founding::away(&mesh, &name).into_iter();
+                shown.extend(away.filter(|id| named.is_empty() || !is_blank(id)));
+            }
             let voters = status.members.iter().filter(|member| member.votes || member.is_to_vote);
             let mut wanted = shown.clone();
             wanted.extend(voters.map(|member| member.node));
@@ -314,21 +314,21 @@ async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
                 wanted.extend(node.hub.peers().iter().take(ASKED).map(|peer| peer.entity));
             }
             group.want(wanted);
-            if news.is_none() && !is_early {
-                let is_blank = |id: &EntityId| {
-                    status.log.is_none() && mesh.is_marked(*id, &node.replicas, &name) == Some(false)
-                };
-                let blank = shown.iter().copied().filter(is_blank).collect();
+            // Several named voters wait for no news, and go by what is known.
+            if named.len() > 1 || news.is_none() && witnessed.is_none() {
                 group.show(shown, blank);
             }
             let time = async {
-                match &mut news {
-                    Some(fresh) if status.members.is_empty() => {
+                match (&mut news, &mut witnessed) {
+                    (Some(fresh), _) if status.members.is_empty() => {
                         if !fresh.wait(node, Instant::FAR).await {
                             news = None;
                         }
                     }
-                    _ if is_early => rt::sleep_until(&*node.runtime, heard_all).await,
+                    (_, Some(asking)) => {
+                        asking.as_mut().await;
+                        witnessed = None;
+                    }
                     // Nothing tells it of a new peer.
                     _ if seeks => pause(&mesh, AGAIN).await,
                     _ => pending().await,

@@ -157,8 +157,8 @@ impl Group {
         self.tell(|desk| desk.wanted = Some(nodes));
     }
 
-    /// These are all nodes that have opened it, and those of them that have no copy. Before this is said, no log is founded whose voters are
-    /// not named.
+    /// These are all nodes that have opened it, and those of them that are sure to have no copy. Before this is said, no log is founded whose
+    /// voters are not named.
     pub fn show(&self, nodes: BTreeSet<EntityId>, blank: BTreeSet<EntityId>) {
         self.tell(|desk| desk.shown = Some([nodes, blank]));
     }

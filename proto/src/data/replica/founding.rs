@@ -50,6 +50,8 @@ pub(super) struct Founding {
     pub stand: Stand,
     /// Who wants no vote.
     pub learners: BTreeSet<EntityId>,
+    /// Somebody says nothing who, by what the mesh says, may have a copy.
+    pub may_exist: bool,
     /// Who says nothing and has no copy, and until when it is waited for; `None`: no longer.
     mute: BTreeMap<EntityId, Option<Instant>>,
 }
@@ -62,6 +64,7 @@ impl Founding {
             number: random,
             stand: Stand::Blank,
             learners: BTreeSet::new(),
+            may_exist: false,
             mute: BTreeMap::new(),
         }
     }
@@ -128,7 +131,8 @@ impl Founding {
         let voters = match &self.voters {
             // One alone may have lost its files, and has nobody who would say so.
             Voters::These(nodes) => {
-                (nodes.iter().all(is_pledged) && (nodes.len() > 1 || is_new)).then(|| nodes.clone())?
+                let is_new = if nodes.len() > 1 { !self.may_exist } else { is_new };
+                (is_new && nodes.iter().all(is_pledged)).then(|| nodes.clone())?
             }
             Voters::Any(count) => {
                 let all = [&self.me].into_iter().chain(others.keys());
@@ -210,6 +214,16 @@ mod tests {
 
         let others = [(node(0), Stand::Proposes(50)), (node(2), Stand::Pledged(8))].into();
         assert_eq!(named.step(&others, None), Some(Begin { log: 8, voters: Some(voters) }));
+    }
+
+    #[test]
+    fn named_voters_wait_for_whoever_may_have_a_copy() {
+        let mut founding = Founding::new(node(0), Voters::These([node(0), node(1)].into()), 7);
+        let others = [(node(1), Stand::Pledged(8))].into();
+        for may_exist in [true, false] {
+            founding.may_exist = may_exist;
+            assert_eq!(founding.step(&others, None).is_none(), may_exist);
+        }
     }
 
     #[test]

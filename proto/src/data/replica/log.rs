@@ -786,11 +786,11 @@ impl Replicated {
                     log::Event::Committed(_) => {}
                 }
             }
-            self.before_founding(now);
             while let Some(event) = self.beside.events.pop_front() {
                 moved = true;
                 self.beside(event)?;
             }
+            self.before_founding(now);
             if let Phase::Blank(founding) = &mut self.phase {
                 // Who has said nothing yet may keep the log.
                 let stand = |other: &Other| other.stand.unwrap_or(Stand::Blank);

@@ -27,7 +27,7 @@ pub struct Status {
     pub preferred: Option<EntityId>,
     /// Whether the log chooses its voters itself, as nobody has named them.
     pub is_placed: bool,
-    /// While there is no log yet: nodes that have opened it, and do not answer.
+    /// While there is no log yet: nodes that have opened it, and do not answer or cannot be reached.
     pub awaited: Vec<EntityId>,
     /// The last position that is known to be committed.
     pub committed: u64,

@@ -167,8 +167,11 @@ impl Replicated {
             return;
         }
         let mute: Vec<_> = self.steering.blank.iter().copied().filter(|node| self.is_mute(node)).collect();
+        let may_exist =
+            self.shown.iter().flatten().any(|node| self.is_mute(node) && !self.steering.blank.contains(node));
         let Phase::Blank(founding) = &mut self.phase else { return };
         founding.misses(now, mute.into_iter());
+        founding.may_exist = may_exist;
         let sites = self.others.iter().map(|(node, other)| (*node, &other.standing.site));
         let sites = sites.chain([(self.me, &self.steering.site)]);
         founding.learners = sites.filter(|(_, site)| site.is_learner).map(|(node, _)| node).collect();

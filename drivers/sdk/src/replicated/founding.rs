@@ -1,0 +1,119 @@
+//! What a node makes sure of before it founds a log, so that the two sides of a partition do not found one each.
+//!
+//! Two nodes that have both heard a majority of the same *witnesses* have one of those in common. It has passed on the tag of the earlier
+//! node, and the later one waits for everybody whose tag it knows.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use net_proto::authority::Right;
+use net_proto::identity::EntityId;
+
+use super::{AGAIN, pause};
+use crate::{Mesh, offers, rt};
+
+/// Within this time a tag reaches all of a small mesh that is near, also if they are only told of it and have to ask;
+const SPREAD: Duration = Duration::from_millis(650);
+/// slow links add at most so much to the wait for it.
+const FURTHER: Duration = Duration::from_secs(3);
+/// So many members of the mesh are witnesses: those with the smallest ids, whether they can be reached or not.
+const WITNESSES: usize = 15;
+/// They have so long to answer.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// Nodes that cannot be reached, and had this name open when they last could.
+pub(super) fn away(mesh: &Mesh, name: &str) -> Vec<EntityId> {
+    let key = mesh.inner.replicas.key(name);
+    mesh.inner.known.read(|known| {
+        let is_away = |id: &EntityId| known.index.has_lost(id) && known.index.value(id, &key).is_some();
+        known.nodes().map(|(id, _)| *id).filter(is_away).collect()
+    })
+}
+
+/// Waits until a majority of the witnesses has answered both before and after the time that tags take: then those have this node's tag, and it
+/// has all that they had.
+pub(super) async fn witnessed(mesh: &Mesh, name: &str) {
+    if !mesh.marked(&mesh.inner.replicas, &offers::replicas(name), name).is_empty() {
+        // Most likely it has joined that log by then, and has to trouble nobody.
+        pause(mesh, AGAIN).await;
+    }
+    let (mut has_answered, mut has_warned) = (false, false);
+    loop {
+        match ask(mesh, name).await {
+            Ok(()) if has_answered => return,
+            Ok(()) => {
+                has_answered = true;
+                pause(mesh, spread(mesh)).await;
+            }
+            Err(missing) => {
+                if !has_warned {
+                    tracing::warn!(log = %name, ?missing, "no log is founded while most of the mesh does not answer: if those nodes are gone for good, name the voters");
+                }
+                (has_answered, has_warned) = (false, true);
+                pause(mesh, AGAIN).await;
+            }
+        }
+    }
+}
+
+/// How long it takes to hear of a node that has opened a name just now.
+fn spread(mesh: &Mesh) -> Duration {
+    if mesh.inner.hub.peers().is_empty() {
+        return Duration::ZERO;
+    }
+    let slowest = mesh.links().iter().map(|link| link.rtt).max().unwrap_or_default();
+    SPREAD + slowest.saturating_mul(4).min(FURTHER)
+}
+
+/// Asks the witnesses, as the mesh shows for some seconds more who is cut off. `Err`: too many did not answer, and these are they.
+async fn ask(mesh: &Mesh, name: &str) -> Result<(), Vec<EntityId>> {
+    let mut all = mesh.nodes();
+    all.truncate(WITNESSES);
+    let (mut heard, mut asked) = (BTreeSet::new(), FuturesUnordered::new());
+    for id in all.iter().copied() {
+        if id == mesh.id() {
+            heard.insert(id);
+        } else if !mesh.inner.known.read(|known| known.index.has_lost(&id)) {
+            asked.push(answer(mesh, name, id));
+        }
+    }
+    while !is_majority(&all, &heard) {
+        let Some(answer) = asked.next().await else {
+            all.retain(|id| !heard.contains(id));
+            return Err(all);
+        };
+        heard.extend(answer);
+    }
+    Ok(())
+}
+
+/// The node, if it answers a question that every node knows. What it says does not matter.
+async fn answer(mesh: &Mesh, name: &str, id: EntityId) -> Option<EntityId> {
+    let asked = async { mesh.connect(id).await.ok()?.may(Right::Host, name).await.ok().map(|_| id) };
+    rt::first(Box::pin(asked), pause(mesh, PATIENCE)).await.ok().flatten()
+}
+
+/// Of two halves the one with the first witness counts.
+fn is_majority(all: &[EntityId], heard: &BTreeSet<EntityId>) -> bool {
+    2 * heard.len() + usize::from(all.first().is_none_or(|first| heard.contains(first))) > all.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn however_the_witnesses_are_parted_exactly_one_side_is_a_majority() {
+        for count in 1..=6u8 {
+            let all: Vec<_> = (0..count).map(|n| EntityId([n; 32])).collect();
+            for parting in 0..1u32 << count {
+                let (left, right): (BTreeSet<_>, BTreeSet<_>) =
+                    all.iter().copied().partition(|id| parting & (1 << id.0[0]) != 0);
+                assert_ne!(is_majority(&all, &left), is_majority(&all, &right), "{parting:b} of {count}");
+            }
+        }
+        assert!(is_majority(&[], &BTreeSet::new()), "a node that knows nobody has nobody to ask");
+    }
+}

@@ -1,0 +1,61 @@
+//! A name gets one replicated log, also while the mesh is parted.
+
+use std::collections::BTreeSet;
+
+use crate::common::machines::{Machines, id};
+use crate::common::{MS, secs};
+
+/// Whether all of these have the same log.
+fn is_one(all: &mut Machines, hosts: impl IntoIterator<Item = u32>) -> bool {
+    hosts.into_iter().map(|host| all.status(host).log).collect::<BTreeSet<_>>().len() == 1
+}
+
+#[test]
+fn only_the_larger_side_of_a_partition_founds_and_the_other_one_joins_later() {
+    // Before the mesh has noticed it, and after.
+    for since in [MS, secs(10)] {
+        let mut all = Machines::new(&[""; 5]);
+        all.run_for(secs(10));
+        all.world.partition(&[0, 1], &[2, 3, 4], true);
+        all.run_for(since);
+        all.open(0..5, |log| log.replicas(2));
+        let position = all.append(2);
+        all.run_for(secs(15));
+        assert!(!all.is_open(0) && !all.is_open(1), "{since:?} after the cut");
+        all.world.partition(&[0, 1], &[2, 3, 4], false);
+        assert!(is_one(&mut all, 0..5));
+        let log = all.log(0);
+        assert_eq!(all.on(0, async move { log.latest().await }), Ok(position));
+    }
+}
+
+#[test]
+fn of_two_halves_one_founds() {
+    let mut all = Machines::new(&[""; 2]);
+    all.run_for(secs(10));
+    all.world.partition(&[0], &[1], true);
+    all.open(0..2, |log| log.replicas(1));
+    all.run_for(secs(15));
+    assert_eq!([0, 1].map(|host| all.is_open(host)), [id(0) < id(1), id(1) < id(0)]);
+    all.world.partition(&[0], &[1], false);
+    assert!(is_one(&mut all, 0..2));
+}
+
+#[test]
+fn nobody_founds_a_log_while_one_that_has_a_copy_is_cut_off() {
+    for named in [&[][..], &[1][..], &[1, 2][..]] {
+        let mut all = Machines::new(&[""; 3]);
+        all.open([0], |log| log.replicas(1));
+        all.append(0);
+        all.run_for(secs(10));
+        all.world.partition(&[0], &[1, 2], true);
+        all.run_for(secs(10));
+        all.open(1..3, |log| {
+            if named.is_empty() { log.replicas(2) } else { log.voters(named.iter().copied().map(id)) }
+        });
+        all.run_for(secs(15));
+        assert!(!all.is_open(1) && !all.is_open(2), "{named:?} are named");
+        all.world.partition(&[0], &[1, 2], false);
+        assert!(is_one(&mut all, 0..3), "{named:?} are named");
+    }
+}
