@@ -249,6 +249,39 @@ fn a_new_name_is_opened_on_a_log_that_has_removed_records_and_a_forgotten_one_is
 }
 
 #[test]
+fn members_that_trim_open_a_name_that_one_began_which_keeps_everything() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open([0], |log| log.voters([0, 1, 2].map(id)));
+    all.open(1..3, |log| log.voters([0, 1, 2].map(id)).keep(256 << 10));
+    all.append(0);
+    all.run_for(secs(1));
+    // While it writes where the name begins, the others remove the records behind that.
+    let disk = all.world.disk(0, "node/net-logs/orders/snapshots");
+    disk.worsen(0, &DiskFault::Slow(secs(10)));
+    let opening = all.node(0).channel("plant/*").on(&all.log(0));
+    let opened = all.begin(0, async { opening.open().await.expect("it opens") });
+    all.run_for(secs(1));
+    fill(&mut all, 1);
+    all.run_for(secs(2));
+    disk.mend(0);
+    let _first = all.end(&opened);
+    all.run_for(secs(2));
+    assert!(restart(&mut all, 2));
+    let third = channel(&mut all, 2);
+    publish(&mut all, 2, &third, 0..1);
+}
+
+/// Appends more records without events than a member that trims keeps.
+fn fill(all: &mut Machines, host: u32) {
+    let log = all.log(host);
+    all.on(host, async move {
+        for _ in 0..100 {
+            log.append(vec![7u8; 8 << 10]).expect("room").await.expect("it is committed");
+        }
+    });
+}
+
+#[test]
 fn a_log_that_trims_takes_no_name_whose_events_it_would_not_keep() {
     let mut all = Machines::new(&[""]);
     all.open([0], |log| log.voters([id(0)]).keep(256 << 10));

@@ -58,6 +58,15 @@ struct Reading {
     saving: Option<(Sender<()>, rt::Task<()>)>,
 }
 
+impl Reading {
+    /// Waits until the last snapshot is durable.
+    async fn saved(&mut self) {
+        if let Some((_wanted, saving)) = self.saving.take() {
+            _ = saving.await;
+        }
+    }
+}
+
 struct Keeper {
     log: ReplicatedLog,
     /// To the log the events are a fold of this name.
@@ -238,18 +247,21 @@ impl Keeper {
         if age == Age::Unused {
             // The first that other members hear of the name is where it begins: they may lack the records before that.
             self.save(reading).await?;
-            if let Some((_wanted, saving)) = reading.saving.take() {
-                _ = saving.await;
-            }
+            reading.saved().await;
         }
         // Not before: if the first records are gone, it is of no use to keep the others.
         if !self.shelf.need(&self.fold).await? && self.shelf.every.is_some() {
             return Ok(false);
         }
-        if !has_snapshot && self.shelf.every.is_some() {
+        // Others may trim though this member does not.
+        let is_first = age == Age::Unused && self.log.status().members.len() > 1;
+        if !has_snapshot && (self.shelf.every.is_some() || is_first) {
             // For those that were removed meanwhile.
             self.catch_up(reading, age).await?;
             self.save(reading).await?;
+            if is_first {
+                reading.saved().await;
+            }
         }
         self.tell(Keeping::Bar(self.bar().await?)).await?;
         self.tell(Keeping::Others(self.others())).await?;
