@@ -282,6 +282,58 @@ fn fill(all: &mut Machines, host: u32) {
 }
 
 #[test]
+fn the_last_events_of_a_channel_do_not_overtake_those_that_have_to_be_appended_again() {
+    let mut all = trimming();
+    let open = |all: &mut Machines, host: u32| {
+        let opening = all.node(host).channel("plant/*").keep(4, 1 << 20).on(&all.log(host));
+        all.on(host, async { opening.open().await.expect("it opens") })
+    };
+    let log = all.log(0);
+    all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
+    let first = open(&mut all, 0);
+    publish(&mut all, 0, &first, 0..1);
+    all.run_for(secs(2));
+    let (second, log) = (open(&mut all, 1), all.log(1));
+    all.run_for(100 * MS);
+
+    // The first event goes to a leader that never gets it, and the second one waits behind it.
+    all.world.partition(&[1], &[0, 2], true);
+    let closed = all.begin(1, async move {
+        for n in 1..3 {
+            second.publish("plant/7", &(n, "")).expect("room");
+            assert!(rt::timeout(10 * MS, second.stored()).await.is_err());
+        }
+        // It is closed just as the member is back, which does not know yet that it has missed records that are gone.
+        rt::sleep(secs(30)).await;
+        let mut status = log.status();
+        while status.leader.is_none() {
+            status = log.changed(&status).await.expect("it is open");
+        }
+        drop(second);
+    });
+    fill(&mut all, 0);
+    // So long that the lanes end, with what was sent.
+    all.run_for(secs(45));
+    all.world.partition(&[1], &[0, 2], false);
+    all.end(&closed);
+    all.run_for(secs(5));
+    assert!(all.status(1).unsure > 0, "nothing was in doubt");
+
+    let mesh = all.node(0);
+    let got = all.on(0, async move {
+        let mut items = mesh.subscribe("plant/7").after(Cursor::default()).await.expect("it subscribes");
+        let mut got = Vec::new();
+        while let Ok(Some(item)) = rt::timeout(secs(1), items.next()).await {
+            if let Item::Event(event) = item {
+                got.push(event.json::<(u32, String)>().expect("a number").0);
+            }
+        }
+        got
+    });
+    assert_eq!(got, [0, 1, 2]);
+}
+
+#[test]
 fn a_log_that_trims_takes_no_name_whose_events_it_would_not_keep() {
     let mut all = Machines::new(&[""]);
     all.open([0], |log| log.voters([id(0)]).keep(256 << 10));
