@@ -428,6 +428,30 @@ fn workers_go_on_at_another_member_with_the_jobs_that_are_not_done() {
 }
 
 #[test]
+fn a_job_is_not_done_before_a_majority_has_that() {
+    // A worker at the member itself, and one elsewhere.
+    for host in [0, 3] {
+        let mut all = machines();
+        let plant = channel(&mut all, 0);
+        publish(&mut all, 0, &plant, 0..1);
+        all.run_for(secs(4));
+        let mesh = all.node(host);
+        let (_jobs, job) = all.on(host, async move {
+            let mut jobs = mesh.subscribe("plant/7").group("workers").await.expect("it subscribes");
+            let job = jobs.next().await.expect("a job");
+            (jobs, job)
+        });
+        all.run_for(secs(1));
+        all.world.partition(&[0], &[1, 2], true);
+        let done = all.begin(host, job.done());
+        all.run_for(200 * MS);
+        assert_eq!(*done.lock().unwrap(), None);
+        all.world.partition(&[0], &[1, 2], false);
+        assert_eq!(all.end(&done), Ok(()));
+    }
+}
+
+#[test]
 fn a_member_adds_no_events_without_the_right_to_write_them() {
     let mut all = machines();
     let (first, second) = (channel(&mut all, 0), channel(&mut all, 1));

@@ -171,8 +171,8 @@ impl Job {
     }
 
     /// Confirms that it is done. `Ok`: nobody in the group gets it again. If its channel is [durable](super::Opening::durable), this also holds
-    /// after a restart of its publisher, unless that crashes within a second. If it is [in a replicated log](super::Opening::on), it holds
-    /// at all members once that has committed it, which this does not wait for.
+    /// after a restart of its publisher, unless that crashes within a second. If it is [in a replicated log](super::Opening::on), this waits
+    /// until that has committed it, and then it holds at all members.
     ///
     /// # Errors
     ///

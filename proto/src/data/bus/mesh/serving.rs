@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 
 use durable::Disks;
-use lending::{Asking, Member};
+use lending::{Asking, Finished, Member};
 use replicated::Logs;
 pub use replicated::{Entry, Image, Keeping, MAX_REPLICATED};
 
@@ -64,6 +64,8 @@ struct Served {
     last: (u64, bool),
     /// Calls that are told where shards end, as soon as the lane has room.
     asks: VecDeque<u64>,
+    /// Jobs that are done, of which the worker hears when a replicated log has that.
+    finished: Vec<Finished>,
     /// Bytes that all of this takes, as it counts for its peer.
     owed: usize,
     /// By number, which rises with every read.
@@ -484,6 +486,7 @@ impl Serving {
             links: BTreeMap::new(),
             last: (0, false),
             asks: VecDeque::new(),
+            finished: Vec::new(),
             owed: 0,
             reads: BTreeMap::new(),
             line: VecDeque::new(),
@@ -711,6 +714,7 @@ impl Serving {
             return false;
         };
         let (mut answer, mut written, mut waits) = (None, None, None);
+        let mut is_unanswered = false;
         let (frame, group) = lending::as_read(frame);
         match (frame, served.role) {
             (Frame::Append { link, shard, first, run }, Role::Write) => {
@@ -769,7 +773,8 @@ impl Serving {
             }
             (Frame::Took { call, group, event, lent, work }, Role::Read) => {
                 self.groups.speaks(group, way, (event, lent));
-                served.took(now, &mut self.groups, call, (group, event, lent), work);
+                served.took(now, (&mut self.groups, &self.logs), call, (group, event, lent), work);
+                is_unanswered = served.peer.is_none() && !served.finished.is_empty();
             }
             (Frame::Give { call, bytes }, Role::Read) => {
                 if let Some(asked) = served.reads.values_mut().find(|asked| asked.call == call) {
@@ -804,6 +809,10 @@ impl Serving {
         }
         if let Some(shard) = written {
             wake(&mut topic.waiting, &mut self.ways, &mut self.busy, shard);
+        }
+        if is_unanswered {
+            // A worker of this node waits for a note, and nothing else may happen that brings it about.
+            self.settle_disks(now);
         }
         let Some((name, shard)) = waits else { return false };
         self.advance(now, &name, shard);

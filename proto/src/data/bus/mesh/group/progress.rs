@@ -3,6 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::TRIES;
 use crate::codec::{Reader, varint_bytes};
 use crate::data::event::name;
 
@@ -41,6 +42,12 @@ impl Progress {
     pub fn short(&self) -> Self {
         let next = self.open.first().map_or(self.next, |left| left.event);
         Self { next, group: self.group, name: self.name.clone(), open: Vec::new() }
+    }
+
+    /// Whether nobody gets this event again: it is done, or put aside.
+    pub fn is_over(&self, event: u64) -> bool {
+        let at = self.open.binary_search_by_key(&event, |left| left.event).ok();
+        event < self.next && at.and_then(|at| self.open.get(at)).is_none_or(|left| left.failed >= TRIES)
     }
 
     pub fn bytes(&self) -> Vec<u8> {

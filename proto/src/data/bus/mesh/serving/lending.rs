@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use super::super::group::{Aside, Groups, Turn};
 use super::super::store::{Found, Place, Store};
 use super::super::wire::{Frame, Stand, Until, Why, Work, cost};
-use super::{Asked, MAX_ASKS, Next, Served, Serving, Waiting, Way, wake};
+use super::{Asked, Logs, MAX_ASKS, Next, Served, Serving, Waiting, Way, wake};
 use crate::bus::Shard;
 use crate::identity::EntityId;
 use crate::time::Instant;
@@ -21,6 +21,14 @@ pub(super) struct Member {
     name: String,
     /// Its number, as soon as it is known that the reader may read.
     id: Option<u64>,
+}
+
+/// A call which says that an event of a group is done.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Finished {
+    pub call: u64,
+    pub group: u64,
+    pub event: u64,
 }
 
 /// A question of this node for what groups put aside: its number, the log, and behind which one.
@@ -137,7 +145,7 @@ impl Served {
     pub(super) fn took(
         &mut self,
         now: Instant,
-        groups: &mut Groups,
+        (groups, logs): (&mut Groups, &Logs),
         call: u64,
         (group, event, lent): (u64, u64, u32),
         work: Work,
@@ -145,11 +153,14 @@ impl Served {
         // It was let in for the log of this way, and no other.
         let counts =
             groups.reads(group, &self.topic) && groups.said(now, group, (event, lent, &self.who), work);
-        if call != 0 {
+        let finished = Finished { call, group, event };
+        if call != 0 && counts && work == Work::Done && logs.lacks(&self.topic, finished) {
+            self.finished.push(finished);
+        } else if call != 0 {
             let late = Frame::Refused { call, why: Why::Taken };
             self.out.push_back(if counts { Frame::Done { call } } else { late });
         }
-        if self.out.len() > MAX_ASKS {
+        if self.out.len() + self.finished.len() > MAX_ASKS {
             self.close = Some(Why::Full);
         }
     }

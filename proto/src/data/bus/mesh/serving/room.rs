@@ -8,7 +8,7 @@ const MAX_OWED: usize = 8 << 20;
 impl Served {
     /// Bytes of what it is to hear.
     fn owes(&self) -> usize {
-        let frames = (self.out.len() + self.links.len()) * size_of::<Frame>();
+        let frames = (self.out.len() + self.links.len() + self.finished.len()) * size_of::<Frame>();
         (frames + self.asks.len() * size_of::<u64>()) * 2
     }
 }

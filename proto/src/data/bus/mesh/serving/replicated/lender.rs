@@ -9,7 +9,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::super::super::group::{MAX_PLACES, Places, Progress};
-use super::super::lending::SHARD;
+use super::super::lending::{Finished, SHARD};
 use super::super::{Asked, Frame, Next, Serving, Waiting, Way, Why, wake};
 use super::Logs;
 use crate::codec::{Reader, varint_bytes};
@@ -120,6 +120,12 @@ impl Logs {
         }
     }
 
+    /// Whether this name is in a log by whose notes that job would be done again.
+    pub(in super::super) fn lacks(&self, of: &str, Finished { group, event, .. }: Finished) -> bool {
+        let has = |place: &Progress| place.group == group && place.is_over(event);
+        self.all.get(of).is_some_and(|logged| !logged.lending.places.values().any(has))
+    }
+
     /// What becomes of the read of a group that this member does not lend to. If nobody else does, it claims that, and the read waits.
     pub(in super::super) fn holds_back(
         &mut self,
@@ -156,7 +162,10 @@ impl Serving {
         let (Some(logged), Some((by, left))) = (self.logs.all.get_mut(of), read(of, record)) else { return };
         let lender = logged.lending.lender;
         match left {
-            Some(left) if by == lender => logged.lending.keep(left),
+            Some(left) if by == lender => {
+                logged.lending.keep(left);
+                self.confirm(of, false);
+            }
             None if by.turn.checked_sub(1) == Some(lender.turn) => self.pass_to(of, by),
             _ => {}
         }
@@ -167,13 +176,35 @@ impl Serving {
         let Some(logged) = self.logs.all.get_mut(of) else { return };
         let places = places.into_iter().filter_map(|(mark, bytes)| Some((mark, Progress::read(&bytes)?)));
         logged.lending.places = places.take(MAX_PLACES).collect();
-        if logged.lending.lender != lender {
+        if logged.lending.lender == lender {
+            self.confirm(of, false);
+        } else {
             self.pass_to(of, lender);
+        }
+    }
+
+    /// Answers the workers whose jobs are done by the notes of the log. `is_last`: no further note of this member counts, so the others are late.
+    fn confirm(&mut self, of: &str, is_last: bool) {
+        let waiting = self.ways.iter_mut().filter(|(_, it)| !it.finished.is_empty() && it.topic == of);
+        for (way, served) in waiting {
+            for job in mem::take(&mut served.finished) {
+                let answer = match (self.logs.lacks(of, job), is_last) {
+                    (false, _) => Frame::Done { call: job.call },
+                    (true, true) => Frame::Refused { call: job.call, why: Why::Taken },
+                    (true, false) => {
+                        served.finished.push(job);
+                        continue;
+                    }
+                };
+                served.out.push_back(answer);
+                self.busy.insert(*way);
+            }
         }
     }
 
     /// This one lends from now on.
     fn pass_to(&mut self, of: &str, lender: Lender) {
+        self.confirm(of, true);
         let (Some(topic), Some(logged)) = (self.topics.get_mut(of), self.logs.all.get_mut(of)) else {
             return;
         };
