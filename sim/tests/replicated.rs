@@ -324,6 +324,36 @@ fn who_comes_later_gets_more_than_is_in_memory_and_can_take_a_voters_place() {
 }
 
 #[test]
+fn readers_that_ask_for_nearby_share_a_learner_for_as_long_as_they_read() {
+    story(async |nodes| {
+        // They come first, and found nothing.
+        let readers = [0, 1].map(|_| rt::spawn(nodes[3].log("orders").replicas(1).nearby()));
+        rt::sleep(millis(8_000)).await;
+        assert!(readers.iter().all(|reader| !reader.is_finished()));
+        let logs = open_all(&nodes[..3], "orders").await;
+        logs[0].append("one").expect("room").await.expect("it is committed");
+        let mut copies = Vec::new();
+        for reader in readers {
+            copies.push(reader.await.expect("no panic").expect("it opens"));
+        }
+        drop(copies.pop());
+        assert_eq!(values(&copies[0]).await, [b"one"]);
+        assert!(copies[0].status().voters().all(|voter| voter != nodes[3].id()));
+
+        // A voter reads the copy that it has.
+        let own = nodes[1].log("orders").nearby().await.expect("it is open");
+        assert!(own.status().voters().any(|voter| voter == nodes[1].id()));
+        drop((own, copies));
+        rt::sleep(millis(2_000)).await;
+        let status = logs[1].status();
+        assert!(!status.members.iter().any(|it| it.node == nodes[3].id() && it.is_heard), "{status:?}");
+        logs[1].append("two").expect("room").await.expect("it is committed");
+        let again = nodes[3].log("orders").nearby().await.expect("it opens");
+        assert_eq!(values(&again).await, [b"one", b"two"]);
+    });
+}
+
+#[test]
 fn without_a_majority_nothing_is_confirmed_until_somebody_recovers_the_log() {
     story(async |nodes| {
         let logs = open_all(&nodes[..3], "orders").await;

@@ -492,6 +492,7 @@ impl MeshBuilder {
             keeps: Offers::new(port.clone(), What::Events, &sight),
             replicas: Offers::new(port.clone(), What::Replicas, &sight),
             logs: Mutex::default(),
+            nearby: async_lock::Mutex::new(()),
             operated: OnceLock::new(),
             refusals: Mutex::default(),
             ties: Ties::default(),

@@ -30,7 +30,7 @@ pub(crate) mod shelf;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::marker::PhantomData;
-use std::ops::Range;
+use std::ops::{Deref, Range};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
@@ -42,8 +42,8 @@ use net_proto::bus::mesh::Entry as Events;
 pub use net_proto::log::{Gone, Refused};
 use net_proto::log::{Part, Sizes};
 pub use net_proto::replica::{Failure as ReplicaFailure, MemberStatus, Status, WhenFull};
+use net_shell::log::{Group, Reader, record_value, value_record};
 pub use net_shell::log::{LogError, Receipt};
-use net_shell::log::{Reader, record_value, value_record};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -107,14 +107,43 @@ pub(crate) struct Follower {
     pub running: Receiver<()>,
 }
 
-impl Log {
-    pub(crate) fn of(inner: net_shell::log::Log, folder: Option<PathBuf>) -> Self {
-        Self { inner, folder: folder.map(Into::into), followers: Arc::default(), shelf: None }
+/// A replicated log that this does not keep open.
+#[derive(Clone, Debug)]
+pub(crate) struct WeakLog {
+    folder: Arc<Path>,
+    followers: Arc<Mutex<BTreeMap<&'static str, Follower>>>,
+    shelf: Shelf,
+}
+
+impl WeakLog {
+    pub(crate) fn new(folder: &Path, shelf: Shelf) -> Self {
+        Self { folder: folder.into(), followers: Arc::default(), shelf }
     }
 
-    /// The same log, whose folds share their snapshots with other nodes.
-    pub(crate) fn with(self, shelf: Shelf) -> Self {
-        Self { shelf: Some(shelf), ..self }
+    /// The log, from the handle that keeps it open.
+    pub(crate) fn with(&self, inner: net_shell::log::Log) -> Log {
+        let Self { folder, followers, shelf } = self.clone();
+        Log { inner, folder: Some(folder), followers, shelf: Some(shelf) }
+    }
+
+    /// The log, unless it was closed or all have dropped it.
+    pub(crate) fn upgrade(&self) -> Option<Log> {
+        let is_open = !self.is_closed() && !self.is_leaving(&self.folder);
+        self.log().filter(|_| is_open).map(|inner| self.with(inner))
+    }
+}
+
+impl Deref for WeakLog {
+    type Target = Group;
+
+    fn deref(&self) -> &Group {
+        &self.shelf.group
+    }
+}
+
+impl Log {
+    fn of(inner: net_shell::log::Log, folder: Option<PathBuf>) -> Self {
+        Self { inner, folder: folder.map(Into::into), followers: Arc::default(), shelf: None }
     }
 
     pub(crate) const fn shelf(&self) -> Option<&Shelf> {

@@ -22,7 +22,6 @@ use net_proto::servers::Servers;
 use net_proto::time::{Duration, Instant};
 use net_shell::hub::{CallRoom, Control, Hub, Notice, PeerShared, Planes, Reply, reply};
 use net_shell::known::Shared;
-use net_shell::log::Group;
 use net_shell::mailbox::Mailbox;
 use net_shell::runtime::Runtime;
 
@@ -34,6 +33,7 @@ pub(crate) use ties::Ties;
 use crate::busy::Busy;
 use crate::hosts::Hosts;
 use crate::lines::Lines;
+use crate::log::WeakLog;
 use crate::offers::{Offers, Sight};
 use crate::places::{IntoPlace, Place};
 use crate::port::Port;
@@ -66,7 +66,9 @@ pub(crate) struct Inner {
     /// Replicated logs that are open here: their names, as others hear of them,
     pub(crate) replicas: Arc<Offers>,
     /// and the logs.
-    pub(crate) logs: Mutex<Vec<Group>>,
+    pub(crate) logs: Mutex<Vec<WeakLog>>,
+    /// Held by a reader while it looks for one of those, or opens it: so readers share a copy.
+    pub(crate) nearby: async_lock::Mutex<()>,
     /// Answers operators about them, once there is one.
     pub(crate) operated: OnceLock<[Served; 2]>,
     /// Voters of those whose last word was that this node may not write a name. Opening the name again does not undo that.

@@ -22,7 +22,7 @@ use net_proto::time::Instant;
 use net_shell::hub::Notice;
 use net_shell::log::{Group, LogError, Replicating};
 
-use crate::log::{Log, Refused};
+use crate::log::{Log, Refused, WeakLog};
 use crate::mesh::News;
 use crate::{Mesh, offers, rt};
 
@@ -147,6 +147,28 @@ impl ReplicatedLogBuilder {
         self.open_as(opening).await
     }
 
+    /// The log for a reader: the copy that is open on this node, or else a new [learner](Self::learner), which is opened as this builder says.
+    /// All who ask share it, and it is closed when the last of them drops it; [`Log::close`] closes it for all. A program that is to vote
+    /// calls [`Self::open`] first: that fails while there is a learner.
+    ///
+    /// `Ok`: as for [`Self::open`], but a copy that is open and has records is given at once, also if it is cut off. It founds no log, and waits
+    /// while there is none. Dropping the future has no effect on other readers.
+    pub async fn nearby(self) -> Result<ReplicatedLog, LogError> {
+        let mesh = self.mesh.clone();
+        let turn = mesh.inner.nearby.lock().await;
+        let log = match operator::open(&mesh, &self.name) {
+            Some(log) if log.last() > 0 => return Ok(log),
+            Some(log) => log,
+            None => {
+                let opening = Opening::Join(self.voters.clone());
+                self.learner().begin(opening).await?
+            }
+        };
+        drop(turn);
+        log.led().await?;
+        Ok(log)
+    }
+
     /// The way out when a majority of the voters is lost for good: this node's copy becomes a new log, of which it is the only voter.
     /// Records that only the others had are lost, and some may be in it that were never confirmed. Call it once, on one node.
     ///
@@ -157,6 +179,16 @@ impl ReplicatedLogBuilder {
     }
 
     async fn open_as(self, opening: Opening) -> Result<ReplicatedLog, LogError> {
+        let log = self.begin(opening).await?;
+        let led = log.led().await;
+        if let Err(LogError::Another { .. }) = led {
+            log.close().await;
+        }
+        led.map(|()| log)
+    }
+
+    /// Opens this node's copy, which then looks for the others.
+    async fn begin(self, opening: Opening) -> Result<ReplicatedLog, LogError> {
         let Self { mesh, name, keeping, silence, timeouts, near, is_learner, .. } = self;
         let node = &mesh.inner;
         let refuse = |why: String| LogError::Open { folder: format!("the mesh as `{name}`"), why };
@@ -189,30 +221,15 @@ impl ReplicatedLogBuilder {
             Replicating { me: mesh.id(), name: name.clone(), opening, keeping, silence, timeouts, site };
         let (inner, group) =
             net_shell::log::Log::open_replicated(mesh.rt(), node.builtin.clone(), &folder, how).await?;
+        drop(rt::spawn_on(mesh.rt(), tend(mesh.clone(), name, named, group.clone())));
+        let weak = WeakLog::new(&folder, snapshots::start(&mesh, &group, &folder, inner.number(), keeping));
+        let log = weak.with(inner);
         {
             let mut open = node.logs.lock().unwrap_or_else(PoisonError::into_inner);
-            open.retain(|group| !group.is_closed());
-            open.push(group.clone());
+            open.retain(|other| !other.is_closed());
+            open.push(weak);
         }
-        drop(rt::spawn_on(mesh.rt(), tend(mesh.clone(), name.clone(), named, group.clone())));
-        let shelf = snapshots::start(&mesh, &group, &folder, inner.number(), keeping);
-        let log = ReplicatedLog { log: Log::of(inner, Some(folder)).with(shelf), group, mesh };
-        loop {
-            if let Ok(status) =
-                rt::first(log.group.until(|status| status.is_current), pause(&log.mesh, LONG)).await
-            {
-                return status.map(|_| log);
-            }
-            let status = log.status();
-            if let Some(node) = in_the_way(&status) {
-                log.close().await;
-                return Err(LogError::Another { node });
-            }
-            let heard = status.members.iter().filter(|member| member.votes && member.is_heard).count();
-            let voters = status.voters().count();
-            let mute = &status.awaited;
-            tracing::warn!(log = %name, heard, voters, ?mute, "a replicated log waits for more nodes to open it");
-        }
+        Ok(ReplicatedLog { log, group, mesh })
     }
 }
 
@@ -379,6 +396,25 @@ impl Deref for ReplicatedLog {
 }
 
 impl ReplicatedLog {
+    /// Waits until this node is a member, and has reached a leader.
+    async fn led(&self) -> Result<(), LogError> {
+        loop {
+            if let Ok(status) =
+                rt::first(self.group.until(|status| status.is_current), pause(&self.mesh, LONG)).await
+            {
+                return status.map(drop);
+            }
+            let status = self.status();
+            if let Some(node) = in_the_way(&status) {
+                return Err(LogError::Another { node });
+            }
+            let heard = status.members.iter().filter(|member| member.votes && member.is_heard).count();
+            let voters = status.voters().count();
+            let (name, mute) = (self.group.name(), &status.awaited);
+            tracing::warn!(log = %name, heard, voters, ?mute, "a replicated log waits for more nodes to open it");
+        }
+    }
+
     /// Waits until this node has every record that was confirmed to anybody before this call; the position of the last one. A state
     /// [through](crate::fold::Folded::through) it is linearizable, while [`Log::last`] and readers may be a moment behind, or cut off.
     ///

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::records::{self, Asked};
 use super::{AGAIN, MAX_NAME, ReplicatedLog, pause};
-use crate::log::{Entry, Log};
+use crate::log::Entry;
 use crate::{Call, CallError, Caller, Mesh, Peer, Refused, rt};
 
 /// The service of each node that has opened a replicated log.
@@ -83,14 +83,14 @@ impl RemoteLog {
         self.ask(&Order::Recover)
     }
 
-    /// As [`Log::append_all`] at that node; the answer is the position of the last record. It takes the right to [`Write`](Right::Write) the
+    /// As [`Log::append_all`](crate::Log::append_all) at that node; the answer is the position of the last record. It takes the right to [`Write`](Right::Write) the
     /// name, too. `Ok`: they are committed. After an error with which the call [may have run](CallError::ran) they may be, all or none.
     pub fn append_all<R: AsRef<[u8]>>(&self, records: &[R]) -> Call<u64> {
         let records = records.iter().map(|record| record.as_ref().to_vec()).collect();
         self.peer.call(RECORDS, &(&self.name, Asked::Append(records)))
     }
 
-    /// As [`Log::last`] at that node. It takes the right to [`Read`](Right::Read) the name, too.
+    /// As [`Log::last`](crate::Log::last) at that node. It takes the right to [`Read`](Right::Read) the name, too.
     pub fn last(&self) -> Call<u64> {
         self.peer.call(RECORDS, &(&self.name, Asked::Last))
     }
@@ -104,9 +104,11 @@ impl RemoteLog {
 }
 
 /// The log of this name, if it is open here.
-pub(super) fn open(mesh: &Mesh, name: &str) -> Option<Group> {
+pub(super) fn open(mesh: &Mesh, name: &str) -> Option<ReplicatedLog> {
     let logs = mesh.inner.logs.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    logs.into_iter().find(|group| !group.is_closed() && group.name() == name)
+    logs.iter().filter(|weak| weak.name() == name).find_map(|weak| {
+        Some(ReplicatedLog { log: weak.upgrade()?, group: Group::clone(weak), mesh: mesh.clone() })
+    })
 }
 
 /// Has this node answer operators.
@@ -145,9 +147,7 @@ async fn admit(mesh: Mesh, by: EntityId, name: &str, right: Option<Right>) -> Re
             return Err(Refused::not_allowed());
         }
     }
-    let closed = || Refused::new("this node does not have that log open");
-    let group = open(&mesh, name).ok_or_else(closed)?;
-    Ok(ReplicatedLog { log: Log::of(group.log().ok_or_else(closed)?, None), group, mesh })
+    open(&mesh, name).ok_or_else(|| Refused::new("this node does not have that log open"))
 }
 
 async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<Status, Refused> {
