@@ -74,6 +74,12 @@ async fn a_new_member_gets_a_database_whose_first_records_are_gone(on: &str) -> 
     until("it trims", || !has_first_file()).await;
 
     let second = node(&dir, 1, Some(&first.invite())).await?;
+    // Who is no member gets the snapshot: each record behind it is one more task.
+    let remote = soon("connect", second.connect(first.ticket())).await?.log("tasks");
+    let snapshot = soon("a snapshot", remote.snapshot::<net_sdk::db::Models>()).await?;
+    let (models, through) = snapshot.expect("records are gone");
+    assert_eq!(models.tasks.len() as u64 + log.last() - through, 40);
+
     let new = soon("open", open(&second)).await?;
     let copy = soon("the database", NetDb::on(&new)).await?;
     let latest = soon("the latest", new.latest()).await?;

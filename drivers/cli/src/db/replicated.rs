@@ -1,7 +1,7 @@
-//! A database in a replicated log. The command becomes no member: it computes the state from the records that one gives it.
+//! A database in a replicated log. The command becomes no member: it computes the state from the snapshot and the records that one gives it.
 
 use net_sdk::db::{Change, Models};
-use net_sdk::fold::Fold;
+use net_sdk::fold::{Fold, RECORD};
 use net_sdk::log::{Entry, Gone};
 use net_sdk::{Mesh, RemoteLog};
 use net_shell::log::value_record;
@@ -9,9 +9,6 @@ use net_shell::log::value_record;
 use crate::failure::{Failure, Result};
 use crate::log::{member, refused};
 use crate::output::{Output, printable};
-
-/// The version of the records of a fold.
-const RECORD: u8 = 1;
 
 /// The state as of a position.
 pub struct Remote {
@@ -29,7 +26,8 @@ impl Remote {
         let log = member(mesh, name).await?;
         let last = log.last().await.map_err(refused)?;
         let is_known = log.status().await.map_err(refused)?.folds.iter().any(|fold| fold == Models::NAME);
-        let mut db = Self { log, output, models: Models::default(), through: 0, has_others: false };
+        let (models, through) = log.snapshot::<Models>().await.map_err(refused)?.unwrap_or_default();
+        let mut db = Self { log, output, models, through, has_others: false };
         db.read(last).await?;
         if db.has_others && !is_known {
             return Err(Failure::failed(format_args!("the log `{}` has no database", printable(name))));
@@ -61,8 +59,8 @@ impl Remote {
                         (skipped, self.through) = (None, positions.end - 1);
                     }
                     Entry::Lost { .. } => {
-                        return Err(Failure::failed("the log has removed its first records").remedy(
-                            "only a member gets the snapshot that has them: use `NetDb::on` in a program",
+                        return Err(Failure::failed("the log has removed records that the database needs").remedy(
+                            "if it did so just now, ask again. A log that trims keeps a database only while a member has it open with `NetDb::on`",
                         ));
                     }
                 }

@@ -79,8 +79,8 @@ pub(crate) use files::is_foreign;
 pub use table::{Row, Table};
 use task::Task;
 
-/// Version of the records that [`Folded::append`] writes.
-const RECORD: u8 = 1;
+/// Version of the records that [`Folded::append`] writes, as [`Log::typed`] takes it.
+pub const RECORD: u8 = 1;
 
 /// A state that is computed from the records of a log.
 ///

@@ -1,5 +1,6 @@
 //! How a fold reaches the snapshots that the members of its replicated log pass on.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use async_channel::Sender;
@@ -26,6 +27,8 @@ pub(crate) enum Ask {
     Offer(String, Snapshot, Sender<()>),
     /// A snapshot that goes at least through this position. The channel is closed if no member has one.
     Load(String, u64, Sender<Snapshot>),
+    /// These bytes of the snapshot that this copy holds, as far as it has them, and its position. The channel is closed if there is none to read.
+    Piece(String, Range<u64>, Sender<(u64, Vec<u8>)>),
 }
 
 /// The snapshots of a replicated log.
@@ -76,6 +79,13 @@ impl Shelf {
         let (done, is_done) = async_channel::bounded(1);
         self.ask(Ask::Offer(name.into(), snapshot, done));
         is_done.recv().await.is_err()
+    }
+
+    /// See [`Ask::Piece`].
+    pub async fn piece(&self, name: &str, bytes: Range<u64>) -> Option<(u64, Vec<u8>)> {
+        let (answer, answered) = async_channel::bounded(1);
+        self.ask(Ask::Piece(name.into(), bytes, answer));
+        answered.recv().await.ok()
     }
 
     /// Waits while it is fetched.

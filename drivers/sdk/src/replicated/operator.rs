@@ -4,13 +4,16 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use net_proto::authority::Right;
+use net_proto::codec::Wire;
+use net_proto::fold::Snapshot;
 use net_proto::identity::EntityId;
 use net_proto::replica::Status;
-use net_shell::log::Group;
+use net_shell::log::{Group, record_value};
 use serde::{Deserialize, Serialize};
 
-use super::records::{self, Asked};
+use super::records::{self, Asked, Piece};
 use super::{AGAIN, MAX_NAME, ReplicatedLog, pause};
+use crate::fold::Fold;
 use crate::log::Entry;
 use crate::{Call, CallError, Caller, Mesh, Peer, Refused, rt};
 
@@ -100,6 +103,30 @@ impl RemoteLog {
     pub async fn read(&self, from: u64) -> Result<Vec<Entry>, CallError> {
         let call: Call<Vec<records::Told>> = self.peer.call(RECORDS, &(&self.name, Asked::Read(from)));
         Ok(call.await?.into_iter().map(records::Told::entry).collect())
+    }
+
+    /// The newest snapshot of a state that this node holds, and the position of the last record in it: [read](Self::read) on behind that.
+    /// `None`: it has none that can be read as this [version](Fold::VERSION); only members that [trim](crate::ReplicatedLogBuilder::keep) and compute
+    /// the state make them. It takes the right to [`Read`](Right::Read) the name, too, and begins again if a newer snapshot comes meanwhile.
+    /// Dropping the future has no effect.
+    pub async fn snapshot<F: Fold>(&self) -> Result<Option<(F, u64)>, CallError> {
+        let (mut position, mut all) = (0, Vec::<u8>::new());
+        loop {
+            let asked = Asked::Snapshot(F::NAME.into(), all.len() as u64);
+            let call: Call<Option<Piece>> = self.peer.call(RECORDS, &(&self.name, asked));
+            let Some(Piece { through, bytes }) = call.await? else { return Ok(None) };
+            if through != position && !all.is_empty() {
+                all.clear();
+            } else if bytes.is_empty() {
+                break;
+            } else {
+                position = through;
+                all.extend(bytes);
+            }
+        }
+        let Ok(Snapshot { progress, state, .. }) = Snapshot::decode_exact(&all) else { return Ok(None) };
+        let through = progress.through();
+        Ok(record_value::<F>(F::VERSION, through, &state).ok().map(|state| (state, through)))
     }
 }
 

@@ -22,6 +22,8 @@ pub(super) enum Asked {
     Last,
     Read(u64),
     Append(Vec<Vec<u8>>),
+    /// Of this fold, from this byte on.
+    Snapshot(String, u64),
 }
 
 impl Asked {
@@ -35,6 +37,14 @@ impl Asked {
 pub(super) enum Answer {
     Position(u64),
     Entries(Vec<Told>),
+    Piece(Option<Piece>),
+}
+
+/// Bytes of the snapshot that goes through a position; none behind its end.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Piece {
+    pub through: u64,
+    pub bytes: Vec<u8>,
 }
 
 /// An [`Entry`] in an answer.
@@ -67,6 +77,11 @@ pub(super) async fn answer(log: &ReplicatedLog, asked: Asked, until: Instant) ->
             let mut all = Vec::new();
             rt::first(read(log, from, &mut all), pause(&log.mesh, WAIT)).await.unwrap_or(Ok(()))?;
             Answer::Entries(all)
+        }
+        Asked::Snapshot(fold, from) => {
+            let Some(shelf) = log.shelf() else { return Ok(Answer::Piece(None)) };
+            let piece = shelf.piece(&fold, from..from.saturating_add(PAGE as u64)).await;
+            Answer::Piece(piece.map(|(through, bytes)| Piece { through, bytes }))
         }
         Asked::Append(records) => {
             are_no_events(&records)?;

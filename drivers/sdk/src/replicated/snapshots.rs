@@ -243,6 +243,12 @@ impl Keeper {
             }
             Ask::Forget(..) => {}
             Ask::Load(name, through, answer) => self.loads.push((name, through, answer)),
+            Ask::Piece(name, bytes, answer) => {
+                let Some(saved) = self.held(&name).filter(|held| held.covers() > 0).cloned() else { return };
+                if let Ok(piece) = self.store.piece(&saved, bytes).await {
+                    _ = answer.try_send((saved.through, piece));
+                }
+            }
             Ask::Offer(name, snapshot, done) => {
                 let (through, version) =
                     (snapshot.progress.through(), snapshot.state.first().copied().unwrap_or(0));

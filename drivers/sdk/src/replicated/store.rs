@@ -1,5 +1,6 @@
 //! The files with the snapshots that the members of a log pass on, and how one is given to the exchange and taken from it.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -119,6 +120,16 @@ impl Store {
         let bytes = self.read(&file, 0, self.len(&file).await?).await?;
         let checked = rt::blocking(move || Snapshot::decode_exact(&bytes).ok().zip(list_of(&bytes)));
         Ok(checked.await.ok().flatten())
+    }
+
+    /// These bytes of a snapshot, as far as it has them. They are not checked.
+    pub async fn piece(&self, saved: &Saved, bytes: Range<u64>) -> Result<Vec<u8>, StateError> {
+        let file = self.file(saved);
+        let end = self.len(&file).await?.min(bytes.end);
+        if end <= bytes.start {
+            return Ok(Vec::new());
+        }
+        self.read(&file, bytes.start, end - bytes.start).await
     }
 
     /// Makes a file. It has its name when it is durable.
