@@ -226,6 +226,34 @@ fn records_go_on_while_somebody_elects_a_voter_whose_disk_hangs() {
 }
 
 #[test]
+fn a_leader_that_hears_nobody_is_replaced_though_its_lanes_are_full() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.replicas(3));
+    let log = all.log(0);
+    all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
+    all.append(0);
+    let log = all.log(0);
+    for host in [1, 2] {
+        all.world.link(host, 0).config.cut = true;
+    }
+    // No credit comes for this, and all that it says later waits behind it.
+    let _receipt = all.begin(0, async move { log.append(vec![7u8; 200_000]).expect("room").await });
+    all.run_for(secs(3));
+    let status = all.status(1);
+    assert!(status.leader.is_some_and(|leader| leader != id(0)), "{status:?}");
+
+    for host in [1, 2] {
+        all.world.link(host, 0).config.cut = false;
+    }
+    all.append(0);
+    all.run_for(secs(1));
+    for host in 0..3 {
+        let status = all.status(host);
+        assert!(status.members.iter().all(|member| member.is_heard), "{status:?}");
+    }
+}
+
+#[test]
 fn a_leader_is_elected_where_every_disk_takes_seconds() {
     let mut all = Machines::new(&[""; 3]);
     all.open(0..3, |log| log.replicas(3));

@@ -2,7 +2,11 @@
 //!
 //! The plane knows no frames. It tells a [`Replicated`](super::Replicated) whom it can talk to, carries its messages, and lets only
 //! nodes through that may host the log's name.
+//!
+//! Silence is mutual. A node that hears nothing gets neither acknowledgements nor credit, so what its logs say stays behind their records,
+//! while its questions go on arriving. So it opens a lane without a name, which waits for neither: *I do not hear you*, until that is closed.
 
+use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -87,9 +91,9 @@ pub enum Link {
     Up(u64),
     /// Not any more.
     Down,
-    /// Nothing is heard of the node.
+    /// Nothing is heard of the node, or it says that it hears nothing of this one.
     Silent,
-    /// It is heard again.
+    /// They hear each other again.
     Back,
     /// The round trip to the node is this long, without queues. Told when it is known, and when it has changed much.
     Rtt(Duration),
@@ -148,8 +152,14 @@ pub struct ReplicaPlane {
     resting: BTreeSet<(Instant, Key)>,
     /// Lines for which there may be something to do,
     dirty: BTreeSet<Key>,
-    /// and nodes that got a link or lost one.
+    /// and nodes that got a link or lost one, or that hear or are heard otherwise than before.
     changed: BTreeSet<EntityId>,
+    /// Who is not heard, and the lanes that tell them so.
+    unheard: BTreeSet<EntityId>,
+    complaints: BTreeMap<EntityId, Lane>,
+    /// Such lanes of others.
+    deaf: BTreeMap<Lane, EntityId>,
+    /// The nodes of both kinds, as far as logs were told.
     silent: BTreeSet<EntityId>,
     /// Of the nodes that have a link: the round trip that logs were told, and when those are looked at next.
     rtts: BTreeMap<EntityId, Option<Duration>>,
@@ -179,6 +189,9 @@ impl ReplicaPlane {
             resting: BTreeSet::new(),
             dirty: BTreeSet::new(),
             changed: BTreeSet::new(),
+            unheard: BTreeSet::new(),
+            complaints: BTreeMap::new(),
+            deaf: BTreeMap::new(),
             silent: BTreeSet::new(),
             rtts: BTreeMap::new(),
             measures: Instant::ZERO,
@@ -261,8 +274,11 @@ impl ReplicaPlane {
             self.remove(key, None);
         }
         if !planted!(SilenceStays) {
-            self.silent.remove(&node);
+            self.unheard.remove(&node);
         }
+        self.closing.extend(self.complaints.remove(&node).map(|lane| (lane, OVER)));
+        self.deaf.retain(|_, other| *other != node);
+        self.tell_silence(node);
     }
 
     /// A lane is to be opened, if the node is connected and there is none.
@@ -274,6 +290,12 @@ impl ReplicaPlane {
     }
 
     fn opened(&mut self, peer: Peer, lane: Lane, head: &[u8]) {
+        if let (Some(node), [VERSION]) = (self.nodes.get(&peer).copied(), head) {
+            // Logs hear of it in the next turn: after a cut its end comes with it.
+            self.deaf.insert(lane, node);
+            self.changed.insert(node);
+            return;
+        }
         let name = head.strip_prefix(&[VERSION]).and_then(|name| core::str::from_utf8(name).ok());
         let (Some(node), Some(seat)) = (self.nodes.get(&peer), name.and_then(|name| self.names.get(name)))
         else {
@@ -313,8 +335,33 @@ impl ReplicaPlane {
 
     fn hear(&mut self, peer: Peer, is_heard: bool) {
         let Some(node) = self.nodes.get(&peer).copied() else { return };
-        _ = if is_heard { self.silent.remove(&node) } else { self.silent.insert(node) };
-        self.tell_all(node, &if is_heard { Link::Back } else { Link::Silent });
+        _ = if is_heard { self.unheard.remove(&node) } else { self.unheard.insert(node) };
+        self.changed.insert(node);
+        self.tell_silence(node);
+    }
+
+    /// Tells logs whether this node and another one hear each other, if that is news.
+    fn tell_silence(&mut self, node: EntityId) {
+        let is_silent = self.unheard.contains(&node) || self.deaf.values().any(|other| *other == node);
+        let is_news = if is_silent { self.silent.insert(node) } else { self.silent.remove(&node) };
+        if is_news {
+            self.tell_all(node, &if is_silent { Link::Silent } else { Link::Back });
+        }
+    }
+
+    /// Keeps a lane without a name open to a node for as long as it is not heard.
+    fn complain(&mut self, fx: &mut dyn Effects, node: EntityId) {
+        if !self.unheard.contains(&node) {
+            self.closing.extend(self.complaints.remove(&node).map(|lane| (lane, OVER)));
+        } else if let (Some(peer), Entry::Vacant(place)) =
+            (self.peers.get(&node), self.complaints.entry(node))
+        {
+            let spec =
+                LaneSpec { kind: KIND, mode: Mode::Reliable, priority: 32, head: &[VERSION], control: true };
+            if let Some(lane) = fx.open(*peer, &spec) {
+                place.insert(lane);
+            }
+        }
     }
 
     /// Tells all logs that have a link with a node.
@@ -398,7 +445,7 @@ impl ReplicaPlane {
         let within = up.filter_map(|((_, seat), _)| Some(self.seats.get(seat)?.silence)).min();
         if within.is_none() && !planted!(SilenceStays) {
             self.rtts.remove(&node);
-            self.silent.remove(&node);
+            self.unheard.remove(&node);
         }
         if let Some(peer) = self.peers.get(&node) {
             let silence = within.unwrap_or(Duration::ZERO);
@@ -446,6 +493,8 @@ impl Plane for ReplicaPlane {
             In::Closed(lane, _) => {
                 if let Some(key) = self.lanes.get(&lane).copied() {
                     self.cut(key, None);
+                } else if let Some(node) = self.deaf.remove(&lane) {
+                    self.tell_silence(node);
                 }
             }
             In::Writable(lane) => self.dirty.extend(self.lanes.get(&lane)),
@@ -454,6 +503,7 @@ impl Plane for ReplicaPlane {
                     let waiting = self.lines_to(node).filter(|(_, line)| line.lane.is_none());
                     let waiting: Vec<Key> = waiting.map(|(key, _)| *key).collect();
                     self.dirty.extend(waiting);
+                    self.changed.extend(self.unheard.get(&node));
                 }
             }
             In::Acked(..) | In::Stored(..) | In::Job(..) | In::Wall(_) | In::Unreached(_) => {}
@@ -519,6 +569,8 @@ impl Plane for ReplicaPlane {
         }
         for node in mem::take(&mut self.changed) {
             self.watch(fx, node);
+            self.complain(fx, node);
+            self.tell_silence(node);
         }
         self.measure(fx);
         self.judge(fx);
@@ -540,7 +592,7 @@ impl Plane for ReplicaPlane {
     }
 
     fn ceiling(&self) -> u64 {
-        let peers = self.peers.len() * 4 * size_of::<(EntityId, Peer)>();
+        let peers = (self.peers.len() + self.deaf.len()) * 4 * size_of::<(EntityId, Peer)>();
         (size_of::<Self>() + peers) as u64 + self.lines.len() as u64 * (MAX_QUEUED + 2 * MAX_MESSAGE) as u64
     }
 
