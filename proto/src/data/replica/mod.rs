@@ -370,12 +370,7 @@ impl Replica {
             }
             In::Silent(peer) => self.heard(peer, false),
             In::Back(peer) => self.heard(peer, true),
-            In::Written => {
-                if let Some(write) = self.writes.pop_front() {
-                    self.durable = self.durable.max(write.end);
-                    self.pace.wrote(write.since, now);
-                }
-            }
+            In::Written => self.written(now),
             In::Read { to, term, from, runs } => self.have_read(to, term, from, runs, out),
             In::Unfit(is_unfit) => self.is_unfit = is_unfit,
             In::Trimmed(upto) => {
@@ -385,6 +380,19 @@ impl Replica {
             }
         }
         self.settle(now, out);
+    }
+
+    fn written(&mut self, now: Instant) {
+        let was_hung = self.is_hung(now);
+        let Some(write) = self.writes.pop_front() else { return };
+        self.durable = self.durable.max(write.end);
+        self.pace.wrote(write.since, now);
+        // It let its turns pass because of the disk: that is no reason to wait ever longer. An election that is under way keeps its time.
+        if was_hung && !matches!(self.role, Role::Candidate { .. }) {
+            self.tries = self.tries.min(1);
+            let turn = now + self.delay();
+            self.wake = self.wake.map(|wake| wake.min(turn));
+        }
     }
 
     fn heard(&mut self, peer: EntityId, is_heard: bool) {

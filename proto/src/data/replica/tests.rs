@@ -172,6 +172,21 @@ fn a_leader_whose_disk_hangs_gives_up_the_lead() {
     }
 }
 
+#[test]
+fn who_let_its_turns_pass_while_its_disk_hung_stands_a_round_after_that_is_back() {
+    let [.., mut leader] = states();
+    let (mut now, mut out) = (NOW, Vec::new());
+    leader.append(NOW, record(), &mut out).expect("it leads");
+    for _ in 0..5 {
+        now = leader.poll_timeout().expect("it looks again").0;
+        leader.handle_timeout(now, &mut out);
+    }
+    let wait = |replica: &Replica| replica.poll_timeout().map(|(due, _)| due.since(now).as_millis());
+    assert_eq!(wait(&leader), Some(3_600));
+    leader.handle(now, In::Written, &mut out);
+    assert_eq!(wait(&leader), Some(450));
+}
+
 const fn record_id() -> crate::bus::EventId {
     crate::bus::EventId { producer: crate::bus::ProducerId(1), incarnation: 1, shard: 0, seq: 1 }
 }
