@@ -84,7 +84,7 @@ fn planted_bugs_are_found() {
         let storms: [fn(u64); 3] = [fold::storm, fold::watched_and_lacking, fold::closed_early];
         find(*bug, name, |seed| storms.into_iter().any(|storm| catch_unwind(|| storm(seed)).is_err()));
     }
-    for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_writers()) {
+    for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_writers() || *bug == Bug::LinkIgnored) {
         let live = scenario::named("replicas").expect("a scenario of this name");
         let swarm = scenario::swarm("replicas", 4, Duration::from_secs(20));
         find(*bug, name, |seed| check::caught(|| live(&Plan::random(seed, &swarm))).is_err());

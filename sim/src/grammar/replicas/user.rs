@@ -149,7 +149,7 @@ impl User {
             rt::spawn(self.clone().watches(log.clone())),
             rt::spawn(self.clone().reads(log.clone())),
             rt::spawn(self.clone().browses(log.clone())),
-            rt::spawn(self.clone().writes(log.clone())),
+            rt::spawn(self.clone().writes(mesh.clone(), log.clone())),
             rt::spawn(self.clone().asks(log.clone(), fold.clone())),
         ];
         let mut rng = self.rng(0);
@@ -279,7 +279,7 @@ impl User {
     }
 
     /// Appends in rounds of several calls, some with a condition or several records, and waits for most of their receipts.
-    async fn writes(self, log: ReplicatedLog) -> Ended {
+    async fn writes(self, mesh: Mesh, log: ReplicatedLog) -> Ended {
         let mut rng = self.rng(1);
         while !self.truth.is(Phase::Over) {
             let (began, mut receipts) = (self.truth.now(), Vec::new());
@@ -332,8 +332,23 @@ impl User {
             self.truth.of(self.node, |it| it.served = began);
             rt::sleep(ms(rng.below(self.work.pace))).await;
         }
+        self.hangs_up(&mesh, &log).await?;
         self.truth.of(self.node, |it| it.is_done = true);
         pending().await
+    }
+
+    /// The node before the leader loses its last record with their association. No election follows that would make up for it.
+    async fn hangs_up(&self, mesh: &Mesh, log: &ReplicatedLog) -> Ended {
+        let next = self.truth.id((self.node + 1) % self.work.nodes);
+        let peer = mesh.peers().into_iter().find(|peer| peer.id() == next);
+        let Some(leader) = peer.filter(|_| log.status().leader == Some(next)) else { return Ok(()) };
+        let (call, record) = (self.truth.now(), self.truth.appends(self.node, None));
+        // When the log's task gets to it, the association is closing.
+        let receipt = log.append(body(record, 1))?;
+        leader.disconnect(0).await;
+        let position = receipt.await?;
+        self.truth.answers(call, Answer::At(record, position));
+        Ok(())
     }
 
     /// Asks for the latest record, and looks at the state that has it.
