@@ -6,6 +6,7 @@
 //! is healed all write again, the voters and the leader can be chosen, and the history of all calls has to be linearizable.
 
 mod faults;
+mod healed;
 mod trial;
 mod truth;
 mod user;
@@ -25,10 +26,6 @@ use user::User;
 use work::{LARGE, SMALL, Trial, Work};
 
 pub use faults::{REQUIRED, swarm};
-
-/// In this time healed nodes have found each other. An association with a node that has lost its files may first have to be given up, which
-/// takes 30 s, and a round of an election lasts up to 16 s after disks were slow.
-const HEALED: Duration = Duration::from_secs(60);
 
 /// Lives a plan.
 pub fn live(plan: &Plan) -> Result<World, Failure> {
@@ -64,13 +61,6 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
     truth.enter(Phase::Errands);
     faults::schedule(world, plan, work, truth);
     world.run_for(plan.time)?;
-    world.heal();
-    truth.enter(Phase::Calm);
-    world.eventually(HEALED, "healed: that all have the log open", |_| truth.all(|it| it.is_calm))?;
-    let since = truth.now();
-    world.eventually(HEALED, "healed: that all write again", |_| truth.all(|it| it.served > since))?;
-    truth.enter(Phase::Orders);
-    world.eventually(HEALED, "healed: that voters and leader are as asked", |_| truth.is(Phase::Over))?;
-    world.eventually(HEALED, "healed: that all have read everything", |_| truth.is_read())?;
+    healed::stand(world, plan, work, truth)?;
     world.at_end()
 }

@@ -26,6 +26,11 @@ const REPLACED: Duration = Duration::from_secs(4);
 /// So long all are cut off from each other.
 const APART: Duration = Duration::from_secs(3);
 
+/// The longest that an election takes once the leader is missed.
+pub(super) fn election(work: &Work) -> Duration {
+    ELECTION + work.rtt() * 8
+}
+
 /// Waits until all follow one leader, and have for a while. Answers who that is, and the term.
 fn steady(world: &mut World, truth: &Truth) -> Result<(u32, u64), Failure> {
     for _ in 0..5 {
@@ -65,7 +70,7 @@ pub(super) fn stand(world: &mut World, work: &Work, truth: &Truth, trial: Trial)
         world.schedule_fault(Fault::new(Duration::ZERO, lasting, what));
     }
     let begin = world.now();
-    let election = ELECTION + (work.link.delay + work.link.jitter) * 2 * 8;
+    let election = election(work);
     let is_new = |_: &World| truth.term() > Some(term);
     if trial == Trial::AllApart {
         world.run_for(APART)?;

@@ -99,4 +99,9 @@ impl Work {
             size: if rng.chance(100_000) { LARGE } else { SMALL },
         }
     }
+
+    /// The longest round trip of a link that is well.
+    pub fn rtt(&self) -> Duration {
+        (self.link.delay + self.link.jitter) * 2
+    }
 }

@@ -1,0 +1,59 @@
+//! What has to follow when all faults have ended, and how soon. Mostly it takes a second; the limits are those of the waits that may have
+//! begun a moment before.
+
+use net_proto::time::Duration;
+
+use super::trial::election;
+use super::truth::{Phase, Truth};
+use super::work::Work;
+use crate::grammar::work::ms;
+use crate::plan::{DiskFault, Plan, What};
+use crate::run::Failure;
+use crate::world::World;
+
+/// The longest pause before a lane is opened again. Dials, probes and a log that is being closed wait for 5 s at most.
+const RETRY: Duration = ms(6_400);
+/// A node without a copy listens for 3 s who is in the mesh, and waits for tags for up to 3.65 s.
+const FOUNDING: Duration = ms(6_650);
+/// The limits of a round of an election.
+const LEAST: Duration = ms(450);
+const MOST: Duration = ms(16_000);
+
+/// The longest that an operation may have been held up on any disk. Healing does not hurry one that has begun.
+fn slowest(plan: &Plan) -> Duration {
+    let of = |node: u32| -> Duration {
+        let delays = plan.faults.iter().filter_map(|fault| match fault.what {
+            What::Disk(at, DiskFault::Slow(by)) if at == node => Some(by),
+            _ => None,
+        });
+        delays.sum()
+    };
+    (0..plan.nodes).map(of).max().unwrap_or_default()
+}
+
+/// How long the last voter waits before it stands, after it has in vain. It goes by its last commits, which are a write and a sync each.
+fn back_off(work: &Work, slowest: Duration) -> Duration {
+    let (rtt, commit) = (work.rtt(), slowest * 2);
+    let steps = (rtt * 2 + commit).clamp(LEAST / 9, MOST / 4) * work.nodes.saturating_sub(1);
+    let round = ((rtt + commit) * 4).clamp(LEAST, MOST);
+    ((round + steps) * 8).min(MOST + steps)
+}
+
+pub(super) fn stand(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(), Failure> {
+    let slowest = slowest(plan);
+    let limit = RETRY + slowest + back_off(work, slowest) + election(work);
+    let founding = if truth.all(|it| it.reached.is_some()) { Duration::ZERO } else { FOUNDING };
+    world.heal();
+    truth.enter(Phase::Calm);
+    let end = world.now() + limit + founding;
+    world
+        .eventually(limit + founding, "healed: that all have the log open", |_| truth.all(|it| it.is_calm))?;
+    let (since, left) = (truth.now(), end.saturating_sub(world.now()));
+    world.eventually(left, "healed: that all write again", |_| truth.all(|it| it.served > since))?;
+    // Another leader needs other lanes, and its election may fail once.
+    truth.enter(Phase::Orders);
+    let end = world.now() + limit;
+    world.eventually(limit, "healed: that voters and leader are as asked", |_| truth.is(Phase::Over))?;
+    let left = end.saturating_sub(world.now());
+    world.eventually(left, "healed: that all have read everything", |_| truth.is_read())
+}
