@@ -282,15 +282,17 @@ async fn who_tells_gets_a_turn_while_the_daemon_is_behind(_: &str) -> Result<()>
 fn a_kind_that_hangs_is_refused_and_no_other() -> Result<()> {
     smol::block_on(rt::enter(crate::common::smol_runtime(), async {
         let (b, (shut, number), mut all) = (node().await?, gate(), Vec::new());
-        for name in ["a", "b", "c", "d"] {
-            let stuck = soon("spawn", b.host::<Stuck>(name).spawn()).await?;
+        for n in 0..20 {
+            all.push(soon("spawn", b.host::<Stuck>(format!("stuck/{n}")).spawn()).await?);
+        }
+        for stuck in &all {
             soon("tell", stuck.tell(&number)).await?;
-            all.push(stuck);
         }
         until("one has ended", || !all.iter().all(Hosted::is_here)).await;
         let ended = all.iter().find(|stuck| !stuck.is_here()).expect("it stays so");
         assert_eq!(soon("why", ended.ended()).await, DaemonError::Hangs);
         assert_eq!(ended.lines()[0].text, "waits", "what it wrote before it hung");
+        assert_eq!(shut.receiver_count() - 1, 4, "threads that hang");
         assert_eq!(b.host::<Stuck>("e").spawn().await.err(), Some(DaemonError::Hangs));
         let _total = spawn(&b).await?;
         assert_eq!(ask(&b, "sum").await?, 0);

@@ -108,7 +108,7 @@ impl Kind {
                 return Err(Refusal::NoRight(name.into()));
             }
         }
-        if self.mesh.inner.hosts.crew(self.name).hangs() {
+        if self.mesh.inner.hosts.hangs(self.name) {
             return Err(Refusal::Cannot(DaemonError::Hangs.to_string()));
         }
         if terms.is_durable && self.mesh.inner.hosts.dir().is_none() {

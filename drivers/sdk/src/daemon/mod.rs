@@ -101,6 +101,10 @@ pub trait Daemon: Default + Serialize + DeserializeOwned + Send + 'static {
     /// Raise it whenever the form of the state changes.
     const VERSION: u8 = 1;
 
+    /// Threads that all daemons of this kind share on a node, from 4 to 64: so many steps run at a time, and no more can hang. Raise it for
+    /// code that has more cores to keep busy. The kind is [refused](DaemonError::Hangs) while four hang, however many it has.
+    const THREADS: usize = 4;
+
     /// Names this code among nodes, in up to 32 bytes: a daemon moves to those that [host](crate::Mesh::hosts) its kind. It is the name of the
     /// type, without its path and its parameters, unless you write this.
     fn kind() -> &'static str {

@@ -210,7 +210,7 @@ impl<D: Daemon> Spawning<D> {
         if let Some((one, other)) = overlap(&terms.reads) {
             return Err(DaemonError::Overlap { one: one.clone(), other: other.clone() });
         }
-        if mesh.inner.hosts.crew(D::kind()).hangs() {
+        if mesh.inner.hosts.hangs(D::kind()) {
             return Err(DaemonError::Hangs);
         }
         terms.tags.check().map(drop).map_err(|why| DaemonError::Settings(why.to_string()))

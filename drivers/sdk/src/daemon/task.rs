@@ -142,7 +142,7 @@ impl<D: Daemon> Task<D> {
 
     /// The threads on which its code runs.
     pub(super) fn crew(&self) -> Arc<Crew> {
-        self.mesh.inner.hosts.crew(D::kind())
+        self.mesh.inner.hosts.crew(D::kind(), D::THREADS)
     }
 
     /// Opens the channels on which the daemon publishes. Those that are open from an earlier stay go on.

@@ -1,17 +1,20 @@
 //! The threads on which the code of one kind of daemons runs, and those of them that hang.
+//!
+//! Nobody knows beforehand which work will hang, and no thread can be taken away from it. So the one way to bound the threads that hang is
+//! to bound those that begin: work keeps its place until it is over, whether anybody waits for it or not.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use async_lock::{Mutex, Semaphore, SemaphoreGuard};
+use async_lock::{Mutex, Semaphore, SemaphoreGuardArc};
 
 use crate::rt;
 
-/// Threads of the runtime that a kind has at work at a time: a kind that hangs leaves the rest to others.
-const WIDTH: usize = 64;
-/// While so many hang, no work of the kind begins.
+/// While so many hang, no work of the kind begins. No kind has fewer threads,
 const HANGING: usize = 4;
+/// or more than these: one that hangs leaves the rest of the runtime's to others.
+const WIDEST: usize = 64;
 /// A time limit is waited for in so many parts. A program that stands still, however long, loses only one of them.
 const LOOKS: u32 = 10;
 
@@ -34,18 +37,18 @@ pub(crate) enum Undone {
 pub(crate) struct Crew {
     /// Who has this gets the next place: else who gives one back could take it again for ever.
     queue: Mutex<()>,
-    places: Semaphore,
+    places: Arc<Semaphore>,
     /// Work that nobody waits for any more, and that is not over.
     hanging: AtomicUsize,
 }
 
-impl Default for Crew {
-    fn default() -> Self {
-        Self { queue: Mutex::new(()), places: Semaphore::new(WIDTH), hanging: AtomicUsize::new(0) }
-    }
-}
-
 impl Crew {
+    /// With so many threads, as far as the limits allow.
+    pub(super) fn new(threads: usize) -> Self {
+        let places = Arc::new(Semaphore::new(threads.clamp(HANGING, WIDEST)));
+        Self { queue: Mutex::new(()), places, hanging: AtomicUsize::new(0) }
+    }
+
     /// Whether the kind is refused.
     pub(crate) fn hangs(&self) -> bool {
         self.hanging.load(Ordering::Acquire) >= HANGING
@@ -58,42 +61,47 @@ impl Crew {
         work: impl FnOnce(&Shift) -> T + Send + 'static,
     ) -> Result<T, Undone> {
         let part = limit / LOOKS;
-        let _place = self.place(part).await?;
-        let (stage, is_long) = (AtomicU8::new(QUEUED), AtomicBool::new(false));
-        let shift = Arc::new(Shift { crew: self.clone(), stage, is_long });
-        let same = shift.clone();
-        let mut done = rt::blocking(move || {
-            same.stage.store(RUNS, Ordering::Release);
-            let over = Over(same);
-            work(&over.0)
-        });
+        let (awaited, post) = self.shift(self.place(part).await?);
+        let mut done = rt::blocking(move || post.fill(work));
         // It began somewhere in the first part, so that is given on top.
         let mut looks = 0;
         while looks <= LOOKS {
             if let Ok(done) = rt::timeout(part, &mut done).await {
                 return done.map_err(|rt::Gone| Undone::Panicked);
             }
-            if shift.stage.load(Ordering::Acquire) != QUEUED {
-                shift.is_long.store(true, Ordering::Relaxed);
+            if awaited.0.stage.load(Ordering::Acquire) != QUEUED {
+                awaited.0.is_long.store(true, Ordering::Relaxed);
                 looks += 1;
             }
         }
-        shift.leave();
+        drop(awaited);
         Err(if self.hangs() { Undone::Hangs } else { Undone::Late })
     }
 
-    async fn place(&self, part: Duration) -> Result<SemaphoreGuard<'_>, Undone> {
-        for _ in 0..LOOKS {
-            let first = self.queue.lock().await;
-            let place = self.places.acquire().await;
-            if !self.hangs() {
-                return Ok(place);
+    async fn place(&self, part: Duration) -> Result<SemaphoreGuardArc, Undone> {
+        let turn = async {
+            let _first = self.queue.lock().await;
+            let place = self.places.acquire_arc().await;
+            while self.hangs() {
+                rt::sleep(part).await;
             }
-            drop((first, place));
-            // What was only slow comes back.
-            rt::sleep(part).await;
-        }
-        Err(Undone::Hangs)
+            place
+        };
+        // Not at once: what was only slow comes back.
+        let refused = async {
+            let mut looks = 0;
+            while looks < LOOKS {
+                rt::sleep(part).await;
+                looks += u32::from(self.hangs());
+            }
+        };
+        rt::first(turn, refused).await.map_err(|()| Undone::Hangs)
+    }
+
+    fn shift(self: &Arc<Self>, place: SemaphoreGuardArc) -> (Awaited, Post) {
+        let (stage, is_long) = (AtomicU8::new(QUEUED), AtomicBool::new(false));
+        let shift = Arc::new(Shift { crew: self.clone(), stage, is_long });
+        (Awaited(shift.clone()), Post { shift, _place: place })
     }
 }
 
@@ -110,24 +118,42 @@ impl Shift {
     pub(crate) fn is_long(&self) -> bool {
         self.is_long.load(Ordering::Relaxed)
     }
+}
 
-    /// Nobody waits for it any more.
-    fn leave(&self) {
+/// There while somebody waits for the work. Who gives up before its time is over leaves a thread behind all the same.
+struct Awaited(Arc<Shift>);
+
+impl Drop for Awaited {
+    fn drop(&mut self) {
+        let Shift { crew, stage, .. } = &*self.0;
+        if stage.load(Ordering::Acquire) == OVER {
+            return;
+        }
         // Whoever comes second settles it.
-        self.crew.hanging.fetch_add(1, Ordering::AcqRel);
-        if self.stage.swap(LEFT, Ordering::AcqRel) == OVER {
-            self.crew.hanging.fetch_sub(1, Ordering::AcqRel);
+        crew.hanging.fetch_add(1, Ordering::AcqRel);
+        if stage.swap(LEFT, Ordering::AcqRel) == OVER {
+            crew.hanging.fetch_sub(1, Ordering::AcqRel);
         }
     }
 }
 
-/// Tells that work is over, however it ends.
-struct Over(Arc<Shift>);
+/// There until the work is over, however it ends.
+struct Post {
+    shift: Arc<Shift>,
+    _place: SemaphoreGuardArc,
+}
 
-impl Drop for Over {
+impl Post {
+    fn fill<T>(self, work: impl FnOnce(&Shift) -> T) -> T {
+        _ = self.shift.stage.compare_exchange(QUEUED, RUNS, Ordering::AcqRel, Ordering::Acquire);
+        work(&self.shift)
+    }
+}
+
+impl Drop for Post {
     fn drop(&mut self) {
-        if self.0.stage.swap(OVER, Ordering::AcqRel) == LEFT {
-            self.0.crew.hanging.fetch_sub(1, Ordering::AcqRel);
+        if self.shift.stage.swap(OVER, Ordering::AcqRel) == LEFT {
+            self.shift.crew.hanging.fetch_sub(1, Ordering::AcqRel);
         }
     }
 }
@@ -150,44 +176,54 @@ mod tests {
     /// Whoever is faster: the work, or who waits for it.
     #[test]
     fn work_hangs_from_when_nobody_waits_until_it_is_over() {
-        let crew = Arc::new(Crew::default());
+        let crew = Arc::new(Crew::new(HANGING));
         let count = || crew.hanging.load(Ordering::Relaxed);
-        let shift = || {
-            Arc::new(Shift {
-                crew: crew.clone(),
-                stage: AtomicU8::new(RUNS),
-                is_long: AtomicBool::new(false),
-            })
-        };
-        let slow = shift();
-        let over = Over(slow.clone());
-        slow.leave();
-        assert_eq!(count(), 1);
-        drop(over);
-        assert_eq!(count(), 0);
-        let quick = shift();
-        drop(Over(quick.clone()));
-        quick.leave();
-        assert_eq!(count(), 0);
+        let shift = || crew.shift(crew.places.try_acquire_arc().expect("each has given its place back"));
+        for _ in 0..HANGING {
+            let (awaited, slow) = shift();
+            drop(awaited);
+            assert_eq!((slow.fill(|_| count()), count()), (1, 0));
+            let (awaited, quick) = shift();
+            quick.fill(|_| ());
+            drop(awaited);
+            assert_eq!(count(), 0);
+        }
     }
 
     #[test]
-    fn a_kind_that_hangs_gets_no_more_threads_until_they_are_back() {
+    fn no_more_threads_hang_than_a_kind_has_and_it_goes_on_when_they_are_back() {
+        for threads in [HANGING, 3 * HANGING] {
+            on_smol(async {
+                let (crew, (shut, gate)) = (Arc::new(Crew::new(threads)), async_channel::bounded::<()>(1));
+                let hang = |_| {
+                    let gate = gate.clone();
+                    crew.clone().run(LIMIT, move |_| gate.recv_blocking().is_ok())
+                };
+                let ends = join_all((0..3 * WIDEST).map(hang)).await;
+                let count = |why| ends.iter().filter(|end| **end == Err(why)).count();
+                assert_eq!(count(Undone::Late), HANGING - 1);
+                assert_eq!(count(Undone::Hangs), ends.len() - (HANGING - 1));
+                assert_eq!(gate.receiver_count() - 1, threads, "each that has begun has one");
+                assert_eq!(Arc::new(Crew::new(HANGING)).run(LIMIT, |_| 7).await, Ok(7), "another kind");
+                let mut patient = pin!(crew.clone().run(20 * LIMIT, |_| 7));
+                assert!(patient.as_mut().now_or_never().is_none());
+                drop(shut);
+                assert_eq!(patient.await, Ok(7));
+            });
+        }
+    }
+
+    /// As that of a leader which is deposed in the middle of a step.
+    #[test]
+    fn work_that_is_given_up_early_hangs_too() {
         on_smol(async {
-            let (crew, (shut, gate)) = (Arc::new(Crew::default()), async_channel::bounded::<()>(1));
-            let hang = |_| {
+            let (crew, (_shut, gate)) = (Arc::new(Crew::new(HANGING)), async_channel::bounded::<()>(1));
+            for _ in 0..HANGING {
                 let gate = gate.clone();
-                crew.clone().run(LIMIT, move |_| gate.recv_blocking().is_ok())
-            };
-            let ends = join_all((0..3 * WIDTH).map(hang)).await;
-            assert_eq!(ends.iter().filter(|end| **end == Err(Undone::Late)).count(), HANGING - 1);
-            let hanging = crew.hanging.load(Ordering::Relaxed);
-            assert!((WIDTH..WIDTH + HANGING).contains(&hanging), "{hanging}");
-            assert_eq!(crew.clone().run(LIMIT, |_| 7).await, Err(Undone::Hangs));
-            let mut patient = pin!(crew.clone().run(20 * LIMIT, |_| 7));
-            assert!(patient.as_mut().now_or_never().is_none());
-            drop(shut);
-            assert_eq!(patient.await, Ok(7));
+                let work = crew.clone().run(LIMIT, move |_| gate.recv_blocking().is_ok());
+                assert!(work.now_or_never().is_none());
+            }
+            assert_eq!(crew.run(LIMIT, |_| 7).await, Err(Undone::Hangs));
         });
     }
 
@@ -195,7 +231,8 @@ mod tests {
     fn work_is_not_late_because_the_program_stood_still() {
         on_smol(async {
             let (shut, gate) = async_channel::bounded::<()>(1);
-            let mut work = pin!(Arc::new(Crew::default()).run(LIMIT, move |_| gate.recv_blocking().is_ok()));
+            let mut work =
+                pin!(Arc::new(Crew::new(HANGING)).run(LIMIT, move |_| gate.recv_blocking().is_ok()));
             assert!(work.as_mut().now_or_never().is_none());
             rt::sleep(2 * LIMIT).await;
             assert!(work.as_mut().now_or_never().is_none());
@@ -211,7 +248,7 @@ mod tests {
         one.max_blocking_threads(1).enable_all().build().unwrap().block_on(async {
             let (shut, gate) = async_channel::bounded::<()>(1);
             let _other = rt::blocking(move || gate.recv_blocking());
-            let mut work = pin!(Arc::new(Crew::default()).run(LIMIT, |_| 7));
+            let mut work = pin!(Arc::new(Crew::new(HANGING)).run(LIMIT, |_| 7));
             assert_eq!(rt::timeout(2 * LIMIT, work.as_mut()).await, Err(rt::Elapsed));
             drop(shut);
             assert_eq!(work.await, Ok(7));

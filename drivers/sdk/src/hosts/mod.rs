@@ -38,9 +38,15 @@ impl Hosts {
         }
     }
 
-    /// The threads of this kind of daemons.
-    pub(crate) fn crew(&self, kind: &'static str) -> Arc<Crew> {
-        self.crews.lock().unwrap_or_else(PoisonError::into_inner).entry(kind).or_default().clone()
+    /// The threads of this kind of daemons. Who asks first says how many there are.
+    pub(crate) fn crew(&self, kind: &'static str, threads: usize) -> Arc<Crew> {
+        let mut crews = self.crews.lock().unwrap_or_else(PoisonError::into_inner);
+        crews.entry(kind).or_insert_with(|| Arc::new(Crew::new(threads))).clone()
+    }
+
+    /// Whether this kind is refused, as too many of its threads hang.
+    pub(crate) fn hangs(&self, kind: &str) -> bool {
+        self.crews.lock().unwrap_or_else(PoisonError::into_inner).get(kind).is_some_and(|crew| crew.hangs())
     }
 
     /// The node's directory, if it has one.
