@@ -17,6 +17,12 @@ pub struct Counter(u64);
 
 impl Daemon for Counter {
     fn handle(&mut self, cx: &mut Cx, event: Event) {
+        match event {
+            Event::Published(_) | Event::Called { .. } => {}
+            Event::Lost { .. } => return cx.log("a publisher has discarded clicks that were not counted"),
+            // Such as the news that a publisher has left.
+            _ => return,
+        }
         let Ok(number) = event.json::<u64>() else {
             cx.log("something came that is no number");
             return cx.refuse("that is no number");

@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::future::pending;
+use std::io;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -44,12 +45,19 @@ const GOODBYE: Duration = Duration::from_secs(2);
 /// one goes on when the program is started again, and a volatile one is gone.
 ///
 /// It ends in the same way, with code 1 and the reason, when its daemon fails or the kind [hangs](crate::daemon::DaemonError::Hangs): have it started again then.
+/// If it gets no runtime, or cannot listen for signals, it says so and ends with code 1 before it joins the mesh.
 #[macro_export]
 macro_rules! daemon_main {
     ($kind:ty, $name:expr $(, $method:ident $(: $argument:expr)?)* $(,)?) => {
         /// Hosts the daemon until the program is asked to end.
         pub fn main() -> ::std::process::ExitCode {
-            let runtime = ::tokio::runtime::Runtime::new().expect("threads for the runtime");
+            let runtime = match ::tokio::runtime::Runtime::new() {
+                ::std::result::Result::Ok(runtime) => runtime,
+                ::std::result::Result::Err(why) => {
+                    ::std::eprintln!("cannot start a runtime: {why}; look at the limits for threads and open files");
+                    return ::std::process::ExitCode::FAILURE;
+                }
+            };
             let code = runtime.block_on(async {
                 let asked = $crate::asked_to_end!();
                 $crate::daemon::program(|mesh| mesh.host::<$kind>($name)$(.$method($($argument)?))*, asked).await
@@ -61,29 +69,32 @@ macro_rules! daemon_main {
     };
 }
 
-/// A future of the first signal that asks the program to end. It listens from now on.
+/// A future of the first signal that asks the program to end, or why there is none. It listens from now on.
 #[cfg(unix)]
 #[doc(hidden)]
 #[macro_export]
 macro_rules! asked_to_end {
     () => {{
         use ::tokio::signal::unix::{SignalKind, signal};
-        let kinds = [SignalKind::terminate(), SignalKind::interrupt()];
-        let mut signals = kinds.map(|kind| signal(kind).expect("a listener for signals"));
-        ::std::future::poll_fn(move |cx| match signals.iter_mut().any(|it| it.poll_recv(cx).is_ready()) {
-            true => ::std::task::Poll::Ready(()),
-            false => ::std::task::Poll::Pending,
+        signal(SignalKind::terminate()).and_then(|terminate| {
+            let mut signals = [terminate, signal(SignalKind::interrupt())?];
+            ::std::io::Result::Ok(::std::future::poll_fn(move |cx| {
+                match signals.iter_mut().any(|it| it.poll_recv(cx).is_ready()) {
+                    true => ::std::task::Poll::Ready(()),
+                    false => ::std::task::Poll::Pending,
+                }
+            }))
         })
     }};
 }
 
-/// A future of Ctrl-C.
+/// The same for Ctrl-C.
 #[cfg(not(unix))]
 #[doc(hidden)]
 #[macro_export]
 macro_rules! asked_to_end {
     () => {
-        async { ::tokio::signal::ctrl_c().await.expect("a listener for signals") }
+        ::tokio::signal::windows::ctrl_c().map(|mut asked| async move { _ = asked.recv().await })
     };
 }
 
@@ -91,7 +102,7 @@ macro_rules! asked_to_end {
 #[doc(hidden)]
 pub async fn program<D: Daemon>(
     daemon: impl FnOnce(&Mesh) -> Spawning<D>,
-    asked: impl Future<Output = ()>,
+    asked: io::Result<impl Future<Output = ()>>,
 ) -> ExitCode {
     match Box::pin(run(daemon, asked)).await {
         Ok(()) => ExitCode::SUCCESS,
@@ -104,8 +115,13 @@ pub async fn program<D: Daemon>(
 
 async fn run<D: Daemon>(
     daemon: impl FnOnce(&Mesh) -> Spawning<D>,
-    asked: impl Future<Output = ()>,
+    asked: io::Result<impl Future<Output = ()>>,
 ) -> Result<(), Box<dyn Error>> {
+    let asked = asked.map_err(|why| {
+        format!(
+            "cannot listen for signals: {why}; without them no daemon could leave before the program ends"
+        )
+    })?;
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let invite = variable("NET_INVITE").map(|text| text.parse::<Invite>()).transpose();
     let (invite, mut node) = (invite.map_err(|why| format!("NET_INVITE: {why}"))?, Mesh::builder());
@@ -172,6 +188,15 @@ mod tests {
             assert_eq!(self.events, 1, "as planned");
             cx.answer(&());
         }
+    }
+
+    #[test]
+    fn a_program_that_cannot_listen_for_signals_says_so_and_does_not_begin() {
+        let deaf = || Err::<std::future::Pending<()>, _>(io::Error::other("not allowed"));
+        let daemon = |mesh: &Mesh| mesh.host::<Brittle>("brittle");
+        let why = smol::block_on(Box::pin(run(daemon, deaf()))).unwrap_err().to_string();
+        assert!(why.starts_with("cannot listen for signals: not allowed"), "{why}");
+        assert_eq!(smol::block_on(program(daemon, deaf())), ExitCode::FAILURE);
     }
 
     #[test]
