@@ -139,7 +139,7 @@ impl Hosted {
         }
         let image = state.cell.image().clone();
         drop(state);
-        Ok(image.to_vec().into())
+        Ok(self.handle.shared.dated(image).to_vec().into())
     }
 
     /// Moves it to a node that [hosts](Mesh::hosts) its kind. The move begins at once; await it, or read how far it is.

@@ -33,6 +33,7 @@
 //! `docs/DAEMONS.md` is the guide.
 
 mod book;
+mod clock;
 mod courier;
 mod error;
 mod force;

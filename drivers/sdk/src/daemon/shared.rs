@@ -18,6 +18,7 @@ use net_proto::standby;
 use net_shell::runtime::Runtime;
 use serde::{Deserialize, Serialize};
 
+use super::clock::{self, Clock};
 use super::life::{Claim, Life};
 use super::lines::{Line, Lines};
 use super::step::Answer;
@@ -109,6 +110,7 @@ pub(super) struct Shared {
     pub(super) id: DaemonId,
     pub(super) name: Arc<str>,
     pub(super) runtime: Arc<dyn Runtime>,
+    pub(super) clock: Clock,
     state: Mutex<State>,
     life: Arc<Life>,
 }
@@ -263,7 +265,7 @@ impl Shared {
             errors: 0,
             lines: None,
         };
-        Arc::new(Self { id, name, runtime, state: Mutex::new(state), life })
+        Arc::new(Self { id, name, runtime, clock: Clock::default(), state: Mutex::new(state), life })
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
@@ -293,9 +295,26 @@ impl Shared {
         self.state().lines.as_ref().map_or_else(Vec::new, |lines| lines.to_vec())
     }
 
-    /// Microseconds since 1970.
+    /// What the daemon's clock says: the time for its cell, and for nothing else.
     pub(super) fn now(&self) -> u64 {
-        u64::try_from(self.runtime.wall().unix.as_micros()).unwrap_or(u64::MAX)
+        self.clock.read(self.runtime.now())
+    }
+
+    /// The time of day, in microseconds since 1970.
+    pub(super) fn wall(&self) -> u64 {
+        clock::wall(&*self.runtime)
+    }
+
+    /// Sets the daemon's clock to go on with an image. `time` is what the clock of that image says by now. If nobody knows, the time of
+    /// day has to tell how old it is.
+    pub(super) fn set_clock(&self, image: &Image, time: Option<u64>) {
+        let time = time.filter(|_| !image.timers.is_empty()).unwrap_or_else(|| self.wall().max(image.time));
+        self.clock.set(self.runtime.now(), time);
+    }
+
+    /// An image of its cell, as it is kept or given to others.
+    pub(super) fn dated(&self, image: Arc<Image>) -> Arc<Image> {
+        if image.timers.is_empty() { image } else { Arc::new(image.dated(self.now(), self.wall())) }
     }
 
     /// Whether it runs here.

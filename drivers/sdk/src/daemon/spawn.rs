@@ -53,7 +53,7 @@ impl Hosted {
         if title.terms.kind != D::kind() {
             return Err(DaemonError::Settings(format!("`{}` is a {}", self.name(), title.terms.kind)));
         }
-        let Blob { list, bytes } = rt::enter(mesh.rt(), Blob::of(image)).await?;
+        let Blob { list, bytes } = rt::enter(mesh.rt(), Blob::of(shared.dated(image))).await?;
         let (terms, parent) =
             (Terms { version: D::VERSION, ..title.terms.clone() }, Some((self.id(), list.id())));
         Ok(Spawning { mesh, name, terms, image: Some(bytes.into_bytes()), parent, of: PhantomData })
@@ -282,8 +282,8 @@ fn is_foreign(chain: &Chain, terms: &Terms, me: EntityId) -> bool {
 /// What a new daemon makes of the image of another one: it has said nothing yet.
 pub(super) fn first_image(name: &str, bytes: &[u8]) -> Result<Image> {
     let wrong = |why| DaemonError::State { name: name.into(), why: format!("that is no image: {why}") };
-    let Image { cursors, timers, state, .. } = Image::decode_exact(bytes).map_err(wrong)?;
-    Ok(Image { cursors, timers, state, ..Image::default() })
+    let Image { cursors, timers, time, state, .. } = Image::decode_exact(bytes).map_err(wrong)?;
+    Ok(Image { cursors, timers, time, state, ..Image::default() })
 }
 
 /// Two that have names in common.

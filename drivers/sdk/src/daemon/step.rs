@@ -13,6 +13,7 @@ use net_shell::log::sized_record;
 use net_shell::runtime::Runtime;
 use serde::Serialize;
 
+use super::clock::Clock;
 use super::lines::Lines;
 use super::{Daemon, Event};
 use crate::Refused;
@@ -52,6 +53,8 @@ pub(super) type Answer = Result<Vec<u8>, Refused>;
 #[derive(Debug)]
 pub struct Cx {
     now: Duration,
+    /// The same moment by the clock of its timers.
+    time: u64,
     /// Names and patterns under which it may say something.
     publishes: Arc<[String]>,
     ran: Ran,
@@ -64,7 +67,7 @@ pub struct Cx {
 }
 
 impl Cx {
-    /// The time since 1970, by the clock of this machine.
+    /// The time since 1970, by the clock of this machine. That may be set, and another one after a move: timers do not go by it.
     pub const fn now(&self) -> Duration {
         self.now
     }
@@ -91,10 +94,11 @@ impl Cx {
     /// Sets a timer: the daemon gets [`Event::Rang`] with this name after so long, also if it or its machine restarts meanwhile. One of the same name
     /// is replaced. The name has up to 64 bytes, and a daemon up to 1,024 timers.
     ///
-    /// It is due at a [time of day](Self::now): after a move or a take-over it rings as much later as the clock of the new machine is behind,
-    /// or as much sooner as that is ahead.
+    /// It counts the time that passes, whatever clocks say: also if one is set, and across a move or a take-over. It stands still for the
+    /// pause of a move. How long a machine was off, or an [image](super::Hosted::image) was kept, only the time of day can tell: if that is
+    /// ahead by then the timer rings so much sooner, and if it is behind that time does not count.
     pub fn ring(&mut self, name: impl Into<String>, after: Duration) {
-        let due = u64::try_from(self.now.saturating_add(after).as_micros()).unwrap_or(u64::MAX);
+        let due = self.time.saturating_add(u64::try_from(after.as_micros()).unwrap_or(u64::MAX));
         self.ran.timers.push((name.into(), Some(due)));
     }
 
@@ -158,6 +162,7 @@ pub(super) struct Step<D> {
     /// After so long it ends with the event that it is at.
     pub(super) slice: Duration,
     pub(super) runtime: Arc<dyn Runtime>,
+    pub(super) clock: Clock,
     pub(super) progress: Arc<Progress>,
 }
 
@@ -173,11 +178,19 @@ impl<D: Daemon> Step<D> {
     /// Runs the daemon's code. `Err`: it failed at the event where [`Progress::at`] is, and the value is not to be trusted.
     /// Once the step `is_long`, it reads the clock after each event, so that none is blamed for the time of those before it.
     pub(super) fn run(self, is_long: impl Fn() -> bool) -> Result<Done<D>, String> {
-        let Self { mut value, size, events, publishes, slice, runtime, progress } = self;
+        let Self { mut value, size, events, publishes, slice, runtime, clock, progress } = self;
         let begin = runtime.now();
-        let (ran, now) = (Ran::default(), runtime.wall().unix);
-        let mut cx =
-            Cx { now, publishes, ran, said: 0, answer: None, mistake: None, progress: progress.clone() };
+        let (ran, now, time) = (Ran::default(), runtime.wall().unix, clock.read(begin));
+        let mut cx = Cx {
+            now,
+            time,
+            publishes,
+            ran,
+            said: 0,
+            answer: None,
+            mistake: None,
+            progress: progress.clone(),
+        };
         let mut answers = Vec::new();
         for (at, event) in events.iter().enumerate() {
             progress.at.store(at, Ordering::Relaxed);
@@ -245,9 +258,9 @@ mod tests {
             cell.handle_restored(0, ticket);
             let Some(Effect::Run(_, events)) = cell.poll_effect() else { panic!("events wait") };
             let runtime: Arc<dyn Runtime> = Arc::new(net_smol::Smol::new());
-            let (publishes, progress) = (Arc::default(), Arc::default());
+            let (publishes, clock, progress) = (Arc::default(), Clock::default(), Arc::default());
             let step =
-                Step { value: Tires(0), size: 0, events, publishes, slice: SLICE / 2, runtime, progress };
+                Step { value: Tires(0), size: 0, events, publishes, slice: SLICE / 2, runtime, clock, progress };
             let events = step.run(|| is_long).unwrap().ran.events;
             assert!(events <= most, "{events}");
         }

@@ -258,7 +258,8 @@ impl<D: Daemon> Task<D> {
         let (publishes, slice) = (self.publishes.clone(), self.pace.slice);
         let (runtime, seen) = (self.shared.runtime.clone(), progress.clone());
         let size = self.shared.state().cell.image().state.len();
-        let step = Step { value, size, events, publishes, slice, runtime, progress };
+        let clock = self.shared.clock.clone();
+        let step = Step { value, size, events, publishes, slice, runtime, clock, progress };
         let done = crew.run(slice + BUDGET, move |shift| step.run(|| shift.is_long())).await;
         let (now, lines) = (self.shared.now(), mem::take(&mut *seen.lines()));
         if !lines.is_empty() {
@@ -279,7 +280,7 @@ impl<D: Daemon> Task<D> {
             Err(Undone::Hangs) => return Err(DaemonError::Hangs),
         };
         tracing::warn!(daemon = %self.shared.name, %why, "the code of a daemon failed at an event");
-        self.write(|all| all.write(now, &format!("a step failed: {why}")));
+        self.write(|all| all.write(self.shared.wall(), &format!("a step failed: {why}")));
         let mut state = self.shared.state();
         state.errors += 1;
         state.cell.handle_failed(now, ticket, seen.at(), &why);
@@ -307,11 +308,11 @@ impl<D: Daemon> Task<D> {
     async fn commit(&mut self, ticket: Ticket, image: Arc<Image>) -> Result<(), DaemonError> {
         let begin = self.shared.runtime.now();
         if let Some(store) = &self.store {
-            let blob = self.shared.blob(image).await?;
+            let blob = self.shared.blob(self.shared.dated(image)).await?;
             store.commit(self.shared.id, &blob).await?;
         } else if let Some(pen) = &mut self.pen {
             // Its future is large, and most daemons never need it.
-            Box::pin(pen.commit(image, &self.pace.answers)).await?;
+            Box::pin(pen.commit(self.shared.dated(image), &self.pace.answers)).await?;
         }
         let took = self.shared.runtime.now().since(begin);
         self.pace.slice = (took * 9).clamp(SLICES.0, SLICES.1);
@@ -373,7 +374,7 @@ impl<D: Daemon> Task<D> {
         let Aside { from, why } = aside;
         tracing::error!(daemon = %self.shared.name, ?from, %why, "a daemon goes on without an event");
         let line = format!("it goes on without an event: {why}");
-        self.write(|all| all.write(self.shared.now(), &line));
+        self.write(|all| all.write(self.shared.wall(), &line));
         let Origin::Told(number) = from else { return };
         let caller = self.shared.state().callers.remove(number);
         if let Some(caller) = caller {

@@ -215,7 +215,7 @@ impl<E: Clone> Cell<E> {
     }
 
     /// A source has an event at this position, of so many bytes. One that the cell had before changes nothing. Times are in microseconds
-    /// since 1970, here and below.
+    /// since 1970, here and below, by a clock that goes on from [`Image::time`] and that nobody sets.
     pub fn handle_event(
         &mut self,
         now: u64,
@@ -482,6 +482,7 @@ impl<E: Clone> Cell<E> {
             sequence: last.sequence,
             cursors: if planted!(CursorRunsAhead) { (*self.seen).clone() } else { last.cursors.clone() },
             timers: last.timers.clone(),
+            time: 0,
             outbox: waits.cloned().collect(),
             aside: last.aside.clone(),
             state: ran.state,

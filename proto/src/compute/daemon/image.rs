@@ -45,7 +45,7 @@ pub struct Source {
 pub enum Origin {
     /// A source has it at this position.
     Source(Source, Position),
-    /// The daemon's timer of this name was due then, in microseconds since 1970.
+    /// The daemon's timer of this name was due then, in microseconds since 1970 by the clock of its cell.
     Timer(String, u64),
     /// A program of this node told it. They are counted from 1, anew each time that the daemon starts.
     Told(u64),
@@ -87,8 +87,10 @@ pub struct Image {
     pub sequence: u64,
     /// The last event of each source that the state has.
     pub cursors: BTreeMap<Source, Position>,
-    /// When each timer is due, in microseconds since 1970.
+    /// When each timer is due, in microseconds since 1970,
     pub timers: BTreeMap<String, u64>,
+    /// and what the same clock said when the image was [dated](Self::dated). Only an image with timers has that; else it is 0.
+    pub time: u64,
     /// Outputs that may not have arrived, in order.
     pub outbox: VecDeque<Output>,
     /// The newest events that were set aside, in order.
@@ -130,6 +132,18 @@ impl Image {
         let image = Self::read(&mut r, |state| bytes.slice_ref(state))?;
         r.end()?;
         Ok(image)
+    }
+
+    /// The image as it is kept or sent when the clock of its cell says `now`, and the wall clock `wall`. Each timer has as long to go as
+    /// before: whoever gets the image can tell how long, whatever its own clocks say.
+    #[must_use]
+    pub fn dated(&self, now: u64, wall: u64) -> Self {
+        let mut image = self.clone();
+        for due in image.timers.values_mut() {
+            *due = wall.saturating_add(due.saturating_sub(now)).saturating_sub(now.saturating_sub(*due));
+            image.time = wall;
+        }
+        image
     }
 
     /// The output with this number, if it is in the outbox.
@@ -249,6 +263,9 @@ impl Image {
             }
             image.timers.insert(name, r.u64("due")?);
         }
+        if !image.timers.is_empty() {
+            image.time = r.u64("time")?;
+        }
         let mut before = 0;
         // A step begins below the limit, and makes no more than that.
         let mut room = 2 * MAX_OUTPUTS;
@@ -297,6 +314,9 @@ impl Wire for Image {
         for (name, due) in &self.timers {
             w.bytes(name.as_bytes())?;
             w.u64(*due)?;
+        }
+        if !self.timers.is_empty() {
+            w.u64(self.time)?;
         }
         w.varint(self.outbox.len() as u64)?;
         for Output { sequence, to, body } in &self.outbox {

@@ -54,6 +54,7 @@ pub fn samples() -> [Image; 3] {
         epoch: 2,
         sequence: 9,
         timers: [("report".into(), 1_800_000_000_000_000)].into(),
+        time: 1_799_999_940_000_000,
         outbox: [output(7, b"3"), output(9, b"")].into(),
         aside: [
             (Origin::Source(source, Position::new(5, 2)), "not a number"),

@@ -74,6 +74,18 @@ fn what_no_cell_makes_is_refused() {
     assert!(matches!(Image::decode_exact(&wrong.to_vec()), Err(DecodeError::TooLarge { .. })));
 }
 
+#[cfg_attr(not(feature = "planted"), test)]
+fn timers_of_a_dated_image_have_as_long_to_go_by_any_clock() {
+    let timers =
+        [("late", 90), ("never", u64::MAX), ("soon", 130)].map(|(name, due)| (name.to_string(), due));
+    let image = Image { timers: timers.into(), ..Image::default() };
+    for (wall, dues) in [(5_000, [4_990, u64::MAX, 5_030]), (4, [0, u64::MAX - 96, 34])] {
+        let dated = Image::decode_exact(&image.dated(100, wall).to_vec()).expect("it is an image");
+        assert_eq!((dated.time, dated.timers.into_values().collect::<Vec<_>>()), (wall, dues.to_vec()));
+    }
+    assert_eq!(Image::default().dated(100, 5_000), Image::default(), "without timers it has no time");
+}
+
 /// Only what changed travels, whatever comes before the state.
 #[cfg_attr(not(feature = "planted"), test)]
 fn images_share_the_chunks_of_a_state() {

@@ -76,7 +76,9 @@ pub struct Ledger {
     /// The last image: all but its state, and that.
     head: Vec<[u8; 32]>,
     state: Vec<[u8; 32]>,
-    /// Their chunks, and those that wait for the next commit.
+    /// Its [`Image::time`].
+    time: u64,
+    /// Its chunks, and those that wait for the next commit.
     chunks: BTreeMap<[u8; 32], Bytes>,
     /// Answers that wait for it, by the position of their call.
     staged: BTreeMap<u64, Answer>,
@@ -157,6 +159,11 @@ impl Ledger {
     pub fn head(&self) -> Option<Image> {
         let image = Image::decode_exact(&self.joined(&self.head)?).ok()?;
         Some(Image { outbox: VecDeque::new(), ..image })
+    }
+
+    /// Its [`Image::time`], without reading it.
+    pub const fn time(&self) -> u64 {
+        self.time
     }
 
     /// Whether the next input is taken.
@@ -270,7 +277,7 @@ impl Ledger {
         let image = self.joined(&head).and_then(|bytes| Image::decode_exact(&bytes).ok());
         let is_whole = state.iter().all(|hash| self.chunks.contains_key(hash));
         let image = image.filter(|_| is_whole).ok_or(Refused::Torn)?;
-        (self.head, self.state) = (head, state);
+        (self.head, self.state, self.time) = (head, state, image.time);
         let through = image.cursors.get(&origin(0).0).map_or(0, |at| at.minor);
         let rest = self.inbox.split_off(&through.saturating_add(1));
         for (position, input) in mem::replace(&mut self.inbox, rest) {

@@ -212,7 +212,7 @@ impl<D: Daemon> Seat<D> {
         }
         Title::decode_exact(&title.to_vec())
             .map_err(|why| DaemonError::Settings(format!("too much is said of the daemon: {why}")))?;
-        self.settle(image).await?;
+        self.settle(image, None).await?;
         if !self.is_passing {
             self.task.serve(&title.terms).await?;
         }
@@ -228,8 +228,9 @@ impl<D: Daemon> Seat<D> {
         Ok(())
     }
 
-    /// The daemon is here from now on, with this image.
-    async fn settle(&mut self, image: Image) -> Result<()> {
+    /// The daemon is here from now on, with this image. `time` is as for [`Shared::set_clock`].
+    async fn settle(&mut self, image: Image, time: Option<u64>) -> Result<()> {
+        self.task.shared.set_clock(&image, time);
         (self.stay, self.left, self.task.is_paused) = (Some(self.task.wanted.stay()), None, self.is_passing);
         {
             let mut state = self.task.shared.state();

@@ -121,7 +121,7 @@ impl<D: Daemon> Seat<D> {
     pub(super) async fn frozen(&mut self) -> Result<()> {
         let shared = &self.task.shared;
         let image = portable(shared.state().cell.image());
-        let blob = shared.blob(image).await?;
+        let blob = shared.blob(shared.dated(image)).await?;
         self.is_freezing = false;
         self.handover.handle_frozen(shared.runtime.now(), blob.list.id());
         shared.state().frozen = Some(Arc::new(blob));
@@ -147,7 +147,7 @@ impl<D: Daemon> Seat<D> {
     pub(super) async fn give(&mut self, deed: Deed) -> Result<()> {
         let (mesh, shared) = (self.task.mesh.clone(), self.task.shared.clone());
         let (title, frozen) = (shared.title(), shared.state().frozen.clone());
-        let chain = title.chain.give(&mesh.mesh_id(), &mesh.inner.daemons.identity, shared.now(), deed);
+        let chain = title.chain.give(&mesh.mesh_id(), &mesh.inner.daemons.identity, shared.wall(), deed);
         let given = Title { chain, terms: title.terms.clone(), standing: Standing::Given };
         self.entitle(given, frozen.as_deref()).await?;
         self.handover.handle_stored();

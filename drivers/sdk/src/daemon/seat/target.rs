@@ -211,7 +211,9 @@ impl<D: Daemon> Seat<D> {
         let id = self.task.shared.id;
         self.task.store.iter().for_each(|store| store.unstage(&id));
         self.task.value = Some(value);
-        self.settle(image).await?;
+        // Its clock has stood still since it was frozen.
+        let time = Some(image.time);
+        self.settle(image, time).await?;
         self.task.shared.state().frozen = None;
         self.open_up();
         self.proclaim();

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 use std::future::pending;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use net_proto::bus::MAX_EVENT;
@@ -11,6 +12,7 @@ use net_proto::mesh::index::{Capabilities, caps};
 use net_proto::standby::{self, Ledger};
 
 use crate::daemon::book::{Pen, of_log};
+use crate::daemon::clock::{self, Clock};
 use crate::daemon::life::Claim;
 use crate::daemon::member::Member;
 use crate::daemon::shared::Shared;
@@ -31,6 +33,42 @@ const AROUND: usize = 64;
 
 /// Runs the daemon whenever this node leads. It ends only with an error.
 pub(super) async fn run<D: Daemon>(member: &Member, first: &Image, claim: &Claim) -> Result<()> {
+    let last = member.book.read().await?.head().map_or(first.time, |head| head.time);
+    let heard = Heard { time: last.into(), clock: Clock::default() };
+    // How old that image is, only the time of day can tell.
+    heard.clock.set(rt::now(), clock::wall(&*member.mesh.inner.runtime).max(last));
+    let (Ok(ended) | Err(ended)) =
+        rt::first(heard.follow(member), lead::<D>(member, first, claim, &heard)).await;
+    ended
+}
+
+/// The daemon's clock, as a member follows it: so one that takes over knows how long its timers have to go, whatever its own clock says.
+struct Heard {
+    /// That of the last image with timers,
+    time: AtomicU64,
+    /// from which this has run since the ledger got it.
+    clock: Clock,
+}
+
+impl Heard {
+    /// It ends only with an error.
+    async fn follow(&self, member: &Member) -> Result<()> {
+        loop {
+            let last = self.time.load(Ordering::Relaxed);
+            let next = move |ledger: &Ledger| Some(ledger.time()).filter(|time| ![0, last].contains(time));
+            let time = member.book.until(next).await?;
+            self.time.store(time, Ordering::Relaxed);
+            self.clock.set(rt::now(), time);
+        }
+    }
+
+    /// What the clock of an image says by now. One that was not heard of has only just come.
+    fn time_of(&self, image: &Image) -> u64 {
+        if self.time.load(Ordering::Relaxed) == image.time { self.clock.read(rt::now()) } else { image.time }
+    }
+}
+
+async fn lead<D: Daemon>(member: &Member, first: &Image, claim: &Claim, heard: &Heard) -> Result<()> {
     let me = Some(member.mesh.id());
     loop {
         member.book.until(|ledger| (!ledger.is_stopped()).then_some(())).await?;
@@ -39,7 +77,8 @@ pub(super) async fn run<D: Daemon>(member: &Member, first: &Image, claim: &Claim
         let deposed = member.until(move |status| (status.leader, status.term) != (me, term));
         // A step that is given up half-way counts, or does not, as the log decides.
         let ended =
-            rt::first(rt::first(deposed, stopped), Box::pin(reign::<D>(member, term, first, claim))).await;
+            rt::first(rt::first(deposed, stopped), Box::pin(reign::<D>(member, term, first, claim, heard)))
+                .await;
         match ended {
             Ok(Ok(deposed)) => _ = deposed?,
             Ok(Err(stopped)) => stopped?,
@@ -110,7 +149,13 @@ impl Drop for Shown<'_> {
 }
 
 /// Takes the daemon over in this term, and runs it until something fails.
-async fn reign<D: Daemon>(member: &Member, term: u64, first: &Image, claim: &Claim) -> Result<()> {
+async fn reign<D: Daemon>(
+    member: &Member,
+    term: u64,
+    first: &Image,
+    claim: &Claim,
+    heard: &Heard,
+) -> Result<()> {
     let Member { mesh, book, terms, .. } = member;
     let (pen, image) = Pen::take_over(book, mesh.id(), term, first).await?;
     let moves = book.read().await?.moves();
@@ -118,6 +163,7 @@ async fn reign<D: Daemon>(member: &Member, term: u64, first: &Image, claim: &Cla
     let mut task = Task::<D>::new(mesh.clone(), shared.clone(), claim.life.clone(), None);
     task.write_with(pen, terms);
     task.subscribe(terms, &image).await?;
+    shared.set_clock(&image, Some(heard.time_of(&image)));
     shared.state().cell = Cell::new(term, image);
     task.begin().await?;
     let _shown = Shown::new(member, shared.clone(), moves);
