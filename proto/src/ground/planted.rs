@@ -222,6 +222,12 @@ bugs! {
     OldHeard: "what a leader commits counts though another one has taken over",
     LifeReused: "a daemon that was taken over numbers what it says from 1 again",
     CallCountsTwice: "a call that is made again at another member runs again",
+    // From here on of how one of them takes over: see `of_promotion`.
+    LateLeadCounts: "a leader takes over though one of a later term has done so",
+    TakesOverAnew: "who takes over a daemon begins with its first image",
+    StartGoesOn: "a step counts of which a stop has cut out some records",
+    // Of forks: the scenario `daemons` finds it.
+    ForkRootless: "a fork names the image of its parent, and begins without it",
     // From here on of their hand-over: see `of_moves`.
     OldRoot: "a daemon is given away with an image that was ready before it froze",
     FrozenRuns: "a daemon goes on while its last image travels",
@@ -315,6 +321,16 @@ impl Bug {
     /// Whether it is one of daemons.
     pub const fn of_daemons(self) -> bool {
         self as u8 >= Self::EmitsEarly as u8
+    }
+
+    /// Whether it is one of their cell.
+    pub const fn of_cells(self) -> bool {
+        self.of_daemons() && (self as u8) < Self::PairPromotes as u8
+    }
+
+    /// Whether it is one of how a standby takes over. `PairPromotes` is one of who may.
+    pub const fn of_promotion(self) -> bool {
+        self as u8 >= Self::TermReused as u8 && self as u8 <= Self::StartGoesOn as u8
     }
 
     /// Whether it is one of daemons with a standby.

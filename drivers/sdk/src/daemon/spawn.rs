@@ -56,7 +56,8 @@ impl Hosted {
         let Blob { list, bytes } = rt::enter(mesh.rt(), Blob::of(shared.dated(image))).await?;
         let (terms, parent) =
             (Terms { version: D::VERSION, ..title.terms.clone() }, Some((self.id(), list.id())));
-        Ok(Spawning { mesh, name, terms, image: Some(bytes.into_bytes()), parent, of: PhantomData })
+        let image = (!net_proto::planted!(ForkRootless)).then(|| bytes.into_bytes());
+        Ok(Spawning { mesh, name, terms, image, parent, of: PhantomData })
     }
 }
 

@@ -360,9 +360,7 @@ fn planted_bugs_are_found() {
 
     let fails = |seed: &u64| std::panic::catch_unwind(|| storm(*seed)).is_err();
     assert_eq!((0..100).find(fails), None, "without a bug");
-    for (bug, name, _) in
-        ALL.iter().filter(|(bug, ..)| bug.of_daemons() && !bug.of_standby() && !bug.of_moves())
-    {
+    for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_cells()) {
         choose(*bug);
         let found = (0..100).find(fails);
         choose(Bug::None);

@@ -108,6 +108,7 @@ impl Ledger {
         match record {
             Record::Joined { node, zone, kind, publishes } => self.join(node, zone, kind, publishes)?,
             Record::Stop => self.phase = Phase::Stopped,
+            Record::Start if self.is_stopped() && planted!(StartGoesOn) => self.phase = Phase::Led,
             Record::Start if self.is_stopped() => self.phase = Phase::Due,
             Record::Start => {}
             Record::Input(_) | Record::Lead { .. } if self.is_stopped() => return Err(Refused::Stopped),
@@ -259,7 +260,7 @@ impl Ledger {
 
     /// A term has one leader, so who comes with the same epoch again is the same node.
     fn lead(&mut self, epoch: u64, node: EntityId) -> Result<(), Refused> {
-        if self.leader.is_some_and(|(last, _)| epoch < last) {
+        if self.leader.is_some_and(|(last, _)| epoch < last) && !planted!(LateLeadCounts) {
             return Err(Refused::Deposed);
         }
         self.moves += u64::from(self.leader.is_some_and(|(_, last)| last != node));

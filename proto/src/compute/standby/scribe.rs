@@ -39,7 +39,7 @@ fn pieces(mut rest: Bytes) -> Vec<([u8; 32], Bytes)> {
 }
 
 /// Makes the records of one leader, from its take-over until one of them does not count.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Scribe {
     epoch: u64,
     /// The chunks of the last image.
@@ -60,7 +60,7 @@ impl Scribe {
     /// The image with which it goes on, by a ledger that has that record. `first` is that of a daemon which has not made a step yet.
     pub fn resume(&mut self, ledger: &Ledger, first: &Image) -> Image {
         self.known = ledger.hashes();
-        let mut image = ledger.image().unwrap_or_else(|| {
+        let mut image = ledger.image().filter(|_| !planted!(TakesOverAnew)).unwrap_or_else(|| {
             // It may come from another standby daemon, whose inputs were in another log.
             let mut image = first.clone();
             image.cursors.remove(&origin(0).0);
