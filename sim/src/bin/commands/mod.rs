@@ -195,7 +195,15 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
     let of_replicas = |bug: Bug| bug.of_replica() || bug.of_writers() || bug.of_copies();
     // The others of daemons take moments that only the tests of their machines try.
     let of_hosts = |bug: Bug| {
-        matches!(bug, Bug::OutboxRenumbers | Bug::StartsGiven | Bug::ForgetsEarly | Bug::ReserveLost)
+        matches!(
+            bug,
+            Bug::OutboxRenumbers
+                | Bug::StartsGiven
+                | Bug::ForgetsEarly
+                | Bug::ReserveLost
+                | Bug::ForceUnheard
+                | Bug::ForkRootless
+        )
     };
     // Of the transport one seed in turn on each of six scenarios, of `grammar` two; of calls three of four on `storm`.
     let run = |seed: u64, bug: Bug| {

@@ -95,10 +95,11 @@ impl Member {
         }
     }
 
-    /// No disk fails, so it is a member until its machine crashes.
+    /// It is a member until its machine crashes, or its disk fails.
     async fn live(self) {
         let (Ok(why) | Err(why)) = self.stays().await;
-        self.judge(|_| Err(format!("standby: a member has left: {why}")));
+        let verdict = self.truth.book().fails(self.seat.node(), format!("standby: a member has left: {why}"));
+        self.judge(|_| verdict);
     }
 
     async fn stays(&self) -> Result<DaemonError, DaemonError> {

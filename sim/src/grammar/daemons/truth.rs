@@ -8,14 +8,16 @@ use net_proto::identity::EntityId;
 use net_proto::time::Duration;
 use net_sdk::daemon::{DaemonId, Health};
 
+use super::reigns::Reigns;
 use crate::checkers::{Broken, Checker, Seen, Wants};
 
 pub(super) const COPIED: &str = "a target has a copy of a daemon";
 pub(super) const FROZEN: &str = "a daemon is frozen for a move";
 pub(super) const GIVEN: &str = "a daemon is given away";
 pub(super) const MOVED: &str = "a daemon has moved";
+pub(super) const FORCED: &str = "a daemon is forced";
 /// Those that faults wait for.
-pub(super) const MOMENTS: [&str; 4] = [COPIED, FROZEN, GIVEN, MOVED];
+pub(super) const MOMENTS: [&str; 5] = [COPIED, FROZEN, GIVEN, MOVED, FORCED];
 
 /// A rule holds, or how it is broken.
 pub(super) type Verdict = Result<(), String>;
@@ -40,6 +42,9 @@ pub(super) struct Book {
     pub error: Option<String>,
     pub broken: Option<Broken>,
     pub standby: Tallied,
+    pub reigns: Reigns,
+    /// By node: how many faults let its disk fail now. Anything may fail there then, and the machine restarts afterwards.
+    pub failing: Vec<u32>,
 }
 
 /// What the reference has seen of the counter with a standby.
@@ -115,6 +120,15 @@ impl Book {
         verdict
     }
 
+    /// Something has failed on a machine.
+    pub fn fails(&mut self, node: u32, what: String) -> Verdict {
+        if self.failing[node as usize] == 0 {
+            return Err(what);
+        }
+        self.error = Some(what);
+        Ok(())
+    }
+
     pub fn has_heard_all(&self) -> bool {
         self.heard.len() as u64 == self.published
     }
@@ -131,7 +145,8 @@ pub(super) struct Truth(Arc<Mutex<Book>>);
 
 impl Truth {
     pub fn new(ids: Vec<EntityId>) -> Self {
-        Self(Arc::new(Mutex::new(Book { replicas: vec![Vec::new(); ids.len()], ids, ..Book::default() })))
+        let (replicas, failing) = (vec![Vec::new(); ids.len()], vec![0; ids.len()]);
+        Self(Arc::new(Mutex::new(Book { ids, replicas, failing, ..Book::default() })))
     }
 
     pub fn book(&self) -> MutexGuard<'_, Book> {
@@ -142,12 +157,12 @@ impl Truth {
 impl fmt::Display for Truth {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let book = self.book();
-        let Book { published, heard, answers, unsure, moves, replicas, error, .. } = &*book;
+        let Book { published, heard, answers, unsure, moves, replicas, error, reigns, .. } = &*book;
         let missing = (1..=*published).find(|count| !heard.contains(count));
         write!(
             f,
             "{moves} moves; {published} published, first total not heard {missing:?}; {answers} answers, {unsure} unsure; \
-             replicas {replicas:?}; last error {error:?}"
+             replicas {replicas:?}; last error {error:?}\n{reigns:?}"
         )
     }
 }

@@ -9,8 +9,8 @@ use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Failure, Host, Hosted, Pro
 use net_sdk::{Mesh, rt};
 use serde::{Deserialize, Serialize};
 
-use super::standby;
 use super::truth::{Book, COPIED, FROZEN, GIVEN, MOVED, Truth, Verdict};
+use super::{standby, ward};
 use crate::checkers::Broken;
 use crate::fleet::Seat;
 use crate::grammar::work::ms;
@@ -70,6 +70,7 @@ impl User {
     pub fn new(seed: u64, truth: &Truth, seat: &Seat) -> Self {
         let (node, mut book) = (seat.node(), truth.book());
         book.replicas[node as usize].clear();
+        book.reigns.has(node, false);
         Self { seed, truth: truth.clone(), seat: seat.clone(), node, nodes: book.ids.len() as u32 }
     }
 
@@ -89,16 +90,18 @@ impl User {
         Rng::new(self.seed, Domain::Application, key)
     }
 
-    /// Lives until its machine crashes. No disk fails, so nothing else may.
+    /// Lives until its machine crashes. Only a disk that fails may make anything else fail.
     pub async fn live(self) {
-        let ended = self.runs().await;
-        self.judge(ended.map_err(|error| format!("error: {error}")));
+        if let Err(error) = self.runs().await {
+            self.judge(self.with(|book| book.fails(self.node, format!("error: {error}"))));
+        }
     }
 
     async fn runs(&self) -> Ended {
         let invite = self.seat.invite((self.node + 1) % self.nodes);
         let mesh = self.seat.mesh_builder().dir("disk").join(&invite).start().await?;
         standby::begin(self.seed, &self.truth, &self.seat, &mesh);
+        ward::begin(&self.truth, &self.seat, &mesh, self.rng(3)).await?;
         if self.node == 0 { self.reference(mesh).await } else { self.hosts(mesh).await }
     }
 
