@@ -2,17 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::future::pending;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use net_sdk::call::Ran;
-use net_sdk::channel::{Cursor, Item};
-use net_sdk::daemon::{Cx, Daemon, DaemonError, DaemonId, Event, Failure, Health, Hosted, Progress};
-use net_sdk::{EntityId, Identity, Invite, Mesh, rt};
+use net_sdk::daemon::{DaemonError, Failure, Health, Hosted, Progress};
+use net_sdk::{EntityId, Identity, Mesh, rt};
 use net_sim::keyed::mix;
 use net_sim::{LinkConfig, Sim, World, check, ensure};
-use serde::{Deserialize, Serialize};
 
+use crate::common::counter::{self, Total};
 use crate::common::script::{node, on};
 use crate::common::secs;
 
@@ -26,40 +25,10 @@ fn id(place: u32) -> EntityId {
     Identity::from_seed(&[place as u8; 32]).id()
 }
 
-#[derive(Default, Serialize, Deserialize)]
-struct Total {
-    count: u64,
-    sum: u64,
-    calls: u64,
-}
-
-impl Daemon for Total {
-    fn handle(&mut self, cx: &mut Cx, event: Event) {
-        match event {
-            Event::Published(event) => {
-                self.count += 1;
-                self.sum += event.json::<u64>().expect("a number");
-                cx.emit("total", &(self.count, self.sum));
-            }
-            Event::Called { .. } => {
-                self.calls += 1;
-                cx.answer(&self.calls);
-            }
-            Event::Left { .. } => {}
-            other => panic!("{other:?}"),
-        }
-    }
-}
-
-/// What all have seen.
+/// What was seen of calls and moves.
 #[derive(Default)]
-struct Truth {
-    invite: Option<Invite>,
-    daemon: Option<DaemonId>,
-    /// Nothing is published or moved any more.
-    is_over: bool,
-    published: u64,
-    heard: Vec<(u64, u64)>,
+struct Moves {
+    is_durable: bool,
     /// The last answer, how many there were, and calls that failed: those that may have run, and all.
     answer: u64,
     answers: u64,
@@ -75,20 +44,13 @@ struct Truth {
     forces: bool,
 }
 
-#[derive(Clone, Default)]
-struct Board {
-    truth: Arc<Mutex<Truth>>,
-    is_durable: bool,
-}
+type Board = counter::Board<Moves>;
 
 impl Board {
-    fn get(&self) -> MutexGuard<'_, Truth> {
-        self.truth.lock().unwrap()
-    }
-
     /// Starts all four machines.
     fn begin(world: &mut World, is_durable: bool) -> Result<Self, net_sim::Failure> {
-        let board = Self { is_durable, ..Self::default() };
+        let board = Self::default();
+        board.get().own.is_durable = is_durable;
         world.spawn_task(|runtime| rt::enter(runtime, board.clone().reference()));
         world.run_for(secs(1))?;
         for place in HOSTS {
@@ -103,57 +65,38 @@ impl Board {
     }
 
     async fn reference(self) {
-        let mesh = Mesh::builder().start().await.unwrap();
-        let plant = mesh.channel("plant/*").open().await.unwrap();
-        let mut totals = mesh.subscribe("total").after(Cursor::default()).await.unwrap();
-        self.get().invite = Some(mesh.invite());
-        let board = self.clone();
-        drop(rt::spawn(async move {
-            while !board.get().is_over {
-                board.get().published += 1;
-                plant.publish("plant/7", &board.get().published).unwrap();
-                rt::sleep(millis(23)).await;
-            }
-            pending::<()>().await;
-        }));
-        drop(rt::spawn(self.clone().call(mesh)));
-        while let Some(item) = totals.next().await {
-            match item {
-                Item::Event(event) => self.get().heard.push(event.json().unwrap()),
-                // A volatile channel ends with its machine.
-                Item::Lost { .. } if self.is_durable => panic!("{item:?}"),
-                _ => {}
-            }
-        }
+        let is_durable = self.get().own.is_durable;
+        let mesh = self.publish_and_listen(millis(23), is_durable).await;
+        self.call(mesh).await;
     }
 
     /// By its id and by its name in turn.
     async fn call(self, mesh: Mesh) {
-        while self.get().moves == 0 {
+        while self.get().own.moves == 0 {
             rt::sleep(millis(10)).await;
         }
         let daemon = mesh.daemon(self.get().daemon.unwrap());
         for turn in 0.. {
-            let answer: Result<u64, DaemonError> = match turn % 2 {
+            let answer: Result<Total, DaemonError> = match turn % 2 {
                 0 => daemon.call(&()).await,
                 _ => mesh.call("total", &()).await.map_err(Into::into),
             };
             {
                 let mut truth = self.get();
                 match answer {
-                    Ok(answer) => {
-                        truth.answers += 1;
-                        let possible = truth.answers..=truth.answers + truth.unsure;
+                    Ok(Total { calls: answer, .. }) => {
+                        truth.own.answers += 1;
+                        let possible = truth.own.answers..=truth.own.answers + truth.own.unsure;
                         assert!(
-                            answer > truth.answer && possible.contains(&answer),
+                            answer > truth.own.answer && possible.contains(&answer),
                             "{answer}, not {possible:?}"
                         );
-                        truth.answer = answer;
+                        truth.own.answer = answer;
                     }
                     Err(why) => {
-                        truth.unsure +=
+                        truth.own.unsure +=
                             u64::from(matches!(&why, DaemonError::Call(it) if it.ran() != Ran::No));
-                        truth.failed.push(why.to_string());
+                        truth.own.failed.push(why.to_string());
                     }
                 }
             }
@@ -167,9 +110,10 @@ impl Board {
         let mesh = Mesh::builder().seed([place as u8; 32]).dir("node").join(&invite).start().await.unwrap();
         let host = mesh.hosts::<Total>().await.unwrap();
         let mut own: Option<Hosted> = None;
-        if place == 1 && (self.is_durable || self.get().daemon.is_none()) {
+        let is_durable = self.get().own.is_durable;
+        if place == 1 && (is_durable || self.get().daemon.is_none()) {
             let total = mesh.host::<Total>("total").reads("plant/*").publishes("total").serves();
-            let total = if self.is_durable { total.durable() } else { total }.spawn().await.unwrap();
+            let total = if is_durable { total.durable() } else { total }.spawn().await.unwrap();
             assert_eq!(*self.get().daemon.get_or_insert(total.id()), total.id(), "it is born once");
             own = Some(total);
         }
@@ -181,22 +125,22 @@ impl Board {
             let to = (place + u32::from(rt::rng()[0] % 2)) % 3 + 1;
             let mut moving = total.move_to(id(to));
             while let Some(progress) = moving.next().await {
-                self.get().reached.insert(progress, (place, to));
+                self.get().own.reached.insert(progress, (place, to));
                 if progress >= Progress::Restore && rt::rng()[0] < 24 {
                     moving.cancel();
                 }
             }
             match moving.await {
-                Ok(()) => self.get().moves += 1,
+                Ok(()) => self.get().own.moves += 1,
                 Err(DaemonError::Move { why: Failure::Lost, .. }) => {
-                    self.get().lost = Some(total.image().is_ok());
-                    if self.get().forces {
+                    self.get().own.lost = Some(total.image().is_ok());
+                    if self.get().own.forces {
                         assert_eq!(mesh.daemon(total.id()).force().await, Ok(id(place)));
                     }
                 }
                 Err(DaemonError::Move { why, .. }) => {
                     assert!(total.is_here(), "it runs on");
-                    self.get().cancelled += u64::from(why == Failure::Cancelled);
+                    self.get().own.cancelled += u64::from(why == Failure::Cancelled);
                 }
                 Err(why) => panic!("{why}"),
             }
@@ -206,19 +150,19 @@ impl Board {
 
     /// Runs until the next move has come so far. Answers its source and its target.
     fn until(&self, world: &mut World, progress: Progress) -> Result<(u32, u32), net_sim::Failure> {
-        self.get().reached.clear();
-        world.eventually(secs(120), "the next move", |_| self.get().reached.contains_key(&progress))?;
-        Ok(self.get().reached[&progress])
+        self.get().own.reached.clear();
+        world.eventually(secs(120), "the next move", |_| self.get().own.reached.contains_key(&progress))?;
+        Ok(self.get().own.reached[&progress])
     }
 
     /// The daemon answers again, has counted each event once, and each total was heard once.
     fn end(&self, world: &mut World) -> Result<(), net_sim::Failure> {
         self.get().is_over = true;
-        let answers = self.get().answers;
+        let answers = self.get().own.answers;
         let published = self.get().published;
         world.eventually(secs(60), "all totals", |_| {
             let truth = self.get();
-            truth.heard.len() as u64 >= published && truth.answers > answers + 4
+            truth.heard.len() as u64 >= published && truth.own.answers > answers + 4
         })?;
         world.run_for(secs(3))?;
         let mut heard = self.get().heard.clone();
@@ -234,12 +178,12 @@ fn nobody_notices_that_a_daemon_moves() {
     check("nobody_notices_that_a_daemon_moves", 2, |s: Sim| {
         let mut world = s.world();
         let board = Board::begin(&mut world, s.seed().is_multiple_of(2))?;
-        world.eventually(secs(60), "twenty moves", |_| board.get().moves >= 20)?;
-        world.eventually(secs(60), "one that is cancelled", |_| board.get().cancelled > 0)?;
+        world.eventually(secs(60), "twenty moves", |_| board.get().own.moves >= 20)?;
+        world.eventually(secs(60), "one that is cancelled", |_| board.get().own.cancelled > 0)?;
         board.end(&mut world)?;
         let truth = board.get();
-        ensure(&world, truth.failed.is_empty() && truth.answers > 40, || {
-            format!("{} answers, {:?}", truth.answers, truth.failed)
+        ensure(&world, truth.own.failed.is_empty() && truth.own.answers > 40, || {
+            format!("{} answers, {:?}", truth.own.answers, truth.own.failed)
         })
     });
 }
@@ -278,11 +222,11 @@ fn a_volatile_daemon_is_not_taken_by_a_node_that_has_forgotten_it() {
         let (_, target) = board.until(&mut world, Progress::Cutover)?;
         world.crash_host(target);
         board.start(&mut world, target);
-        world.eventually(secs(60), "the source is told", |_| board.get().lost.is_some())?;
+        world.eventually(secs(60), "the source is told", |_| board.get().own.lost.is_some())?;
         let heard = board.get().heard.len();
         world.run_for(secs(5))?;
         let truth = board.get();
-        ensure(&world, truth.lost == Some(true) && truth.heard.len() == heard, || {
+        ensure(&world, truth.own.lost == Some(true) && truth.heard.len() == heard, || {
             "it runs, or its image is gone".into()
         })
     });
@@ -293,12 +237,12 @@ fn a_daemon_whose_target_has_forgotten_it_is_forced_back_and_moves_on() {
     check("a_daemon_whose_target_has_forgotten_it_is_forced_back_and_moves_on", 1, |s: Sim| {
         let mut world = s.world();
         let board = Board::begin(&mut world, false)?;
-        board.get().forces = true;
+        board.get().own.forces = true;
         let (_, target) = board.until(&mut world, Progress::Cutover)?;
         world.crash_host(target);
         board.start(&mut world, target);
-        world.eventually(secs(60), "the source is told", |_| board.get().lost.is_some())?;
-        world.eventually(secs(60), "further moves", |_| board.get().moves >= 4)?;
+        world.eventually(secs(60), "the source is told", |_| board.get().own.lost.is_some())?;
+        world.eventually(secs(60), "further moves", |_| board.get().own.moves >= 4)?;
         board.end(&mut world)
     });
 }
@@ -425,7 +369,9 @@ fn a_daemon_is_found_by_its_id_from_another_subnet() {
         let total = on(world, us, "it is spawned", async move { spawning.spawn().await.unwrap() })?;
         world.run_for(secs(10))?;
         let daemon = near.daemon(total.id());
-        let answer = on(world, eu, "it is called", async move { daemon.call::<u64>(&()).await })?;
+        let answer = on(world, eu, "it is called", async move {
+            daemon.call::<Total>(&()).await.map(|total| total.calls)
+        })?;
         ensure(world, answer == Ok(1), || format!("{answer:?}"))
     });
 }

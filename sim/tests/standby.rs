@@ -1,83 +1,27 @@
 //! A counter with a standby loses the machine that runs it, while another machine publishes, listens and calls, and knows what has to come out.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use net_proto::codec::Wire;
 use net_proto::daemon::Image;
 use net_sdk::channel::{Cursor, Item};
-use net_sdk::daemon::{
-    Cx, Daemon, DaemonError, DaemonId, Event, Failure, Health, Host, Standby, StandbySpawning,
-};
+use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Failure, Health, Host, Standby, StandbySpawning};
 use net_sdk::log::{Entry, Start};
-use net_sdk::{EntityId, Invite, Log, Mesh, MeshEvent, rt};
+use net_sdk::{EntityId, Log, Mesh, MeshEvent, rt};
 use net_sim::keyed::mix;
 use net_sim::{Sim, World, check, ensure};
 use serde::{Deserialize, Serialize};
 
+use crate::common::counter::{self, Total};
 use crate::common::machines::{Later, Machines, id, identity};
 use crate::common::{MS, secs};
 
 const MEMBERS: [u32; 3] = [1, 2, 3];
-/// Between two rings of the daemon's timer.
-const TICK: Duration = Duration::from_millis(700);
 
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct Total {
-    count: u64,
-    sum: u64,
-    calls: u64,
-    rings: u64,
-    /// The time of day at which the timer was set, and at which the last call came: each by the clock of who ran the daemon then.
-    set_at: Duration,
-    called_at: Duration,
-    /// Each teller counts from 1: how often it told something, and the sum of that.
-    told: BTreeMap<u64, (u64, u64)>,
-}
-
-impl Daemon for Total {
-    fn handle(&mut self, cx: &mut Cx, event: Event) {
-        match &event {
-            Event::Published(_) => {
-                self.count += 1;
-                self.sum += event.json::<u64>().expect("a number");
-                cx.emit("total", &(self.count, self.sum));
-                if self.count == 1 {
-                    self.set_at = cx.now();
-                    cx.ring("tick", TICK);
-                }
-            }
-            Event::Told(_) => {
-                let (teller, number): (u64, u64) = event.json().expect("two numbers");
-                let (count, sum) = self.told.entry(teller).or_default();
-                (*count, *sum) = (*count + 1, *sum + number);
-            }
-            Event::Called { .. } => {
-                self.calls += 1;
-                self.called_at = cx.now();
-                cx.answer(&*self);
-            }
-            Event::Rang(_) => {
-                self.rings += 1;
-                self.set_at = cx.now();
-                cx.ring("tick", TICK);
-            }
-            Event::Left { .. } => {}
-            other => panic!("{other:?}"),
-        }
-    }
-}
-
-/// What all have seen.
+/// What was seen of calls and members.
 #[derive(Default)]
-struct Truth {
-    invite: Option<Invite>,
-    daemon: Option<DaemonId>,
-    /// Nothing is published or told any more.
-    is_over: bool,
-    published: u64,
-    heard: Vec<(u64, u64)>,
+struct Members {
     /// Calls that were begun, and the last answer.
     calls: u64,
     answer: Total,
@@ -87,54 +31,29 @@ struct Truth {
     members: BTreeMap<u32, (bool, Health)>,
 }
 
-#[derive(Clone, Default)]
-struct Board(Arc<Mutex<Truth>>);
+type Board = counter::Board<Members>;
 
 impl Board {
-    fn get(&self) -> MutexGuard<'_, Truth> {
-        self.0.lock().unwrap()
-    }
-
     fn start(&self, world: &mut World, place: u32) {
         world.start_task(place, |runtime| rt::enter(runtime, self.clone().member(place)));
     }
 
     async fn reference(self) {
-        let mesh = Mesh::builder().start().await.unwrap();
-        let plant = mesh.channel("plant/*").open().await.unwrap();
-        let mut totals = mesh.subscribe("total").after(Cursor::default()).await.unwrap();
-        self.get().invite = Some(mesh.invite());
-        let board = self.clone();
-        drop(rt::spawn(async move {
-            loop {
-                if !board.get().is_over {
-                    board.get().published += 1;
-                    plant.publish("plant/7", &board.get().published).unwrap();
-                }
-                rt::sleep(131 * MS).await;
-            }
-        }));
-        drop(rt::spawn(self.clone().call(mesh)));
-        while let Some(item) = totals.next().await {
-            match item {
-                Item::Event(event) => self.get().heard.push(event.json().unwrap()),
-                Item::Lost { .. } => panic!("{item:?}"),
-                _ => {}
-            }
-        }
+        let mesh = self.publish_and_listen(131 * MS, true).await;
+        self.call(mesh).await;
     }
 
     /// No call fails, and each counts once.
     async fn call(self, mesh: Mesh) {
-        while self.get().members.len() < MEMBERS.len() {
+        while self.get().own.members.len() < MEMBERS.len() {
             rt::sleep(10 * MS).await;
         }
         let daemon = mesh.daemon(self.get().daemon.unwrap());
         for calls in 1_u64.. {
-            self.get().calls = calls;
+            self.get().own.calls = calls;
             let answer: Total = daemon.call(&()).await.unwrap();
             assert_eq!(answer.calls, calls);
-            self.get().answer = answer;
+            self.get().own.answer = answer;
             rt::sleep(290 * MS).await;
         }
     }
@@ -148,49 +67,48 @@ impl Board {
         assert_eq!(*self.get().daemon.get_or_insert(total.id()), total.id(), "it is one daemon");
         drop(rt::spawn(self.clone().tell(total.clone())));
         loop {
-            self.get().members.insert(place, (total.is_here(), total.health()));
+            self.get().own.members.insert(place, (total.is_here(), total.health()));
             rt::sleep(50 * MS).await;
         }
     }
 
     async fn tell(self, total: Standby) {
-        let teller = self.get().told.len();
-        self.get().told.push(0);
+        let teller = self.get().own.told.len();
+        self.get().own.told.push(0);
         let mut number = 0;
         while !self.get().is_over {
             number += 1;
             total.tell(&(teller, number)).await.unwrap();
-            self.get().told[teller] = number;
+            self.get().own.told[teller] = number;
             rt::sleep(610 * MS).await;
         }
     }
 
     /// Runs until all three are well, one of them runs the daemon, and a call that begins from now on is answered. Which one that is.
     fn calm(&self, world: &mut World) -> Result<u32, net_sim::Failure> {
-        let (calls, mut host) = (self.get().calls, 0);
+        let (calls, mut host) = (self.get().own.calls, 0);
         world.eventually(secs(60), "all is well", |_| {
             let truth = self.get();
-            let well = truth.members.values().filter(|(_, health)| *health == Health::Healthy).count();
+            let well = truth.own.members.values().filter(|(_, health)| *health == Health::Healthy).count();
             let hosts: Vec<u32> =
-                truth.members.iter().filter(|(_, it)| it.0).map(|(place, _)| *place).collect();
+                truth.own.members.iter().filter(|(_, it)| it.0).map(|(place, _)| *place).collect();
             host = hosts.first().copied().unwrap_or(0);
-            well == MEMBERS.len() && hosts.len() == 1 && truth.answer.calls > calls
+            well == MEMBERS.len() && hosts.len() == 1 && truth.own.answer.calls > calls
         })?;
         Ok(host)
     }
 
     /// Everything was counted once, each total was heard once and in order, and the timer still rings.
     fn end(&self, world: &mut World) -> Result<(), net_sim::Failure> {
-        let host = self.calm(world)?;
+        self.calm(world)?;
         self.get().is_over = true;
         world.eventually(secs(60), "all totals", |_| {
             let truth = self.get();
             truth.heard.len() as u64 >= truth.published
         })?;
-        // Clocks differ by hours here. One that is behind gets to where the timer was set, and no further.
-        let Total { rings, set_at, called_at, .. } = self.get().answer.clone();
-        world.set_wall(host, set_at.saturating_sub(called_at).as_nanos() as i64);
-        world.eventually(secs(5), "the timer rings twice", |_| self.get().answer.rings > rings + 1)?;
+        // Clocks differ by hours here.
+        let rings = self.get().own.answer.rings;
+        world.eventually(secs(5), "the timer rings twice", |_| self.get().own.answer.rings > rings + 1)?;
         self.calm(world)?;
         let truth = self.get();
         let sum = |n: u64| (n, n * (n + 1) / 2);
@@ -199,11 +117,11 @@ impl Board {
             format!("not each of {} totals once: {:?}", truth.published, truth.heard)
         })?;
         // What a member was telling as it died may count.
-        let is_told = (0_u64..).zip(&truth.told).all(|(teller, last)| {
-            let counted = truth.answer.told.get(&teller).copied().unwrap_or_default();
+        let is_told = (0_u64..).zip(&truth.own.told).all(|(teller, last)| {
+            let counted = truth.own.answer.told.get(&teller).copied().unwrap_or_default();
             counted == sum(*last) || counted == sum(last + 1)
         });
-        ensure(world, is_told, || format!("told {:?}, counted {:?}", truth.told, truth.answer.told))
+        ensure(world, is_told, || format!("told {:?}, counted {:?}", truth.own.told, truth.own.answer.told))
     }
 }
 
@@ -222,7 +140,9 @@ fn each_event_counts_once_while_leaders_die_stand_still_and_are_cut_off() {
             draw = mix(draw + 1);
             let host = board.calm(&mut world)?;
             // In the middle of a call, or of a step for an event.
-            let begun = |truth: &Truth| if draw.is_multiple_of(2) { truth.calls } else { truth.published };
+            let begun = |truth: &counter::Truth<Members>| {
+                if draw.is_multiple_of(2) { truth.own.calls } else { truth.published }
+            };
             let before = begun(&board.get());
             world.eventually(secs(10), "something is under way", |_| begun(&board.get()) > before)?;
             world.run_for(Duration::from_micros((draw >> 8) % 70_000))?;
@@ -234,16 +154,16 @@ fn each_event_counts_once_while_leaders_die_stand_still_and_are_cut_off() {
             }
             if fault != "restarts at once" {
                 let has_taken_over =
-                    |place: &u32| board.get().members.get(place) == Some(&(true, Health::Degraded(1)));
+                    |place: &u32| board.get().own.members.get(place) == Some(&(true, Health::Degraded(1)));
                 world
                     .eventually(secs(10), "another one takes over", |_| others.iter().any(has_taken_over))?;
                 world.run_for(secs(2))?;
             }
             if fault == "is cut off" {
-                let says = board.get().members[&host];
+                let says = board.get().own.members[&host];
                 ensure(&world, says == (false, Health::Dead), || format!("who is cut off says {says:?}"))?;
             }
-            board.get().members.remove(&host);
+            board.get().own.members.remove(&host);
             match fault {
                 "is cut off" => world.partition(&[host], &others, false),
                 "stands still" => world.resume(host),

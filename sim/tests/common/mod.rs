@@ -1,6 +1,7 @@
 //! What several scenarios share.
 #![allow(dead_code)]
 
+pub mod counter;
 pub mod script;
 
 pub mod machines;
