@@ -221,7 +221,7 @@ fn explore(left: Budget) -> Result<usize, &'static str> {
     let (zone, kind, publishes) = (String::new(), "Total".into(), vec![CHANNEL.into()]);
     assert!(first.append(Record::Joined { node: node(1), zone, kind, publishes }));
     let mut seen = BTreeMap::from([(first.key(), 0)]);
-    let (mut open, mut good) = (vec![(first, 0)], Vec::new());
+    let (mut open, mut good) = (vec![(first, 0)], Vec::<usize>::new());
     let mut before: Vec<Vec<usize>> = vec![Vec::new()];
     while let Some((world, number)) = open.pop() {
         good.extend(world.is_done().then_some(number));
