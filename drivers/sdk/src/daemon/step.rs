@@ -259,8 +259,16 @@ mod tests {
             let Some(Effect::Run(_, events)) = cell.poll_effect() else { panic!("events wait") };
             let runtime: Arc<dyn Runtime> = Arc::new(net_smol::Smol::new());
             let (publishes, clock, progress) = (Arc::default(), Clock::default(), Arc::default());
-            let step =
-                Step { value: Tires(0), size: 0, events, publishes, slice: SLICE / 2, runtime, clock, progress };
+            let step = Step {
+                value: Tires(0),
+                size: 0,
+                events,
+                publishes,
+                slice: SLICE / 2,
+                runtime,
+                clock,
+                progress,
+            };
             let events = step.run(|| is_long).unwrap().ran.events;
             assert!(events <= most, "{events}");
         }
