@@ -237,6 +237,10 @@ impl RunBuilder {
             && next == Some(id.seq)
             && self.count < MAX_RUN;
         let Some(delta) = stamp.checked_sub(self.stamp).filter(|_| follows) else { return false };
+        if self.count == 0 {
+            // An event that stays alone is neither moved as the run grows, nor as it is finished.
+            self.entries.reserve_exact(varint_len(delta) + varint_len(body.len() as u64) + body.len());
+        }
         for number in [delta, body.len() as u64] {
             let (bytes, len) = crate::codec::varint_bytes(number);
             self.entries.extend_from_slice(&bytes[..len]);

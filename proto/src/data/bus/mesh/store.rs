@@ -535,7 +535,7 @@ impl Store {
         if found.next < kept.base {
             return found;
         }
-        let begin = kept.runs.partition_point(|lain| lain.end() <= found.next);
+        let begin = kept.find(found.next);
         // Who gets the last events of each name wants to know of others behind them.
         let beyond = |next: u64| {
             let end = if place.last > 0 { self.gone(shard, next) } else { None };
@@ -611,12 +611,19 @@ impl Kept {
         Self { base: 1, next: 1, ..Self::default() }
     }
 
+    /// How many runs end before this event. Readers that keep up need no search, each step of which would miss the cache.
+    fn find(&self, event: u64) -> usize {
+        match self.runs.back() {
+            Some(newest) if newest.first <= event => self.runs.len() - usize::from(event < newest.end()),
+            _ => self.runs.partition_point(|lain| lain.end() <= event),
+        }
+    }
+
     /// How many events of a name there were before this one, ever.
     fn count(&self, name: &str, end: u64) -> u64 {
         let Some(named) = self.names.get(name) else { return 0 };
         let next = named.runs.get(named.runs.partition_point(|first| *first < end));
-        let next =
-            next.and_then(|first| self.runs.get(self.runs.partition_point(|lain| lain.end() <= *first)));
+        let next = next.and_then(|first| self.runs.get(self.find(*first)));
         next.map_or(named.events, |lain| lain.of_name - u64::from(lain.run.len()))
     }
 
@@ -624,20 +631,17 @@ impl Kept {
         let (first, events) = (self.next, u64::from(run.len()));
         self.next += events;
         self.bytes += size(&run);
-        if !self.names.contains_key(run.name()) {
-            self.names.insert(run.name().into(), Named::default());
+        let named = match self.names.get_mut(run.name()) {
+            Some(named) => named,
+            None => self.names.entry(run.name().into()).or_default(),
+        };
+        if let Some(old) = self.aside.remove(&named.newest) {
+            self.aside_bytes -= size(&old);
         }
-        let mut of_name = 0;
-        if let Some(named) = self.names.get_mut(run.name()) {
-            if let Some(old) = self.aside.remove(&named.newest) {
-                self.aside_bytes -= size(&old);
-            }
-            named.newest = self.next - 1;
-            named.events += events;
-            named.runs.push_back(first);
-            of_name = named.events;
-        }
-        self.runs.push_back(Lain { first, came, of_name, held: run.bytes(), run });
+        named.newest = self.next - 1;
+        named.events += events;
+        named.runs.push_back(first);
+        self.runs.push_back(Lain { first, came, of_name: named.events, held: run.bytes(), run });
     }
 
     /// The oldest run gives way; the newest event of its name stays, if that is in it.
