@@ -86,6 +86,20 @@ impl Client {
         }
     }
 
+    /// The way of a link, if it is open, nothing waits for it, and no right has to be looked at.
+    pub fn free_way(&self, link: u64) -> Option<Way> {
+        let route = self.links.get(&link).filter(|route| !self.doubted.contains_key(*route))?;
+        self.paths.get(route).filter(|path| path.out.is_empty())?.way
+    }
+
+    /// The events of a link are kept up to this one, and no frame says so. That is told once for runs that follow each other.
+    pub fn kept(&mut self, link: u64, upto: u64) {
+        match self.events.back_mut() {
+            Some(Event::Acked { link: of, upto: told }) if *of == link => *told = upto,
+            _ => self.events.push_back(Event::Acked { link, upto }),
+        }
+    }
+
     /// Nobody uses the link any more.
     pub fn unlink(&mut self, link: u64) {
         self.links.remove(&link);

@@ -838,9 +838,12 @@ impl Plane for BusPlane {
                 Ok(route) => self.client.link(link, route),
                 Err(why) => self.client.events.push_back(Event::Broken { link, why }),
             },
-            Command::Append { link, shard, first, run } => {
-                self.client.append(Frame::Append { link, shard, first, run });
-            }
+            Command::Append { link, shard, first, run } => match self.client.free_way(link) {
+                Some(way) if self.serving.keep_at_once(now, way, shard, &run) => {
+                    self.client.kept(link, wire::last(first, &run));
+                }
+                _ => self.client.append(Frame::Append { link, shard, first, run }),
+            },
             Command::Doubt { link } => self.client.doubt(link),
             Command::Unlink { link } => self.client.unlink(link),
             Command::Read { call, to, name, events, bytes, until, from, names } => {
@@ -913,7 +916,7 @@ impl Plane for BusPlane {
             });
         }
         self.store(fx);
-        for (lane, why) in core::mem::take(&mut self.closing) {
+        while let Some((lane, why)) = self.closing.pop_first() {
             self.blocked.remove(&lane);
             if why.is_denied() {
                 // Nor may it have what is on its way.

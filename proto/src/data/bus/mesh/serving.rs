@@ -20,12 +20,13 @@ pub use replicated::{Entry, Image, Keeping, MAX_REPLICATED};
 use super::disk::Writer;
 use super::group::Groups;
 use super::store::{Counts, Past, Place, Store};
-use super::wire::{Frame, Stand, Until, Why, cost, may_get_lost};
+use super::wire::{self, Frame, Stand, Until, Why, cost, may_get_lost};
 use super::{Hosting, Role, Way};
 use crate::authority::{No, Pass, Right, covers};
 use crate::bus::{Position, Shard, route};
 use crate::identity::EntityId;
 use crate::lane::Effects;
+use crate::log::Run;
 use crate::session::Peer;
 use crate::time::Instant;
 
@@ -611,7 +612,7 @@ impl Serving {
 
     /// The next flush that is done.
     pub fn poll_flushed(&mut self) -> Option<u64> {
-        for way in core::mem::take(&mut self.moved) {
+        while let Some(way) = self.moved.pop_first() {
             let served = self.ways.get(&way);
             self.flushes.iter_mut().for_each(|flush| flush.look(way, served));
         }
@@ -689,6 +690,20 @@ impl Serving {
         waits
     }
 
+    /// Keeps what this node itself writes to its memory, which has nothing to wait for. `false`: nothing happened, and the run has to come
+    /// as a frame. So it does while an earlier one is not answered.
+    pub fn keep_at_once(&mut self, now: Instant, way: Way, shard: Shard, run: &Run) -> bool {
+        let is_free = |served: &&Served| served.close.is_none() && !served.ending && served.links.is_empty();
+        let Some(served) = self.ways.get(&way).filter(is_free) else { return false };
+        let topic = self.topics.get_mut(&served.topic).filter(|topic| !topic.hosting.durable);
+        let (None, Some(topic)) = (served.peer, topic) else { return false };
+        let Ok(any) = topic.store.append(now, &served.who, shard, run) else { return false };
+        if any {
+            wake(&mut topic.waiting, &mut self.ways, &mut self.busy, shard);
+        }
+        true
+    }
+
     /// Why a peer may not use events, if so.
     fn refuse(&self, who: &EntityId, role: Role, topic: &str) -> Option<Why> {
         let Some(topic) = self.topics.get(topic).filter(|_| !self.logs.hides(topic)) else {
@@ -718,7 +733,7 @@ impl Serving {
         let (frame, group) = lending::as_read(frame);
         match (frame, served.role) {
             (Frame::Append { link, shard, first, run }, Role::Write) => {
-                let upto = first.saturating_add(run.len().into()).saturating_sub(1);
+                let upto = wire::last(first, &run);
                 let appended = match self.disks.of(&served.topic, shard) {
                     None => topic.store.append(now, &entity, shard, &run).map(Some),
                     Some(disk) if !disk.is_well() => Err(Why::Disk),

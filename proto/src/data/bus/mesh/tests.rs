@@ -243,6 +243,44 @@ fn questions_that_wait_are_not_answered_to_who_lost_the_right() {
     assert_eq!(line.closed, [lane]);
 }
 
+/// Nothing overtakes a run that waits, or an answer.
+#[test]
+fn what_a_node_writes_to_its_own_memory_is_kept_at_once_and_in_order() {
+    let me = EntityId([9; 32]);
+    let (mut plane, mut line) = (BusPlane::new(me, 1), Line::default());
+    let told = |plane: &mut BusPlane| core::iter::from_fn(|| plane.poll_event()).collect::<Vec<_>>();
+    let kept = |plane: &BusPlane| plane.serving.counts("plant").map(|counts| counts.events);
+    let host = |call| Command::Host { call, name: "plant".into(), hosting: Hosting::default() };
+    plane.command(Instant::ZERO, host(1));
+    write(&mut plane, me, 1, 10);
+    plane.drain(&mut line);
+    assert_eq!(told(&mut plane).last(), Some(&Event::Acked { link: 9, upto: 1 }));
+    (2..=3).for_each(|seq| write(&mut plane, me, seq, 10));
+    assert_eq!((kept(&plane), told(&mut plane)), (Some(3), vec![Event::Acked { link: 9, upto: 3 }]));
+    assert_eq!(plane.poll_timeout(), None, "nothing is left to do");
+
+    // Another link names a shard that is not there.
+    let id = EventId { producer: ProducerId(1), incarnation: 1, shard: 64, seq: 1 };
+    let mut run = RunBuilder::new(id, 0);
+    assert!(run.push(id, 0, b"x"));
+    plane.command(Instant::ZERO, Command::Link { link: 1, to: me, name: "plant".into() });
+    plane.command(Instant::ZERO, Command::Append { link: 1, shard: 64, first: 1, run: run.finish() });
+    write(&mut plane, me, 4, 10);
+    assert_eq!(kept(&plane), Some(3));
+    plane.drain(&mut line);
+    assert!(
+        kept(&plane) == Some(4) && told(&mut plane).contains(&Event::Broken { link: 1, why: Why::Limit })
+    );
+
+    // The link was to the log before this one.
+    plane.command(Instant::ZERO, Command::Unhost { name: "plant".into() });
+    plane.command(Instant::ZERO, host(2));
+    write(&mut plane, me, 5, 10);
+    plane.drain(&mut line);
+    assert_eq!(kept(&plane), Some(0));
+    assert_eq!(told(&mut plane).last(), Some(&Event::Broken { link: 9, why: Why::NoTopic }));
+}
+
 /// A reader that saves its cursor counts back from there.
 #[test]
 fn no_event_lies_at_the_beginning() {

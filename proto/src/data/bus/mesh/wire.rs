@@ -402,6 +402,11 @@ fn names(r: &mut Reader<'_>) -> Result<Vec<String>, DecodeError> {
     (0..value).map(|_| name(r, 1).map(String::from)).collect()
 }
 
+/// Number of the last event of a run, as a link counts that gives the first one this number.
+pub(super) fn last(first: u64, run: &Run) -> u64 {
+    first.saturating_add(run.len().into()).saturating_sub(1)
+}
+
 /// The runs of a part, to the end. They share one memory.
 fn runs(r: &mut Reader<'_>) -> Result<Vec<(Position, Run)>, DecodeError> {
     let all = Bytes::copy_from_slice(r.take(r.rest().len(), "runs")?);
