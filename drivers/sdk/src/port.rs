@@ -79,6 +79,11 @@ where
         self.feed.number()
     }
 
+    /// See [`Feed::intercept`].
+    pub(crate) fn intercept(&self, deals: impl Fn(&BuiltinEvent) -> bool + Send + Sync + 'static) {
+        self.feed.intercept(deals);
+    }
+
     /// How many events did not fit since the last call.
     pub(crate) fn missed(&self) -> u64 {
         self.feed.missed()

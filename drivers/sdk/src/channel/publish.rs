@@ -13,6 +13,7 @@ use net_proto::bus::mesh::{
 };
 use net_proto::bus::{EventId, MAX_EVENT, ProducerId};
 use net_proto::identity::EntityId;
+use net_proto::node::BuiltinEvent;
 use serde::Serialize;
 
 use super::{ChannelError, Result};
@@ -21,8 +22,6 @@ use crate::{Guard, Mesh, ReplicatedLog, Right, rt};
 
 /// Bytes that may wait until the node gets round to them.
 const ROOM: usize = 8 << 20;
-/// Acknowledgements that may wait; fewer than what has room can bring.
-const ACKS: usize = 1 << 16;
 /// What is kept of a channel, unless it says otherwise.
 const LIMITS: Limits = Limits { shards: 1, events: 1 << 20, bytes: 64 << 20 };
 /// The same of one that may lose some.
@@ -187,15 +186,18 @@ impl Opening {
             return Err(why.map_or(ChannelError::Shutdown, |why| ChannelError::Open { name, why }));
         }
         let is_replicated = log.is_some();
-        let acks = ports.subscribe(ACKS);
-        let link = acks.number();
+        // Only the end of the link waits there.
+        let told = ports.subscribe(1);
+        let link = told.number();
         ports.tell(Command::Link { link, to: mesh.id(), name: name.clone() });
         let [a, b, c, d, e, f, g, h, ..] = mesh.inner.runtime.entropy();
         let producer = producer.unwrap_or(ProducerId(u64::from_le_bytes([a, b, c, d, e, f, g, h])));
         let state = Mutex::new(State { next: 1, ..State::default() });
-        let (pump, runtime) = (OnceLock::new(), mesh.inner.runtime.clone());
-        let shared = Arc::new(Shared { mesh, ports, name, link, producer, is_replicated, state, pump });
-        _ = shared.pump.set(rt::spawn_on(runtime, pump_out(Arc::downgrade(&shared), acks)));
+        let (watch, runtime) = (OnceLock::new(), mesh.inner.runtime.clone());
+        let shared = Arc::new(Shared { mesh, ports, name, link, producer, is_replicated, state, watch });
+        let weak = Arc::downgrade(&shared);
+        told.intercept(move |event| acknowledges(&weak, event));
+        _ = shared.watch.set(rt::spawn_on(runtime, watch_link(Arc::downgrade(&shared), told)));
         let channel = Channel { open: Arc::new(Open { shared }) };
         let shared = &channel.open.shared;
         if is_replicated || shared.mesh.inner.channels.change(&shared.name, link, true) {
@@ -221,7 +223,7 @@ pub struct Channel {
     open: Arc<Open>,
 }
 
-/// Closes the channel when it is dropped. It is apart from what it shares with the pump, which may hold that a little longer: who opens
+/// Closes the channel when it is dropped. It is apart from what it shares with the driver, which may hold that a little longer: who opens
 /// the channel again finds it free.
 struct Open {
     shared: Arc<Shared>,
@@ -242,7 +244,8 @@ struct Shared {
     producer: ProducerId,
     is_replicated: bool,
     state: Mutex<State>,
-    pump: OnceLock<rt::Task<()>>,
+    /// Waits for the end of the link.
+    watch: OnceLock<rt::Task<()>>,
 }
 
 /// What the node has not kept yet. Nothing waits while it has nothing to do: then an event goes at once. While it has, more come
@@ -322,30 +325,34 @@ impl Shared {
     }
 }
 
-/// Goes on with what waits as the node has kept what it was given.
-async fn pump_out(shared: Weak<Shared>, acks: Events<BusPlane>) {
-    loop {
-        let event = acks.next().await;
-        let Some(shared) = shared.upgrade() else { return };
-        match event {
-            Some(Event::Acked { upto, .. }) => shared.kept(upto),
-            Some(Event::Broken { why: Why::Disk, .. }) => {
-                return shared.end(ChannelError::Disk { name: shared.name.clone() });
-            }
-            Some(Event::Broken { why: Why::NoGrant(why), .. }) => {
-                return shared.end(ChannelError::NoGrant { name: shared.name.clone(), why });
-            }
-            _ => return shared.end(ChannelError::Shutdown),
-        }
+/// Whether an event says that the node has kept what it was given; what waits goes on then. The driver does this itself: a task would be
+/// woken for each event that is published alone.
+fn acknowledges(shared: &Weak<Shared>, event: &BuiltinEvent) -> bool {
+    let BuiltinEvent::BusPlane(Event::Acked { upto, .. }) = event else { return false };
+    if let Some(shared) = shared.upgrade() {
+        shared.kept(*upto);
     }
+    true
+}
+
+/// Tells the channel when the node keeps no more.
+async fn watch_link(shared: Weak<Shared>, told: Events<BusPlane>) {
+    let end = told.next().await;
+    let Some(shared) = shared.upgrade() else { return };
+    let name = shared.name.clone();
+    shared.end(match end {
+        Some(Event::Broken { why: Why::Disk, .. }) => ChannelError::Disk { name },
+        Some(Event::Broken { why: Why::NoGrant(why), .. }) => ChannelError::NoGrant { name, why },
+        _ => ChannelError::Shutdown,
+    });
 }
 
 impl Drop for Open {
     fn drop(&mut self) {
         let shared = &self.shared;
         shared.mesh.inner.channels.change(&shared.name, shared.link, false);
-        if let Some(pump) = shared.pump.get() {
-            pump.abort();
+        if let Some(watch) = shared.watch.get() {
+            watch.abort();
         }
         // Subscribers are to hear that these are lost, too.
         shared.give(&mut shared.state());

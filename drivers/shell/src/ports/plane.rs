@@ -132,11 +132,14 @@ struct Waiting<C> {
     waiters: Waiters,
 }
 
+/// See [`Feed::intercept`].
+type Intercept<E> = Arc<dyn Fn(&E) -> bool + Send + Sync>;
+
 /// Somebody who has a number.
 enum Seat<E> {
     Free,
     Call { answer: Option<E>, waker: Option<Waker> },
-    Feed(Arc<Mailbox<E>>),
+    Feed(Arc<Mailbox<E>>, Option<Intercept<E>>),
 }
 
 struct Desk<E> {
@@ -327,7 +330,7 @@ impl<P: Plane, I> PlanePort<P, I> {
             if desk.closed {
                 mailbox.close();
             }
-            desk.add(Seat::Feed(mailbox.clone()))
+            desk.add(Seat::Feed(mailbox.clone(), None))
         };
         Feed { port: port.clone(), mailbox, number }
     }
@@ -386,10 +389,12 @@ impl<P: Plane, I> PlanePort<P, I> {
                     waker.wake();
                 }
             }
-            Some(Seat::Feed(mailbox)) => {
-                let mailbox = mailbox.clone();
+            Some(Seat::Feed(mailbox, intercept)) => {
+                let (mailbox, intercept) = (mailbox.clone(), intercept.clone());
                 drop(desk);
-                let _ = mailbox.push(event);
+                if !intercept.is_some_and(|deals| deals(&event)) {
+                    let _ = mailbox.push(event);
+                }
             }
             Some(Seat::Free) | None => {}
         }
@@ -425,7 +430,7 @@ impl<P: Plane, I> PlanePort<P, I> {
             for (_, seat) in &mut desk.seats {
                 match seat {
                     Seat::Call { waker, .. } => wakers.extend(waker.take()),
-                    Seat::Feed(mailbox) => feeds.push(mailbox.clone()),
+                    Seat::Feed(mailbox, _) => feeds.push(mailbox.clone()),
                     Seat::Free => {}
                 }
             }
@@ -460,6 +465,16 @@ impl<P: Plane, I> Feed<P, I> {
     /// The number that events for this subscription carry; goes into the command that starts it.
     pub const fn number(&self) -> u64 {
         self.number
+    }
+
+    /// From now on the driver shows each event to `deals` first. One for which that says `true` does not come here, and wakes nobody.
+    ///
+    /// It runs in the driver's task, with no lock of the port held: it may give commands, has to be short, and must neither wait nor panic.
+    pub fn intercept(&self, deals: impl Fn(&P::Event) -> bool + Send + Sync + 'static) {
+        let deals: Intercept<P::Event> = Arc::new(deals);
+        if let Some(Seat::Feed(_, intercept)) = lock(&self.port.desk).get(self.number) {
+            *intercept = Some(deals);
+        }
     }
 
     /// The next event; `None` once the driver is gone. Dropping the future takes nothing.

@@ -116,6 +116,19 @@ fn an_answer_finds_its_call_and_a_late_one_nobody() {
 }
 
 #[test]
+fn what_is_intercepted_takes_no_place_and_may_bring_a_command() {
+    let port = port();
+    let (feed, weak) = (Port::subscribe(&port, 1), Arc::downgrade(&port));
+    feed.intercept(move |(_, n)| {
+        weak.upgrade().expect("it gives the event").tell((0, 0));
+        *n < 3
+    });
+    (0..4).for_each(|n| port.give((Some(feed.number()), n)));
+    assert_eq!((feed.try_next(), feed.missed()), (Some((Some(feed.number()), 3)), 0));
+    assert_eq!(collect(&port), [0; 4]);
+}
+
+#[test]
 fn everybody_who_waits_is_told_of_the_end() {
     let port = port();
     let mut called = Box::pin(port.call(|n| (n, 0)));
