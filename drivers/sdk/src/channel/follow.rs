@@ -1,11 +1,13 @@
 //! One reader of one channel of one publisher: it begins again where it was whenever the connection breaks.
 
 use std::collections::VecDeque;
+use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use async_channel::Receiver;
+use futures_util::StreamExt;
 use net_proto::authority::Grant;
 use net_proto::bus::Position;
 use net_proto::bus::mesh::{BusPlane, Command, EACH, Event, MAX_NAME, Part, Run, Stand, Until, Why};
@@ -198,8 +200,8 @@ pub(super) struct Follower {
     /// How long the subscription took until it stood, once it does.
     stood: Arc<OnceLock<Duration>>,
     stands: Stands,
-    /// The mesh may not know the channel any more.
-    news: Receiver<()>,
+    /// The mesh may not know the channel any more. As a stream it goes on listening from one part to the next.
+    news: Pin<Box<Receiver<()>>>,
     /// By which its publisher joined, as was known last.
     grant: Option<Grant>,
     reading: Option<Reading>,
@@ -266,7 +268,7 @@ impl Follower {
             slack,
             stood,
             stands,
-            news,
+            news: Box::pin(news),
             grant: None,
             reading: None,
             late: None,
@@ -287,7 +289,8 @@ impl Follower {
                 return Some(told);
             }
             let Some(reading) = &mut self.reading else {
-                if self.begin().await {
+                // In a box: it is large and rare, and this future is made for each part.
+                if Box::pin(self.begin()).await {
                     continue;
                 }
                 if self.late.is_none() || self.is_announced() {
@@ -303,7 +306,7 @@ impl Follower {
                 continue;
             }
             // Whoever sends on and on does not keep the news from it.
-            let event = rt::first(self.news.recv(), reading.feed.next()).await.err();
+            let event = rt::first(self.news.next(), reading.feed.next()).await.err();
             reading.in_doubt |= event.is_none();
             if reading.in_doubt && self.is_barred().await {
                 self.reading = None;
@@ -316,7 +319,7 @@ impl Follower {
                     self.slack = (self.slack * 2).max((reading.took(came) * 2).min(SLACK));
                     self.pause = Duration::ZERO;
                     let first = self.reading.take();
-                    _ = self.begin().await;
+                    _ = Box::pin(self.begin()).await;
                     self.late = first.inspect(Reading::cancel).map(|first| (first, part));
                 }
                 Some(Event::Part { part, .. }) => {
@@ -325,8 +328,8 @@ impl Follower {
                     if !std::mem::replace(&mut self.joined, true) {
                         self.told.push_back(Told::Joined);
                     }
-                    let mut parts = VecDeque::from([part]);
-                    while let Some(part) = parts.pop_front() {
+                    let (mut first, mut parts) = (Some(part), VecDeque::new());
+                    while let Some(part) = first.take().or_else(|| parts.pop_front()) {
                         reading.dealt += part.cost();
                         let part = self.stands.take(part);
                         self.told.push_back(Told::Part(part, self.stands));

@@ -456,7 +456,8 @@ impl Subscription {
     }
 
     fn follow(&mut self, follower: Follower) {
-        let told = unfold(Some(follower), |follower| async move {
+        // It is moved in and out for each part.
+        let told = unfold(Some(Box::new(follower)), |follower| async move {
             let mut follower = follower?;
             let told = follower.next().await;
             let key = (follower.to, follower.channel.clone());
