@@ -197,8 +197,8 @@ impl Mesh {
 
     /// Ends the membership of a node, and all else that was granted to it or by it until now: whoever hears of it disconnects it, and
     /// does not let it in any more. `by` is the root of the mesh, or whoever let that node in by a grant that [may be passed
-    /// on](crate::Granting::hops). A grant that is made later holds. If `by` is the root, its [guards](Mesh::guard_all) that name the node
-    /// are said again without it.
+    /// on](crate::Granting::hops). A grant that is made later holds. If `by` is the root, the node counts in none of its
+    /// [guards](Mesh::guard_all) any more, also not in later ones.
     ///
     /// `Ok`: this node acts on it, and its neighbours are being told. All nodes of a mesh know after moments, and [`Revoked`] says which of
     /// them do; who was away is told when it comes back. In a mesh with [subnets](crate::MeshBuilder::subnet) it then asks the gateways who
@@ -228,7 +228,7 @@ impl Mesh {
         let said = self.void(by, now, Over::Node(node), held)?;
         let rests = |id: &EntityId| self.grant_of(*id).is_some_and(|grant| grant.rests_on(&node, &by.id()));
         let joined = self.nodes().into_iter().filter(|id| *id == node || rests(id)).collect();
-        self.end(by, &said, joined).await
+        self.end(&said, joined).await
     }
 
     /// The grant by which `by` admitted a node that is a member by these grants. Without any, as the node may be away, the one by

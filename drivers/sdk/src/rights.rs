@@ -8,7 +8,7 @@ use net_proto::codec::Wire;
 use net_proto::identity::{EntityId, Identity};
 use net_proto::mesh::{Ask, Command, Event, MeshPlane};
 use net_proto::rpc::MAX_SERVICE;
-use net_proto::statement::Statement;
+use net_proto::statement::{Slot, Statement, VOID};
 use net_proto::time::{Duration, Instant};
 
 use crate::mesh::Inner;
@@ -104,12 +104,21 @@ impl Mesh {
     ///
     /// # Errors
     ///
-    /// As [`Self::guard`], and [`Error::Say`] if this node takes no part in the mesh.
+    /// As [`Self::guard`]; [`Error::Config`] also if it names a key that the root has [revoked](Mesh::revoke), and [`Error::Say`] if this node
+    /// takes no part in the mesh.
     pub async fn guard_all(&self, root: &Identity, on: &str, guard: Guard) -> Result<()> {
         if root.id().0 != self.mesh_id().0 {
             return Err(Error::Config(
                 "only the mesh's root can guard names for all nodes, and this is another key".into(),
             ));
+        }
+        let is_revoked = |id: &&EntityId| {
+            self.inner.known.read(|known| known.heard(&Slot::of(&root.id(), VOID, &id.0)).is_some())
+        };
+        if let Some(id) = guard.guards().iter().find(is_revoked) {
+            return Err(Error::Config(format!(
+                "{id} was revoked, and counts in no guard of the root any more: name another key, or give this one a grant that it may pass on"
+            )));
         }
         // The clock that said the one before may have been ahead of this one.
         let before = self
@@ -210,7 +219,7 @@ impl Mesh {
         if is_guard && !is_node() && self.ends_here(&said).await? {
             return Ok(Revoked::here(self, &said));
         }
-        self.end(by, &said, joined).await
+        self.end(&said, joined).await
     }
 
     /// What `by` says to revoke something. Only what brings a grant of the root outlasts who says it: `held`, or that by which it joined.
@@ -227,29 +236,8 @@ impl Mesh {
         }
     }
 
-    /// Says the guards of the root again that name somebody whom its void ends, without him.
-    async fn guard_after(&self, root: &Identity, void: &Statement) -> Result<()> {
-        let again: Vec<_> = self.inner.known.read(|known| {
-            let all = known.guards.iter().filter(|((by, _), _)| *by == root.id());
-            all.filter_map(|((_, on), (since, guard))| Some((on.clone(), *since, guard.after(*since, void)?)))
-                .collect()
-        });
-        for (on, since, guard) in again {
-            // No later: it must not replace a newer one of which this node has not heard.
-            let statement = guard.issue(root, since.saturating_add(1), &on)?.to_vec();
-            let port = Port::<MeshPlane>::new(&self.inner.builtin);
-            said(port.call(|call| Command::Spread { call, statement }).await?)?;
-        }
-        Ok(())
-    }
-
     /// Tells that something was revoked. These joined by that: they are out unless they have something else.
-    pub(crate) async fn end(
-        &self,
-        by: &Identity,
-        void: &Statement,
-        joined: Vec<EntityId>,
-    ) -> Result<Revoked> {
+    pub(crate) async fn end(&self, void: &Statement, joined: Vec<EntityId>) -> Result<Revoked> {
         // The plane believes what this node tells it. Its neighbours would take it for a liar, and revoke nothing.
         let mesh = self.mesh_id();
         if void.check(&mesh, false).is_err() || !Grant::are_signed(&mesh, &void.body) {
@@ -265,9 +253,6 @@ impl Mesh {
             let why = "other nodes would ignore this: only a node that they can find may revoke, or whoever admitted that one by a grant of the \
                        mesh's root that is still valid";
             return Err(Error::Config(why.into()));
-        }
-        if by.id().0 == self.mesh_id().0 {
-            self.guard_after(by, void).await?;
         }
         let (mut out, mut behind) = (BTreeSet::new(), BTreeSet::new());
         for (id, subnets) in joined {

@@ -56,7 +56,8 @@ impl Asker<'_> {
         let bear = (right == Right::Bear && root.is_some()).then_some(&bear);
         for (part, guard) in rooted.decide(right, name) {
             if let Some((since, guard)) = guard.or(bear) {
-                let guards = |id: &EntityId| guard.guards.contains(id) && !self.authority.is_gone(id, *since);
+                let guards =
+                    |id: &EntityId| guard.guards.contains(id) && !self.authority.is_struck(id, *since);
                 until = until.min(self.passes(guard, right, part, &|id| self.is_root(id) || guards(id))?);
             }
         }
@@ -159,6 +160,14 @@ impl Authority {
     fn is_gone(&self, who: &EntityId, since: Micros) -> bool {
         let over = |root, over| self.is_over(root, over, since);
         self.root.is_some_and(|root| over(root, Over::Everything) || over(root, Over::Node(*who)))
+    }
+
+    /// Whether somebody counts no more whom a guard of the root names since then. Its void for him asks for no date: the guard's may be ahead,
+    /// and whoever revokes need not have heard of the guard.
+    fn is_struck(&self, who: &EntityId, since: Micros) -> bool {
+        let over =
+            |root| self.is_over(root, Over::Node(*who), 0) || self.is_over(root, Over::Everything, since);
+        self.root.is_some_and(over)
     }
 
     /// Whether a void counts by the grant that it brings: whoever says it may have passed on something by that, however long ago.

@@ -122,9 +122,8 @@ impl World {
             let Some(rule) = rules.max_by_key(|rule| rule.on.len()) else { continue };
             let gone = |id: u8| {
                 rooted
-                    && rule.at <= REVOKED
                     && match self.void {
-                        Some((ROOT, What::Everything)) => true,
+                        Some((ROOT, What::Everything)) => rule.at <= REVOKED,
                         Some((ROOT, What::Node(node))) => node == id,
                         _ => false,
                     }
@@ -301,11 +300,13 @@ pub(super) fn every_grant_and_guard() {
         rooted(&[all, rule("plant/8", &[ASKER], &[])]),
         World { rooted: vec![plant], void, ..World::default() },
         World { rooted: vec![newer], void, ..World::default() },
+        World { rooted: vec![plant], void: Some((ROOT, What::Everything)), ..World::default() },
+        World { rooted: vec![newer], void: Some((ROOT, What::Everything)), ..World::default() },
         own(&[], &[plant]),
         own(&[plant], &[rule("*", &[ROOT], &[]), seven]),
     ];
     let count = code().compare(part, &worlds, &["plant/7", "plant/*", "*"]);
-    assert_eq!(count, (36 + 36 * 36 + 36 * 36 * 36) * 9 * 3);
+    assert_eq!(count, (36 + 36 * 36 + 36 * 36 * 36) * 11 * 3);
 }
 
 /// Who may bear a name gets in where it is open to that.

@@ -311,17 +311,22 @@ impl Authority {
         }
     }
 
-    /// If somebody revoked too much, his oldest void gives way. Unless that is over, all ends in its place that he granted until then.
+    /// If somebody revoked too much, a void gives way that is over. If none is, the oldest does, and all ends in its place that he
+    /// granted until then.
     fn compact(&mut self, now: Micros, by: EntityId) {
         let everything = (by, Over::Everything);
         let his = || self.voids.range(everything..).take_while(|((other, _), _)| *other == by);
         if his().count() <= MAX_VOIDS {
             return;
         }
-        let oldest = his().filter(|(slot, _)| **slot != everything).min_by_key(|(_, serial)| **serial);
-        let Some((slot, serial)) = oldest.map(|(slot, serial)| (*slot, *serial)) else { return };
+        let is_root = self.root == Some(by);
+        let holds =
+            |over: Over, serial: Micros| is_root && over.stays() || serial.saturating_add(void::LASTS) > now;
+        let single = his().filter(|(slot, _)| **slot != everything);
+        let first = single.map(|(slot, serial)| (holds(slot.1, *serial), *serial, *slot)).min();
+        let Some((held, serial, slot)) = first else { return };
         self.voids.remove(&slot);
-        if serial.saturating_add(void::LASTS) > now {
+        if held {
             let until = self.voids.entry(everything).or_default();
             *until = serial.max(*until);
         }

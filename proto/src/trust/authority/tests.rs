@@ -529,18 +529,29 @@ fn no_revocation_is_forgotten_while_what_it_ends_could_hold() {
     let mut later = authority.clone();
     authority.hear(NOW, &nth(0));
     assert_eq!(may(&authority), [false, false, true], "all that is as old ends with it");
-    // One that is over takes nothing along: guards hold for longer than grants.
-    later.hear(NOW + void::LASTS, &nth(0));
-    assert!(!later.voids.contains_key(&(who(1).id(), Over::Everything)) && later.voids.len() == MAX_VOIDS);
+    // One that is over goes first, and takes nothing along. That for a node never is.
+    later.hear(NOW + 2 + void::LASTS, &nth(0));
+    let has = |over| later.voids.contains_key(&(who(1).id(), over));
+    assert!(!has(Over::Everything) && has(Over::Node(who(2).id())) && later.voids.len() == MAX_VOIDS);
 }
 
+/// Whoever revoked it knew of no guard. A node that starts years later has what is not over by then.
 #[test]
-fn a_guard_is_said_again_without_those_that_a_void_ends() {
-    let (one, other) = (who(2).id(), who(3).id());
-    let bare = Guard::new([Right::Read]).open_to("acme");
-    let guard = bare.clone().by(one).by(other);
-    let after = |since, over: Over| guard.after(since, &void(&who(1), NOW, over).unwrap());
-    assert_eq!(after(NOW + SECOND, Over::Node(one)), Some(bare.clone().by(other)), "whatever its date");
-    assert_eq!([NOW, NOW + 1].map(|since| after(since, Over::Everything)), [Some(bare), None]);
-    assert_eq!([Over::Node(who(4).id()), Over::Grant([0; 16])].map(|over| after(NOW, over)), [None, None]);
+fn a_revoked_key_counts_in_no_guard_of_the_root_whatever_the_dates() {
+    let (root, ops, node) = (who(1), who(2), who(3).id());
+    let guard = Guard::new([Right::Call]).by(ops.id());
+    let one = Over::Node(ops.id());
+    for (over, since) in [(one, NOW - 1), (one, NOW + 1), (Over::Everything, NOW - 1)] {
+        let said = void(&root, NOW, over).unwrap();
+        for now in [NOW + SECOND, NOW + 10 * void::LASTS] {
+            let mut authority = authority();
+            authority.hear(now, &guard.issue(&root, since, "deploy").unwrap());
+            authority.show(&node, root.grant(node).join().issue(at(now)).unwrap());
+            authority.show(&node, ops.grant(node).in_mesh(mesh()).call("deploy").issue(at(now)).unwrap());
+            assert!(authority.may(now, &node, Right::Call, "deploy", None).is_ok());
+            assert!(!said.is_over(now), "{over:?}");
+            authority.hear(now, &said);
+            assert!(authority.may(now, &node, Right::Call, "deploy", None).is_err(), "{over:?}, {since}");
+        }
+    }
 }

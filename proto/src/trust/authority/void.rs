@@ -3,12 +3,12 @@
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use super::{Authority, Grant, GrantSays, Guard, LONGEST, SHOWABLE, grant};
+use super::{Authority, Grant, GrantSays, LONGEST, SHOWABLE, grant};
 use crate::codec::Wire;
 use crate::identity::{EntityId, Identity, MeshId};
 use crate::statement::{Issuer, Micros, SKEW, Statement, StatementError, VOID};
 
-/// For how long a void holds, in seconds. A grant may begin a little later here than where it was made.
+/// For how long a void holds that does not [stay](Over::stays), in seconds. A grant may begin a little later here than where it was made.
 const TTL: u32 = LONGEST + 2 * SKEW.as_secs() as u32;
 /// The same in microseconds.
 pub(super) const LASTS: Micros = TTL as u64 * 1_000_000;
@@ -36,6 +36,11 @@ impl Over {
         let node = || key.try_into().ok().map(|id| Self::Node(EntityId(id)));
         let grant = || key.try_into().ok().map(Self::Grant);
         if key.is_empty() { Some(Self::Everything) } else { node().or_else(grant) }
+    }
+
+    /// Whether it holds for good when the root says it: it ends the power of keys in guards, and these are never over.
+    pub(super) const fn stays(&self) -> bool {
+        !matches!(self, Self::Grant(_))
     }
 
     /// All by which a statement of a grant may have been revoked.
@@ -100,20 +105,6 @@ impl Grant {
     }
 }
 
-impl Guard {
-    /// What the root has to say in place of this guard, whose serial is `since`, along with a void: the same without those that the void
-    /// ends. `None`: it names none of them. A guard outlasts every void, and may be dated after one that was said later.
-    pub fn after(&self, since: Micros, void: &Statement) -> Option<Self> {
-        let mut next = self.clone();
-        match Over::from_key(&void.key)? {
-            Over::Node(id) => next.guards.retain(|named| *named != id),
-            Over::Everything if since <= void.serial => next.guards.clear(),
-            Over::Everything | Over::Grant(_) => {}
-        }
-        (next != *self).then_some(next)
-    }
-}
-
 fn say(
     by: &Identity,
     mesh: MeshId,
@@ -126,5 +117,6 @@ fn say(
         Over::Node(id) => id.0.into(),
         Over::Grant(name) => name.into(),
     };
-    Issuer::new(mesh, by.clone()).issue(now, VOID, &key, TTL, grant)
+    let ttl = if by.id().0 == mesh.0 && over.stays() { u32::MAX } else { TTL };
+    Issuer::new(mesh, by.clone()).issue(now, VOID, &key, ttl, grant)
 }

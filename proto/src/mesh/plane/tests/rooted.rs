@@ -385,14 +385,14 @@ fn little_stays_of_what_was_said_below_a_revoked_deputy() {
     }
 }
 
-/// Voids last for a year.
+/// Voids of single grants last for a year.
 #[test]
 fn neighbours_that_tell_a_later_time_keep_no_revocation_from_a_node() {
     let root = root();
     let grant = |n| root.grant(identity(n).id()).join().issue(NOON).unwrap();
     let mut node = Alone::new(3, &grant(3), Disk::new());
     let wall = node.unix().as_micros() as Micros;
-    let [before, after] = [4, 5].map(|n| void(&root, wall, Some(identity(n).id())).unwrap());
+    let [before, after] = [4, 5].map(|n| void(&root, wall, Over::Grant(grant(n).name())).unwrap());
     node.hear(&before);
     node.meets(0, &grant(5), DAY * 800);
     node.meets(1, &grant(6), DAY * 800);
