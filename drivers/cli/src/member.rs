@@ -71,7 +71,7 @@ pub async fn say<F: Future<Output = Result<()>>>(
     config: &Config,
     what: impl FnOnce(Mesh) -> F,
 ) -> Result<()> {
-    let mesh = config.apply(visitor.mesh(door.mesh.clone()).accept(false)).start().await?;
+    let mesh = config.apply(visitor.join(door).accept(false)).start().await?;
     let said = async {
         mesh.connect(door).await?;
         visit::learn(&mesh).await?;

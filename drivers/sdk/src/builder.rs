@@ -132,6 +132,10 @@ impl MeshBuilder {
     }
 
     /// Joins the mesh of an invite and dials its sender in the background.
+    ///
+    /// In a mesh with a root the node first learns from that sender what is guarded and revoked. Services, channels, kept events and shared
+    /// files begin only then, and so do [`Mesh::revoke`] and [`Mesh::guard_all`]: after some round trips, or 3 s after the start if the
+    /// sender is away. If it is slow, these two wait for 5 s after the start at most, the others for a minute.
     pub fn join(mut self, invite: &Invite) -> Self {
         self.mesh = Some(invite.mesh.clone());
         self.contact = Some(invite.ticket.clone());
@@ -485,6 +489,8 @@ impl MeshBuilder {
             port.tell(Command::Join { bound, addresses, relays, hidden, closed, names, apart, grant });
         }
         let sight = Sight::new(&mesh.id);
+        let inviter = self.contact.as_ref().map(|contact| contact.entity);
+        let inviter = inviter.filter(|id| *id != entity && hears && mesh.id.root().is_some());
         let inner = Inner {
             hub,
             offers: Offers::new(port.clone(), What::Calls, &sight),
@@ -511,6 +517,7 @@ impl MeshBuilder {
             servers: Mutex::default(),
             calls: CallRoom::default(),
             joined,
+            inviter: inviter.map(|id| (id, runtime.now())),
             hears: discovers.then(|| runtime.now()),
             returns,
             hidden: self.hidden || self.alone,

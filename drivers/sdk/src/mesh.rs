@@ -1,6 +1,7 @@
 //! A running node of a mesh.
 
 mod abroad;
+mod inviter;
 mod news;
 mod ties;
 
@@ -91,6 +92,8 @@ pub(crate) struct Inner {
     pub(crate) calls: CallRoom,
     /// Closed once the sender of the invite was reached, or not.
     pub(crate) joined: async_channel::Receiver<()>,
+    /// In a mesh with a root: that sender, and when this node started.
+    pub(crate) inviter: Option<(EntityId, Instant)>,
     /// Since when it hears of others; `None`: it takes no part in finding nodes.
     pub(crate) hears: Option<Instant>,
     /// It was in the mesh before, and looks for those whom it remembers.

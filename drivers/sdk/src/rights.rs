@@ -100,7 +100,8 @@ impl Mesh {
     /// The same for the whole mesh, in the name of its root: every node goes by it, those that come later, too. It holds until the root says
     /// something else of the same name or pattern. What a node [guards itself](Self::guard) it guards beside this.
     ///
-    /// `Ok`: this node acts on it, and its neighbours are being told; all know it after moments. Dropping the future has no effect.
+    /// `Ok`: this node acts on it, and its neighbours are being told; all know it after moments. If the future is dropped, it may be said
+    /// all the same.
     ///
     /// # Errors
     ///
@@ -112,6 +113,7 @@ impl Mesh {
                 "only the mesh's root can guard names for all nodes, and this is another key".into(),
             ));
         }
+        self.inner.before_deciding().await;
         let is_revoked = |id: &&EntityId| {
             self.inner.known.read(|known| known.heard(&Slot::of(&root.id(), VOID, &id.0)).is_some())
         };
@@ -149,6 +151,7 @@ impl Mesh {
     ///
     /// The key of a node in another [subnet](crate::MeshBuilder::subnet) counts as that of no node: use it in its own.
     pub async fn revoke_grant(&self, by: &Identity, grant: &Grant) -> Result<Revoked> {
+        self.inner.before_deciding().await;
         // The root's clock may have been ahead, and then the grant ends later, too. Nobody goes by a time ahead that others sign.
         let given = grant.signed_by(&EntityId(self.mesh_id().0));
         let now = member::micros(self.inner.runtime.wall().unix).max(given);
@@ -183,6 +186,7 @@ impl Mesh {
         if than.by() != by.id() {
             return Err(Error::NotTheirs { by: by.id(), node: than.to(), granted: Some(than.by()) });
         }
+        self.inner.before_deciding().await;
         let mut own = self.grants_of(self.id()).await?;
         if own.is_empty() {
             own.extend(self.inner.grant.clone());

@@ -190,6 +190,12 @@ impl Turns {
         }
     }
 
+    /// Whether a neighbour has answered to the last bucket, and is not to be asked again.
+    pub fn is_through(&self, seat: Seat) -> bool {
+        let is_due = matches!(self.turn, Some((at, Stage::Due(_), _)) if at == seat);
+        !is_due && !self.owe.contains_key(&seat) && self.waiting.iter().all(|(other, _)| *other != seat)
+    }
+
     /// When the turn is over in any case.
     pub fn poll_timeout(&self) -> Option<Instant> {
         self.turn.map(|(.., until)| until)

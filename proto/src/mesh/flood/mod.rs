@@ -363,6 +363,13 @@ impl Flood {
         core::mem::take(&mut self.full)
     }
 
+    /// Whether a neighbour has listed all that it has, and what was missing here has come and is checked. `None`: it is no neighbour.
+    pub fn has_all_of(&self, peer: Peer) -> Option<bool> {
+        let seat = *self.seats.get(&peer)?;
+        let is_checked = !self.checks.values().any(|brought| brought.has.has(seat));
+        Some(self.turns.is_through(seat) && self.wanted.is_done(seat) && is_checked)
+    }
+
     /// Forgets one statement, whose issuer may not say it.
     pub fn refuse(&mut self, slot: &Slot) {
         let change = self.book.refuse(slot);

@@ -368,6 +368,28 @@ fn a_neighbour_that_is_gone_is_not_asked() {
 }
 
 #[test]
+fn a_node_has_all_of_a_neighbour_when_what_that_listed_has_come_and_is_checked() {
+    let (mut flood, peers) = flood(2);
+    let has = |flood: &Flood| [0, 1].map(|n| flood.has_all_of(peers[n]));
+    assert_eq!(has(&flood), [Some(false); 2]);
+    // Whoever comes first with nothing does not speak for the other one.
+    receive(&mut flood, NOW, peers[0], &Frame::List { next: 256, entries: Vec::new() }).unwrap();
+    assert_eq!(has(&flood), [Some(true), Some(false)]);
+    let node = issue(&mut signer(1), 1, b"", b"here");
+    for (next, entries) in [(128, Vec::new()), (256, vec![(node.slot(), version(node.rank()))])] {
+        frames(&mut flood, NOW, peers[1]);
+        receive(&mut flood, NOW, peers[1], &Frame::List { next, entries }).unwrap();
+        assert_eq!(has(&flood)[1], Some(false), "up to {next}");
+    }
+    flood.receive(NOW, BEGIN, peers[1], &Frame::Give(vec![node]).to_vec()).unwrap();
+    assert_eq!(has(&flood)[1], Some(false), "it is not checked");
+    let number = flood.poll_check().expect("a signature").number;
+    flood.checked(NOW, BEGIN, number, true);
+    flood.down(NOW, peers[0]);
+    assert_eq!(has(&flood), [None, Some(true)]);
+}
+
+#[test]
 fn who_says_too_much_is_passed_on_slowly() {
     let (mut flood, peers) = flood(1);
     let mut me = signer(1);

@@ -82,6 +82,13 @@ pub enum Command {
         /// What.
         ask: Across,
     },
+    /// Whether this node has all that a neighbour knows of the mesh. Answered at once, by [`Event::Compared`].
+    Compared {
+        /// The number of the call.
+        call: u64,
+        /// Which neighbour.
+        with: EntityId,
+    },
 }
 
 impl Command {
@@ -100,7 +107,7 @@ impl Command {
             Self::Across { ask: Across::Enter { came, .. } | Across::Believe { came }, .. } => {
                 came.iter().map(Told::weight).sum()
             }
-            Self::Join { .. } | Self::Here { .. } | Self::Across { .. } => 0,
+            Self::Join { .. } | Self::Here { .. } | Self::Across { .. } | Self::Compared { .. } => 0,
         }
     }
 }
@@ -234,6 +241,13 @@ pub enum Event {
         /// In the order in which they were named.
         nodes: Vec<Told>,
     },
+    /// Whether this node has all that a neighbour knows.
+    Compared {
+        /// The number of the call.
+        call: u64,
+        /// `None`: that node is no neighbour now, or is silent.
+        has_all: Option<bool>,
+    },
 }
 
 impl Event {
@@ -244,6 +258,7 @@ impl Event {
             | Self::Seen { call, .. }
             | Self::May { call, .. }
             | Self::Told { call, .. }
+            | Self::Compared { call, .. }
             | Self::Joins { call, .. } => *call,
         }
     }
