@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::common::machines::{Machines, id};
+use net_sdk::Mesh;
+
+use crate::common::machines::{Machines, id, identity};
 use crate::common::{MS, secs};
 
 /// Whether all of these have the same log.
@@ -58,4 +60,21 @@ fn nobody_founds_a_log_while_one_that_has_a_copy_is_cut_off() {
         all.world.partition(&[0], &[1, 2], false);
         assert!(is_one(&mut all, 0..3), "{named:?} are named");
     }
+}
+
+#[test]
+fn clients_that_were_killed_hold_up_no_founding() {
+    let mut all = Machines::new(&[""; 4]);
+    all.run_for(secs(5));
+    all.crash(3);
+    let invite = all.node(0).invite();
+    for n in 10..14 {
+        let client = Mesh::builder().identity(identity(n)).join(&invite);
+        let _client = all.on(3, async { client.start().await.expect("it starts") });
+        all.run_for(secs(5));
+        all.crash(3);
+    }
+    assert_eq!(all.node(0).nodes().len(), 8, "most of those whom the mesh knows are dead");
+    all.open(0..3, |log| log.replicas(3));
+    assert!(is_one(&mut all, 0..3));
 }

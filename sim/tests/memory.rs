@@ -147,8 +147,8 @@ fn known(members: usize, says: impl Fn(&[EntityId], usize) -> Vec<(u8, Vec<u8>)>
     let mut now = Instant::ZERO + secs(1);
     plane.handle(now, In::Wall(WallClock { unix: begin, max_error: Duration::ZERO }));
     let (bound, addresses, names, grant) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-    let (hidden, closed) = (true, true);
-    let join = Command::Join { bound, addresses, relays: false, hidden, closed, names, apart: false, grant };
+    let (hidden, closed, relays, apart, lasts) = (true, true, false, false, false);
+    let join = Command::Join { bound, addresses, relays, hidden, closed, names, apart, lasts, grant };
     plane.command(now, join);
     for (at, issuer) in ids.iter().enumerate() {
         for (kind, body) in says(&ids, at) {

@@ -483,10 +483,10 @@ impl MeshBuilder {
         let discovers = !self.alone;
         let zone = self.member.names.iter().find(|name| name.starts_with('@')).cloned().unwrap_or_default();
         if hears {
-            let (bound, closed) = (bound.clone(), self.hidden);
+            let (bound, closed, lasts) = (bound.clone(), self.hidden, has_dir);
             let hidden = closed || self.alone;
             let (names, apart) = (std::mem::take(&mut self.member.names), self.member.apart);
-            port.tell(Command::Join { bound, addresses, relays, hidden, closed, names, apart, grant });
+            port.tell(Command::Join { bound, addresses, relays, hidden, closed, names, apart, lasts, grant });
         }
         let sight = Sight::new(&mesh.id);
         let inviter = self.contact.as_ref().map(|contact| contact.entity);

@@ -86,8 +86,9 @@ impl ReplicatedLogBuilder {
     /// comes later gets all records and may append. It votes only if the log is safer for that: it takes the place of a voter that shares
     /// its zone with another one. A node's zone is the first name with `@` that it [bears](crate::MeshBuilder::bear).
     ///
-    /// Of the two sides of a partition only one founds: a node waits until most of the mesh answers it, and for every node that had the name
-    /// open and cannot be reached. The mesh forgets a node that has died only after four to six hours; [`Self::voters`] need no majority of it.
+    /// Of the two sides of a partition only one founds: a node waits until most of the nodes that have a directory answer it, and for every
+    /// node that had the name open and cannot be reached. The mesh forgets a node that has died only after four to six hours; [`Self::voters`]
+    /// need no majority of it.
     /// Nobody can know of a log that no member has open, or whose members the mesh has forgotten, and new nodes would found a second one.
     /// [`Self::voters`] rules that out, as long as one of those that it names has its copy.
     pub fn replicas(mut self, count: usize) -> Self {

@@ -31,6 +31,7 @@ const RELAYS: u8 = 1;
 const LEFT: u8 = 2;
 const DIALABLE: u8 = 4;
 const APART: u8 = 8;
+const LASTS: u8 = 16;
 
 /// A node in few bytes: the first 16 of the BLAKE3 hash of its id. It names a node and proves nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -59,6 +60,8 @@ pub struct NodeSays {
     pub dialable: bool,
     /// It takes part in its subnets only.
     pub apart: bool,
+    /// It has a directory: it can keep logs, and is the same node when it is started again.
+    pub lasts: bool,
     /// That it may join, at most [`MAX_PROOF`] bytes. Empty in a mesh without a root.
     pub proof: Vec<u8>,
     /// Where it is, best first; at most [`MAX_TICKET_ADDRS`].
@@ -86,7 +89,7 @@ impl Wire for NodeSays {
 
     fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let flags = r.u8("flags of a node")?;
-        if flags > RELAYS | LEFT | DIALABLE | APART {
+        if flags > RELAYS | LEFT | DIALABLE | APART | LASTS {
             return Err(DecodeError::Invalid("flags of a node"));
         }
         let proof = r.bytes(MAX_PROOF, "proof of a node")?.to_vec();
@@ -100,13 +103,18 @@ impl Wire for NodeSays {
             names.push(name.map_err(|_| DecodeError::Invalid("name"))?.to_string());
         }
         let has = |flag| flags & flag != 0;
-        let [relays, left, dialable, apart] = [RELAYS, LEFT, DIALABLE, APART].map(has);
-        Ok(Self { relays, left, dialable, apart, proof, addresses, names })
+        let [relays, left, dialable, apart, lasts] = [RELAYS, LEFT, DIALABLE, APART, LASTS].map(has);
+        Ok(Self { relays, left, dialable, apart, lasts, proof, addresses, names })
     }
 
     fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
-        let flags =
-            [(self.relays, RELAYS), (self.left, LEFT), (self.dialable, DIALABLE), (self.apart, APART)];
+        let flags = [
+            (self.relays, RELAYS),
+            (self.left, LEFT),
+            (self.dialable, DIALABLE),
+            (self.apart, APART),
+            (self.lasts, LASTS),
+        ];
         w.u8(flags.iter().filter(|(set, _)| *set).map(|(_, flag)| flag).sum())?;
         w.bytes(&self.proof)?;
         w.varint(self.addresses.len() as u64)?;
@@ -180,8 +188,9 @@ mod tests {
         let id = EntityId([1; 32]);
         let links = LinksSay(vec![(ShortId::of(&id), 27)]);
         assert_eq!(NodeSays::decode_exact(&node().to_vec()), Ok(node()));
-        let apart = NodeSays { apart: true, ..node() };
-        assert_eq!(NodeSays::decode_exact(&apart.to_vec()), Ok(apart));
+        for other in [NodeSays { apart: true, ..node() }, NodeSays { lasts: true, ..node() }] {
+            assert_eq!(NodeSays::decode_exact(&other.to_vec()), Ok(other));
+        }
         assert_eq!(LinksSay::decode_exact(&links.to_vec()), Ok(links.clone()));
         let values =
             [("entity id", hex(&id.0)), ("node", hex(&node().to_vec())), ("links", hex(&links.to_vec()))];
@@ -198,7 +207,7 @@ mod tests {
         assert_eq!(refused(NodeSays { addresses, ..node() }), large("count of addresses", 8));
         assert_eq!(refused(NodeSays { names: vec!["a".into(); 65], ..node() }), large("count of names", 64));
         assert_eq!(refused(NodeSays { names: vec!["a".repeat(65)], ..node() }), large("name", 64));
-        assert_eq!(NodeSays::decode_exact(&[16, 0, 0, 0]), Err(DecodeError::Invalid("flags of a node")));
+        assert_eq!(NodeSays::decode_exact(&[32, 0, 0, 0]), Err(DecodeError::Invalid("flags of a node")));
         assert_eq!(NodeSays::decode_exact(&[0, 0, 0, 1, 1, 0xff]), Err(DecodeError::Invalid("name")));
         assert_eq!(LinksSay::decode_exact(&[0; 16]), Err(DecodeError::Truncated("cost")));
         assert_eq!(LinksSay::decode_exact(&[0; 4097]), Err(large("length of links", 4096)));

@@ -18,7 +18,8 @@ use crate::{Mesh, offers, rt};
 const SPREAD: Duration = Duration::from_millis(650);
 /// slow links add at most so much to the wait for it.
 const FURTHER: Duration = Duration::from_secs(3);
-/// So many members of the mesh are witnesses: those with the smallest ids, whether they can be reached or not.
+/// So many nodes with a directory are witnesses: those with the smallest ids, whether they can be reached or not. Each start of a program
+/// without one leaves another id behind if it is killed, and those would soon be the majority.
 const WITNESSES: usize = 15;
 /// They have so long to answer.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -49,7 +50,7 @@ pub(super) async fn witnessed(mesh: &Mesh, name: &str) {
             }
             Err(missing) => {
                 if !has_warned {
-                    tracing::warn!(log = %name, ?missing, "no log is founded while most of the mesh does not answer: if those nodes are gone for good, name the voters");
+                    tracing::warn!(log = %name, ?missing, "no log is founded while most nodes with a directory do not answer: if those nodes are gone for good, name the voters");
                 }
                 (has_answered, has_warned) = (false, true);
                 pause(mesh, AGAIN).await;
@@ -69,8 +70,9 @@ fn spread(mesh: &Mesh) -> Duration {
 
 /// Asks the witnesses, as the mesh shows for some seconds more who is cut off. `Err`: too many did not answer, and these are they.
 async fn ask(mesh: &Mesh, name: &str) -> Result<(), Vec<EntityId>> {
-    let mut all = mesh.nodes();
-    all.truncate(WITNESSES);
+    let mut all: Vec<EntityId> = mesh.inner.known.read(|known| {
+        known.nodes().filter(|(_, node)| node.lasts).map(|(id, _)| *id).take(WITNESSES).collect()
+    });
     let (mut heard, mut asked) = (BTreeSet::new(), FuturesUnordered::new());
     for id in all.iter().copied() {
         if id == mesh.id() {

@@ -37,6 +37,8 @@ pub enum Command {
         names: Vec<String>,
         /// It takes part in its [subnets](crate::mesh::says::NodeSays::subnets) only.
         apart: bool,
+        /// It has a directory, and so [lasts](crate::mesh::says::NodeSays::lasts).
+        lasts: bool,
         /// In a mesh with a root: the grant that gives it all this.
         grant: Vec<u8>,
     },

@@ -831,11 +831,12 @@ impl Plane for MeshPlane {
     fn command(&mut self, now: Instant, command: Command) {
         self.now = now;
         match command {
-            Command::Join { bound, addresses, relays, hidden, closed, names, apart, grant } => {
+            Command::Join { bound, addresses, relays, hidden, closed, names, apart, lasts, grant } => {
                 (self.bound, self.closed) = (Some(bound), closed);
                 self.overlay.visit(hidden);
                 self.bear(&names, &grant, hidden);
-                let node = NodeSays { relays, addresses, names, apart, proof: grant, ..NodeSays::default() };
+                let node =
+                    NodeSays { relays, addresses, names, apart, lasts, proof: grant, ..NodeSays::default() };
                 self.subnets = Subnets::of(&node);
                 self.bridge.joins(&node, hidden);
                 self.own.here(node, hidden);

@@ -257,7 +257,8 @@ impl Town {
         let (bound, addresses, grant, hidden) = (vec![addr], vec![addr], Vec::new(), self.hidden);
         let names: Vec<std::string::String> = self.subnets.iter().copied().map(Into::into).collect();
         let (apart, closed, relays) = (!names.is_empty(), hidden, !self.no_relay);
-        let join = Command::Join { bound, addresses, relays, hidden, closed, names, apart, grant };
+        let join =
+            Command::Join { bound, addresses, relays, hidden, closed, names, apart, lasts: false, grant };
         plane.command(now, join);
         let body = caps().number("number", at).check().unwrap();
         plane.command(now, Command::Say { call: 0, part: b"app".to_vec(), body });

@@ -119,6 +119,7 @@ impl Alone {
             closed: false,
             names: Vec::new(),
             apart: false,
+            lasts: false,
             grant: grant.to_vec(),
         };
         alone.plane.command(alone.now, join);
