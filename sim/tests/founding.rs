@@ -78,3 +78,15 @@ fn clients_that_were_killed_hold_up_no_founding() {
     all.open(0..3, |log| log.replicas(3));
     assert!(is_one(&mut all, 0..3));
 }
+
+#[test]
+fn a_reader_that_died_while_it_waited_for_the_log_holds_up_no_founding() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open([3], |log| log.learner());
+    all.run_for(secs(10));
+    let said = all.node(0).caps_of(id(3)).expect("it is known");
+    assert!(said.keys().any(|key| key == "replica:orders"));
+    all.crash(3);
+    all.open(0..3, |log| log.replicas(3));
+    assert!(is_one(&mut all, 0..3));
+}

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_core::Stream;
 use net_proto::identity::EntityId;
-use net_proto::mesh::index::{Capabilities, Change, Found, Predicate, Trace, Value, Want};
+use net_proto::mesh::index::{Capabilities, Change, Found, Number, Predicate, Trace, Value, Want};
 use net_proto::mesh::{Command, Event, MeshPlane};
 use net_shell::known::Watching;
 
@@ -96,9 +96,10 @@ impl Mesh {
         self.inner.known.read(|known| known.index.value(&node, &offers.key(name)))
     }
 
-    /// Whether it says the name with a mark; `None`: it does not say it.
+    /// Whether it says the name with a mark other than 0; `None`: it does not say it.
     pub(crate) fn is_marked(&self, node: EntityId, offers: &Offers, name: &str) -> Option<bool> {
-        self.offer_of(node, offers, name).map(|value| value != Value::Set)
+        self.offer_of(node, offers, name)
+            .map(|value| value != Value::Set && value.number() != Some(Number::default()))
     }
 
     /// The shortest way to a node by what all say of their links: relays in order, then the node. Empty: there is none.

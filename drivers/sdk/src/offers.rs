@@ -209,7 +209,8 @@ impl Offers {
         })
     }
 
-    /// It begins, or goes on, with a mark: 1 if this node has a copy of a replicated log, and for events in which log they are.
+    /// It begins, or goes on, with a mark: 1 if this node has a copy of a replicated log, 0 if it is a learner that waits for one, and for
+    /// events in which log they are.
     pub(crate) fn mark(&self, name: &str, number: u64, mark: u32) -> bool {
         self.say(|said| {
             said.names.insert((name.into(), number), Some(mark));

@@ -222,7 +222,7 @@ impl ReplicatedLogBuilder {
             Replicating { me: mesh.id(), name: name.clone(), opening, keeping, silence, timeouts, site };
         let (inner, group) =
             net_shell::log::Log::open_replicated(mesh.rt(), node.builtin.clone(), &folder, how).await?;
-        drop(rt::spawn_on(mesh.rt(), tend(mesh.clone(), name, named, group.clone())));
+        drop(rt::spawn_on(mesh.rt(), tend(mesh.clone(), name, named, is_learner, group.clone())));
         let weak = WeakLog::new(&folder, snapshots::start(&mesh, &group, &folder, inner.number(), keeping));
         let log = weak.with(inner);
         {
@@ -277,7 +277,7 @@ async fn pause(mesh: &Mesh, time: Duration) {
 
 /// For as long as a log is open: tells the mesh so, and keeps this node connected to the voters and to all who say the same. `named` are
 /// those who are to found it.
-async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
+async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, is_learner: bool, group: Group) {
     let node = &*mesh.inner;
     let (query, number) = (offers::replicas(&name), node.hub.number());
     let connect = async {
@@ -293,6 +293,7 @@ async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, group: Group) {
                 witnessed = None;
             }
             let is_told = match (has_copy.replace(status.log.is_some()), status.log) {
+                (None, None) if is_learner => node.replicas.mark(&name, number, 0),
                 (None, None) => node.replicas.change(&name, number, true),
                 (None | Some(false), Some(_)) => node.replicas.mark(&name, number, 1),
                 _ => true,

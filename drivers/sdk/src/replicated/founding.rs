@@ -10,6 +10,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use net_proto::authority::Right;
 use net_proto::identity::EntityId;
+use net_proto::mesh::index::{Number, Value};
 
 use super::{AGAIN, pause};
 use crate::{Mesh, offers, rt};
@@ -24,11 +25,13 @@ const WITNESSES: usize = 15;
 /// They have so long to answer.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Nodes that cannot be reached, and had this name open when they last could.
+/// Nodes that cannot be reached, and had this name open when they last could. Not learners without a copy: those have founded nothing since.
 pub(super) fn away(mesh: &Mesh, name: &str) -> Vec<EntityId> {
     let key = mesh.inner.replicas.key(name);
     mesh.inner.known.read(|known| {
-        let is_away = |id: &EntityId| known.index.has_lost(id) && known.index.value(id, &key).is_some();
+        let counts = |value: Value| value.number() != Some(Number::default());
+        let is_away =
+            |id: &EntityId| known.index.has_lost(id) && known.index.value(id, &key).is_some_and(counts);
         known.nodes().map(|(id, _)| *id).filter(is_away).collect()
     })
 }
