@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use net_sdk::Mesh;
+use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id, identity};
 use crate::common::{MS, secs};
@@ -89,4 +90,28 @@ fn a_reader_that_died_while_it_waited_for_the_log_holds_up_no_founding() {
     all.crash(3);
     all.open(0..3, |log| log.replicas(3));
     assert!(is_one(&mut all, 0..3));
+}
+
+#[test]
+fn a_reader_waits_for_the_copy_that_is_being_opened_and_for_no_other() {
+    let mut all = Machines::new(&[""]);
+    let mesh = all.node(0);
+    let opening = mesh.log("stock").replicas(1);
+    let _open = all.on(0, async {
+        let log = opening.open().await.expect("it opens");
+        log.append("one").expect("room").await.expect("it is committed");
+        log
+    });
+    let disk = all.world.disk(0, "node/net-logs/orders");
+    disk.worsen(0, &DiskFault::Slow(secs(10)));
+    all.open([0], |log| log.replicas(1));
+    let [orders, stock] = ["orders", "stock"].map(|name| {
+        all.run_for(100 * MS);
+        all.begin(0, mesh.log(name).nearby())
+    });
+    all.run_for(100 * MS);
+    assert!(matches!(*stock.lock().unwrap(), Some(Ok(_))));
+    disk.mend(0);
+    let reader = all.end(&orders).expect("it gets the voter's copy");
+    assert_eq!(all.append(0), reader.last());
 }

@@ -498,7 +498,7 @@ impl MeshBuilder {
             keeps: Offers::new(port.clone(), What::Events, &sight),
             replicas: Offers::new(port.clone(), What::Replicas, &sight),
             logs: Mutex::default(),
-            nearby: async_lock::Mutex::new(()),
+            opening: Mutex::default(),
             operated: OnceLock::new(),
             refusals: Mutex::default(),
             ties: Ties::default(),

@@ -68,8 +68,8 @@ pub(crate) struct Inner {
     pub(crate) replicas: Arc<Offers>,
     /// and the logs.
     pub(crate) logs: Mutex<Vec<WeakLog>>,
-    /// Held by a reader while it looks for one of those, or opens it: so readers share a copy.
-    pub(crate) nearby: async_lock::Mutex<()>,
+    /// By name: held by whoever looks for one of those, or opens it. So readers find the copy that is being opened.
+    pub(crate) opening: Mutex<BTreeMap<String, std::sync::Weak<async_lock::Mutex<()>>>>,
     /// Answers operators about them, once there is one.
     pub(crate) operated: OnceLock<[Served; 2]>,
     /// Voters of those whose last word was that this node may not write a name. Opening the name again does not undo that.

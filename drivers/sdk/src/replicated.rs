@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::future::pending;
 use std::ops::Deref;
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
 use net_proto::identity::EntityId;
@@ -153,11 +153,10 @@ impl ReplicatedLogBuilder {
     /// calls [`Self::open`] first: that fails while there is a learner.
     ///
     /// `Ok`: as for [`Self::open`], but a copy that is open and has records is given at once, also if it is cut off. It founds no log, and waits
-    /// while there is none. Dropping the future has no effect on other readers.
+    /// while there is none, or while 16 other members are connected. Dropping the future has no effect on other readers.
     pub async fn nearby(self) -> Result<ReplicatedLog, LogError> {
-        let mesh = self.mesh.clone();
-        let turn = mesh.inner.nearby.lock().await;
-        let log = match operator::open(&mesh, &self.name) {
+        let turn = self.turn().await;
+        let log = match operator::open(&self.mesh, &self.name) {
             Some(log) if log.last() > 0 => return Ok(log),
             Some(log) => log,
             None => {
@@ -180,12 +179,26 @@ impl ReplicatedLogBuilder {
     }
 
     async fn open_as(self, opening: Opening) -> Result<ReplicatedLog, LogError> {
+        let turn = self.turn().await;
         let log = self.begin(opening).await?;
+        drop(turn);
         let led = log.led().await;
         if let Err(LogError::Another { .. }) = led {
             log.close().await;
         }
         led.map(|()| log)
+    }
+
+    /// Waits until nobody else on this node opens the files of this name.
+    async fn turn(&self) -> async_lock::MutexGuardArc<()> {
+        let turn: Arc<async_lock::Mutex<()>> = {
+            let mut all = self.mesh.inner.opening.lock().unwrap_or_else(PoisonError::into_inner);
+            all.retain(|_, turn| turn.strong_count() > 0);
+            let turn = all.get(&self.name).and_then(Weak::upgrade).unwrap_or_default();
+            all.insert(self.name.clone(), Arc::downgrade(&turn));
+            turn
+        };
+        turn.lock_arc().await
     }
 
     /// Opens this node's copy, which then looks for the others.
