@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use net_sdk::Mesh;
+use net_sdk::{Mesh, pred};
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id, identity};
@@ -85,8 +85,8 @@ fn a_reader_that_died_while_it_waited_for_the_log_holds_up_no_founding() {
     let mut all = Machines::new(&[""; 4]);
     all.open([3], |log| log.learner());
     all.run_for(secs(10));
-    let said = all.node(0).caps_of(id(3)).expect("it is known");
-    assert!(said.keys().any(|key| key == "replica:orders"));
+    let name = "orders";
+    assert_eq!(all.node(0).find_nodes(pred!(replica({ name }))).len(), 1, "the mesh knows that it waits");
     all.crash(3);
     all.open(0..3, |log| log.replicas(3));
     assert!(is_one(&mut all, 0..3));
