@@ -3,6 +3,7 @@
 
 use net_proto::time::{Duration, nanos};
 
+use super::disks;
 use super::truth::Truth;
 use super::work::Work;
 use crate::grammar::work::{magnitude, ms};
@@ -17,6 +18,8 @@ pub(super) const ELECTS: &str = "the lead is to move";
 pub(super) const CHANGES: &str = "the voters are to change";
 pub(super) const REFUSED: &str = "a condition did not hold";
 pub(super) const UNSURE: &str = "a receipt is unsure";
+pub(super) const TRIMMED: &str = "a reader is told that records were removed";
+pub(super) const DAMAGED: &str = "a damaged copy is opened";
 const LOST: &str = "a copy is lost";
 
 /// Marks that a campaign must reach.
@@ -65,6 +68,31 @@ fn shape(plan: &mut Plan) {
         let at = ms(rng.below((nanos(plan.time) / 1_000_000).max(1)));
         plan.faults.extend(story(rng, nodes, at));
     }
+    let (work, at) = (Work::draw(plan.seed, nodes), plan.time * rng.range(2, 5) as u32 / 10);
+    plan.faults.extend(upkeep(rng, &work, at));
+}
+
+/// Faults after which a copy needs others for more than the newest records.
+fn upkeep(rng: &mut Rng, work: &Work, at: Duration) -> Vec<Fault> {
+    let node = rng.below(work.nodes.into()) as u32;
+    let alone = || What::partition(Nodes::one(node), all_but(node, work.nodes));
+    if work.trims && work.nodes >= 3 {
+        // Until the others have removed what it lacks.
+        let what = if rng.chance(700_000) { alone() } else { What::Crash(node) };
+        return vec![Fault::new(at, ms(4_000), what)];
+    }
+    if work.seed % 5 != 1 || !work.bears_damage() {
+        return Vec::new();
+    }
+    // Only a restart has it read the disk. Then perhaps nobody who has the records can be asked.
+    let mut all = vec![
+        Fault::once(at, What::Disk(node, DiskFault::Rot)),
+        Fault::new(at + ms(1), ms(magnitude(rng, 500)), What::Crash(node)),
+    ];
+    if rng.chance(600_000) {
+        all.push(Fault::new(at, ms(2_000), alone()).on(Moment::Mark(DAMAGED.into(), 1)));
+    }
+    all
 }
 
 fn all_but(node: u32, nodes: u32) -> Nodes {
@@ -123,7 +151,7 @@ fn story(rng: &mut Rng, nodes: u32, at: Duration) -> Vec<Fault> {
 }
 
 /// Lets the faults of a plan happen. A disk that is `lost` is so as a whole: its machine crashes, and starts with an empty one. That happens
-/// only while the log can bear it.
+/// only while the log can bear it, and so does `rot`.
 pub(super) fn schedule(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) {
     for fault in plan.faults.iter().filter(|fault| fault.at < plan.time).cloned() {
         match fault.what {
@@ -136,6 +164,11 @@ pub(super) fn schedule(world: &mut World, plan: &Plan, work: &Work, truth: &Trut
                         world.schedule_fault(Fault { at: Duration::ZERO, what: What::Crash(node), ..fault });
                     }
                 });
+            }
+            What::Disk(_, DiskFault::Rot) if !work.bears_damage() => {}
+            What::Disk(node, DiskFault::Rot) => {
+                let truth = truth.clone();
+                world.at(world.now() + fault.at, move |world| disks::rot(world, &truth, node));
             }
             What::Disk(node, DiskFault::Errors(_) | DiskFault::Full) => {
                 truth.of(node, |it| it.may_fail = true);

@@ -5,8 +5,10 @@
 //! Some runs begin with a [trial](Trial): one fault in a group that is well, where it is known exactly what has to follow. When everything
 //! is healed all write again, the voters and the leader can be chosen, and the history of all calls has to be linearizable.
 
+mod disks;
 mod faults;
 mod healed;
+mod lists;
 mod trial;
 mod truth;
 mod user;
@@ -39,6 +41,10 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
         work.size = SMALL;
     }
     let truth = Truth::new((0..plan.nodes).map(|node| identity(plan.seed, node).id()).collect());
+    if work.trims {
+        truth.allow_gaps();
+        truth.enter(Phase::Founding);
+    }
     let config = WorldConfig { invariants_every: 64, ..WorldConfig::new(plan.seed).link(work.link.clone()) };
     let mut fleet = Sim::new(plan.seed).fleet_with::<()>(Topology::Full(plan.nodes), config);
     fleet.replay(&plan.with_faults(Vec::new()).shortened(Duration::ZERO));
@@ -58,9 +64,13 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
     if let Some(trial) = work.trial {
         trial::stand(world, work, truth, trial)?;
     }
+    if work.trims {
+        world.eventually(HEALED, "steady: that all compute their states", |_| truth.all(|it| it.is_calm))?;
+    }
     truth.enter(Phase::Errands);
     faults::schedule(world, plan, work, truth);
     world.run_for(plan.time)?;
     healed::stand(world, plan, work, truth)?;
+    disks::audit(world, work.nodes, truth);
     world.at_end()
 }

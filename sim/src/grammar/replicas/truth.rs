@@ -18,6 +18,8 @@ pub(super) type Verdict = Result<(), String>;
 /// What everybody does now.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Phase {
+    /// They open the log and their states, and append nothing yet: a state that comes later might find its records removed.
+    Founding,
     /// They append and read,
     #[default]
     Calm,
@@ -38,6 +40,8 @@ pub(super) struct Member {
     pub may_fail: bool,
     /// and the furthest position that was read from it; `None` until the log was open there.
     pub reached: Option<u64>,
+    /// Records were damaged on its disk.
+    pub is_damaged: bool,
     /// How often it has opened the log.
     pub openings: u32,
     /// What went wrong last.
@@ -57,8 +61,9 @@ pub(super) struct Member {
 impl Member {
     /// Its log is closed, or its machine has crashed.
     pub fn closed(&mut self) {
-        let Self { disk, may_fail, reached, openings, .. } = *self;
-        *self = Self { disk, may_fail, reached, openings, error: self.error.take(), ..Self::default() };
+        let Self { disk, may_fail, reached, is_damaged, openings, .. } = *self;
+        let error = self.error.take();
+        *self = Self { disk, may_fail, reached, is_damaged, openings, error, ..Self::default() };
     }
 }
 
@@ -89,6 +94,8 @@ struct Book {
     records: BTreeMap<u64, (u64, u64)>,
     /// The last record of each opening among them.
     newest: BTreeMap<(u32, u32), u64>,
+    /// Records of an opening may be missing between others.
+    has_gaps: bool,
     /// By term: who leads, and in which of its openings if it has said so itself.
     leaders: BTreeMap<u64, (EntityId, Option<u32>)>,
     broken: Option<Broken>,
@@ -151,6 +158,11 @@ impl Truth {
         self.book().phase = phase;
     }
 
+    /// A writer that falls behind what others have removed gives up the records that are in doubt, and goes on with the next ones.
+    pub fn allow_gaps(&self) {
+        self.book().has_gaps = true;
+    }
+
     pub fn is(&self, phase: Phase) -> bool {
         self.book().phase == phase
     }
@@ -188,6 +200,17 @@ impl Truth {
     /// The latest term in which somebody led.
     pub fn term(&self) -> Option<u64> {
         self.book().leaders.last_key_value().map(|(term, _)| *term)
+    }
+
+    /// Whether a node was seen to lead in this term.
+    pub fn has_led(&self, node: u32, term: u64) -> bool {
+        let book = self.book();
+        book.leaders.get(&term).is_some_and(|(leader, _)| *leader == book.ids[node as usize])
+    }
+
+    /// The furthest position that was read from the present disk of every node.
+    pub fn read_by_all(&self) -> u64 {
+        self.book().members.iter().map(|it| it.reached.unwrap_or(0)).min().unwrap_or(0)
     }
 
     /// A node gets an empty disk, if all have a copy and none was lost before: else it might take the majority with it.
@@ -242,7 +265,7 @@ impl Truth {
 
     /// A node reads the record that follows the one at `before`.
     pub fn reads(&self, before: u64, position: u64, record: u64) -> Verdict {
-        let Book { calls, records, newest, .. } = &mut *self.book();
+        let Book { calls, records, newest, has_gaps, .. } = &mut *self.book();
         match records.range(before + 1..).next().map(|(at, (record, _))| (*at, *record)) {
             Some(next) if next == (position, record) => return Ok(()),
             Some((at, other)) => {
@@ -257,7 +280,8 @@ impl Truth {
         }
         // Also one whose receipt nobody has looked at.
         let is_missing = |other: &u64| matches!(calls[*other as usize], (by, _, None) if by == *writer);
-        if let Some(missing) = (previous.map_or(0, |previous| previous + 1)..record).find(is_missing) {
+        let missing = (previous.map_or(0, |previous| previous + 1)..record).find(is_missing);
+        if let Some(missing) = missing.filter(|_| !*has_gaps) {
             return Err(format!(
                 "once: record {record} is at {position}, without record {missing} of its node"
             ));

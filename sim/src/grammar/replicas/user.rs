@@ -6,12 +6,13 @@ use std::future::pending;
 use net_proto::identity::EntityId;
 use net_proto::time::Duration;
 use net_sdk::fold::{Fold, Folded};
-use net_sdk::log::{Entry, LogError, Refused, Start};
+use net_sdk::log::{Entry, Gone, LogError, Refused, Start};
 use net_sdk::{Mesh, ReplicatedLog, rt};
 
-use super::faults::{CHANGES, CONFIRMED, ELECTS, LEADS, REFUSED, UNSURE};
+use super::faults::{CHANGES, CONFIRMED, DAMAGED, ELECTS, LEADS, REFUSED, TRIMMED, UNSURE};
+use super::lists::Lists;
 use super::truth::{Answer, Phase, Truth, Verdict, sum};
-use super::work::Work;
+use super::work::{BULKY, KEEP, Work, body, number};
 use crate::fleet::Seat;
 use crate::grammar::work::{magnitude, ms};
 use crate::keyed::{Domain, Rng};
@@ -21,16 +22,6 @@ use crate::sometimes;
 const LOOK: Duration = ms(100);
 /// So long it waits for other voters or another leader, while things break.
 const PATIENCE: Duration = ms(600);
-
-/// A record is its number, again and again.
-fn body(record: u64, words: u64) -> Vec<u8> {
-    record.to_le_bytes().repeat(words as usize)
-}
-
-fn number(bytes: &[u8]) -> Option<u64> {
-    let record = u64::from_le_bytes(*bytes.first_chunk()?);
-    (body(record, bytes.len() as u64 / 8) == bytes).then_some(record)
-}
 
 /// The state that is computed from the log.
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
@@ -49,6 +40,11 @@ impl Fold for Sum {
     fn decode(record: &[u8]) -> Result<u64, String> {
         number(record).ok_or_else(|| "nobody appended this".into())
     }
+}
+
+/// Whether a call failed only because this copy had to begin behind records, and goes on.
+fn is_in_doubt(log: &ReplicatedLog, error: &LogError) -> bool {
+    *error == LogError::Unsure && log.status().unsure > 0
 }
 
 /// Why a part of the application has ended.
@@ -120,6 +116,7 @@ impl User {
             let log = mesh.log("orders").replicas(voters as usize);
             let log = if is_named { log.voters(self.ids(0..voters)) } else { log };
             let log = if let Some(time) = silence { log.silence(time) } else { log };
+            let log = if self.work.trims { log.keep(KEEP) } else { log };
             match log.open().await {
                 Ok(log) => self.keeps(&mesh, &log).await,
                 Err(error) => self.fails(error),
@@ -138,6 +135,9 @@ impl User {
         if log.last() < reached {
             self.judge(Err(format!("kept: it had read {reached}, and now the log ends at {}", log.last())));
         }
+        if self.truth.of(self.node, |it| it.is_damaged) {
+            sometimes!(DAMAGED);
+        }
         let fold = match log.fold::<Sum>().await {
             Ok(fold) => fold,
             Err(error) => {
@@ -145,13 +145,23 @@ impl User {
                 return log.close().await;
             }
         };
-        let mut parts = [
+        let mut lists = Lists::default();
+        if let Err(error) = lists.open(log, &self.work, self.node).await {
+            self.fails(error);
+            lists.close().await;
+            fold.close().await;
+            return log.close().await;
+        }
+        let mut parts = vec![
             rt::spawn(self.clone().watches(log.clone())),
-            rt::spawn(self.clone().reads(log.clone())),
+            rt::spawn(self.clone().reads(log.clone(), lists.clone())),
             rt::spawn(self.clone().browses(log.clone())),
             rt::spawn(self.clone().writes(mesh.clone(), log.clone())),
             rt::spawn(self.clone().asks(log.clone(), fold.clone())),
         ];
+        if self.work.trims {
+            parts.push(rt::spawn(self.clone().compares(lists.clone())));
+        }
         let mut rng = self.rng(0);
         loop {
             rt::sleep(LOOK).await;
@@ -170,6 +180,7 @@ impl User {
             }
         }
         self.truth.of(self.node, |it| it.is_calm = false);
+        lists.close().await;
         fold.close().await;
         log.close().await;
         // They hear that it is closed, and what became of their calls.
@@ -212,12 +223,18 @@ impl User {
         let voters = self.voters(rng);
         let done = async {
             log.members(voters.iter().copied()).await?;
+            // A leader that has lost its vote goes by itself.
+            let mut status = log.status();
+            while !status.voters().any(|voter| Some(voter) == status.leader) {
+                status = log.changed(&status).await?;
+            }
             log.elect(voters[0]).await
         };
         match done.await {
             Ok(()) => self.truth.enter(Phase::Over),
             // A wish of somebody else was still on its way.
             Err(LogError::Members(_)) => {}
+            Err(error) if is_in_doubt(log, &error) => {}
             Err(error) => self.fails(error),
         }
     }
@@ -236,25 +253,43 @@ impl User {
         }
     }
 
-    /// Reads the log from its beginning.
-    async fn reads(self, log: ReplicatedLog) -> Ended {
-        let (mut tail, mut before) = (log.tail(Start::Oldest), 0);
+    /// Reads the log from its beginning. What was removed it takes from a state.
+    async fn reads(self, log: ReplicatedLog, lists: Lists) -> Ended {
+        let (mut tail, mut before) = (log.tail(Start::At(1)), 0);
         loop {
-            let (position, record) = match tail.next().await? {
-                Entry::Record(record) => (record.position, number(&record.value).unwrap_or(u64::MAX)),
+            let entry = tail.next().await?;
+            let found = match entry {
+                Entry::Record(record) => vec![(record.position, number(&record.value).unwrap_or(u64::MAX))],
+                Entry::Lost { positions, why: Gone::Expired } if self.work.trims => {
+                    sometimes!(TRIMMED);
+                    lists.records(positions).await?
+                }
                 Entry::Lost { positions, why } => {
                     self.judge(Err(format!("kept: {positions:?} are lost: {why}")));
                     continue;
                 }
             };
-            self.judge(self.truth.reads(before, position, record));
-            before = position;
-            self.truth.of(self.node, |it| {
-                it.read = position;
-                if it.disk == self.disk {
-                    it.reached = it.reached.max(Some(position));
+            for (position, record) in found {
+                if log.last() < position {
+                    self.judge(Err(format!("kept: {position} is read, and the log ends at {}", log.last())));
                 }
-            });
+                self.judge(self.truth.reads(before, position, record));
+                before = position;
+                self.truth.of(self.node, |it| {
+                    it.read = position;
+                    if it.disk == self.disk {
+                        it.reached = it.reached.max(Some(position));
+                    }
+                });
+            }
+        }
+    }
+
+    async fn compares(self, lists: Lists) -> Ended {
+        loop {
+            rt::sleep(2 * LOOK).await;
+            let verdict = lists.compare(&self.truth).await?;
+            self.judge(verdict);
         }
     }
 
@@ -267,9 +302,13 @@ impl User {
             let mut before = rng.below(read.max(1));
             let (mut tail, end) = (log.tail(Start::At(before + 1)), read.min(before + 8));
             while before < end {
-                let Entry::Record(record) = tail.next().await? else {
-                    self.judge(Err(format!("kept: records behind {before} are lost")));
-                    break;
+                let record = match tail.next().await? {
+                    Entry::Record(record) => record,
+                    Entry::Lost { why: Gone::Expired, .. } if self.work.trims => break,
+                    Entry::Lost { .. } => {
+                        self.judge(Err(format!("kept: records behind {before} are lost")));
+                        break;
+                    }
                 };
                 let found = number(&record.value).unwrap_or(u64::MAX);
                 self.judge(self.truth.reads(before, record.position, found));
@@ -278,18 +317,36 @@ impl User {
         }
     }
 
+    /// The position of the last record that it knows. A copy that has just begun behind records may end at one without any.
+    fn last(&self, log: &ReplicatedLog) -> u64 {
+        if self.work.trims { self.truth.of(self.node, |it| it.read) } else { log.last() }
+    }
+
+    /// How long a record is. Where members trim, the log hardly grows once all is healed: no copy is promised to catch up with
+    /// snapshots that are replaced faster than it fetches them.
+    fn words(&self, rng: &mut Rng, most: u64) -> u64 {
+        match (self.work.trims, self.truth.is(Phase::Errands)) {
+            (false, _) => magnitude(rng, most),
+            (true, true) => rng.range(1, BULKY / 8),
+            (true, false) => 1,
+        }
+    }
+
     /// Appends in rounds of several calls, some with a condition or several records, and waits for most of their receipts.
     async fn writes(self, mesh: Mesh, log: ReplicatedLog) -> Ended {
         let mut rng = self.rng(1);
+        while self.truth.is(Phase::Founding) {
+            rt::sleep(LOOK).await;
+        }
         while !self.truth.is(Phase::Over) {
             let (began, mut receipts) = (self.truth.now(), Vec::new());
             for _ in 0..magnitude(&mut rng, self.work.calls) {
-                let after = rng.chance(300_000).then(|| log.last());
+                let after = rng.chance(300_000).then(|| self.last(&log));
                 let count = if after.is_none() && rng.chance(100_000) { rng.range(2, 4) } else { 1 };
                 let call = self.truth.now();
                 let records: Vec<u64> = (0..count).map(|_| self.truth.appends(self.node, after)).collect();
                 let most = if rng.chance(100_000) { self.work.size / 8 } else { 4 };
-                let bodies: Vec<_> = records.iter().map(|it| body(*it, magnitude(&mut rng, most))).collect();
+                let bodies: Vec<_> = records.iter().map(|it| body(*it, self.words(&mut rng, most))).collect();
                 let receipt = match after {
                     Some(last) => log.append_if(last, &bodies[0])?,
                     None => log.append_all(&bodies)?,
@@ -325,7 +382,9 @@ impl User {
                     }
                     Err(error) => {
                         sometimes!(UNSURE, error == LogError::Unsure);
-                        return Err(error.into());
+                        if !is_in_doubt(&log, &error) {
+                            return Err(error.into());
+                        }
                     }
                 }
             }
@@ -357,7 +416,11 @@ impl User {
         loop {
             let pause = if self.truth.is(Phase::Over) { 100 } else { 3 * self.work.pace };
             rt::sleep(ms(rng.below(pause))).await;
-            let (call, latest) = (self.truth.now(), log.latest().await?);
+            let call = self.truth.now();
+            let latest = match log.latest().await {
+                Err(error) if is_in_doubt(&log, &error) => continue,
+                latest => latest?,
+            };
             self.truth.answers(call, Answer::Last(latest));
             if log.last() < latest {
                 self.judge(Err(format!("latest: it is {latest}, but this copy ends at {}", log.last())));

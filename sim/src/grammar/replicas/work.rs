@@ -10,8 +10,22 @@ use crate::keyed::{Domain, Rng};
 pub(super) const LARGE: u64 = 200_000;
 /// The same in most runs.
 pub(super) const SMALL: u64 = 100;
+/// The same where members trim, while things break. There most records come near it.
+pub(super) const BULKY: u64 = 12_000;
+/// What such members keep: one file of the smallest size.
+pub(super) const KEEP: u64 = 64 << 10;
 /// Keeps these draws apart from those of others.
 const KEY: u64 = 0x7265_706c;
+
+/// A record is its number, again and again.
+pub(super) fn body(record: u64, words: u64) -> Vec<u8> {
+    record.to_le_bytes().repeat(words as usize)
+}
+
+pub(super) fn number(bytes: &[u8]) -> Option<u64> {
+    let record = u64::from_le_bytes(*bytes.first_chunk()?);
+    (body(record, bytes.len() as u64 / 8) == bytes).then_some(record)
+}
 
 /// One fault in a group that is well.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +86,9 @@ pub(super) struct Work {
     /// Most calls of a round, and most bytes of a record. Few come near it.
     pub calls: u64,
     pub size: u64,
+    /// All members remove old records; and the first one computes a state that the others do not.
+    pub trims: bool,
+    pub has_spare: bool,
 }
 
 impl Work {
@@ -82,6 +99,7 @@ impl Work {
         let trial = (seed % 5 == 4 && nodes >= 3).then(|| Trial::ALL[(seed / 5) as usize % Trial::ALL.len()]);
         let least = if rng.chance(150_000) && trial.is_none() { 1 } else { 3 }.min(nodes);
         let voters = if rng.chance(700_000) { least } else { rng.range(least.into(), nodes.into()) as u32 };
+        let trims = seed % 5 == 2;
         Self {
             seed,
             nodes,
@@ -95,13 +113,20 @@ impl Work {
             silence: (trial.is_none() && seed % 5 != 3).then(|| ms(450)),
             pace: rng.range(150, 600),
             meddles: rng.chance(750_000).then(|| rng.range(500, 5_000)),
-            calls: if rng.chance(100_000) { 100 } else { 4 },
+            calls: if rng.chance(100_000) && !trims { 100 } else { 4 },
             size: if rng.chance(100_000) { LARGE } else { SMALL },
+            trims,
+            has_spare: trims && seed % 2 == 1,
         }
     }
 
     /// The longest round trip of a link that is well.
     pub fn rtt(&self) -> Duration {
         (self.link.delay + self.link.jitter) * 2
+    }
+
+    /// Whether a damaged record is sure to be whole on another voter.
+    pub const fn bears_damage(&self) -> bool {
+        self.least >= 3 && !self.trims
     }
 }

@@ -1,0 +1,124 @@
+//! The files of the copies, read from outside as `docs/protocol/log.md` and `replica.md` describe them: to damage a record where the log
+//! can bear it, and to see what no call shows.
+
+use net_proto::codec::{DecodeError, Reader, Wire};
+use net_proto::log::{Content, REPLICA};
+use net_proto::replica::Members;
+use net_proto::storage::{StoreOp, Stored};
+
+use super::truth::Truth;
+use crate::disk::Disk;
+use crate::world::World;
+
+/// Bytes of a commit before its content.
+const HEADER: usize = 40;
+const SUMMARY: &[u8] = b"replica:summary";
+
+struct Commit {
+    offset: usize,
+    /// The position behind its records.
+    end: u64,
+    content: Content,
+}
+
+impl Commit {
+    fn at(file: &[u8], offset: usize) -> Option<(Self, usize)> {
+        let mut r = Reader::new(file.get(offset..)?.strip_prefix(b"nlg\x01")?);
+        let (len, first) = (r.u32("length").ok()? as usize, r.u64("first").ok()?);
+        let content = Content::decode_exact(file.get(offset + HEADER..offset + HEADER + len)?).ok()?;
+        let end = first + content.runs.iter().map(|run| u64::from(run.len())).sum::<u64>();
+        Some((Self { offset, end, content }, offset + (HEADER + len).next_multiple_of(8)))
+    }
+
+    /// The last position that its summary calls committed.
+    fn applied(&self) -> Option<u64> {
+        Reader::new(self.content.marks.get(SUMMARY)?.get(32..)?).u64("applied").ok()
+    }
+
+    /// It has records for readers, and nothing that a later commit does not say again.
+    fn is_plain(&self) -> bool {
+        self.content.runs.iter().any(|run| !run.is_hidden())
+            && self.content.marks.keys().all(|key| key.as_slice() == SUMMARY)
+    }
+}
+
+/// Those of a file, up to the first that cannot be decoded.
+fn commits(file: &[u8]) -> Vec<Commit> {
+    let (mut all, mut offset) = (Vec::new(), 0);
+    while let Some((commit, next)) = Commit::at(file, offset) {
+        all.push(commit);
+        offset = next;
+    }
+    all
+}
+
+fn folder(world: &World, node: u32, disk: u32) -> Disk {
+    world.disk(node, format!("disk-{disk}/net-logs/orders"))
+}
+
+/// The files with records: name and content. None if the disk fails just now.
+fn files(disk: &Disk) -> Vec<(String, Vec<u8>)> {
+    let Ok(Stored::Names(names)) = disk.hold().run(StoreOp::List) else { return Vec::new() };
+    let names = names.into_iter().filter(|name| name.starts_with('0'));
+    names.filter_map(|name| disk.content(&name).map(|bytes| (name, bytes))).collect()
+}
+
+/// Turns a bit over in records that all copies have, and that this one's disk calls committed. Once in a run: so one copy is left if
+/// another one is lost.
+pub(super) fn rot(world: &World, truth: &Truth, node: u32) {
+    if !truth.all(|it| !it.is_damaged) {
+        return;
+    }
+    let disk = folder(world, node, truth.of(node, |it| it.disk));
+    for (name, mut bytes) in files(&disk) {
+        let mut durable = commits(&bytes);
+        durable.pop();
+        let settled = durable.iter().rev().find_map(Commit::applied).unwrap_or(0).min(truth.read_by_all());
+        if let Some(commit) = durable.iter().rfind(|commit| commit.is_plain() && commit.end <= settled + 1) {
+            bytes[commit.offset + HEADER] ^= 1;
+            disk.put(&name, &bytes);
+            truth.of(node, |it| it.is_damaged = true);
+            return;
+        }
+    }
+}
+
+/// The term of a mark `replica`, if a list of members of that term stands there behind another one that is not committed.
+fn overlaps(mark: &[u8]) -> Result<Option<u64>, DecodeError> {
+    let mut r = Reader::new(mark);
+    r.take(9, "version and copy")?;
+    let term = r.u64("term")?;
+    r.u64("vote")?;
+    let mut last = (r.u64("term")?, r.u64("position")?);
+    let mut before = last;
+    for _ in 0..r.u16("terms")? {
+        before = last;
+        last = (r.u64("term")?, r.u64("position")?);
+    }
+    let mut newest = r.u64("position")?;
+    Members::decode(&mut r)?;
+    let open = r.u16("lists")?;
+    for _ in 0..open {
+        newest = r.u64("position")?;
+        Members::decode(&mut r)?;
+    }
+    Ok((open > 1 && last.0 == term && newest > before.1).then_some(term))
+}
+
+/// Fails the run if a leader ever took a step to other members before the last one was committed. That rarely loses a record, but each
+/// commit has a mark that shows it.
+pub(super) fn audit(world: &mut World, nodes: u32, truth: &Truth) {
+    for node in 0..nodes {
+        for disk in 0..=truth.of(node, |it| it.disk) {
+            let all = files(&folder(world, node, disk));
+            let mut written = all.iter().flat_map(|(_, bytes)| commits(bytes));
+            let hasty = written.find_map(|commit| {
+                let term = overlaps(commit.content.marks.get(REPLICA)?).ok().flatten()?;
+                truth.has_led(node, term).then_some(term)
+            });
+            if let Some(term) = hasty {
+                world.fail(Some(node), format!("steps: two changes of the members at once in term {term}"));
+            }
+        }
+    }
+}
