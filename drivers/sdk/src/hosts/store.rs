@@ -101,7 +101,7 @@ struct Index {
     newest: BTreeMap<Key, (Vec<u8>, Place)>,
     /// The chunks of each newest image,
     images: BTreeMap<DaemonId, List>,
-    /// and of those that are on their way here.
+    /// and of those that are on their way here, or wait for room in the log.
     staged: BTreeMap<DaemonId, List>,
     /// Titles that are durable.
     titles: BTreeMap<DaemonId, Arc<Title>>,
@@ -438,7 +438,7 @@ impl Store {
         Ok(())
     }
 
-    /// Appends something, and again until there is room. Nobody forgets a chunk meanwhile.
+    /// Appends something, and again until there is room. Nobody forgets a chunk during an attempt; between two, only if it is not staged.
     async fn write<T>(&self, append: impl Fn(&mut Index) -> Result<T, LogError>) -> Result<T, LogError> {
         loop {
             let appended = {
@@ -510,7 +510,10 @@ impl Store {
         let record = [&[IMAGE][..], &id.0, &blob.list.to_vec()].concat();
         let mut behind = vec![(Key::Image(id), record.as_slice())];
         behind.extend(title.map(|title| (Key::Title(id), title)));
-        let receipt = self.chunks(index, blob, &behind)?;
+        let appended = self.chunks(index, blob, &behind);
+        // Else whoever tidies forgets the chunks that came so far, and a large image begins again for ever.
+        let receipt = appended.inspect_err(|_| _ = index.staged.insert(id, blob.list.clone()))?;
+        index.staged.remove(&id);
         index.images.insert(id, blob.list.clone());
         Ok(receipt)
     }
