@@ -221,6 +221,8 @@ fn missing(position: u64, why: impl Into<String>) -> LogError {
 pub(crate) struct Store {
     log: Log,
     index: Mutex<Index>,
+    /// Held by who tidies. A second one would append the same chunks again, and remove records that the first is about to read.
+    tidying: async_lock::Mutex<()>,
     /// See [`Deed::memory`](net_proto::handover::Deed::memory).
     pub(crate) memory: u64,
 }
@@ -251,7 +253,8 @@ impl Store {
         log.inner().hold(HOLD, Some(index.tidy()));
         let known = index.newest.get(&Key::Memory).and_then(|(record, _)| record.last_chunk().copied());
         let memory = known.or_else(|| rt::rng().first_chunk().copied()).unwrap_or_default();
-        let store = Self { log, index: Mutex::new(index), memory: u64::from_le_bytes(memory) };
+        let (index, tidying) = (Mutex::new(index), async_lock::Mutex::new(()));
+        let store = Self { log, index, tidying, memory: u64::from_le_bytes(memory) };
         if known.is_none() {
             let record = [&[MEMORY][..], &memory].concat();
             store.write(|index| store.note(index, Key::Memory, &record)).await?.await?;
@@ -424,6 +427,7 @@ impl Store {
     }
 
     async fn tidy_now_and_then(&self) -> Result<(), LogError> {
+        let Some(_turn) = self.tidying.try_lock() else { return Ok(()) };
         let is_due = {
             let mut index = self.index();
             let is_due = index.bytes - index.looked > LOOK;
@@ -588,5 +592,45 @@ impl Store {
             self.write(append).await?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join;
+    use net_proto::handover::{Chain, Terms};
+    use net_proto::identity::{Identity, MeshId};
+
+    use super::*;
+
+    /// As a daemon does behind its commit, when that is due.
+    async fn look(store: &Store) {
+        store.index().looked = 0;
+        store.tidy_now_and_then().await.unwrap();
+    }
+
+    #[test]
+    fn what_lies_far_back_is_appended_again_once_however_many_daemons_commit() {
+        let folder = std::env::temp_dir().join(format!("net-sdk-images-{}", std::process::id()));
+        let test = async {
+            let chain = Chain::born(&MeshId([7; 32]), &Identity::from_seed(&[1; 32]), 5, "total", 0, [3; 32]);
+            let title = Arc::new(Title { chain, terms: Terms::default(), standing: Standing::Here });
+            let image = Image { state: vec![7_u8; 100].into(), ..Image::default() };
+            let blob = Blob::of(Arc::new(image.clone())).await.unwrap();
+            let store = Store::open(&folder).await.unwrap();
+            store.entitle(&title, Some(&blob)).await.unwrap();
+            store.close().await;
+
+            // So its records are not in memory, and who reads them has to wait.
+            let store = Store::open(&folder).await.unwrap();
+            let needed = store.log.last();
+            store.index().bytes += 2 * SLACK;
+            join(look(&store), look(&store)).await;
+            assert_eq!(store.log.last(), 2 * needed);
+            assert_eq!(store.load(title.chain.id()).await.unwrap().1, image);
+            store.close().await;
+        };
+        smol::block_on(rt::enter(Arc::new(net_smol::Smol::new()), Box::pin(test)));
+        std::fs::remove_dir_all(folder).unwrap();
     }
 }
