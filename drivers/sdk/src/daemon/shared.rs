@@ -368,7 +368,7 @@ impl Shared {
                 return Poll::Ready(Err(state.why_over()));
             }
             // Room for an event of a channel always stays: those come from the task alone.
-            if state.gate == Gate::Closed || !state.cell.has_room(len + limit) {
+            if state.gate == Gate::Closed || !state.cell.has_room_before(len, limit) {
                 state.wakers.push(cx.waker().clone());
                 return Poll::Pending;
             }

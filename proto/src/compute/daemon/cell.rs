@@ -248,6 +248,11 @@ impl<E: Clone> Cell<E> {
         self.waiting == 0 || self.waiting.saturating_add(bytes).saturating_add(AROUND) <= MAX_INBOX
     }
 
+    /// Whether it has, and another one of `next` bytes behind it.
+    pub const fn has_room_before(&self, bytes: usize, next: usize) -> bool {
+        self.has_room(bytes.saturating_add(AROUND).saturating_add(next))
+    }
+
     fn take(&mut self, from: Origin, what: E, bytes: usize) -> Result<(), Refused> {
         if !self.has_room(bytes) {
             return Err(Refused::Full);

@@ -574,6 +574,17 @@ fn a_full_inbox_refuses_and_forgets_nothing() {
     assert_eq!(cell.handle_event(1, (source(9), Position::new(1, 1)), 0, 1), Err(Refused::Sources));
 }
 
+#[cfg_attr(not(feature = "planted"), test)]
+fn room_that_is_left_for_another_event_is_enough_for_it() {
+    let (mut cell, next) = (idle(), MAX_INBOX / 4);
+    cell.freeze(1);
+    while cell.has_room_before(0, next) {
+        cell.handle_told(1, 0, 0).unwrap();
+    }
+    assert_eq!(cell.handle_event(1, (source(1), Position::new(1, 1)), 1, next), Ok(()));
+    assert!(!cell.has_room(0), "no more was left than that");
+}
+
 /// A timer that is always due leaves others their turn, and they it.
 #[cfg_attr(not(feature = "planted"), test)]
 fn timers_and_events_take_turns() {
