@@ -563,6 +563,44 @@ fn a_host_that_leaves_hands_its_vote_to_a_recruit() {
     });
 }
 
+/// Of three members the two that do not lead leave at once, while so many other nodes host the kind. Answers how many of them went.
+fn leave_together(others: u32) -> (Machines, [Standby; 3], Vec<Host>, usize) {
+    let mut all = Machines::new(&vec![""; 3 + others as usize]);
+    let members = spawn(&mut all, [0, 1, 2], |it| it);
+    let leaving = [1, 2].map(|place| (place, hosting(&mut all, place)));
+    let staying = (3..3 + others).map(|place| hosting(&mut all, place)).collect();
+    all.run_for(secs(2));
+    let moved = members[0].clone();
+    all.on(0, async move { moved.move_to(id(0)).await.expect("it votes") });
+    all.run_for(secs(1));
+    let begun = leaving.map(|(place, host)| all.begin(place, async move { host.leave().await.is_ok() }));
+    let gone = begun.iter().map(|later| usize::from(all.end(later))).sum();
+    (all, members, staying, gone)
+}
+
+#[test]
+fn of_two_hosts_that_leave_at_once_one_stays_for_the_majority() {
+    let (mut all, members, _, gone) = leave_together(0);
+    assert_eq!(gone, 1);
+    let count = members[0].clone();
+    all.on(0, async move { count.tell(&()).await.expect("two voters are left") });
+}
+
+#[test]
+fn two_hosts_that_leave_at_once_both_hand_their_votes_on() {
+    let (mut all, members, _staying, gone) = leave_together(2);
+    assert_eq!(gone, 2);
+    let count = members[0].clone();
+    all.on(0, async move {
+        count.tell(&()).await.expect("it is committed");
+        let voters: Vec<EntityId> = count.status().voters().collect();
+        assert!(
+            voters.len() == 3 && [0, 3, 4].map(id).iter().all(|node| voters.contains(node)),
+            "{voters:?}"
+        );
+    });
+}
+
 /// Whether a host has none of its room taken, as it says itself.
 fn is_empty(mesh: &Mesh) -> bool {
     let said = mesh.caps_of(mesh.id()).expect("it knows itself");

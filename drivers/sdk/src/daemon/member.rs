@@ -47,6 +47,12 @@ impl Member {
         *self.running.lock().unwrap_or_else(PoisonError::into_inner) = now;
     }
 
+    /// The record which says that this node is a member, and stays one.
+    pub(super) fn joined(&self) -> Record {
+        let (node, zone) = (self.mesh.id(), self.mesh.inner.zone.clone());
+        Record::Joined { node, zone, kind: self.terms.kind.clone(), publishes: self.terms.publishes.clone() }
+    }
+
     /// `None`: it does not run here.
     pub(super) fn about(&self) -> Option<About> {
         let (shared, moves) = self.running.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
@@ -172,7 +178,7 @@ impl Member {
 }
 
 /// How many voters a member hears, itself included.
-pub(super) fn heard(status: &Status) -> usize {
+fn heard(status: &Status) -> usize {
     status.members.iter().filter(|member| member.votes && member.is_heard).count()
 }
 

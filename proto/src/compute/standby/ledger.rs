@@ -68,6 +68,8 @@ pub struct Ledger {
     kind: Option<String>,
     /// Of all who have ever joined.
     zones: BTreeMap<EntityId, String>,
+    /// Those that have said since that they leave, in this order.
+    leaving: Vec<EntityId>,
     phase: Phase,
     /// Who took over last, with which epoch,
     leader: Option<(u64, EntityId)>,
@@ -107,6 +109,8 @@ impl Ledger {
     pub fn handle_record(&mut self, position: u64, stamp: u64, record: Record) -> Result<(), Refused> {
         match record {
             Record::Joined { node, zone, kind, publishes } => self.join(node, zone, kind, publishes)?,
+            Record::Leaves { node } if self.stays(&node) => self.leaving.push(node),
+            Record::Leaves { .. } => {}
             Record::Stop => self.phase = Phase::Stopped,
             Record::Start if self.is_stopped() && planted!(StartGoesOn) => self.phase = Phase::Led,
             Record::Start if self.is_stopped() => self.phase = Phase::Due,
@@ -199,19 +203,29 @@ impl Ledger {
     }
 
     /// Who is to vote when one of the voters is lost: the others, and that one of the spares which is furthest from them. `None`: no spare
-    /// has joined, and the lost one keeps its vote, as it may come back.
+    /// has joined and stays, and the lost one keeps its vote, as it may come back.
     pub fn replace(&self, voters: &[EntityId], lost: EntityId, spares: &[EntityId]) -> Option<Vec<EntityId>> {
         let left: Vec<EntityId> = voters.iter().copied().filter(|voter| *voter != lost).collect();
         let site = |node: &EntityId| Site {
             zone: self.zones.get(node).cloned().unwrap_or_default(),
             ..Site::default()
         };
-        let spares = spares.iter().filter(|spare| self.zones.contains_key(*spare));
+        let spares = spares.iter().filter(|spare| self.stays(spare));
         let best = spares.map(|spare| [left.as_slice(), &[*spare]].concat()).min_by_key(|all| {
             let sites: Vec<Site> = all.iter().map(site).collect();
             cost(&sites.iter().collect::<Vec<_>>())
         });
         if planted!(PairPromotes) { best.or(Some(left)) } else { best }
+    }
+
+    /// The members that have said before this one that they leave. `None`: it has not said so.
+    pub fn leaving_before(&self, node: &EntityId) -> Option<Vec<EntityId>> {
+        let at = self.leaving.iter().position(|other| other == node)?;
+        Some(self.leaving[..at].to_vec())
+    }
+
+    fn stays(&self, node: &EntityId) -> bool {
+        self.zones.contains_key(node) && !self.leaving.contains(node)
     }
 
     /// The chunks of the last image.
@@ -231,6 +245,7 @@ impl Ledger {
             return Err(Refused::Kind(first.clone()));
         }
         self.zones.insert(node, zone);
+        self.leaving.retain(|other| *other != node);
         for names in publishes {
             if !self.channels.iter().any(|channel| channel.names == names) {
                 self.channels.push(Channel::new(names));

@@ -70,6 +70,11 @@ pub enum Record {
     Stop,
     /// It is to run again, if it was stopped.
     Start,
+    /// A member is about to leave. Nobody is to count on it until it has joined again.
+    Leaves {
+        /// Which.
+        node: EntityId,
+    },
 }
 
 /// What a daemon is told, or asked.

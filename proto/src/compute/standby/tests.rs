@@ -215,6 +215,21 @@ fn a_lost_voter_gives_way_only_to_a_member_and_to_that_in_the_furthest_zone() {
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
+fn members_leave_in_an_order_and_get_no_vote_until_they_join_again() {
+    let mut log = Log::default();
+    (0..4).for_each(|n| assert_eq!(log.add(joined(n, "", "Total")), Ok(())));
+    for n in [3, 1, 3] {
+        assert_eq!(log.add(Record::Leaves { node: node(n) }), Ok(()));
+    }
+    let before = |log: &Log| [0, 1, 3].map(|n| log.0.leaving_before(&node(n)));
+    let voters = |log: &Log| log.0.replace(&[0, 1, 2].map(node), node(1), &[node(3)]);
+    assert_eq!((before(&log), voters(&log)), ([None, Some(vec![node(3)]), Some(vec![])], None));
+    assert_eq!(log.add(joined(3, "", "Total")), Ok(()));
+    assert_eq!(before(&log), [None, Some(vec![]), None]);
+    assert_eq!(voters(&log), Some([0, 2, 3].map(node).to_vec()));
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
 fn a_call_whose_answer_may_be_forgotten_does_not_run_again() {
     let (mut log, mut scribe) = Log::led();
     let since = log.1;

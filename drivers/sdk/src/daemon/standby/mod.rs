@@ -19,7 +19,7 @@ use net_proto::daemon::Image;
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::caps;
 use net_proto::replica::MAX_VOTERS;
-use net_proto::standby::{MIN_VOTERS, Record};
+use net_proto::standby::MIN_VOTERS;
 use net_shell::hub::Notice;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -209,9 +209,7 @@ fn part(id: DaemonId) -> String {
 
 /// Tells the other members of this one. Behind that record its ledger has all that was committed before.
 async fn join(member: &Arc<Member>) -> Result<Front> {
-    let (node, zone) = (member.mesh.id(), member.mesh.inner.zone.clone());
-    let (kind, publishes) = (member.terms.kind.clone(), member.terms.publishes.clone());
-    match member.book.enter(&Record::Joined { node, zone, kind, publishes }).await? {
+    match member.book.enter(&member.joined()).await? {
         Some(why) => Err(DaemonError::Settings(format!("cannot join `{}`: {why}", member.name))),
         None => {
             if !member.is_recruit {

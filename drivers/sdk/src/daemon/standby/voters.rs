@@ -5,10 +5,12 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use net_proto::handover::{Failure, Refusal};
 use net_proto::identity::EntityId;
+use net_proto::standby::Record;
 
 use crate::daemon::book::of_log;
-use crate::daemon::member::{Member, heard};
+use crate::daemon::member::Member;
 use crate::daemon::plan::Joining;
 use crate::daemon::recruit::{self, Promises};
 use crate::daemon::{DaemonError, Result};
@@ -113,13 +115,10 @@ pub(in crate::daemon) async fn leave(member: Arc<Member>) -> Result<()> {
         if member.log.status().leader == Some(me) {
             member.move_away().await?;
         }
-        rt::timeout(PASSES, pass_vote(&member)).await.unwrap_or(Ok(()))?;
-        let status = member.log.status();
-        let votes = status.voters().any(|voter| voter == me);
-        // Without a majority no voter is replaced either.
-        if votes && 2 * heard(&status).saturating_sub(1) <= status.voters().count() {
-            let out = member.why().into_iter().filter_map(|(node, verdict)| Some((node, verdict.err()?)));
-            return Err(DaemonError::Unplaced(out.collect()));
+        if let Err(why) = step_down(&member).await {
+            // It follows the word that this node leaves, also if there is no majority for either now.
+            _ = rt::timeout(AGAIN, member.book.enter(&member.joined())).await;
+            return Err(why);
         }
     }
     member.life.close();
@@ -127,17 +126,44 @@ pub(in crate::daemon) async fn leave(member: Arc<Member>) -> Result<()> {
     Ok(())
 }
 
-/// Gives the vote of this node to a spare, which is recruited if there is none. `Ok`: it has no vote, or no host wants it.
+/// `Ok`: the daemon can do without this node, and without all that leave before it. Those that leave later see to the same.
+async fn step_down(member: &Member) -> Result<()> {
+    let me = member.mesh.id();
+    rt::timeout(PASSES, pass_vote(member)).await.unwrap_or(Ok(()))?;
+    let before = member.book.read().await?.leaving_before(&me);
+    let (status, mut out) = (member.log.status(), member.why());
+    for (node, verdict) in &mut out {
+        if verdict.is_ok() && before.as_ref().is_some_and(|before| before.contains(&*node)) {
+            *verdict = Err(Failure::Refused(Refusal::Cannot("it leaves, too".into())));
+        }
+    }
+    let others = out.iter().filter(|(node, verdict)| *node != me && verdict.is_ok()).count();
+    // Without a majority no voter is replaced either. And until the log has its word, others may count on this node.
+    let goes_on = before.is_some() && 2 * others > status.voters().count();
+    if goes_on || status.voters().all(|voter| voter != me) {
+        return Ok(());
+    }
+    Err(DaemonError::Unplaced(
+        out.into_iter().filter_map(|(node, verdict)| Some((node, verdict.err()?))).collect(),
+    ))
+}
+
+/// Says that this node leaves, and gives its vote to a spare, which is recruited if there is none. `Ok`: it has no vote, or no host wants it.
 async fn pass_vote(member: &Member) -> Result<()> {
     let (me, mut promises) = (member.mesh.id(), Promises::new());
+    member.book.enter(&Record::Leaves { node: me }).await?;
     loop {
+        let before = member.book.read().await?.leaving_before(&me).unwrap_or_default();
         let status = member.log.status();
         if !has_say(&status, me) {
             // The list without this node counts for good only when it is committed.
             return member.log.latest().await.map(drop).map_err(of_log);
         }
         let is_to_vote = status.members.iter().any(|it| it.node == me && it.is_to_vote);
+        // One after the other: the list of voters that this node names would give them their votes back.
+        let waits = status.members.iter().any(|it| it.is_to_vote && it.is_heard && before.contains(&it.node));
         if is_to_vote
+            && !waits
             && !replace(member, &status, me).await?
             && promises.is_empty()
             && !seek(member, &status, me, &mut promises).await
