@@ -65,7 +65,8 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
         trial::stand(world, work, truth, trial)?;
     }
     if work.trims {
-        world.eventually(HEALED, "steady: that all compute their states", |_| truth.all(|it| it.is_calm))?;
+        let are_calm = |_: &World| truth.all(|it| it.is_calm);
+        world.eventually(trial::FOUNDED, "steady: that all compute their states", are_calm)?;
     }
     truth.enter(Phase::Errands);
     faults::schedule(world, plan, work, truth);

@@ -10,7 +10,7 @@ use crate::run::Failure;
 use crate::world::World;
 
 /// In this time nodes that start have a leader.
-const FOUNDED: Duration = Duration::from_secs(60);
+pub(super) const FOUNDED: Duration = Duration::from_secs(60);
 /// A group is well when its leader has stayed for so long.
 const STEADY: Duration = Duration::from_secs(3);
 /// So long a machine is busy, and a leader waits for its disk.
