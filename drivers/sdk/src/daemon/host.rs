@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::{Future, IntoFuture};
-use std::mem;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,12 +10,10 @@ use std::time::Duration;
 use async_channel::Receiver;
 use futures_util::{StreamExt, future, stream};
 use net_proto::handover::{DaemonId, Failure, Standing};
-use net_proto::mesh::index::caps;
 use net_proto::placement::{DAEMONS, Room};
 
 use super::kind::{Arrival, Guests, Kind, Rule};
 use super::plan::{Past, Plan, Serve, Start};
-use super::tags::announce;
 use super::{Daemon, DaemonError, Hosted, Result, recruit, seat, service, standby};
 use crate::{Mesh, rt};
 
@@ -124,6 +121,7 @@ impl Hosting {
             seats: BTreeMap::new(),
             recruits: BTreeMap::new(),
             is_announced: false,
+            is_closed: false,
         });
         let kind = Arc::new(Kind {
             mesh: mesh.clone(),
@@ -217,10 +215,8 @@ pub struct Host {
 impl Drop for Host {
     /// Others may have its kind for a moment longer.
     fn drop(&mut self) {
-        let Kind { mesh, name, part, .. } = &*self.kind;
-        self.kind.guests().is_announced = false;
-        announce(mesh, part, &caps());
-        mesh.inner.daemons.remove_kind(name);
+        self.kind.close();
+        self.kind.mesh.inner.daemons.remove_kind(&self.kind);
     }
 }
 
@@ -254,26 +250,29 @@ impl Host {
     /// this node has spawned. `Ok`: they run elsewhere, and subscribers had 10 s to get what they said here. Their handles are of no more use.
     /// Of those with a [standby](super::Spawning::standby) this node hands over the lead, if it has that, gives its vote to a spare or to a
     /// host that it recruits, and is a member no longer. If none takes the vote within 10 s it leaves all the same, unless the other voters that it
-    /// hears are no majority without those that began to leave before it.
+    /// hears are no majority without those that began to leave before it. A recruit does so also while the daemon is stopped.
     ///
     /// # Errors
     ///
-    /// The first one of a daemon that stays, after all were tried. It runs on for as long as it has a handle, as do those that are still here
-    /// when the future is dropped.
-    pub async fn leave(self) -> Result<()> {
-        let (mesh, kind) = (self.kind.mesh.clone(), self.kind.name);
+    /// The first one of a daemon that stays, after all were tried. Then, and if the future is dropped, this host keeps the daemons and the
+    /// votes that are still here, and takes no others: call this again, or drop it. Until then the kind cannot be hosted anew.
+    pub async fn leave(&self) -> Result<()> {
+        let (mesh, kind) = (&self.kind.mesh, self.kind.name);
         // First, or one could come between the list and that.
-        mesh.inner.daemons.remove_kind(kind);
+        self.kind.close();
         let mut seats = mesh.inner.daemons.all();
         seats.retain(|seat| seat.handle.shared.title().terms.kind == kind);
         let mut members = mesh.inner.daemons.members();
         members.retain(|member| member.terms.kind == kind);
-        let _recruits = mem::take(&mut self.kind.guests().recruits);
-        drop(self);
+        // Those that are only joining give up.
+        self.kind.guests().recruits.retain(|id, _| members.iter().any(|member| member.id == *id));
         let handed = stream::iter(members).map(standby::leave).buffer_unordered(LEAVING).collect::<Vec<_>>();
         let left = stream::iter(seats).map(send_off).buffer_unordered(LEAVING).collect::<Vec<_>>();
         let (handed, left) = rt::enter(mesh.rt(), Box::pin(future::join(handed, left))).await;
-        handed.into_iter().chain(left).collect()
+        handed.into_iter().chain(left).collect::<Result<()>>()?;
+        self.kind.guests().recruits.clear();
+        mesh.inner.daemons.remove_kind(&self.kind);
+        Ok(())
     }
 }
 

@@ -1,6 +1,7 @@
 //! A kind of daemons that a node hosts: who may bring one, and the room and the seats of those that come.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -8,6 +9,7 @@ use async_channel::Sender;
 use net_proto::authority::Right;
 use net_proto::handover::{DaemonId, Offer, Refusal, Terms};
 use net_proto::identity::EntityId;
+use net_proto::mesh::index::caps;
 use net_proto::placement::{Room, judge};
 use net_proto::rpc::services::OWN;
 
@@ -45,6 +47,8 @@ pub(super) struct Guests {
     /// Keep this node a member of the daemons with a standby for which it was recruited.
     pub(super) recruits: BTreeMap<DaemonId, Arc<Wanted>>,
     pub(super) is_announced: bool,
+    /// No more come.
+    pub(super) is_closed: bool,
 }
 
 /// A kind that a node hosts, as its seats and its service see it.
@@ -81,6 +85,15 @@ impl Kind {
         done
     }
 
+    /// Takes no more daemons, and tells the mesh so. Those that are here stay.
+    pub(super) fn close(&self) {
+        let mut guests = self.guests();
+        guests.is_closed = true;
+        if mem::take(&mut guests.is_announced) {
+            announce(&self.mesh, &self.part, &caps());
+        }
+    }
+
     /// Whether a node may bring this daemon. It acts with the rights of this node, so who brings it needs them, too.
     pub(super) async fn allows(
         &self,
@@ -94,6 +107,9 @@ impl Kind {
     /// The same for any daemon, with owners or with a standby.
     pub(super) async fn admits(&self, arrival: Arrival<'_>) -> Result<(), Refusal> {
         let Arrival { name, from, terms, .. } = arrival;
+        if self.guests().is_closed {
+            return Err(Refusal::NoKind);
+        }
         if name.starts_with(OWN) {
             return Err(Refusal::NoRight(name.into()));
         }
@@ -123,6 +139,9 @@ impl Kind {
     pub(super) fn reserve(&self, seat: Hosted, terms: &Terms) -> Result<Arc<()>, Refusal> {
         let said = self.mesh.caps_of(self.mesh.id()).unwrap_or_default();
         self.change(|guests| {
+            if guests.is_closed {
+                return Err(Refusal::NoKind);
+            }
             if Arc::strong_count(&self.coming) > COMING {
                 return Err(Refusal::Busy);
             }

@@ -142,6 +142,7 @@ async fn run<D: Daemon>(
     let own = if variable("NET_SPARE").is_none() { Some(daemon(&mesh).spawn().await?) } else { None };
     let ended = rt::first(asked, failure(&host, own.as_ref())).await;
     let left = rt::timeout(LEAVES, host.leave()).await;
+    drop(host);
     mesh.shutdown_within(GOODBYE).await;
     ended?;
     Ok(left.map_err(|rt::Elapsed| "a daemon has not left within 20 s")??)

@@ -168,8 +168,9 @@ impl Roster {
         !kinds.contains_key(name) && kinds.insert(name.into(), kind).is_none()
     }
 
-    pub(super) fn remove_kind(&self, name: &str) {
-        self.lists().kinds.remove(name);
+    /// One that has its name by now stays.
+    pub(super) fn remove_kind(&self, kind: &Arc<Kind>) {
+        self.lists().kinds.retain(|_, other| !std::ptr::eq(other.as_ptr(), Arc::as_ptr(kind)));
     }
 
     pub(super) fn title(&self, id: &DaemonId) -> Option<Arc<Title>> {
