@@ -601,6 +601,103 @@ fn two_hosts_that_leave_at_once_both_hand_their_votes_on() {
     });
 }
 
+#[test]
+fn all_voters_leave_at_once_and_the_daemon_goes_on() {
+    let mut all = Machines::new(&[""; 6]);
+    let members = spawn(&mut all, [0, 1, 2], |it| it);
+    let leaving = [0, 1, 2].map(|place| (place, hosting(&mut all, place)));
+    let _staying = [3, 4, 5].map(|place| hosting(&mut all, place));
+    all.run_for(secs(2));
+    let told = members[0].clone();
+    all.on(0, async move { told.tell(&()).await.expect("it is committed") });
+    let begun = leaving.map(|(place, host)| all.begin(place, async move { host.leave().await }));
+    for later in &begun {
+        assert_eq!(all.end(later), Ok(()));
+    }
+    all.run_for(secs(2));
+    let daemon = all.node(3).daemon(members[0].id());
+    assert_eq!(all.on(3, async move { daemon.call::<u64>(&()).await }), Ok(1));
+}
+
+#[test]
+fn a_recruit_that_cannot_leave_keeps_its_vote() {
+    let mut all = Machines::new(&[""; 3]);
+    let [host, _other] = [1, 2].map(|place| hosting(&mut all, place));
+    let [count] = spawn(&mut all, [0], |it| it);
+    until_voting(&mut all, &count, [id(1), id(2)]);
+    let moved = count.clone();
+    all.on(0, async move { moved.move_to(id(0)).await.expect("it votes") });
+    all.run_for(secs(2));
+    all.crash(2);
+    until(&mut all, &count, Health::Degraded(1));
+    all.run_for(secs(2));
+    let _host = all.on(1, async move {
+        assert_eq!(host.leave().await, Err(DaemonError::Unplaced(vec![(id(2), Failure::Unreachable)])));
+        host
+    });
+    all.run_for(secs(2));
+    all.on(0, async move { count.tell(&()).await.expect("two voters are left") });
+}
+
+#[test]
+fn recruits_that_leave_a_stopped_daemon_hand_their_votes_on() {
+    let mut all = Machines::new(&[""; 5]);
+    let leaving = [1, 2].map(|place| (place, hosting(&mut all, place)));
+    let [count] = spawn(&mut all, [0], |it| it);
+    until_voting(&mut all, &count, [id(1), id(2)]);
+    let _staying = [3, 4].map(|place| hosting(&mut all, place));
+    all.run_for(secs(2));
+    let mesh = all.node(0);
+    all.on(0, async move {
+        count.tell(&()).await.expect("it is committed");
+        mesh.daemon(count.id()).stop().await.expect("a member may");
+        assert_eq!(count.ended().await, DaemonError::Ended);
+    });
+    all.run_for(secs(3));
+    for (place, host) in leaving {
+        all.on(place, async move { host.leave().await.expect("another host takes its vote") });
+    }
+    let [again] = spawn(&mut all, [0], |it| it);
+    assert_eq!(all.on(0, async move { again.call::<u64>(&()).await }), Ok(1));
+}
+
+#[test]
+fn a_spare_that_gives_up_leaving_can_be_given_a_vote() {
+    let mut all = Machines::new(&[""; 4]);
+    let [count, _second, _third] = spawn(&mut all, [0, 1, 2], |it| it);
+    let (_spare, host) = (spawn(&mut all, [3], |it| it), hosting(&mut all, 3));
+    all.run_for(secs(2));
+    // The leader is a millisecond away.
+    all.on(3, async move { assert_eq!(rt::timeout(MS, host.leave()).await, Err(rt::Elapsed)) });
+    all.run_for(secs(2));
+    all.crash(2);
+    until_voting(&mut all, &count, [id(1), id(3)]);
+}
+
+/// As one that is dismissed just as it is given a vote.
+#[test]
+fn a_voter_that_has_left_is_not_waited_for() {
+    let mut all = Machines::new(&[""; 4]);
+    let [count, _second, _third] = spawn(&mut all, [0, 1, 2], |it| it);
+    let host = hosting(&mut all, 2);
+    all.on(2, async move { host.leave().await.expect("there are two more voters") });
+    let (left, _late) = (all.world.now(), hosting(&mut all, 3));
+    until_voting(&mut all, &count, [id(1), id(3)]);
+    assert!(all.world.now() - left < secs(15), "one that is only silent has 30 s");
+}
+
+#[test]
+fn a_recruit_for_a_daemon_that_is_never_founded_has_its_room_and_its_name_back() {
+    let mut all = Machines::new(&[""; 2]);
+    let (_host, mesh) = (hosting(&mut all, 1), all.node(1));
+    let like = all.node(0).host::<Count>("count").standby(3);
+    all.on(0, async { assert!(rt::timeout(secs(10), like.spawn()).await.is_err(), "a third one lacks") });
+    assert!(!is_empty(&mesh), "it was recruited");
+    all.world.eventually(secs(120), "it is dismissed", |_| is_empty(&mesh)).unwrap();
+    let like = mesh.host::<Count>("count");
+    let _own = all.on(1, async { like.spawn().await.expect("its name is free") });
+}
+
 /// Whether a host has none of its room taken, as it says itself.
 fn is_empty(mesh: &Mesh) -> bool {
     let said = mesh.caps_of(mesh.id()).expect("it knows itself");

@@ -40,6 +40,8 @@ pub(super) struct Member {
     pub(super) life: Arc<Life>,
     /// Why this node is a member no longer.
     pub(super) end: OnceLock<DaemonError>,
+    /// Held by who wants this node to leave. While nobody does, the log is told that it stays.
+    pub(super) leaving: async_lock::Mutex<()>,
 }
 
 impl Member {

@@ -31,6 +31,8 @@ const WAITS: Duration = Duration::from_secs(2);
 const JOINS: Duration = Duration::from_secs(10);
 /// So often a node that waits for a daemon's log looks who is known to keep it: more often than a founding takes.
 const LOOKS: Duration = Duration::from_millis(200);
+/// A recruit waits so long for a log of which no node has a copy.
+const IN_VAIN: Duration = Duration::from_secs(60);
 
 /// When each host has said yes.
 pub(super) type Promises = BTreeMap<EntityId, Instant>;
@@ -223,6 +225,19 @@ pub(super) async fn resume(kind: &Kind, store: &Store) {
             kind.guests().room.keep(joining.id(), &joining.terms);
             want(kind, joining.id(), &claim);
             (kind.serve)(joining, claim);
+        }
+    }
+}
+
+/// Waits until no node, this one included, has been known to have a copy of the daemon's log for a while. So this one has no vote, and who
+/// still wants to found the log asks again.
+pub(super) async fn until_in_vain(Joining { mesh, name, .. }: &Joining) {
+    let mut since = rt::now();
+    while rt::now() < since + IN_VAIN {
+        rt::sleep(WAITS).await;
+        let is_blank = mesh.is_marked(mesh.id(), &mesh.inner.replicas, name) == Some(false);
+        if !is_blank || !keepers(mesh, name).is_empty() {
+            since = rt::now();
         }
     }
 }

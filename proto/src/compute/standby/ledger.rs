@@ -224,8 +224,21 @@ impl Ledger {
         Some(self.leaving[..at].to_vec())
     }
 
+    /// Whether a member has said that it leaves, and has not joined since.
+    pub fn leaves(&self, node: &EntityId) -> bool {
+        self.leaving.contains(node)
+    }
+
+    /// To which of these voters a member that leaves hands the lead: one that stays if there is one, and never one that leaves before it. So
+    /// the lead does not come back.
+    pub fn heir(&self, node: &EntityId, voters: &[EntityId]) -> Option<EntityId> {
+        let before = self.leaving_before(node).unwrap_or_default();
+        let later = voters.iter().copied().filter(|voter| voter != node && !before.contains(voter));
+        later.min_by_key(|voter| !self.stays(voter))
+    }
+
     fn stays(&self, node: &EntityId) -> bool {
-        self.zones.contains_key(node) && !self.leaving.contains(node)
+        self.zones.contains_key(node) && !self.leaves(node)
     }
 
     /// The chunks of the last image.

@@ -224,6 +224,9 @@ fn members_leave_in_an_order_and_get_no_vote_until_they_join_again() {
     let before = |log: &Log| [0, 1, 3].map(|n| log.0.leaving_before(&node(n)));
     let voters = |log: &Log| log.0.replace(&[0, 1, 2].map(node), node(1), &[node(3)]);
     assert_eq!((before(&log), voters(&log)), ([None, Some(vec![node(3)]), Some(vec![])], None));
+    let heirs = |voters: &[EntityId]| [3, 1].map(|n| log.0.heir(&node(n), voters));
+    assert_eq!(heirs(&[3, 1, 0].map(node)), [Some(node(0)); 2]);
+    assert_eq!(heirs(&[3, 1].map(node)), [Some(node(1)), None], "the lead goes one way");
     assert_eq!(log.add(joined(3, "", "Total")), Ok(()));
     assert_eq!(before(&log), [None, Some(vec![]), None]);
     assert_eq!(voters(&log), Some([0, 2, 3].map(node).to_vec()));

@@ -154,9 +154,12 @@ async fn own<D: Daemon>(joining: &Joining, first: Image) -> Result<(Arc<Member>,
 pub(super) fn serve<D: Daemon>(joining: Joining, claim: Claim) {
     let runtime = joining.mesh.rt();
     let life = async move {
-        let entered = rt::first(claim.life.closed(), enter(&joining, &claim, None)).await;
+        let over = rt::first(claim.life.closed(), recruit::until_in_vain(&joining));
+        let entered = rt::first(over, enter(&joining, &claim, None)).await;
         match entered {
-            Ok(()) | Err(Err(DaemonError::Ended)) => {}
+            Ok(Ok(())) | Err(Err(DaemonError::Ended)) => {}
+            // An order that stays on the disk is given up again after the next start.
+            Ok(Err(())) => _ = recruit::dismiss(&joining.mesh, &joining.terms.kind, joining.id()).await,
             Err(Ok((member, front))) => run::<D>(member, Image::default(), front, &claim).await,
             Err(Err(why)) => tracing::error!(daemon = %joining.name, %why, "this node cannot join a daemon"),
         }
@@ -188,6 +191,7 @@ async fn enter(joining: &Joining, claim: &Claim, first: Option<&Image>) -> Resul
         running: Mutex::new(None),
         life: claim.life.clone(),
         end: OnceLock::new(),
+        leaving: async_lock::Mutex::new(()),
     });
     let front = match join(&member).await {
         Ok(front) => front,

@@ -1,27 +1,31 @@
 //! Who votes in the log of a daemon: the vote of a member that is lost or leaves goes to a spare, and a recruit without one is dismissed.
+//!
+//! Whoever wants to go says so in the log first, and holds [`Member::leaving`] for as long as it means that. A word that nobody means any
+//! more is taken back, however the attempt has ended.
 
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use async_lock::MutexGuard;
 use net_proto::handover::{Failure, Refusal};
 use net_proto::identity::EntityId;
-use net_proto::standby::Record;
+use net_proto::standby::{Ledger, Record};
 
 use crate::daemon::book::of_log;
 use crate::daemon::member::Member;
 use crate::daemon::plan::Joining;
 use crate::daemon::recruit::{self, Promises};
 use crate::daemon::{DaemonError, Result};
-use crate::log::Status;
+use crate::log::{LogError, Status};
 use crate::rt::{self, Instant};
 
-/// A voter that is not heard for so long is lost,
+/// A voter that is not heard for so long is lost, unless it has said that it leaves: then it is at once,
 const LOST: Duration = Duration::from_secs(30);
 /// and from then on a spare is looked for so often.
 const AGAIN: Duration = Duration::from_secs(2);
-/// How long a member that leaves tries to pass its vote on,
+/// How long a member that leaves tries to pass the lead and its vote on,
 const PASSES: Duration = Duration::from_secs(10);
 /// and how often it looks how far that is.
 const LOOKS: Duration = Duration::from_millis(100);
@@ -33,8 +37,10 @@ const NEEDLESS: Duration = Duration::from_secs(60);
 pub(super) async fn keep_voters(member: &Member) -> Result<()> {
     let (mut silent, mut asks, mut promises) = (BTreeMap::new(), rt::now(), Promises::new());
     loop {
+        let ledger = member.book.read().await?;
         let (status, now) = (member.log.status(), rt::now());
-        let lost = note_silence(&mut silent, &status, now);
+        let lost = note_silence(&mut silent, &status, &ledger, now);
+        drop(ledger);
         if let Some(lost) = lost.filter(|_| status.leader == Some(member.mesh.id())) {
             // One that was recruited has as long to join as a voter has to come back.
             if !replace(member, &status, lost).await?
@@ -44,7 +50,7 @@ pub(super) async fn keep_voters(member: &Member) -> Result<()> {
                 asks = rt::now() + LOST;
             }
         }
-        let due = silent.values().min().map(|since| (*since + LOST).max(now + AGAIN));
+        let due = silent.values().min().map(|due| (*due).max(now + AGAIN));
         let time = async {
             let Some(due) = due else { return pending::<()>().await };
             rt::sleep_until(&*member.mesh.inner.runtime, due).await;
@@ -55,21 +61,36 @@ pub(super) async fn keep_voters(member: &Member) -> Result<()> {
     }
 }
 
-/// Notes since when each voter is silent. One that is lost by now.
-fn note_silence(silent: &mut BTreeMap<EntityId, Instant>, status: &Status, now: Instant) -> Option<EntityId> {
+/// Notes from when on each voter that is silent is lost. One that is by now.
+fn note_silence(
+    silent: &mut BTreeMap<EntityId, Instant>,
+    status: &Status,
+    ledger: &Ledger,
+    now: Instant,
+) -> Option<EntityId> {
+    let due = |node: EntityId| {
+        if ledger.leaves(&node) { now } else { silent.get(&node).copied().unwrap_or(now + LOST) }
+    };
     let unheard = status.members.iter().filter(|member| member.is_to_vote && !member.is_heard);
-    *silent = unheard.map(|member| (member.node, silent.get(&member.node).copied().unwrap_or(now))).collect();
-    silent.iter().find(|(_, since)| **since + LOST <= now).map(|(node, _)| *node)
+    *silent = unheard.map(|member| (member.node, due(member.node))).collect();
+    silent.iter().find(|(_, due)| **due <= now).map(|(node, _)| *node)
 }
 
 /// Asks a host of the daemon's kind to become a spare. Whether one does.
 async fn seek(member: &Member, status: &Status, lost: EntityId, promises: &mut Promises) -> bool {
+    let Ok(ledger) = member.book.read().await else { return false };
+    let is_me = lost == member.mesh.id();
+    // Those that have spawned a daemon are away while it is stopped, and come back to start it.
+    let is_missed = is_me || !ledger.is_stopped();
     // A host does not have the image that it starts from, so that has to be committed.
-    let ledger = member.book.read().await;
-    if !ledger.is_ok_and(|ledger| !ledger.is_stopped() && (member.is_blank || ledger.head().is_some())) {
+    let can_begin = member.is_blank || ledger.head().is_some();
+    // One that was dismissed just as it was named may be the only host.
+    let may_return = !is_me && ledger.leaves(&lost);
+    drop(ledger);
+    if !is_missed || !can_begin {
         return false;
     }
-    let (mut left, mut out) = (Vec::new(), vec![lost]);
+    let (mut left, mut out) = (Vec::new(), if may_return { Vec::new() } else { vec![lost] });
     for other in status.members.iter().filter(|other| other.node != lost) {
         if other.is_to_vote {
             left.push(other.node);
@@ -107,34 +128,36 @@ fn has_say(status: &Status, node: EntityId) -> bool {
     status.members.iter().any(|it| it.node == node && (it.votes || it.is_to_vote))
 }
 
-/// Hands over the lead and the vote of this node, and leaves. `Err`: nobody took the lead, or nobody the vote and the others are no majority;
-/// this node stays.
+/// Hands over the lead and the vote of this node, and leaves. `Err`: nobody took the lead, or nobody the vote and the others are no majority.
+/// Then, and if the future is dropped, this node stays.
 pub(in crate::daemon) async fn leave(member: Arc<Member>) -> Result<()> {
-    let (is_stopped, me) = (member.book.read().await?.is_stopped(), member.mesh.id());
-    if !is_stopped {
-        if member.log.status().leader == Some(me) {
-            member.move_away().await?;
-        }
-        if let Err(why) = step_down(&member).await {
-            // It follows the word that this node leaves, also if there is no majority for either now.
-            _ = rt::timeout(AGAIN, member.book.enter(&member.joined())).await;
-            return Err(why);
-        }
+    let is_stopped = member.book.read().await?.is_stopped();
+    let mut word = None;
+    // Behind a stop the others leave by themselves.
+    if member.is_recruit || !is_stopped {
+        let passed = async {
+            word = Some(member.leaving.lock().await);
+            pass_on(&member).await
+        };
+        rt::timeout(PASSES, passed).await.unwrap_or(Ok(()))?;
+        may_go(&member, word.is_some()).await?;
     }
     member.life.close();
+    drop(word);
     member.life.gone().await;
     Ok(())
 }
 
 /// `Ok`: the daemon can do without this node, and without all that leave before it. Those that leave later see to the same.
-async fn step_down(member: &Member) -> Result<()> {
+async fn may_go(member: &Member, has_word: bool) -> Result<()> {
     let me = member.mesh.id();
-    rt::timeout(PASSES, pass_vote(member)).await.unwrap_or(Ok(()))?;
-    let before = member.book.read().await?.leaving_before(&me);
+    let before = member.book.read().await?.leaving_before(&me).filter(|_| has_word);
     let (status, mut out) = (member.log.status(), member.why());
-    for (node, verdict) in &mut out {
-        if verdict.is_ok() && before.as_ref().is_some_and(|before| before.contains(&*node)) {
+    for (node, verdict) in out.iter_mut().filter(|(node, verdict)| *node != me && verdict.is_ok()) {
+        if before.as_ref().is_some_and(|before| before.contains(&*node)) {
             *verdict = Err(Failure::Refused(Refusal::Cannot("it leaves, too".into())));
+        } else if status.leader == Some(me) {
+            *verdict = Err(Failure::Refused(Refusal::Cannot("it has not taken the lead".into())));
         }
     }
     let others = out.iter().filter(|(node, verdict)| *node != me && verdict.is_ok()).count();
@@ -148,21 +171,29 @@ async fn step_down(member: &Member) -> Result<()> {
     ))
 }
 
-/// Says that this node leaves, and gives its vote to a spare, which is recruited if there is none. `Ok`: it has no vote, or no host wants it.
-async fn pass_vote(member: &Member) -> Result<()> {
+/// Says that this node leaves, hands over the lead whenever it has that, and gives its vote to a spare, which is recruited if there is none.
+/// `Ok`: it has no vote, or no host wants it.
+async fn pass_on(member: &Member) -> Result<()> {
     let (me, mut promises) = (member.mesh.id(), Promises::new());
     member.book.enter(&Record::Leaves { node: me }).await?;
     loop {
-        let before = member.book.read().await?.leaving_before(&me).unwrap_or_default();
-        let status = member.log.status();
-        if !has_say(&status, me) {
-            // The list without this node counts for good only when it is committed.
-            return member.log.latest().await.map(drop).map_err(of_log);
-        }
+        let ledger = member.book.read().await?;
+        let (status, before) = (member.log.status(), ledger.leaving_before(&me).unwrap_or_default());
+        let heir = ledger.heir(&me, &fit_to_lead(&status));
+        let has_run_last = !ledger.is_stopped() && ledger.leader().is_some_and(|(_, node)| node == me);
+        drop(ledger);
         let is_to_vote = status.members.iter().any(|it| it.node == me && it.is_to_vote);
         // One after the other: the list of voters that this node names would give them their votes back.
         let waits = status.members.iter().any(|it| it.is_to_vote && it.is_heard && before.contains(&it.node));
-        if is_to_vote
+        if let Some(heir) = heir.filter(|_| status.leader == Some(me)) {
+            // The next look shows what came of it.
+            _ = rt::timeout(AGAIN, member.log.elect(heir)).await;
+        } else if heir.is_some() && has_run_last {
+            // The next leader is taking the daemon over.
+        } else if !has_say(&status, me) {
+            // The list without this node counts for good only when it is committed.
+            return member.log.latest().await.map(drop).map_err(of_log);
+        } else if is_to_vote
             && !waits
             && !replace(member, &status, me).await?
             && promises.is_empty()
@@ -174,14 +205,58 @@ async fn pass_vote(member: &Member) -> Result<()> {
     }
 }
 
-/// Counts the room of a recruit only while the daemon is not stopped, and dismisses it when it is not needed. It ends only with an error.
+/// The voters that are heard, and have room on their disks.
+fn fit_to_lead(status: &Status) -> Vec<EntityId> {
+    let voters = status.members.iter().filter(|it| it.votes && it.is_to_vote && it.is_heard);
+    voters.map(|it| it.node).filter(|node| !status.full.contains(node)).collect()
+}
+
+/// Keeps true what the log says of this node, and dismisses a recruit that is not needed. It ends only with an error.
 pub(super) async fn serve_out(member: &Member) -> Result<()> {
+    let (Ok(ended) | Err(ended)) = rt::first(stay(member), serve_as_recruit(member)).await;
+    ended
+}
+
+/// Takes back the word that this node leaves, when nobody means it any more. It ends only with an error.
+async fn stay(member: &Member) -> Result<()> {
+    let me = member.mesh.id();
+    loop {
+        member.book.until(move |ledger| ledger.leaves(&me).then_some(())).await?;
+        let _word = member.leaving.lock().await;
+        if member.life.is_closed() {
+            return pending().await;
+        }
+        match member.book.enter(&member.joined()).await {
+            // The ledger shows whether it counts.
+            Ok(_) | Err(DaemonError::Log(LogError::Unsure)) => {}
+            Err(why) => return Err(why),
+        }
+    }
+}
+
+/// Counts the room of a recruit only while the daemon is not stopped, and dismisses it when it is not needed. It ends only with an error.
+async fn serve_as_recruit(member: &Member) -> Result<()> {
     if member.is_recruit {
-        let (Ok(done) | Err(done)) = rt::first(until_needless(member), count_room(member)).await;
-        done?;
+        let _word = match rt::first(resign(member), count_room(member)).await {
+            Ok(word) => word?,
+            Err(ended) => return ended,
+        };
         recruit::dismiss(&member.mesh, &member.terms.kind, member.id).await?;
     }
     pending().await
+}
+
+/// Waits until this node is not needed, has said that it leaves, and was given no vote meanwhile.
+async fn resign(member: &Member) -> Result<MutexGuard<'_, ()>> {
+    let me = member.mesh.id();
+    loop {
+        until_needless(member).await?;
+        let word = member.leaving.lock().await;
+        member.book.enter(&Record::Leaves { node: me }).await?;
+        if !has_say(&member.log.status(), me) {
+            return Ok(word);
+        }
+    }
 }
 
 /// Waits until all voters have been there for a while, and this node is none of them.
