@@ -500,7 +500,7 @@ impl World {
         self.outcome()
     }
 
-    /// Runs until `done` says so, looking once a simulated millisecond; fails after `limit`.
+    /// Runs until `done` says so, looking once a simulated millisecond, and before a second without events; fails after `limit`.
     pub fn eventually(
         &mut self,
         limit: Duration,
@@ -510,7 +510,7 @@ impl World {
         let end = self.now + nanos(limit);
         let mut look = 0;
         loop {
-            if self.now >= look {
+            if self.now >= look || self.peek().is_some_and(|at| at > self.now + 1_000_000_000) {
                 if done(self) {
                     return self.outcome();
                 }
