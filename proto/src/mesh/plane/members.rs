@@ -169,13 +169,15 @@ pub(super) fn idle(authority: &Authority, book: &Book) -> Vec<Slot> {
 }
 
 /// What was revoked, and what the root guards, as the file `net-revoked` holds it: it has to outlive a time when all nodes of a mesh are
-/// down. What others revoked has the room that the root leaves.
+/// down. What others revoked has the room that the root leaves, first those whom it named.
 pub(super) fn revoked(book: &Book, room: usize) -> Vec<u8> {
     let root = EntityId(book.mesh().0);
     let by_root = book.of(&root).filter(|said| [VOID, GUARD].contains(&said.kind));
-    let by_others = book.iter().map(|(_, said)| said).filter(|said| book.stands_alone(said));
+    let alone = book.iter().map(|(_, said)| said).filter(|said| book.stands_alone(said));
+    let (by_named, by_others): (Vec<&Statement>, Vec<&Statement>) =
+        alone.partition(|said| book.is_named(said));
     let mut held = Vec::new();
-    for said in by_root.chain(by_others).map(Wire::to_vec) {
+    for said in by_root.chain(by_named).chain(by_others).map(Wire::to_vec) {
         if held.len() + said.len() <= room {
             held.extend(said);
         }

@@ -120,3 +120,40 @@ fn say(
     let ttl = if by.id().0 == mesh.0 && over.stays() { u32::MAX } else { TTL };
     Issuer::new(mesh, by.clone()).issue(now, VOID, &key, ttl, grant)
 }
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use super::*;
+    use crate::statement::{Book, MAX_BODY, Offer};
+    use crate::time::Duration;
+
+    #[test]
+    fn who_fills_the_book_keeps_out_no_void_of_one_that_the_root_named() {
+        let [root, honest, liar, made] = [1, 2, 3, 4].map(|seed| Identity::from_seed(&[seed; 32]));
+        let (mesh, unix) = (MeshId(root.id().0), Duration::from_secs(1_800_000_000));
+        let now = unix.as_micros() as Micros;
+        let named = |who: &Identity| root.grant(who.id()).join().hops(2).issue(unix).unwrap();
+        let below = liar.grant(made.id()).join().hops(1).under(&named(&liar)).issue(unix).unwrap();
+        let deep = below.void(&made, now, Over::Everything).unwrap();
+        let (mut book, mut number) = (Book::new(mesh), 0_u32);
+        for len in [MAX_BODY, 0] {
+            loop {
+                number += 1;
+                let mut issuer = EntityId([0; 32]);
+                issuer.0[..4].copy_from_slice(&number.to_le_bytes());
+                let said = Statement { issuer, body: vec![0; len], ..deep.clone() };
+                let Offer::Check { number: check, .. } = book.offer(now, said) else { break };
+                book.checked(check, true);
+            }
+        }
+        // Neither by a grant of his own making does he get further, nor by lending that of the root.
+        let lent = named(&liar).void(&made, now, Over::Everything).unwrap();
+        assert_eq!([deep, lent].map(|said| book.offer(now, said)), [Offer::Full; 2]);
+        let void = void_in(mesh, &honest, now, Some(made.id()), [named(&honest)]).unwrap();
+        let Offer::Check { number: check, .. } = book.offer(now, void.clone()) else { panic!("no room") };
+        book.checked(check, true);
+        assert_eq!(book.get(&void.slot()), Some(&void));
+    }
+}

@@ -15,6 +15,8 @@ pub const MAX_ISSUER: usize = MAX_MESH + (64 << 10);
 pub const MAX_ROOT: usize = 4 << 20;
 /// Most bytes that are kept in all, with what each takes beside them; the root of a mesh has [`MAX_ROOTED`] beside that.
 pub const MAX_BOOK: usize = 64 << 20;
+/// In a mesh with a root so much of that is for the voids of those whom the root named. Each of them takes 562 KiB at most.
+const FOR_VOIDS: usize = 8 << 20;
 /// What a statement takes beside its length.
 const EACH: usize = 450;
 /// Most bytes that are kept of the root, with what each takes beside them: no statement has fewer than 112.
@@ -148,6 +150,15 @@ impl Book {
     /// when the issuer is gone.
     pub fn stands_alone(&self, said: &Statement) -> bool {
         self.rooted && said.kind == VOID && !said.body.is_empty() && said.issuer.0 != self.mesh.0
+    }
+
+    /// Whether it is a void that brings what the root gave its issuer, and nothing else. Members can make any number of issuers, but not of
+    /// these.
+    pub fn is_named(&self, said: &Statement) -> bool {
+        // A grant of one statement, whose body begins with whom it is for. Whoever checks the void checks that, too.
+        let [1, top @ ..] = &said.body[..] else { return false };
+        let names = |top: Statement| top.issuer.0 == self.mesh.0 && top.body.starts_with(&said.issuer.0);
+        self.stands_alone(said) && Statement::decode_exact(top).is_ok_and(names)
     }
 
     /// Whether a void of somebody stands here that counts only while its `node` does.
@@ -363,14 +374,15 @@ impl Book {
     }
 
     /// Whoever is known may always say the same again. The root may say anything, within a limit of its own: otherwise somebody who fills the
-    /// book would keep others from hearing that he was revoked.
+    /// book would keep others from hearing that he was revoked. For the same reason he cannot take the room of those whom the root named.
     fn has_room(&self, statement: &Statement) -> bool {
         if self.rooted && statement.issuer.0 == self.mesh.0 {
             return true;
         }
         let bytes = statement.to_vec().len();
         let before = self.slots.get(&statement.slot()).map_or(0, |entry| entry.bytes + EACH);
-        bytes + EACH <= before || self.bytes + self.slots.len() * EACH + bytes + EACH - before <= MAX_BOOK
+        let most = if self.rooted && !self.is_named(statement) { MAX_BOOK - FOR_VOIDS } else { MAX_BOOK };
+        bytes + EACH <= before || self.bytes + self.slots.len() * EACH + bytes + EACH - before <= most
     }
 
     /// The oldest slot of an issuer that says more than is kept of it.

@@ -386,6 +386,23 @@ fn little_stays_of_what_was_said_below_a_revoked_deputy() {
     }
 }
 
+#[test]
+fn made_up_deputies_keep_no_void_of_one_that_the_root_named_from_the_disk() {
+    let (root, honest, liar, made) = (root(), identity(2), identity(4), identity(5));
+    let named = |who: &Identity| root.grant(who.id()).join().hops(2).issue(NOON).unwrap();
+    let below = liar.grant(made.id()).join().hops(1).under(&named(&liar)).issue(NOON).unwrap();
+    let (now, over) = (NOON.as_micros() as Micros, Over::Grant([0; 16]));
+    let (void, noise) =
+        (named(&honest).void(&honest, now, over).unwrap(), below.void(&made, now, over).unwrap());
+    let mut book = Book::new(mesh());
+    book.tell(void.clone());
+    for n in 0..200 {
+        book.tell(Statement { key: vec![n; 16], ..noise.clone() });
+    }
+    let held = members::read(&members::revoked(&book, 2 * noise.to_vec().len()));
+    assert_eq!((held.first(), held.len()), (Some(&void), 2));
+}
+
 /// Voids of single grants last for a year.
 #[test]
 fn neighbours_that_tell_a_later_time_keep_no_revocation_from_a_node() {
