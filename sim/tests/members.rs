@@ -32,12 +32,14 @@ impl Nodes {
 
     /// Starts one on a machine.
     fn start(&self, world: &mut World, place: u32, how: impl FnOnce() -> MeshBuilder + Send + 'static) {
-        let nodes = self.clone();
+        let (nodes, before) = (self.clone(), self.0.lock().unwrap().len());
         act(world, place, async move {
             let mesh = how().start().await.unwrap();
             nodes.0.lock().unwrap().push(mesh);
         });
         world.run_for(secs(1) / 10).unwrap();
+        // In a mesh with a root it waits for the sender of its invite.
+        world.eventually(secs(10), "a node starts", |_| self.0.lock().unwrap().len() > before).unwrap();
     }
 
     /// Starts so many, each on a machine of its own; all but the first have its invite.

@@ -54,6 +54,10 @@ impl Nodes {
             })
         });
         world.run_for(secs(1) / 10).unwrap();
+        if self.1.is_some() {
+            // It waits for the sender of its invite.
+            world.eventually(secs(10), "a node starts", |_| self.0.lock().unwrap().len() > number).unwrap();
+        }
     }
 
     /// Whom a node finds who are even.

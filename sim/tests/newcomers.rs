@@ -1,8 +1,10 @@
 //! What a node does in its first moments in a mesh with a root, before others have told it what is guarded and revoked.
 
+use std::sync::{Arc, Mutex};
+
 use net_proto::authority::No;
-use net_sdk::net::Hosting;
-use net_sdk::{Guard, Identity, Mesh, MeshBuilder, Right, rt};
+use net_sdk::{Guard, Identity, Mesh, MeshBuilder, Reliable, Right, Ticket, rt};
+use net_sim::world::default_addr;
 use net_sim::{EPOCH, Failure, LinkConfig, Sim, World, WorldConfig, check, ensure};
 
 use crate::common::script::{node, on};
@@ -28,30 +30,69 @@ fn newcomer(world: &mut World, first: &Mesh) -> (u32, MeshBuilder) {
 }
 
 #[test]
-fn a_new_node_offers_nothing_before_it_knows_what_is_guarded_and_revoked() {
-    check("a_new_node_offers_nothing_before_it_knows_what_is_guarded_and_revoked", 2, |s: Sim| {
+fn a_node_that_has_started_knows_what_is_guarded_and_revoked() {
+    check("a_node_that_has_started_knows_what_is_guarded_and_revoked", 2, |s: Sim| {
         let (mut world, host, first) = founded(&s)?;
         let (says, out) = (first.clone(), identity(2).id());
         on(&mut world, host, "the root guards and revokes", async move {
             says.guard_all(&root(), "plant/*", Guard::new([Right::Call, Right::Read])).await.unwrap();
             drop(says.revoke(&root(), out).await.unwrap());
         })?;
-        for offer in ["a service", "a channel", "kept events"] {
-            let (host, builder) = newcomer(&mut world, &first);
-            let (guards, named) = on(&mut world, host, offer, async move {
-                let mesh = builder.start().await.unwrap();
-                match offer {
-                    "a service" => drop(mesh.serve("plant/7", |_, (): ()| async { Ok(1u8) }).await.unwrap()),
-                    "a channel" => drop(mesh.channel("plant/7").open().await.unwrap()),
-                    _ => drop(mesh.host_events("plant/7", Hosting::default()).await.unwrap()),
-                }
-                let guards = mesh.guards().len();
-                (guards, mesh.guard_all(&root(), "dock", Guard::new([Right::Call]).by(out)).await.is_ok())
-            })?;
-            ensure(&world, guards == 1, || format!("{offer} began without the guard"))?;
-            ensure(&world, !named, || "a guard names a key that was revoked".into())?;
+        let (place, builder) = newcomer(&mut world, &first);
+        let (guards, named) = on(&mut world, place, "it starts", async move {
+            let mesh = builder.start().await.unwrap();
+            let guards = mesh.guards().len();
+            (guards, mesh.guard_all(&root(), "dock", Guard::new([Right::Call]).by(out)).await.is_ok())
+        })?;
+        ensure(&world, guards == 1, || "it began without the guard".into())?;
+        ensure(&world, !named, || "a guard names a key that was revoked".into())
+    });
+}
+
+#[test]
+fn who_is_revoked_gets_no_stream_into_a_node_that_starts() {
+    check("who_is_revoked_gets_no_stream_into_a_node_that_starts", 2, |s: Sim| {
+        let (mut world, host, first) = founded(&s)?;
+        let (says, out, member) = (first.clone(), identity(2), identity(3));
+        let revoked = out.id();
+        on(&mut world, host, "the root revokes", async move {
+            drop(says.revoke(&root(), revoked).await.unwrap());
+        })?;
+        let mut visitors = Vec::new();
+        for who in [out, member.clone()] {
+            let grant = root().grant(who.id()).join().issue(EPOCH).unwrap();
+            let builder = Mesh::builder().mesh(first.invite().mesh).identity(who).grant(&grant);
+            visitors.push(node(&mut world, builder.accept(false).discover(false))?);
         }
-        Ok(())
+        let (place, builder) = newcomer(&mut world, &first);
+        let builder = builder.identity(identity(4)).bind(default_addr(place));
+        let ticket = Ticket { entity: identity(4).id(), addrs: vec![default_addr(place)], names: Vec::new() };
+        let accepted = Arc::new(Mutex::new(Vec::new()));
+        let tells = accepted.clone();
+        // Both are faster than the sender of the invite.
+        world.pause(host);
+        world.start_task(place, move |runtime| {
+            rt::enter(runtime, async move {
+                let mesh = builder.start().await.unwrap();
+                while let Ok(stream) = mesh.accept_stream().await {
+                    tells.lock().unwrap().push(stream.peer());
+                }
+            })
+        });
+        world.run_for(secs(1) / 10)?;
+        for (place, visitor) in &visitors {
+            let (visitor, ticket) = (visitor.clone(), ticket.clone());
+            on(&mut world, *place, "it gets in", async move {
+                let peer = visitor.connect(ticket).await.unwrap();
+                let stream = peer.open_stream("orders", Reliable).await.unwrap();
+                stream.send(b"stop").await.unwrap();
+                stream.flush().await.unwrap();
+            })?;
+        }
+        world.resume(host);
+        world.eventually(secs(10), "a stream is accepted", |_| !accepted.lock().unwrap().is_empty())?;
+        let accepted = accepted.lock().unwrap().clone();
+        ensure(&world, accepted == [member.id()], || format!("streams of {accepted:?}"))
     });
 }
 
@@ -89,9 +130,8 @@ fn a_new_node_serves_although_the_sender_of_its_invite_is_away() {
         let (place, builder) = newcomer(&mut world, &first);
         world.crash_host(host);
         let serves = on(&mut world, place, "it serves", async move {
-            let mesh = builder.start().await.unwrap();
-            let serve = mesh.serve("plant/7", |_, (): ()| async { Ok(1u8) });
-            matches!(rt::timeout(secs(4), serve).await, Ok(Ok(_)))
+            let Ok(Ok(mesh)) = rt::timeout(secs(4), builder.start()).await else { return false };
+            mesh.serve("plant/7", |_, (): ()| async { Ok(1u8) }).await.is_ok()
         })?;
         ensure(&world, serves, || "it still waits".into())
     });

@@ -273,7 +273,6 @@ pub(crate) async fn share(
     readers: Readers,
     source: impl Source,
 ) -> Result<Shared, BlobError> {
-    mesh.inner.before_offering().await;
     let port = Port::<Exchange>::new(&mesh.inner.builtin);
     let events = port.subscribe(EVENTS);
     let on = On { port: port.clone(), shelf: events.number() };

@@ -133,9 +133,9 @@ impl MeshBuilder {
 
     /// Joins the mesh of an invite and dials its sender in the background.
     ///
-    /// In a mesh with a root the node first learns from that sender what is guarded and revoked. Services, channels, kept events and shared
-    /// files begin only then, and so do [`Mesh::revoke`] and [`Mesh::guard_all`]: after some round trips, or 3 s after the start if the
-    /// sender is away. If it is slow, these two wait for 5 s after the start at most, the others for a minute.
+    /// In a mesh with a root [`Self::start`] waits until that sender has told what is guarded and revoked: for some round trips, for 3 s if
+    /// it is away, and for a minute at most if it is slow. Streams of peers that came and went before it had told that are dropped: they may
+    /// be of somebody who is revoked.
     pub fn join(mut self, invite: &Invite) -> Self {
         self.mesh = Some(invite.mesh.clone());
         self.contact = Some(invite.ticket.clone());
@@ -342,7 +342,8 @@ impl MeshBuilder {
     /// Starts the node.
     ///
     /// `Ok`: the sockets are bound, the state directory is locked and its boot epoch durable, and the
-    /// node goes by the guards and revocations that it kept there, if they can be read. It
+    /// node goes by the guards and revocations that it kept there, if they can be read, and by those
+    /// that the sender of its [invite](Self::join) knows, unless that is away. It
     /// does not say that any peer was reached. Dropped half-way, nothing runs; an epoch may be used
     /// up, which does no harm.
     pub async fn start(self) -> Result<Mesh> {
@@ -517,7 +518,7 @@ impl MeshBuilder {
             servers: Mutex::default(),
             calls: CallRoom::default(),
             joined,
-            inviter: inviter.map(|id| (id, runtime.now())),
+            caught_up: OnceLock::new(),
             hears: discovers.then(|| runtime.now()),
             returns,
             hidden: self.hidden || self.alone,
@@ -563,6 +564,9 @@ impl MeshBuilder {
         }
         if discovers && (mesh.inner.is_anywhere() || !mesh.inner.names().is_empty()) {
             runtime.spawn("net addresses", Box::pin(follow(Arc::downgrade(&mesh.inner), runtime.clone())));
+        }
+        if let Some(inviter) = inviter {
+            mesh.catch_up(inviter).await?;
         }
         Ok((mesh, ports))
     }

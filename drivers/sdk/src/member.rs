@@ -215,7 +215,6 @@ impl Mesh {
                     .into(),
             )
         })?;
-        self.inner.before_deciding().await;
         let grants = self.grants_of(node).await?;
         // The clock that made them may have been ahead of this one.
         let ends = grants.iter().filter(|grant| grant.rests_on(&node, &by.id()));

@@ -92,8 +92,8 @@ pub(crate) struct Inner {
     pub(crate) calls: CallRoom,
     /// Closed once the sender of the invite was reached, or not.
     pub(crate) joined: async_channel::Receiver<()>,
-    /// In a mesh with a root: that sender, and when this node started.
-    pub(crate) inviter: Option<(EntityId, Instant)>,
+    /// In a mesh with a root: set if that sender told all that it knows while this node started.
+    pub(crate) caught_up: OnceLock<inviter::CaughtUp>,
     /// Since when it hears of others; `None`: it takes no part in finding nodes.
     pub(crate) hears: Option<Instant>,
     /// It was in the mesh before, and looks for those whom it remembers.
@@ -431,8 +431,14 @@ impl Mesh {
     /// for each peer; more are reset with code 65535. Dropping the future takes nothing. [`Error::Shutdown`] once the
     /// mesh ends: the end of a server's loop.
     pub async fn accept_stream(&self) -> Result<Stream> {
-        let shared = self.inner.hub.streams.take(None, || false).await.ok_or(Error::Shutdown)?;
-        Ok(Stream::new(self.inner.clone(), shared))
+        loop {
+            let shared = self.inner.hub.streams.take(None, || false).await.ok_or(Error::Shutdown)?;
+            let slipped_in = self.inner.slipped_in(&shared.peer);
+            let stream = Stream::new(self.inner.clone(), shared);
+            if !slipped_in {
+                return Ok(stream);
+            }
+        }
     }
 
     /// What happens from now on; first what is wrong with this node already. Up to 1,024 events wait for a slow reader; it

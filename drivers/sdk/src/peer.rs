@@ -135,6 +135,9 @@ impl Peer {
     /// Waits for the next stream that this peer opened. Otherwise as
     /// [`Mesh::accept_stream`](crate::Mesh::accept_stream), which takes from the same queue.
     pub async fn accept_stream(&self) -> Result<Stream> {
+        if self.inner.slipped_in(&self.shared) {
+            return Err(self.gone());
+        }
         let taken = self.inner.hub.streams.take(Some(self.shared.peer), || !self.is_connected()).await;
         Ok(Stream::new(self.inner.clone(), taken.ok_or_else(|| self.gone())?))
     }

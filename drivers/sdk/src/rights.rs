@@ -113,7 +113,6 @@ impl Mesh {
                 "only the mesh's root can guard names for all nodes, and this is another key".into(),
             ));
         }
-        self.inner.before_deciding().await;
         let is_revoked = |id: &&EntityId| {
             self.inner.known.read(|known| known.heard(&Slot::of(&root.id(), VOID, &id.0)).is_some())
         };
@@ -151,7 +150,6 @@ impl Mesh {
     ///
     /// The key of a node in another [subnet](crate::MeshBuilder::subnet) counts as that of no node: use it in its own.
     pub async fn revoke_grant(&self, by: &Identity, grant: &Grant) -> Result<Revoked> {
-        self.inner.before_deciding().await;
         // The root's clock may have been ahead, and then the grant ends later, too. Nobody goes by a time ahead that others sign.
         let given = grant.signed_by(&EntityId(self.mesh_id().0));
         let now = member::micros(self.inner.runtime.wall().unix).max(given);
@@ -186,7 +184,6 @@ impl Mesh {
         if than.by() != by.id() {
             return Err(Error::NotTheirs { by: by.id(), node: than.to(), granted: Some(than.by()) });
         }
-        self.inner.before_deciding().await;
         let mut own = self.grants_of(self.id()).await?;
         if own.is_empty() {
             own.extend(self.inner.grant.clone());

@@ -398,9 +398,6 @@ impl Serve {
                 "names that begin with `{OWN}` are Net's own, as `{service}` does"
             )));
         }
-        if !own {
-            mesh.inner.before_offering().await;
-        }
         let port = Port::<Rpc>::new(&mesh.inner.builtin);
         // All that may come at once: that the calls under way began, were given up and lost their right, and the last two of as many
         // that were answered meanwhile.

@@ -144,7 +144,6 @@ impl Opening {
         if self.mesh.inner.hidden {
             return Err(ChannelError::Hidden { name: self.name.clone() });
         }
-        self.mesh.inner.before_offering().await;
         may_publish(&self.mesh, &self.name).await?;
         let (writers, readers) = (Access::Only(Vec::new()), Access::Anyone);
         Ok(Hosting { limits: self.limits, loses: self.loses, writers, readers, durable: self.durable })

@@ -1,48 +1,67 @@
-//! A node that has just started does not know what the root of its mesh guards and has revoked. Any member could tell it that there is
-//! nothing, so it waits for the one that its user chose: the sender of its invite.
+//! A node that starts does not know what the root of its mesh guards and has revoked. Any member could tell it that there is nothing, so it
+//! learns from the one that its user chose: the sender of its invite. Until then the application has no [`Mesh`], and so can offer nothing.
 
+use std::collections::BTreeSet;
+
+use net_proto::authority::Right;
+use net_proto::identity::EntityId;
 use net_proto::mesh::{Command, Event, MeshPlane};
-use net_proto::time::Duration;
+use net_proto::time::{Duration, Instant};
+use net_shell::hub::PeerShared;
 
-use super::Inner;
+use super::{Inner, Mesh};
 use crate::port::Port;
-use crate::rt;
+use crate::{Result, rt};
 
 /// If the sender is no neighbour so long after the start, it is taken to be away.
 const AWAY: Duration = Duration::from_secs(3);
-/// If it is one, nothing is offered for at most so long after the start: each neighbour that came before it may take 10 s.
-const OFFERS: Duration = Duration::from_secs(60);
-/// A revocation or a guard waits less: whom it is meant for may be the one that delays it.
-const DECIDES: Duration = Duration::from_secs(5);
+/// If it is one, it has so long.
+const MOST: Duration = Duration::from_secs(60);
 /// Between two looks.
 const LOOK: Duration = Duration::from_millis(20);
 
-impl Inner {
-    /// Waits until this node can tell who may use what it offers.
-    pub(crate) async fn before_offering(&self) {
-        self.catch_up(OFFERS).await;
-    }
+/// When a node knew who is revoked, and which of its peers were members then.
+pub(crate) struct CaughtUp {
+    at: Instant,
+    members: BTreeSet<EntityId>,
+}
 
-    /// Waits until it knows the grants and guards that it has to outdate, and whom to ask for a confirmation.
-    pub(crate) async fn before_deciding(&self) {
-        self.catch_up(DECIDES).await;
-    }
-
-    async fn catch_up(&self, most: Duration) {
-        let Some((with, began)) = self.inviter else { return };
-        while self.runtime.now() < began + most {
-            let port = Port::<MeshPlane>::new(&self.builtin);
-            // If the node has ended, whatever comes next says so.
-            let Ok(Event::Compared { has_all, .. }) =
-                port.call(|call| Command::Compared { call, with }).await
-            else {
-                return;
+impl Mesh {
+    /// Waits until this node has all that another one knows of the mesh, unless that is away.
+    pub(crate) async fn catch_up(&self, with: EntityId) -> Result<()> {
+        let (node, port) = (&self.inner, Port::<MeshPlane>::new(&self.inner.builtin));
+        let began = node.runtime.now();
+        let at = loop {
+            let answer = port.call(|call| Command::CatchUp { call, with }).await?;
+            let now = node.runtime.now();
+            let most = match answer {
+                Event::Compared { has_all: Some(true), .. } => break now,
+                Event::Compared { has_all: Some(false), .. } => MOST,
+                _ => AWAY,
             };
-            let now = self.runtime.now();
-            if has_all.unwrap_or(now >= began + AWAY) {
-                return;
+            if now >= began + most {
+                tracing::warn!(%with, "the node starts without knowing what the sender of its invite knows to be guarded and revoked");
+                return Ok(());
             }
-            rt::sleep_until(&*self.runtime, now + LOOK).await;
+            rt::sleep_until(&*node.runtime, now + LOOK).await;
+        };
+        let peers: Vec<_> = node.hub.peers().iter().map(|peer| peer.entity).collect();
+        let mut members = BTreeSet::new();
+        for id in peers {
+            if self.may(id, Right::Join, "").await?.is_ok() {
+                members.insert(id);
+            }
         }
+        _ = node.caught_up.set(CaughtUp { at, members });
+        Ok(())
+    }
+}
+
+impl Inner {
+    /// Whether a peer that is gone was let in before this node knew who is revoked, and was no member then or had left: its streams are
+    /// for nobody.
+    pub(crate) fn slipped_in(&self, peer: &PeerShared) -> bool {
+        let is_early = |then: &CaughtUp| peer.since <= then.at && !then.members.contains(&peer.entity);
+        self.caught_up.get().is_some_and(is_early) && peer.down().is_some()
     }
 }

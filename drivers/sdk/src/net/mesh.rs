@@ -50,7 +50,6 @@ impl Mesh {
     /// [`SdkError::Host`] for a name that is in use, empty or longer than 64 bytes, for limits of zero, or if the events are to be durable
     /// and the node has no directory.
     pub async fn host_events(&self, name: &str, hosting: Hosting) -> Result<EventHost> {
-        self.inner.before_offering().await;
         let ports = Ports::new(&self.inner.builtin);
         let host = |call| Command::Host { call, name: name.into(), hosting };
         match ports.call(host).await {

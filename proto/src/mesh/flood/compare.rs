@@ -130,6 +130,8 @@ pub struct Turns {
     turn: Option<(Seat, Stage, Instant)>,
     /// Who owes an answer, and from which bucket on.
     owe: BTreeMap<Seat, u8>,
+    /// Who alone has turns, and until when.
+    alone: Option<(Seat, Instant)>,
 }
 
 impl Turns {
@@ -154,17 +156,44 @@ impl Turns {
         self.waiting.retain(|(other, _)| *other != seat);
         self.owe.remove(&seat);
         self.turn.take_if(|turn| turn.0 == seat);
+        if self.alone() == Some(seat) {
+            self.end_alone();
+        }
+    }
+
+    /// Until then nobody else has a turn.
+    pub const fn hear_alone(&mut self, seat: Seat, until: Instant) {
+        self.alone = Some((seat, until));
+    }
+
+    /// Who alone has turns now.
+    pub fn alone(&self) -> Option<Seat> {
+        self.alone.map(|(seat, _)| seat)
+    }
+
+    /// Its time is over.
+    pub fn end_alone(&mut self) {
+        self.alone = self.alone().map(|seat| (seat, Instant::ZERO));
+    }
+
+    /// Whether one alone had turns until now, and all have from now on.
+    pub fn take_alone(&mut self, now: Instant) -> bool {
+        self.alone.take_if(|(_, until)| *until <= now).is_some()
     }
 
     /// Passes the turn on. `done` tells whether all came that a neighbour listed.
     pub fn step(&mut self, now: Instant, done: impl Fn(Seat) -> bool) {
-        let over =
-            |turn: &mut (Seat, Stage, Instant)| turn.1 == Stage::Answered && done(turn.0) || turn.2 <= now;
+        let alone = self.alone();
+        let may = |seat: Seat| alone.is_none_or(|alone| alone == seat);
+        let over = |turn: &mut (Seat, Stage, Instant)| {
+            turn.1 == Stage::Answered && done(turn.0) || turn.2 <= now || !may(turn.0)
+        };
         if let Some((seat, Stage::Due(first), _)) = self.turn.take_if(over) {
             self.add(seat, first);
         }
         if self.turn.is_none()
-            && let Some((seat, first)) = self.waiting.pop_front()
+            && let Some(next) = self.waiting.iter().position(|(seat, _)| may(*seat))
+            && let Some((seat, first)) = self.waiting.remove(next)
         {
             self.turn = Some((seat, Stage::Due(first), now + TURN));
         }
@@ -196,8 +225,8 @@ impl Turns {
         !is_due && !self.owe.contains_key(&seat) && self.waiting.iter().all(|(other, _)| *other != seat)
     }
 
-    /// When the turn is over in any case.
+    /// When the turn is over in any case, or the time of who alone has turns.
     pub fn poll_timeout(&self) -> Option<Instant> {
-        self.turn.map(|(.., until)| until)
+        self.turn.map(|(.., until)| until).into_iter().chain(self.alone.map(|(_, until)| until)).min()
     }
 }

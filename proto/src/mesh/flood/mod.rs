@@ -11,6 +11,7 @@
 
 mod accounts;
 mod compare;
+mod first;
 mod frame;
 mod link;
 mod load;
@@ -363,13 +364,6 @@ impl Flood {
         core::mem::take(&mut self.full)
     }
 
-    /// Whether a neighbour has listed all that it has, and what was missing here has come and is checked. `None`: it is no neighbour.
-    pub fn has_all_of(&self, peer: Peer) -> Option<bool> {
-        let seat = *self.seats.get(&peer)?;
-        let is_checked = !self.checks.values().any(|brought| brought.has.has(seat));
-        Some(self.turns.is_through(seat) && self.wanted.is_done(seat) && is_checked)
-    }
-
     /// Forgets one statement, whose issuer may not say it.
     pub fn refuse(&mut self, slot: &Slot) {
         let change = self.book.refuse(slot);
@@ -393,6 +387,9 @@ impl Flood {
         let Some(seat) = self.seats.get(&from).copied() else { return Ok(None) };
         if self.links.get(&seat).is_some_and(|link| link.bad >= MAX_BAD) {
             return Err(DecodeError::Invalid("signature of a statement"));
+        }
+        if self.ignores(seat, &frame) {
+            return Ok(None);
         }
         match frame {
             Frame::Give(statements) => {
@@ -600,6 +597,7 @@ impl Flood {
     }
 
     fn pass_turn(&mut self, now: Instant) {
+        self.hear_all(now);
         while let Some((seat, first)) = self.wanted.take_missed() {
             self.turns.add(seat, first);
         }

@@ -389,6 +389,63 @@ fn a_node_has_all_of_a_neighbour_when_what_that_listed_has_come_and_is_checked()
     assert_eq!(has(&flood), [None, Some(true)]);
 }
 
+/// Whether a neighbour is asked now for what it has.
+fn is_compared_with(flood: &mut Flood, now: Instant, peer: Peer) -> bool {
+    let all: Vec<_> = core::iter::from_fn(|| flood.next_frame(now, peer, LARGE)).collect();
+    all.iter().any(|frame| matches!(Frame::decode_exact(frame), Ok(Frame::Sums { .. })))
+}
+
+#[test]
+fn those_that_came_first_do_not_delay_who_catches_up() {
+    let (mut flood, peers) = flood(8);
+    let (liars, inviter) = (&peers[..7], peers[7]);
+    let [node, noise] = [1, 2].map(|n| issue(&mut signer(n), 1, b"", b"here"));
+    let list = || Frame::List { next: 256, entries: vec![(node.slot(), version(node.rank()))] };
+    let lie = |flood: &mut Flood| {
+        for liar in liars {
+            receive(flood, NOW, *liar, &list()).unwrap();
+        }
+    };
+    lie(&mut flood);
+    assert_eq!(flood.catch_up(NOW, inviter), Some(false));
+    assert!(is_compared_with(&mut flood, NOW, inviter));
+    lie(&mut flood);
+    receive(&mut flood, NOW, liars[0], &Frame::Give(vec![noise.clone()])).unwrap();
+    receive(&mut flood, NOW, inviter, &list()).unwrap();
+    assert_eq!(frames(&mut flood, NOW, inviter), [Frame::Ask(vec![node.slot()])]);
+    receive(&mut flood, NOW, inviter, &Frame::Give(vec![node.clone()])).unwrap();
+    receive(&mut flood, NOW, inviter, &Frame::Note(vec![(noise.slot(), noise.serial)])).unwrap();
+    assert_eq!(flood.catch_up(NOW, inviter), Some(true));
+    assert!(flood.book().get(&node.slot()).is_some() && flood.book().get(&noise.slot()).is_none());
+    // What was dropped is looked for, at each of them.
+    let mut compared = BTreeSet::new();
+    while let Some(peer) = peers.iter().copied().find(|peer| is_compared_with(&mut flood, NOW, *peer)) {
+        compared.insert(peer);
+        receive(&mut flood, NOW, peer, &Frame::List { next: 256, entries: Vec::new() }).unwrap();
+    }
+    assert_eq!(compared.len(), peers.len());
+    flood.invariants();
+}
+
+#[test]
+fn all_are_heard_again_when_nobody_catches_up_any_more() {
+    let node = issue(&mut signer(1), 1, b"", b"here");
+    let later = NOW + Duration::from_secs(1);
+    for is_gone in [false, true] {
+        let (mut flood, peers) = flood(2);
+        assert_eq!(flood.catch_up(NOW, peers[1]), Some(false));
+        assert_eq!(flood.poll_timeout(), Some(later));
+        if is_gone {
+            flood.down(NOW, peers[1]);
+        } else {
+            flood.handle_timeout(later, BEGIN);
+        }
+        let now = if is_gone { NOW } else { later };
+        receive(&mut flood, now, peers[0], &Frame::Give(vec![node.clone()])).unwrap();
+        assert!(flood.book().get(&node.slot()).is_some(), "gone: {is_gone}");
+    }
+}
+
 #[test]
 fn who_says_too_much_is_passed_on_slowly() {
     let (mut flood, peers) = flood(1);

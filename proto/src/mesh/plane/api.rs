@@ -84,8 +84,9 @@ pub enum Command {
         /// What.
         ask: Across,
     },
-    /// Whether this node has all that a neighbour knows of the mesh. Answered at once, by [`Event::Compared`].
-    Compared {
+    /// Whether this node has all that a neighbour knows of the mesh. If not, it hears that one alone for a second: ask again within that.
+    /// Answered at once, by [`Event::Compared`].
+    CatchUp {
         /// The number of the call.
         call: u64,
         /// Which neighbour.
@@ -109,7 +110,7 @@ impl Command {
             Self::Across { ask: Across::Enter { came, .. } | Across::Believe { came }, .. } => {
                 came.iter().map(Told::weight).sum()
             }
-            Self::Join { .. } | Self::Here { .. } | Self::Across { .. } | Self::Compared { .. } => 0,
+            Self::Join { .. } | Self::Here { .. } | Self::Across { .. } | Self::CatchUp { .. } => 0,
         }
     }
 }

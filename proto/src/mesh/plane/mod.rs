@@ -868,10 +868,10 @@ impl Plane for MeshPlane {
             }
             Command::Across { call, ask } => self.bridge.ask(call, ask),
             Command::Rights { call, ask } => self.proofs.ask(call, ask),
-            Command::Compared { call, with } => {
+            Command::CatchUp { call, with } => {
                 let is_heard = |peer: &Peer| self.peers.get(peer).is_some_and(|neighbour| !neighbour.silent);
                 let peer = self.ids.get(&with).copied().filter(is_heard);
-                let has_all = peer.and_then(|peer| self.flood.has_all_of(peer));
+                let has_all = peer.and_then(|peer| self.flood.catch_up(now, peer));
                 self.events.push_back(Event::Compared { call, has_all });
             }
             Command::Say { call, .. } => {
