@@ -106,7 +106,13 @@ fn told(it: &About, host: EntityId) -> Value {
         "event": "daemon", "id": it.id.to_string(), "name": it.name, "kind": it.kind, "host": host.to_string(),
         "durable": it.is_durable, "voters": it.voters, "moves": it.moves, "bytes": it.size,
         "events": it.events, "steps": it.steps, "errors": it.errors, "inputs": inputs, "told": it.told,
+        "halted": it.halt.as_ref().map(ToString::to_string),
     })
+}
+
+/// What is amiss with a daemon, to follow other words.
+fn trouble(it: &About) -> String {
+    it.halt.as_ref().map_or_else(String::new, |halt| format!("; halted: {halt}"))
 }
 
 async fn ls(mesh: &Mesh, output: Output) -> Result<()> {
@@ -118,7 +124,8 @@ async fn ls(mesh: &Mesh, output: Output) -> Result<()> {
             None if it.is_durable => ", durable".into(),
             None => String::new(),
         };
-        let says = format!("{} ({}{durable}) on {}", it.name, it.kind, visit::shown(mesh, host));
+        let says =
+            format!("{} ({}{durable}) on {}{}", it.name, it.kind, visit::shown(mesh, host), trouble(&it));
         rows.push((it.id.to_string(), printable(&says)));
     }
     let rows: Vec<_> = rows.iter().map(|(id, says)| (&id[..SHORT], says.clone())).collect();
@@ -165,9 +172,10 @@ async fn why(mesh: &Mesh, daemon: &str, output: Output) -> Result<()> {
     let mut rows = Vec::new();
     for (node, verdict) in mesh.daemon(it.id).why().await.map_err(failure)? {
         let (free, why) = (verdict.as_ref().ok(), verdict.as_ref().err().map(ToString::to_string));
+        let why = it.halt.as_ref().filter(|_| node == host).map(ToString::to_string).or(why);
         output.emit(&json!({"event": "verdict", "node": node.to_string(), "runs": node == host, "free": free, "why": why}));
         let says = match verdict {
-            _ if node == host => "runs it".into(),
+            _ if node == host => printable(&format!("runs it{}", trouble(&it))),
             Ok(free) => format!("could run it, and {} % would stay free", free / 10),
             Err(why) => printable(&why.to_string()),
         };

@@ -94,6 +94,10 @@ impl Effects for Scoped<'_> {
         self.fx.holds(pass)
     }
 
+    fn leaves_open(&self, right: Right, name: &str) -> bool {
+        self.fx.leaves_open(right, name)
+    }
+
     fn rights(&self) -> u64 {
         self.fx.rights()
     }

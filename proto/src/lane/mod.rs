@@ -338,6 +338,10 @@ pub trait Effects {
     fn holds(&self, _pass: &Pass) -> bool {
         true
     }
+    /// Whether the guards that this node has set itself leave a right on a name, or on all names of a pattern, to every member.
+    fn leaves_open(&self, _right: Right, _name: &str) -> bool {
+        true
+    }
     /// A number that changes whenever somebody may have got a right, or lost one. All planes of a composition are drained then.
     fn rights(&self) -> u64 {
         0

@@ -298,6 +298,11 @@ impl Effects for Fx<'_> {
         self.node.members.as_ref().is_none_or(|members| members.holds(self.now, pass))
     }
 
+    fn leaves_open(&self, right: Right, name: &str) -> bool {
+        let members = self.node.members.as_ref();
+        members.is_none_or(|members| members.authority.opens(right, name).iter().any(|to| to.is_empty()))
+    }
+
     fn rights(&self) -> u64 {
         self.node.members.as_ref().map_or(0, |members| members.authority.turn())
     }

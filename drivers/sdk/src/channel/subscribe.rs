@@ -14,7 +14,7 @@ use futures_core::Stream;
 use futures_util::stream::{BoxStream, SelectAll, unfold};
 use net_proto::authority::covers;
 use net_proto::bus::Position;
-use net_proto::bus::mesh::{Part, Why};
+use net_proto::bus::mesh::{FOR_GUEST, Part, Why};
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::{Change, Want};
 use serde::de::DeserializeOwned;
@@ -31,7 +31,14 @@ type Key = (EntityId, Arc<str>);
 impl Mesh {
     /// Subscribes to a name, or to all names of a pattern such as `plant/*`, whoever publishes there. Await it.
     pub fn subscribe(&self, names: impl Into<String>) -> Subscribing {
-        Subscribing { mesh: self.clone(), names: names.into(), last: 0, places: None, member: None }
+        Subscribing {
+            mesh: self.clone(),
+            names: names.into(),
+            last: 0,
+            places: None,
+            is_for_guest: false,
+            member: None,
+        }
     }
 }
 
@@ -43,6 +50,7 @@ pub struct Subscribing {
     names: String,
     last: u32,
     places: Option<Cursor>,
+    is_for_guest: bool,
     /// For a group, which has a position of its own.
     pub(super) member: Option<Member>,
 }
@@ -61,8 +69,13 @@ impl Subscribing {
         self
     }
 
+    /// With `true` other nodes give it nothing that they guard by themselves, whatever this node may.
+    pub(crate) fn for_guest(self, is_for_guest: bool) -> Self {
+        Self { is_for_guest, ..self }
+    }
+
     async fn begin(self) -> Result<Subscription> {
-        let Self { mesh, names, last, places, member } = self;
+        let Self { mesh, names, last, places, is_for_guest, member } = self;
         super::error::check(&names)?;
         let now = mesh.inner.runtime.now();
         let start = match (last, &places, member) {
@@ -75,6 +88,7 @@ impl Subscribing {
             watch: mesh.watch_with(offers::publishers(), || Want::Channels(names.clone())),
             mesh,
             names,
+            is_for_guest,
             start,
             slack: Duration::ZERO,
             stood: Arc::default(),
@@ -224,6 +238,7 @@ struct Followed {
 pub struct Subscription {
     mesh: Mesh,
     names: String,
+    is_for_guest: bool,
     start: Start,
     /// How much further back than that a publisher is asked that is found now.
     slack: Duration,
@@ -433,7 +448,8 @@ impl Subscription {
             if !all && !covers(&key.1, &self.names) || self.followed.contains_key(&key) {
                 continue;
             }
-            let names = if all { Vec::new() } else { vec![self.names.clone()] };
+            let mut names = if all { Vec::new() } else { vec![self.names.clone()] };
+            names.extend(self.is_for_guest.then(|| String::from(FOR_GUEST)));
             let stands = self.places.get(&key).copied().unwrap_or_default();
             let begins = (self.start, self.slack, stands);
             let (tells, news) = async_channel::bounded(1);

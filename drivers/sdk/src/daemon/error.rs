@@ -1,11 +1,29 @@
 //! Why a daemon does not run.
 
+use net_proto::authority::{No, Right};
 use net_proto::handover::{DaemonId, Failure};
 use net_proto::identity::EntityId;
+use serde::{Deserialize, Serialize};
 
 use crate::call::CallError;
 use crate::channel::ChannelError;
 use crate::log::LogError;
+
+/// Why a daemon stands still on a node that took it from another one: it acts there with the rights of that node, but only while whose it is
+/// has them, too. It keeps its state, and goes on when the right is back.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[error("it runs for {patron}, which lacks `Right::{right:?}` on `{name}`: {why}")]
+#[non_exhaustive]
+pub struct Halt {
+    /// Whose it is: the node that spawned it, or that [forced](super::Spawning::force) it to itself.
+    pub patron: EntityId,
+    /// The right that it lacks,
+    pub right: Right,
+    /// on which name or pattern,
+    pub name: String,
+    /// and why.
+    pub why: No,
+}
 
 /// Why a daemon cannot run, has ended, did not move, or was not told something.
 ///
@@ -83,6 +101,9 @@ pub enum DaemonError {
     /// Something that was said of a daemon, or of a kind of them, is impossible.
     #[error("{0}")]
     Settings(String),
+    /// It takes nothing in and does not move, for want of a right.
+    #[error("the daemon is halted: {0}")]
+    Halted(Halt),
     /// It is on another node.
     #[error("the daemon has moved to {to}: reach it with `Mesh::daemon`")]
     Moved {

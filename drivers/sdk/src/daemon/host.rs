@@ -42,6 +42,7 @@ impl Mesh {
             all,
             rule: None,
             remembers: REMEMBERS,
+            lent: Vec::new(),
             start: seat::start::<D>,
             serve: standby::serve::<D>,
         }
@@ -64,6 +65,7 @@ pub struct Hosting {
     all: BTreeMap<String, u32>,
     rule: Option<Rule>,
     remembers: u64,
+    lent: Vec<String>,
     start: Start,
     serve: Serve,
 }
@@ -95,17 +97,25 @@ impl Hosting {
         self
     }
 
+    /// Daemons of others may read this name, or the names of this pattern, also where a publisher [guards](Mesh::guard) it by itself and lets
+    /// this node in. Without this they are refused there: the publisher does not know for whom they read, and this node does not know its guard.
+    /// So whoever may bring a daemon gets these events: say who that is with a [rule](Self::rule). Call it again for other names.
+    pub fn lends(mut self, names: impl Into<String>) -> Self {
+        self.lent.push(names.into());
+        self
+    }
+
     /// It takes only those of which this says `Ok`; who brings another one hears the text. It must answer at once.
     ///
     /// Without a rule it takes daemons from each node that may itself host, read and publish what the daemon does, by the guards that this node
-    /// knows.
+    /// knows. With or without one, a daemon is [halted](super::Halt) while its creator may not.
     pub fn rule(mut self, rule: impl Fn(&Arrival<'_>) -> Result<(), String> + Send + Sync + 'static) -> Self {
         self.rule = Some(Box::new(rule));
         self
     }
 
     async fn begin(self) -> Result<Host> {
-        let Self { mesh, kind: name, version, all, rule, remembers, start, serve } = self;
+        let Self { mesh, kind: name, version, all, rule, remembers, lent, start, serve } = self;
         let wrong = |why: String| DaemonError::Settings(format!("cannot host the kind `{name}`: {why}"));
         let (store, part) = (mesh.inner.hosts.store().await?, format!("host {name}"));
         let life = rt::rng().first_chunk().copied().map_or(0, u32::from_le_bytes);
@@ -129,6 +139,7 @@ impl Hosting {
             part,
             rule,
             remembers,
+            lent,
             start,
             serve,
             guests,

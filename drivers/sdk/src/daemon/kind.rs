@@ -6,7 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_channel::Sender;
-use net_proto::authority::Right;
+use net_proto::authority::covers;
 use net_proto::handover::{DaemonId, Offer, Refusal, Terms};
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::caps;
@@ -16,7 +16,7 @@ use net_proto::rpc::services::OWN;
 use super::life::Wanted;
 use super::plan::{Serve, Start};
 use super::tags::announce;
-use super::{DaemonError, Hosted};
+use super::{DaemonError, Hosted, loan};
 use crate::Mesh;
 
 /// Daemons of a kind that are on their way to a node at a time.
@@ -60,6 +60,8 @@ pub(super) struct Kind {
     pub(super) rule: Option<Rule>,
     /// See [`Hosting::remembers`](super::Hosting::remembers).
     pub(super) remembers: u64,
+    /// See [`Hosting::lends`](super::Hosting::lends).
+    pub(super) lent: Vec<String>,
     pub(super) start: Start,
     pub(super) serve: Serve,
     pub(super) guests: Mutex<Guests>,
@@ -113,15 +115,9 @@ impl Kind {
         if name.starts_with(OWN) {
             return Err(Refusal::NoRight(name.into()));
         }
-        // Its tags count as this node's word, also those that offer something.
-        let mut hosted = net_proto::mesh::hosted(&terms.tags);
-        hosted.extend(terms.publishes.iter().map(String::as_str).chain([name]));
-        let hosted = hosted.into_iter().map(|name| (Right::Host, name));
-        let rights: Vec<_> =
-            hosted.chain(terms.reads.iter().map(|names| (Right::Read, names.as_str()))).collect();
-        for (right, name) in rights {
-            if !matches!(self.mesh.may(from, right, name).await, Ok(Ok(_))) {
-                return Err(Refusal::NoRight(name.into()));
+        for (right, name) in loan::rights(name, terms) {
+            if !matches!(self.mesh.may(from, right, &name).await, Ok(Ok(_))) {
+                return Err(Refusal::NoRight(name));
             }
         }
         if self.mesh.inner.hosts.hangs(self.name) {
@@ -133,6 +129,11 @@ impl Kind {
         let Some(rule) = &self.rule else { return Ok(()) };
         let said = catch_unwind(AssertUnwindSafe(|| rule(&arrival)));
         said.unwrap_or_else(|_| Err("it panicked".into())).map_err(Refusal::Rule)
+    }
+
+    /// Whether the daemons of others may read these names with all rights of this node.
+    pub(super) fn lends(&self, names: &str) -> bool {
+        self.lent.iter().any(|lent| covers(lent, names))
     }
 
     /// Keeps room and seat for a daemon. What is answered counts it as on its way.

@@ -44,6 +44,7 @@ mod hosted;
 mod kind;
 mod life;
 mod lines;
+mod loan;
 mod member;
 mod orders;
 mod plan;
@@ -77,7 +78,7 @@ use serde::de::DeserializeOwned;
 use crate::channel;
 pub use crate::fold::Old;
 
-pub use error::DaemonError;
+pub use error::{DaemonError, Halt};
 pub use group::Group;
 pub use host::{Host, Hosting};
 pub use hosted::{Hosted, Moving, Verdicts};

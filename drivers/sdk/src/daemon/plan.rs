@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use net_proto::authority::Right;
 use net_proto::daemon::Image;
-use net_proto::handover::{DaemonId, Terms, Title};
+use net_proto::handover::{Chain, DaemonId, Terms, Title};
 use net_proto::identity::EntityId;
 use net_proto::standby;
 
 use super::hosted::Hosted;
 use super::life::Claim;
+use super::loan::Loan;
 use crate::Mesh;
 use crate::hosts::Store;
 
@@ -30,11 +31,18 @@ pub(super) struct Joining {
     pub(super) founders: Option<Vec<EntityId>>,
     /// Bytes of that log that the node keeps.
     pub(super) keep: u64,
+    /// Of a recruit: signed by the node that spawned the daemon and had it recruited, whose rights it needs.
+    pub(super) birth: Option<Chain>,
 }
 
 impl Joining {
     pub(super) fn id(&self) -> DaemonId {
         standby::id(&self.mesh.mesh_id(), &self.name)
+    }
+
+    /// `None`: this node is a member for itself.
+    pub(super) fn loan(&self) -> Option<Loan> {
+        Loan::new(&self.mesh, self.birth.as_ref()?, &self.terms)
     }
 
     /// Why not, if what the daemon reads, publishes or serves is guarded, and its log is not: whoever may host that reads its state, and

@@ -17,6 +17,7 @@ use super::courier::SOON;
 use super::hosted::verdicts;
 use super::kind::{Arrival, Kind};
 use super::life::{Claim, Wanted};
+use super::loan::Loan;
 use super::orders::{ORDERS, Order, Outcome, Posting};
 use super::plan::Joining;
 use crate::call::Callee;
@@ -38,8 +39,9 @@ const IN_VAIN: Duration = Duration::from_secs(60);
 pub(super) type Promises = BTreeMap<EntityId, Instant>;
 
 impl Posting {
-    fn of(Joining { mesh, name, terms, voters, founders, keep }: &Joining) -> Self {
-        let title = title(mesh, name, terms).to_vec();
+    fn of(Joining { mesh, name, terms, voters, founders, keep, birth }: &Joining) -> Self {
+        let own = title(mesh, name, terms);
+        let title = Title { chain: birth.clone().unwrap_or(own.chain), ..own }.to_vec();
         Self { title, voters: *voters, founders: founders.clone(), keep: *keep }
     }
 
@@ -56,6 +58,7 @@ impl Posting {
             voters,
             founders,
             keep,
+            birth: Some(chain),
         })
     }
 }
@@ -185,8 +188,8 @@ pub(super) async fn found(joining: &Joining) {
 
 /// A member asks this node to be one, too. `Ok`: it is joining, and will again whenever it hosts the kind.
 pub(super) async fn enlist(mesh: &Mesh, from: EntityId, posting: &Posting) -> Result<(), Refusal> {
-    let joining =
-        posting.read(mesh).ok_or_else(|| Refusal::Cannot("that is no daemon with a standby".into()))?;
+    let joining = posting.read(mesh);
+    let mut joining = joining.ok_or_else(|| Refusal::Cannot("that is no daemon with a standby".into()))?;
     let (id, Joining { name, terms, .. }) = (joining.id(), &joining);
     let kind = mesh.inner.daemons.kind(&terms.kind).ok_or(Refusal::NoKind)?;
     kind.admits(Arrival { id, name, from, creator: from, terms }).await?;
@@ -194,8 +197,10 @@ pub(super) async fn enlist(mesh: &Mesh, from: EntityId, posting: &Posting) -> Re
         return Ok(());
     }
     joining.check_guards().map_err(Refusal::Cannot)?;
+    joining.terms.grants = grants(&joining).await?;
+    let Joining { name, terms, .. } = &joining;
     let store = mesh.inner.hosts.open_store().await.ok_or(Refusal::NoDirectory)?;
-    let json = serde_json::to_vec(posting).map_err(|why| Refusal::Cannot(why.to_string()))?;
+    let json = serde_json::to_vec(&Posting::of(&joining)).map_err(|why| Refusal::Cannot(why.to_string()))?;
     let claim = mesh.inner.daemons.claim(name, None).await.map_err(|_| Refusal::NameTaken)?;
     // One that does not run just now could never go on.
     if !store.titles(|it| it.chain.name() == name.as_str() && it.standing.owns()).is_empty() {
@@ -212,6 +217,15 @@ pub(super) async fn enlist(mesh: &Mesh, from: EntityId, posting: &Posting) -> Re
     }
     (kind.serve)(joining, claim);
     Ok(())
+}
+
+/// Those of the node for which a recruit is to act, if that has signed this daemon's birth, and has the rights.
+async fn grants(joining: &Joining) -> Result<Vec<Vec<u8>>, Refusal> {
+    let Joining { mesh, terms, birth, .. } = joining;
+    let is_its = |chain: &&Chain| chain.deed().epoch == 1 && chain.deed().root.0 == joining.id().0;
+    let birth = birth.as_ref().filter(is_its).filter(|chain| chain.check(&mesh.mesh_id()).is_ok());
+    let birth = birth.ok_or(Refusal::NotOwner)?;
+    Loan::grants(mesh, birth, terms).await.map_err(|why| Refusal::Cannot(why.to_string()))
 }
 
 /// Joins again the daemons of a kind for which this node was recruited.

@@ -12,6 +12,7 @@ use super::herald::Herald;
 use super::hosted::{Handle, Hosted};
 use super::kind::Kind;
 use super::life::{Claim, Life};
+use super::loan::Doubts;
 use super::member::Member;
 use crate::Served;
 
@@ -61,6 +62,7 @@ pub(crate) struct Roster {
     /// Answers other nodes, from the first daemon or kind on.
     pub(super) served: async_lock::Mutex<Option<[Served; 2]>>,
     pub(super) herald: Herald,
+    pub(super) doubts: Doubts,
     is_closed: AtomicBool,
 }
 
@@ -68,7 +70,7 @@ impl Roster {
     pub(crate) fn new(identity: Identity, memory: u64) -> Self {
         let (served, is_closed) = (async_lock::Mutex::new(None), AtomicBool::new(false));
         let lists = Mutex::new(Lists { memory, ..Lists::default() });
-        Self { identity, lists, served, herald: Herald::default(), is_closed }
+        Self { identity, lists, served, herald: Herald::default(), doubts: Doubts::default(), is_closed }
     }
 
     /// That of volatile daemons. A seat keeps the one with which it began.

@@ -22,7 +22,7 @@ use super::clock::{self, Clock};
 use super::life::{Claim, Life};
 use super::lines::{Line, Lines};
 use super::step::Answer;
-use super::{DaemonError, Event};
+use super::{DaemonError, Event, Halt};
 use crate::hosts::Blob;
 use crate::log::LogError;
 
@@ -59,6 +59,9 @@ pub struct About {
     pub inputs: Vec<Input>,
     /// Calls, and what it was told, that it has not dealt with.
     pub told: u64,
+    /// Why it stands still, if it does.
+    #[serde(default)]
+    pub halt: Option<Halt>,
 }
 
 /// How far a daemon is behind with something that it reads.
@@ -174,6 +177,8 @@ pub(super) struct State {
     wakers: Lazy<Vec<Waker>>,
     /// It takes nothing more, and why.
     pub(super) end: Option<Box<DaemonError>>,
+    /// It takes nothing for now, and why.
+    pub(super) halt: Option<Box<Halt>>,
     /// Nobody reads its mail any more.
     pub(super) is_over: bool,
     /// It ends because somebody said so, and not only with its handles.
@@ -194,6 +199,11 @@ impl State {
 
     pub(super) fn why_over(&self) -> DaemonError {
         self.end.as_deref().cloned().unwrap_or(DaemonError::Ended)
+    }
+
+    /// Fails while it is halted.
+    pub(super) fn halted(&self) -> Result<(), DaemonError> {
+        self.halt.as_deref().map_or(Ok(()), |halt| Err(DaemonError::Halted(halt.clone())))
     }
 
     /// Gives back the memory that a daemon does not need while nothing happens.
@@ -258,6 +268,7 @@ impl Shared {
             block: None,
             wakers: Lazy::default(),
             end: None,
+            halt: None,
             is_over: false,
             is_stopped: false,
             events: 0,
@@ -344,6 +355,7 @@ impl Shared {
             errors: state.errors,
             inputs,
             told,
+            halt: state.halt.as_deref().cloned(),
         })
     }
 
@@ -366,6 +378,9 @@ impl Shared {
             }
             if state.end.is_some() {
                 return Poll::Ready(Err(state.why_over()));
+            }
+            if let Err(why) = state.halted() {
+                return Poll::Ready(Err(why));
             }
             // Room for an event of a channel always stays: those come from the task alone.
             if state.gate == Gate::Closed || !state.cell.has_room_before(len, limit) {

@@ -170,7 +170,8 @@ impl<D: Daemon> Spawning<D> {
     }
 
     /// Starts it on another node, which [hosts](Mesh::hosts) its kind. `Ok`: it was given to that node, and runs there until it is
-    /// [stopped](DaemonRef::stop), whatever becomes of this one. Dropping the future is as for a [`Moving`](super::Moving).
+    /// [stopped](DaemonRef::stop), also when this one is gone, but [only while](super::Halt) this one has the rights that it uses. Dropping the
+    /// future is as for a [`Moving`](super::Moving).
     ///
     /// A node with a directory remembers a durable daemon by its name, as with [`Self::spawn`], and answers the same one again, wherever it is.
     /// If that has come back to this node and does not run, it goes on, and moves.
@@ -250,6 +251,7 @@ impl<D: Daemon> Spawning<D> {
         // Only now nobody changes it.
         let (title, past) = match known()? {
             Some(title) if title.standing.owns() => {
+                let terms = Terms { grants: title.terms.grants.clone(), ..terms };
                 (Arc::new(Title { chain: title.chain.clone(), terms, standing: Standing::Here }), Past::Known)
             }
             Some(title) => (title, Past::Known),

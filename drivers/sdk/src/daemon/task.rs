@@ -14,7 +14,7 @@ use futures_util::FutureExt;
 use net_proto::authority::covers;
 use net_proto::bus::{MAX_EVENT, ProducerId};
 use net_proto::daemon::{Aside, Effect, Image, Lazy, Origin, Output, Phase, Source};
-use net_proto::handover::Terms;
+use net_proto::handover::{Chain, Terms};
 use net_proto::storage::Ticket;
 use net_shell::log::record_value;
 
@@ -92,6 +92,8 @@ pub(super) struct Task<D: Daemon> {
     pub(super) sources: Vec<(String, Subscription)>,
     /// It takes nothing from those.
     pub(super) is_paused: bool,
+    /// It is somebody else's, and gets nothing there that its publishers guard by themselves, unless its host lends that.
+    is_guest: bool,
     /// Where it says something.
     channels: Vec<Channel>,
     /// Takes the calls of others.
@@ -129,6 +131,7 @@ impl<D: Daemon> Task<D> {
             pace: Lazy::default(),
             sources: Vec::new(),
             is_paused: false,
+            is_guest: false,
             channels: Vec::new(),
             served: None,
         }
@@ -166,12 +169,19 @@ impl<D: Daemon> Task<D> {
         (self.pen, self.publishes) = (Some(Box::new(pen)), terms.publishes.clone().into());
     }
 
+    /// Notes whose the daemon is, before it subscribes.
+    pub(super) fn patron(&mut self, chain: &Chain) {
+        self.is_guest = chain.patron() != self.mesh.id();
+    }
+
     /// Subscribes to what it reads, behind what an image has. It may go on with a later image: the cell takes no event twice.
     pub(super) async fn subscribe(&mut self, terms: &Terms, image: &Image) -> Result<(), DaemonError> {
         for part in terms.reads.iter().skip(self.sources.len()) {
             let own = image.cursors.iter().filter(|(source, _)| source.part == *part);
             let last = Cursor::behind(own.map(|(source, at)| (source.by, source.name.clone(), *at)));
-            let source = self.mesh.subscribe(part.clone()).after(last).await?;
+            let is_lent = self.mesh.inner.daemons.kind(D::kind()).is_some_and(|kind| kind.lends(part));
+            let source = self.mesh.subscribe(part.clone()).for_guest(self.is_guest && !is_lent);
+            let source = source.after(last).await?;
             self.sources.push((part.clone(), source));
         }
         Ok(())

@@ -271,6 +271,12 @@ impl Chain {
         self.birth.1.owner
     }
 
+    /// Whose rights the daemon needs on any other node: its creator's, or those of an operator that took it to itself with the last force.
+    pub fn patron(&self) -> EntityId {
+        let force = self.moves.first().filter(|(said, deed)| self.is_forced() && said.issuer == deed.owner);
+        force.map_or(self.creator(), |(_, deed)| deed.owner)
+    }
+
     /// What the newest statement says,
     pub fn deed(&self) -> Deed {
         self.last().1

@@ -5,6 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::chain::{Chain, MAX_OPERATORS};
+use crate::authority::SHOWABLE;
 use crate::bus::mesh::MAX_NAME;
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
 use crate::daemon::{count, text};
@@ -40,6 +41,8 @@ pub struct Terms {
     pub needs: BTreeMap<String, u32>,
     /// Who may move and stop it, beside its creator and its host.
     pub operators: Vec<EntityId>,
+    /// Grants of its [patron](Chain::patron), as its last host had them. Each host checks their signatures.
+    pub grants: Vec<Vec<u8>>,
 }
 
 fn read_names(r: &mut Reader<'_>) -> Result<Vec<String>, DecodeError> {
@@ -52,9 +55,12 @@ fn write_names(names: &[String], w: &mut Writer<'_>) -> Result<(), BufferTooSmal
 }
 
 impl Terms {
+    /// Most [grants](Self::grants), each of at most 2 KiB.
+    pub const MAX_GRANTS: usize = 16;
+
     pub(super) fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let (kind, version, flags) = (text(r, MAX_NAME, "kind")?, r.u8("version")?, r.u8("flags")?);
-        if flags > 3 {
+        if flags > 7 {
             return Err(DecodeError::Invalid("flags"));
         }
         let (reads, publishes) = (read_names(r)?, read_names(r)?);
@@ -69,14 +75,24 @@ impl Terms {
         }
         let operators = (0..count(r, MAX_OPERATORS, "operators")?).map(|_| r.array("operator").map(EntityId));
         let operators = operators.collect::<Result<_, _>>()?;
+        let mut grants = Vec::new();
+        if flags & 4 != 0 {
+            for _ in 0..count(r, Self::MAX_GRANTS, "grants")? {
+                grants.push(Vec::from(r.bytes(SHOWABLE, "grant")?));
+            }
+            if grants.is_empty() {
+                return Err(DecodeError::NotCanonical("grants"));
+            }
+        }
         let (is_durable, serves) = (flags & 1 != 0, flags & 2 != 0);
-        Ok(Self { kind, version, is_durable, serves, reads, publishes, tags, on, needs, operators })
+        Ok(Self { kind, version, is_durable, serves, reads, publishes, tags, on, needs, operators, grants })
     }
 
     pub(super) fn write(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
         w.bytes(self.kind.as_bytes())?;
         w.u8(self.version)?;
-        w.u8(u8::from(self.is_durable) | u8::from(self.serves) << 1)?;
+        let has_grants = !self.grants.is_empty();
+        w.u8(u8::from(self.is_durable) | u8::from(self.serves) << 1 | u8::from(has_grants) << 2)?;
         write_names(&self.reads, w)?;
         write_names(&self.publishes, w)?;
         w.bytes(&self.tags.to_vec())?;
@@ -87,7 +103,11 @@ impl Terms {
             w.u32(*amount)?;
         }
         w.varint(self.operators.len() as u64)?;
-        self.operators.iter().try_for_each(|operator| w.put(&operator.0))
+        self.operators.iter().try_for_each(|operator| w.put(&operator.0))?;
+        if has_grants {
+            w.varint(self.grants.len() as u64)?;
+        }
+        self.grants.iter().try_for_each(|grant| w.bytes(grant))
     }
 }
 

@@ -105,7 +105,9 @@ impl Command {
                 Ask::Show(bytes) | Ask::Guard(_, bytes) | Ask::Joins(_, bytes) | Ask::End(bytes) => {
                     bytes.len()
                 }
+                Ask::MayBy(.., grants) => grants.iter().map(Vec::len).sum(),
                 Ask::Seen(_) | Ask::May(..) | Ask::Offer(..) | Ask::Host(..) => 0,
+                Ask::Grants(_) | Ask::Doubt => 0,
             },
             Self::Across { ask: Across::Enter { came, .. } | Across::Believe { came }, .. } => {
                 came.iter().map(Told::weight).sum()
@@ -177,6 +179,12 @@ pub enum Ask {
     /// Whether a node may host a name, or all names of a pattern, as this one has it now; also if it is not connected any more. The bytes are
     /// the grant in its `node` statement. Answered by [`Event::May`].
     Host(EntityId, String, Vec<u8>),
+    /// All that a node has shown, and what was told of it. Answered by [`Event::Joins`], whatever they give.
+    Grants(EntityId),
+    /// As [`Self::May`], and these grants count, too: their bytes, whose signatures were checked.
+    MayBy(EntityId, Right, String, Vec<Vec<u8>>),
+    /// Answered by [`Event::Said`] as soon as an answer may be wrong that was given before, or is given meanwhile.
+    Doubt,
 }
 
 /// Why nothing is said.

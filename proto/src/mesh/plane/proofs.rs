@@ -138,6 +138,8 @@ pub(super) struct Proofs {
     closing: Vec<(Lane, u16)>,
     /// Who waits until a peer has answered all.
     waits: Vec<(u64, EntityId)>,
+    /// Who waits until rights have changed, and what [`Effects::rights`] was when it began to.
+    doubts: Vec<(u64, u64)>,
     asks: VecDeque<(u64, Ask)>,
     /// They wait until it is known what was revoked and guarded before this life.
     pub(super) early: bool,
@@ -359,6 +361,19 @@ impl Proofs {
                     let grants = joins.into_iter().flatten().map(|grant| grant.to_vec()).collect();
                     events.push_back(Event::Joins { call, grants });
                 }
+                Ask::Grants(who) => {
+                    let all = fx.authority().map(|authority| authority.grants_of(&who));
+                    let grants = all.into_iter().flatten().map(|grant| grant.to_vec()).collect();
+                    events.push_back(Event::Joins { call, grants });
+                }
+                Ask::MayBy(who, right, name, kept) => {
+                    let kept: Vec<_> = kept.iter().filter_map(|it| Grant::decode_exact(it).ok()).collect();
+                    let answer = fx.authority().map_or(Ok(Micros::MAX), |authority| {
+                        authority.may_by(wall, &who, right, &name, &kept)
+                    });
+                    events.push_back(Event::May { call, answer });
+                }
+                Ask::Doubt => self.doubts.push((call, fx.rights())),
             }
         }
         while let Some((peer, grant)) = self.came.pop_front() {
@@ -389,6 +404,13 @@ impl Proofs {
         for (lane, why) in self.closing.drain(..) {
             fx.close(lane, why);
         }
+        self.doubts.retain(|(call, rights)| {
+            let waits = *rights == fx.rights();
+            if !waits {
+                events.push_back(Event::Said { call: *call, result: Ok(()) });
+            }
+            waits
+        });
         let (peers, last) = (&self.peers, self.last);
         self.waits.retain(|(call, by)| {
             let known = peers.values().find(|known| known.id == *by);

@@ -1,6 +1,7 @@
 //! Who may do what with which name, and why not: guards, chains of grants, and what ended them. Whatever is guarded asks here.
 //! `docs/protocol/authority.md` has the rules.
 
+mod absent;
 mod ask;
 #[cfg(test)]
 mod every;

@@ -2,10 +2,11 @@
 //!
 //! A seat is there before the daemon arrives, and stays after it has left, for as long as it has a handle: subscribers may not have all that
 //! the daemon said here. `source` has what it does to pass the daemon on, `target` what it does to get it, and `forced`
-//! what it does about a force.
+//! what it does about a force; `halted` keeps a daemon within the rights of its patron.
 
 mod compact;
 mod forced;
+mod halted;
 mod source;
 mod target;
 
@@ -65,6 +66,7 @@ pub(super) fn start<D: Daemon>(mesh: &Mesh, claim: Claim, plan: Plan) -> Hosted 
         errand: None,
         stage: None,
         shown: None,
+        watch: None,
         left: None,
         unwanted: None,
         is_idle: false,
@@ -104,6 +106,8 @@ struct Seat<D: Daemon> {
     stage: Option<Box<target::Stage<D>>>,
     /// The force, or the later chain, that the hand-over deals with.
     shown: Option<Box<Chain>>,
+    /// There while a daemon is here that is somebody else's.
+    watch: Option<Box<halted::Watch>>,
     /// When the daemon left, unless that is long ago.
     left: Option<Instant>,
     /// Since when it has no handle.
@@ -207,6 +211,7 @@ impl<D: Daemon> Seat<D> {
         // What it has said here leaves from here.
         self.is_passing &= image.outbox.is_empty();
         if !self.is_passing {
+            self.task.patron(&title.chain);
             self.task.open(&title.terms).await?;
             self.task.subscribe(&title.terms, &image).await?;
         }
@@ -224,6 +229,7 @@ impl<D: Daemon> Seat<D> {
             let blob = if is_born { Some(Blob::of(first).await?) } else { None };
             store.entitle(&title, blob.as_ref()).await?;
         }
+        self.vouch().await?;
         self.open_up();
         Ok(())
     }
@@ -275,6 +281,9 @@ impl<D: Daemon> Seat<D> {
             if !self.handover.is_given() || now >= since + OWES || self.task.mesh.inner.daemons.is_closed() {
                 return Err(DaemonError::Ended);
             }
+        }
+        if self.is_halted() {
+            return Box::pin(self.heed()).await;
         }
         if self.handover.may_run() {
             if self.is_freezing {

@@ -19,8 +19,10 @@ impl<D: Daemon> Seat<D> {
     pub(super) fn begin_move(&mut self, to: EntityId, mover: Mover) {
         let may_grow = self.task.shared.title().chain.may_grow();
         let gate = self.task.shared.state().gate;
+        let halt = self.task.shared.state().halted();
         let over = match gate {
             Gate::Moved(to) => Err(DaemonError::Moved { to }),
+            _ if halt.is_err() => halt.map(|()| Progress::Complete),
             _ if self.task.wanted.is_closed() => Err(DaemonError::Ended),
             _ if mover.wanted.is_closed() => Err(DaemonError::Move { to, why: Failure::Cancelled }),
             _ if to == self.me() && self.mover.is_none() => Ok(Progress::Complete),
@@ -164,6 +166,7 @@ impl<D: Daemon> Seat<D> {
         }
         self.task.shared.set_gate(Gate::Moved(owner));
         self.task.sources.clear();
+        self.watch = None;
         (self.task.value, self.stay, self.is_passing) = (None, None, false);
     }
 

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use net_proto::daemon::Image;
 use net_proto::exchange::List;
-use net_proto::handover::{Answer, Chain, Offer, Parts, Refusal, Request, Standing, Title};
+use net_proto::handover::{Answer, Chain, Offer, Parts, Refusal, Request, Standing, Terms, Title};
 use net_proto::identity::EntityId;
 
 use super::Seat;
 use crate::channel::ChannelError;
+use crate::daemon::loan::Loan;
 use crate::daemon::task::{read_state, revive};
 use crate::daemon::{Daemon, DaemonError, Result};
 use crate::hosts::Blob;
@@ -99,8 +100,9 @@ impl<D: Daemon> Seat<D> {
     }
 
     /// Makes sure of all that the daemon needs here: whatever may fail should do so while it can stay where it is.
-    async fn admit(&mut self, from: EntityId, offer: Offer, is_allowed: bool) -> Result<(), Refusal> {
-        if self.stage.as_ref().is_some_and(|stage| stage.offer.terms == offer.terms) {
+    async fn admit(&mut self, from: EntityId, mut offer: Offer, is_allowed: bool) -> Result<(), Refusal> {
+        let is_same = |terms: &Terms| *terms == Terms { grants: terms.grants.clone(), ..offer.terms.clone() };
+        if self.stage.as_ref().is_some_and(|stage| is_same(&stage.offer.terms)) {
             return Ok(());
         }
         self.stage = None;
@@ -114,6 +116,8 @@ impl<D: Daemon> Seat<D> {
         if !is_allowed {
             kind.allows(from, &offer).await?;
         }
+        let grants = Loan::grants(&mesh, &offer.chain, terms).await.map_err(cannot)?;
+        self.task.patron(&offer.chain);
         let place =
             kind.reserve(mesh.inner.daemons.find(self.task.shared.id).ok_or(Refusal::Busy)?, terms)?;
         mesh.inner
@@ -124,6 +128,7 @@ impl<D: Daemon> Seat<D> {
         // Callers find this node by the time that the daemon is here.
         self.task.serve(terms).await.map_err(cannot)?;
         self.task.is_paused = true;
+        offer.terms.grants = grants;
         self.stage = Some(Box::new(Stage { offer, parts: Parts::default(), ready: None, _place: place }));
         Ok(())
     }
@@ -185,6 +190,7 @@ impl<D: Daemon> Seat<D> {
             read_state(self.task.crew(), name, move |name| make_ready::<D>(name, Blob::clone(&frozen)));
         let (blob, image, value) = read.await.map_err(cannot)??;
         self.task.is_paused = true;
+        self.task.patron(&chain);
         self.task.open(&terms).await.map_err(cannot)?;
         self.task.serve(&terms).await.map_err(cannot)?;
         self.task.subscribe(&terms, &image).await.map_err(cannot)?;
@@ -215,6 +221,7 @@ impl<D: Daemon> Seat<D> {
         let time = Some(image.time);
         self.settle(image, time).await?;
         self.task.shared.state().frozen = None;
+        self.vouch().await?;
         self.open_up();
         self.proclaim();
         if let Some(kind) = self.task.mesh.inner.daemons.kind(D::kind()) {

@@ -26,6 +26,7 @@ use serde::de::DeserializeOwned;
 
 use super::book::{Book, of_log};
 use super::life::{Claim, Wanted};
+use super::loan::Loan;
 use super::member::Member;
 use super::plan::Joining;
 use super::spawn::first_image;
@@ -116,7 +117,7 @@ impl<D: Daemon> StandbySpawning<D> {
         terms.is_durable = true;
         let first = image.map_or_else(|| Ok(Image::default()), |image| first_image(&name, &image))?;
         service::begin(&mesh).await?;
-        let joining = Joining { mesh, name, terms, voters, founders, keep };
+        let joining = Joining { mesh, name, terms, voters, founders, keep, birth: None };
         joining.check_guards().map_err(DaemonError::Settings)?;
         // A host would begin with the default state.
         let may_recruit = first == Image::default();
@@ -174,7 +175,10 @@ pub(super) fn serve<D: Daemon>(joining: Joining, claim: Claim) {
 /// Opens the daemon's log, and joins. `Ok`: this node is a member, and the mesh is being told. `first` is the image that its program
 /// starts the daemon from; a recruit has none.
 async fn enter(joining: &Joining, claim: &Claim, first: Option<&Image>) -> Result<(Arc<Member>, Front)> {
-    let Joining { mesh, name, terms, voters, keep, .. } = joining;
+    let Joining { mesh, name, terms, voters, keep, birth, .. } = joining;
+    if let Some(mut loan) = joining.loan() {
+        loan.ask().await?;
+    }
     let log = recruit::open(joining).await.map_err(of_log)?;
     let book = Book::open(&log, name, mesh.rt()).await?;
     let member = Arc::new(Member {
@@ -186,6 +190,7 @@ async fn enter(joining: &Joining, claim: &Claim, first: Option<&Image>) -> Resul
         keep: *keep,
         is_recruit: first.is_none(),
         is_blank: first.is_none_or(|image| *image == Image::default()),
+        birth: birth.clone(),
         log,
         book,
         running: Mutex::new(None),
@@ -242,7 +247,10 @@ type Duty<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
 async fn run<D: Daemon>(member: Arc<Member>, first: Image, front: Front, claim: &Claim) {
     // Nobody would ask a recruit again when the daemon is to go on.
     let stopped = async { if member.is_recruit { pending().await } else { until_stopped(&member).await } };
-    let duties: [Duty<'_>; 7] = [
+    // A recruit that only stood still would go on serving what the other members write into the log.
+    let loan = member.birth.as_ref().and_then(|birth| Loan::new(&member.mesh, birth, &member.terms));
+    let duties: [Duty<'_>; 8] = [
+        Box::pin(Loan::lasts(loan)),
         Box::pin(report(&member)),
         Box::pin(stopped),
         Box::pin(front.run(&member)),

@@ -20,9 +20,9 @@ pub use replicated::{Entry, Image, Keeping, MAX_REPLICATED};
 use super::disk::Writer;
 use super::group::Groups;
 use super::store::{Counts, Past, Place, Store};
-use super::wire::{self, Frame, Stand, Until, Why, cost, may_get_lost};
+use super::wire::{self, FOR_GUEST, Frame, Stand, Until, Why, cost, may_get_lost};
 use super::{Hosting, Role, Way};
-use crate::authority::{No, Pass, Right, covers};
+use crate::authority::{Pass, Right, covers};
 use crate::bus::{Position, Shard, route};
 use crate::identity::EntityId;
 use crate::lane::Effects;
@@ -108,6 +108,8 @@ struct Asked {
     answered: bool,
     /// That the reader may have it.
     pass: Option<Pass>,
+    /// See [`FOR_GUEST`].
+    is_for_guest: bool,
     /// Its events are lent to one reader at a time.
     group: Option<Member>,
 }
@@ -643,9 +645,17 @@ impl Serving {
             if planted!(TakeUnchecked) && asked.group.is_some() {
                 continue;
             }
-            let may = |name: &str| fx.may(who, Right::Read, name);
+            let is_for_guest = asked.is_for_guest;
+            let may = |name: &str| -> Result<Pass, Why> {
+                let pass = fx.may(who, Right::Read, name).map_err(Why::NoGrant)?;
+                if is_for_guest && !fx.leaves_open(Right::Read, name) {
+                    Err(Why::NotAllowed)
+                } else {
+                    Ok(pass)
+                }
+            };
             // What ends first counts.
-            let first = |all: Result<Pass, No>, name: &String| -> Result<Pass, No> {
+            let first = |all: Result<Pass, Why>, name: &String| -> Result<Pass, Why> {
                 let (all, one) = (all?, may(name.as_str())?);
                 Ok(if one.until < all.until { one } else { all })
             };
@@ -659,10 +669,10 @@ impl Serving {
             match answer {
                 Ok(pass) => asked.pass = Some(pass),
                 // It had the right before, and may have something on its way.
-                Err(no) if asked.pass.is_some() => *close = Some(Why::NoGrant(no)),
+                Err(why) if asked.pass.is_some() => *close = Some(why),
                 Err(_) if out.len() >= MAX_OUT => *close = Some(Why::Full),
-                Err(no) => {
-                    out.push_back(Frame::Refused { call: asked.call, why: Why::NoGrant(no) });
+                Err(why) => {
+                    out.push_back(Frame::Refused { call: asked.call, why });
                     refused.insert(*number);
                 }
             }
@@ -755,7 +765,9 @@ impl Serving {
                     served.close = Some(Why::Full);
                 }
             }
-            (Frame::Read { call, events, bytes, until, from, names }, Role::Read) => {
+            (Frame::Read { call, events, bytes, until, from, mut names }, Role::Read) => {
+                let is_for_guest = names.last().is_some_and(|last| last == FOR_GUEST);
+                names.truncate(names.len() - usize::from(is_for_guest));
                 let (number, events) = (served.came, events.max(1));
                 let (first, all) = (route::first(number as u32, from.len()) as u32, from.len() as u32);
                 let mut asked = Asked {
@@ -772,6 +784,7 @@ impl Serving {
                     begun: false,
                     answered: false,
                     pass: None,
+                    is_for_guest,
                     group,
                 };
                 // What this node asks itself is its own affair.

@@ -21,6 +21,9 @@ pub use work::Work;
 
 /// Names and patterns that a read may ask for.
 pub const MAX_NAMES: usize = 64;
+/// No name and no pattern. As the last of the names of a read it says that the reader asks for somebody else, who is to get nothing that the
+/// keeper guards by itself.
+pub const FOR_GUEST: &str = "**";
 
 /// Where a reader stands in a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,0 +1,159 @@
+//! What a host lends to a daemon that is somebody else's: its rights, for as long as that one has them, too.
+
+use std::future::pending;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use async_channel::Receiver;
+use net_proto::authority::{Grant, Right, SHOWABLE};
+use net_proto::codec::Wire;
+use net_proto::handover::{Chain, Terms};
+use net_proto::identity::EntityId;
+use net_proto::mesh::{Ask, Command, Event, MeshPlane, hosted};
+use net_proto::statement::Micros;
+
+use super::error::{DaemonError, Halt};
+use crate::port::Port;
+use crate::{Mesh, rt};
+
+/// After a no it is asked again so often: nothing tells of a new grant.
+const AGAIN: Duration = Duration::from_secs(2);
+/// A yes that rests on a grant is kept for so long at most: the clock may be set, and the grant be renewed.
+const KEPT: Duration = Duration::from_secs(60);
+
+/// The rights that a daemon uses on its host.
+pub(super) fn rights(name: &str, terms: &Terms) -> Vec<(Right, String)> {
+    // Its tags count as the host's word, also those that offer something.
+    let mut offered = hosted(&terms.tags);
+    offered.extend(terms.publishes.iter().map(String::as_str).chain([name]));
+    let offered = offered.into_iter().map(|name| (Right::Host, String::from(name)));
+    offered.chain(terms.reads.iter().map(|names| (Right::Read, names.clone()))).collect()
+}
+
+/// Tells all loans of a node when somebody may have lost a right, with one question for all.
+#[derive(Default)]
+pub(super) struct Doubts(Mutex<Option<Receiver<()>>>);
+
+impl Doubts {
+    /// It is closed when an answer may be wrong that is asked for from now on, or the node has ended.
+    fn next(&self, mesh: &Mesh) -> Receiver<()> {
+        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(news) = waiting.as_ref().filter(|news| !news.is_closed()) {
+            return news.clone();
+        }
+        let port = Port::<MeshPlane>::new(&mesh.inner.builtin);
+        let (answer, (tells, news)) = (port.subscribe(1), async_channel::bounded::<()>(1));
+        port.tell(Command::Rights { call: answer.number(), ask: Ask::Doubt });
+        drop(rt::spawn_on(mesh.rt(), async move {
+            answer.next().await;
+            drop(tells);
+        }));
+        waiting.insert(news).clone()
+    }
+}
+
+pub(super) struct Loan {
+    mesh: Mesh,
+    patron: EntityId,
+    rights: Vec<(Right, String)>,
+    /// The patron's, the latest first: they count while it is away.
+    grants: Vec<Vec<u8>>,
+    /// How many of them have signatures that were checked: none, or all.
+    checked: usize,
+    /// What ends the last answer, and after how long it ends anyway.
+    ends: Option<(Receiver<()>, Option<Duration>)>,
+}
+
+impl Loan {
+    /// `None`: the daemon is this node's own.
+    pub(super) fn new(mesh: &Mesh, chain: &Chain, terms: &Terms) -> Option<Self> {
+        let patron = chain.patron();
+        (patron != mesh.id()).then(|| Self {
+            mesh: mesh.clone(),
+            patron,
+            rights: rights(chain.name(), terms),
+            grants: terms.grants.clone(),
+            checked: 0,
+            ends: None,
+        })
+    }
+
+    /// Asks once, for a daemon that is to come. `Ok`: the grants to keep with it.
+    pub(super) async fn grants(
+        mesh: &Mesh,
+        chain: &Chain,
+        terms: &Terms,
+    ) -> Result<Vec<Vec<u8>>, DaemonError> {
+        let Some(mut loan) = Self::new(mesh, chain, terms) else { return Ok(Vec::new()) };
+        loan.ask().await?;
+        Ok(loan.grants)
+    }
+
+    /// Asks the authority. [`DaemonError::Halted`]: the patron lacks a right. Any other error: the node has ended.
+    pub(super) async fn ask(&mut self) -> Result<(), DaemonError> {
+        let news = self.mesh.inner.daemons.doubts.next(&self.mesh);
+        self.ends = Some((news.clone(), Some(AGAIN)));
+        self.refresh().await?;
+        let (patron, mut until) = (self.patron, Micros::MAX);
+        for (right, name) in &self.rights {
+            let ask = Ask::MayBy(patron, *right, name.clone(), self.grants.clone());
+            let Ok(Event::May { answer, .. }) = self.mesh.inner.ask_rights(ask).await else {
+                return Err(DaemonError::Ended);
+            };
+            let halted = |why| DaemonError::Halted(Halt { patron, right: *right, name: name.clone(), why });
+            until = until.min(answer.map_err(halted)?);
+        }
+        let left = Duration::from_micros(until).saturating_sub(self.mesh.inner.runtime.wall().unix);
+        // The node reads its clock only now and then.
+        self.ends = Some((news, (until < Micros::MAX).then(|| left.clamp(AGAIN / 20, KEPT))));
+        Ok(())
+    }
+
+    /// Keeps the grants that are known of the patron now, and earlier ones as far as there is room.
+    async fn refresh(&mut self) -> Result<(), DaemonError> {
+        let Ok(Event::Joins { grants: shown, .. }) =
+            self.mesh.inner.ask_rights(Ask::Grants(self.patron)).await
+        else {
+            return Err(DaemonError::Ended);
+        };
+        let joined = self.mesh.grant_of(self.patron).map(|grant| grant.to_vec());
+        let mut all: Vec<Vec<u8>> = Vec::new();
+        for grant in joined.into_iter().chain(shown).chain(self.grants.iter().cloned()) {
+            if grant.len() <= SHOWABLE && all.len() < Terms::MAX_GRANTS && !all.contains(&grant) {
+                all.push(grant);
+            }
+        }
+        if !all.iter().all(|grant| self.grants[..self.checked].contains(grant)) {
+            let (mesh, patron) = (self.mesh.mesh_id(), self.patron);
+            let checking = rt::blocking(move || {
+                all.retain(|it| {
+                    Grant::decode_exact(it).is_ok_and(|it| it.to() == patron && it.is_signed(&mesh))
+                });
+                all
+            });
+            all = checking.await.map_err(|rt::Gone| DaemonError::Ended)?;
+        }
+        self.checked = all.len();
+        self.grants = all;
+        Ok(())
+    }
+
+    /// Waits until the last answer may be wrong. Dropping the future has no effect.
+    pub(super) async fn doubted(&self) {
+        let Some((news, left)) = &self.ends else { return };
+        let time = async {
+            let Some(left) = left else { return pending::<()>().await };
+            rt::sleep(*left).await;
+        };
+        _ = rt::first(news.recv(), time).await;
+    }
+
+    /// Asks whenever that is due. It ends only with an error, and never without a loan.
+    pub(super) async fn lasts(loan: Option<Self>) -> Result<(), DaemonError> {
+        let Some(mut loan) = loan else { return pending().await };
+        loop {
+            loan.ask().await?;
+            loan.doubted().await;
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! What a seat does with a daemon that is somebody else's: it stands still while that one lacks a right that it uses.
+
+use super::Seat;
+use crate::daemon::loan::Loan;
+use crate::daemon::shared::Shared;
+use crate::daemon::{Daemon, DaemonError, Result};
+use crate::rt;
+
+/// Asks for the rights of the daemon's patron, until it is dropped.
+pub(super) struct Watch {
+    task: rt::Task<()>,
+    /// The seat has acted on a no.
+    is_halted: bool,
+}
+
+impl Drop for Watch {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// Tells the seat, and who waits for the daemon, of an answer. `Err`: the node has ended.
+fn note(shared: &Shared, answer: Result<()>) -> Result<()> {
+    let halt = match answer {
+        Ok(()) => None,
+        Err(DaemonError::Halted(halt)) => Some(Box::new(halt)),
+        Err(why) => return Err(why),
+    };
+    let before = std::mem::replace(&mut shared.state().halt, halt.clone());
+    if before != halt {
+        if let Some(why) = halt {
+            tracing::warn!(daemon = %shared.name, %why, "a daemon is halted");
+        }
+        shared.ring();
+        shared.wake();
+    }
+    Ok(())
+}
+
+impl<D: Daemon> Seat<D> {
+    /// Before the first step of a stay: asks whether the daemon may run, and again whenever the answer ends.
+    pub(super) async fn vouch(&mut self) -> Result<()> {
+        let (shared, title) = (self.task.shared.clone(), self.task.shared.title());
+        let Some(mut loan) = Loan::new(&self.task.mesh, &title.chain, &title.terms) else {
+            return note(&shared, Ok(()));
+        };
+        let answer = loan.ask().await;
+        note(&shared, answer)?;
+        let task = rt::spawn(Box::pin(async move {
+            loop {
+                loan.doubted().await;
+                let answer = loan.ask().await;
+                if note(&shared, answer).is_err() {
+                    return;
+                }
+            }
+        }));
+        self.watch = Some(Box::new(Watch { task, is_halted: false }));
+        Ok(())
+    }
+
+    /// Whether the daemon is halted, or is to be: then [`Self::heed`] takes the place of its work.
+    pub(super) fn is_halted(&self) -> bool {
+        self.watch.as_ref().is_some_and(|watch| watch.is_halted || self.task.shared.state().halt.is_some())
+    }
+
+    /// Halts the daemon and waits for a ring, or lets it go on. Its cell stays as it is. `Err`: it is over.
+    pub(super) async fn heed(&mut self) -> Result<()> {
+        let (shared, title) = (self.task.shared.clone(), self.task.shared.title());
+        let is_halted = shared.state().halt.is_some();
+        let was_halted =
+            self.watch.as_mut().is_some_and(|it| std::mem::replace(&mut it.is_halted, is_halted));
+        if self.task.wanted.is_closed() {
+            return Err(DaemonError::Ended);
+        }
+        if !is_halted {
+            if was_halted {
+                let image = shared.state().cell.image().clone();
+                self.task.subscribe(&title.terms, &image).await?;
+                self.task.serve(&title.terms).await?;
+                self.open_up();
+            }
+            return Ok(());
+        }
+        self.handover.handle_cancel();
+        self.drive().await?;
+        if !was_halted {
+            self.task.sources.clear();
+            self.task.served = None;
+            self.withdraw_tags();
+        }
+        self.task.wanted.rung().await;
+        Ok(())
+    }
+}
