@@ -617,6 +617,30 @@ fn a_channel_is_not_guarded_in_a_log_that_everybody_may_read() {
 }
 
 #[test]
+fn a_guard_of_any_right_that_its_log_undoes_is_told_also_if_it_comes_later() {
+    use net_sdk::{Guard, Right};
+    let mut all = machines();
+    let (plant, log, member, user) = (channel(&mut all, 0), all.log(0), all.node(0), all.node(3));
+    all.run_for(secs(4));
+    assert_eq!(user.logs_of(id(0), "plant/7"), ["orders"]);
+    assert!(user.logs_of(id(0), "dock/7").is_empty());
+    all.on(0, async move {
+        let unguarded = |name: &str| Err(ChannelError::Unguarded { name: name.into(), log: "orders".into() });
+        assert_eq!(plant.flush().await, Ok(()));
+        for right in [Right::Read, Right::Write, Right::Host] {
+            for name in ["plant/7", "dock/7"] {
+                member.guard(name, Guard::new([right])).await.expect("a name");
+            }
+            assert_eq!(plant.flush().await, unguarded("plant/*"), "{right:?}");
+            assert_eq!(member.channel("dock/*").on(&log).open().await.map(drop), unguarded("dock/*"));
+        }
+        let voters = Guard::new([Right::Host]).by(id(0)).by(id(1)).by(id(2));
+        member.guard("orders", voters).await.expect("a name");
+        assert_eq!(plant.flush().await, Ok(()));
+    });
+}
+
+#[test]
 fn a_channel_waits_to_be_opened_while_its_log_takes_no_more() {
     let mut all = machines();
     let (mesh, log) = (all.node(0), all.log(0));

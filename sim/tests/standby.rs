@@ -742,3 +742,16 @@ fn a_recruit_hears_of_a_stop_and_takes_no_room_behind_it() {
     let [_again] = spawn(&mut all, [1], |it| it);
     all.world.eventually(secs(10), "it takes its room again", |_| !is_empty(&other)).unwrap();
 }
+
+#[test]
+fn a_daemon_tells_of_a_later_guard_that_its_log_undoes() {
+    let mut all = Machines::new(&[""; 3]);
+    let ([count, _second, _third], mesh) = (spawn(&mut all, [0, 1, 2], |it| it), all.node(0));
+    all.on(0, async move {
+        count.move_to(id(0)).await.expect("it votes");
+        rt::sleep(secs(1)).await;
+        assert_eq!(mesh.daemons_of(id(0)).await.expect("it answers")[0].unguarded, None);
+        mesh.guard("count", net_sdk::Guard::new([net_sdk::Right::Call])).await.expect("a name");
+        assert!(mesh.daemons_of(id(0)).await.expect("it answers")[0].unguarded.is_some());
+    });
+}

@@ -109,7 +109,11 @@ pub async fn why(mesh: &Mesh, name: &str, output: Output) -> Result<()> {
     let speaks = |on: &str| covers(on, name) || covers(name, on);
     let guards: Vec<_> = mesh.guards().into_iter().filter(|(on, _)| speaks(on)).collect();
     let offers = offers(mesh, name);
-    if guards.is_empty() && offers.is_empty() {
+    // Who may keep such a log has all that is in it.
+    let logs =
+        |id: EntityId| mesh.logs_of(id, name).into_iter().map(move |log| (id, Right::Host, "host", log));
+    let copies: Vec<_> = mesh.nodes().into_iter().flat_map(logs).take(ASKED).collect();
+    if guards.is_empty() && offers.is_empty() && copies.is_empty() {
         return Err(Failure::new(
             Code::Unreachable,
             format_args!(
@@ -124,8 +128,11 @@ pub async fn why(mesh: &Mesh, name: &str, output: Output) -> Result<()> {
         output.emit(&json!({"event": "may", "name": name, "right": word, "may": may, "why": says}));
         rows.push((format!("may {word}"), says));
     }
-    for (id, right, word, name) in offers {
-        let (may, says) = at(mesh, id, right, &name).await;
+    for (id, right, word, name) in offers.into_iter().chain(copies) {
+        let (may, mut says) = at(mesh, id, right, &name).await;
+        if may && right == Right::Host {
+            says += ": the events are in this replicated log, where no guard on them counts";
+        }
         let who = visit::shown(mesh, id);
         output.emit(&json!({"event": "may", "name": name, "right": word, "at": id.to_string(), "may": may, "why": says}));
         rows.push((format!("may {word} {} at {who}", printable(&name)), says));

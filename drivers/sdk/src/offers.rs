@@ -223,6 +223,11 @@ impl Offers {
         format!("{}:{name}", self.what.said_as().1)
     }
 
+    /// The name that such a key says, if it is one.
+    pub(crate) fn name_in<'a>(&self, key: &'a str) -> Option<&'a str> {
+        key.strip_prefix(self.what.said_as().1)?.strip_prefix(':')
+    }
+
     /// Finds at least all who say this name.
     pub(crate) fn query(&self, name: &str) -> Predicate {
         match self.what {

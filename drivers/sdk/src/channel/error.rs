@@ -57,10 +57,9 @@ pub enum ChannelError {
         /// The channel.
         name: String,
     },
-    /// A guard on reading the channel would keep nobody out: it is in a replicated log that every member of the mesh may read.
-    /// Nothing was changed.
+    /// A guard on the channel keeps nobody out: it is in a replicated log that every member of the mesh may read and write.
     #[error(
-        "every member may keep the log `{log}`, and so read `{name}` without a grant: guard `Right::Host` on `{log}` first"
+        "every member may keep the log `{log}`, and so get past the guard on `{name}`: guard `Right::Host` on `{log}` first"
     )]
     Unguarded {
         /// The channel.

@@ -108,8 +108,8 @@ impl Opening {
     /// To publish, this node needs the right to [`Write`](Right::Write) there at the other voters. What it publishes without is not kept, and the
     /// channel says [`ChannelError::NoGrant`] until it is opened again; it serves subscribers all the same.
     ///
-    /// If reading any of its names is guarded, and every member may [`Host`](Right::Host) the log, `open` fails with
-    /// [`ChannelError::Unguarded`].
+    /// If reading, writing or hosting any of its names is guarded, and every member may [`Host`](Right::Host) the log, `open` fails with
+    /// [`ChannelError::Unguarded`]. [`Channel::flush`] does if that comes about later.
     pub fn on(self, log: &ReplicatedLog) -> Self {
         Self { log: Some(log.clone()), ..self }
     }
@@ -185,6 +185,7 @@ impl Opening {
         if let Err(why) = hosted {
             return Err(why.map_or(ChannelError::Shutdown, |why| ChannelError::Open { name, why }));
         }
+        let log = log.as_ref().map(ReplicatedLog::guarded_as);
         let is_replicated = log.is_some();
         // Only the end of the link waits there.
         let told = ports.subscribe(1);
@@ -194,7 +195,7 @@ impl Opening {
         let producer = producer.unwrap_or(ProducerId(u64::from_le_bytes([a, b, c, d, e, f, g, h])));
         let state = Mutex::new(State { next: 1, ..State::default() });
         let (watch, runtime) = (OnceLock::new(), mesh.inner.runtime.clone());
-        let shared = Arc::new(Shared { mesh, ports, name, link, producer, is_replicated, state, watch });
+        let shared = Arc::new(Shared { mesh, ports, name, link, producer, is_replicated, log, state, watch });
         let weak = Arc::downgrade(&shared);
         told.intercept(move |event| acknowledges(&weak, event));
         _ = shared.watch.set(rt::spawn_on(runtime, watch_link(Arc::downgrade(&shared), told)));
@@ -243,6 +244,8 @@ struct Shared {
     link: u64,
     producer: ProducerId,
     is_replicated: bool,
+    /// The name of that log.
+    log: Option<String>,
     state: Mutex<State>,
     /// Waits for the end of the link.
     watch: OnceLock<rt::Task<()>>,
@@ -514,11 +517,17 @@ impl Channel {
     ///
     /// [`ChannelError::NoGrant`] if this node may no longer publish there, or has only now learnt that it may not, so that nobody finds the
     /// channel. Its events are kept, and read if it gets the right back. [`ChannelError::Disk`] if the disk of a durable channel fails.
+    /// [`ChannelError::Unguarded`] if the channel is guarded by now, and its replicated log is not: the events are committed, and every member
+    /// can get them.
     pub async fn flush(&self) -> Result<()> {
         let shared = &self.open.shared;
         shared.give(&mut shared.state());
         if shared.is_replicated {
             self.stored().await?;
+        }
+        if let Some(log) = shared.log.as_ref().filter(|log| shared.mesh.gives_events_away(log, &shared.name))
+        {
+            return Err(ChannelError::Unguarded { name: shared.name.clone(), log: log.clone() });
         }
         let asking = Asking { ports: &shared.ports, told: shared.ports.subscribe(1) };
         shared.ports.tell(Command::Flush { call: asking.told.number(), name: shared.name.clone() });

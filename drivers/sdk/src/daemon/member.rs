@@ -10,6 +10,7 @@ use net_proto::standby::{Call, Input, MAX_INPUT, Record};
 
 use super::book::{Book, of_log};
 use super::life::Life;
+use super::plan::unguarded;
 use super::shared::Shared;
 use super::step::Answer;
 use super::{About, DaemonError, Line, Result, Verdicts};
@@ -61,7 +62,8 @@ impl Member {
     pub(super) fn about(&self) -> Option<About> {
         let (shared, moves) = self.running.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
         let voters = Some((heard(&self.log.status()), self.voters));
-        Some(About { id: self.id, moves, voters, ..shared.about()? })
+        let unguarded = unguarded(&self.mesh, &self.name, &self.terms);
+        Some(About { id: self.id, moves, voters, unguarded, ..shared.about()? })
     }
 
     /// What it wrote since this node last took it over; nothing if it does not run here.

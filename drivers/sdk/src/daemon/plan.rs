@@ -45,19 +45,22 @@ impl Joining {
         Loan::new(&self.mesh, self.birth.as_ref()?, &self.terms)
     }
 
-    /// Why not, if what the daemon reads, publishes or serves is guarded, and its log is not: whoever may host that reads its state, and
-    /// can tell it anything.
+    /// Why it is not to begin, if it is [`unguarded`].
     pub(super) fn check_guards(&self) -> Result<(), String> {
-        let Self { mesh, name, terms, .. } = self;
-        let read = terms.reads.iter().chain(&terms.publishes).map(|on| (Right::Read, on));
-        let mut all = read.chain(terms.serves.then_some((Right::Call, name)));
-        match all.find(|(right, on)| mesh.gives_away(name, *right, on)) {
-            Some((_, on)) => Err(format!(
-                "every member may keep the log of `{name}`, and so get past the guard on `{on}`: guard `Right::Host` on `{name}` first"
-            )),
-            None => Ok(()),
-        }
+        unguarded(&self.mesh, &self.name, &self.terms).map_or(Ok(()), Err)
     }
+}
+
+/// What is amiss, if what a daemon with a standby reads, publishes or serves is guarded, and its log is not: whoever may host that reads its
+/// state, and can tell it anything.
+pub(super) fn unguarded(mesh: &Mesh, name: &str, terms: &Terms) -> Option<String> {
+    let read = terms.reads.iter().chain(&terms.publishes).map(|on| (Right::Read, on.as_str()));
+    let hosted = terms.publishes.iter().map(|on| (Right::Host, on.as_str()));
+    let mut all = read.chain(hosted).chain(terms.serves.then_some((Right::Call, name)));
+    let (_, on) = all.find(|(right, on)| mesh.gives_away(name, *right, on))?;
+    Some(format!(
+        "every member may keep the log of `{name}`, and so get past the guard on `{on}`: guard `Right::Host` on `{name}` first"
+    ))
 }
 
 /// What a seat begins with.

@@ -62,6 +62,9 @@ pub struct About {
     /// Why it stands still, if it does.
     #[serde(default)]
     pub halt: Option<Halt>,
+    /// If it has a standby: which guard keeps nobody out, as it was set after the spawn and every member may keep the daemon's log.
+    #[serde(default)]
+    pub unguarded: Option<String>,
 }
 
 /// How far a daemon is behind with something that it reads.
@@ -356,6 +359,7 @@ impl Shared {
             inputs,
             told,
             halt: state.halt.as_deref().cloned(),
+            unguarded: None,
         })
     }
 

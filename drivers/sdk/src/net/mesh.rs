@@ -69,7 +69,8 @@ impl Mesh {
     /// `Ok`: this node has all events. It waits while the log has no majority; dropping the future keeps nothing. Events have at most
     /// 1 MiB less 256 bytes. If the log fails, or is closed or recovered, the name is not served here any more.
     ///
-    /// It is refused if reading the name is guarded, and every member may [`Host`](crate::Right::Host) the log, and so read all of it.
+    /// It is refused if reading, writing or hosting the name is guarded, and every member may [`Host`](crate::Right::Host) the log, and so do
+    /// all that. Of a later guard only [`Self::logs_of`] and `net why` tell.
     pub async fn host_events_on(
         &self,
         log: &ReplicatedLog,

@@ -9,7 +9,7 @@ use async_channel::Sender;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use net_proto::authority::{No, Right};
+use net_proto::authority::{No, Right, covers};
 use net_proto::bus::crc32c;
 use net_proto::bus::mesh::{BusPlane, Command, Event, Hosting, Image, Keeping, Run, Why};
 use net_proto::fold::{Pace, Progress, Snapshot};
@@ -95,6 +95,26 @@ impl Drop for Keeper {
 }
 
 impl Mesh {
+    /// The replicated logs in which a node says that it keeps events of a name, or of names of a pattern. Who may [`Host`](Right::Host) one of
+    /// them there can read and write these events, whatever guards them.
+    pub fn logs_of(&self, node: EntityId, name: &str) -> Vec<String> {
+        let said = self.caps_of(node).unwrap_or_default();
+        let mut marks = Vec::new();
+        for (tag, value) in said.iter() {
+            let on = [&self.inner.channels, &self.inner.keeps].into_iter().find_map(|it| it.name_in(tag));
+            if on.is_some_and(|on| covers(on, name) || covers(name, on)) {
+                marks.extend(value.number().map(|mark| mark.to_string()));
+            }
+        }
+        let logs = said.iter().filter_map(|(tag, _)| self.inner.replicas.name_in(tag));
+        logs.filter(|log| marks.contains(&crc32c(log.as_bytes()).to_string())).map(String::from).collect()
+    }
+
+    /// Whether events of a name are guarded in vain in this log, for reading, writing or hosting.
+    pub(crate) fn gives_events_away(&self, log: &str, name: &str) -> bool {
+        [Right::Read, Right::Write, Right::Host].into_iter().any(|right| self.gives_away(log, right, name))
+    }
+
     /// Those of the nodes that a query finds which serve the events of this name from a replicated log, the nearest first.
     pub(crate) fn marked(&self, offers: &Offers, query: &Predicate, name: &str) -> Vec<EntityId> {
         let serves = |id: &EntityId| self.is_marked(*id, offers, name) == Some(true);
@@ -148,10 +168,14 @@ impl ReplicatedLog {
         self.mesh.is_open(Right::Host, &name).then_some(name)
     }
 
-    /// The same, if reading the events of this name is guarded.
+    /// The same, if the events of this name are guarded.
     pub(crate) fn gives_away(&self, events: &str) -> Option<String> {
-        let name = self.group.name().to_string();
-        self.mesh.gives_away(&name, Right::Read, events).then_some(name)
+        Some(self.guarded_as()).filter(|log| self.mesh.gives_events_away(log, events))
+    }
+
+    /// Its name.
+    pub(crate) fn guarded_as(&self) -> String {
+        self.group.name().to_string()
     }
 
     /// Opens an outlet, which nobody reads yet. `Err(None)`: the node has ended. Dropping the future leaves nothing.
