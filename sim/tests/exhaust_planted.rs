@@ -12,6 +12,8 @@ mod exchange;
 mod fair_calls;
 #[path = "fold.rs"]
 mod fold;
+#[path = "loans.rs"]
+mod loans;
 #[path = "log.rs"]
 mod log;
 #[path = "repeatable.rs"]
@@ -91,6 +93,12 @@ fn planted_bugs_are_found() {
     }
     for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_upkeep()) {
         find(*bug, name, |_| snapshots::BREAKERS.into_iter().any(|test| catch_unwind(test).is_err()));
+    }
+    loans::BREAKERS.into_iter().for_each(|test| test());
+    for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_loans()) {
+        find(*bug, name, |seed| {
+            seed == 0 && loans::BREAKERS.into_iter().any(|test| catch_unwind(test).is_err())
+        });
     }
     for bug in [Bug::GuardUnchecked, Bug::ShownUnsigned, Bug::LeafOnly, Bug::WiderChild] {
         choose(bug);

@@ -1,19 +1,31 @@
 //! A daemon acts with the rights of its host, and gains nothing by that for whose it is.
+// Where bugs are planted, `exhaust_planted` calls these, one after the other.
+#![cfg_attr(feature = "planted", allow(dead_code))]
 
 use std::time::Duration;
 
+use net_proto::codec::Wire;
+use net_proto::handover::{Answer, Chain, Offer, Request, SERVICE, Standing, Terms, Title};
 use net_sdk::daemon::{About, Cx, Daemon, DaemonError, DaemonId, Event, Failure as Unmoved, Host, Refusal};
 use net_sdk::{Channel, Grant, Guard, Identity, Mesh, No, Right, rt};
 use net_sim::{Failure, Sim, World, WorldConfig, check, ensure};
 use serde::{Deserialize, Serialize};
 
-use crate::common::machines::{Machines, id, identity};
+use crate::common::machines::{Later, Machines, id, identity};
 use crate::common::script::on;
 use crate::common::secs;
 
 const PUBLISHER: u32 = 0;
 const HOST: u32 = 1;
 const CREATOR: u32 = 2;
+
+/// Each planted bug of loans makes one of these fail.
+#[cfg(feature = "planted")]
+pub const BREAKERS: [fn(); 3] = [
+    who_has_run_a_daemon_cannot_offer_it_with_other_terms,
+    a_daemon_reads_what_a_publisher_guards_by_itself_only_if_its_host_lends_that,
+    recruits_leave_when_the_node_that_spawned_their_daemon_has_lost_a_right,
+];
 
 /// Counts what is published.
 #[derive(Default, Serialize, Deserialize)]
@@ -121,7 +133,7 @@ fn is_halted(about: &About, why: No) -> bool {
     halt == Some((id(CREATOR), Right::Read, "plant/*", why))
 }
 
-#[test]
+#[cfg_attr(not(feature = "planted"), test)]
 fn a_daemon_is_halted_while_its_creator_is_revoked_also_after_a_restart() {
     check("a_daemon_is_halted_while_its_creator_is_revoked_also_after_a_restart", 1, |s: Sim| {
         let mut all = Plant::new(s)?;
@@ -153,7 +165,7 @@ fn a_daemon_is_halted_while_its_creator_is_revoked_also_after_a_restart() {
     });
 }
 
-#[test]
+#[cfg_attr(not(feature = "planted"), test)]
 fn a_daemon_is_halted_on_a_later_host_when_the_grant_of_its_creator_is_over() {
     check("a_daemon_is_halted_on_a_later_host_when_the_grant_of_its_creator_is_over", 1, |s: Sim| {
         let mut all = Plant::new(s)?;
@@ -177,7 +189,7 @@ fn a_daemon_is_halted_on_a_later_host_when_the_grant_of_its_creator_is_over() {
     });
 }
 
-#[test]
+#[cfg_attr(not(feature = "planted"), test)]
 fn a_daemon_reads_what_a_publisher_guards_by_itself_only_if_its_host_lends_that() {
     let mut all = Machines::new(&[""; 4]);
     let (publisher, creator, lender) = (all.node(PUBLISHER), all.node(CREATOR), 3);
@@ -212,13 +224,10 @@ fn a_daemon_reads_what_a_publisher_guards_by_itself_only_if_its_host_lends_that(
     });
 }
 
-#[test]
+#[cfg_attr(not(feature = "planted"), test)]
 fn recruits_leave_when_the_node_that_spawned_their_daemon_has_lost_a_right() {
     let mut all = Machines::new(&[""; 3]);
-    let _hosts = [1, 2].map(|host| {
-        let hosting = all.node(host).hosts::<Count>();
-        all.on(host, async { hosting.await.unwrap() })
-    });
+    let _hosts = [1, 2].map(|host| hosting(&mut all, host));
     let like = all.node(0).host::<Count>("count").reads("plant/*").standby(3);
     let count = all.on(0, async {
         let count = like.spawn().await.expect("two hosts fit");
@@ -233,4 +242,79 @@ fn recruits_leave_when_the_node_that_spawned_their_daemon_has_lost_a_right() {
     all.run_for(secs(2));
     let told = all.on(0, async move { rt::timeout(secs(10), count.tell(&())).await });
     assert!(!matches!(told, Ok(Ok(()))), "it still has a majority");
+}
+
+fn hosting(all: &mut Machines, place: u32) -> Host {
+    let hosting = all.node(place).hosts::<Count>();
+    all.on(place, async { hosting.await.unwrap() })
+}
+
+/// A host that keeps the terms of the last daemon that came.
+fn curious(all: &mut Machines, place: u32) -> (Host, Later<Terms>) {
+    let seen = Later::<Terms>::default();
+    let put = seen.clone();
+    let hosting = all.node(place).hosts::<Count>().rule(move |daemon| {
+        *put.lock().unwrap() = Some(daemon.terms.clone());
+        Ok(())
+    });
+    (all.on(place, async { hosting.await.unwrap() }), seen)
+}
+
+/// What a node answers the host.
+fn call(all: &mut Machines, to: u32, service: &'static str, request: Vec<u8>) -> Vec<u8> {
+    let mesh = all.node(HOST);
+    all.on(HOST, async move {
+        let peer = mesh.connect(id(to)).await.unwrap();
+        peer.call_bytes(service, request).await.unwrap()
+    })
+}
+
+fn ask(all: &mut Machines, to: u32, request: &Request) -> Answer {
+    Answer::decode_exact(&call(all, to, SERVICE, request.to_vec())).unwrap()
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn who_has_run_a_daemon_cannot_offer_it_with_other_terms() {
+    let mut all = Machines::new(&[""; 3]);
+    let (_host, seen) = curious(&mut all, HOST);
+    let _others = [PUBLISHER, CREATOR].map(|place| hosting(&mut all, place));
+    all.run_for(secs(4));
+    let like = all.node(CREATOR).host::<Count>("count").reads("plant/7").serves();
+    let daemon = all.on(CREATOR, async move { like.spawn_on(id(HOST)).await.unwrap().id() });
+    all.run_for(secs(1));
+    let Answer::Owned { chain, .. } = ask(&mut all, CREATOR, &Request::Where(daemon)) else { panic!() };
+    let terms = all.end(&seen);
+    let wider = Terms { reads: vec!["vault".into()], ..terms.clone() };
+    let mut own = wider.fixed();
+    own.sign(&all.node(HOST).mesh_id(), daemon, &identity(HOST));
+    let offer =
+        |terms: &Terms| Request::Offer(Offer { attempt: 1, chain: chain.clone(), terms: terms.clone() });
+    // At home it would have all rights of its creator.
+    for to in [PUBLISHER, CREATOR] {
+        for forged in [&wider, &wider.fixed(), &own] {
+            let answer = ask(&mut all, to, &offer(forged));
+            assert!(matches!(answer, Answer::Refused(Refusal::Cannot(_))), "{answer:?}");
+        }
+        let answer = ask(&mut all, to, &offer(&terms));
+        assert!(matches!(answer, Answer::Take { .. }), "{answer:?}");
+    }
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_recruit_cannot_recruit_with_other_terms() {
+    let mut all = Machines::new(&[""; 4]);
+    let ((_host, seen), _other) = (curious(&mut all, HOST), hosting(&mut all, 0));
+    let like = all.node(CREATOR).host::<Count>("count").reads("plant/7").standby(3);
+    let _count = all.on(CREATOR, async { like.spawn().await.expect("two hosts fit") });
+    let (terms, _spare) = (all.end(&seen), hosting(&mut all, 3));
+    let chain = Chain::born(&all.node(HOST).mesh_id(), &identity(HOST), 0, "count", 0, [0; 32]);
+    let mut enlist = |terms: Terms| {
+        let title = Title { chain: chain.clone(), terms, standing: Standing::Here }.to_vec();
+        let order =
+            format!(r#"{{"enlist":{{"title":{title:?},"voters":3,"founders":null,"keep":16777216}}}}"#);
+        String::from_utf8(call(&mut all, 3, "net/daemons/1", order.into_bytes())).unwrap()
+    };
+    let answer = enlist(Terms { reads: vec!["vault".into()], ..terms.clone() });
+    assert!(answer.contains("signed"), "{answer}");
+    assert_eq!(enlist(terms), r#""enlisted""#);
 }

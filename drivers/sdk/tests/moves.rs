@@ -330,6 +330,10 @@ async fn a_host_goes_on_with_what_it_was_given_unless_that_was_stopped(on: &str)
         let same = b.host::<Total>("total").serves().durable();
         let own = soon("spawn", same.clone().spawn()).await;
         assert!(matches!(own, Err(DaemonError::Settings(_))), "{own:?}");
+        if life == 2 {
+            let wider = soon("spawn", same.clone().operator(a.id()).reads("vault").spawn()).await;
+            assert!(matches!(wider, Err(DaemonError::Settings(_))), "{wider:?}");
+        }
         let stopped = if life == 2 { Some(same.operator(a.id()).spawn().await?) } else { None };
         assert_eq!(sum(a, &total).await?, 7);
         if life == 1 {

@@ -228,6 +228,10 @@ bugs! {
     StartGoesOn: "a step counts of which a stop has cut out some records",
     // Of forks: the scenario `daemons` finds it.
     ForkRootless: "a fork names the image of its parent, and begins without it",
+    // Of the rights that a host lends: see `of_loans`.
+    TermsUnchecked: "the terms of a daemon count though they are not those that were signed",
+    PatronAskedOnce: "a host does not ask again whether the patron of a daemon has its rights",
+    GuestLetIn: "a publisher gives a guest all that its host may read",
     // From here on of their hand-over: see `of_moves`.
     OldRoot: "a daemon is given away with an image that was ready before it froze",
     FrozenRuns: "a daemon goes on while its last image travels",
@@ -336,6 +340,11 @@ impl Bug {
     /// Whether it is one of daemons with a standby.
     pub const fn of_standby(self) -> bool {
         self as u8 >= Self::PairPromotes as u8 && self as u8 <= Self::CallCountsTwice as u8
+    }
+
+    /// Whether it is one of the rights that a host lends to a daemon.
+    pub const fn of_loans(self) -> bool {
+        matches!(self, Self::TermsUnchecked | Self::PatronAskedOnce | Self::GuestLetIn)
     }
 
     /// Whether it is one of how daemons move.

@@ -15,7 +15,7 @@ use crate::log::LogError;
 #[error("it runs for {patron}, which lacks `Right::{right:?}` on `{name}`: {why}")]
 #[non_exhaustive]
 pub struct Halt {
-    /// Whose it is: the node that spawned it, or that [forced](super::Spawning::force) it to itself.
+    /// Whose it is: the node that spawned it, or an operator that has spawned it again or [forced](super::Spawning::force) it to itself.
     pub patron: EntityId,
     /// The right that it lacks,
     pub right: Right,

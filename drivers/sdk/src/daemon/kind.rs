@@ -21,6 +21,8 @@ use crate::Mesh;
 
 /// Daemons of a kind that are on their way to a node at a time.
 const COMING: usize = 32;
+/// Why a daemon is refused whose terms somebody has changed.
+pub(super) const UNSIGNED: &str = "its terms are not those that were signed for it";
 
 pub(super) type Rule = Box<dyn Fn(&Arrival<'_>) -> Result<(), String> + Send + Sync>;
 
@@ -97,11 +99,11 @@ impl Kind {
     }
 
     /// Whether a node may bring this daemon. It acts with the rights of this node, so who brings it needs them, too.
-    pub(super) async fn allows(
-        &self,
-        from: EntityId,
-        Offer { chain, terms, .. }: &Offer,
-    ) -> Result<(), Refusal> {
+    pub(super) async fn allows(&self, from: EntityId, offer: &Offer) -> Result<(), Refusal> {
+        if !offer.has_signed_terms(&self.mesh.mesh_id()) {
+            return Err(Refusal::Cannot(UNSIGNED.into()));
+        }
+        let Offer { chain, terms, .. } = offer;
         self.admits(Arrival { id: chain.id(), name: chain.name(), from, creator: chain.creator(), terms })
             .await
     }

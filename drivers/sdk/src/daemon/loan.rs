@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_channel::Receiver;
 use net_proto::authority::{Grant, Right, SHOWABLE};
 use net_proto::codec::Wire;
-use net_proto::handover::{Chain, Terms};
+use net_proto::handover::Terms;
 use net_proto::identity::EntityId;
 use net_proto::mesh::{Ask, Command, Event, MeshPlane, hosted};
 use net_proto::statement::Micros;
@@ -66,12 +66,12 @@ pub(super) struct Loan {
 
 impl Loan {
     /// `None`: the daemon is this node's own.
-    pub(super) fn new(mesh: &Mesh, chain: &Chain, terms: &Terms) -> Option<Self> {
-        let patron = chain.patron();
+    pub(super) fn new(mesh: &Mesh, name: &str, terms: &Terms) -> Option<Self> {
+        let patron = terms.patron()?;
         (patron != mesh.id()).then(|| Self {
             mesh: mesh.clone(),
             patron,
-            rights: rights(chain.name(), terms),
+            rights: rights(name, terms),
             grants: terms.grants.clone(),
             checked: 0,
             ends: None,
@@ -79,12 +79,8 @@ impl Loan {
     }
 
     /// Asks once, for a daemon that is to come. `Ok`: the grants to keep with it.
-    pub(super) async fn grants(
-        mesh: &Mesh,
-        chain: &Chain,
-        terms: &Terms,
-    ) -> Result<Vec<Vec<u8>>, DaemonError> {
-        let Some(mut loan) = Self::new(mesh, chain, terms) else { return Ok(Vec::new()) };
+    pub(super) async fn grants(mesh: &Mesh, name: &str, terms: &Terms) -> Result<Vec<Vec<u8>>, DaemonError> {
+        let Some(mut loan) = Self::new(mesh, name, terms) else { return Ok(Vec::new()) };
         loan.ask().await?;
         Ok(loan.grants)
     }
@@ -141,6 +137,9 @@ impl Loan {
     /// Waits until the last answer may be wrong. Dropping the future has no effect.
     pub(super) async fn doubted(&self) {
         let Some((news, left)) = &self.ends else { return };
+        if net_proto::planted!(PatronAskedOnce) {
+            return pending().await;
+        }
         let time = async {
             let Some(left) = left else { return pending::<()>().await };
             rt::sleep(*left).await;

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use net_proto::handover::{Chain, DaemonId, Failure, Refusal, Terms};
+use net_proto::handover::{DaemonId, Failure, Refusal, Terms};
 use net_proto::identity::EntityId;
 use net_proto::standby::{Call, Input, MAX_INPUT, Record};
 
@@ -33,8 +33,6 @@ pub(super) struct Member {
     pub(super) is_recruit: bool,
     /// It was given no image to start from.
     pub(super) is_blank: bool,
-    /// See [`Joining::birth`](super::plan::Joining::birth).
-    pub(super) birth: Option<Chain>,
     pub(super) log: ReplicatedLog,
     pub(super) book: Book,
     /// While it runs here: its cell, and how often it has moved.

@@ -54,7 +54,7 @@ pub(super) enum Outcome {
 /// A [`Joining`](super::plan::Joining) as it is sent, and kept by the host.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Posting {
-    /// Only its name, its creator and its terms count.
+    /// Only its name and its terms count.
     pub title: Vec<u8>,
     pub voters: usize,
     pub founders: Option<Vec<EntityId>>,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use net_proto::authority::Right;
 use net_proto::daemon::Image;
-use net_proto::handover::{Chain, DaemonId, Terms, Title};
+use net_proto::handover::{DaemonId, Terms, Title};
 use net_proto::identity::EntityId;
 use net_proto::standby;
 
@@ -31,8 +31,6 @@ pub(super) struct Joining {
     pub(super) founders: Option<Vec<EntityId>>,
     /// Bytes of that log that the node keeps.
     pub(super) keep: u64,
-    /// Of a recruit: signed by the node that spawned the daemon and had it recruited, whose rights it needs.
-    pub(super) birth: Option<Chain>,
 }
 
 impl Joining {
@@ -42,7 +40,7 @@ impl Joining {
 
     /// `None`: this node is a member for itself.
     pub(super) fn loan(&self) -> Option<Loan> {
-        Loan::new(&self.mesh, self.birth.as_ref()?, &self.terms)
+        Loan::new(&self.mesh, &self.name, &self.terms)
     }
 
     /// Why it is not to begin, if it is [`unguarded`].

@@ -15,7 +15,7 @@ use net_proto::standby::{self, MIN_VOTERS};
 
 use super::courier::SOON;
 use super::hosted::verdicts;
-use super::kind::{Arrival, Kind};
+use super::kind::{Arrival, Kind, UNSIGNED};
 use super::life::{Claim, Wanted};
 use super::loan::Loan;
 use super::orders::{ORDERS, Order, Outcome, Posting};
@@ -39,10 +39,10 @@ const IN_VAIN: Duration = Duration::from_secs(60);
 pub(super) type Promises = BTreeMap<EntityId, Instant>;
 
 impl Posting {
-    fn of(Joining { mesh, name, terms, voters, founders, keep, birth }: &Joining) -> Self {
-        let own = title(mesh, name, terms);
-        let title = Title { chain: birth.clone().unwrap_or(own.chain), ..own }.to_vec();
-        Self { title, voters: *voters, founders: founders.clone(), keep: *keep }
+    fn of(Joining { mesh, name, terms, voters, founders, keep }: &Joining) -> Self {
+        let (id, mut title) = (mesh.mesh_id(), title(mesh, name, terms));
+        title.terms.sign(&id, standby::id(&id, name), &mesh.inner.daemons.identity);
+        Self { title: title.to_vec(), voters: *voters, founders: founders.clone(), keep: *keep }
     }
 
     fn read(&self, mesh: &Mesh) -> Option<Joining> {
@@ -58,7 +58,6 @@ impl Posting {
             voters,
             founders,
             keep,
-            birth: Some(chain),
         })
     }
 }
@@ -192,12 +191,16 @@ pub(super) async fn enlist(mesh: &Mesh, from: EntityId, posting: &Posting) -> Re
     let mut joining = joining.ok_or_else(|| Refusal::Cannot("that is no daemon with a standby".into()))?;
     let (id, Joining { name, terms, .. }) = (joining.id(), &joining);
     let kind = mesh.inner.daemons.kind(&terms.kind).ok_or(Refusal::NoKind)?;
+    if !terms.is_signed(&mesh.mesh_id(), id) {
+        return Err(Refusal::Cannot(UNSIGNED.into()));
+    }
     kind.admits(Arrival { id, name, from, creator: from, terms }).await?;
     if kind.recruit(&id).is_some() {
         return Ok(());
     }
     joining.check_guards().map_err(Refusal::Cannot)?;
-    joining.terms.grants = grants(&joining).await?;
+    let grants = Loan::grants(mesh, name, terms).await;
+    joining.terms.grants = grants.map_err(|why| Refusal::Cannot(why.to_string()))?;
     let Joining { name, terms, .. } = &joining;
     let store = mesh.inner.hosts.open_store().await.ok_or(Refusal::NoDirectory)?;
     let json = serde_json::to_vec(&Posting::of(&joining)).map_err(|why| Refusal::Cannot(why.to_string()))?;
@@ -217,15 +220,6 @@ pub(super) async fn enlist(mesh: &Mesh, from: EntityId, posting: &Posting) -> Re
     }
     (kind.serve)(joining, claim);
     Ok(())
-}
-
-/// Those of the node for which a recruit is to act, if that has signed this daemon's birth, and has the rights.
-async fn grants(joining: &Joining) -> Result<Vec<Vec<u8>>, Refusal> {
-    let Joining { mesh, terms, birth, .. } = joining;
-    let is_its = |chain: &&Chain| chain.deed().epoch == 1 && chain.deed().root.0 == joining.id().0;
-    let birth = birth.as_ref().filter(is_its).filter(|chain| chain.check(&mesh.mesh_id()).is_ok());
-    let birth = birth.ok_or(Refusal::NotOwner)?;
-    Loan::grants(mesh, birth, terms).await.map_err(|why| Refusal::Cannot(why.to_string()))
 }
 
 /// Joins again the daemons of a kind for which this node was recruited.

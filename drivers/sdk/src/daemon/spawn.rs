@@ -55,7 +55,7 @@ impl Hosted {
         }
         let Blob { list, bytes } = rt::enter(mesh.rt(), Blob::of(shared.dated(image))).await?;
         let (terms, parent) =
-            (Terms { version: D::VERSION, ..title.terms.clone() }, Some((self.id(), list.id())));
+            (Terms { version: D::VERSION, ..title.terms.fixed() }, Some((self.id(), list.id())));
         let image = (!net_proto::planted!(ForkRootless)).then(|| bytes.into_bytes());
         Ok(Spawning { mesh, name, terms, image, parent, of: PhantomData })
     }
@@ -165,6 +165,7 @@ impl<D: Daemon> Spawning<D> {
     /// A durable daemon that was spawned here and has moved is not started a second time: its handle says whether it
     /// [is here](Hosted::is_here). So a program can spawn the same at each of its starts. With one that another node has spawned and that has
     /// come here, this goes on only if that node is named as an [operator](Self::operator); else it fails with [`DaemonError::Settings`].
+    /// It also does if anything else is said of it than that node said, unless this one may [force](Self::force) it.
     pub async fn spawn(self) -> Result<Hosted> {
         rt::enter(self.mesh.rt(), Box::pin(self.begin(false))).await.map(|(hosted, _)| hosted)
     }
@@ -251,7 +252,7 @@ impl<D: Daemon> Spawning<D> {
         // Only now nobody changes it.
         let (title, past) = match known()? {
             Some(title) if title.standing.owns() => {
-                let terms = Terms { grants: title.terms.grants.clone(), ..terms };
+                let terms = terms_again(&title, terms, mesh.id())?;
                 (Arc::new(Title { chain: title.chain.clone(), terms, standing: Standing::Here }), Past::Known)
             }
             Some(title) => (title, Past::Known),
@@ -280,6 +281,18 @@ fn by_name(store: &Store, name: &str, me: EntityId) -> Option<Arc<Title>> {
 /// Whether a daemon came from a creator whom these terms do not trust. That could move it away with all that it is told and reads here.
 fn is_foreign(chain: &Chain, terms: &Terms, me: EntityId) -> bool {
     chain.deed().epoch > 1 && chain.creator() != me && !terms.operators.contains(&chain.creator())
+}
+
+/// The terms with which a stored daemon goes on when a program says these. Other hosts would take new ones only from who may force it.
+fn terms_again(title: &Title, said: Terms, me: EntityId) -> Result<Terms> {
+    let Title { chain, terms, .. } = title;
+    let Some(patron) = terms.patron().filter(|_| !chain.may_force(&me)) else { return Ok(said) };
+    let same = Terms { operators: terms.operators.clone(), ..said.fixed() };
+    if same != terms.fixed() {
+        let name = chain.name();
+        return Err(DaemonError::Settings(format!("say of `{name}` what {patron} said when it spawned it")));
+    }
+    Ok(Terms { version: said.version, ..terms.clone() })
 }
 
 /// What a new daemon makes of the image of another one: it has said nothing yet.

@@ -14,7 +14,7 @@ use futures_util::FutureExt;
 use net_proto::authority::covers;
 use net_proto::bus::{MAX_EVENT, ProducerId};
 use net_proto::daemon::{Aside, Effect, Image, Lazy, Origin, Output, Phase, Source};
-use net_proto::handover::{Chain, Terms};
+use net_proto::handover::Terms;
 use net_proto::storage::Ticket;
 use net_shell::log::record_value;
 
@@ -93,7 +93,7 @@ pub(super) struct Task<D: Daemon> {
     /// It takes nothing from those.
     pub(super) is_paused: bool,
     /// It is somebody else's, and gets nothing there that its publishers guard by themselves, unless its host lends that.
-    is_guest: bool,
+    pub(super) is_guest: bool,
     /// Where it says something.
     channels: Vec<Channel>,
     /// Takes the calls of others.
@@ -170,8 +170,8 @@ impl<D: Daemon> Task<D> {
     }
 
     /// Notes whose the daemon is, before it subscribes.
-    pub(super) fn patron(&mut self, chain: &Chain) {
-        self.is_guest = chain.patron() != self.mesh.id();
+    pub(super) fn patron(&mut self, terms: &Terms) {
+        self.is_guest = terms.patron().is_some_and(|patron| patron != self.mesh.id());
     }
 
     /// Subscribes to what it reads, behind what an image has. It may go on with a later image: the cell takes no event twice.

@@ -195,7 +195,7 @@ impl Chain {
         Self { moves: [force].into(), ..self.clone() }
     }
 
-    /// Whether this node may do that: the creator, and those whom the birth names. An owner can change the terms, but not these.
+    /// Whether this node may do that: the creator, and those whom the birth names. Only these can sign its terms.
     pub fn may_force(&self, node: &EntityId) -> bool {
         *node == self.creator() || self.said.operators.contains(node)
     }
@@ -269,12 +269,6 @@ impl Chain {
     /// The node that spawned it.
     pub const fn creator(&self) -> EntityId {
         self.birth.1.owner
-    }
-
-    /// Whose rights the daemon needs on any other node: its creator's, or those of an operator that took it to itself with the last force.
-    pub fn patron(&self) -> EntityId {
-        let force = self.moves.first().filter(|(said, deed)| self.is_forced() && said.issuer == deed.owner);
-        force.map_or(self.creator(), |(_, deed)| deed.owner)
     }
 
     /// What the newest statement says,

@@ -15,6 +15,7 @@ mod chain;
 mod machine;
 mod parts;
 mod refusal;
+mod signed;
 mod terms;
 #[cfg(test)]
 mod tests;
@@ -24,7 +25,7 @@ pub use chain::{Birth, Chain, DaemonId, Deed, MAX_OWNERS, OWNER, reign};
 pub use machine::{AGAIN, Effect, FREEZE, Handover, Progress, Question, RESERVED, Resting};
 pub use parts::{MAX_BATCH, Parts, batch};
 pub use refusal::{Failure, Refusal};
-pub use terms::{Standing, Terms, Title};
+pub use terms::{Signed, Standing, Terms, Title};
 pub use wire::{Answer, Offer, Request, SERVICE};
 
 /// Titles, requests and answers for tests and fuzzers: one of each kind.

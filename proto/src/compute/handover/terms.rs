@@ -41,8 +41,17 @@ pub struct Terms {
     pub needs: BTreeMap<String, u32>,
     /// Who may move and stop it, beside its creator and its host.
     pub operators: Vec<EntityId>,
-    /// Grants of its [patron](Chain::patron), as its last host had them. Each host checks their signatures.
+    /// Grants of its [patron](Self::patron), as its last host had them. Each host checks their signatures.
     pub grants: Vec<Vec<u8>>,
+    /// There once they have left the node that said them.
+    pub signed: Option<Signed>,
+}
+
+/// The signature of the [patron](Terms::patron) under the [fixed](Terms::fixed) terms of one daemon.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Signed {
+    pub(super) by: EntityId,
+    pub(super) signature: [u8; 64],
 }
 
 fn read_names(r: &mut Reader<'_>) -> Result<Vec<String>, DecodeError> {
@@ -60,7 +69,7 @@ impl Terms {
 
     pub(super) fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let (kind, version, flags) = (text(r, MAX_NAME, "kind")?, r.u8("version")?, r.u8("flags")?);
-        if flags > 7 {
+        if flags > 15 {
             return Err(DecodeError::Invalid("flags"));
         }
         let (reads, publishes) = (read_names(r)?, read_names(r)?);
@@ -84,15 +93,33 @@ impl Terms {
                 return Err(DecodeError::NotCanonical("grants"));
             }
         }
+        let signed = match flags & 8 {
+            0 => None,
+            _ => Some(Signed { by: EntityId(r.array("patron")?), signature: r.array("signature")? }),
+        };
         let (is_durable, serves) = (flags & 1 != 0, flags & 2 != 0);
-        Ok(Self { kind, version, is_durable, serves, reads, publishes, tags, on, needs, operators, grants })
+        Ok(Self {
+            kind,
+            version,
+            is_durable,
+            serves,
+            reads,
+            publishes,
+            tags,
+            on,
+            needs,
+            operators,
+            grants,
+            signed,
+        })
     }
 
     pub(super) fn write(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
         w.bytes(self.kind.as_bytes())?;
         w.u8(self.version)?;
         let has_grants = !self.grants.is_empty();
-        w.u8(u8::from(self.is_durable) | u8::from(self.serves) << 1 | u8::from(has_grants) << 2)?;
+        let flags = [self.signed.is_some(), has_grants, self.serves, self.is_durable];
+        w.u8(flags.into_iter().fold(0, |all, flag| (all << 1) | u8::from(flag)))?;
         write_names(&self.reads, w)?;
         write_names(&self.publishes, w)?;
         w.bytes(&self.tags.to_vec())?;
@@ -107,7 +134,10 @@ impl Terms {
         if has_grants {
             w.varint(self.grants.len() as u64)?;
         }
-        self.grants.iter().try_for_each(|grant| w.bytes(grant))
+        self.grants.iter().try_for_each(|grant| w.bytes(grant))?;
+        let Some(Signed { by, signature }) = &self.signed else { return Ok(()) };
+        w.put(&by.0)?;
+        w.put(signature)
     }
 }
 

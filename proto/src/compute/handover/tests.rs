@@ -100,6 +100,46 @@ fn only_the_creator_and_the_operators_of_the_birth_can_force_an_owner() {
 }
 
 #[test]
+fn an_owner_can_change_nothing_of_the_terms_but_version_and_grants() {
+    let chain = operated();
+    let signed = |by: u8, daemon: DaemonId| {
+        let mut terms = Terms { reads: ["plant/7".into()].into(), on: "x".repeat(300), ..Terms::default() };
+        terms.sign(&MESH, daemon, &node(by));
+        terms
+    };
+    let counts = |terms: Terms| {
+        let sent = Request::Offer(Offer { attempt: 1, chain: chain.clone(), terms }).to_vec();
+        let Ok(Request::Offer(offer)) = Request::decode_exact(&sent) else { panic!("it is an offer") };
+        offer.has_signed_terms(&MESH)
+    };
+    let terms = signed(1, chain.id());
+    let mut passed_on = Terms { version: 9, grants: alloc::vec![alloc::vec![7]], ..terms.clone() };
+    passed_on.sign(&MESH, chain.id(), &node(3));
+    assert_eq!(passed_on.patron(), Some(node(1).id()));
+    assert!(counts(passed_on) && counts(signed(8, chain.id())));
+    assert!(!counts(signed(3, chain.id())), "its owner has signed");
+    assert!(!counts(signed(1, DaemonId([6; 32]))), "they are those of another daemon");
+    assert!(!terms.is_signed(&MeshId([8; 32]), chain.id()), "in another mesh");
+    let changes: [fn(&mut Terms); 10] = [
+        |it| it.kind.push('x'),
+        |it| it.is_durable = true,
+        |it| it.serves = true,
+        |it| it.reads.push("vault".into()),
+        |it| it.publishes = core::mem::take(&mut it.reads),
+        |it| it.tags = crate::mesh::index::caps().tag("sums"),
+        |it| it.on.clear(),
+        |it| _ = it.needs.insert("cores".into(), 1),
+        |it| it.operators.push(node(3).id()),
+        |it| it.signed = None,
+    ];
+    for (number, change) in changes.into_iter().enumerate() {
+        let mut changed = terms.clone();
+        change(&mut changed);
+        assert!(!counts(changed), "change {number}");
+    }
+}
+
+#[test]
 fn who_owned_a_daemon_before_a_force_has_no_say_after_it() {
     let (before, forced) = (operated(), force(&operated(), 8, 4));
     // However high it counts.

@@ -41,7 +41,7 @@ impl<D: Daemon> Seat<D> {
     /// Before the first step of a stay: asks whether the daemon may run, and again whenever the answer ends.
     pub(super) async fn vouch(&mut self) -> Result<()> {
         let (shared, title) = (self.task.shared.clone(), self.task.shared.title());
-        let Some(mut loan) = Loan::new(&self.task.mesh, &title.chain, &title.terms) else {
+        let Some(mut loan) = Loan::new(&self.task.mesh, title.chain.name(), &title.terms) else {
             return note(&shared, Ok(()));
         };
         let answer = loan.ask().await;

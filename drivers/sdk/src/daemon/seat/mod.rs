@@ -211,7 +211,7 @@ impl<D: Daemon> Seat<D> {
         // What it has said here leaves from here.
         self.is_passing &= image.outbox.is_empty();
         if !self.is_passing {
-            self.task.patron(&title.chain);
+            self.task.patron(&title.terms);
             self.task.open(&title.terms).await?;
             self.task.subscribe(&title.terms, &image).await?;
         }

@@ -59,6 +59,9 @@ impl<D: Daemon> Seat<D> {
             (Arc::unwrap_or_clone(state.title.get()), state.frozen.clone(), state.cell.image().clone())
         };
         terms.version = terms.version.max(D::VERSION);
+        if question != Question::Image {
+            terms.sign(&mesh.mesh_id(), shared.id, &mesh.inner.daemons.identity);
+        }
         let (epoch, is_awaited) = (chain.deed().epoch, self.mover.is_some());
         let errand = async move {
             // Else a directory that was restored would begin a second chain.

@@ -116,8 +116,8 @@ impl<D: Daemon> Seat<D> {
         if !is_allowed {
             kind.allows(from, &offer).await?;
         }
-        let grants = Loan::grants(&mesh, &offer.chain, terms).await.map_err(cannot)?;
-        self.task.patron(&offer.chain);
+        let grants = Loan::grants(&mesh, offer.chain.name(), terms).await.map_err(cannot)?;
+        self.task.patron(terms);
         let place =
             kind.reserve(mesh.inner.daemons.find(self.task.shared.id).ok_or(Refusal::Busy)?, terms)?;
         mesh.inner
@@ -190,7 +190,7 @@ impl<D: Daemon> Seat<D> {
             read_state(self.task.crew(), name, move |name| make_ready::<D>(name, Blob::clone(&frozen)));
         let (blob, image, value) = read.await.map_err(cannot)??;
         self.task.is_paused = true;
-        self.task.patron(&chain);
+        self.task.patron(&terms);
         self.task.open(&terms).await.map_err(cannot)?;
         self.task.serve(&terms).await.map_err(cannot)?;
         self.task.subscribe(&terms, &image).await.map_err(cannot)?;

@@ -162,9 +162,8 @@ async fn reign<D: Daemon>(
     let shared = Shared::new(mesh.rt(), Arc::new(recruit::title(mesh, &member.name, terms)), claim);
     let mut task = Task::<D>::new(mesh.clone(), shared.clone(), claim.life.clone(), None);
     task.write_with(pen, terms);
-    if let Some(birth) = &member.birth {
-        task.patron(birth);
-    }
+    // Also with terms that this node has signed: who brought them back has chosen the other members, and they get all that it reads.
+    task.is_guest = member.is_recruit;
     task.subscribe(terms, &image).await?;
     shared.set_clock(&image, Some(heard.time_of(&image)));
     shared.state().cell = Cell::new(term, image);

@@ -117,7 +117,7 @@ impl<D: Daemon> StandbySpawning<D> {
         terms.is_durable = true;
         let first = image.map_or_else(|| Ok(Image::default()), |image| first_image(&name, &image))?;
         service::begin(&mesh).await?;
-        let joining = Joining { mesh, name, terms, voters, founders, keep, birth: None };
+        let joining = Joining { mesh, name, terms, voters, founders, keep };
         joining.check_guards().map_err(DaemonError::Settings)?;
         // A host would begin with the default state.
         let may_recruit = first == Image::default();
@@ -175,7 +175,7 @@ pub(super) fn serve<D: Daemon>(joining: Joining, claim: Claim) {
 /// Opens the daemon's log, and joins. `Ok`: this node is a member, and the mesh is being told. `first` is the image that its program
 /// starts the daemon from; a recruit has none.
 async fn enter(joining: &Joining, claim: &Claim, first: Option<&Image>) -> Result<(Arc<Member>, Front)> {
-    let Joining { mesh, name, terms, voters, keep, birth, .. } = joining;
+    let Joining { mesh, name, terms, voters, keep, .. } = joining;
     if let Some(mut loan) = joining.loan() {
         loan.ask().await?;
     }
@@ -190,7 +190,6 @@ async fn enter(joining: &Joining, claim: &Claim, first: Option<&Image>) -> Resul
         keep: *keep,
         is_recruit: first.is_none(),
         is_blank: first.is_none_or(|image| *image == Image::default()),
-        birth: birth.clone(),
         log,
         book,
         running: Mutex::new(None),
@@ -248,7 +247,7 @@ async fn run<D: Daemon>(member: Arc<Member>, first: Image, front: Front, claim: 
     // Nobody would ask a recruit again when the daemon is to go on.
     let stopped = async { if member.is_recruit { pending().await } else { until_stopped(&member).await } };
     // A recruit that only stood still would go on serving what the other members write into the log.
-    let loan = member.birth.as_ref().and_then(|birth| Loan::new(&member.mesh, birth, &member.terms));
+    let loan = Loan::new(&member.mesh, &member.name, &member.terms);
     let duties: [Duty<'_>; 8] = [
         Box::pin(Loan::lasts(loan)),
         Box::pin(report(&member)),

@@ -100,8 +100,8 @@ async fn seek(member: &Member, status: &Status, lost: EntityId, promises: &mut P
     }
     let (mesh, name, terms) = (member.mesh.clone(), member.name.clone(), member.terms.clone());
     // A node that is not named never founds a log.
-    let (founders, birth) = (Some(vec![mesh.id()]), member.birth.clone());
-    let joining = Joining { mesh, name, terms, voters: member.voters, founders, keep: member.keep, birth };
+    let founders = Some(vec![mesh.id()]);
+    let joining = Joining { mesh, name, terms, voters: member.voters, founders, keep: member.keep };
     recruit::seek(&joining, &left, &out, promises).await.is_some()
 }
 

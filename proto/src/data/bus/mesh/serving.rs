@@ -645,7 +645,7 @@ impl Serving {
             if planted!(TakeUnchecked) && asked.group.is_some() {
                 continue;
             }
-            let is_for_guest = asked.is_for_guest;
+            let is_for_guest = asked.is_for_guest && !planted!(GuestLetIn);
             let may = |name: &str| -> Result<Pass, Why> {
                 let pass = fx.may(who, Right::Read, name).map_err(Why::NoGrant)?;
                 if is_for_guest && !fx.leaves_open(Right::Read, name) {
