@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use net_proto::codec::Wire;
 use net_proto::handover::{Answer, Chain, Offer, Request, SERVICE, Standing, Terms, Title};
-use net_sdk::daemon::{About, Cx, Daemon, DaemonError, DaemonId, Event, Failure as Unmoved, Host, Refusal};
+use net_sdk::daemon::{
+    About, Cx, Daemon, DaemonError, DaemonId, Event, Failure as Unmoved, Health, Host, Refusal,
+};
 use net_sdk::{Channel, Grant, Guard, Identity, Mesh, No, Right, rt};
 use net_sim::{Failure, Sim, World, WorldConfig, check, ensure};
 use serde::{Deserialize, Serialize};
@@ -317,4 +319,27 @@ fn a_recruit_cannot_recruit_with_other_terms() {
     let answer = enlist(Terms { reads: vec!["vault".into()], ..terms.clone() });
     assert!(answer.contains("signed"), "{answer}");
     assert_eq!(enlist(terms), r#""enlisted""#);
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_halted_replica_lacks_in_its_group_until_it_goes_on_and_is_stopped_with_it() {
+    let mut all = Machines::new(&[""; 3]);
+    let hosts = [0, HOST].map(|place| hosting(&mut all, place));
+    all.run_for(secs(4));
+    let like = all.node(CREATOR).host::<Count>("count").reads("plant/*");
+    let group = all.on(CREATOR, async move { like.replicas(2).await.unwrap() });
+    // Until it looks no more by itself.
+    all.run_for(secs(10));
+    assert_eq!(group.health(), Health::Healthy);
+    let first = hosts[1].daemons()[0].id();
+    for (reader, health) in
+        [(HOST, Health::Degraded(1)), (CREATOR, Health::Healthy), (HOST, Health::Degraded(1))]
+    {
+        let (mesh, guard) = (all.node(HOST), Guard::new([Right::Read]).by(id(reader)));
+        all.on(HOST, async move { mesh.guard("plant/*", guard).await.unwrap() });
+        all.world.eventually(secs(20), "the group knows", |_| group.health() == health).unwrap();
+        assert_eq!(hosts[1].daemons()[0].id(), first);
+    }
+    all.on(CREATOR, async move { group.stop().await.unwrap() });
+    assert!(hosts.iter().all(|host| host.daemons().is_empty()));
 }

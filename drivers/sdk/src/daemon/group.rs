@@ -35,6 +35,8 @@ const OWED: Duration = Duration::from_secs(10);
 struct Seen {
     /// Each replica with its host, the oldest first.
     members: Vec<(DaemonId, EntityId)>,
+    /// Those that do not count, as they stand still.
+    halted: Vec<DaemonId>,
     /// Why the last one that lacked could not be spawned.
     trouble: Option<DaemonError>,
     /// Closed, and made anew, whenever the hosts were asked.
@@ -102,7 +104,14 @@ impl<D: Daemon> Spawning<D> {
             )));
         }
         let (news, (wants, wanted)) = (async_channel::bounded(1), async_channel::bounded::<()>(1));
-        let seen = Seen { members: Vec::new(), trouble: None, news, has_looked: false, is_over: false };
+        let seen = Seen {
+            members: Vec::new(),
+            halted: Vec::new(),
+            trouble: None,
+            news,
+            has_looked: false,
+            is_over: false,
+        };
         let (mesh, watched) =
             (self.mesh.clone(), Arc::new(Watched { wanted: count, seen: Mutex::new(seen) }));
         let kept = watched.clone();
@@ -133,7 +142,8 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
     loop {
         while let Some(Some(_)) = hosts.next().now_or_never() {}
         let began = rt::now();
-        let (mut members, mut is_sure) = look(&like).await;
+        let (mut members, halted, mut is_sure) = look(&like).await;
+        group.seen().halted = halted;
         let lacks = members.len() < group.wanted;
         if group.seen().has_looked {
             group.tell(|seen| seen.members.clone_from(&members));
@@ -185,35 +195,40 @@ async fn add<D: Daemon>(like: &Spawning<D>, siblings: &[EntityId]) -> Result<Dae
     rt::first(Box::pin(like.clone().pass(None, siblings)), silent).await?
 }
 
-/// Asks all hosts of its kind for the replicas of a group, the oldest first. And whether all have answered.
-async fn look<D: Daemon>(like: &Spawning<D>) -> (Vec<(DaemonId, EntityId)>, bool) {
+/// Asks all hosts of its kind for the replicas of a group: those that run, the oldest first; those that are halted; and whether all have
+/// answered.
+async fn look<D: Daemon>(like: &Spawning<D>) -> (Vec<(DaemonId, EntityId)>, Vec<DaemonId>, bool) {
     let (mesh, name) = (&like.mesh, like.name.as_str());
     let hosts: Vec<_> = mesh.find_nodes(pred!(host({ D::kind() }))).iter().map(|found| found.id).collect();
     let ask = |host| async move { (host, replica(mesh, name, host).await) };
     let mut answers = stream::iter(hosts).map(ask).buffer_unordered(AT_ONCE);
-    let (mut found, mut is_sure) = (BTreeMap::new(), true);
-    while let Some((host, chain)) = answers.next().await {
-        is_sure &= chain.is_ok();
-        found.extend(chain.ok().flatten().map(|it| (it.id(), (it.since(), host))));
+    let (mut found, mut halted, mut is_sure) = (BTreeMap::new(), Vec::new(), true);
+    while let Some((host, answer)) = answers.next().await {
+        match answer {
+            Ok(Some((chain, false))) => _ = found.insert(chain.id(), (chain.since(), host)),
+            Ok(Some((chain, true))) => halted.push(chain.id()),
+            Ok(None) => {}
+            Err(_) => is_sure = false,
+        }
     }
     let mut members: Vec<_> = found.into_iter().collect();
     members.sort_by_key(|(_, (since, _))| *since);
-    (members.into_iter().map(|(daemon, (_, host))| (daemon, host)).collect(), is_sure)
+    (members.into_iter().map(|(daemon, (_, host))| (daemon, host)).collect(), halted, is_sure)
 }
 
-/// The replica that a host runs, if any. Its word is not enough: it could name any daemon of this node, and have that stopped as one too
-/// many.
-async fn replica(mesh: &Mesh, name: &str, host: EntityId) -> Result<Option<Chain>> {
+/// The replica that a host has, if any, and whether it is halted. Its word is not enough: it could name any daemon of this node, and have
+/// that stopped as one too many.
+async fn replica(mesh: &Mesh, name: &str, host: EntityId) -> Result<Option<(Chain, bool)>> {
     let daemons = mesh.daemons_of(host).await?;
     // A node has one of a name, whatever it says.
-    let own = daemons.into_iter().find(|it| it.name == name && it.creator == mesh.id()).map(|it| it.id);
-    let Some(id) = own else { return Ok(None) };
+    let own = daemons.into_iter().find(|it| it.name == name && it.creator == mesh.id());
+    let Some((id, is_halted)) = own.map(|it| (it.id, it.halt.is_some())) else { return Ok(None) };
     let answer = courier::ask(mesh, host, &Request::Where(id), SOON).await;
     match answer {
         Ok(Answer::Owned { chain, runs: true })
             if proves(&chain, &mesh.mesh_id(), (mesh.id(), name), host) =>
         {
-            Ok(Some(chain))
+            Ok(Some((chain, is_halted)))
         }
         _ => Err(DaemonError::NotFound(id)),
     }
@@ -242,7 +257,8 @@ impl fmt::Debug for Group {
 }
 
 impl Group {
-    /// How it was when its hosts were last asked. A replica counts as lost when the mesh has lost its host, which takes some seconds.
+    /// How it was when its hosts were last asked. A replica counts as lost when the mesh has lost its host, which takes some seconds,
+    /// and while it is [halted](super::Halt).
     pub fn health(&self) -> Health {
         self.watched.health(&self.watched.seen())
     }
@@ -257,7 +273,7 @@ impl Group {
         self.watched.seen().trouble.clone()
     }
 
-    /// Each replica with its host, the oldest first.
+    /// Each replica that runs, with its host, the oldest first.
     pub fn members(&self) -> Vec<(DaemonRef, EntityId)> {
         self.watched.seen().members.iter().map(|(daemon, host)| (self.mesh.daemon(*daemon), *host)).collect()
     }
@@ -267,7 +283,9 @@ impl Group {
         self.wants.close();
         _ = (&mut self.task).await;
         let mut stopped = Ok(());
-        for (daemon, _) in self.members() {
+        let mut all: Vec<_> = self.members().into_iter().map(|(daemon, _)| daemon).collect();
+        all.extend(self.watched.seen().halted.iter().map(|daemon| self.mesh.daemon(*daemon)));
+        for daemon in all {
             stopped = stopped.and(daemon.stop().await);
         }
         stopped

@@ -65,6 +65,11 @@ impl Room {
         Self { zone: zone.into(), life, ..self }
     }
 
+    /// Makes what it announces news, though its room is the same: those who watch it ask again what it runs.
+    pub const fn stir(&mut self) {
+        self.life = self.life.wrapping_add(1);
+    }
+
     /// What the node announces of it.
     pub fn tags(&self) -> Capabilities {
         let kind = &self.kind;

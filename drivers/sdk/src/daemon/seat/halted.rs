@@ -44,12 +44,13 @@ impl<D: Daemon> Seat<D> {
         let Some(mut loan) = Loan::new(&self.task.mesh, title.chain.name(), &title.terms) else {
             return note(&shared, Ok(()));
         };
-        let answer = loan.ask().await;
+        let answer = Box::pin(loan.ask()).await;
         note(&shared, answer)?;
         let task = rt::spawn(Box::pin(async move {
             loop {
                 loan.doubted().await;
-                let answer = loan.ask().await;
+                // In a box: the task of an idle daemon is to be small.
+                let answer = Box::pin(loan.ask()).await;
                 if note(&shared, answer).is_err() {
                     return;
                 }
@@ -72,6 +73,13 @@ impl<D: Daemon> Seat<D> {
             self.watch.as_mut().is_some_and(|it| std::mem::replace(&mut it.is_halted, is_halted));
         if self.task.wanted.is_closed() {
             return Err(DaemonError::Ended);
+        }
+        if is_halted != was_halted
+            && !title.terms.is_durable
+            && let Some(kind) = self.task.mesh.inner.daemons.kind(D::kind())
+        {
+            // It may be a replica.
+            kind.change(|guests| guests.room.stir());
         }
         if !is_halted {
             if was_halted {
