@@ -219,6 +219,11 @@ fn a_daemon_reads_what_a_publisher_guards_by_itself_only_if_its_host_lends_that(
     all.on(CREATOR, async move {
         let [near, lent] = daemons;
         assert_eq!((near.call::<u64>(&()).await, lent.call::<u64>(&()).await), (Ok(1), Ok(2)));
+        let lines = near.lines().await.unwrap();
+        assert!(lines.len() == 1 && lines[0].text.contains("does not let this node read"), "{lines:?}");
+        for (host, is_refused) in [(HOST, true), (lender, false)] {
+            assert_eq!(creator.daemons_of(id(host)).await.unwrap()[0].refused.is_some(), is_refused);
+        }
         let late = late.spawn_on(id(HOST)).await;
         let is_refused =
             matches!(late, Err(DaemonError::Move { why: Unmoved::Refused(Refusal::Cannot(_)), .. }));

@@ -106,14 +106,14 @@ fn told(it: &About, host: EntityId) -> Value {
         "event": "daemon", "id": it.id.to_string(), "name": it.name, "kind": it.kind, "host": host.to_string(),
         "durable": it.is_durable, "voters": it.voters, "moves": it.moves, "bytes": it.size,
         "events": it.events, "steps": it.steps, "errors": it.errors, "inputs": inputs, "told": it.told,
-        "halted": it.halt.as_ref().map(ToString::to_string), "unguarded": it.unguarded,
+        "halted": it.halt.as_ref().map(ToString::to_string), "unguarded": it.unguarded, "refused": it.refused,
     })
 }
 
 /// What is amiss with a daemon, to follow other words.
 fn trouble(it: &About) -> String {
     let halted = it.halt.iter().map(|halt| format!("; halted: {halt}"));
-    halted.chain(it.unguarded.iter().map(|why| format!("; {why}"))).collect()
+    halted.chain(it.unguarded.iter().chain(&it.refused).map(|why| format!("; {why}"))).collect()
 }
 
 async fn ls(mesh: &Mesh, output: Output) -> Result<()> {

@@ -1,7 +1,9 @@
 //! Daemons from a terminal.
 
-use net_sdk::Mesh;
-use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Failure, Progress};
+use std::time::Duration;
+
+use net_sdk::daemon::{About, Cx, Daemon, DaemonError, Event, Failure, Progress};
+use net_sdk::{EntityId, Guard, Mesh, Right};
 use serde::{Deserialize, Serialize};
 
 use crate::common::{last, run, told};
@@ -47,6 +49,45 @@ async fn anybody_sees_a_daemon_and_its_operator_moves_and_stops_it() -> net_sdk:
     assert_eq!(last(&net(&ops, &["move", "count"]))["host"], b.id().to_string());
     assert_eq!(last(&net(&other, &["stats", &count.id().to_string()[..8]]))["moves"], 1);
     assert_eq!((net(&ops, &["stop", "count"]).status.code(), host.daemons().len()), (Some(0), 0));
+    Ok(())
+}
+
+/// Asks a host until something is so of its daemon.
+async fn until(mesh: &Mesh, host: EntityId, is: fn(&About) -> bool) {
+    let asking = async { while !mesh.daemons_of(host).await.expect("it answers").iter().any(is) {} };
+    tokio::time::timeout(Duration::from_secs(60), asking).await.expect("it comes about");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn it_says_that_a_daemon_is_refused_or_halted() -> net_sdk::Result<()> {
+    let dir = tempfile::tempdir().expect("a folder");
+    let a = Mesh::builder().bind("127.0.0.1:0").start().await?;
+    let b = Mesh::builder().bind("127.0.0.1:0").join(&a.invite()).start().await?;
+    let _host = b.hosts::<Count>().await?;
+    let plant = a.channel("plant/*").open().await?;
+    let _count = a.host::<Count>("count").reads("plant/*").spawn_on(b.id()).await?;
+    let (invite, dir) = (a.invite().to_string(), dir.path().to_str().expect("UTF-8"));
+    let net = |args: &[&str]| run(&[&["daemon"], args, &["--to", &invite, "--dir", dir]].concat());
+    let text = || {
+        let output = net(&["ls"]);
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    };
+    let has = |value: &serde_json::Value, words: &str| value.as_str().is_some_and(|it| it.contains(words));
+
+    a.guard("plant/*", Guard::new([Right::Read]).by(b.id())).await?;
+    plant.publish("plant/7", &7)?;
+    until(&a, b.id(), |it| it.refused.is_some()).await;
+    let (listed, words) = (last(&net(&["ls", "--json"])), "does not let this node read `plant/*`");
+    assert!(has(&listed["refused"], words) && listed["halted"].is_null(), "{listed}");
+    assert!(text().contains(words));
+
+    b.guard("plant/*", Guard::new([Right::Read])).await?;
+    until(&a, b.id(), |it| it.halt.is_some()).await;
+    let (listed, words) = (last(&net(&["ls", "--json"])), "lacks `Right::Read` on `plant/*`");
+    assert!(has(&listed["halted"], words), "{listed}");
+    assert!(text().contains("; halted: it runs for"));
+    let verdicts = told(&net(&["why", "count", "--json"]));
+    assert!(verdicts.iter().any(|it| it["runs"] == true && has(&it["why"], words)), "{verdicts:?}");
     Ok(())
 }
 

@@ -322,6 +322,12 @@ impl Subscription {
         all
     }
 
+    /// Why a publisher does not let this node read now, if there is one.
+    pub(crate) fn refusal(&self) -> Option<&ChannelError> {
+        let mut errors = self.followed.values().filter_map(|followed| followed.lets.as_ref()?.as_ref().err());
+        errors.find(|error| matches!(error, ChannelError::Refused { .. }))
+    }
+
     /// Other [subnets](crate::MeshBuilder::subnet) in which there may be publishers that it does not know now: as [`NodeWatch::missing`].
     pub fn missing(&self) -> Vec<String> {
         self.watch.missing()

@@ -23,6 +23,7 @@ use super::life::{Claim, Life};
 use super::lines::{Line, Lines};
 use super::step::Answer;
 use super::{DaemonError, Event, Halt};
+use crate::channel::ChannelError;
 use crate::hosts::Blob;
 use crate::log::LogError;
 
@@ -65,6 +66,9 @@ pub struct About {
     /// If it has a standby: which guard keeps nobody out, as it was set after the spawn and every member may keep the daemon's log.
     #[serde(default)]
     pub unguarded: Option<String>,
+    /// One of the publishers that did not let it read when it last heard of any, and why. It goes on without their events.
+    #[serde(default)]
+    pub refused: Option<String>,
 }
 
 /// How far a daemon is behind with something that it reads.
@@ -182,6 +186,8 @@ pub(super) struct State {
     pub(super) end: Option<Box<DaemonError>>,
     /// It takes nothing for now, and why.
     pub(super) halt: Option<Box<Halt>>,
+    /// See [`About::refused`].
+    pub(super) refused: Option<Box<ChannelError>>,
     /// Nobody reads its mail any more.
     pub(super) is_over: bool,
     /// It ends because somebody said so, and not only with its handles.
@@ -272,6 +278,7 @@ impl Shared {
             wakers: Lazy::default(),
             end: None,
             halt: None,
+            refused: None,
             is_over: false,
             is_stopped: false,
             events: 0,
@@ -360,6 +367,7 @@ impl Shared {
             told,
             halt: state.halt.as_deref().cloned(),
             unguarded: None,
+            refused: state.refused.as_ref().map(ToString::to_string),
         })
     }
 

@@ -458,6 +458,18 @@ impl<D: Daemon> Task<D> {
         Ok(())
     }
 
+    /// Tells people if a publisher keeps its events from the daemon, whose code hears nothing of that.
+    fn note_refusal(&self) {
+        let now = self.sources.iter().find_map(|(_, source)| source.refusal()).cloned().map(Box::new);
+        let before = mem::replace(&mut self.shared.state().refused, now.clone());
+        if before != now
+            && let Some(why) = now
+        {
+            tracing::warn!(daemon = %self.shared.name, %why, "a daemon goes on without the events of a publisher");
+            self.write(|all| all.write(self.shared.wall(), &why.to_string()));
+        }
+    }
+
     /// Gives the cell what a channel had.
     fn take(&mut self, (at, item): (usize, Item)) -> Result<(), DaemonError> {
         let (part, source) = &self.sources[at];
@@ -481,6 +493,7 @@ impl<D: Daemon> Task<D> {
             }
             other => {
                 tracing::debug!(daemon = %self.shared.name, ?other, "news of what a daemon reads");
+                self.note_refusal();
                 return Ok(());
             }
         };

@@ -94,6 +94,7 @@ impl<D: Daemon> Seat<D> {
         self.drive().await?;
         if !was_halted {
             self.task.sources.clear();
+            shared.state().refused = None;
             self.task.served = None;
             self.withdraw_tags();
         }

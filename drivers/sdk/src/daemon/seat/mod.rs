@@ -242,6 +242,7 @@ impl<D: Daemon> Seat<D> {
             let mut state = self.task.shared.state();
             state.cell = Cell::new(state.title.get().chain.deed().epoch, image);
             (state.events, state.steps, state.errors) = (0, 0, 0);
+            state.refused = None;
             state.lines = self.task.store.as_ref().and_then(|store| Lines::load(store, self.task.shared.id));
             if self.is_passing {
                 state.cell.freeze(0);
