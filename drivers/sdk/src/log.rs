@@ -193,7 +193,7 @@ impl Log {
     pub fn tail(&self, from: Start) -> Tail {
         let from = match from {
             Start::Oldest => None,
-            Start::New => Some(self.last() + 1),
+            Start::New => Some(self.inner.reached() + 1),
             Start::At(position) => Some(position),
         };
         Tail { reader: self.inner.read(from), ready: VecDeque::new() }

@@ -390,6 +390,12 @@ impl Log {
         lock(&self.0.shared.state).last()
     }
 
+    /// As [`Self::last`], but the records count that a replicated log has for itself, and those that it lacks.
+    pub fn reached(&self) -> u64 {
+        let state = lock(&self.0.shared.state);
+        state.last().max(state.tail.durable())
+    }
+
     /// Whether an error has ended it. One that a reader gets before that may pass.
     pub fn has_failed(&self) -> bool {
         lock(&self.0.shared.state).error.is_some()

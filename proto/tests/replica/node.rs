@@ -49,7 +49,7 @@ impl Disk {
     }
 
     fn write(&mut self, write: &Write) {
-        if write.is_anew {
+        if write.anew.is_some() {
             (self.base, self.records) = (write.after, Vec::new());
         }
         self.records.truncate((write.after - self.base) as usize);

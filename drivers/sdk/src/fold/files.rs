@@ -141,7 +141,7 @@ pub(super) async fn load<F: Fold>(
     let files = read(&mut *storage).await.map_err(|why| wrong(folder, why))?;
     drop(storage);
     let size = files[0].len().max(files[1].len());
-    let (number, last) = (log.inner().number(), log.last());
+    let (number, last) = (log.inner().number(), log.inner().reached());
     let of_log = move |bytes: Vec<u8>| Snapshot::decode_exact(&bytes).ok().filter(|it| it.log == number);
     let mut found = rt::blocking(move || files.map(of_log)).await.map_err(|rt::Gone| LogError::Closed)?;
     if found.iter().flatten().all(|snapshot| snapshot.belongs(number, last)) {

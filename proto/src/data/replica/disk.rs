@@ -101,6 +101,8 @@ pub(super) struct Disk {
     /// The last position that the newest summary calls committed, and that a durable one does.
     marked: u64,
     pub settled: u64,
+    /// The last record for readers among those behind which the copy has begun, since it was opened.
+    last_gone: u64,
 }
 
 impl Disk {
@@ -117,6 +119,7 @@ impl Disk {
             held: 0,
             marked: 0,
             settled: 0,
+            last_gone: 0,
         }
     }
 
@@ -153,7 +156,7 @@ impl Disk {
     /// Takes a write. Its records can be read at once.
     pub fn write(&mut self, write: Write) {
         let recent = &mut self.recent.0;
-        if write.is_anew {
+        if write.anew.is_some() {
             recent.clear();
             (self.start, self.held) = (write.after + 1, 0);
         }
@@ -187,15 +190,15 @@ impl Disk {
             return self.files.commit(Vec::new()).map_err(|_| Unsound);
         }
         (self.summary.end, self.is_marked) = (first.after, false);
-        if first.is_anew {
-            self.summary.gone = first.after;
+        if let Some(visible) = first.anew {
+            (self.summary.gone, self.last_gone) = (first.after, visible);
         }
         self.files.go_on_at(first.after + 1);
         let (mut runs, mut size, mut kept) = (Vec::new(), 0, None);
         while let Some(write) = self.queue.front_mut() {
             size += write.runs.iter().map(Run::size).sum::<usize>();
             let fits = size <= MAX_RUNS && runs.len() + write.runs.len() <= RUNS;
-            if self.writing > 0 && (write.is_anew || write.after != self.summary.end || !fits) {
+            if self.writing > 0 && (write.anew.is_some() || write.after != self.summary.end || !fits) {
                 break;
             }
             self.summary.end += write.runs.iter().map(|run| u64::from(run.len())).sum::<u64>();
@@ -214,7 +217,8 @@ impl Disk {
 
     fn mark_summary(&mut self) -> Result<(), Unsound> {
         let Summary { applied, visible, gone, .. } = self.summary;
-        let summary = Summary { applied: applied.max(gone), visible: visible.max(gone), ..self.summary };
+        let (applied, visible) = (applied.max(gone), visible.max(self.last_gone));
+        let summary = Summary { applied, visible, ..self.summary };
         self.marked = summary.applied;
         self.files.mark(SUMMARY, &summary.bytes()).then_some(()).ok_or(Unsound)
     }
@@ -249,7 +253,7 @@ impl Disk {
         let gone = self.start - 1;
         let skips = self.summary.applied < gone && gone <= upto;
         if skips {
-            (self.summary.applied, self.summary.visible) = (gone, gone);
+            (self.summary.applied, self.summary.visible) = (gone, self.summary.visible.max(self.last_gone));
         }
         skips
     }
@@ -332,7 +336,7 @@ mod tests {
             kept.outline.push(term, 2);
             runs.extend([1, 2].map(|n| own_run(1, Place { term, position: after + n }, None)));
         }
-        Write { after, is_anew, term, runs, kept: Some(kept.clone()) }
+        Write { after, anew: is_anew.then_some(after), term, runs, kept: Some(kept.clone()) }
     }
 
     #[test]

@@ -60,9 +60,9 @@ impl Replica {
                 self.follow(Some(from));
                 self.batch(now, before, committed, term, runs, out);
             }
-            Say::Base { at, listed, members } => {
+            Say::Base { at, visible, listed, members } => {
                 self.follow(Some(from));
-                self.begin_anew(now, at, (listed, members), out);
+                self.begin_anew(now, at, visible.min(at.position), (listed, members), out);
             }
             // It believes that this node leads.
             Say::Ack { .. } | Say::Fork { .. } if !self.is_leader() => self.say(from, Say::Over, out),
@@ -182,6 +182,7 @@ impl Replica {
         &mut self,
         now: Instant,
         at: Place,
+        visible: u64,
         settled: (u64, Members),
         out: &mut Vec<Out>,
     ) {
@@ -191,7 +192,7 @@ impl Replica {
             self.take_back(0);
             (self.kept.outline, self.kept.settled) = (Outline::new(at), settled);
             let after = at.position;
-            self.write(now, Write { after, is_anew: true, term: 0, runs: Vec::new(), kept: None }, out);
+            self.write(now, Write { after, anew: Some(visible), term: 0, runs: Vec::new(), kept: None }, out);
         }
         self.matched = self.matched.max(at.position);
         self.commit(at.position, out);

@@ -185,7 +185,7 @@ impl Replica {
         let (base, term) = (self.kept.outline.base, self.kept.term);
         if progress.next <= base.position {
             let (listed, members) = self.kept.settled.clone();
-            self.say(node, Say::Base { at: base, listed, members }, out);
+            self.say(node, Say::Base { at: base, visible: base.position, listed, members }, out);
             (progress.next, progress.flow) = (base.position + 1, Flow::Wait);
         } else if progress.flow == Flow::Free && progress.next <= self.last().position {
             let (from, through) = (progress.next, self.kept.outline.end_at(progress.next));

@@ -701,7 +701,13 @@ impl Replicated {
     fn carry_out(&mut self) {
         for out in mem::take(&mut self.out) {
             match out {
-                Out::Send { to, frame } => {
+                Out::Send { to, mut frame } => {
+                    // The replica does not know which records readers see.
+                    if let Say::Base { at, visible, .. } = &mut frame.say
+                        && at.position <= self.disk.summary.applied
+                    {
+                        *visible = self.disk.summary.visible.min(at.position);
+                    }
                     if let (Some(other), Say::Ack { .. } | Say::Fork { .. }) =
                         (self.others.get_mut(&to), &frame.say)
                     {
@@ -739,7 +745,8 @@ impl Replicated {
             self.told.extend(settled.map(|(own, outcome)| Told::Settled(own, outcome)));
         }
         // Nobody appends before, so a record shows it, too.
-        self.is_founded |= self.disk.summary.visible > 0 || replica.kept.settled.1.has_all_voters();
+        let has_records = self.disk.summary.visible > 0 || self.disk.summary.gone > 0;
+        self.is_founded |= has_records || replica.kept.settled.1.has_all_voters();
     }
 
     /// Hands the leader what it does not have yet.

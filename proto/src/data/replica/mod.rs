@@ -127,8 +127,8 @@ pub enum Out {
 pub struct Write {
     /// The records stand behind this position. What the log has there is replaced: nobody committed it, and who appended it hears that.
     pub after: u64,
-    /// What is before goes, too: the log begins anew there.
-    pub is_anew: bool,
+    /// `Some`: what is before goes, too, and the log begins anew there. Its last record for readers was at this position.
+    pub anew: Option<u64>,
     /// The term of the records.
     pub term: u64,
     /// The records.
@@ -498,7 +498,7 @@ impl Replica {
     fn keep(&mut self, now: Instant, out: &mut Vec<Out>) {
         if self.is_changed {
             let after = self.last().position;
-            self.write(now, Write { after, is_anew: false, term: 0, runs: Vec::new(), kept: None }, out);
+            self.write(now, Write { after, anew: None, term: 0, runs: Vec::new(), kept: None }, out);
         }
     }
 
@@ -523,7 +523,7 @@ impl Replica {
             at += u64::from(run.len());
         }
         self.is_changed |= self.kept.outline.push(term, at - after);
-        self.write(now, Write { after, is_anew: false, term, runs, kept: None }, out);
+        self.write(now, Write { after, anew: None, term, runs, kept: None }, out);
     }
 
     /// Gives up the records behind this position.

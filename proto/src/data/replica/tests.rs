@@ -102,7 +102,7 @@ fn told(replica: &Replica, to: usize, out: Vec<Out>) -> String {
 /// Every state, and everything that can happen there. Each line is one of the table in `docs/protocol/replica.md`.
 #[test]
 fn the_table_holds() {
-    let base = Say::Base { at: place(2, 9), listed: 0, members: members() };
+    let base = Say::Base { at: place(2, 9), visible: 9, listed: 0, members: members() };
     let vote = |is_asking, last| Say::Vote { is_asking, last };
     let fork = Say::Fork { ends: [place(0, 0), place(1, 2)].into() };
     let (asked, granted) = (Say::Grant { is_asking: true }, Say::Grant { is_asking: false });

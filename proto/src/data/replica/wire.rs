@@ -77,6 +77,8 @@ pub enum Say {
     Base {
         /// The place.
         at: Place,
+        /// No record for readers stands between this position and the place.
+        visible: u64,
         /// The position of a committed list of members.
         listed: u64,
         /// The list.
@@ -117,6 +119,7 @@ impl Wire for Frame {
             LEAD => Say::Lead,
             BASE => Say::Base {
                 at: Place::read(r)?,
+                visible: number(r, "visible")?,
                 listed: number(r, "position")?,
                 members: Members::decode(r)?,
             },
@@ -158,8 +161,9 @@ impl Wire for Frame {
             }
             Say::Grant { is_asking } => w.u8(u8::from(*is_asking)),
             Say::Lead | Say::Over => Ok(()),
-            Say::Base { at, listed, members } => {
+            Say::Base { at, visible, listed, members } => {
                 at.write(w)?;
+                w.u64(*visible)?;
                 w.u64(*listed)?;
                 members.encode(w)
             }
@@ -238,7 +242,7 @@ pub fn frame_samples() -> Vec<(&'static str, Frame)> {
         Say::Vote { is_asking: true, last },
         Say::Grant { is_asking: false },
         Say::Lead,
-        Say::Base { at: place, listed: 2, members: sample_members() },
+        Say::Base { at: place, visible: 6, listed: 2, members: sample_members() },
         Say::Over,
     ];
     let names = ["BATCH", "BATCH, empty", "ACK", "FORK", "VOTE", "GRANT", "LEAD", "BASE", "OVER"];

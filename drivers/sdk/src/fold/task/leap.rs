@@ -24,7 +24,7 @@ impl<F: Fold> Task<F> {
             let value = rt::blocking(move || files::revive::<F>(&state)).await.ok()??;
             // No state is ahead of its log: after a crash its own snapshot would be taken for a sign of damage.
             let mut tail = log.tail(Start::At(progress.through()));
-            while log.last() < progress.through() {
+            while log.inner().reached() < progress.through() {
                 tail.next().await.ok()?;
             }
             Some((value, progress, size))

@@ -113,7 +113,7 @@ impl Replicated {
         self.trimming.snapshots.heard.clear();
         if position > replica.last().position {
             let (at, members) = (Place { position, ..replica.last() }, replica.members().clone());
-            replica.begin_anew(now, at, (position, members), &mut self.out);
+            replica.begin_anew(now, at, position, (position, members), &mut self.out);
         }
         replica.settle(now, &mut self.out);
         self.settle(now);
@@ -351,7 +351,7 @@ mod tests {
         let runs = (1..=12).map(|position| own_run(7, Place { term: 1, position }, None)).collect();
         let batch = Say::Batch { before: Place::default(), committed: 0, term: 1, runs };
         let members = replica_of(&copy).members().clone();
-        let base = Say::Base { at: Place { term: 2, position: 8 }, listed: 0, members };
+        let base = Say::Base { at: Place { term: 2, position: 8 }, visible: 8, listed: 0, members };
         for (term, say, last) in [(1, batch, 12), (2, base, 7)] {
             copy.frame(NOW, OTHER, Frame { log: 7, replica: 6, term, say });
             assert_eq!(replica_of(&copy).last().position, last);

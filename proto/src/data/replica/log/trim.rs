@@ -95,7 +95,7 @@ impl Replicated {
             && position > replica.last().position
         {
             let (at, members) = (Place { position, ..replica.last() }, replica.members().clone());
-            replica.begin_anew(now, at, (position, members), &mut self.out);
+            replica.begin_anew(now, at, position, (position, members), &mut self.out);
         }
         self.settle(now);
     }
