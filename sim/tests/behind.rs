@@ -3,7 +3,24 @@
 use net_sdk::log::{Entry, LogError, Refused, Start};
 
 use crate::common::machines::{Machines, id};
-use crate::common::secs;
+use crate::common::{MS, secs};
+
+/// Four files of the smallest size.
+const KEEP: u64 = 256 << 10;
+const RECORD: [u8; 8 << 10] = [7; 8 << 10];
+
+/// Appends three times as much as is kept, and waits until that is trimmed. The position of the last of these 100 records.
+fn fill(all: &mut Machines, host: u32) -> u64 {
+    let log = all.log(host);
+    let last = all.on(host, async move {
+        for _ in 0..100 {
+            log.append(RECORD).expect("room").await.expect("it is committed");
+        }
+        log.last()
+    });
+    all.run_for(secs(2));
+    last
+}
 
 #[test]
 fn a_member_knows_the_last_record_though_only_refusals_are_left() {
@@ -35,4 +52,21 @@ fn a_member_knows_the_last_record_though_only_refusals_are_left() {
         log.elect(id(1)).await.expect("it leads");
         log.append_if(last, "two").expect("room").await.expect("nobody was faster");
     });
+}
+
+#[test]
+fn latest_asks_again_if_its_answer_may_be_among_what_was_trimmed() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    (0..3).for_each(|host| _ = all.append(host));
+    let log = all.log(0);
+    all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
+    all.append(0);
+    all.world.partition(&[0], &[1, 2], true);
+    let log = all.log(0);
+    let latest = all.begin(0, async move { log.latest().await });
+    let last = fill(&mut all, 1);
+    all.world.partition(&[0], &[1, 2], false);
+    assert_eq!(all.end(&latest), Ok(last));
+    assert_eq!(all.status(0).unsure, 0, "no record was in doubt");
 }

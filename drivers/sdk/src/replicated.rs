@@ -439,9 +439,13 @@ impl ReplicatedLog {
             return Ok(self.last());
         }
         // No log ends there, so the leader says where it does.
-        match self.append_if(u64::MAX, [])?.await {
-            Ok(last) | Err(LogError::Refused(Refused::Changed(last))) => Ok(last),
-            Err(why) => Err(why),
+        loop {
+            match self.append_if(u64::MAX, [])?.await {
+                Ok(last) | Err(LogError::Refused(Refused::Changed(last))) => return Ok(last),
+                // The answer was among records that this copy has missed; or the log has ended, which the next call says.
+                Err(LogError::Unsure) => {}
+                Err(why) => return Err(why),
+            }
         }
     }
 

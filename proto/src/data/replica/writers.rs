@@ -80,14 +80,14 @@ impl Outbox {
             REFUSED => Outcome::Changed(last),
             _ => return None,
         };
-        self.pop().map(|own| (own, outcome))
+        self.pop().map(|own| (own.run, outcome))
     }
 
     /// Gives up the oldest one, if a leader may have it.
-    pub fn pop(&mut self) -> Option<Run> {
+    pub fn pop(&mut self) -> Option<Submission> {
         self.gone_out = self.gone_out.checked_sub(1)?;
         self.sent = self.sent.saturating_sub(1);
-        self.pending.pop_front().map(|submission| submission.run)
+        self.pending.pop_front()
     }
 }
 

@@ -42,7 +42,7 @@ impl Fold for Sum {
     }
 }
 
-/// Whether a call failed only because this copy had to begin behind records, and goes on.
+/// Whether an append failed only because this copy had to begin behind records, and goes on.
 fn is_in_doubt(log: &ReplicatedLog, error: &LogError) -> bool {
     *error == LogError::Unsure && log.status().unsure > 0
 }
@@ -234,7 +234,6 @@ impl User {
             Ok(()) => self.truth.enter(Phase::Over),
             // A wish of somebody else was still on its way.
             Err(LogError::Members(_)) => {}
-            Err(error) if is_in_doubt(log, &error) => {}
             Err(error) => self.fails(error),
         }
     }
@@ -417,10 +416,7 @@ impl User {
             let pause = if self.truth.is(Phase::Over) { 100 } else { 3 * self.work.pace };
             rt::sleep(ms(rng.below(pause))).await;
             let call = self.truth.now();
-            let latest = match log.latest().await {
-                Err(error) if is_in_doubt(&log, &error) => continue,
-                latest => latest?,
-            };
+            let latest = log.latest().await?;
             self.truth.answers(call, Answer::Last(latest));
             if log.last() < latest {
                 self.judge(Err(format!("latest: it is {latest}, but this copy ends at {}", log.last())));
