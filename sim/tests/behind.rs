@@ -1,6 +1,15 @@
 //! A member of a replicated log begins behind records that the others have removed.
 
-use net_sdk::log::{Entry, LogError, Refused, Start};
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use net_proto::storage::{StoreOp, Stored};
+use net_sdk::fold::{Fold, Folded};
+use net_sdk::log::{Entry, Gone, LogError, Refused, Start};
+use net_sdk::{ReplicatedLog, rt};
+use net_sim::disk::Disk;
 
 use crate::common::machines::{Machines, id};
 use crate::common::{MS, secs};
@@ -8,6 +17,49 @@ use crate::common::{MS, secs};
 /// Four files of the smallest size.
 const KEEP: u64 = 256 << 10;
 const RECORD: [u8; 8 << 10] = [7; 8 << 10];
+
+/// Counts records, and goes on without those that nobody has.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Count(u64);
+
+impl Fold for Count {
+    type Record = u64;
+    const NAME: &'static str = "count";
+    const VERSION: u8 = 1;
+
+    fn apply(&mut self, _: u64, _: Duration, more: u64) -> Result<(), String> {
+        self.0 += more;
+        Ok(())
+    }
+
+    fn decode(_: &[u8]) -> Result<u64, String> {
+        Ok(1)
+    }
+
+    fn can_miss(&self, _: &Range<u64>, _: Gone) -> bool {
+        true
+    }
+}
+
+/// Machine 0 is the only voter, trims, and computes the state.
+fn found(all: &mut Machines) -> Folded<Count> {
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    let log = all.log(0);
+    all.on(0, async move { log.fold::<Count>().await.expect("there is a state") })
+}
+
+async fn count(log: ReplicatedLog) -> u64 {
+    let fold = log.fold::<Count>().await.expect("there is a state");
+    let last = log.latest().await.expect("a majority");
+    let state = fold.through(last).await.expect("there is a state");
+    Count::clone(&state).0
+}
+
+/// How many files with records there are.
+fn files(disk: &Disk) -> usize {
+    let Ok(Stored::Names(names)) = disk.hold().run(StoreOp::List) else { panic!("it has names") };
+    names.iter().filter(|file| file.starts_with('0')).count()
+}
 
 /// Appends three times as much as is kept, and waits until that is trimmed. The position of the last of these 100 records.
 fn fill(all: &mut Machines, host: u32) -> u64 {
@@ -69,4 +121,31 @@ fn latest_asks_again_if_its_answer_may_be_among_what_was_trimmed() {
     all.world.partition(&[0], &[1, 2], false);
     assert_eq!(all.end(&latest), Ok(last));
     assert_eq!(all.status(0).unsure, 0, "no record was in doubt");
+}
+
+/// Each snapshot is replaced after less than two round trips, and a fetch takes three.
+#[test]
+fn a_member_catches_up_while_snapshots_are_made_faster_than_it_fetches_them() {
+    let mut all = Machines::apart(&[""; 2], |_, _| 50 * MS);
+    let _fold = found(&mut all);
+    fill(&mut all, 0);
+    let (log, is_over) = (all.log(0), Arc::new(AtomicBool::new(false)));
+    let ends = is_over.clone();
+    let appended = all.begin(0, async move {
+        let (mut beat, mut appended) = (rt::interval(20 * MS), 100);
+        while !ends.load(Ordering::Relaxed) {
+            log.append(RECORD).expect("room").await.expect("it is committed");
+            appended += 1;
+            beat.tick().await;
+        }
+        appended
+    });
+    all.open([1], |log| log.voters([id(0)]).keep(KEEP));
+    let log = all.log(1);
+    assert!(all.on(1, count(log.clone())) > 100);
+    let disk = all.world.disk(0, "node/net-logs/orders");
+    all.world.eventually(secs(10), "the leader trims again", |_| files(&disk) <= 8).unwrap();
+    is_over.store(true, Ordering::Relaxed);
+    let appended: u64 = all.end(&appended);
+    assert_eq!(all.on(1, count(log)), appended);
 }

@@ -50,7 +50,7 @@ enum Stop {
 struct Saving {
     slot: usize,
     through: u64,
-    /// `Ok(false)`: it is durable, but the disk did not take the one for other members.
+    /// `Ok(false)`: it is durable, but the one for other members was not taken.
     written: rt::Task<Result<bool, FoldError>>,
 }
 

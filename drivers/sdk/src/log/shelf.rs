@@ -23,7 +23,7 @@ pub(crate) enum Ask {
     IsNew(String, Sender<()>),
     /// It needs none any more; the log ends at this position.
     Forget(String, u64),
-    /// Others may have this snapshot. The channel is closed when it is durable, or of no use; a message says that the disk did not take it.
+    /// Others may have this snapshot. The channel is closed when it is durable, or of no use; a message says: not now.
     Offer(String, Snapshot, Sender<()>),
     /// A snapshot that goes at least through this position. The channel is closed if no member has one.
     Load(String, u64, Sender<Snapshot>),
@@ -74,7 +74,7 @@ impl Shelf {
         }
     }
 
-    /// False: the disk did not take it.
+    /// False: the disk did not take it, or a member still needs the one before. It is to be offered again.
     pub async fn offer(&self, name: &str, snapshot: Snapshot) -> bool {
         let (done, is_done) = async_channel::bounded(1);
         self.ask(Ask::Offer(name.into(), snapshot, done));

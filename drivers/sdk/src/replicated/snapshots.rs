@@ -35,6 +35,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         group: group.clone(),
         tells,
         held: BTreeMap::new(),
+        sizes: BTreeMap::new(),
         fetching: BTreeMap::new(),
         offers: Offers::new(),
         own: Vec::new(),
@@ -77,6 +78,8 @@ struct Keeper {
     tells: Sender<News>,
     /// By the name of the fold: what is durable,
     held: BTreeMap<String, (Saved, Option<Running>)>,
+    /// how many bytes that has,
+    sizes: BTreeMap<String, u64>,
     /// and what is to take its place.
     fetching: BTreeMap<String, (Saved, Running)>,
     offers: Offers,
@@ -148,11 +151,13 @@ impl Keeper {
     }
 
     fn say(&self) {
-        self.group.saved(self.held.values().map(|(saved, _)| saved.clone()).collect());
+        self.group
+            .saved(self.held.values().map(|(saved, _)| saved.clone()).collect(), self.sizes.values().sum());
     }
 
     /// This is durable. Whoever knows its id may fetch it: only members of the log are told that.
     fn hold(&mut self, saved: Saved, list: Option<List>) {
+        self.sizes.insert(saved.name.clone(), list.as_ref().map_or(0, List::size));
         let giving = list.map(|list| {
             let (store, port, tells, saved) =
                 (self.store.clone(), self.port.clone(), self.tells.clone(), saved.clone());
@@ -248,6 +253,11 @@ impl Keeper {
                 if let Ok(piece) = self.store.piece(&saved, bytes).await {
                     _ = answer.try_send((saved.through, piece));
                 }
+            }
+            Ask::Offer(name, _, done)
+                if self.group.lends() && self.held(&name).is_some_and(|held| held.covers() > 0) =>
+            {
+                _ = done.try_send(());
             }
             Ask::Offer(name, snapshot, done) => {
                 let (through, version) =

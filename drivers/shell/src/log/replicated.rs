@@ -62,10 +62,11 @@ pub(super) struct Desk {
     /// Position of the last record that readers see.
     pub(super) last: u64,
     name: String,
-    /// How the log stands, and since when.
-    /// Which snapshots this copy should hold, and which it does if that is news.
+    /// Which snapshots this copy should hold; which it does, with their bytes, if that is news; and whether those are to stay.
     offers: Offers,
-    saved: Option<Vec<Saved>>,
+    saved: Option<(Vec<Saved>, u64)>,
+    lends: bool,
+    /// How the log stands, and since when.
     status: Status,
     since: Instant,
     wanted: Option<BTreeSet<EntityId>>,
@@ -209,9 +210,14 @@ impl Group {
         .await
     }
 
-    /// This is durable in the log's folder of each fold. Before that is said, the log removes nothing.
-    pub fn saved(&self, saved: Vec<Saved>) {
-        self.tell(|desk| desk.saved = Some(saved));
+    /// This is durable in the log's folder of each fold, and has so many bytes. Before that is said, the log removes nothing.
+    pub fn saved(&self, saved: Vec<Saved>, bytes: u64) {
+        self.tell(|desk| desk.saved = Some((saved, bytes)));
+    }
+
+    /// Whether a member catches up from these snapshots, so that no newer ones are to take their place now.
+    pub fn lends(&self) -> bool {
+        lock(&self.0.state).desk.as_ref().is_some_and(|desk| desk.lends)
     }
 
     /// Waits until the snapshots that this copy should fetch are others than these. Fails when the log has ended. Dropping the future has
@@ -286,6 +292,7 @@ impl Log {
             last: 0,
             offers: Offers::new(),
             saved: None,
+            lends: false,
             name: how.name.clone(),
             status: copy.status(),
             since: runtime.now(),
@@ -482,9 +489,10 @@ impl Task {
             self.copy.handle_blank(blank);
             self.copy.handle_shown(now, nodes);
         }
+        // First: a recovery has to know of all snapshots.
+        saved.into_iter().for_each(|(saved, bytes)| self.copy.handle_saved(now, saved, bytes));
         recovery.into_iter().for_each(|log| self.copy.recover(now, log));
         wishes.into_iter().for_each(|wish| self.copy.wish(now, wish));
-        saved.into_iter().for_each(|saved| self.copy.handle_saved(now, saved));
         asked.into_iter().for_each(|(reader, cursor)| self.copy.read(now, reader, cursor));
         submissions.into_iter().for_each(|submission| self.copy.submit(now, submission));
         if is_closing {
@@ -539,6 +547,7 @@ impl Task {
                 // Unless its reader is gone.
                 Told::Page(page) => _ = state.pages.get_mut(&page.reader).map(|waits| *waits = Some(page)),
                 Told::Offers(offers) => desk.offers = offers,
+                Told::Lends(lends) => desk.lends = lends,
                 Told::Send { .. } | Told::Renewed => {}
             }
         }

@@ -709,6 +709,11 @@ impl Files {
         self.files.iter().map(|file| file.name.first.max(1)).fold(self.next, u64::min)
     }
 
+    /// Bytes of the files behind the one with the record at this position.
+    pub fn bytes_behind(&self, position: u64) -> u64 {
+        self.files.iter().filter(|file| file.name.first > position).map(|file| file.size).sum()
+    }
+
     /// Reads on from there; the answer is an [`Event::Page`].
     pub fn read(&mut self, reader: u64, from: Cursor) {
         self.read_before(reader, from, u64::MAX);

@@ -113,6 +113,8 @@ pub enum Told {
     Page(Page),
     /// Others hold these snapshots, and this copy should; then [`Replicated::handle_saved`]. In the place of what was told before.
     Offers(Offers),
+    /// Whether a member catches up from the snapshots that this copy holds. Meanwhile no newer ones are to take their place.
+    Lends(bool),
     /// It may have forgotten what it promised, and goes on as a new copy: without a vote until it has caught up.
     Renewed,
 }
@@ -149,6 +151,8 @@ struct Feed {
     asked: Option<u64>,
     is_reading: bool,
     cursor: Option<Cursor>,
+    /// It was sent a BASE, and has not caught up since.
+    is_behind: bool,
 }
 
 #[derive(Debug)]
@@ -196,7 +200,7 @@ pub struct Replicated {
 impl Replicated {
     /// The copy in the folder that the storage serves. `random` was never used before.
     pub fn new(me: EntityId, opening: Opening, sizes: Sizes, random: u64) -> Self {
-        let trimming = Trimming::new(sizes.all == u64::MAX);
+        let trimming = Trimming::new(sizes.all);
         let mut files = Files::new(sizes, random.max(1));
         files.protect(1);
         Self {
@@ -708,10 +712,11 @@ impl Replicated {
                     {
                         *visible = self.disk.summary.visible.min(at.position);
                     }
-                    if let (Some(other), Say::Ack { .. } | Say::Fork { .. }) =
-                        (self.others.get_mut(&to), &frame.say)
-                    {
-                        other.fits = matches!(frame.say, Say::Ack { .. });
+                    match (self.others.get_mut(&to), &frame.say) {
+                        (Some(other), Say::Ack { .. }) => other.fits = true,
+                        (Some(other), Say::Fork { .. }) => other.fits = false,
+                        (Some(other), Say::Base { .. }) => other.feed.is_behind = true,
+                        _ => {}
                     }
                     self.send(to, &Message::Frame(frame));
                 }

@@ -64,6 +64,13 @@ impl Saved {
 /// What a copy should hold in the place of what it does, and who holds that; by name, and for each name the best one last.
 pub type Offers = BTreeMap<Saved, Vec<EntityId>>;
 
+/// Of each fold of which `leader` has a snapshot through this position, leaves only that one: it stays while it is fetched, and others do not.
+pub(super) fn narrow(offers: &mut Offers, leader: &EntityId, position: u64) {
+    let lent = offers.iter().filter(|(saved, from)| saved.covers() >= position && from.contains(leader));
+    let lent: BTreeSet<String> = lent.map(|(saved, _)| saved.name.clone()).collect();
+    offers.retain(|saved, from| saved.covers() == 0 || from.contains(leader) || !lent.contains(&saved.name));
+}
+
 /// What this copy and those that it can talk to hold.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
@@ -192,6 +199,16 @@ mod tests {
         assert_eq!(bound(&[blob(3, 1)], &[&[blob(5, 1)], &[blob(7, 1)]]), 3);
         assert_eq!(bound(&[saved(9, Form::Forgotten)], &[&[blob(9, 1)]]), u64::MAX);
         assert_eq!(bound(&[saved(9, Form::Forgotten)], &[&[saved(10, Form::Needed)]]), 0);
+    }
+
+    #[test]
+    fn a_copy_that_waits_behind_a_base_takes_the_snapshot_of_the_leader_if_that_reaches_it() {
+        let new = known(&[], &[&[blob(8, 1)], &[blob(9, 1)]]);
+        for (base, best) in [(8, blob(8, 1)), (9, blob(9, 1))] {
+            let mut offers = new.offers(0, base);
+            narrow(&mut offers, &NODES[1], base);
+            assert_eq!(offers.keys().next_back(), Some(&best));
+        }
     }
 
     #[test]

@@ -321,8 +321,8 @@ impl User {
         if self.work.trims { self.truth.of(self.node, |it| it.read) } else { log.last() }
     }
 
-    /// How long a record is. Where members trim, the log hardly grows once all is healed: no copy is promised to catch up with
-    /// snapshots that are replaced faster than it fetches them.
+    /// How long a record is. Where members trim, the log hardly grows once all is healed: the limit for healing has no time for
+    /// a copy that catches up with a log that grows.
     fn words(&self, rng: &mut Rng, most: u64) -> u64 {
         match (self.work.trims, self.truth.is(Phase::Errands)) {
             (false, _) => magnitude(rng, most),

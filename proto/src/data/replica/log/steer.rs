@@ -338,7 +338,7 @@ mod tests {
     #[test]
     fn a_copy_that_is_recovered_while_it_is_open_goes_on_behind_its_snapshots_and_takes_no_others() {
         let mut copy = beside_another();
-        copy.handle_saved(NOW, snapshot(9));
+        copy.handle_saved(NOW, snapshot(9), 0);
         copy.recover(NOW, 7);
         assert_ne!(replica_of(&copy).log, 7);
         assert_eq!(replica_of(&copy).last().position, 9);
@@ -360,7 +360,7 @@ mod tests {
         while !replica_of(&copy).writes.is_empty() {
             copy.raft(NOW, In::Written);
         }
-        copy.handle_saved(NOW, snapshot(9));
+        copy.handle_saved(NOW, snapshot(9), 0);
         copy.recover(NOW, 7);
         assert_eq!(replica_of(&copy).last().position, 9);
     }

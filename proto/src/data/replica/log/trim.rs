@@ -7,13 +7,15 @@ use super::{Opening, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
 use crate::log::Run;
 use crate::replica::message::Message;
-use crate::replica::saved::{MAX_FOLDS, Offers, Saved, Snapshots};
+use crate::replica::saved::{MAX_FOLDS, Offers, Saved, Snapshots, narrow};
 use crate::replica::upkeep::{Room, Upkeep, WhenFull};
 use crate::replica::{Frame, In, Place, Say};
 use crate::time::{Duration, Instant};
 
 /// A disk that is full for no longer costs nobody the vote.
 const SHORTAGE: Duration = Duration::from_secs(5);
+/// So many bytes of records may come while a member catches up, however little is kept: that takes round trips and syncs, too.
+const HEAD_START: u64 = 16 << 20;
 
 #[derive(Debug, Default)]
 pub(super) struct Trimming {
@@ -26,13 +28,17 @@ pub(super) struct Trimming {
     /// Counts what this copy has had to say of itself; 0: nothing yet.
     said: u64,
     base: Option<Base>,
-    /// It was not told to keep only the newest records.
-    keeps_all: bool,
+    /// Bytes of the newest records that it keeps; `None`: all.
+    keep: Option<u64>,
+    /// Bytes of its snapshots,
+    bytes: u64,
+    /// and whether a member catches up from them.
+    lends: bool,
 }
 
 impl Trimming {
-    pub fn new(keeps_all: bool) -> Self {
-        Self { keeps_all, ..Self::default() }
+    pub fn new(keep: u64) -> Self {
+        Self { keep: (keep < u64::MAX).then_some(keep), ..Self::default() }
     }
 
     pub fn due(&self) -> Option<Instant> {
@@ -82,8 +88,9 @@ impl Replicated {
     }
 
     /// This is durable here of each fold, in the place of what was before; [`Told::Offers`] says what should be. Until it is told for the
-    /// first time, the copy trims nothing, and does not begin behind records that the leader lacks.
-    pub fn handle_saved(&mut self, now: Instant, mut saved: Vec<Saved>) {
+    /// first time, the copy trims nothing, and does not begin behind records that the leader lacks. The snapshots have so many `bytes`.
+    pub fn handle_saved(&mut self, now: Instant, mut saved: Vec<Saved>, bytes: u64) {
+        self.trimming.bytes = bytes;
         saved.truncate(MAX_FOLDS);
         let position = saved.iter().map(Saved::covers).max().unwrap_or(0);
         let is_first = self.trimming.snapshots.own.replace(saved).is_none();
@@ -130,19 +137,46 @@ impl Replicated {
             self.raft(now, In::Trimmed(gone));
         }
         let has_begun = self.approach_base(now);
-        let wanted = self
-            .trimming
-            .base
-            .as_ref()
-            .filter(|base| base.search.is_over())
-            .map_or(gone, |base| base.at.position);
-        let offers = self.trimming.snapshots.offers(self.disk.summary.applied, wanted);
+        self.lend();
+        // Who lends takes only snapshots without which it could not go on.
+        let applied = if self.trimming.lends { 0 } else { self.disk.summary.applied };
+        let base = self.trimming.base.as_ref().filter(|base| base.search.is_over());
+        let mut offers = self.trimming.snapshots.offers(applied, base.map_or(gone, |base| base.at.position));
+        if let Some(base) = base {
+            narrow(&mut offers, &base.leader, base.at.position);
+        }
         if offers != self.trimming.offers {
             self.trimming.offers.clone_from(&offers);
             self.told.push_back(Told::Offers(offers));
         }
         self.relieve(now);
         is_trimmed || has_begun
+    }
+
+    /// While a member catches up, its leader stays with the snapshots that it has, and so with the records behind them. Else they could
+    /// be replaced faster than they are fetched, for ever.
+    fn lend(&mut self) {
+        let Phase::Keeping(replica, _) = &self.phase else { return };
+        let (files, trimming) = (&self.disk.files, &mut self.trimming);
+        let has_caught_up = |matched: u64| {
+            matched >= replica.kept.outline.base.position
+                && trimming.keep.is_none_or(|keep| files.bytes_behind(matched + 1) <= keep / 2)
+        };
+        let mut is_needed = false;
+        for (node, other) in self.others.iter_mut().filter(|(_, other)| other.feed.is_behind) {
+            other.feed.is_behind = !replica.lead.matched(node).is_some_and(has_caught_up);
+            is_needed |= other.feed.is_behind && replica.is_leader() && replica.hears(node);
+        }
+        // Enough for a member that takes bytes twice as fast as they are appended. One that hangs must not fill this disk.
+        let most =
+            trimming.keep.unwrap_or(0).saturating_mul(2).saturating_add(HEAD_START + 4 * trimming.bytes);
+        let held = trimming.snapshots.own.iter().flatten().map(Saved::covers).filter(|through| *through > 0);
+        let lends = is_needed
+            && !files.is_full()
+            && held.min().is_some_and(|oldest| files.bytes_behind(oldest) <= most);
+        if core::mem::replace(&mut trimming.lends, lends) != lends {
+            self.told.push_back(Told::Lends(lends));
+        }
     }
 
     fn say_what_it_holds(&mut self) {
@@ -225,7 +259,7 @@ impl Replicated {
         }
         let earlier = self.trimming.base.take().filter(|base| base.link == other.link);
         // Who keeps only the newest records may have no room for all that others have.
-        let is_source = |node: &EntityId| self.trimming.keeps_all && ![self.me, leader].contains(node);
+        let is_source = |node: &EntityId| self.trimming.keep.is_none() && ![self.me, leader].contains(node);
         let sources = members.voters().map(|voter| voter.node).filter(is_source).chain([leader]).collect();
         let search = earlier.map_or(Search { sources, ..Search::default() }, |base| base.search);
         self.trimming.base = Some(Base { leader, link: other.link, frame, at, search });
