@@ -10,6 +10,7 @@ use net_sdk::fold::{Fold, Folded};
 use net_sdk::log::{Entry, Gone, LogError, Refused, Start};
 use net_sdk::{ReplicatedLog, rt};
 use net_sim::disk::Disk;
+use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
 use crate::common::{MS, secs};
@@ -148,4 +149,19 @@ fn a_member_catches_up_while_snapshots_are_made_faster_than_it_fetches_them() {
     is_over.store(true, Ordering::Relaxed);
     let appended: u64 = all.end(&appended);
     assert_eq!(all.on(1, count(log)), appended);
+}
+
+#[test]
+fn a_fold_that_is_closed_while_it_waits_for_a_snapshot_skips_nothing() {
+    let mut all = Machines::new(&[""; 2]);
+    let _fold = found(&mut all);
+    fill(&mut all, 0);
+    all.open([1], |log| log.voters([id(0)]).keep(KEEP));
+    all.append(1);
+    let (log, disk) = (all.log(1), all.world.disk(1, "node/net-logs/orders/snapshots"));
+    disk.worsen(0, &DiskFault::Slow(secs(1)));
+    all.on(1, async move { assert!(rt::timeout(500 * MS, log.fold::<Count>()).await.is_err()) });
+    disk.mend(0);
+    let log = all.log(1);
+    assert_eq!(all.on(1, count(log)), 101);
 }

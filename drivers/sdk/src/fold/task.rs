@@ -225,9 +225,13 @@ impl<F: Fold> Task<F> {
             {
                 batch.push_back(entry);
             }
-            if let Some(further) = self.leap(&batch).await {
-                (through, tail) = (further, self.shared.log.tail(Start::At(further + 1)));
-                continue;
+            match self.leap(&batch).await {
+                Ok(Some(further)) => {
+                    (through, tail) = (further, self.shared.log.tail(Start::At(further + 1)));
+                    continue;
+                }
+                Ok(None) => {}
+                Err(stop) => return stop,
             }
             while !batch.is_empty() {
                 through = match self.apply(&mut batch).await {

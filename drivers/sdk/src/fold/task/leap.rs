@@ -4,32 +4,45 @@ use std::collections::VecDeque;
 
 use net_proto::fold::{Pace, Snapshot};
 
-use super::{Task, state};
+use super::{AGAIN, Stop, Task, state};
 use crate::fold::{Fold, files};
 use crate::log::{Entry, Start};
 use crate::rt;
 
 impl<F: Fold> Task<F> {
-    /// If records are lost among these and a snapshot has them, that is the state from now on: how far it goes.
-    pub(super) async fn leap(&mut self, batch: &VecDeque<Entry>) -> Option<u64> {
+    /// If records are lost among these and a snapshot has them, that is the state from now on: how far it goes. `Ok(None)` only if there is
+    /// no such snapshot: a state that can miss records would go on without them, and pass that on to all members.
+    pub(super) async fn leap(&mut self, batch: &VecDeque<Entry>) -> Result<Option<u64>, Stop> {
         let log = &self.shared.log;
-        let shelf = log.shelf()?;
         let last = batch.iter().find_map(|entry| match entry {
             Entry::Lost { positions, .. } => Some(positions.end - 1),
             Entry::Record(_) => None,
-        })?;
+        });
+        let (Some(shelf), Some(last)) = (log.shelf(), last) else { return Ok(None) };
         let found = async {
-            let Snapshot { progress, state, .. } = shelf.load(F::NAME, last).await?;
+            let Some(Snapshot { progress, state, .. }) = shelf.load(F::NAME, last).await else {
+                // A log that has ended answers the same.
+                return shelf.group.until(|_| true).await.map(|_| None);
+            };
             let size = state.len() as u64;
-            let value = rt::blocking(move || files::revive::<F>(&state)).await.ok()??;
+            let Ok(Some(value)) = rt::blocking(move || files::revive::<F>(&state)).await else {
+                return Ok(None);
+            };
             // No state is ahead of its log: after a crash its own snapshot would be taken for a sign of damage.
             let mut tail = log.tail(Start::At(progress.through()));
             while log.inner().reached() < progress.through() {
-                tail.next().await.ok()?;
+                match tail.next().await {
+                    Ok(_) => {}
+                    Err(why) if log.may_pass(&why) => rt::sleep(AGAIN).await,
+                    Err(why) => return Err(why),
+                }
             }
-            Some((value, progress, size))
+            Ok(Some((value, progress, size)))
         };
-        let (value, progress, size) = rt::first(found, self.life.recv()).await.ok()??;
+        let found = rt::first(found, self.life.recv()).await.map_err(|_| Stop::Closed)?;
+        let Some((value, progress, size)) = found.map_err(|why| Stop::Failed(why.into()))? else {
+            return Ok(None);
+        };
         let through = progress.through();
         tracing::info!(fold = F::NAME, through, "the state goes on from the snapshot of another member");
         (self.now, self.pace) = (state(value, progress), Pace::after(size));
@@ -40,6 +53,6 @@ impl<F: Fold> Task<F> {
                 now.clone_from(&self.now);
             }
         });
-        Some(through)
+        Ok(Some(through))
     }
 }
