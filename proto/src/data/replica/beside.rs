@@ -81,6 +81,7 @@ impl Beside {
     /// Takes the result of an operation, or gives it back if that is not one of its own.
     pub fn handle_stored(&mut self, ticket: Ticket, result: StoreResult) -> Option<StoreResult> {
         let Some(what) = self.pending.remove(&ticket) else { return Some(result) };
+        let has_failed = result.is_err();
         let (names, bytes) = match result {
             Ok(Stored::Names(names)) => (names, Vec::new()),
             Ok(Stored::Data(bytes)) => (Vec::new(), bytes),
@@ -104,7 +105,8 @@ impl Beside {
                 let name = self.patches.get(&first).map(|end| patch_name(first..*end));
                 let content = name.and_then(|name| Content::decode_exact(self.checked(&name, &bytes)?).ok());
                 let runs = content.unwrap_or_default().runs;
-                if runs.is_empty() {
+                // A read that fails says nothing of the file, which may be the last with these records.
+                if runs.is_empty() && !has_failed {
                     self.remove(first);
                 }
                 self.events.push_back(Event::Patch { at, first, runs });
@@ -195,4 +197,24 @@ impl Beside {
 
 fn patch_name(positions: Range<u64>) -> String {
     format!("patch-{:016x}-{:016x}", positions.start, positions.end)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::StoreError;
+
+    #[test]
+    fn a_patch_is_removed_if_it_is_damaged_and_not_if_a_read_fails() {
+        for (answer, stays) in [(Err(StoreError::Io), true), (Ok(Stored::Data([7; 40].into())), false)] {
+            let mut beside = Beside::default();
+            beside.found(patch_name(3..5));
+            assert!(beside.look_for(4));
+            let (Some(_), Some((read, _))) = (beside.poll_store(), beside.poll_store()) else {
+                panic!("it opens the file, and reads")
+            };
+            assert!(beside.handle_stored(read, answer).is_none());
+            assert_eq!((beside.poll_store().is_none(), beside.look_for(4)), (stays, stays));
+        }
+    }
 }
