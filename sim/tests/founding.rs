@@ -63,6 +63,32 @@ fn nobody_founds_a_log_while_one_that_has_a_copy_is_cut_off() {
     }
 }
 
+/// The dead are most of the witnesses, and one of them had the only copy.
+#[test]
+fn a_log_is_founded_without_nodes_that_are_said_to_be_dead() {
+    for is_named in [false, true] {
+        let mut all = Machines::new(&[""; 5]);
+        all.open([4], |log| log.replicas(1));
+        all.append(4);
+        all.run_for(secs(10));
+        (2..5).for_each(|host| all.crash(host));
+        all.open(0..2, |log| {
+            let log = log.without([2, 3, 4].map(id));
+            if is_named { log.voters([0, 1].map(id)) } else { log.replicas(2) }
+        });
+        assert!(is_one(&mut all, 0..2));
+    }
+}
+
+#[test]
+fn a_node_that_is_said_to_be_dead_counts_while_it_is_there() {
+    let mut all = Machines::new(&[""; 2]);
+    all.open([0], |log| log.replicas(1));
+    all.append(0);
+    all.open([1], |log| log.replicas(1).without([id(0)]));
+    assert!(is_one(&mut all, 0..2));
+}
+
 #[test]
 fn clients_that_were_killed_hold_up_no_founding() {
     let mut all = Machines::new(&[""; 4]);

@@ -87,6 +87,8 @@ pub struct KeptLog {
     pub replicas: Option<usize>,
     #[serde(default, deserialize_with = "each")]
     pub voters: Vec<EntityId>,
+    #[serde(default, deserialize_with = "each")]
+    pub without: Vec<EntityId>,
     #[serde(default)]
     pub learner: bool,
     pub keep: Option<u64>,
@@ -285,6 +287,7 @@ mod tests {
             name = "orders"
             replicas = 3
             voters = []
+            without = []
             learner = false
             keep = 1073741824
             [transport]

@@ -62,6 +62,7 @@ impl Mesh {
             timeouts: Timeouts::default(),
             near: None,
             is_learner: false,
+            dead: Vec::new(),
         }
     }
 }
@@ -78,6 +79,8 @@ pub struct ReplicatedLogBuilder {
     timeouts: Timeouts,
     near: Option<String>,
     is_learner: bool,
+    /// No founding waits for these.
+    dead: Vec<EntityId>,
 }
 
 impl ReplicatedLogBuilder {
@@ -88,7 +91,7 @@ impl ReplicatedLogBuilder {
     ///
     /// Of the two sides of a partition only one founds: a node waits until most of the nodes that have a directory answer it, and for every
     /// node that had the name open and cannot be reached. The mesh forgets a node that has died only after four to six hours; [`Self::voters`]
-    /// need no majority of it.
+    /// need no majority of it, and [`Self::without`] says who is not to be waited for.
     /// Nobody can know of a log that no member has open, or whose members the mesh has forgotten, and new nodes would found a second one.
     /// [`Self::voters`] rules that out, as long as one of those that it names has its copy.
     pub fn replicas(mut self, count: usize) -> Self {
@@ -203,7 +206,7 @@ impl ReplicatedLogBuilder {
 
     /// Opens this node's copy, which then looks for the others.
     async fn begin(self, opening: Opening) -> Result<ReplicatedLog, LogError> {
-        let Self { mesh, name, keeping, silence, timeouts, near, is_learner, .. } = self;
+        let Self { mesh, name, keeping, silence, timeouts, near, is_learner, dead, .. } = self;
         let node = &mesh.inner;
         let refuse = |why: String| LogError::Open { folder: format!("the mesh as `{name}`"), why };
         if !(1..=MAX_NAME).contains(&name.len()) || name.contains(|c: char| c == '*' || c.is_control()) {
@@ -235,7 +238,7 @@ impl ReplicatedLogBuilder {
             Replicating { me: mesh.id(), name: name.clone(), opening, keeping, silence, timeouts, site };
         let (inner, group) =
             net_shell::log::Log::open_replicated(mesh.rt(), node.builtin.clone(), &folder, how).await?;
-        drop(rt::spawn_on(mesh.rt(), tend(mesh.clone(), name, named, is_learner, group.clone())));
+        drop(rt::spawn_on(mesh.rt(), tend(mesh.clone(), name, named, dead, is_learner, group.clone())));
         let weak = WeakLog::new(&folder, snapshots::start(&mesh, &group, &folder, inner.number(), keeping));
         let log = weak.with(inner);
         {
@@ -289,8 +292,15 @@ async fn pause(mesh: &Mesh, time: Duration) {
 }
 
 /// For as long as a log is open: tells the mesh so, and keeps this node connected to the voters and to all who say the same. `named` are
-/// those who are to found it.
-async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, is_learner: bool, group: Group) {
+/// those who are to found it, and nobody waits with that for the `dead`.
+async fn tend(
+    mesh: Mesh,
+    name: String,
+    named: Vec<EntityId>,
+    dead: Vec<EntityId>,
+    is_learner: bool,
+    group: Group,
+) {
     let node = &*mesh.inner;
     let (query, number) = (offers::replicas(&name), node.hub.number());
     let connect = async {
@@ -299,7 +309,10 @@ async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, is_learner: bool, 
         let (mut news, mut has_copy, mut led) = (Some(News::of(node)), None, None);
         let mut strangers = BTreeSet::new();
         // Named voters are each other's witnesses.
-        let mut witnessed = named.is_empty().then(|| Box::pin(founding::witnessed(&mesh, &name)));
+        let mut witnessed = named.is_empty().then(|| Box::pin(founding::witnessed(&mesh, &name, &dead)));
+        if !dead.is_empty() && group.status().log.is_none() {
+            tracing::warn!(log = %name, ?dead, "a replicated log may be founded without these nodes, and without the records that they have");
+        }
         loop {
             let status = group.status();
             if status.log.is_some() {
@@ -328,7 +341,7 @@ async fn tend(mesh: Mesh, name: String, named: Vec<EntityId>, is_learner: bool, 
                 let is_blank = |id: &EntityId| mesh.is_marked(*id, &node.replicas, &name) == Some(false);
                 blank.extend(shown.iter().copied().filter(is_blank));
                 // Who is away may have founded the log since, but not without those who are named.
-                let away = founding::away(&mesh, &name).into_iter();
+                let away = founding::away(&mesh, &name).into_iter().filter(|id| !dead.contains(id));
                 shown.extend(away.filter(|id| named.is_empty() || !is_blank(id)));
             }
             let voters = status.members.iter().filter(|member| member.votes || member.is_to_vote);
@@ -426,7 +439,11 @@ impl ReplicatedLog {
             let heard = status.members.iter().filter(|member| member.votes && member.is_heard).count();
             let voters = status.voters().count();
             let (name, mute) = (self.group.name(), &status.awaited);
-            tracing::warn!(log = %name, heard, voters, ?mute, "a replicated log waits for more nodes to open it");
+            if mute.is_empty() {
+                tracing::warn!(log = %name, heard, voters, "a replicated log waits for more nodes to open it");
+            } else {
+                tracing::warn!(log = %name, ?mute, "a replicated log waits for nodes that may have a copy: if those are gone for good, name them in `without`");
+            }
         }
     }
 

@@ -12,7 +12,7 @@ use net_proto::authority::Right;
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::{Number, Value};
 
-use super::{AGAIN, pause};
+use super::{AGAIN, ReplicatedLogBuilder, pause};
 use crate::{Mesh, offers, rt};
 
 /// Within this time a tag reaches all of a small mesh that is near, also if they are only told of it and have to ask;
@@ -24,6 +24,19 @@ const FURTHER: Duration = Duration::from_secs(3);
 const WITNESSES: usize = 15;
 /// They have so long to answer.
 const PATIENCE: Duration = Duration::from_secs(10);
+
+impl ReplicatedLogBuilder {
+    /// The way out when dead nodes hold up a founding: these are gone for good, with their copies. While they cannot be reached, this node waits
+    /// for none of them, and does not count them among those of which most have to answer; it logs that as a warning. Say it on all nodes
+    /// that open the log. It changes nothing where a copy exists here or in reach.
+    ///
+    /// The new log is empty: if a copy is left anywhere, [`Self::recover`] that instead. Should one of these nodes come back with a copy, there
+    /// are two logs of this name, which never mix.
+    pub fn without(mut self, nodes: impl IntoIterator<Item = EntityId>) -> Self {
+        self.dead = nodes.into_iter().collect();
+        self
+    }
+}
 
 /// Nodes that cannot be reached, and had this name open when they last could. Not learners without a copy: those have founded nothing since.
 pub(super) fn away(mesh: &Mesh, name: &str) -> Vec<EntityId> {
@@ -37,15 +50,15 @@ pub(super) fn away(mesh: &Mesh, name: &str) -> Vec<EntityId> {
 }
 
 /// Waits until a majority of the witnesses has answered both before and after the time that tags take: then those have this node's tag, and it
-/// has all that they had.
-pub(super) async fn witnessed(mesh: &Mesh, name: &str) {
+/// has all that they had. Those that are said to be `dead` are none while they cannot be reached.
+pub(super) async fn witnessed(mesh: &Mesh, name: &str, dead: &[EntityId]) {
     if !mesh.marked(&mesh.inner.replicas, &offers::replicas(name), name).is_empty() {
         // Most likely it has joined that log by then, and has to trouble nobody.
         pause(mesh, AGAIN).await;
     }
     let (mut has_answered, mut has_warned) = (false, false);
     loop {
-        match ask(mesh, name).await {
+        match ask(mesh, name, dead).await {
             Ok(()) if has_answered => return,
             Ok(()) => {
                 has_answered = true;
@@ -53,7 +66,7 @@ pub(super) async fn witnessed(mesh: &Mesh, name: &str) {
             }
             Err(missing) => {
                 if !has_warned {
-                    tracing::warn!(log = %name, ?missing, "no log is founded while most nodes with a directory do not answer: if those nodes are gone for good, name the voters");
+                    tracing::warn!(log = %name, ?missing, "no log is founded while most nodes with a directory do not answer: if those nodes are gone for good, name them in `without`, or name the voters");
                 }
                 (has_answered, has_warned) = (false, true);
                 pause(mesh, AGAIN).await;
@@ -72,9 +85,10 @@ fn spread(mesh: &Mesh) -> Duration {
 }
 
 /// Asks the witnesses, as the mesh shows for some seconds more who is cut off. `Err`: too many did not answer, and these are they.
-async fn ask(mesh: &Mesh, name: &str) -> Result<(), Vec<EntityId>> {
+async fn ask(mesh: &Mesh, name: &str, dead: &[EntityId]) -> Result<(), Vec<EntityId>> {
     let mut all: Vec<EntityId> = mesh.inner.known.read(|known| {
-        known.nodes().filter(|(_, node)| node.lasts).map(|(id, _)| *id).take(WITNESSES).collect()
+        let lasting = known.nodes().filter(|(_, node)| node.lasts).map(|(id, _)| *id);
+        lasting.filter(|id| !(dead.contains(id) && known.index.has_lost(id))).take(WITNESSES).collect()
     });
     let (mut heard, mut asked) = (BTreeSet::new(), FuturesUnordered::new());
     for id in all.iter().copied() {
