@@ -301,7 +301,7 @@ class Vectors(unittest.TestCase):
             return varint(len(parts)) + b"".join(parts)
 
         def image(epoch: int, last: int, *lists: bytes) -> bytes:
-            return b"ndi\x01" + little(epoch, 8) + little(last, 8) + b"".join(lists) + lengthy(b"\1three")
+            return b"ndi\x02" + little(epoch, 8) + little(last, 8) + b"".join(lists) + lengthy(b"\1three")
 
         source = bytes([7]) * 32 + lengthy(b"plant/*") + lengthy(b"plant/7")
         cursors = several(source + little(5, 8) + little(3, 8))

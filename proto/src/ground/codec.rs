@@ -39,6 +39,16 @@ pub enum DecodeError {
     /// A type that this version does not know and may not skip.
     #[error("unknown critical type {0:#x}")]
     UnknownCritical(u64),
+    /// The format has another version.
+    #[error(
+        "it is in version {found} of its format, and this program reads only {known}: use the program that wrote it"
+    )]
+    Version {
+        /// What the input says.
+        found: u8,
+        /// What can be read.
+        known: u8,
+    },
 }
 
 /// The caller's buffer is too small for a value.

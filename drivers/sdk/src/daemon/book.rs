@@ -22,7 +22,7 @@ const LONG: usize = 64 << 10;
 impl Fold for Ledger {
     type Record = Record;
     const NAME: &'static str = "net-standby";
-    const VERSION: u8 = 1;
+    const VERSION: u8 = 2;
 
     fn apply(&mut self, position: u64, time: Duration, record: Record) -> Result<(), String> {
         let stamp = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
@@ -39,6 +39,10 @@ fn of_fold(name: &str, why: FoldError) -> DaemonError {
     match why {
         FoldError::Log(why) => of_log(why),
         FoldError::Forgotten { .. } => LogError::Unsure.into(),
+        FoldError::Gap { .. } => {
+            let why = format!("{why}. If another version of the program wrote its snapshots, use that one");
+            DaemonError::State { name: name.into(), why }
+        }
         why => DaemonError::State { name: name.into(), why: why.to_string() },
     }
 }

@@ -14,8 +14,9 @@ use crate::exchange::List;
 use crate::fold::MAX_WHY;
 use crate::identity::EntityId;
 
-/// The last byte is the version of this format.
-const MAGIC: [u8; 4] = *b"ndi\x01";
+const MAGIC: [u8; 3] = *b"ndi";
+/// Of this format. Raise it with each change, and that of the ledger's snapshots too: they have images.
+const VERSION: u8 = 2;
 /// Sources that a daemon reads, over its whole life.
 pub const MAX_SOURCES: usize = 1024;
 /// Timers that a daemon has at a time.
@@ -245,8 +246,12 @@ impl Origin {
 
 impl Image {
     fn read(r: &mut Reader<'_>, keep: impl FnOnce(&[u8]) -> Bytes) -> Result<Self, DecodeError> {
-        if r.array::<4>("magic")? != MAGIC {
+        if r.array::<3>("magic")? != MAGIC {
             return Err(DecodeError::Invalid("magic"));
+        }
+        let found = r.u8("version")?;
+        if found != VERSION {
+            return Err(DecodeError::Version { found, known: VERSION });
         }
         let mut image = Self { epoch: r.u64("epoch")?, sequence: r.u64("sequence")?, ..Self::default() };
         for _ in 0..count(r, MAX_SOURCES, "sources")? {
@@ -303,6 +308,7 @@ impl Wire for Image {
 
     fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
         w.put(&MAGIC)?;
+        w.u8(VERSION)?;
         w.u64(self.epoch)?;
         w.u64(self.sequence)?;
         w.varint(self.cursors.len() as u64)?;

@@ -64,6 +64,9 @@ fn images_stand_on_the_page() {
 #[cfg_attr(not(feature = "planted"), test)]
 fn what_no_cell_makes_is_refused() {
     let [.., whole] = samples();
+    let mut old = whole.to_vec();
+    old[3] = 1;
+    assert_eq!(Image::decode_exact(&old), Err(DecodeError::Version { found: 1, known: 2 }));
     let mut wrong = whole.clone();
     wrong.outbox.swap(0, 1);
     assert_eq!(Image::decode_exact(&wrong.to_vec()), Err(DecodeError::Invalid("sequence")));

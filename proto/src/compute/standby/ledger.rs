@@ -13,7 +13,7 @@ use super::outputs::Channel;
 use super::record::{Answer, Call, Input, Record, origin};
 use crate::authority::covers;
 use crate::bus::ProducerId;
-use crate::codec::Wire;
+use crate::codec::{DecodeError, Wire};
 use crate::daemon::{Image, MAX_INBOX, MAX_STEP};
 use crate::identity::EntityId;
 use crate::log::Run;
@@ -49,6 +49,11 @@ pub enum Refused {
     /// It was stopped.
     #[error("the daemon was stopped: spawn it again")]
     Stopped,
+    /// An image was committed in a format of this version, which cannot be read. To go on without it would lose the state.
+    #[error(
+        "its log has an image in version {0} of the format: use the program that wrote it, or another name"
+    )]
+    Version(u8),
 }
 
 /// Whether the daemon is to run.
@@ -80,6 +85,8 @@ pub struct Ledger {
     state: Vec<[u8; 32]>,
     /// Its [`Image::time`].
     time: u64,
+    /// The version of its format, if that is another one.
+    unreadable: Option<u8>,
     /// Its chunks, and those that wait for the next commit.
     chunks: BTreeMap<[u8; 32], Bytes>,
     /// Answers that wait for it, by the position of their call.
@@ -107,6 +114,9 @@ fn size(answer: &Answer) -> usize {
 impl Ledger {
     /// The log has this record next. `stamp` is when it was appended, in nanoseconds since 1970.
     pub fn handle_record(&mut self, position: u64, stamp: u64, record: Record) -> Result<(), Refused> {
+        if let Some(version) = self.unreadable {
+            return Err(Refused::Version(version));
+        }
         match record {
             Record::Joined { node, zone, kind, publishes } => self.join(node, zone, kind, publishes)?,
             Record::Leaves { node } if self.stays(&node) => self.leaving.push(node),
@@ -303,9 +313,13 @@ impl Ledger {
     }
 
     fn commit(&mut self, stamp: u64, head: Vec<[u8; 32]>, state: Vec<[u8; 32]>) -> Result<(), Refused> {
-        let image = self.joined(&head).and_then(|bytes| Image::decode_exact(&bytes).ok());
+        let image = self.joined(&head).map(|bytes| Image::decode_exact(&bytes));
+        if let Some(Err(DecodeError::Version { found, .. })) = image {
+            self.unreadable = Some(found);
+            return Ok(());
+        }
         let is_whole = state.iter().all(|hash| self.chunks.contains_key(hash));
-        let image = image.filter(|_| is_whole).ok_or(Refused::Torn)?;
+        let image = image.and_then(Result::ok).filter(|_| is_whole).ok_or(Refused::Torn)?;
         (self.head, self.state, self.time) = (head, state, image.time);
         let through = image.cursors.get(&origin(0).0).map_or(0, |at| at.minor);
         let rest = self.inbox.split_off(&through.saturating_add(1));

@@ -319,3 +319,20 @@ fn planted_bugs_are_found() {
         assert!(is_found, "{name}");
     }
 }
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn nobody_goes_on_behind_an_image_of_another_version() {
+    let (mut ledger, epoch, hash) = (Ledger::default(), 1, [7; 32]);
+    let old = [
+        Record::Lead { epoch, node: node(0) },
+        Record::Chunk { epoch, hash, bytes: Bytes::from_static(b"ndi\x01") },
+        Record::Commit { epoch, head: vec![hash], state: Vec::new() },
+    ];
+    for (position, record) in (1..).zip(old) {
+        assert_eq!(ledger.handle_record(position, 0, record), Ok(()));
+    }
+    let joined = Record::Joined { node: node(1), zone: "".into(), kind: "".into(), publishes: Vec::new() };
+    for (position, record) in (4..).zip([joined, Record::Lead { epoch: 2, node: node(1) }]) {
+        assert_eq!(ledger.handle_record(position, 0, record), Err(Refused::Version(1)));
+    }
+}
