@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use crate::channels::node;
+use crate::channels::{member, node};
 use crate::common::{fresh, soon, until};
 use net_sdk::channel::{Cursor, Item, Subscription};
 use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Hosted, Old, Origin};
@@ -277,32 +277,71 @@ async fn who_tells_gets_a_turn_while_the_daemon_is_behind(_: &str) -> Result<()>
     Ok(())
 }
 
+/// Counts its events. At a number it waits at that gate first.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Wary(u64);
+
+impl Daemon for Wary {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        if event.json::<usize>().is_ok() {
+            Stuck.handle(cx, event);
+        }
+        self.0 += 1;
+        cx.answer(&self.0);
+    }
+}
+
+/// Has all threads of that kind hang on a node, each in a daemon of its own, until the sender is dropped.
+pub async fn hang(on: &Mesh) -> Result<(async_channel::Sender<()>, Vec<Hosted>)> {
+    let ((shut, number), mut all) = (gate(), Vec::new());
+    for n in 0..4 {
+        all.push(soon("spawn", on.host::<Wary>(format!("hangs/{n}")).spawn()).await?);
+    }
+    for wary in &all {
+        soon("tell", wary.tell(&number)).await?;
+    }
+    until("each has set its event aside", || all.iter().all(|wary| wary.aside().len() == 1)).await;
+    assert_eq!(shut.receiver_count() - 1, 4, "threads that hang");
+    Ok((shut, all))
+}
+
 /// On one runtime only: a step has 5 s.
 #[test]
 fn a_kind_that_hangs_is_refused_and_no_other() -> Result<()> {
     smol::block_on(rt::enter(crate::common::smol_runtime(), async {
-        let (b, (shut, number), mut all) = (node().await?, gate(), Vec::new());
-        for n in 0..20 {
-            all.push(soon("spawn", b.host::<Stuck>(format!("stuck/{n}")).spawn()).await?);
-        }
-        for stuck in &all {
-            soon("tell", stuck.tell(&number)).await?;
-        }
-        until("one has ended", || !all.iter().all(Hosted::is_here)).await;
-        let ended = all.iter().find(|stuck| !stuck.is_here()).expect("it stays so");
-        assert_eq!(soon("why", ended.ended()).await, DaemonError::Hangs);
-        assert_eq!(ended.lines()[0].text, "waits", "what it wrote before it hung");
-        assert_eq!(shut.receiver_count() - 1, 4, "threads that hang");
-        assert_eq!(b.host::<Stuck>("e").spawn().await.err(), Some(DaemonError::Hangs));
+        let b = node().await?;
+        let c = member(&b).await?;
+        let _host = c.hosts::<Wary>().await?;
+        let stays = soon("spawn", b.host::<Wary>("stays").serves().spawn()).await?;
+        let moves = soon("spawn", b.host::<Wary>("moves").serves().spawn()).await?;
+        assert_eq!(soon("an answer", b.call::<u64>("moves", &())).await?, 1);
+        let (shut, hung) = hang(&b).await?;
+        assert_eq!(hung[0].lines()[0].text, "waits", "what it wrote before it hung");
+        assert_eq!(b.host::<Wary>("e").spawn().await.err(), Some(DaemonError::Hangs));
         let _total = spawn(&b).await?;
         assert_eq!(ask(&b, "sum").await?, 0);
+
+        let says = |wary: &Hosted, text: &str| wary.lines().iter().any(|line| line.text.starts_with(text));
+        for wary in [&stays, &moves, &hung[0]] {
+            soon("tell", wary.tell(&())).await?;
+            until("it stands still", || says(wary, "it stands still")).await;
+            assert_eq!(wary.tell(&()).await, Err(DaemonError::Hangs));
+            assert!(wary.is_here() && wary.image().is_ok());
+        }
+        soon("stop", hung[0].stop()).await?;
+        soon("a move", moves.move_to(c.id())).await?;
+        assert!(says(&moves, "it moves without the last 1 "));
+        assert_eq!(soon("an answer", c.daemon(moves.id()).call::<u64>(&())).await?, 2);
+
         drop(shut);
-        soon("the kind runs again", async {
-            while b.host::<Stuck>("e").spawn().await.is_err() {
+        soon("it goes on", async {
+            while stays.tell(&()).await.is_err() {
                 rt::sleep(Duration::from_millis(10)).await;
             }
         })
         .await;
+        assert_eq!(soon("an answer", b.call::<u64>("stays", &())).await?, 3, "the event that waited counts");
+        let _new = soon("spawn", b.host::<Wary>("e").spawn()).await?;
         Ok(())
     }))
 }

@@ -4,10 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use net_sdk::daemon::{Cx, Daemon, Event, Health};
-use net_sdk::{Invite, Mesh, Result};
+use net_sdk::{Invite, Mesh, Result, rt};
 use serde::{Deserialize, Serialize};
 
 use crate::common::{fresh, identity, soon, until};
+use crate::daemons::{Wary, hang};
 
 on_every_runtime! {
     one_spawn_recruits_two_hosts_and_goes_on_without_the_one_that_leads
@@ -55,4 +56,30 @@ async fn one_spawn_recruits_two_hosts_and_goes_on_without_the_one_that_leads(on:
     // A recruit may still be writing its last snapshot.
     _ = std::fs::remove_dir_all(&dir);
     Ok(())
+}
+
+/// On one runtime only: a step has 5 s.
+#[test]
+fn a_leader_whose_kind_hangs_hands_over_and_keeps_its_vote() -> Result<()> {
+    let test = async {
+        let dir = fresh("standby-hangs");
+        let first = node(&dir, 0, None).await?;
+        let invite = first.invite();
+        let (second, third) = (node(&dir, 1, Some(&invite)).await?, node(&dir, 2, Some(&invite)).await?);
+        let _hosts = [second.hosts::<Wary>().await?, third.hosts::<Wary>().await?];
+        let wary = soon("spawn", first.host::<Wary>("wary").serves().standby(3).spawn()).await?;
+        until("all vote", || wary.health() == Health::Healthy).await;
+        soon("a move", wary.move_to(first.id())).await?;
+        let _hung = hang(&first).await?;
+        soon("tell", wary.tell(&())).await?;
+        assert_eq!(soon("a call", wary.call::<u64>(&())).await?, 2);
+        assert!(!wary.is_here());
+        until("it still votes", || wary.health() == Health::Healthy).await;
+        for mesh in [first, second, third] {
+            soon("shutdown", mesh.shutdown_within(Duration::from_millis(200))).await;
+        }
+        _ = std::fs::remove_dir_all(&dir);
+        Ok(())
+    };
+    smol::block_on(rt::enter(crate::common::smol_runtime(), Box::pin(test)))
 }

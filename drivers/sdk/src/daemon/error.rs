@@ -79,9 +79,10 @@ pub enum DaemonError {
     /// Others cannot call it.
     #[error("cannot answer calls: {0}")]
     Service(String),
-    /// The code of its kind took longer than 5 s four times, and has not come back.
+    /// The code of its kind took longer than 5 s four times, and has not come back; or likewise that which reads their states. Until it does, none
+    /// begins here, and those that are here stand still with what they have committed. They can be moved, or give their image.
     #[error(
-        "four steps of this kind of daemons hang on the node: start the program again, and find out what they wait for"
+        "four threads of this kind of daemons hang on the node: move its daemons away, start the program again, and find out what they wait for"
     )]
     Hangs,
     /// It has events of 1,024 channels, and another one came.

@@ -95,6 +95,8 @@ impl Hosted {
     ///
     /// `Ok`: it is in memory, and the daemon will deal with it, unless this program crashes, or the mesh ends or the daemon [fails](Self::ended) before. To know that it has,
     /// [call](super::Spawning::serves) it instead. After [`DaemonError::Moved`] it was not told. Dropping the future before tells nothing.
+    ///
+    /// Nor was it after [`DaemonError::Hangs`]: it stands still. What it was told before that is lost if it is moved or stopped then.
     pub async fn tell(&self, value: &(impl Serialize + ?Sized)) -> Result<()> {
         let mut json = Draft::new();
         serde_json::to_writer(&mut json, value).map_err(|why| DaemonError::Json(why.to_string()))?;
@@ -114,7 +116,7 @@ impl Hosted {
         if self.handle.life.is_closed() { Err(DaemonError::Ended) } else { Ok(&self.handle.shared) }
     }
 
-    /// The newest events without which it goes on, as its code failed at them three times: up to 64, with those of earlier runs if it is
+    /// The newest events without which it goes on, as its code failed at them three times, or hung: up to 64, with those of earlier runs if it is
     /// [durable](super::Spawning::durable), and of earlier hosts.
     pub fn aside(&self) -> Vec<Aside> {
         self.handle.shared.state().cell.image().aside.iter().cloned().collect()

@@ -105,6 +105,7 @@ pub trait Daemon: Default + Serialize + DeserializeOwned + Send + 'static {
 
     /// Threads that all daemons of this kind share on a node, from 4 to 64: so many steps run at a time, and no more can hang. Raise it for
     /// code that has more cores to keep busy. The kind is [refused](DaemonError::Hangs) while four hang, however many it has.
+    /// Four others read its states.
     const THREADS: usize = 4;
 
     /// Names this code among nodes, in up to 32 bytes: a daemon moves to those that [host](crate::Mesh::hosts) its kind. It is the name of the
@@ -116,8 +117,9 @@ pub trait Daemon: Default + Serialize + DeserializeOwned + Send + 'static {
 
     /// Reacts to an event. It may use the clock and draw random numbers, but what it does outside of `self` and `cx` may happen more than once.
     ///
-    /// If it panics, or takes longer than 5 s, nothing of that has happened, and the event comes again; after the third time the daemon goes on
-    /// without it, and [`Hosted::aside`] has it. But a program that is built with `panic = "abort"` ends there.
+    /// If it panics, nothing of that has happened, and the event comes again; after the third time the daemon goes on
+    /// without it, and [`Hosted::aside`] has it. But a program that is built with `panic = "abort"` ends there. An event at which it takes longer
+    /// than 5 s is set aside the first time.
     fn handle(&mut self, cx: &mut Cx, event: Event);
 
     /// Makes a state from one of another version. `None`, as it is unless you write it: the daemon does not start.

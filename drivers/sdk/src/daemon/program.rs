@@ -16,6 +16,8 @@ use crate::{Invite, Mesh, rt};
 const LEAVES: Duration = Duration::from_secs(20);
 /// How long peers have after that to hear that it ends.
 const GOODBYE: Duration = Duration::from_secs(2);
+/// It ends when its kind hangs at so many looks in a row, a second apart.
+const HANGS: u32 = 5;
 
 /// Writes the `main` of a program that joins a mesh, hosts a kind of daemons, spawns one, and moves it away when the program is asked to end.
 ///
@@ -44,7 +46,7 @@ const GOODBYE: Duration = Duration::from_secs(2);
 /// On SIGTERM or Ctrl-C all daemons of the kind have 20 s to move to other hosts. The exit code is 0 if they did. Otherwise it is 1: a durable
 /// one goes on when the program is started again, and a volatile one is gone.
 ///
-/// It ends in the same way, with code 1 and the reason, when its daemon fails or the kind [hangs](crate::daemon::DaemonError::Hangs): have it started again then.
+/// It ends in the same way, with code 1 and the reason, when its daemon fails or the kind [hangs](crate::daemon::DaemonError::Hangs) for 5 s: have it started again then.
 /// If it gets no runtime, or cannot listen for signals, it says so and ends with code 1 before it joins the mesh.
 #[macro_export]
 macro_rules! daemon_main {
@@ -140,7 +142,8 @@ async fn run<D: Daemon>(
     }
     let host = mesh.hosts::<D>().await?;
     let own = if variable("NET_SPARE").is_none() { Some(daemon(&mesh).spawn().await?) } else { None };
-    let ended = rt::first(asked, failure(&host, own.as_ref())).await;
+    let failed = rt::first(failure(&host, own.as_ref()), hanging(&mesh, D::kind()));
+    let ended = rt::first(asked, failed).await.map_err(|(Ok(why) | Err(why))| why);
     let left = rt::timeout(LEAVES, host.leave()).await;
     drop(host);
     mesh.shutdown_within(GOODBYE).await;
@@ -148,7 +151,17 @@ async fn run<D: Daemon>(
     Ok(left.map_err(|rt::Elapsed| "a daemon has not left within 20 s")??)
 }
 
-/// Waits for something that only a new start of the program mends. Of a daemon that another node brought that is only that the kind hangs.
+/// Waits until the threads of a kind do not seem to come back.
+async fn hanging(mesh: &Mesh, kind: &str) -> DaemonError {
+    let mut looks = 0;
+    while looks < HANGS {
+        rt::sleep(Duration::from_secs(1)).await;
+        looks = if mesh.inner.hosts.hangs(kind) { looks + 1 } else { 0 };
+    }
+    DaemonError::Hangs
+}
+
+/// Waits until the program's own daemon fails. Of those that other nodes brought that is only told.
 async fn failure(host: &super::Host, own: Option<&Hosted>) -> DaemonError {
     let end = |daemon: Hosted| async move { (daemon.id(), daemon.ended().await) };
     let mut ends: FuturesUnordered<_> = own.cloned().into_iter().map(end).collect();
@@ -161,7 +174,7 @@ async fn failure(host: &super::Host, own: Option<&Hosted>) -> DaemonError {
         match news {
             Ok(daemon) => ends.push(end(daemon)),
             Err((_, DaemonError::Ended | DaemonError::Moved { .. })) => {}
-            Err((id, why)) if why == DaemonError::Hangs || own.map(Hosted::id) == Some(id) => return why,
+            Err((id, why)) if own.map(Hosted::id) == Some(id) => return why,
             Err((id, why)) => eprintln!("the daemon {id} has ended: {why}"),
         }
     }

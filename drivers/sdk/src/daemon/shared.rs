@@ -192,6 +192,8 @@ pub(super) struct State {
     pub(super) is_over: bool,
     /// It ends because somebody said so, and not only with its handles.
     pub(super) is_stopped: bool,
+    /// Its code gets no thread, as too many of its kind hang. It keeps its image and the events that wait, and takes no calls.
+    pub(super) is_stalled: bool,
     /// See [`About`].
     pub(super) events: u64,
     pub(super) steps: u64,
@@ -281,6 +283,7 @@ impl Shared {
             refused: None,
             is_over: false,
             is_stopped: false,
+            is_stalled: false,
             events: 0,
             steps: 0,
             errors: 0,
@@ -398,6 +401,9 @@ impl Shared {
             if state.gate == Gate::Closed || !state.cell.has_room_before(len, limit) {
                 state.wakers.push(cx.waker().clone());
                 return Poll::Pending;
+            }
+            if state.is_stalled {
+                return Poll::Ready(Err(DaemonError::Hangs));
             }
             // A cell that is busy begins no step, so it needs no time; and its task looks again anyway.
             let is_idle = state.cell.phase() == Phase::Idle;

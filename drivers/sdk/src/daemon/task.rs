@@ -26,7 +26,7 @@ use super::step::{Answer, Progress, Step};
 use super::{Daemon, DaemonError, Event};
 use crate::channel::{Channel, ChannelError, Cursor, Item, Subscription};
 use crate::fold::Old;
-use crate::hosts::{Crew, Store, Undone};
+use crate::hosts::{Crews, Store, Undone};
 use crate::rt::Instant;
 use crate::{Caller, Error, Mesh, Refused, Served, rt};
 
@@ -42,6 +42,8 @@ const SLICES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_s
 const GATHER: usize = 4096;
 /// How long a daemon that ends waits until subscribers have what it said.
 const DRAIN: Duration = Duration::from_secs(10);
+/// So often a daemon that is stalled looks whether a thread is back.
+const LOOKS: Duration = Duration::from_millis(500);
 
 /// Makes the value of a daemon from its state.
 pub(super) fn revive<D: Daemon>(name: &str, state: &[u8]) -> Result<D, DaemonError> {
@@ -58,14 +60,14 @@ pub(super) fn revive<D: Daemon>(name: &str, state: &[u8]) -> Result<D, DaemonErr
     }
 }
 
-/// Has the crew of a daemon do work that reads its state.
+/// Has a thread of its kind do work that reads its state.
 pub(super) async fn read_state<T: Send + 'static>(
-    crew: Arc<Crew>,
+    crews: Arc<Crews>,
     name: Arc<str>,
     read: impl FnOnce(&str) -> T + Send + 'static,
 ) -> Result<T, DaemonError> {
     let same = name.clone();
-    let why = match crew.run(READS, move |_| read(&same)).await {
+    let why = match crews.reads.clone().run(READS, move |_| read(&same)).await {
         Ok(done) => return Ok(done),
         Err(Undone::Hangs) => return Err(DaemonError::Hangs),
         Err(Undone::Panicked) => "the code that reads it panicked",
@@ -84,7 +86,7 @@ pub(super) struct Task<D: Daemon> {
     /// There if they are kept in a log of its own instead, and with them all that it says.
     pen: Option<Box<Pen>>,
     publishes: Arc<[String]>,
-    /// `None` while its code runs.
+    /// `None` while its code runs, and maybe after it was stalled.
     pub(super) value: Option<D>,
     /// What came of the last step.
     pace: Lazy<Pace>,
@@ -144,8 +146,8 @@ impl<D: Daemon> Task<D> {
     }
 
     /// The threads on which its code runs.
-    pub(super) fn crew(&self) -> Arc<Crew> {
-        self.mesh.inner.hosts.crew(D::kind(), D::THREADS)
+    pub(super) fn crews(&self) -> Arc<Crews> {
+        self.mesh.inner.hosts.crews(D::kind(), D::THREADS)
     }
 
     /// Opens the channels on which the daemon publishes. Those that are open from an earlier stay go on.
@@ -229,14 +231,54 @@ impl<D: Daemon> Task<D> {
     /// Does one thing that the cell wants done. `false`: there is none. `Err`: the daemon is over.
     pub(super) async fn work(&mut self) -> Result<bool, DaemonError> {
         match self.next()? {
-            Some(Effect::Run(ticket, events)) => self.step(ticket, events).await?,
+            Some(Effect::Run(ticket, events)) => {
+                let done = self.step(ticket, events).await;
+                self.or_stall(ticket, done)?;
+            }
             Some(Effect::Commit(ticket, image)) => self.commit(ticket, image).await?,
-            Some(Effect::Restore(ticket, state)) => self.restore(ticket, state).await?,
+            Some(Effect::Restore(ticket, state)) => {
+                let done = self.restore(ticket, state).await;
+                self.or_stall(ticket, done)?;
+            }
             Some(Effect::Send(output)) => self.send(output).await?,
             Some(Effect::Aside(aside)) => self.aside(&aside),
             None => return Ok(false),
         }
         Ok(true)
+    }
+
+    /// A daemon whose work got no thread stands still. It does not end, as a volatile one would lose its state.
+    fn or_stall(&self, ticket: Ticket, done: Result<(), DaemonError>) -> Result<(), DaemonError> {
+        if !matches!(done, Err(DaemonError::Hangs)) {
+            return done;
+        }
+        let was_stalled = {
+            let mut state = self.shared.state();
+            state.cell.handle_stalled(ticket);
+            mem::replace(&mut state.is_stalled, true)
+        };
+        if !was_stalled {
+            tracing::error!(daemon = %self.shared.name, "a daemon stands still: four threads of its kind hang");
+            self.write(|all| all.write(self.shared.wall(), "it stands still: four threads of its kind hang"));
+        }
+        Ok(())
+    }
+
+    /// The daemon is given away. Only one that is stalled has not dealt with all that it was told or asked.
+    pub(super) fn leave_undone(&self) {
+        let (told, callers) = {
+            let mut state = self.shared.state();
+            let told = state.cell.told().filter(|event| matches!(event, Event::Told(_))).count();
+            (told, mem::take(&mut state.callers))
+        };
+        for caller in callers.values() {
+            _ = caller.try_send(Err(Refused::moved()));
+        }
+        if told > 0 {
+            tracing::error!(daemon = %self.shared.name, told, "a daemon moves without what it was told");
+            let line = format!("it moves without the last {told} of what it was told");
+            self.write(|all| all.write(self.shared.wall(), &line));
+        }
     }
 
     /// Whether the cell is frozen, and its channels keep all that it said. Ask when there is no work.
@@ -247,11 +289,17 @@ impl<D: Daemon> Task<D> {
     /// What the cell wants done. `Err`: it is over.
     fn next(&self) -> Result<Option<Effect<Event>>, DaemonError> {
         let mut state = self.shared.state();
+        // In the pause of a move it stays frozen.
+        if state.is_stalled && !self.is_paused && !self.mesh.inner.hosts.hangs(D::kind()) {
+            state.is_stalled = false;
+            state.cell.thaw(self.shared.now());
+        }
         let effect = state.cell.poll_effect();
         if self.wanted.is_closed() {
-            // From now on it takes nothing, and ends when it has dealt with what it was told.
+            // From now on it takes nothing, and ends when it has dealt with what it was told, or cannot.
             state.close();
-            if matches!(effect, None | Some(Effect::Run(..))) && state.cell.told().next().is_none() {
+            let is_done = state.is_stalled || state.cell.told().next().is_none();
+            if is_done && matches!(effect, None | Some(Effect::Run(..))) {
                 return Err(DaemonError::Ended);
             }
         }
@@ -263,8 +311,17 @@ impl<D: Daemon> Task<D> {
         ticket: Ticket,
         events: Arc<Vec<net_proto::daemon::Event<Event>>>,
     ) -> Result<(), DaemonError> {
-        let Some(value) = self.value.take() else { return Ok(()) };
-        let (crew, progress) = (self.crew(), Arc::new(Progress::default()));
+        let (crew, progress) = (self.crews().steps.clone(), Arc::new(Progress::default()));
+        if crew.hangs() {
+            return Err(DaemonError::Hangs);
+        }
+        let value = match self.value.take() {
+            Some(value) => value,
+            None => {
+                let state = self.shared.state().cell.image().state.clone();
+                Box::pin(self.revive(state)).await?
+            }
+        };
         let (publishes, slice) = (self.publishes.clone(), self.pace.slice);
         let (runtime, seen) = (self.shared.runtime.clone(), progress.clone());
         let size = self.shared.state().cell.image().state.len();
@@ -275,6 +332,7 @@ impl<D: Daemon> Task<D> {
         if !lines.is_empty() {
             self.write(|all| all.append(lines));
         }
+        let has_hung = matches!(done, Err(Undone::Late));
         let why = match done {
             Ok(Ok(done)) => {
                 (self.value, self.pace.answers) = (Some(done.value), done.answers);
@@ -293,7 +351,11 @@ impl<D: Daemon> Task<D> {
         self.write(|all| all.write(self.shared.wall(), &format!("a step failed: {why}")));
         let mut state = self.shared.state();
         state.errors += 1;
-        state.cell.handle_failed(now, ticket, seen.at(), &why);
+        if has_hung {
+            state.cell.handle_hung(now, ticket, seen.at(), &why);
+        } else {
+            state.cell.handle_failed(now, ticket, seen.at(), &why);
+        }
         Ok(())
     }
 
@@ -307,10 +369,15 @@ impl<D: Daemon> Task<D> {
         }
     }
 
+    async fn revive(&mut self, state: Bytes) -> Result<D, DaemonError> {
+        let (crews, name) = (self.crews(), self.shared.name.clone());
+        read_state(crews, name, move |name| revive::<D>(name, &state)).await?
+    }
+
     async fn restore(&mut self, ticket: Ticket, state: Bytes) -> Result<(), DaemonError> {
         self.pace.answers.clear();
-        let (crew, name) = (self.crew(), self.shared.name.clone());
-        self.value = Some(read_state(crew, name, move |name| revive::<D>(name, &state)).await??);
+        self.value = None;
+        self.value = Some(self.revive(state).await?);
         self.shared.state().cell.handle_restored(self.shared.now(), ticket);
         Ok(())
     }
@@ -394,16 +461,19 @@ impl<D: Daemon> Task<D> {
 
     /// Whether [`Self::wait`] would wait for nothing but a ring.
     pub(super) fn awaits_ring(&self) -> bool {
+        let state = self.shared.state();
         self.sources.is_empty()
             && self.pace.leaving.is_empty()
-            && self.shared.state().cell.poll_timeout().is_none()
+            && !state.is_stalled
+            && state.cell.poll_timeout().is_none()
     }
 
     /// Waits until there may be something to do, and no longer than this.
     pub(super) async fn wait(&mut self, until: Option<Instant>) -> Result<(), DaemonError> {
-        let (due, has_room) = {
+        let (due, has_room, looks) = {
             let state = self.shared.state();
-            (state.cell.poll_timeout(), !self.is_paused && state.cell.has_room(self.room()))
+            let looks = state.is_stalled.then(|| self.shared.runtime.now() + LOOKS);
+            (state.cell.poll_timeout(), !self.is_paused && state.cell.has_room(self.room()), looks)
         };
         let Self { shared, wanted, sources, channels, pace, .. } = self;
         let (runtime, now) = (&*shared.runtime, shared.now());
@@ -411,7 +481,7 @@ impl<D: Daemon> Task<D> {
         let rung = wanted.rung();
         let due = due.map(|due| runtime.now() + Duration::from_micros(due.saturating_sub(now)));
         let timer = async {
-            let Some(due) = due.into_iter().chain(until).min() else { return pending().await };
+            let Some(due) = due.into_iter().chain(until).chain(looks).min() else { return pending().await };
             rt::sleep_until(runtime, due).await;
         };
         let oldest = pace.leaving.front().copied();

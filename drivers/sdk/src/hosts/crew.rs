@@ -29,8 +29,27 @@ pub(crate) enum Undone {
     Panicked,
     /// It took too long, and its thread is left alone.
     Late,
-    /// Too many threads hang: with this one, or so that it did not begin.
+    /// It did not begin, as too many threads hang.
     Hangs,
+}
+
+/// The threads of a kind. Anybody who may bring a daemon can keep those busy that read states, so steps have their own.
+#[derive(Debug)]
+pub(crate) struct Crews {
+    pub(crate) steps: Arc<Crew>,
+    pub(crate) reads: Arc<Crew>,
+}
+
+impl Crews {
+    /// With so many threads for steps, as far as the limits allow.
+    pub(super) fn new(threads: usize) -> Self {
+        Self { steps: Arc::new(Crew::new(threads)), reads: Arc::new(Crew::new(HANGING)) }
+    }
+
+    /// Whether the kind is refused.
+    pub(super) fn hangs(&self) -> bool {
+        self.steps.hangs() || self.reads.hangs()
+    }
 }
 
 #[derive(Debug)]
@@ -43,13 +62,12 @@ pub(crate) struct Crew {
 }
 
 impl Crew {
-    /// With so many threads, as far as the limits allow.
-    pub(super) fn new(threads: usize) -> Self {
+    fn new(threads: usize) -> Self {
         let places = Arc::new(Semaphore::new(threads.clamp(HANGING, WIDEST)));
         Self { queue: Mutex::new(()), places, hanging: AtomicUsize::new(0) }
     }
 
-    /// Whether the kind is refused.
+    /// Whether no work begins.
     pub(crate) fn hangs(&self) -> bool {
         self.hanging.load(Ordering::Acquire) >= HANGING
     }
@@ -74,8 +92,7 @@ impl Crew {
                 looks += 1;
             }
         }
-        drop(awaited);
-        Err(if self.hangs() { Undone::Hangs } else { Undone::Late })
+        Err(Undone::Late)
     }
 
     async fn place(&self, part: Duration) -> Result<SemaphoreGuardArc, Undone> {
@@ -201,8 +218,8 @@ mod tests {
                 };
                 let ends = join_all((0..3 * WIDEST).map(hang)).await;
                 let count = |why| ends.iter().filter(|end| **end == Err(why)).count();
-                assert_eq!(count(Undone::Late), HANGING - 1);
-                assert_eq!(count(Undone::Hangs), ends.len() - (HANGING - 1));
+                assert_eq!(count(Undone::Late), threads);
+                assert_eq!(count(Undone::Hangs), ends.len() - threads);
                 assert_eq!(gate.receiver_count() - 1, threads, "each that has begun has one");
                 assert_eq!(Arc::new(Crew::new(HANGING)).run(LIMIT, |_| 7).await, Ok(7), "another kind");
                 let mut patient = pin!(crew.clone().run(20 * LIMIT, |_| 7));
@@ -224,6 +241,20 @@ mod tests {
                 assert!(work.now_or_never().is_none());
             }
             assert_eq!(crew.run(LIMIT, |_| 7).await, Err(Undone::Hangs));
+        });
+    }
+
+    #[test]
+    fn reads_that_hang_hold_no_step_up() {
+        on_smol(async {
+            let (crews, (_shut, gate)) = (Crews::new(HANGING), async_channel::bounded::<()>(1));
+            for _ in 0..HANGING {
+                let gate = gate.clone();
+                let read = crews.reads.clone().run(LIMIT, move |_| gate.recv_blocking().is_ok());
+                assert!(read.now_or_never().is_none());
+            }
+            assert!(crews.hangs(), "no daemon could begin");
+            assert_eq!(crews.steps.run(LIMIT, |_| 7).await, Ok(7));
         });
     }
 

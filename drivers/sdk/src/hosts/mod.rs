@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::log::LogError;
 
-pub(crate) use crew::{Crew, Undone};
+pub(crate) use crew::{Crew, Crews, Undone};
 pub(crate) use store::{Blob, Store};
 
 /// The log's folder in the directory of the node.
@@ -25,7 +25,7 @@ pub(crate) struct Hosts {
     store: async_lock::Mutex<Option<Arc<Store>>>,
     is_closed: AtomicBool,
     /// By their kind.
-    crews: Mutex<BTreeMap<&'static str, Arc<Crew>>>,
+    crews: Mutex<BTreeMap<&'static str, Arc<Crews>>>,
 }
 
 impl Hosts {
@@ -39,14 +39,14 @@ impl Hosts {
     }
 
     /// The threads of this kind of daemons. Who asks first says how many there are.
-    pub(crate) fn crew(&self, kind: &'static str, threads: usize) -> Arc<Crew> {
+    pub(crate) fn crews(&self, kind: &'static str, threads: usize) -> Arc<Crews> {
         let mut crews = self.crews.lock().unwrap_or_else(PoisonError::into_inner);
-        crews.entry(kind).or_insert_with(|| Arc::new(Crew::new(threads))).clone()
+        crews.entry(kind).or_insert_with(|| Arc::new(Crews::new(threads))).clone()
     }
 
     /// Whether this kind is refused, as too many of its threads hang.
     pub(crate) fn hangs(&self, kind: &str) -> bool {
-        self.crews.lock().unwrap_or_else(PoisonError::into_inner).get(kind).is_some_and(|crew| crew.hangs())
+        self.crews.lock().unwrap_or_else(PoisonError::into_inner).get(kind).is_some_and(|it| it.hangs())
     }
 
     /// The node's directory, if it has one.

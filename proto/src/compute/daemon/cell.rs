@@ -47,6 +47,7 @@ pub(super) enum Turn {
     Restores,
     Freezes,
     Thaws,
+    Stalls,
 }
 
 impl Phase {
@@ -54,7 +55,9 @@ impl Phase {
     pub(super) const fn after(self, turn: Turn) -> Option<Self> {
         match (self, turn) {
             (Self::Idle, Turn::Begins) => Some(Self::Running),
-            (Self::Idle, Turn::Freezes) => Some(Self::Frozen),
+            (Self::Idle, Turn::Freezes) | (Self::Running | Self::Restoring, Turn::Stalls) => {
+                Some(Self::Frozen)
+            }
             (Self::Running, Turn::Ends) => Some(Self::Committing),
             (Self::Running, Turn::Fails) => Some(Self::Restoring),
             (Self::Committing, Turn::Commits)
@@ -92,7 +95,7 @@ pub struct Ran {
 /// What a cell wants done. An effect with a ticket is answered once.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect<E> {
-    /// Run the daemon's code on these events, in order. Answer: [`Cell::handle_ran`] or [`Cell::handle_failed`]. The cell shares
+    /// Run the daemon's code on these events, in order. Answer: [`Cell::handle_ran`], or how it failed. The cell shares
     /// them, as they may have to come again: drop them before the answer, or it makes a copy.
     Run(Ticket, Arc<Vec<Event<E>>>),
     /// Make this image durable. Answer: [`Cell::handle_committed`]. If that is impossible, drop the cell: nothing of the step has left it.
@@ -275,10 +278,26 @@ impl<E: Clone> Cell<E> {
         }
     }
 
-    /// The daemon's code panicked, or took too long, at this event of the step, counted from 0. Nothing of the step counts.
+    /// The daemon's code panicked at this event of the step, counted from 0. Nothing of the step counts.
     pub fn handle_failed(&mut self, now: u64, ticket: Ticket, event: usize, why: &str) {
         if self.awaits(ticket, Phase::Running) {
-            self.fail(now, event, why);
+            self.fail(now, event, why, 1);
+        }
+    }
+
+    /// The same if it has not come back. That event is set aside without another try: each would cost a thread.
+    pub fn handle_hung(&mut self, now: u64, ticket: Ticket, event: usize, why: &str) {
+        if self.awaits(ticket, Phase::Running) {
+            self.fail(now, event, why, TRIES);
+        }
+    }
+
+    /// There is no thread for a step, or to make the value again. No event is to blame: all wait, and the cell is frozen until
+    /// [`Self::thaw`]. A value that is gone has to be made from [`Self::image`] before the next step.
+    pub fn handle_stalled(&mut self, ticket: Ticket) {
+        if self.ticket == ticket && self.turn(Turn::Stalls) {
+            self.is_to_freeze = false;
+            self.put_back();
         }
     }
 
@@ -464,7 +483,7 @@ impl<E: Clone> Cell<E> {
         let events = ran.events.clamp(1, self.step().len().max(1));
         let next = self.after(now, events, ran);
         if let Some(why) = next.excess(self.image.sequence + 1) {
-            return self.fail(now, events - 1, why);
+            return self.fail(now, events - 1, why, 1);
         }
         if let Some(step) = self.step.as_mut().filter(|step| events < step.len()) {
             self.inbox.put_back(Arc::make_mut(step).split_off(events));
@@ -524,16 +543,22 @@ impl<E: Clone> Cell<E> {
         next
     }
 
-    /// Nothing of the step counts. Its events wait again; timers are still there.
-    fn fail(&mut self, now: u64, event: usize, why: &str) {
+    /// The events of the step wait again; timers are still there.
+    fn put_back(&mut self) {
         let mut step = self.take_step();
-        if let Some(event) = step.get(event).or(step.last()) {
-            let (times, last) = self.failed.entry(event.from.clone()).or_default();
-            *times += 1;
-            *last = shorten(why).into();
-        }
         step.retain(|event| event.what.is_some());
         self.inbox.put_back(step);
+    }
+
+    /// Nothing of the step counts, and one of its events has so many tries less.
+    fn fail(&mut self, now: u64, event: usize, why: &str, tries: u32) {
+        let blamed = self.step().get(event).or(self.step().last()).map(|event| event.from.clone());
+        if let Some(from) = blamed {
+            let (times, last) = self.failed.entry(from).or_default();
+            *times += tries;
+            *last = shorten(why).into();
+        }
+        self.put_back();
         self.turn(Turn::Fails);
         if planted!(PanicKeepsState) {
             self.turn(Turn::Restores);

@@ -25,15 +25,15 @@ fn source(n: u8) -> Source {
 #[cfg_attr(not(feature = "planted"), test)]
 fn every_phase_has_an_answer_to_every_turn() {
     use Phase::{Committing, Frozen, Idle, Restoring, Running};
-    use Turn::{Begins, Commits, Ends, Fails, Freezes, Restores, Thaws};
+    use Turn::{Begins, Commits, Ends, Fails, Freezes, Restores, Stalls, Thaws};
 
-    let turns = [Begins, Ends, Fails, Commits, Restores, Freezes, Thaws];
+    let turns = [Begins, Ends, Fails, Commits, Restores, Freezes, Thaws, Stalls];
     let table = [
-        (Idle, [Some(Running), None, None, None, None, Some(Frozen), None]),
-        (Running, [None, Some(Committing), Some(Restoring), None, None, None, None]),
-        (Committing, [None, None, None, Some(Idle), None, None, None]),
-        (Restoring, [None, None, None, None, Some(Idle), None, None]),
-        (Frozen, [None, None, None, None, None, None, Some(Idle)]),
+        (Idle, [Some(Running), None, None, None, None, Some(Frozen), None, None]),
+        (Running, [None, Some(Committing), Some(Restoring), None, None, None, None, Some(Frozen)]),
+        (Committing, [None, None, None, Some(Idle), None, None, None, None]),
+        (Restoring, [None, None, None, None, Some(Idle), None, None, Some(Frozen)]),
+        (Frozen, [None, None, None, None, None, None, Some(Idle), None]),
     ];
     for (phase, row) in table {
         assert_eq!(turns.map(|turn| phase.after(turn)), row, "{phase:?}");
@@ -427,6 +427,32 @@ fn a_step_copies_no_event_and_comes_again_though_its_thread_keeps_it() {
     let Some(Effect::Restore(ticket, _)) = cell.poll_effect() else { panic!("it has failed") };
     cell.handle_restored(1, ticket);
     assert_eq!(step(&mut cell).1, [kept[0].what]);
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn an_event_that_hangs_is_set_aside_at_once() {
+    let mut cell = idle();
+    cell.handle_told(1, 7, 1).unwrap();
+    let (ticket, _) = step(&mut cell);
+    cell.handle_hung(1, ticket, 0, "hangs");
+    let Some(Effect::Restore(ticket, _)) = cell.poll_effect() else { panic!("its thread has the value") };
+    cell.handle_restored(1, ticket);
+    let Some(Effect::Commit(ticket, _)) = cell.poll_effect() else { panic!("it is not tried again") };
+    cell.handle_committed(1, ticket);
+    assert_eq!(cell.poll_effect(), Some(Effect::Aside(Aside { from: Origin::Told(1), why: "hangs".into() })));
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn no_event_is_blamed_for_want_of_a_thread() {
+    let mut cell = idle();
+    cell.handle_told(1, 7, 1).unwrap();
+    for _ in 0..=TRIES {
+        let (ticket, events) = step(&mut cell);
+        assert_eq!(events, [Some(7)]);
+        cell.handle_stalled(ticket);
+        assert_eq!((cell.phase(), cell.poll_effect()), (Phase::Frozen, None));
+        cell.thaw(1);
+    }
 }
 
 #[cfg_attr(not(feature = "planted"), test)]

@@ -154,6 +154,7 @@ impl<D: Daemon> Seat<D> {
         let (title, frozen) = (shared.title(), shared.state().frozen.clone());
         let chain = title.chain.give(&mesh.mesh_id(), &mesh.inner.daemons.identity, shared.wall(), deed);
         let given = Title { chain, terms: title.terms.clone(), standing: Standing::Given };
+        self.task.leave_undone();
         self.entitle(given, frozen.as_deref()).await?;
         self.handover.handle_stored();
         self.leave(deed.owner);
@@ -165,7 +166,7 @@ impl<D: Daemon> Seat<D> {
         self.withdraw_tags();
         {
             let mut state = self.task.shared.state();
-            (state.cell, state.cuts) = (no_cell(), None);
+            (state.cell, state.cuts, state.is_stalled) = (no_cell(), None, false);
         }
         self.task.shared.set_gate(Gate::Moved(owner));
         self.task.sources.clear();

@@ -145,7 +145,7 @@ impl<D: Daemon> Seat<D> {
         let earlier = stage.ready.take();
         // Only behind an image that was taken: who brings none but bad ones must not fill the disk.
         let store = self.task.store.clone().filter(|_| earlier.is_some());
-        let read = read_state(self.task.crew(), name, move |name| {
+        let read = read_state(self.task.crews(), name, move |name| {
             // Its state is dropped first, so the bytes have no other owner, and their memory can be used again.
             let earlier = earlier.map(|(blob, _image, _value)| blob.bytes.into_bytes());
             let lacks = parts.take(&list, chunks)?;
@@ -187,7 +187,7 @@ impl<D: Daemon> Seat<D> {
         let (terms, name) = (self.task.shared.title().terms.clone(), self.task.shared.name.clone());
         let frozen = self.task.shared.state().frozen.clone().ok_or(Refusal::Unknown)?;
         let read =
-            read_state(self.task.crew(), name, move |name| make_ready::<D>(name, Blob::clone(&frozen)));
+            read_state(self.task.crews(), name, move |name| make_ready::<D>(name, Blob::clone(&frozen)));
         let (blob, image, value) = read.await.map_err(cannot)??;
         self.task.is_paused = true;
         self.task.patron(&terms);

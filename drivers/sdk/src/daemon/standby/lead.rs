@@ -11,6 +11,7 @@ use net_proto::daemon::{Cell, Image};
 use net_proto::mesh::index::{Capabilities, caps};
 use net_proto::standby::{self, Ledger};
 
+use super::voters::fit_to_lead;
 use crate::daemon::book::{Pen, of_log};
 use crate::daemon::clock::{self, Clock};
 use crate::daemon::life::Claim;
@@ -28,6 +29,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 const IDLE: Duration = Duration::from_secs(10);
 /// and has so long to hand it over.
 const YIELDS: Duration = Duration::from_secs(2);
+/// A leader whose kind hangs waits so long before it passes the lead on: it may hang on all members.
+const PASSES: Duration = Duration::from_secs(1);
 /// What an input counts in a cell beside its bytes.
 const AROUND: usize = 64;
 
@@ -73,6 +76,10 @@ async fn lead<D: Daemon>(member: &Member, first: &Image, claim: &Claim, heard: &
     loop {
         member.book.until(|ledger| (!ledger.is_stopped()).then_some(())).await?;
         let term = member.until(move |status| status.leader == me).await?.term;
+        if member.mesh.inner.hosts.hangs(D::kind()) {
+            pass_the_lead(member).await;
+            continue;
+        }
         let stopped = member.book.until(|ledger| ledger.is_stopped().then_some(()));
         let deposed = member.until(move |status| (status.leader, status.term) != (me, term));
         // A step that is given up half-way counts, or does not, as the log decides.
@@ -82,11 +89,24 @@ async fn lead<D: Daemon>(member: &Member, first: &Image, claim: &Claim, heard: &
         match ended {
             Ok(Ok(deposed)) => _ = deposed?,
             Ok(Err(stopped)) => stopped?,
-            Err(Err(DaemonError::Moved { .. } | DaemonError::Log(LogError::Unsure))) => {
+            Err(Err(DaemonError::Moved { .. } | DaemonError::Hangs | DaemonError::Log(LogError::Unsure))) => {
                 rt::sleep(PAUSE).await
             }
             Err(ended) => return ended,
         }
+    }
+}
+
+/// Hands the lead to the next voter by id, so it comes to each in turn. This node keeps its vote.
+async fn pass_the_lead(member: &Member) {
+    rt::sleep(PASSES).await;
+    let (me, status) = (member.mesh.id(), member.log.status());
+    let others = fit_to_lead(&status).into_iter().filter(|node| *node != me);
+    let next = others.min_by_key(|node| (*node < me, *node));
+    if let Some(next) = next.filter(|_| status.leader == Some(me)) {
+        tracing::warn!(daemon = %member.name, %next, "four threads of its kind hang: this node hands a daemon over");
+        // The next look shows what came of it.
+        _ = rt::timeout(YIELDS, member.log.elect(next)).await;
     }
 }
 
@@ -172,6 +192,9 @@ async fn reign<D: Daemon>(
     tracing::info!(daemon = %member.name, epoch = term, "this node has taken a daemon over");
     let mut fed = Fed::default();
     loop {
+        if shared.state().is_stalled {
+            return Err(DaemonError::Hangs);
+        }
         let ledger = book.read().await?;
         let is_full = fed.feed(&ledger, &mut shared.state().cell, shared.now())?;
         drop(ledger);

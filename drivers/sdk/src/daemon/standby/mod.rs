@@ -387,7 +387,8 @@ impl Standby {
     }
 
     /// Waits until this node has left, and says why: [`DaemonError::Ended`] if it was stopped, or the mesh was. A leader that cannot run the
-    /// daemon leaves, so that another one can. On a recruit this also returns when the daemon was stopped, though the node keeps its vote for
+    /// daemon leaves, so that another one can; if its kind [hangs](DaemonError::Hangs) it only hands over the lead.
+    /// On a recruit this also returns when the daemon was stopped, though the node keeps its vote for
     /// the next `spawn`. Dropping the future has no effect.
     pub async fn ended(&self) -> DaemonError {
         if self.member.is_recruit {

@@ -206,7 +206,7 @@ async fn pass_on(member: &Member) -> Result<()> {
 }
 
 /// The voters that are heard, and have room on their disks.
-fn fit_to_lead(status: &Status) -> Vec<EntityId> {
+pub(super) fn fit_to_lead(status: &Status) -> Vec<EntityId> {
     let voters = status.members.iter().filter(|it| it.votes && it.is_to_vote && it.is_heard);
     voters.map(|it| it.node).filter(|node| !status.full.contains(node)).collect()
 }
