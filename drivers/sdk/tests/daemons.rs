@@ -328,7 +328,7 @@ fn a_kind_that_hangs_is_refused_and_no_other() -> Result<()> {
             assert_eq!(wary.tell(&()).await, Err(DaemonError::Hangs));
             assert!(wary.is_here() && wary.image().is_ok());
         }
-        soon("stop", hung[0].stop()).await?;
+        assert_eq!(soon("stop", hung[0].stop()).await, Err(DaemonError::Hangs), "an event is lost");
         soon("a move", moves.move_to(c.id())).await?;
         assert!(says(&moves, "it moves without the last 1 "));
         assert_eq!(soon("an answer", c.daemon(moves.id()).call::<u64>(&())).await?, 2);

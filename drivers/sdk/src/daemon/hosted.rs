@@ -202,6 +202,7 @@ impl Hosted {
     /// have 10 s to get what it published last. Dropping the future leaves it ending.
     ///
     /// Fails if the daemon had ended by itself, and says why; or with [`DaemonError::Moved`] if it is elsewhere, where it runs on.
+    /// After [`DaemonError::Hangs`] it has ended without dealing with all that it was told.
     pub async fn stop(&self) -> Result<()> {
         self.handle.shared.state().is_stopped = true;
         self.handle.life.close();

@@ -298,8 +298,11 @@ impl<D: Daemon> Task<D> {
         if self.wanted.is_closed() {
             // From now on it takes nothing, and ends when it has dealt with what it was told, or cannot.
             state.close();
-            let is_done = state.is_stalled || state.cell.told().next().is_none();
-            if is_done && matches!(effect, None | Some(Effect::Run(..))) {
+            let is_done = state.cell.told().next().is_none();
+            if (is_done || state.is_stalled) && matches!(effect, None | Some(Effect::Run(..))) {
+                if !is_done {
+                    state.end = Some(Box::new(DaemonError::Hangs));
+                }
                 return Err(DaemonError::Ended);
             }
         }

@@ -331,7 +331,7 @@ fn nobody_goes_on_behind_an_image_of_another_version() {
     for (position, record) in (1..).zip(old) {
         assert_eq!(ledger.handle_record(position, 0, record), Ok(()));
     }
-    let joined = Record::Joined { node: node(1), zone: "".into(), kind: "".into(), publishes: Vec::new() };
+    let joined = Record::Joined { node: node(1), zone: "a".into(), kind: "b".into(), publishes: Vec::new() };
     for (position, record) in (4..).zip([joined, Record::Lead { epoch: 2, node: node(1) }]) {
         assert_eq!(ledger.handle_record(position, 0, record), Err(Refused::Version(1)));
     }
