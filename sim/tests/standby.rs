@@ -641,11 +641,11 @@ fn a_recruit_that_cannot_leave_keeps_its_vote() {
 
 #[test]
 fn recruits_that_leave_a_stopped_daemon_hand_their_votes_on() {
-    let mut all = Machines::new(&[""; 5]);
+    let mut all = Machines::new(&[""; 6]);
     let leaving = [1, 2].map(|place| (place, hosting(&mut all, place)));
     let [count] = spawn(&mut all, [0], |it| it);
     until_voting(&mut all, &count, [id(1), id(2)]);
-    let _staying = [3, 4].map(|place| hosting(&mut all, place));
+    let _staying = [3, 4, 5].map(|place| hosting(&mut all, place));
     all.run_for(secs(2));
     let mesh = all.node(0);
     all.on(0, async move {
@@ -659,6 +659,45 @@ fn recruits_that_leave_a_stopped_daemon_hand_their_votes_on() {
     }
     let [again] = spawn(&mut all, [0], |it| it);
     assert_eq!(all.on(0, async move { again.call::<u64>(&()).await }), Ok(1));
+}
+
+/// Stops the daemon, and waits until those that have spawned it have left.
+fn stop<const N: usize>(all: &mut Machines, members: [Standby; N]) {
+    let daemon = all.node(0).daemon(members[0].id());
+    let told = members[0].clone();
+    all.on(0, async move {
+        told.tell(&()).await.expect("it is committed");
+        daemon.stop().await.expect("a member may");
+    });
+    for (place, member) in (0..).zip(members) {
+        assert_eq!(all.on(place, async move { member.ended().await }), DaemonError::Ended);
+    }
+}
+
+#[test]
+fn those_that_spawned_a_daemon_hand_their_votes_on_when_it_is_stopped() {
+    let mut all = Machines::new(&[""; 6]);
+    let members = spawn(&mut all, [0, 1, 2], |it| it);
+    let _hosts = [3, 4, 5].map(|place| hosting(&mut all, place));
+    all.run_for(secs(2));
+    stop(&mut all, members);
+    let [again] = spawn(&mut all, [3], |it| it);
+    assert_eq!(all.on(3, async move { again.call::<u64>(&()).await }), Ok(1));
+}
+
+#[test]
+fn a_recruit_leaves_a_stopped_daemon_though_nobody_takes_its_vote() {
+    let mut all = Machines::new(&[""; 3]);
+    let hosts = [1, 2].map(|place| (place, hosting(&mut all, place)));
+    let [count] = spawn(&mut all, [0], |it| it);
+    until_voting(&mut all, &count, [id(1), id(2)]);
+    stop(&mut all, [count]);
+    for (place, host) in hosts {
+        assert_eq!(all.on(place, async move { host.leave().await }), Ok(()));
+    }
+    let _back = hosting(&mut all, 1);
+    let [again] = spawn(&mut all, [0], |it| it);
+    assert_eq!(all.on(0, async move { again.call::<u64>(&()).await }), Ok(1), "it has kept its vote");
 }
 
 #[test]

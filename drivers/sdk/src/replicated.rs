@@ -28,6 +28,7 @@ use crate::{Mesh, offers, rt};
 
 pub(crate) use events::Outlet;
 pub use operator::RemoteLog;
+pub(crate) use operator::open as open_copy;
 
 /// Where a node's directory has its copies.
 const FOLDER: &str = "net-logs";

@@ -1,7 +1,6 @@
 //! Members of a daemon with a standby that have not spawned it: they host its kind, and one of its members has asked them.
 
 use std::collections::BTreeMap;
-use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +22,7 @@ use super::plan::Joining;
 use crate::call::Callee;
 use crate::hosts::Store;
 use crate::log::LogError;
+use crate::replicated::open_copy;
 use crate::rt::{self, Instant};
 use crate::{Mesh, ReplicatedLog, offers};
 
@@ -69,6 +69,11 @@ pub(super) fn title(mesh: &Mesh, name: &str, terms: &Terms) -> Title {
     Title { chain, terms: terms.clone(), standing: Standing::Here }
 }
 
+/// The nodes that host a kind.
+pub(super) fn hosts(mesh: &Mesh, kind: &str) -> Vec<EntityId> {
+    mesh.find_nodes(pred!(host({ kind }))).iter().map(|it| it.id).collect()
+}
+
 /// Asks hosts until one joins so, first those that are farthest from the `siblings`, and none of `out`. Which one that is.
 pub(super) async fn seek(
     joining: &Joining,
@@ -78,7 +83,7 @@ pub(super) async fn seek(
 ) -> Option<EntityId> {
     let Joining { mesh, name, terms, .. } = joining;
     let kind = terms.kind.as_str();
-    if mesh.find_nodes(pred!(host({ kind }))).is_empty() {
+    if hosts(mesh, kind).is_empty() {
         return None;
     }
     let mut nodes = verdicts(mesh, joining.id().number(), name, terms).await;
@@ -164,7 +169,13 @@ pub(super) async fn found(joining: &Joining) {
             mesh.find_nodes(offers::replicas(name)).iter().map(|it| it.id).collect();
         if there.iter().any(|node| has_copy(*node) == Some(true)) {
             // It exists. Those who join it later cannot found another one.
-            return pending().await;
+            for node in first_voters(mesh, name) {
+                // It may have given up just as the log was founded, and nobody appends before all of them vote.
+                if !there.contains(&node) {
+                    ask(joining, node).await;
+                }
+            }
+            continue;
         }
         if !there.contains(&mesh.id()) {
             // Its own copy is still being read.
@@ -183,6 +194,12 @@ pub(super) async fn found(joining: &Joining) {
             there.push(node);
         }
     }
+}
+
+/// Those that vote in the daemon's log, if this node's copy is open and has no record yet.
+fn first_voters(mesh: &Mesh, name: &str) -> Vec<EntityId> {
+    let log = open_copy(mesh, name).filter(|log| log.last() == 0);
+    log.map_or_else(Vec::new, |log| log.status().voters().collect())
 }
 
 /// A member asks this node to be one, too. `Ok`: it is joining, and will again whenever it hosts the kind.

@@ -131,7 +131,7 @@ impl RemoteLog {
 }
 
 /// The log of this name, if it is open here.
-pub(super) fn open(mesh: &Mesh, name: &str) -> Option<ReplicatedLog> {
+pub(crate) fn open(mesh: &Mesh, name: &str) -> Option<ReplicatedLog> {
     let logs = mesh.inner.logs.lock().unwrap_or_else(PoisonError::into_inner).clone();
     logs.iter().filter(|weak| weak.name() == name).find_map(|weak| {
         Some(ReplicatedLog { log: weak.upgrade()?, group: Group::clone(weak), mesh: mesh.clone() })

@@ -239,13 +239,24 @@ async fn until_stopped(member: &Member) -> Result<()> {
     }
 }
 
+/// Waits until the daemon was stopped, and a host has the vote of this node if one takes it.
+async fn retire(member: &Member) -> Result<()> {
+    loop {
+        until_stopped(member).await?;
+        let _word = voters::offer_vote(member).await;
+        if member.book.read().await?.is_stopped() {
+            return Ok(());
+        }
+    }
+}
+
 /// Something that a member does all the time. It leaves when one of them ends.
 type Duty<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
 
 /// The life of a member.
 async fn run<D: Daemon>(member: Arc<Member>, first: Image, front: Front, claim: &Claim) {
     // Nobody would ask a recruit again when the daemon is to go on.
-    let stopped = async { if member.is_recruit { pending().await } else { until_stopped(&member).await } };
+    let stopped = async { if member.is_recruit { pending().await } else { retire(&member).await } };
     // A recruit that only stood still would go on serving what the other members write into the log.
     let loan = Loan::new(&member.mesh, &member.name, &member.terms);
     let duties: [Duty<'_>; 8] = [

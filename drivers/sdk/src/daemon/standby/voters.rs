@@ -129,23 +129,41 @@ fn has_say(status: &Status, node: EntityId) -> bool {
 }
 
 /// Hands over the lead and the vote of this node, and leaves. `Err`: nobody took the lead, or nobody the vote and the others are no majority.
-/// Then, and if the future is dropped, this node stays.
+/// Then, and if the future is dropped, this node stays. Of a daemon that is stopped it always goes, as nothing runs that needs it: a vote that
+/// nobody takes stays in its directory.
 pub(in crate::daemon) async fn leave(member: Arc<Member>) -> Result<()> {
     let is_stopped = member.book.read().await?.is_stopped();
-    let mut word = None;
-    // Behind a stop the others leave by themselves.
-    if member.is_recruit || !is_stopped {
-        let passed = async {
-            word = Some(member.leaving.lock().await);
-            pass_on(&member).await
-        };
-        rt::timeout(PASSES, passed).await.unwrap_or(Ok(()))?;
+    let word = if is_stopped { offer_vote(&member).await } else { pass_on_in_time(&member).await? };
+    // Behind a stop it may have left by itself meanwhile.
+    let runs = member.book.read().await.is_ok_and(|ledger| !ledger.is_stopped());
+    if runs {
         may_go(&member, word.is_some()).await?;
     }
     member.life.close();
     drop(word);
     member.life.gone().await;
     Ok(())
+}
+
+/// Passes on what this node has, for as long as that may take. `None`: somebody else has had the word all that time.
+async fn pass_on_in_time(member: &Member) -> Result<Option<MutexGuard<'_, ()>>> {
+    let mut word = None;
+    let passed = async {
+        word = Some(member.leaving.lock().await);
+        pass_on(member).await
+    };
+    rt::timeout(PASSES, passed).await.unwrap_or(Ok(()))?;
+    Ok(word)
+}
+
+/// The same behind a stop, if a host has no vote yet. Spares that a program has spawned do not count: they leave, too.
+pub(super) async fn offer_vote(member: &Member) -> Option<MutexGuard<'_, ()>> {
+    let (me, status) = (member.mesh.id(), member.log.status());
+    let hosts = recruit::hosts(&member.mesh, &member.terms.kind);
+    if hosts.into_iter().all(|node| node == me || has_say(&status, node)) {
+        return None;
+    }
+    pass_on_in_time(member).await.ok().flatten()
 }
 
 /// `Ok`: the daemon can do without this node, and without all that leave before it. Those that leave later see to the same.
