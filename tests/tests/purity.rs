@@ -54,7 +54,7 @@ const PANICS: &[&str] = &["unwrap", "expect", "panic", "todo", "unimplemented", 
 const MAY_PANIC: &[(&str, &str)] = &[];
 
 /// Functions that read foreign bytes but are parts of a registered decoder.
-const PARTS: &[&str] = &["decode_exact", "decode_body"];
+const PARTS: &[&str] = &["decode_exact", "decode_body", "decode_shared"];
 
 fn proto() -> Vec<Source> {
     let root = net_tests::root();

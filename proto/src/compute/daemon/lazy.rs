@@ -45,6 +45,7 @@ impl<T: Default> Deref for Lazy<T> {
 impl<T: Default> DerefMut for Lazy<T> {
     fn deref_mut(&mut self) -> &mut T {
         _ = self.0.get_or_init(Box::default);
-        self.0.get_mut().expect("it was made just now")
+        // It was made just now. `OnceCell::get_mut_or_init` would know that, but is not stable.
+        self.0.get_mut().map_or_else(|| Box::leak(Box::default()), Box::as_mut)
     }
 }
