@@ -150,6 +150,9 @@ impl Mesh {
     ///
     /// The key of a node in another [subnet](crate::MeshBuilder::subnet) counts as that of no node: use it in its own.
     pub async fn revoke_grant(&self, by: &Identity, grant: &Grant) -> Result<Revoked> {
+        if !grant.was_given_in(&self.mesh_id()) {
+            return Err(Error::Config("the grant is not of this mesh".into()));
+        }
         // The root's clock may have been ahead, and then the grant ends later, too. Nobody goes by a time ahead that others sign.
         let given = grant.signed_by(&EntityId(self.mesh_id().0));
         let now = member::micros(self.inner.runtime.wall().unix).max(given);
@@ -239,11 +242,6 @@ impl Mesh {
 
     /// Tells that something was revoked. These joined by that: they are out unless they have something else.
     pub(crate) async fn end(&self, void: &Statement, joined: Vec<EntityId>) -> Result<Revoked> {
-        // The plane believes what this node tells it. Its neighbours would take it for a liar, and revoke nothing.
-        let mesh = self.mesh_id();
-        if void.check(&mesh, false).is_err() || !Grant::are_signed(&mesh, &void.body) {
-            return Err(Error::Config("the grant is not of this mesh".into()));
-        }
         // What they say is forgotten with them.
         let joined: Vec<_> = joined.into_iter().map(|id| (id, revoked::subnets_of(self, &id))).collect();
         let (port, statement) = (Port::<MeshPlane>::new(&self.inner.builtin), void.to_vec());

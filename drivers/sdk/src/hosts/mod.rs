@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use crate::log::LogError;
 
-pub(crate) use crew::{Crew, Crews, Undone};
+pub(crate) use crew::{Crews, Undone};
 pub(crate) use store::{Blob, Store};
 
 /// The log's folder in the directory of the node.

@@ -110,7 +110,12 @@ impl Grant {
         self.chain.iter().all(|(said, _)| said.check(mesh, true).is_ok())
     }
 
-    /// The same of bytes that may be one; nothing needs no signature.
+    /// The same of the part by which it was given to whom it is for. That one can put anything behind it.
+    pub fn was_given_in(&self, mesh: &MeshId) -> bool {
+        self.chain.first().is_some_and(|(said, _)| said.check(mesh, true).is_ok())
+    }
+
+    /// [`Self::is_signed`] of bytes that may be one; nothing needs no signature.
     pub fn are_signed(mesh: &MeshId, bytes: &[u8]) -> bool {
         bytes.is_empty() || Self::decode_exact(bytes).is_ok_and(|grant| grant.is_signed(mesh))
     }
