@@ -30,6 +30,24 @@ pub(super) fn rights(name: &str, terms: &Terms) -> Vec<(Right, String)> {
     offered.chain(terms.reads.iter().map(|names| (Right::Read, names.clone()))).collect()
 }
 
+/// The grants that were kept, and the first of those that are known now. Only one that is over or renewed makes room: a patron that is away
+/// cannot show its own again, and others can tell any number for it.
+fn keep(kept: &[Vec<u8>], known: &[Vec<u8>], unix: Duration) -> Vec<Vec<u8>> {
+    let offered = kept.iter().chain(known.iter().take(Terms::MAX_GRANTS)).filter(|it| it.len() <= SHOWABLE);
+    let mut all: Vec<Grant> = Vec::new();
+    for grant in offered.filter_map(|it| Grant::decode_exact(it).ok()) {
+        if !all.contains(&grant) {
+            all.push(grant);
+        }
+        if all.len() > Terms::MAX_GRANTS {
+            let is_renewed = |old: &Grant| all.iter().any(|new| new.ends() > old.ends() && new.replaces(old));
+            let spent = all.iter().position(|old| old.ends() < unix || is_renewed(old));
+            all.remove(spent.unwrap_or(Terms::MAX_GRANTS));
+        }
+    }
+    all.iter().map(|grant| grant.to_vec()).collect()
+}
+
 /// Tells all loans of a node when somebody may have lost a right, with one question for all.
 #[derive(Default)]
 pub(super) struct Doubts(Mutex<Option<Receiver<()>>>);
@@ -56,7 +74,7 @@ pub(super) struct Loan {
     mesh: Mesh,
     patron: EntityId,
     rights: Vec<(Right, String)>,
-    /// The patron's, the latest first: they count while it is away.
+    /// The patron's: they count while it is away.
     grants: Vec<Vec<u8>>,
     /// How many of them have signatures that were checked: none, or all.
     checked: usize,
@@ -105,7 +123,7 @@ impl Loan {
         Ok(())
     }
 
-    /// Keeps the grants that are known of the patron now, and earlier ones as far as there is room.
+    /// [Adds](keep) the grants that are known of the patron now.
     async fn refresh(&mut self) -> Result<(), DaemonError> {
         let Ok(Event::Joins { grants: shown, .. }) =
             self.mesh.inner.ask_rights(Ask::Grants(self.patron)).await
@@ -113,12 +131,8 @@ impl Loan {
             return Err(DaemonError::Ended);
         };
         let joined = self.mesh.grant_of(self.patron).map(|grant| grant.to_vec());
-        let mut all: Vec<Vec<u8>> = Vec::new();
-        for grant in joined.into_iter().chain(shown).chain(self.grants.iter().cloned()) {
-            if grant.len() <= SHOWABLE && all.len() < Terms::MAX_GRANTS && !all.contains(&grant) {
-                all.push(grant);
-            }
-        }
+        let known: Vec<Vec<u8>> = joined.into_iter().chain(shown).collect();
+        let mut all = keep(&self.grants, &known, self.mesh.inner.runtime.wall().unix);
         if !all.iter().all(|grant| self.grants[..self.checked].contains(grant)) {
             let (mesh, patron) = (self.mesh.mesh_id(), self.patron);
             let checking = rt::blocking(move || {
@@ -154,5 +168,39 @@ impl Loan {
             loan.ask().await?;
             loan.doubted().await;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use net_proto::identity::Identity;
+
+    use super::*;
+
+    #[test]
+    fn neither_renewals_nor_grants_of_others_push_out_what_the_patron_has_shown() {
+        let (root, patron) = (Identity::from_seed(&[1; 32]), Identity::from_seed(&[2; 32]).id());
+        let at = |minute: u64| Duration::from_secs(1_800_000_000 + 60 * minute);
+        let hour = Duration::from_secs(3600);
+        let joins = |minute| root.grant(patron).join().ttl(hour).issue(at(minute)).unwrap().to_vec();
+        let reads = |names: &str| root.grant(patron).read(names).issue(at(0)).unwrap().to_vec();
+        let mut kept = vec![joins(0), reads("plant/*")];
+        for minute in 1..=20 {
+            kept = keep(&kept, &[joins(minute)], at(minute));
+        }
+        assert!(kept.contains(&reads("plant/*")) && kept.contains(&joins(20)));
+
+        let told =
+            |seed| Identity::from_seed(&[seed; 32]).grant(patron).join().issue(at(20)).unwrap().to_vec();
+        let others: Vec<_> = (10..30).map(told).collect();
+        kept = keep(&kept, &others, at(20));
+        assert!(kept.contains(&reads("plant/*")) && kept.contains(&joins(20)));
+
+        // It is full. A renewal has room all the same, and anything else when one is over.
+        kept = keep(&kept, &[joins(21), reads("dock/*")], at(21));
+        assert!(kept.contains(&joins(21)) && !kept.contains(&reads("dock/*")));
+        kept = keep(&kept, &[reads("dock/*")], at(90));
+        assert!(kept.contains(&reads("plant/*")) && kept.contains(&reads("dock/*")));
+        assert_eq!(kept.len(), Terms::MAX_GRANTS);
     }
 }
