@@ -8,7 +8,7 @@ use std::time::Duration;
 use net_proto::storage::{StoreOp, Stored};
 use net_sdk::fold::{Fold, Folded};
 use net_sdk::log::{Entry, Gone, LogError, Refused, Start};
-use net_sdk::{ReplicatedLog, rt};
+use net_sdk::{Guard, ReplicatedLog, Right, rt};
 use net_sim::disk::Disk;
 use net_sim::plan::DiskFault;
 
@@ -56,10 +56,19 @@ async fn count(log: ReplicatedLog) -> u64 {
     Count::clone(&state).0
 }
 
+fn names(disk: &Disk) -> Vec<String> {
+    let Ok(Stored::Names(names)) = disk.hold().run(StoreOp::List) else { panic!("it has names") };
+    names
+}
+
 /// How many files with records there are.
 fn files(disk: &Disk) -> usize {
-    let Ok(Stored::Names(names)) = disk.hold().run(StoreOp::List) else { panic!("it has names") };
-    names.iter().filter(|file| file.starts_with('0')).count()
+    names(disk).iter().filter(|file| file.starts_with('0')).count()
+}
+
+/// Bytes of the files whose names are so.
+fn bytes(disk: &Disk, is: impl Fn(&str) -> bool) -> usize {
+    names(disk).iter().filter(|file| is(file)).filter_map(|file| disk.content(file)).map(|it| it.len()).sum()
 }
 
 /// Appends three times as much as is kept, and waits until that is trimmed. The position of the last of these 100 records.
@@ -164,4 +173,41 @@ fn a_fold_that_is_closed_while_it_waits_for_a_snapshot_skips_nothing() {
     disk.mend(0);
     let log = all.log(1);
     assert_eq!(all.on(1, count(log)), 101);
+}
+
+/// The fetch ends while the task that keeps the snapshots waits for its disk, and the recovery is asked for before that is over.
+#[test]
+fn no_snapshot_of_the_old_log_comes_in_behind_a_recovery() {
+    let mut all = Machines::new(&[""; 3]);
+    let _fold = found(&mut all);
+    all.open([1], |log| log.voters([id(0)]).keep(KEEP));
+    all.append(1);
+    let mesh = all.node(1);
+    all.on(1, async move {
+        mesh.guard("orders", Guard::new([Right::Force]).by(id(2))).await.expect("a name");
+    });
+    all.world.partition(&[0, 2], &[1], true);
+    fill(&mut all, 0);
+    let disk = all.world.disk(1, "node/net-logs/orders/snapshots");
+    disk.worsen(0, &DiskFault::Slow(200 * MS));
+    all.world.partition(&[0, 2], &[1], false);
+    all.world
+        .eventually(secs(60), "it has arrived", |_| bytes(&disk, |it| it.ends_with(".part")) > 0)
+        .unwrap();
+    all.run_for(50 * MS);
+    disk.worsen(0, &DiskFault::Slow(secs(6)));
+    let log = all.log(1);
+    all.on(1, async move { log.forget_fold("other") });
+    all.run_for(10 * MS);
+    disk.mend(0);
+    all.crash(0);
+    all.run_for(secs(2));
+    let mesh = all.node(2);
+    let through = all.on(2, async move {
+        let log = mesh.connect(id(1)).await.expect("it is there").log("orders");
+        log.recover().await.expect("it has no leader");
+        rt::sleep(secs(3)).await;
+        log.snapshot::<Count>().await.expect("an answer").expect("it was fetched").1
+    });
+    assert!(all.append(1) > through, "a position that is in the snapshot has got another record");
 }

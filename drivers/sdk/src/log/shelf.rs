@@ -13,7 +13,7 @@ use crate::rt;
 /// After so long a fold says again that it is needed: the others may have had it as forgotten.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// What a fold wants. Each begins with its name.
+/// What a fold wants, beginning with its name; or an operator.
 #[derive(Debug)]
 pub(crate) enum Ask {
     /// No member is to remove records that are not in a snapshot of it. The channel gets something if the log has too many folds for that,
@@ -29,6 +29,8 @@ pub(crate) enum Ask {
     Load(String, u64, Sender<Snapshot>),
     /// These bytes of the snapshot that this copy holds, as far as it has them, and its position. The channel is closed if there is none to read.
     Piece(String, Range<u64>, Sender<(u64, Vec<u8>)>),
+    /// As [`Group::recover`], of the log with this number. The channel is closed when that was tried; if it is closed before, it is not.
+    Recover(u64, Sender<()>),
 }
 
 /// The snapshots of a replicated log.
@@ -86,6 +88,13 @@ impl Shelf {
         let (answer, answered) = async_channel::bounded(1);
         self.ask(Ask::Piece(name.into(), bytes, answer));
         answered.recv().await.ok()
+    }
+
+    /// Tries to recover the log at a moment at which the copy knows of all snapshots, and no more can come.
+    pub async fn recover(&self, log: u64) {
+        let (done, is_done) = async_channel::bounded(1);
+        self.ask(Ask::Recover(log, done));
+        _ = is_done.recv().await;
     }
 
     /// Waits while it is fetched.

@@ -193,19 +193,21 @@ async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<St
     Ok(log.status())
 }
 
-async fn recover(ReplicatedLog { group, mesh, .. }: &ReplicatedLog, by: EntityId) -> Result<(), Refused> {
-    let old = group
+async fn recover(ReplicatedLog { log, group, mesh }: &ReplicatedLog, by: EntityId) -> Result<(), Refused> {
+    let (old, shelf) = group
         .status()
         .log
+        .zip(log.shelf())
         .ok_or_else(|| Refused::new("this node has no copy: recover the log on one that has"))?;
     let led = || group.until(|status| status.leader.is_some());
     if rt::first(led(), pause(mesh, LEADERLESS)).await.is_err() {
         let committed = group.status().committed;
         tracing::warn!(log = %group.name(), %by, committed, "a replicated log is to go on from this copy alone");
-        group.recover(old);
-        while rt::first(led(), pause(mesh, AGAIN)).await.is_err() {
-            group.recover(old);
-        }
+        let attempt = move || async move {
+            shelf.recover(old).await;
+            pause(mesh, AGAIN).await;
+        };
+        while rt::first(led(), attempt()).await.is_err() {}
     }
     if group.status().log == Some(old) {
         return Err(Refused::new("the log has a leader, so a majority is there: change its members instead"));

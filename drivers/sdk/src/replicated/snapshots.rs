@@ -66,7 +66,7 @@ impl Drop for Running {
 
 /// What became of that.
 enum News {
-    /// The snapshot is durable, with these chunks; `None`: its fetch failed.
+    /// The snapshot has arrived, with these chunks; `None`: its fetch failed.
     Fetched(Saved, Option<List>),
     Damaged(Saved),
 }
@@ -206,11 +206,22 @@ impl Keeper {
     async fn heard(&mut self, news: News) {
         match news {
             News::Fetched(saved, list) => {
-                self.fetching.retain(|_, (fetched, _)| *fetched != saved);
-                if list.is_some() && self.is_better(&saved) {
-                    self.replace(saved, list).await;
-                } else if list.is_some() && self.held(&saved.name) != Some(&saved) {
-                    self.store.remove(self.store.file(&saved)).await;
+                // One that was given up may be of the log before a recovery.
+                if self.fetching.get(&saved.name).is_none_or(|(fetched, _)| *fetched != saved) {
+                    return;
+                }
+                self.fetching.remove(&saved.name);
+                if list.is_none() || !self.is_better(&saved) {
+                    return;
+                }
+                match self.store.keep(&saved).await {
+                    Ok(()) => self.replace(saved, list).await,
+                    Err(why) => {
+                        tracing::warn!(fold = %saved.name, %why, "a snapshot cannot be kept now");
+                        // It may have its name all the same.
+                        self.store.remove(self.store.file(&saved)).await;
+                        rt::sleep(AGAIN).await;
+                    }
                 }
             }
             News::Damaged(saved) if self.held(&saved.name) == Some(&saved) => {
@@ -247,6 +258,12 @@ impl Keeper {
                 self.own.push(Saved { name, through, form: Form::Forgotten });
             }
             Ask::Forget(..) => {}
+            Ask::Recover(_, done) if done.is_closed() => {}
+            // Only this task gives snapshots their names, so the copy has been told of all. Fetches end with their offers.
+            Ask::Recover(log, _done) => {
+                self.group.recover(log);
+                self.offers = self.group.offers_now().await.unwrap_or_default();
+            }
             Ask::Load(name, through, answer) => self.loads.push((name, through, answer)),
             Ask::Piece(name, bytes, answer) => {
                 let Some(saved) = self.held(&name).filter(|held| held.covers() > 0).cloned() else { return };

@@ -139,7 +139,9 @@ impl Store {
             return self.len(&self.file(saved)).await.map(drop);
         }
         let write = StoreOp::Write { file: file.clone(), offset: 0, data };
-        let written = self.run([open(&file), write].into_iter().chain(self.finish(&file, len, saved))).await;
+        let rename = StoreOp::Rename { from: file.clone(), to: self.file(saved) };
+        let written =
+            self.run([open(&file), write].into_iter().chain(finish(&file, len)).chain([rename])).await;
         if written.is_err() {
             // The log may need the room.
             self.remove(file).await;
@@ -147,12 +149,10 @@ impl Store {
         written.map(drop)
     }
 
-    fn finish(&self, file: &str, len: u64, saved: &Saved) -> [StoreOp; 3] {
-        [
-            StoreOp::Truncate { file: file.into(), len },
-            StoreOp::Sync { file: file.into() },
-            StoreOp::Rename { from: file.into(), to: self.file(saved) },
-        ]
+    /// Gives what was [taken](Self::take) its name.
+    pub async fn keep(&self, saved: &Saved) -> Result<(), StateError> {
+        let file = self.part(&saved.name, true);
+        self.run([open(&file), StoreOp::Rename { from: file, to: self.file(saved) }]).await.map(drop)
     }
 
     /// Reads for others until the node ends, or the file turns out to be damaged: then true.
@@ -188,7 +188,8 @@ impl Store {
         false
     }
 
-    /// Writes what a fetch brings, beside what earlier ones of the same fold left. `Ok(Some)`: the snapshot is durable under its name.
+    /// Writes what a fetch brings, beside what earlier ones of the same fold left. `Ok(Some)`: it is whole and durable, and can be
+    /// [kept](Self::keep).
     pub async fn take(
         &self,
         saved: &Saved,
@@ -223,7 +224,7 @@ impl Store {
                     port.tell(Command::Read { ticket, bytes: bytes.map(Bytes::from) });
                 }
                 Event::Now { state: State::Whole, .. } => {
-                    self.run([open(&file)].into_iter().chain(self.finish(&file, list.size(), saved))).await?;
+                    self.run([open(&file)].into_iter().chain(finish(&file, list.size()))).await?;
                     return Ok(Some(list));
                 }
                 Event::Now { state: State::Failed(_), .. } => break,
@@ -236,4 +237,8 @@ impl Store {
 
 fn open(file: &str) -> StoreOp {
     StoreOp::Open { file: file.into(), exclusive: false }
+}
+
+fn finish(file: &str, len: u64) -> [StoreOp; 2] {
+    [StoreOp::Truncate { file: file.into(), len }, StoreOp::Sync { file: file.into() }]
 }

@@ -75,6 +75,9 @@ pub(super) struct Desk {
     wishes: Vec<Wish>,
     /// The number of the log that is to be given up.
     recovery: Option<u64>,
+    /// How often somebody has waited for the copy to deal with what it was told, and how many of those it has answered.
+    asked: u64,
+    answered: u64,
 }
 
 impl Desk {
@@ -173,6 +176,7 @@ impl Group {
     }
 
     /// Has this copy go on alone as a new log, if it is of the log with this number and has no leader. The status shows whether it does.
+    /// It has to know all snapshots in its folder, and none may be put there before [`Self::offers_now`] has answered.
     pub fn recover(&self, log: u64) {
         self.tell(|desk| desk.recovery = Some(log));
     }
@@ -223,13 +227,28 @@ impl Group {
     /// Waits until the snapshots that this copy should fetch are others than these. Fails when the log has ended. Dropping the future has
     /// no effect.
     pub async fn offers(&self, known: &Offers) -> Result<Offers, LogError> {
+        self.offers_when(|desk| desk.offers != *known).await
+    }
+
+    /// The snapshots that this copy should fetch, once it has dealt with all that it was told before. Fails when the log has ended. Dropping
+    /// the future has no effect.
+    pub async fn offers_now(&self) -> Result<Offers, LogError> {
+        let mut turn = 0;
+        self.tell(|desk| {
+            desk.asked += 1;
+            turn = desk.asked;
+        });
+        self.offers_when(move |desk| desk.answered >= turn).await
+    }
+
+    async fn offers_when(&self, is: impl Fn(&Desk) -> bool) -> Result<Offers, LogError> {
         let mut waiting = Waiting { shared: &self.0, ticket: None };
         poll_fn(|cx| {
             let mut state = lock(&waiting.shared.state);
             if let Some(error) = state.end() {
                 return Poll::Ready(Err(error));
             }
-            if let Some(desk) = state.desk.as_ref().filter(|desk| desk.offers != *known) {
+            if let Some(desk) = state.desk.as_deref().filter(|desk| is(desk)) {
                 return Poll::Ready(Ok(desk.offers.clone()));
             }
             state.waiters.enter(&mut waiting.ticket, cx);
@@ -300,6 +319,8 @@ impl Log {
             shown: None,
             wishes: Vec::new(),
             recovery: None,
+            asked: 0,
+            answered: 0,
         };
         let state = State { desk: Some(Box::new(desk)), ..State::new(Tail::new(number, 0, 1, RECENT)) };
         let (bell, state) = (Bell::default(), Mutex::new(state));
@@ -315,6 +336,7 @@ impl Log {
             wanted: BTreeSet::new(),
             linked: BTreeSet::new(),
             until: None,
+            asked: 0,
         };
         let over = Over(shared.clone());
         // The storage works on other threads: a disk that hangs must not keep this task from giving up the lead.
@@ -344,6 +366,8 @@ struct Task {
     linked: BTreeSet<EntityId>,
     /// When a log that is being closed stops waiting for the others.
     until: Option<Instant>,
+    /// What the desk had counted when it was last emptied.
+    asked: u64,
 }
 
 impl Drop for Task {
@@ -471,6 +495,7 @@ impl Task {
             (state.asked.pop_front(), mem::take(&mut state.marks), state.is_closing);
         let Some(desk) = state.desk.as_deref_mut() else { return (false, true) };
         let saved = desk.saved.take();
+        self.asked = desk.asked;
         let submissions = if self.copy.has_room() { desk.take() } else { Vec::new() };
         let (wanted, shown, recovery) = (desk.wanted.take(), desk.shown.take(), desk.recovery.take());
         let wishes = mem::take(&mut desk.wishes);
@@ -521,6 +546,7 @@ impl Task {
         let state = &mut *guard;
         let Some(desk) = state.desk.as_deref_mut() else { return false };
         let mut has_news = !news.is_empty() || status != desk.status;
+        has_news |= mem::replace(&mut desk.answered, self.asked) != self.asked;
         let new_leader =
             status.leader.filter(|_| (status.leader, status.term) != (desk.status.leader, desk.status.term));
         let term = status.term;
