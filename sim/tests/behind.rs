@@ -211,3 +211,22 @@ fn no_snapshot_of_the_old_log_comes_in_behind_a_recovery() {
     });
     assert!(all.append(1) > through, "a position that is in the snapshot has got another record");
 }
+
+/// The fold asks before the copy has heard that its snapshot is damaged.
+#[test]
+fn a_fold_waits_for_the_snapshot_that_takes_the_place_of_a_damaged_one() {
+    let mut all = Machines::new(&[""; 2]);
+    let _fold = found(&mut all);
+    fill(&mut all, 0);
+    all.open([1], |log| log.voters([id(0)]).keep(KEEP));
+    all.append(1);
+    all.run_for(secs(2));
+    all.crash(1);
+    let disk = all.world.disk(1, "node/net-logs/orders/snapshots");
+    names(&disk).iter().for_each(|file| disk.put(file, b"damaged"));
+    all.start(1);
+    disk.worsen(0, &DiskFault::Slow(secs(1)));
+    all.open([1], |log| log.voters([id(0)]).keep(KEEP));
+    let log = all.log(1);
+    assert_eq!(all.on(1, count(log)), 101);
+}

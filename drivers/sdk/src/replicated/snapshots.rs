@@ -1,7 +1,7 @@
 //! The task that keeps one snapshot of each fold of a replicated log: it takes those of this node's folds, fetches what the copy says others
 //! have better, and gives what it has to them. `docs/protocol/replica.md` has the rules.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::path::Path;
 use std::time::Duration;
@@ -40,6 +40,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         offers: Offers::new(),
         own: Vec::new(),
         loads: Vec::new(),
+        lost: BTreeSet::new(),
     };
     let shelf = Shelf { asks, group: group.clone(), every: keeping.trims().then(|| keeping.sizes().file) };
     let group = group.clone();
@@ -87,6 +88,8 @@ struct Keeper {
     own: Vec<Saved>,
     /// Folds that wait for a snapshot through a position.
     loads: Vec<(String, u64, Sender<Snapshot>)>,
+    /// Folds of which it had a snapshot, and has none now.
+    lost: BTreeSet<String>,
 }
 
 impl Keeper {
@@ -101,6 +104,8 @@ impl Keeper {
         loop {
             let is_settled =
                 self.settle().await.inspect_err(|why| tracing::debug!(%why, "tried again soon")).is_ok();
+            // Nothing tells when a voter is back for which a fold waits.
+            let is_settled = is_settled && self.loads.is_empty();
             let again =
                 async { if is_settled { std::future::pending().await } else { rt::sleep(AGAIN).await } };
             let others = rt::first(self.group.offers(&self.offers), again);
@@ -132,6 +137,7 @@ impl Keeper {
                     // The file stays for the next start: it may be whole, and the only one.
                     Err(why) => {
                         tracing::warn!(fold = %saved.name, %why, "a snapshot cannot be read, and is fetched from other members");
+                        self.lost.insert(saved.name.clone());
                         self.hold(Saved { through: 0, form: Form::Needed, ..saved }, None);
                     }
                 },
@@ -185,6 +191,9 @@ impl Keeper {
             .held(&saved.name)
             .map(|old| self.store.file(old))
             .filter(|old| *old != self.store.file(&saved));
+        if saved.form != Form::Needed {
+            self.lost.remove(&saved.name);
+        }
         self.hold(saved, list);
         self.say();
         if let Some(old) = old {
@@ -200,6 +209,7 @@ impl Keeper {
         if self.store.write(&needed, Vec::new()).await.is_ok() {
             self.store.remove(self.store.file(&saved)).await;
         }
+        self.lost.insert(saved.name);
         self.hold(needed, None);
     }
 
@@ -355,7 +365,7 @@ impl Keeper {
         let mut result = Ok(());
         for (name, through, answer) in mem::take(&mut self.loads) {
             let held = self.held(&name).filter(|held| held.covers() >= through).cloned();
-            let mut waits = self.offers.keys().any(|saved| saved.name == name && saved.covers() >= through);
+            let mut waits = false;
             if let Some(saved) = held {
                 match self.store.load(&saved).await {
                     Ok(Some((snapshot, _))) => {
@@ -365,17 +375,24 @@ impl Keeper {
                     Ok(None) => {
                         self.lose(saved).await;
                         self.say();
-                        // The copy needs a moment to say who else has one.
-                        let offers = rt::timeout(AGAIN, self.group.offers(&self.offers)).await;
-                        waits |= matches!(offers, Ok(Ok(_)));
                     }
                     Err(why) => (result, waits) = (Err(why), true),
                 }
             }
-            if waits && !answer.is_closed() {
+            if !answer.is_closed() && (waits || self.may_come(&name, through).await) {
                 self.loads.push((name, through, answer));
             }
         }
         result
+    }
+
+    /// Whether another member has a snapshot through this position, or may have. A fold that is told otherwise may go on without the
+    /// records, and its state would replace theirs.
+    async fn may_come(&mut self, name: &str, through: u64) -> bool {
+        // The copy may not have heard yet what is lacking here.
+        let Ok(offers) = self.group.offers_now().await else { return false };
+        let is_voter_away = self.group.status().members.iter().any(|it| it.votes && !it.is_heard);
+        offers.keys().any(|saved| saved.name == name && saved.covers() >= through)
+            || is_voter_away && self.lost.contains(name)
     }
 }

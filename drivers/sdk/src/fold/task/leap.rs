@@ -31,10 +31,11 @@ impl<F: Fold> Task<F> {
             // No state is ahead of its log: after a crash its own snapshot would be taken for a sign of damage.
             let mut tail = log.tail(Start::At(progress.through()));
             while log.inner().reached() < progress.through() {
-                match tail.next().await {
-                    Ok(_) => {}
-                    Err(why) if log.may_pass(&why) => rt::sleep(AGAIN).await,
-                    Err(why) => return Err(why),
+                // No reader is shown that position if its record is the log's own.
+                match rt::timeout(AGAIN, tail.next()).await {
+                    Ok(Ok(_)) | Err(_) => {}
+                    Ok(Err(why)) if log.may_pass(&why) => rt::sleep(AGAIN).await,
+                    Ok(Err(why)) => return Err(why),
                 }
             }
             Ok(Some((value, progress, size)))
