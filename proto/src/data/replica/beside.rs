@@ -1,6 +1,7 @@
 //! The files of a copy beside those of its log: a note of how far those have reached, and patches with records that they have lost.
 //!
-//! Nothing waits for them to be durable, and what goes wrong with them is not told: each has a check, and one that fails it is not there.
+//! Nothing waits for them to be durable, and a write that fails is not told: each has a check, and one that fails it is not there. But a
+//! read that fails says nothing of its file.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
@@ -11,7 +12,7 @@ use core::ops::Range;
 use super::message::MAX_MESSAGE;
 use crate::codec::Wire;
 use crate::log::{Content, Marks, Run};
-use crate::storage::{StoreOp, StoreResult, Stored, Ticket};
+use crate::storage::{StoreError, StoreOp, StoreResult, Stored, Ticket};
 use crate::time::{Duration, Instant};
 
 const REACHED: &str = "reached";
@@ -25,7 +26,8 @@ const CHECK: usize = 16;
 #[derive(Debug)]
 enum What {
     List,
-    Reached,
+    /// The note, and whether there may be one.
+    Reached(bool),
     Note,
     /// The patch that begins at the first position, for the record at the second.
     Patch(u64, u64),
@@ -35,10 +37,12 @@ enum What {
 /// What became of the files.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// The note and the names of the patches were read.
-    Opened,
+    /// The note and the names of the patches were read, or why not.
+    Opened(Result<(), StoreError>),
     /// The patch that was read for the record at `at`; without records if it was of no use.
     Patch { at: u64, first: u64, runs: Vec<Run> },
+    /// The patch for the record at this position cannot be read now.
+    Unread(u64),
 }
 
 #[derive(Debug, Default)]
@@ -81,7 +85,7 @@ impl Beside {
     /// Takes the result of an operation, or gives it back if that is not one of its own.
     pub fn handle_stored(&mut self, ticket: Ticket, result: StoreResult) -> Option<StoreResult> {
         let Some(what) = self.pending.remove(&ticket) else { return Some(result) };
-        let has_failed = result.is_err();
+        let error = result.as_ref().err().copied();
         let (names, bytes) = match result {
             Ok(Stored::Names(names)) => (names, Vec::new()),
             Ok(Stored::Data(bytes)) => (Vec::new(), bytes),
@@ -89,27 +93,33 @@ impl Beside {
         };
         match what {
             What::List => {
+                let is_there = error.is_some() || names.iter().any(|name| name == REACHED);
                 names.into_iter().for_each(|name| self.found(name));
-                self.read(What::Reached, REACHED.into());
+                self.read(What::Reached(is_there), REACHED.into());
             }
-            What::Reached => {
+            What::Reached(is_there) => {
                 let note = self.checked(REACHED, &bytes).and_then(<[u8]>::split_first_chunk::<4>);
                 if let Some((file, end)) = note
                     && let Ok(end) = end.try_into()
                 {
                     self.reached = (u32::from_le_bytes(*file), u64::from_le_bytes(end));
                 }
-                self.events.push_back(Event::Opened);
+                self.events.push_back(Event::Opened(error.filter(|_| is_there).map_or(Ok(()), Err)));
             }
+            // The file may be the last with these records.
+            What::Patch(_, at) if error.is_some() => self.events.push_back(Event::Unread(at)),
             What::Patch(first, at) => {
                 let name = self.patches.get(&first).map(|end| patch_name(first..*end));
                 let content = name.and_then(|name| Content::decode_exact(self.checked(&name, &bytes)?).ok());
                 let runs = content.unwrap_or_default().runs;
-                // A read that fails says nothing of the file, which may be the last with these records.
-                if runs.is_empty() && !has_failed {
+                if runs.is_empty() {
                     self.remove(first);
                 }
                 self.events.push_back(Event::Patch { at, first, runs });
+            }
+            // There may have been no room to make it.
+            What::Note if error == Some(StoreError::NotFound) => {
+                self.ask(What::Other, StoreOp::Open { file: REACHED.into(), exclusive: false });
             }
             What::Note | What::Other => {}
         }
@@ -202,7 +212,6 @@ fn patch_name(positions: Range<u64>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::StoreError;
 
     #[test]
     fn a_patch_is_removed_if_it_is_damaged_and_not_if_a_read_fails() {

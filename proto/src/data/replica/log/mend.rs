@@ -47,6 +47,8 @@ struct Damage {
     /// or this node is asked, over this link, since so many seconds.
     asked: Option<(EntityId, u64)>,
     waited: u8,
+    /// A patch has them, and could not be read.
+    is_unread: bool,
     /// Who lacks them, and whether for good: others have not come so far yet, or cannot read them now.
     lacking: BTreeMap<EntityId, bool>,
 }
@@ -138,7 +140,11 @@ impl Replicated {
         };
         let Some(Range { start, end }) = positions else { return self.hand_out(page) };
         let new = || Damage { end, is_reading: self.beside.look_for(start), ..Damage::default() };
-        self.mending.damaged.entry(start).or_insert_with(new).pages.push(page);
+        let damage = self.mending.damaged.entry(start).or_insert_with(new);
+        if damage.is_unread {
+            (page.parts, page.next) = (Err(StoreError::Io), Cursor::new(start));
+        }
+        damage.pages.push(page);
     }
 
     fn hand_out(&mut self, page: Page) {
@@ -171,7 +177,20 @@ impl Replicated {
     /// Something became of the files beside the log.
     pub(super) fn beside(&mut self, event: beside::Event) -> Result<(), Failure> {
         match event {
-            beside::Event::Opened => return self.opened(),
+            // Without the note it cannot know whether it has forgotten something. The other openings make a new copy anyway.
+            beside::Event::Opened(Err(why)) if matches!(self.opening, Opening::Join(_)) => {
+                return Err(Failure::Files(why.into()));
+            }
+            beside::Event::Opened(_) => return self.opened(),
+            // These records are not lost for good, whatever the others say.
+            beside::Event::Unread(at) => {
+                if let Some(damage) = self.mending.damaged.get_mut(&at) {
+                    (damage.is_reading, damage.is_unread) = (false, true);
+                    for page in &mut damage.pages {
+                        (page.parts, page.next) = (Err(StoreError::Io), Cursor::new(at));
+                    }
+                }
+            }
             beside::Event::Patch { at, first, runs } => {
                 if let Some(damage) = self.mending.damaged.get_mut(&at) {
                     damage.is_reading = false;
@@ -328,5 +347,52 @@ impl Replicated {
         {
             self.send(from, &Message::Upkeep(Upkeep::Forgot(copy)));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::Sizes;
+    use crate::replica::Voters;
+    use crate::storage::{StoreOp, Stored};
+
+    fn copy() -> Replicated {
+        Replicated::new(EntityId([1; 32]), Opening::Join(Voters::Any(3)), Sizes::default(), 5)
+    }
+
+    #[test]
+    fn a_copy_does_not_open_while_it_cannot_read_how_far_it_had_come() {
+        for is_there in [false, true] {
+            let mut copy = copy();
+            while let Some((ticket, op)) = copy.poll_store() {
+                let result = match op {
+                    StoreOp::Open { .. } => Ok(Stored::Opened { len: 0 }),
+                    StoreOp::List => {
+                        Ok(Stored::Names(is_there.then(|| "reached".into()).into_iter().collect()))
+                    }
+                    StoreOp::Read { file, .. } if file == "reached" => Err(StoreError::Io),
+                    StoreOp::Read { .. } => Ok(Stored::Data(Vec::new())),
+                    _ => Ok(Stored::Done),
+                };
+                copy.handle_stored(Instant::ZERO, ticket, result);
+            }
+            let failure = is_there.then(|| Failure::Files(StoreError::Io.into()));
+            assert_eq!((copy.failure(), copy.copy().is_some()), (failure.as_ref(), !is_there));
+        }
+    }
+
+    #[test]
+    fn records_whose_patch_cannot_be_read_are_not_called_lost() {
+        let lost = |reader| {
+            let parts = Ok([Part::Lost { positions: 3..5, why: Gone::Damaged }].into());
+            Page { reader, parts, next: Cursor::new(5) }
+        };
+        let mut copy = copy();
+        copy.paged(lost(1));
+        copy.beside(beside::Event::Unread(3)).expect("it goes on");
+        copy.paged(lost(2));
+        let told = copy.mending.damaged[&3].pages.iter().map(|page| (page.parts.is_err(), page.next.at));
+        assert!(told.eq([(true, 3); 2]));
     }
 }
