@@ -230,3 +230,54 @@ fn a_fold_waits_for_the_snapshot_that_takes_the_place_of_a_damaged_one() {
     let log = all.log(1);
     assert_eq!(all.on(1, count(log)), 101);
 }
+
+/// Only one of three computes the state, and makes a snapshot in less time than a fetch takes.
+#[test]
+fn distant_members_that_compute_no_fold_trim_under_load() {
+    let mut all = Machines::apart(&[""; 3], |_, _| 100 * MS);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    (0..3).for_each(|host| _ = all.append(host));
+    let log = all.log(0);
+    let _fold = all.on(0, async move {
+        log.elect(id(0)).await.expect("it leads");
+        log.fold::<Count>().await.expect("there is a state")
+    });
+    let log = all.log(0);
+    let appends = all.begin(0, async move {
+        let mut beat = rt::interval(20 * MS);
+        // A writer that waits for each receipt would be too slow.
+        while log.append(RECORD).is_ok() {
+            beat.tick().await;
+        }
+    });
+    for host in 0..3 {
+        let disk = all.world.disk(host, "node/net-logs/orders");
+        let oldest = || names(&disk).into_iter().filter(|file| file.starts_with('0')).min();
+        let first = oldest();
+        all.world.eventually(secs(10), "it trims", |_| oldest() != first).unwrap();
+    }
+    assert!(appends.lock().unwrap().is_none(), "the load has lasted");
+}
+
+#[test]
+fn a_leader_keeps_only_so_much_for_a_member_that_never_catches_up() {
+    let mut all = Machines::new(&[""; 2]);
+    let _fold = found(&mut all);
+    fill(&mut all, 0);
+    all.world.disk(1, "node/net-logs/orders/snapshots").worsen(0, &DiskFault::Slow(secs(600)));
+    all.open([1], |log| log.voters([id(0)]).keep(KEEP));
+    all.run_for(secs(2));
+    let disk = all.world.disk(0, "node/net-logs/orders");
+    // MiB that are appended, and that are kept then: 16 MiB and twice `KEEP` are the limit.
+    for (more, kept) in [(15, 15..17), (3, 0..4)] {
+        let log = all.log(0);
+        all.on(0, async move {
+            for _ in 0..4 * more {
+                log.append(vec![7u8; 256 << 10]).expect("room").await.expect("it is committed");
+            }
+        });
+        all.run_for(secs(2));
+        let size = bytes(&disk, |file| file.starts_with('0')) >> 20;
+        assert!(kept.contains(&size), "{size} MiB are kept");
+    }
+}

@@ -113,7 +113,7 @@ pub enum Told {
     Page(Page),
     /// Others hold these snapshots, and this copy should; then [`Replicated::handle_saved`]. In the place of what was told before.
     Offers(Offers),
-    /// Whether a member catches up from the snapshots that this copy holds. Meanwhile no newer ones are to take their place.
+    /// Whether a member needs time to fetch the snapshots that this copy holds. Meanwhile none of this node's folds is to replace them.
     Lends(bool),
     /// It may have forgotten what it promised, and goes on as a new copy: without a vote until it has caught up.
     Renewed,
@@ -392,6 +392,7 @@ impl Replicated {
         if self.due.take_if(|due| *due <= now).is_some() {
             self.disk.files.make_room();
             self.disk.files.retry();
+            self.trimming.rest();
             self.seal();
         }
         self.settle(now);

@@ -11,6 +11,8 @@ use crate::identity::EntityId;
 
 /// Most folds of which the copies of a log know.
 pub const MAX_FOLDS: usize = 255;
+/// A member is waited for that has missed so many snapshots of a fold in a row.
+const MISSES: u8 = 4;
 
 /// What a copy holds of a fold.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -153,6 +155,40 @@ impl Snapshots {
     }
 }
 
+/// By member and fold: how far its snapshot goes, and how many better ones this copy has given up since.
+#[derive(Debug, Default)]
+pub(super) struct Misses(BTreeMap<(EntityId, String), (u64, u8)>);
+
+impl Misses {
+    /// These are about to take the place of what this copy holds.
+    pub fn note(&mut self, all: &Snapshots, new: &[Saved]) {
+        for old in all.own.iter().flatten().filter(|old| !new.contains(old)) {
+            for (node, list) in &all.heard {
+                let theirs = covered(Some(list), &old.name);
+                if theirs < old.covers() {
+                    let (_, count) = self.0.entry((*node, old.name.clone())).or_insert((theirs, 0));
+                    *count = count.saturating_add(1);
+                }
+            }
+        }
+    }
+
+    /// Forgets those that have got one since, or are gone. Of the others, who has missed too many, and would take what is here now.
+    pub fn waiting(&mut self, all: &Snapshots) -> Vec<EntityId> {
+        self.0.retain(|(node, name), (theirs, _)| {
+            all.heard.get(node).is_some_and(|list| covered(Some(list), name) == *theirs)
+        });
+        let would_take = |node: &EntityId, name: &str| {
+            let own = all.own.iter().flatten().find(|own| own.name == name && own.covers() > 0);
+            let theirs = all.heard.get(node).into_iter().flatten().find(|theirs| theirs.name == name);
+            own.is_some_and(|own| theirs.is_none_or(|theirs| own.replaces(theirs)))
+        };
+        let waiting =
+            self.0.iter().filter(|((node, name), (_, count))| *count >= MISSES && would_take(node, name));
+        waiting.map(|((node, _), _)| *node).collect()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -223,5 +259,20 @@ mod tests {
         assert!(!known(&[], &[]).cover(4, &NODES[1]), "the leader has not said what it holds");
         let newer = known(&[blob(3, 2)], &[&[blob(8, 1)]]);
         assert!(newer.offers(8, 6).is_empty() && newer.cover(6, &NODES[1]));
+    }
+
+    #[test]
+    fn a_member_that_misses_one_snapshot_after_the_other_is_waited_for_until_it_has_one() {
+        let (mut all, mut misses) = (known(&[blob(1, 1)], &[&[], &[blob(1, 1)]]), Misses::default());
+        for through in 2..2 + u64::from(MISSES) {
+            assert!(misses.waiting(&all).is_empty());
+            let new = [blob(through, 1)];
+            misses.note(&all, &new);
+            all.heard.insert(NODES[2], new.to_vec());
+            all.own = Some(new.into());
+        }
+        assert_eq!(misses.waiting(&all), [NODES[1]]);
+        all.heard.insert(NODES[1], [blob(2, 1)].into());
+        assert!(misses.waiting(&all).is_empty());
     }
 }

@@ -7,7 +7,7 @@ use super::{Opening, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
 use crate::log::Run;
 use crate::replica::message::Message;
-use crate::replica::saved::{MAX_FOLDS, Offers, Saved, Snapshots, narrow};
+use crate::replica::saved::{MAX_FOLDS, Misses, Offers, Saved, Snapshots, narrow};
 use crate::replica::upkeep::{Room, Upkeep, WhenFull};
 use crate::replica::{Frame, In, Place, Say};
 use crate::time::{Duration, Instant};
@@ -32,13 +32,20 @@ pub(super) struct Trimming {
     keep: Option<u64>,
     /// Bytes of its snapshots,
     bytes: u64,
-    /// and whether a member catches up from them.
+    /// whether they stay for a member,
     lends: bool,
+    /// and who has not got those before them.
+    misses: Misses,
 }
 
 impl Trimming {
     pub fn new(keep: u64) -> Self {
         Self { keep: (keep < u64::MAX).then_some(keep), ..Self::default() }
+    }
+
+    /// No records come, so the next snapshot is the last one: nobody can miss it.
+    pub fn rest(&mut self) {
+        self.misses = Misses::default();
     }
 
     pub fn due(&self) -> Option<Instant> {
@@ -93,6 +100,7 @@ impl Replicated {
         self.trimming.bytes = bytes;
         saved.truncate(MAX_FOLDS);
         let position = saved.iter().map(Saved::covers).max().unwrap_or(0);
+        self.trimming.misses.note(&self.trimming.snapshots, &saved);
         let is_first = self.trimming.snapshots.own.replace(saved).is_none();
         self.trimming.said += 1;
         // It was catching up when the others were lost. No position that is in a snapshot may get another record.
@@ -137,9 +145,8 @@ impl Replicated {
             self.raft(now, In::Trimmed(gone));
         }
         let has_begun = self.approach_base(now);
-        self.lend();
-        // Who lends takes only snapshots without which it could not go on.
-        let applied = if self.trimming.lends { 0 } else { self.disk.summary.applied };
+        // Who lends to a member behind a base takes only snapshots without which it could not go on.
+        let applied = if self.lend() { 0 } else { self.disk.summary.applied };
         let base = self.trimming.base.as_ref().filter(|base| base.search.is_over());
         let mut offers = self.trimming.snapshots.offers(applied, base.map_or(gone, |base| base.at.position));
         if let Some(base) = base {
@@ -154,9 +161,12 @@ impl Replicated {
     }
 
     /// While a member catches up, its leader stays with the snapshots that it has, and so with the records behind them. Else they could
-    /// be replaced faster than they are fetched, for ever.
-    fn lend(&mut self) {
-        let Phase::Keeping(replica, _) = &self.phase else { return };
+    /// be replaced faster than they are fetched, for ever. Whether it does.
+    ///
+    /// For a member that has the records and keeps missing snapshots, any copy passes on no new ones. It still takes those of others:
+    /// else two copies could wait for each other.
+    fn lend(&mut self) -> bool {
+        let Phase::Keeping(replica, _) = &self.phase else { return false };
         let (files, trimming) = (&self.disk.files, &mut self.trimming);
         let has_caught_up = |matched: u64| {
             matched >= replica.kept.outline.base.position
@@ -167,16 +177,21 @@ impl Replicated {
             other.feed.is_behind = !replica.lead.matched(node).is_some_and(has_caught_up);
             is_needed |= other.feed.is_behind && replica.is_leader() && replica.hears(node);
         }
+        let can_fetch = |node: &EntityId| {
+            replica.hears(node) && self.others.get(node).is_some_and(|it| it.room == Room::Enough)
+        };
+        let is_missed = trimming.misses.waiting(&trimming.snapshots).iter().any(can_fetch);
         // Enough for a member that takes bytes twice as fast as they are appended. One that hangs must not fill this disk.
         let most =
             trimming.keep.unwrap_or(0).saturating_mul(2).saturating_add(HEAD_START + 4 * trimming.bytes);
         let held = trimming.snapshots.own.iter().flatten().map(Saved::covers).filter(|through| *through > 0);
-        let lends = is_needed
+        let lends = (is_needed || is_missed)
             && !files.is_full()
             && held.min().is_some_and(|oldest| files.bytes_behind(oldest) <= most);
         if core::mem::replace(&mut trimming.lends, lends) != lends {
             self.told.push_back(Told::Lends(lends));
         }
+        lends && is_needed
     }
 
     fn say_what_it_holds(&mut self) {
