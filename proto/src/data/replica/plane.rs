@@ -495,6 +495,10 @@ impl Plane for ReplicaPlane {
                     self.cut(key, None);
                 } else if let Some(node) = self.deaf.remove(&lane) {
                     self.tell_silence(node);
+                } else if let Some((&node, _)) = self.complaints.iter().find(|(_, own)| **own == lane) {
+                    // Another one is opened if the node is still not heard.
+                    self.complaints.remove(&node);
+                    self.changed.insert(node);
                 }
             }
             In::Writable(lane) => self.dirty.extend(self.lanes.get(&lane)),
@@ -626,6 +630,8 @@ mod tests {
     struct Here {
         has_expired: bool,
         closed: Vec<(Lane, u16)>,
+        /// How many lanes without a name were opened. No others are.
+        complaints: u32,
     }
 
     impl Effects for Here {
@@ -636,8 +642,9 @@ mod tests {
         fn holds(&self, _: &Pass) -> bool {
             !self.has_expired
         }
-        fn open(&mut self, _: Peer, _: &LaneSpec<'_>) -> Option<Lane> {
-            None
+        fn open(&mut self, _: Peer, spec: &LaneSpec<'_>) -> Option<Lane> {
+            self.complaints += u32::from(spec.control);
+            spec.control.then_some(forge::lane(self.complaints, 0, KIND))
         }
         fn largest(&self, _: Lane) -> Option<usize> {
             None
@@ -682,5 +689,22 @@ mod tests {
             assert_eq!(heard(&mut plane, &mut here), [Link::Down]);
             assert_eq!(here.closed.pop(), (!closes).then_some((lane, NO_RIGHT)));
         }
+    }
+
+    #[test]
+    fn a_node_that_closes_the_lane_without_a_name_gets_another_one_while_it_is_not_heard() {
+        let (now, peer) = (Instant::ZERO, forge::peer(1, 1));
+        let (mut plane, mut here) = (ReplicaPlane::new(EntityId([1; 32])), Here::default());
+        plane.handle(now, In::Up(peer, EntityId([2; 32]), Incarnation { epoch: 1, random: 0 }));
+        plane.command(now, Command::Open { seat: 1, name: "orders".into(), silence: PAUSE });
+        plane.handle(now, In::Opened(peer, forge::lane(0, 0, KIND), b"\x01orders"));
+        assert_eq!(heard(&mut plane, &mut here), [Link::Up(1)]);
+        plane.handle(now, In::Silent(peer));
+        assert_eq!((heard(&mut plane, &mut here), here.complaints), ([Link::Silent].into(), 1));
+        plane.handle(now, In::Closed(forge::lane(1, 0, KIND), Ended::ByPeer(OVER)));
+        assert_eq!((heard(&mut plane, &mut here), here.complaints), (Vec::new(), 2));
+        plane.handle(now, In::Back(peer));
+        assert_eq!(heard(&mut plane, &mut here), [Link::Back]);
+        assert_eq!(here.closed, [(forge::lane(2, 0, KIND), OVER)]);
     }
 }
