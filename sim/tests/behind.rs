@@ -112,7 +112,12 @@ fn a_member_knows_the_last_record_though_only_refusals_are_left() {
     all.on(1, async move {
         log.members([id(0), id(1)]).await.expect("they vote");
         log.elect(id(1)).await.expect("it leads");
-        log.append_if(last, "two").expect("room").await.expect("nobody was faster");
+        let mut early = log.tail(Start::At(last + 1));
+        assert!(rt::timeout(100 * MS, early.next()).await.is_err(), "nothing is lost for a reader");
+        let two = log.append_if(last, "two").expect("room").await.expect("nobody was faster");
+        for mut tail in [early, log.tail(Start::At(last + 1))] {
+            assert!(matches!(tail.next().await, Ok(Entry::Record(record)) if record.position == two));
+        }
     });
 }
 

@@ -709,6 +709,12 @@ impl Files {
         self.files.iter().map(|file| file.name.first.max(1)).fold(self.next, u64::min)
     }
 
+    /// Whether a file begins behind the first of these positions, and not behind the second.
+    pub fn begins_between(&self, after: u64, through: u64) -> bool {
+        let firsts = self.files.iter().rev().map(|file| file.name.first);
+        firsts.take_while(|first| *first > after).any(|first| first <= through)
+    }
+
     /// Bytes of the files behind the one with the record at this position.
     pub fn bytes_behind(&self, position: u64) -> u64 {
         self.files.iter().filter(|file| file.name.first > position).map(|file| file.size).sum()

@@ -3,6 +3,7 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::mem;
+use core::ops::Range;
 
 use super::message::MAX_RUNS;
 use super::{Kept, Write};
@@ -103,6 +104,8 @@ pub(super) struct Disk {
     pub settled: u64,
     /// The last record for readers among those behind which the copy has begun, since it was opened.
     last_gone: u64,
+    /// Positions between two records for readers, applied since it was opened. Only where a file ends: there the log may come to begin.
+    hidden: Vec<Range<u64>>,
 }
 
 impl Disk {
@@ -120,6 +123,7 @@ impl Disk {
             marked: 0,
             settled: 0,
             last_gone: 0,
+            hidden: Vec::new(),
         }
     }
 
@@ -258,14 +262,25 @@ impl Disk {
         skips
     }
 
+    /// The last record for readers up to this position, which is applied or gone. The position itself if that is not known.
+    pub fn visible_at(&self, position: u64) -> u64 {
+        let hidden = self.hidden.iter().find(|positions| positions.contains(&position));
+        hidden.map_or(self.summary.visible.max(self.last_gone).min(position), |positions| positions.start - 1)
+    }
+
     /// The next run for readers, if it ends at `upto` or before.
     pub fn apply(&mut self, upto: u64) -> Option<Run> {
         let (recent, summary) = (&mut self.recent.0, &mut self.summary);
         let index = recent.partition_point(|(first, _)| *first <= summary.applied);
         let (first, run) = recent.get(index).filter(|(first, _)| *first == summary.applied + 1)?;
         summary.applied = Some(first + u64::from(run.len()) - 1).filter(|end| *end <= upto)?;
-        let run = run.clone();
+        let (before, run) = (summary.visible + 1..*first, run.clone());
         if !run.is_hidden() {
+            if !before.is_empty() && self.files.begins_between(before.start, before.end) {
+                let oldest = self.files.oldest();
+                self.hidden.retain(|positions| positions.end >= oldest);
+                self.hidden.push(before);
+            }
             summary.visible = summary.applied;
         }
         self.held += run.bytes() + EACH;

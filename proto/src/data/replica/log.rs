@@ -358,7 +358,10 @@ impl Replicated {
     pub fn read(&mut self, now: Instant, reader: u64, from: Cursor) {
         let first = self.gone() + 1;
         if from.at < first {
-            let parts = Ok([Part::Lost { positions: from.at..first, why: Gone::Expired }].into());
+            // Nobody misses the records that a log has for itself.
+            let lost = Part::Lost { positions: from.at..first, why: Gone::Expired };
+            let parts =
+                Ok((from.at <= self.disk.visible_at(first - 1)).then_some(lost).into_iter().collect());
             return self.told.push_back(Told::Page(Page { reader, parts, next: Cursor::new(first) }));
         }
         self.disk.files.read_before(reader, from, self.disk.summary.applied + 1);
@@ -711,7 +714,7 @@ impl Replicated {
                     if let Say::Base { at, visible, .. } = &mut frame.say
                         && at.position <= self.disk.summary.applied
                     {
-                        *visible = self.disk.summary.visible.min(at.position);
+                        *visible = self.disk.visible_at(at.position);
                     }
                     match (self.others.get_mut(&to), &frame.say) {
                         (Some(other), Say::Ack { .. }) => other.fits = true,
