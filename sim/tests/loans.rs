@@ -247,8 +247,18 @@ fn recruits_leave_when_the_node_that_spawned_their_daemon_has_lost_a_right() {
         all.on(host, async move { mesh.guard("plant/*", Guard::new([Right::Read])).await.unwrap() });
     }
     all.run_for(secs(2));
-    let told = all.on(0, async move { rt::timeout(secs(10), count.tell(&())).await });
+    let same = count.clone();
+    let told = all.on(0, async move { rt::timeout(secs(10), same.tell(&())).await });
     assert!(!matches!(told, Ok(Ok(()))), "it still has a majority");
+
+    // There is no leader that could ask them again.
+    for host in [1, 2] {
+        let (mesh, guard) = (all.node(host), Guard::new([Right::Read]).by(id(0)));
+        all.on(host, async move { mesh.guard("plant/*", guard).await.unwrap() });
+    }
+    all.run_for(secs(20));
+    let told = all.on(0, async move { rt::timeout(secs(20), count.tell(&())).await });
+    assert_eq!(told, Ok(Ok(())), "they are back with the right");
 }
 
 fn hosting(all: &mut Machines, place: u32) -> Host {

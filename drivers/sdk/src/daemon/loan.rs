@@ -161,6 +161,17 @@ impl Loan {
         _ = rt::first(news.recv(), time).await;
     }
 
+    /// Waits until the patron has all rights. `Ok`: the grants by which it has them. `Err`: the node has ended.
+    pub(super) async fn regained(mut self) -> Result<Vec<Vec<u8>>, DaemonError> {
+        loop {
+            let answer = self.ask().await;
+            if !matches!(answer, Err(DaemonError::Halted(_))) {
+                return answer.map(|()| self.grants);
+            }
+            self.doubted().await;
+        }
+    }
+
     /// Asks whenever that is due. It ends only with an error, and never without a loan.
     pub(super) async fn lasts(loan: Option<Self>) -> Result<(), DaemonError> {
         let Some(mut loan) = loan else { return pending().await };

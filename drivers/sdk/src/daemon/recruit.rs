@@ -15,7 +15,7 @@ use net_proto::standby::{self, MIN_VOTERS};
 use super::courier::SOON;
 use super::hosted::verdicts;
 use super::kind::{Arrival, Kind, UNSIGNED};
-use super::life::{Claim, Wanted};
+use super::life::{Claim, Life, Wanted};
 use super::loan::Loan;
 use super::orders::{ORDERS, Order, Outcome, Posting};
 use super::plan::Joining;
@@ -244,13 +244,31 @@ pub(super) async fn resume(kind: &Kind, store: &Store) {
     for json in store.postings() {
         let joining = serde_json::from_slice::<Posting>(&json).ok().and_then(|it| it.read(&kind.mesh));
         let Some(joining) = joining.filter(|it| it.terms.kind == kind.name) else { continue };
-        // Else the program has spawned it by now.
-        let claim = kind.mesh.inner.daemons.claim(&joining.name, None).await.ok();
-        if let Some(claim) = claim {
-            kind.guests().room.keep(joining.id(), &joining.terms);
-            want(kind, joining.id(), &claim);
-            (kind.serve)(joining, claim);
-        }
+        join_again(kind, joining).await;
+    }
+}
+
+/// The same for one that this node has left for want of a right, as soon as its patron has that: without a majority nobody would ask.
+/// `last` is the life of that member, which is closed when the kind does not want it any more.
+pub(super) async fn await_right(mut joining: Joining, last: Arc<Life>) {
+    let Some(loan) = joining.loan() else { return };
+    let Err(Ok(grants)) = rt::first(last.closed(), loan.regained()).await else { return };
+    joining.terms.grants = grants;
+    let Some(kind) = joining.mesh.inner.daemons.kind(&joining.terms.kind) else { return };
+    // A handle of the program keeps a life open.
+    let is_wanted = kind.guests().recruits.get(&joining.id()).is_some_and(|it| Arc::ptr_eq(&it.0, &last));
+    if is_wanted {
+        join_again(&kind, joining).await;
+    }
+}
+
+async fn join_again(kind: &Kind, joining: Joining) {
+    // Else the program has spawned it by now.
+    let claim = kind.mesh.inner.daemons.claim(&joining.name, None).await.ok();
+    if let Some(claim) = claim {
+        kind.change(|guests| guests.room.keep(joining.id(), &joining.terms));
+        want(kind, joining.id(), &claim);
+        (kind.serve)(joining, claim);
     }
 }
 

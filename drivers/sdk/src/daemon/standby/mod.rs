@@ -157,16 +157,29 @@ pub(super) fn serve<D: Daemon>(joining: Joining, claim: Claim) {
     let life = async move {
         let over = rt::first(claim.life.closed(), recruit::until_in_vain(&joining));
         let entered = rt::first(over, enter(&joining, &claim, None)).await;
-        match entered {
-            Ok(Ok(())) | Err(Err(DaemonError::Ended)) => {}
-            // An order that stays on the disk is given up again after the next start.
-            Ok(Err(())) => _ = recruit::dismiss(&joining.mesh, &joining.terms.kind, joining.id()).await,
-            Err(Ok((member, front))) => run::<D>(member, Image::default(), front, &claim).await,
-            Err(Err(why)) => tracing::error!(daemon = %joining.name, %why, "this node cannot join a daemon"),
-        }
+        let is_halted = match entered {
+            Ok(Ok(())) | Err(Err(DaemonError::Ended)) => false,
+            Ok(Err(())) => {
+                // An order that stays on the disk is given up again after the next start.
+                _ = recruit::dismiss(&joining.mesh, &joining.terms.kind, joining.id()).await;
+                false
+            }
+            Err(Ok((member, front))) => {
+                run::<D>(member.clone(), Image::default(), front, &claim).await;
+                matches!(member.end.get(), Some(DaemonError::Halted(_)))
+            }
+            Err(Err(why)) => {
+                tracing::error!(daemon = %joining.name, %why, "this node cannot join a daemon");
+                matches!(why, DaemonError::Halted(_))
+            }
+        };
         // Before the name is free: the next member of this node takes room under the same id.
         recruit::vacate(&joining.mesh, &joining.terms.kind, &joining.id());
+        let last = claim.life.clone();
         drop(claim);
+        if is_halted {
+            Box::pin(recruit::await_right(joining, last)).await;
+        }
     };
     let life: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(life);
     drop(rt::spawn_on(runtime, life));
