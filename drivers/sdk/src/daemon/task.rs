@@ -315,7 +315,7 @@ impl<D: Daemon> Task<D> {
         events: Arc<Vec<net_proto::daemon::Event<Event>>>,
     ) -> Result<(), DaemonError> {
         let (crew, progress) = (self.crews().steps.clone(), Arc::new(Progress::default()));
-        if crew.hangs() {
+        if crew.is_stuck() {
             return Err(DaemonError::Hangs);
         }
         let value = match self.value.take() {

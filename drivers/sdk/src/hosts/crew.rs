@@ -59,17 +59,24 @@ pub(crate) struct Crew {
     places: Arc<Semaphore>,
     /// Work that nobody waits for any more, and that is not over.
     hanging: AtomicUsize,
+    /// That of it which has used up its time. The rest was given up early, and is mostly over in a moment.
+    late: AtomicUsize,
 }
 
 impl Crew {
     fn new(threads: usize) -> Self {
         let places = Arc::new(Semaphore::new(threads.clamp(HANGING, WIDEST)));
-        Self { queue: Mutex::new(()), places, hanging: AtomicUsize::new(0) }
+        Self { queue: Mutex::new(()), places, hanging: AtomicUsize::new(0), late: AtomicUsize::new(0) }
     }
 
     /// Whether no work begins.
     pub(crate) fn hangs(&self) -> bool {
         self.hanging.load(Ordering::Acquire) >= HANGING
+    }
+
+    /// Whether that is so by work alone that has used up its time: it is not worth waiting for.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.late.load(Ordering::Acquire) >= HANGING
     }
 
     /// Does work on a thread. The limit counts from when it has one; for as long it waits while the kind hangs.
@@ -92,6 +99,7 @@ impl Crew {
                 looks += 1;
             }
         }
+        awaited.0.is_late.store(true, Ordering::Relaxed);
         Err(Undone::Late)
     }
 
@@ -117,7 +125,7 @@ impl Crew {
 
     fn shift(self: &Arc<Self>, place: SemaphoreGuardArc) -> (Awaited, Post) {
         let (stage, is_long) = (AtomicU8::new(QUEUED), AtomicBool::new(false));
-        let shift = Arc::new(Shift { crew: self.clone(), stage, is_long });
+        let shift = Arc::new(Shift { crew: self.clone(), stage, is_long, is_late: AtomicBool::new(false) });
         (Awaited(shift.clone()), Post { shift, _place: place })
     }
 }
@@ -128,12 +136,32 @@ pub(crate) struct Shift {
     crew: Arc<Crew>,
     stage: AtomicU8,
     is_long: AtomicBool,
+    /// It changes only before the stage is [`LEFT`].
+    is_late: AtomicBool,
 }
 
 impl Shift {
     /// Whether its time is being counted: what it begins before has the whole limit. This is cheaper than the clock.
     pub(crate) fn is_long(&self) -> bool {
         self.is_long.load(Ordering::Relaxed)
+    }
+
+    /// Where it counts while nobody waits for it.
+    fn counts(&self) -> impl Iterator<Item = &AtomicUsize> {
+        let late = self.is_late.load(Ordering::Relaxed).then_some(&self.crew.late);
+        [&self.crew.hanging].into_iter().chain(late)
+    }
+
+    fn hang(&self) {
+        for count in self.counts() {
+            count.fetch_add(1, Ordering::AcqRel);
+        }
+    }
+
+    fn come_back(&self) {
+        for count in self.counts() {
+            count.fetch_sub(1, Ordering::AcqRel);
+        }
     }
 }
 
@@ -142,14 +170,14 @@ struct Awaited(Arc<Shift>);
 
 impl Drop for Awaited {
     fn drop(&mut self) {
-        let Shift { crew, stage, .. } = &*self.0;
+        let stage = &self.0.stage;
         if stage.load(Ordering::Acquire) == OVER {
             return;
         }
         // Whoever comes second settles it.
-        crew.hanging.fetch_add(1, Ordering::AcqRel);
+        self.0.hang();
         if stage.swap(LEFT, Ordering::AcqRel) == OVER {
-            crew.hanging.fetch_sub(1, Ordering::AcqRel);
+            self.0.come_back();
         }
     }
 }
@@ -170,7 +198,7 @@ impl Post {
 impl Drop for Post {
     fn drop(&mut self) {
         if self.shift.stage.swap(OVER, Ordering::AcqRel) == LEFT {
-            self.shift.crew.hanging.fetch_sub(1, Ordering::AcqRel);
+            self.shift.come_back();
         }
     }
 }
@@ -221,6 +249,7 @@ mod tests {
                 assert_eq!(count(Undone::Late), threads);
                 assert_eq!(count(Undone::Hangs), ends.len() - threads);
                 assert_eq!(gate.receiver_count() - 1, threads, "each that has begun has one");
+                assert!(crew.is_stuck());
                 assert_eq!(Arc::new(Crew::new(HANGING)).run(LIMIT, |_| 7).await, Ok(7), "another kind");
                 let mut patient = pin!(crew.clone().run(20 * LIMIT, |_| 7));
                 assert!(patient.as_mut().now_or_never().is_none());
@@ -240,6 +269,7 @@ mod tests {
                 let work = crew.clone().run(LIMIT, move |_| gate.recv_blocking().is_ok());
                 assert!(work.now_or_never().is_none());
             }
+            assert!(crew.hangs() && !crew.is_stuck(), "others wait for it before they stand still");
             assert_eq!(crew.run(LIMIT, |_| 7).await, Err(Undone::Hangs));
         });
     }
