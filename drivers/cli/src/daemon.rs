@@ -107,13 +107,19 @@ fn told(it: &About, host: EntityId) -> Value {
         "durable": it.is_durable, "voters": it.voters, "moves": it.moves, "bytes": it.size,
         "events": it.events, "steps": it.steps, "errors": it.errors, "inputs": inputs, "told": it.told,
         "halted": it.halt.as_ref().map(ToString::to_string), "unguarded": it.unguarded, "refused": it.refused,
+        "stalled": stall(it),
     })
+}
+
+fn stall(it: &About) -> Option<&'static str> {
+    it.is_stalled.then_some("four threads of its kind hang")
 }
 
 /// What is amiss with a daemon, to follow other words.
 fn trouble(it: &About) -> String {
     let halted = it.halt.iter().map(|halt| format!("; halted: {halt}"));
-    halted.chain(it.unguarded.iter().chain(&it.refused).map(|why| format!("; {why}"))).collect()
+    let stands = halted.chain(stall(it).map(|why| format!("; stalled: {why}")));
+    stands.chain(it.unguarded.iter().chain(&it.refused).map(|why| format!("; {why}"))).collect()
 }
 
 async fn ls(mesh: &Mesh, output: Output) -> Result<()> {

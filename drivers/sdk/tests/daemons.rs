@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::channels::{member, node};
 use crate::common::{fresh, soon, until};
 use net_sdk::channel::{Cursor, Item, Subscription};
-use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Hosted, Old, Origin};
+use net_sdk::daemon::{About, Cx, Daemon, DaemonError, Event, Hosted, Old, Origin};
 use net_sdk::{Mesh, Result, rt};
 use serde::{Deserialize, Serialize};
 
@@ -315,6 +315,8 @@ fn a_kind_that_hangs_is_refused_and_no_other() -> Result<()> {
         let stays = soon("spawn", b.host::<Wary>("stays").serves().spawn()).await?;
         let moves = soon("spawn", b.host::<Wary>("moves").serves().spawn()).await?;
         assert_eq!(soon("an answer", b.call::<u64>("moves", &())).await?, 1);
+        let plant = b.channel("plant/*").open().await?;
+        let full = soon("spawn", b.host::<Wary>("full").reads("plant/*").spawn()).await?;
         let (shut, hung) = hang(&b).await?;
         assert_eq!(hung[0].lines()[0].text, "waits", "what it wrote before it hung");
         assert_eq!(b.host::<Wary>("e").spawn().await.err(), Some(DaemonError::Hangs));
@@ -328,6 +330,17 @@ fn a_kind_that_hangs_is_refused_and_no_other() -> Result<()> {
             assert_eq!(wary.tell(&()).await, Err(DaemonError::Hangs));
             assert!(wary.is_here() && wary.image().is_ok());
         }
+        for _ in 0..4 {
+            plant.publish("plant/7", &"x".repeat(900 << 10))?;
+        }
+        let is_full = |it: &About| it.id == full.id() && it.is_stalled && it.inputs[0].waiting == 4;
+        soon("its channel takes all room", async {
+            while !b.daemons_of(b.id()).await.expect("a list").iter().any(is_full) {
+                rt::sleep(Duration::from_millis(10)).await;
+            }
+        })
+        .await;
+        assert_eq!(soon("a refusal", full.tell(&())).await, Err(DaemonError::Hangs));
         assert_eq!(soon("stop", hung[0].stop()).await, Err(DaemonError::Hangs), "an event is lost");
         soon("a move", moves.move_to(c.id())).await?;
         assert!(says(&moves, "it moves without the last 1 "));

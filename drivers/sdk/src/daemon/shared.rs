@@ -63,6 +63,9 @@ pub struct About {
     /// Why it stands still, if it does.
     #[serde(default)]
     pub halt: Option<Halt>,
+    /// Whether it stands still because its kind [hangs](DaemonError::Hangs) on that node.
+    #[serde(default)]
+    pub is_stalled: bool,
     /// If it has a standby: which guard keeps nobody out, as it was set after the spawn and every member may keep the daemon's log.
     #[serde(default)]
     pub unguarded: Option<String>,
@@ -369,6 +372,7 @@ impl Shared {
             inputs,
             told,
             halt: state.halt.as_deref().cloned(),
+            is_stalled: state.is_stalled,
             unguarded: None,
             refused: state.refused.as_ref().map(ToString::to_string),
         })
@@ -397,13 +401,14 @@ impl Shared {
             if let Err(why) = state.halted() {
                 return Poll::Ready(Err(why));
             }
+            // It makes no room. In the pause of a move, who waits may be sent on.
+            if state.is_stalled && state.gate == Gate::Open {
+                return Poll::Ready(Err(DaemonError::Hangs));
+            }
             // Room for an event of a channel always stays: those come from the task alone.
             if state.gate == Gate::Closed || !state.cell.has_room_before(len, limit) {
                 state.wakers.push(cx.waker().clone());
                 return Poll::Pending;
-            }
-            if state.is_stalled {
-                return Poll::Ready(Err(DaemonError::Hangs));
             }
             // A cell that is busy begins no step, so it needs no time; and its task looks again anyway.
             let is_idle = state.cell.phase() == Phase::Idle;

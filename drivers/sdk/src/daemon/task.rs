@@ -257,6 +257,7 @@ impl<D: Daemon> Task<D> {
             state.cell.handle_stalled(ticket);
             mem::replace(&mut state.is_stalled, true)
         };
+        self.shared.wake();
         if !was_stalled {
             tracing::error!(daemon = %self.shared.name, "a daemon stands still: four threads of its kind hang");
             self.write(|all| all.write(self.shared.wall(), "it stands still: four threads of its kind hang"));
