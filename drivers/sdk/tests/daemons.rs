@@ -7,7 +7,7 @@ use crate::channels::{member, node};
 use crate::common::{fresh, soon, until};
 use net_sdk::channel::{Cursor, Item, Subscription};
 use net_sdk::daemon::{About, Cx, Daemon, DaemonError, Event, Hosted, Old, Origin};
-use net_sdk::{Mesh, Result, rt};
+use net_sdk::{Guard, Mesh, Result, Right, rt};
 use serde::{Deserialize, Serialize};
 
 on_every_runtime! {
@@ -18,6 +18,7 @@ on_every_runtime! {
     timers_ring
     the_lag_of_each_input_is_told
     who_tells_gets_a_turn_while_the_daemon_is_behind
+    who_stops_a_halted_daemon_hears_that_it_has_not_dealt_with_what_it_was_told
     what_cannot_run_is_refused
     a_state_of_another_version_is_migrated_or_refused
 }
@@ -357,6 +358,27 @@ fn a_kind_that_hangs_is_refused_and_no_other() -> Result<()> {
         let _new = soon("spawn", b.host::<Wary>("e").spawn()).await?;
         Ok(())
     }))
+}
+
+async fn who_stops_a_halted_daemon_hears_that_it_has_not_dealt_with_what_it_was_told(_: &str) -> Result<()> {
+    let (a, (shut, number)) = (node().await?, gate());
+    let b = member(&a).await?;
+    let host = b.hosts::<Stuck>().await?;
+    let _far = soon("spawn", a.host::<Stuck>("stuck").reads("plant/*").spawn_on(b.id())).await?;
+    let stuck = soon("it comes", host.arrival()).await;
+    soon("tell", stuck.tell(&number)).await?;
+    until("it is at the event", || shut.receiver_count() == 2).await;
+    b.guard("plant/*", Guard::new([Right::Read])).await?;
+    soon("it is halted", async {
+        while stuck.tell(&number).await.is_ok() {
+            rt::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+    drop(shut);
+    let stopped = soon("stop", stuck.stop()).await;
+    assert!(matches!(stopped, Err(DaemonError::Halted(_))), "{stopped:?}");
+    Ok(())
 }
 
 async fn what_cannot_run_is_refused(_: &str) -> Result<()> {

@@ -96,7 +96,7 @@ impl Hosted {
     /// `Ok`: it is in memory, and the daemon will deal with it, unless this program crashes, or the mesh ends or the daemon [fails](Self::ended) before. To know that it has,
     /// [call](super::Spawning::serves) it instead. After [`DaemonError::Moved`] it was not told. Dropping the future before tells nothing.
     ///
-    /// Nor was it after [`DaemonError::Hangs`]: it stands still. What it was told before that is lost if it is moved or stopped then.
+    /// Nor was it after [`DaemonError::Hangs`] or [`DaemonError::Halted`]: it stands still. What it was told before that is lost if it is moved or stopped then.
     pub async fn tell(&self, value: &(impl Serialize + ?Sized)) -> Result<()> {
         let mut json = Draft::new();
         serde_json::to_writer(&mut json, value).map_err(|why| DaemonError::Json(why.to_string()))?;
@@ -202,7 +202,7 @@ impl Hosted {
     /// have 10 s to get what it published last. Dropping the future leaves it ending.
     ///
     /// Fails if the daemon had ended by itself, and says why; or with [`DaemonError::Moved`] if it is elsewhere, where it runs on.
-    /// After [`DaemonError::Hangs`] it has ended without dealing with all that it was told.
+    /// After [`DaemonError::Hangs`] or [`DaemonError::Halted`] it has ended without dealing with all that it was told.
     pub async fn stop(&self) -> Result<()> {
         self.handle.shared.state().is_stopped = true;
         self.handle.life.close();

@@ -3,14 +3,14 @@
 use super::Seat;
 use crate::daemon::loan::Loan;
 use crate::daemon::shared::Shared;
-use crate::daemon::{Daemon, DaemonError, Result};
+use crate::daemon::{Daemon, DaemonError, Event, Result};
 use crate::rt;
 
 /// Asks for the rights of the daemon's patron, until it is dropped.
 pub(super) struct Watch {
     task: rt::Task<()>,
     /// The seat has acted on a no.
-    is_halted: bool,
+    pub(super) is_halted: bool,
 }
 
 impl Drop for Watch {
@@ -37,6 +37,16 @@ fn note(shared: &Shared, answer: Result<()>) -> Result<()> {
     Ok(())
 }
 
+/// Ends a daemon that is halted. Who stops it hears if it has not dealt with what it was told.
+fn give_up(shared: &Shared) -> DaemonError {
+    let mut state = shared.state();
+    let is_undone = state.cell.told().any(|event| matches!(event, Event::Told(_)));
+    if is_undone && let Err(why) = state.halted() {
+        state.end = Some(Box::new(why));
+    }
+    DaemonError::Ended
+}
+
 impl<D: Daemon> Seat<D> {
     /// Before the first step of a stay: asks whether the daemon may run, and again whenever the answer ends.
     pub(super) async fn vouch(&mut self) -> Result<()> {
@@ -45,6 +55,7 @@ impl<D: Daemon> Seat<D> {
             return note(&shared, Ok(()));
         };
         let answer = Box::pin(loan.ask()).await;
+        let is_halted = answer.is_err();
         note(&shared, answer)?;
         let task = rt::spawn(Box::pin(async move {
             loop {
@@ -56,7 +67,10 @@ impl<D: Daemon> Seat<D> {
                 }
             }
         }));
-        self.watch = Some(Box::new(Watch { task, is_halted: false }));
+        self.watch = Some(Box::new(Watch { task, is_halted }));
+        if is_halted {
+            self.shut();
+        }
         Ok(())
     }
 
@@ -72,17 +86,12 @@ impl<D: Daemon> Seat<D> {
         let was_halted =
             self.watch.as_mut().is_some_and(|it| std::mem::replace(&mut it.is_halted, is_halted));
         if self.task.wanted.is_closed() {
-            return Err(DaemonError::Ended);
-        }
-        if is_halted != was_halted
-            && !title.terms.is_durable
-            && let Some(kind) = self.task.mesh.inner.daemons.kind(D::kind())
-        {
-            // It may be a replica.
-            kind.change(|guests| guests.room.stir());
+            // If it may, it deals with what it was told first.
+            return if is_halted { Err(give_up(&shared)) } else { Ok(()) };
         }
         if !is_halted {
             if was_halted {
+                self.stir();
                 let image = shared.state().cell.image().clone();
                 self.task.subscribe(&title.terms, &image).await?;
                 self.task.serve(&title.terms).await?;
@@ -93,12 +102,27 @@ impl<D: Daemon> Seat<D> {
         self.handover.handle_cancel();
         self.drive().await?;
         if !was_halted {
-            self.task.sources.clear();
-            shared.state().refused = None;
-            self.task.served = None;
-            self.withdraw_tags();
+            self.shut();
         }
         self.task.wanted.rung().await;
         Ok(())
+    }
+
+    /// It reads nothing, takes no calls, and says no tags.
+    fn shut(&mut self) {
+        self.stir();
+        self.task.sources.clear();
+        self.task.shared.state().refused = None;
+        self.task.served = None;
+        self.withdraw_tags();
+    }
+
+    /// Has groups look again: it may be a replica.
+    fn stir(&self) {
+        if !self.task.shared.title().terms.is_durable
+            && let Some(kind) = self.task.mesh.inner.daemons.kind(D::kind())
+        {
+            kind.change(|guests| guests.room.stir());
+        }
     }
 }

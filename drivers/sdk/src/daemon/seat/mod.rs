@@ -256,7 +256,7 @@ impl<D: Daemon> Seat<D> {
         let tags = &self.task.shared.title().terms.tags;
         if !self.is_passing {
             self.task.shared.set_gate(Gate::Open);
-            if !tags.is_empty() {
+            if !tags.is_empty() && self.watch.as_ref().is_none_or(|watch| !watch.is_halted) {
                 announce(&self.task.mesh, &self.part(), tags);
             }
         }
