@@ -192,6 +192,25 @@ fn a_daemon_is_halted_on_a_later_host_when_the_grant_of_its_creator_is_over() {
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
+fn a_renewed_grant_outlasts_a_restart_of_the_host() {
+    check("a_renewed_grant_outlasts_a_restart_of_the_host", 1, |s: Sim| {
+        let mut all = Plant::new(s)?;
+        let _first = all.host()?;
+        _ = all.bring(secs(60))?;
+        all.world.run_for(secs(90))?;
+        let about = all.publish(HOST)?;
+        ensure(&all.world, is_halted(&about, No::Expired), || format!("{about:?}"))?;
+
+        let _creator = all.creator(secs(3600))?;
+        all.crash(CREATOR);
+        all.crash(HOST);
+        let _second = all.host()?;
+        let about = all.publish(HOST)?;
+        ensure(&all.world, about.halt.is_none(), || format!("{about:?}"))
+    });
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
 fn a_daemon_reads_what_a_publisher_guards_by_itself_only_if_its_host_lends_that() {
     let mut all = Machines::new(&[""; 4]);
     let (publisher, creator, lender) = (all.node(PUBLISHER), all.node(CREATOR), 3);

@@ -78,6 +78,8 @@ pub(super) struct Loan {
     grants: Vec<Vec<u8>>,
     /// How many of them have signatures that were checked: none, or all.
     checked: usize,
+    /// One of them is new since [`Self::renewed`] was asked.
+    is_renewed: bool,
     /// What ends the last answer, and after how long it ends anyway.
     ends: Option<(Receiver<()>, Option<Duration>)>,
 }
@@ -92,6 +94,7 @@ impl Loan {
             rights: rights(name, terms),
             grants: terms.grants.clone(),
             checked: 0,
+            is_renewed: false,
             ends: None,
         })
     }
@@ -143,9 +146,15 @@ impl Loan {
             });
             all = checking.await.map_err(|rt::Gone| DaemonError::Ended)?;
         }
+        self.is_renewed |= all.iter().any(|grant| !self.grants.contains(grant));
         self.checked = all.len();
         self.grants = all;
         Ok(())
+    }
+
+    /// The grants to keep with the daemon, if a new one has been seen since the last time.
+    pub(super) fn renewed(&mut self) -> Option<Vec<Vec<u8>>> {
+        std::mem::take(&mut self.is_renewed).then(|| self.grants.clone())
     }
 
     /// Waits until the last answer may be wrong. Dropping the future has no effect.

@@ -107,6 +107,8 @@ pub(super) enum Mail {
     Answered(EntityId, u64, Box<Result<handover::Answer, Failure>>),
     /// Another node has shown this chain, by which this one may have given the daemon away already.
     Outrun(Box<Chain>),
+    /// Its patron has these grants now.
+    Grants(Vec<Vec<u8>>),
 }
 
 /// Whether the daemon takes what it is told.

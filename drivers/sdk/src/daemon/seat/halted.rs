@@ -1,8 +1,10 @@
 //! What a seat does with a daemon that is somebody else's: it stands still while that one lacks a right that it uses.
 
+use std::sync::Arc;
+
 use super::Seat;
 use crate::daemon::loan::Loan;
-use crate::daemon::shared::Shared;
+use crate::daemon::shared::{Mail, Shared};
 use crate::daemon::{Daemon, DaemonError, Event, Result};
 use crate::rt;
 
@@ -59,6 +61,9 @@ impl<D: Daemon> Seat<D> {
         note(&shared, answer)?;
         let task = rt::spawn(Box::pin(async move {
             loop {
+                if let Some(grants) = loan.renewed() {
+                    shared.post(Mail::Grants(grants));
+                }
                 loan.doubted().await;
                 // In a box: the task of an idle daemon is to be small.
                 let answer = Box::pin(loan.ask()).await;
@@ -72,6 +77,17 @@ impl<D: Daemon> Seat<D> {
             self.shut();
         }
         Ok(())
+    }
+
+    /// Writes newer grants into its terms: the patron may be away at the next restart, or move. `Err`: it is over.
+    pub(super) async fn keep_grants(&mut self, grants: Vec<Vec<u8>>) -> Result<()> {
+        // It may have left meanwhile.
+        if self.watch.is_none() {
+            return Ok(());
+        }
+        let mut title = Arc::unwrap_or_clone(self.task.shared.title());
+        title.terms.grants = grants;
+        self.entitle(title, None).await
     }
 
     /// Whether the daemon is halted, or is to be: then [`Self::heed`] takes the place of its work.

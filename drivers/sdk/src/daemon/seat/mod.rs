@@ -344,6 +344,7 @@ impl<D: Daemon> Seat<D> {
                     _ = back.try_send(answer);
                 }
                 Mail::Outrun(chain) => Box::pin(self.outrun(chain)).await?,
+                Mail::Grants(grants) => Box::pin(self.keep_grants(grants)).await?,
             }
         }
         self.handover.handle_timeout(now);
