@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use net_proto::codec::Wire;
 use net_proto::handover::{Answer, Chain, Offer, Request, SERVICE, Standing, Terms, Title};
+use net_sdk::channel::Item;
 use net_sdk::daemon::{
     About, Cx, Daemon, DaemonError, DaemonId, Event, Failure as Unmoved, Health, Host, Refusal,
 };
@@ -376,4 +377,56 @@ fn a_halted_replica_lacks_in_its_group_until_it_goes_on_and_is_stopped_with_it()
     }
     all.on(CREATOR, async move { group.stop().await.unwrap() });
     assert!(hosts.iter().all(|host| host.daemons().is_empty()));
+}
+
+/// Publishes 2 when it is called.
+#[derive(Default, Serialize, Deserialize)]
+struct Crier(u64);
+
+impl Daemon for Crier {
+    fn handle(&mut self, cx: &mut Cx, _: Event) {
+        cx.emit("vault", &2);
+        cx.answer(&self.0);
+    }
+}
+
+/// All that a node gets of `vault`.
+async fn vault(mesh: &Mesh) -> Vec<u32> {
+    let (mut items, mut all) = (mesh.subscribe("vault").last(10).await.unwrap(), Vec::new());
+    while let Ok(Some(item)) = rt::timeout(secs(5), items.next()).await {
+        if let Item::Event(event) = item {
+            all.push(event.json::<u32>().unwrap());
+        }
+    }
+    all
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_guest_neither_reads_nor_adds_to_the_durable_events_of_its_host() {
+    let mut all = Machines::new(&[""; 3]);
+    let opening = all.node(HOST).channel("vault").durable().guarded_by(id(HOST));
+    all.on(HOST, async move {
+        let channel = opening.open().await.unwrap();
+        channel.publish("vault", &1).unwrap();
+        channel.stored().await.unwrap();
+    });
+    all.crash(HOST);
+    all.start(HOST);
+    let hosting = all.node(HOST).hosts::<Crier>();
+    let _host = all.on(HOST, async { hosting.await.unwrap() });
+    all.run_for(secs(10));
+    let creator = all.node(CREATOR);
+    all.on(CREATOR, async move {
+        let like = creator.host::<Crier>("crier").publishes("vault").serves().durable();
+        let daemon = like.spawn_on(id(HOST)).await.unwrap();
+        assert_eq!(daemon.call::<u64>(&()).await, Ok(0));
+        assert_eq!(vault(&creator).await, [2]);
+    });
+    all.crash(HOST);
+    all.start(HOST);
+    let mesh = all.node(HOST);
+    all.on(HOST, async move {
+        let _channel = mesh.channel("vault").durable().open().await.unwrap();
+        assert_eq!(vault(&mesh).await, [1]);
+    });
 }

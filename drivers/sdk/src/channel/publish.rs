@@ -39,6 +39,7 @@ impl Mesh {
             durable: false,
             guard: None,
             producer: None,
+            guest: None,
             log: None,
         }
     }
@@ -56,6 +57,8 @@ pub struct Opening {
     guard: Option<Guard>,
     /// Who numbers the events, if somebody does.
     producer: Option<ProducerId>,
+    /// See [`Hosting::guest`].
+    guest: Option<EntityId>,
     log: Option<ReplicatedLog>,
 }
 
@@ -131,6 +134,11 @@ impl Opening {
         Self { producer: Some(producer), ..self }
     }
 
+    /// If it is for a daemon of another node, it goes on only with what the daemons of that node have left on the disk.
+    pub(crate) fn for_guest(self, guest: Option<EntityId>) -> Self {
+        Self { guest, ..self }
+    }
+
     /// How much is kept for slow or later subscribers: events, and their bytes plus 256 for each batch. By default 1,048,576 events and 64 MiB.
     /// In addition the latest event of each name is kept, for up to 4,096 names and a quarter of the bytes.
     pub fn keep(mut self, events: u64, bytes: u64) -> Self {
@@ -146,7 +154,8 @@ impl Opening {
         }
         may_publish(&self.mesh, &self.name).await?;
         let (writers, readers) = (Access::Only(Vec::new()), Access::Anyone);
-        Ok(Hosting { limits: self.limits, loses: self.loses, writers, readers, durable: self.durable })
+        let Self { limits, loses, durable, guest, .. } = *self;
+        Ok(Hosting { limits, loses, writers, readers, durable, guest })
     }
 
     /// Opens the channel. `Ok`: this node keeps what is published from now on, and is telling the mesh about the channel. Dropping the future may

@@ -153,10 +153,11 @@ impl<D: Daemon> Task<D> {
     /// Opens the channels on which the daemon publishes. Those that are open from an earlier stay go on.
     pub(super) async fn open(&mut self, terms: &Terms) -> Result<(), DaemonError> {
         self.channels.retain(|channel| terms.publishes.iter().any(|names| names == channel.name()));
+        let guest = terms.patron().filter(|patron| *patron != self.mesh.id());
         for names in &terms.publishes {
             if !self.channels.iter().any(|channel| channel.name() == names) {
                 let opening = self.mesh.channel(names.clone()).numbered(ProducerId(self.shared.id.number()));
-                let opening = if terms.is_durable { opening.durable() } else { opening };
+                let opening = if terms.is_durable { opening.durable().for_guest(guest) } else { opening };
                 self.channels.push(opening.open().await?);
             }
         }

@@ -94,6 +94,8 @@ pub struct Hosting {
     /// The events are on the disk, too, in the directory of the node, and outlive it: who keeps the same name there again goes on
     /// with them. Nobody gets an event, or hears that it is kept, before that is durable.
     pub durable: bool,
+    /// They are of a daemon of this other node: on the disk they lie apart from all else that was kept under the name.
+    pub guest: Option<EntityId>,
 }
 
 /// What applications ask of the plane. `call` and `link` are numbers under which answers come.

@@ -15,6 +15,7 @@ use super::super::{Hosting, Way};
 use super::lending::SHARD;
 use super::{Serving, Topic, wake};
 use crate::bus::{MAX_SHARDS, Shard};
+use crate::identity::EntityId;
 use crate::lane::Lane;
 use crate::storage::{StoreOp, StoreResult, Ticket};
 use crate::time::{Instant, nanos};
@@ -125,9 +126,11 @@ impl Disks {
     }
 }
 
-/// The folder of a shard in the node's directory.
-fn folder(name: &str, shard: Shard) -> String {
-    let hash = blake3::hash(name.as_bytes()).as_bytes().first_chunk().copied().unwrap_or_default();
+/// The folder of a shard in the node's directory. No name leads a guest to that of the node, or of another guest.
+fn folder(name: &str, guest: Option<EntityId>, shard: Shard) -> String {
+    let name = name.as_bytes();
+    let hash = guest.map_or_else(|| blake3::hash(name), |guest| blake3::keyed_hash(&guest.0, name));
+    let hash = hash.as_bytes().first_chunk().copied().unwrap_or_default();
     format!("net-events-{:032x}-{shard}", u128::from_be_bytes(hash))
 }
 
@@ -171,7 +174,7 @@ impl Serving {
         let random = blake3::hash(&[self.disks.secret, store.at(0).major].map(u64::to_le_bytes).concat());
         let random = random.as_bytes().first_chunk().copied().map_or(0, u64::from_le_bytes);
         let left: BTreeSet<Shard> = (0..hosting.limits.shards.min(MAX_SHARDS)).collect();
-        let disk = |shard| Disk::new(folder(&name, shard), hosting.limits.bytes, random);
+        let disk = |shard| Disk::new(folder(&name, hosting.guest, shard), hosting.limits.bytes, random);
         let shards = left.iter().map(|shard| (*shard, disk(*shard))).collect();
         let groups = Places::new();
         let all = left.clone();
