@@ -430,3 +430,32 @@ fn a_guest_neither_reads_nor_adds_to_the_durable_events_of_its_host() {
         assert_eq!(vault(&mesh).await, [1]);
     });
 }
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_fork_of_a_guest_has_neither_its_names_nor_its_operators() {
+    let mut all = Machines::new(&[""; 3]);
+    let host = hosting(&mut all, HOST);
+    all.run_for(secs(4));
+    let like = all.node(CREATOR).host::<Count>("count").reads("vault").operator(id(CREATOR));
+    let _daemon = all.on(CREATOR, async move { like.spawn_on(id(HOST)).await.unwrap() });
+    let opening = all.node(PUBLISHER).channel("vault").guarded_by(id(HOST));
+    let channel = all.on(PUBLISHER, async { opening.open().await.unwrap() });
+    all.run_for(secs(4));
+    let guest = host.daemons().remove(0);
+    let forks = all.on(HOST, async move {
+        let bare = guest.fork::<Count>("bare").await.unwrap().serves();
+        let reader = guest.fork::<Count>("reader").await.unwrap().serves().reads("vault");
+        [bare.spawn().await.unwrap(), reader.spawn().await.unwrap()]
+    });
+    let _channel = all.on(PUBLISHER, async move {
+        channel.publish("vault", &1).unwrap();
+        channel
+    });
+    all.run_for(secs(4));
+    let creator = all.node(CREATOR);
+    let (bare, reader) = (creator.daemon(forks[0].id()), creator.daemon(forks[1].id()));
+    all.on(CREATOR, async move {
+        assert_eq!((bare.call::<u64>(&()).await, reader.call::<u64>(&()).await), (Ok(0), Ok(1)));
+        assert!(bare.stop().await.is_err());
+    });
+}

@@ -35,6 +35,9 @@ impl Hosted {
     /// Another daemon that begins as this one is at its last commit: with its state, its timers and its places in what it reads, and with all that
     /// was said of it. Its birth names this one as its [parent](DaemonRef::parent), and that image. From then on they share nothing.
     ///
+    /// A fork is this node's own, and has all its rights. So of what *another* node has said of a daemon, only [`durable`](Spawning::durable) holds
+    /// for the fork: say yourself what it reads, publishes and offers, and who operates it.
+    ///
     /// A node has one channel of a name: if the daemon publishes, spawn the fork elsewhere. Dropping the future has no effect.
     ///
     /// # Errors
@@ -54,8 +57,12 @@ impl Hosted {
             return Err(DaemonError::Settings(format!("`{}` is a {}", self.name(), title.terms.kind)));
         }
         let Blob { list, bytes } = rt::enter(mesh.rt(), Blob::of(shared.dated(image))).await?;
-        let (terms, parent) =
-            (Terms { version: D::VERSION, ..title.terms.fixed() }, Some((self.id(), list.id())));
+        let said = if title.terms.patron().is_some_and(|patron| patron != mesh.id()) {
+            Terms { kind: D::kind().into(), is_durable: title.terms.is_durable, ..Terms::default() }
+        } else {
+            title.terms.fixed()
+        };
+        let (terms, parent) = (Terms { version: D::VERSION, ..said }, Some((self.id(), list.id())));
         let image = (!net_proto::planted!(ForkRootless)).then(|| bytes.into_bytes());
         Ok(Spawning { mesh, name, terms, image, parent, of: PhantomData })
     }
