@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::channels::{member, node};
 use crate::common::{fresh, soon, until};
 use net_sdk::channel::{Cursor, Item, Subscription};
-use net_sdk::daemon::{About, Cx, Daemon, DaemonError, Event, Hosted, Old, Origin};
+use net_sdk::daemon::{About, Cx, Daemon, DaemonError, Event, Failure, Hosted, Old, Origin};
 use net_sdk::{Guard, Mesh, Result, Right, rt};
 use serde::{Deserialize, Serialize};
 
@@ -343,6 +343,11 @@ fn a_kind_that_hangs_is_refused_and_no_other() -> Result<()> {
         .await;
         assert_eq!(soon("a refusal", full.tell(&())).await, Err(DaemonError::Hangs));
         assert_eq!(soon("stop", hung[0].stop()).await, Err(DaemonError::Hangs), "an event is lost");
+        for wary in [&moves, &stays, &full] {
+            let refused = Err(DaemonError::Move { to: c.id(), why: Failure::Stalled });
+            assert_eq!(soon("a refusal", wary.move_to(c.id())).await, refused, "events wait");
+        }
+        moves.allow_loss();
         soon("a move", moves.move_to(c.id())).await?;
         assert!(says(&moves, "it moves without the last 1 "));
         assert_eq!(soon("an answer", c.daemon(moves.id()).call::<u64>(&())).await?, 2);

@@ -80,7 +80,8 @@ pub enum DaemonError {
     #[error("cannot answer calls: {0}")]
     Service(String),
     /// The code of its kind took longer than 5 s four times, and has not come back; or likewise that which reads their states. Until it does, none
-    /// begins here, and those that are here stand still with what they have committed. They can be moved, or give their image.
+    /// begins here, and those that are here stand still with what they have committed. They give their image, and can be moved
+    /// [without the events that wait](super::Hosted::allow_loss).
     #[error(
         "four threads of this kind of daemons hang on the node: move its daemons away, start the program again, and find out what they wait for"
     )]

@@ -96,7 +96,8 @@ impl Hosted {
     /// `Ok`: it is in memory, and the daemon will deal with it, unless this program crashes, or the mesh ends or the daemon [fails](Self::ended) before. To know that it has,
     /// [call](super::Spawning::serves) it instead. After [`DaemonError::Moved`] it was not told. Dropping the future before tells nothing.
     ///
-    /// Nor was it after [`DaemonError::Hangs`] or [`DaemonError::Halted`]: it stands still. What it was told before that is lost if it is moved or stopped then.
+    /// Nor was it after [`DaemonError::Hangs`] or [`DaemonError::Halted`]: it stands still. What it was told before that is lost if it is stopped then,
+    /// or moved after [`Self::allow_loss`].
     pub async fn tell(&self, value: &(impl Serialize + ?Sized)) -> Result<()> {
         let mut json = Draft::new();
         serde_json::to_writer(&mut json, value).map_err(|why| DaemonError::Json(why.to_string()))?;
@@ -151,6 +152,13 @@ impl Hosted {
         let ((tells, news), (wants, wanted)) = (async_channel::unbounded(), async_channel::bounded(1));
         self.handle.shared.post(Mail::Move(node, Mover { tells, wanted }));
         Moving { daemon: self.clone(), news: Box::pin(news), wants, outcome: None }
+    }
+
+    /// Lets it move while its kind [hangs](DaemonError::Hangs) and events wait for it, which otherwise fails with [`Failure::Stalled`]. What it
+    /// was told is lost then, and so are events that their publishers keep no longer; its [lines](Self::lines) say how many stayed behind.
+    /// This holds until it has left the node.
+    pub fn allow_loss(&self) {
+        self.handle.shared.state().may_lose = true;
     }
 
     /// Where it could run, as far as this node knows now. It asks nobody: a host may still refuse.

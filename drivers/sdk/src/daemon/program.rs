@@ -44,7 +44,8 @@ const HANGS: u32 = 5;
 /// | `NET_SPARE` | if this is set, it spawns nothing, and only takes what others move to it. Set it on all machines but one |
 ///
 /// On SIGTERM or Ctrl-C all daemons of the kind have 20 s to move to other hosts. The exit code is 0 if they did. Otherwise it is 1: a durable
-/// one goes on when the program is started again, and a volatile one is gone.
+/// one goes on when the program is started again, and a volatile one is gone. One whose kind hangs moves
+/// [without the events that wait](crate::daemon::Hosted::allow_loss), and that is logged as an error.
 ///
 /// It ends in the same way, with code 1 and the reason, when its daemon fails or the kind [hangs](crate::daemon::DaemonError::Hangs) for 5 s: have it started again then.
 /// If it gets no runtime, or cannot listen for signals, it says so and ends with code 1 before it joins the mesh.
@@ -144,6 +145,8 @@ async fn run<D: Daemon>(
     let own = if variable("NET_SPARE").is_none() { Some(daemon(&mesh).spawn().await?) } else { None };
     let failed = rt::first(failure(&host, own.as_ref()), hanging(&mesh, D::kind()));
     let ended = rt::first(asked, failed).await.map_err(|(Ok(why) | Err(why))| why);
+    // What waits for a stalled daemon ends with the program anyway. Its state need not.
+    mesh.inner.daemons.all().iter().for_each(Hosted::allow_loss);
     let left = rt::timeout(LEAVES, host.leave()).await;
     drop(host);
     mesh.shutdown_within(GOODBYE).await;

@@ -199,6 +199,8 @@ pub(super) struct State {
     pub(super) is_stopped: bool,
     /// Its code gets no thread, as too many of its kind hang. It keeps its image and the events that wait, and takes no calls.
     pub(super) is_stalled: bool,
+    /// It may move without those events.
+    pub(super) may_lose: bool,
     /// See [`About`].
     pub(super) events: u64,
     pub(super) steps: u64,
@@ -220,6 +222,12 @@ impl State {
     /// Fails while it is halted.
     pub(super) fn halted(&self) -> Result<(), DaemonError> {
         self.halt.as_deref().map_or(Ok(()), |halt| Err(DaemonError::Halted(halt.clone())))
+    }
+
+    /// How many events a move would leave behind. Calls do not count: their callers are sent on.
+    pub(super) fn undone(&self) -> usize {
+        let events = self.cell.waiting().filter_map(|event| event.what.as_ref());
+        events.filter(|event| !matches!(event, Event::Called { .. })).count()
     }
 
     /// Gives back the memory that a daemon does not need while nothing happens.
@@ -289,6 +297,7 @@ impl Shared {
             is_over: false,
             is_stopped: false,
             is_stalled: false,
+            may_lose: false,
             events: 0,
             steps: 0,
             errors: 0,

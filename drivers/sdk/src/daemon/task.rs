@@ -266,19 +266,18 @@ impl<D: Daemon> Task<D> {
         Ok(())
     }
 
-    /// The daemon is given away. Only one that is stalled has not dealt with all that it was told or asked.
+    /// The daemon is given away. Only one that is stalled has not dealt with all that it got.
     pub(super) fn leave_undone(&self) {
-        let (told, callers) = {
+        let (events, callers) = {
             let mut state = self.shared.state();
-            let told = state.cell.told().filter(|event| matches!(event, Event::Told(_))).count();
-            (told, mem::take(&mut state.callers))
+            (state.undone(), mem::take(&mut state.callers))
         };
         for caller in callers.values() {
             _ = caller.try_send(Err(Refused::moved()));
         }
-        if told > 0 {
-            tracing::error!(daemon = %self.shared.name, told, "a daemon moves without what it was told");
-            let line = format!("it moves without the last {told} of what it was told");
+        if events > 0 {
+            tracing::error!(daemon = %self.shared.name, events, "a daemon moves without the events that wait");
+            let line = format!("it moves without the last {events} events, unless a publisher keeps them");
             self.write(|all| all.write(self.shared.wall(), &line));
         }
     }

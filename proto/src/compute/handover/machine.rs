@@ -65,7 +65,8 @@ pub enum Effect {
     Ask(EntityId, u64, Question),
     /// Tell this node that this attempt is given up. It may get lost.
     Cancel(EntityId, u64),
-    /// Let nothing more in, let the daemon deal with what waits, and keep all that it said here. Answer: [`Handover::handle_frozen`].
+    /// Let nothing more in, let the daemon deal with what waits, and keep all that it said here. Answer: [`Handover::handle_frozen`],
+    /// or [`Handover::handle_stalled`].
     Freeze,
     /// Let it go on. A freeze under way is not answered.
     Thaw,
@@ -203,6 +204,11 @@ impl Handover {
     /// The move is not wanted any more. From its commit on this changes nothing.
     pub fn handle_cancel(&mut self) {
         self.give_up(Failure::Cancelled);
+    }
+
+    /// The daemon that was to freeze cannot deal with what waits for it. The move is given up.
+    pub fn handle_stalled(&mut self) {
+        self.give_up(Failure::Stalled);
     }
 
     /// The daemon stands still, with this image.

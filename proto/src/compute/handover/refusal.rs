@@ -117,6 +117,9 @@ pub enum Failure {
     /// The daemon would have stood still for more than 2 s, or was not done with what waited for it after 30 s.
     #[error("the daemon would have paused for too long")]
     TooSlow,
+    /// The daemon's code gets no thread, and events wait for it that would not travel.
+    #[error("its kind hangs on its host, and the events that wait for it there could be lost")]
+    Stalled,
     /// The move was given up before its commit.
     #[error("the move was cancelled")]
     Cancelled,

@@ -125,6 +125,14 @@ impl<D: Daemon> Seat<D> {
     /// The daemon stands still.
     pub(super) async fn frozen(&mut self) -> Result<()> {
         let shared = &self.task.shared;
+        let would_lose = {
+            let state = shared.state();
+            state.undone() > 0 && !state.may_lose
+        };
+        if would_lose {
+            self.handover.handle_stalled();
+            return Ok(());
+        }
         let image = portable(shared.state().cell.image());
         let blob = shared.blob(shared.dated(image)).await?;
         self.is_freezing = false;
@@ -167,6 +175,7 @@ impl<D: Daemon> Seat<D> {
         {
             let mut state = self.task.shared.state();
             (state.cell, state.cuts, state.is_stalled) = (no_cell(), None, false);
+            state.may_lose = false;
         }
         self.task.shared.set_gate(Gate::Moved(owner));
         self.task.sources.clear();
