@@ -281,6 +281,34 @@ fn recruits_leave_when_the_node_that_spawned_their_daemon_has_lost_a_right() {
     assert_eq!(told, Ok(Ok(())), "they are back with the right");
 }
 
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_halted_daemon_keeps_its_name_from_other_services() {
+    let mut all = Machines::new(&[""; 3]);
+    let _host = hosting(&mut all, HOST);
+    all.run_for(secs(4));
+    let (mesh, creator) = (all.node(HOST), all.node(CREATOR));
+    let like = creator.host::<Count>("count").reads("plant/*").serves();
+    let daemon = all.on(CREATOR, async move { like.spawn_on(id(HOST)).await.unwrap() });
+    let same = mesh.clone();
+    all.on(HOST, async move {
+        same.guard("plant/*", Guard::new([Right::Read]).by(id(HOST))).await.unwrap();
+        rt::sleep(secs(5)).await;
+        let other = same.serve("count", |_, (): ()| async { Ok(7_u64) }).await;
+        assert!(other.is_err(), "its name is free");
+    });
+    let same = creator.clone();
+    assert!(all.on(CREATOR, async move { same.call::<u64>("count", &()).await.is_err() }));
+    all.on(
+        HOST,
+        async move { mesh.guard("plant/*", Guard::new([Right::Read]).by(id(CREATOR))).await.unwrap() },
+    );
+    all.run_for(secs(10));
+    all.on(CREATOR, async move {
+        assert_eq!(daemon.call::<u64>(&()).await, Ok(0));
+        assert_eq!(creator.call::<u64>("count", &()).await.ok(), Some(0));
+    });
+}
+
 fn hosting(all: &mut Machines, place: u32) -> Host {
     let hosting = all.node(place).hosts::<Count>();
     all.on(place, async { hosting.await.unwrap() })

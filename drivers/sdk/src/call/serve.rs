@@ -102,6 +102,11 @@ impl Refused {
         Self { status: Status::BUSY, text: String::new() }
     }
 
+    /// Nothing happened: the name is taken, but not served for now.
+    pub(crate) fn not_found() -> Self {
+        Self { status: Status::NOT_FOUND, text: String::new() }
+    }
+
     /// Nothing happened, and the daemon is not here.
     pub(crate) fn moved() -> Self {
         Self { status: Status::MOVED, text: String::new() }
@@ -138,9 +143,14 @@ impl fmt::Debug for Served {
 }
 
 impl Served {
+    /// Whether the mesh is told of it. It keeps its name either way.
+    pub(crate) fn offer(&self, is_offered: bool) {
+        self.offers.change(&self.service, self.feed, is_offered);
+    }
+
     /// Takes no more calls.
     pub(super) fn retire(&self) {
-        self.offers.change(&self.service, self.feed, false);
+        self.offer(false);
         self.port.tell(Command::Retire { feed: self.feed, end: false });
     }
 

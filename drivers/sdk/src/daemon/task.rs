@@ -194,7 +194,9 @@ impl<D: Daemon> Task<D> {
     pub(super) async fn serve(&mut self, terms: &Terms) -> Result<(), DaemonError> {
         if !terms.serves {
             self.served = None;
-        } else if self.served.is_none() {
+        } else if let Some(served) = &self.served {
+            served.offer(true);
+        } else {
             let to = Arc::downgrade(&self.shared);
             let served =
                 self.mesh.serve_bytes(&self.shared.name, move |caller, body| ask(to.clone(), caller, body));
@@ -592,6 +594,7 @@ async fn ask(to: Weak<Shared>, caller: Caller, body: Vec<u8>) -> Answer {
     told.map_err(|why| match why {
         DaemonError::TooLarge { .. } => Refused::new(why.to_string()),
         DaemonError::Moved { .. } => Refused::moved(),
+        DaemonError::Halted(_) => Refused::not_found(),
         // Nothing happened, and the daemon may be elsewhere.
         _ => Refused::busy(),
     })?;

@@ -124,12 +124,12 @@ impl<D: Daemon> Seat<D> {
         Ok(())
     }
 
-    /// It reads nothing, takes no calls, and says no tags.
+    /// It reads nothing, takes no calls, and says no tags. No other service can take its name.
     fn shut(&mut self) {
         self.stir();
         self.task.sources.clear();
         self.task.shared.state().refused = None;
-        self.task.served = None;
+        self.task.served.iter().for_each(|served| served.offer(false));
         self.withdraw_tags();
     }
 
