@@ -59,7 +59,8 @@ impl Plant {
         let mut world = World::new(WorldConfig { right_clocks: true, ..s.config() });
         let places = [(); 3].map(|()| world.spawn_task(|_| std::future::pending()));
         let (publisher, channel) = on(&mut world, places[0], "it publishes", async {
-            let grant = root().grant(id(PUBLISHER)).join().read("plant/*").issue(rt::unix()).unwrap();
+            let grant =
+                root().grant(id(PUBLISHER)).join().host("count").read("plant/*").issue(rt::unix()).unwrap();
             let builder = Mesh::builder().root(&root()).identity(identity(PUBLISHER)).grant(&grant);
             let mesh = builder.dir("node").start().await.unwrap();
             mesh.guard_all(&root(), "plant/*", Guard::new([Right::Read])).await.unwrap();
@@ -84,7 +85,8 @@ impl Plant {
     fn host(&mut self) -> Result<Host, Failure> {
         let builder = Mesh::builder().identity(identity(HOST)).dir("node").join(&self.publisher.invite());
         self.on(HOST, async move {
-            let grant = root().grant(id(HOST)).join().read("plant/*").issue(rt::unix()).unwrap();
+            let grant =
+                root().grant(id(HOST)).join().host("count").read("plant/*").issue(rt::unix()).unwrap();
             let mesh = builder.grant(&grant).start().await.unwrap();
             let host = mesh.hosts::<Count>().await.unwrap();
             rt::sleep(secs(5)).await;
@@ -96,7 +98,7 @@ impl Plant {
     fn creator(&mut self, ttl: Duration) -> Result<(Mesh, Grant), Failure> {
         let builder = Mesh::builder().identity(identity(CREATOR)).dir("node").join(&self.publisher.invite());
         self.on(CREATOR, async move {
-            let joins = root().grant(id(CREATOR)).join().issue(rt::unix()).unwrap();
+            let joins = root().grant(id(CREATOR)).join().host("count").issue(rt::unix()).unwrap();
             let reads = root().grant(id(CREATOR)).read("plant/*").ttl(ttl).issue(rt::unix()).unwrap();
             let mesh = builder.grant(&joins).show(&reads).start().await.unwrap();
             rt::sleep(secs(5)).await;
@@ -208,6 +210,42 @@ fn a_renewed_grant_outlasts_a_restart_of_the_host() {
         let _second = all.host()?;
         let about = all.publish(HOST)?;
         ensure(&all.world, about.halt.is_none(), || format!("{about:?}"))
+    });
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_renewed_grant_outlasts_a_restart_of_a_recruit() {
+    check("a_renewed_grant_outlasts_a_restart_of_a_recruit", 1, |s: Sim| {
+        let mut all = Plant::new(s)?;
+        let mesh = all.publisher.clone();
+        let _other = all.on(PUBLISHER, async move {
+            mesh.guard_all(&root(), "count", Guard::new([Right::Host])).await.unwrap();
+            mesh.hosts::<Count>().await.unwrap()
+        })?;
+        let _first = all.host()?;
+        let like = all.creator(secs(60))?.0.host::<Count>("count").reads("plant/*").serves().standby(3);
+        let count = all.on(CREATOR, async move {
+            let count = like.spawn().await.expect("two hosts fit");
+            rt::sleep(secs(5)).await;
+            count
+        })?;
+        all.crash(CREATOR);
+        all.world.run_for(secs(90))?;
+
+        let (creator, _) = all.creator(secs(3600))?;
+        let _creator = all.on(CREATOR, async move {
+            let _peers =
+                [creator.connect(id(PUBLISHER)).await.unwrap(), creator.connect(id(HOST)).await.unwrap()];
+            rt::sleep(secs(20)).await;
+            creator
+        })?;
+        all.crash(CREATOR);
+        all.crash(HOST);
+        let _second = all.host()?;
+        all.world.run_for(secs(30))?;
+        // Without that host there is no majority.
+        let answer = all.count(count.id())?;
+        ensure(&all.world, answer == Ok(0), || format!("{answer:?}"))
     });
 }
 

@@ -181,13 +181,9 @@ impl Loan {
         }
     }
 
-    /// Asks whenever that is due. It ends only with an error, and never without a loan.
-    pub(super) async fn lasts(loan: Option<Self>) -> Result<(), DaemonError> {
-        let Some(mut loan) = loan else { return pending().await };
-        loop {
-            loan.ask().await?;
-            loan.doubted().await;
-        }
+    /// The grants of the patron, as of the last answer.
+    pub(super) fn known(&self) -> &[Vec<u8>] {
+        &self.grants
     }
 }
 

@@ -1,6 +1,7 @@
 //! Members of a daemon with a standby that have not spawned it: they host its kind, and one of its members has asked them.
 
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,11 +13,13 @@ use net_proto::pred;
 use net_proto::replica::MAX_VOTERS;
 use net_proto::standby::{self, MIN_VOTERS};
 
+use super::DaemonError;
 use super::courier::SOON;
 use super::hosted::verdicts;
 use super::kind::{Arrival, Kind, UNSIGNED};
 use super::life::{Claim, Life, Wanted};
 use super::loan::Loan;
+use super::member::Member;
 use super::orders::{ORDERS, Order, Outcome, Posting};
 use super::plan::Joining;
 use crate::call::Callee;
@@ -260,6 +263,28 @@ pub(super) async fn await_right(mut joining: Joining, last: Arc<Life>) {
     if is_wanted {
         join_again(&kind, joining).await;
     }
+}
+
+/// Asks for the rights of a recruit's patron whenever that is due, and keeps its newest grants with the order: it may be away at the next
+/// start. It ends only with an error.
+pub(super) async fn keep_right(member: &Member) -> Result<(), DaemonError> {
+    let Some(mut loan) = Loan::new(&member.mesh, &member.name, &member.terms) else { return pending().await };
+    let store = member.mesh.inner.hosts.open_store().await;
+    loop {
+        loan.ask().await?;
+        if let Some(store) = &store {
+            store.amend_posting(member.id, |json| with_grants(json, loan.known()));
+        }
+        loan.doubted().await;
+    }
+}
+
+/// A stored order with these grants. `None`: it has them, or was withdrawn.
+fn with_grants(json: &[u8], grants: &[Vec<u8>]) -> Option<Vec<u8>> {
+    let posting: Posting = serde_json::from_slice(json).ok()?;
+    let mut title = Title::decode_exact(&posting.title).ok().filter(|it| it.terms.grants != grants)?;
+    title.terms.grants = grants.to_vec();
+    serde_json::to_vec(&Posting { title: title.to_vec(), ..posting }).ok()
 }
 
 async fn join_again(kind: &Kind, joining: Joining) {

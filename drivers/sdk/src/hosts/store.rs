@@ -399,6 +399,16 @@ impl Store {
         Ok(())
     }
 
+    /// Replaces that, if `change` makes another one of it: so no dismissal is undone. It never waits, and does nothing if the log has no room.
+    pub(crate) fn amend_posting(&self, id: DaemonId, change: impl FnOnce(&[u8]) -> Option<Vec<u8>>) {
+        let mut index = self.index();
+        let old = index.newest.get(&Key::Posting(id)).and_then(|(record, _)| record.get(1 + id.0.len()..));
+        if let Some(posting) = old.and_then(change) {
+            let record = [&[POSTING][..], &id.0, &posting[..]].concat();
+            _ = self.note(&mut index, Key::Posting(id), &record);
+        }
+    }
+
     /// The newest one of each such daemon.
     pub(crate) fn postings(&self) -> Vec<Vec<u8>> {
         let (index, mut all) = (self.index(), Vec::new());

@@ -26,7 +26,6 @@ use serde::de::DeserializeOwned;
 
 use super::book::{Book, of_log};
 use super::life::{Claim, Wanted};
-use super::loan::Loan;
 use super::member::Member;
 use super::plan::Joining;
 use super::spawn::first_image;
@@ -270,10 +269,9 @@ type Duty<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
 async fn run<D: Daemon>(member: Arc<Member>, first: Image, front: Front, claim: &Claim) {
     // Nobody would ask a recruit again when the daemon is to go on.
     let stopped = async { if member.is_recruit { pending().await } else { retire(&member).await } };
-    // A recruit that only stood still would go on serving what the other members write into the log.
-    let loan = Loan::new(&member.mesh, &member.name, &member.terms);
     let duties: [Duty<'_>; 8] = [
-        Box::pin(Loan::lasts(loan)),
+        // A recruit that only stood still would go on serving what the other members write into the log.
+        Box::pin(recruit::keep_right(&member)),
         Box::pin(report(&member)),
         Box::pin(stopped),
         Box::pin(front.run(&member)),
