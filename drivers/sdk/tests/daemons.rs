@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::channels::{member, node};
 use crate::common::{fresh, soon, until};
 use net_sdk::channel::{Cursor, Item, Subscription};
-use net_sdk::daemon::{About, Cx, Daemon, DaemonError, Event, Failure, Hosted, Old, Origin};
+use net_sdk::daemon::{About, Cx, Daemon, DaemonError, Event, Failure, Health, Hosted, Old, Origin};
 use net_sdk::{Guard, Mesh, Result, Right, rt};
 use serde::{Deserialize, Serialize};
 
@@ -318,6 +318,10 @@ fn a_kind_that_hangs_is_refused_and_no_other() -> Result<()> {
         assert_eq!(soon("an answer", b.call::<u64>("moves", &())).await?, 1);
         let plant = b.channel("plant/*").open().await?;
         let full = soon("spawn", b.host::<Wary>("full").reads("plant/*").spawn()).await?;
+        let near = b.hosts::<Wary>().await?;
+        let group = soon("a group", c.host::<Wary>("replica").replicas(1)).await?;
+        until("it has its replica", || group.health() == Health::Healthy).await;
+        let replica = soon("it comes", near.arrival()).await;
         let (shut, hung) = hang(&b).await?;
         assert_eq!(hung[0].lines()[0].text, "waits", "what it wrote before it hung");
         assert_eq!(b.host::<Wary>("e").spawn().await.err(), Some(DaemonError::Hangs));
@@ -325,12 +329,13 @@ fn a_kind_that_hangs_is_refused_and_no_other() -> Result<()> {
         assert_eq!(ask(&b, "sum").await?, 0);
 
         let says = |wary: &Hosted, text: &str| wary.lines().iter().any(|line| line.text.starts_with(text));
-        for wary in [&stays, &moves, &hung[0]] {
+        for wary in [&stays, &moves, &hung[0], &replica] {
             soon("tell", wary.tell(&())).await?;
             until("it stands still", || says(wary, "it stands still")).await;
             assert_eq!(wary.tell(&()).await, Err(DaemonError::Hangs));
             assert!(wary.is_here() && wary.image().is_ok());
         }
+        until("a stalled replica lacks", || group.health() == Health::Dead).await;
         for _ in 0..4 {
             plant.publish("plant/7", &"x".repeat(900 << 10))?;
         }
@@ -360,6 +365,7 @@ fn a_kind_that_hangs_is_refused_and_no_other() -> Result<()> {
         })
         .await;
         assert_eq!(soon("an answer", b.call::<u64>("stays", &())).await?, 3, "the event that waited counts");
+        until("the replica counts again", || group.health() == Health::Healthy).await;
         let _new = soon("spawn", b.host::<Wary>("e").spawn()).await?;
         Ok(())
     }))

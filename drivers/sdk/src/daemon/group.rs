@@ -195,7 +195,7 @@ async fn add<D: Daemon>(like: &Spawning<D>, siblings: &[EntityId]) -> Result<Dae
     rt::first(Box::pin(like.clone().pass(None, siblings)), silent).await?
 }
 
-/// Asks all hosts of its kind for the replicas of a group: those that run, the oldest first; those that are halted; and whether all have
+/// Asks all hosts of its kind for the replicas of a group: those that run, the oldest first; those that stand still; and whether all have
 /// answered.
 async fn look<D: Daemon>(like: &Spawning<D>) -> (Vec<(DaemonId, EntityId)>, Vec<DaemonId>, bool) {
     let (mesh, name) = (&like.mesh, like.name.as_str());
@@ -216,19 +216,21 @@ async fn look<D: Daemon>(like: &Spawning<D>) -> (Vec<(DaemonId, EntityId)>, Vec<
     (members.into_iter().map(|(daemon, (_, host))| (daemon, host)).collect(), halted, is_sure)
 }
 
-/// The replica that a host has, if any, and whether it is halted. Its word is not enough: it could name any daemon of this node, and have
+/// The replica that a host has, if any, and whether it stands still. Its word is not enough: it could name any daemon of this node, and have
 /// that stopped as one too many.
 async fn replica(mesh: &Mesh, name: &str, host: EntityId) -> Result<Option<(Chain, bool)>> {
     let daemons = mesh.daemons_of(host).await?;
     // A node has one of a name, whatever it says.
     let own = daemons.into_iter().find(|it| it.name == name && it.creator == mesh.id());
-    let Some((id, is_halted)) = own.map(|it| (it.id, it.halt.is_some())) else { return Ok(None) };
+    let Some((id, is_still)) = own.map(|it| (it.id, it.halt.is_some() || it.is_stalled)) else {
+        return Ok(None);
+    };
     let answer = courier::ask(mesh, host, &Request::Where(id), SOON).await;
     match answer {
         Ok(Answer::Owned { chain, runs: true })
             if proves(&chain, &mesh.mesh_id(), (mesh.id(), name), host) =>
         {
-            Ok(Some((chain, is_halted)))
+            Ok(Some((chain, is_still)))
         }
         _ => Err(DaemonError::NotFound(id)),
     }
@@ -258,7 +260,7 @@ impl fmt::Debug for Group {
 
 impl Group {
     /// How it was when its hosts were last asked. A replica counts as lost when the mesh has lost its host, which takes some seconds,
-    /// and while it is [halted](super::Halt).
+    /// and while it is [halted](super::Halt) or [stalled](super::About::is_stalled).
     pub fn health(&self) -> Health {
         self.watched.health(&self.watched.seen())
     }

@@ -262,10 +262,20 @@ impl<D: Daemon> Task<D> {
         };
         self.shared.wake();
         if !was_stalled {
+            self.stir();
             tracing::error!(daemon = %self.shared.name, "a daemon stands still: four threads of its kind hang");
             self.write(|all| all.write(self.shared.wall(), "it stands still: four threads of its kind hang"));
         }
         Ok(())
+    }
+
+    /// Has groups look again, as the daemon stands still or goes on: it may be a replica.
+    pub(super) fn stir(&self) {
+        if !self.shared.title().terms.is_durable
+            && let Some(kind) = self.mesh.inner.daemons.kind(D::kind())
+        {
+            kind.change(|guests| guests.room.stir());
+        }
     }
 
     /// The daemon is given away. Only one that is stalled has not dealt with all that it got.
@@ -296,6 +306,9 @@ impl<D: Daemon> Task<D> {
         if state.is_stalled && !self.is_paused && !self.mesh.inner.hosts.hangs(D::kind()) {
             state.is_stalled = false;
             state.cell.thaw(self.shared.now());
+            drop(state);
+            self.stir();
+            state = self.shared.state();
         }
         let effect = state.cell.poll_effect();
         if self.wanted.is_closed() {

@@ -107,7 +107,7 @@ impl<D: Daemon> Seat<D> {
         }
         if !is_halted {
             if was_halted {
-                self.stir();
+                self.task.stir();
                 let image = shared.state().cell.image().clone();
                 self.task.subscribe(&title.terms, &image).await?;
                 self.task.serve(&title.terms).await?;
@@ -126,19 +126,10 @@ impl<D: Daemon> Seat<D> {
 
     /// It reads nothing, takes no calls, and says no tags. No other service can take its name.
     fn shut(&mut self) {
-        self.stir();
+        self.task.stir();
         self.task.sources.clear();
         self.task.shared.state().refused = None;
         self.task.served.iter().for_each(|served| served.offer(false));
         self.withdraw_tags();
-    }
-
-    /// Has groups look again: it may be a replica.
-    fn stir(&self) {
-        if !self.task.shared.title().terms.is_durable
-            && let Some(kind) = self.task.mesh.inner.daemons.kind(D::kind())
-        {
-            kind.change(|guests| guests.room.stir());
-        }
     }
 }
