@@ -29,8 +29,8 @@ const PAUSE: Duration = Duration::from_millis(100);
 const IDLE: Duration = Duration::from_secs(10);
 /// and has so long to hand it over.
 const YIELDS: Duration = Duration::from_secs(2);
-/// A leader whose kind hangs waits so long before it passes the lead on: it may hang on all members.
-const PASSES: Duration = Duration::from_secs(1);
+/// A leader whose kind hangs waits so long before it passes the lead on, at first and at most: it may hang on all members.
+const PASSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(64));
 /// What an input counts in a cell beside its bytes.
 const AROUND: usize = 64;
 
@@ -72,12 +72,13 @@ impl Heard {
 }
 
 async fn lead<D: Daemon>(member: &Member, first: &Image, claim: &Claim, heard: &Heard) -> Result<()> {
-    let me = Some(member.mesh.id());
+    let (me, mut passes) = (Some(member.mesh.id()), Passes::default());
     loop {
         member.book.until(|ledger| (!ledger.is_stopped()).then_some(())).await?;
         let term = member.until(move |status| status.leader == me).await?.term;
         if member.mesh.inner.hosts.hangs(D::kind()) {
-            pass_the_lead(member).await;
+            let epoch = member.book.read().await?.leader().map(|(epoch, _)| epoch);
+            pass_the_lead(member, passes.pause(epoch)).await;
             continue;
         }
         let stopped = member.book.until(|ledger| ledger.is_stopped().then_some(()));
@@ -97,10 +98,30 @@ async fn lead<D: Daemon>(member: &Member, first: &Image, claim: &Claim, heard: &
     }
 }
 
-/// Hands the lead to the next voter by id, so it comes to each in turn. This node keeps its vote.
-async fn pass_the_lead(member: &Member) {
-    rt::sleep(PASSES).await;
-    let (me, status) = (member.mesh.id(), member.log.status());
+/// How long a node whose kind hangs has kept the lead last, and in which epoch the daemon had last been taken over by then.
+#[derive(Default)]
+struct Passes(Option<(Duration, Option<u64>)>);
+
+impl Passes {
+    /// How long it keeps the lead now: twice as long if nobody has run the daemon since.
+    fn pause(&mut self, epoch: Option<u64>) -> Duration {
+        let in_vain = self.0.filter(|(_, last)| *last == epoch);
+        let pause = in_vain.map_or(PASSES.0, |(pause, _)| PASSES.1.min(pause * 2));
+        self.0 = Some((pause, epoch));
+        pause
+    }
+}
+
+/// Hands the lead to the next voter by id, so it comes to each in turn, unless a thread is back within the pause. This node keeps its vote.
+async fn pass_the_lead(member: &Member, pause: Duration) {
+    let (me, until) = (member.mesh.id(), rt::now() + pause);
+    while rt::now() < until {
+        rt::sleep(PASSES.0).await;
+        if !member.mesh.inner.hosts.hangs(&member.terms.kind) || member.log.status().leader != Some(me) {
+            return;
+        }
+    }
+    let status = member.log.status();
     let others = fit_to_lead(&status).into_iter().filter(|node| *node != me);
     let next = others.min_by_key(|node| (*node < me, *node));
     if let Some(next) = next.filter(|_| status.leader == Some(me)) {
@@ -136,7 +157,7 @@ async fn relieve_in(member: &Member, term: u64) -> Result<()> {
     // This copy may only be behind.
     let Ok(last) = log.latest().await else { return Ok(()) };
     let is_vacant = book.through(last).await?.is_vacant(term);
-    if is_vacant {
+    if is_vacant && !mesh.inner.hosts.hangs(&member.terms.kind) {
         tracing::warn!(daemon = %member.name, "the leader of its log does not run a daemon: this node asks for the lead");
         _ = rt::timeout(YIELDS, log.elect(mesh.id())).await;
     }
@@ -254,6 +275,13 @@ mod tests {
     use net_proto::standby::{Input, MAX_INPUT, Record};
 
     use super::*;
+
+    #[test]
+    fn the_lead_goes_round_ever_more_slowly_until_somebody_runs_the_daemon() {
+        let mut passes = Passes::default();
+        let pauses = [3, 3, 3, 3, 3, 3, 3, 3, 9, 9].map(|epoch| passes.pause(Some(epoch)).as_secs());
+        assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 64, 1, 2]);
+    }
 
     #[test]
     fn inputs_and_channels_do_not_keep_each_other_out_of_the_cell() {
