@@ -286,3 +286,28 @@ fn a_leader_keeps_only_so_much_for_a_member_that_never_catches_up() {
         assert!(kept.contains(&size), "{size} MiB are kept");
     }
 }
+
+#[test]
+fn a_leader_keeps_nothing_for_a_member_that_hangs_while_a_voter_has_no_room() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..2, |log| log.voters([0, 1].map(id)).keep(KEEP));
+    (0..2).for_each(|host| _ = all.append(host));
+    let log = all.log(0);
+    let _fold = all.on(0, async move {
+        log.elect(id(0)).await.expect("it leads");
+        log.fold::<Count>().await.expect("there is a state")
+    });
+    fill(&mut all, 0);
+    all.world.disk(2, "node/net-logs/orders/snapshots").worsen(0, &DiskFault::Slow(secs(600)));
+    all.open([2], |log| log.voters([0, 1].map(id)).keep(KEEP));
+    all.run_for(secs(2));
+    all.world.disk(1, "node/net-logs/orders").resize(4 * KEEP);
+    let (log, voter) = (all.log(0), all.log(1));
+    let appends = all.begin(0, async move {
+        for _ in 0..200 {
+            log.append(RECORD).expect("room").await.expect("it is committed");
+        }
+    });
+    all.world.eventually(secs(30), "what is kept fills its disk", |_| voter.status().is_full).unwrap();
+    all.end(&appends);
+}

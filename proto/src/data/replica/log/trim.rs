@@ -181,12 +181,18 @@ impl Replicated {
             replica.hears(node) && self.others.get(node).is_some_and(|it| it.room == Room::Enough)
         };
         let is_missed = trimming.misses.waiting(&trimming.snapshots).iter().any(can_fetch);
+        // It may have to trim before anything can be committed, and that takes newer snapshots.
+        let is_full = |node: &EntityId| {
+            replica.hears(node) && self.others.get(node).is_some_and(|it| it.room != Room::Enough)
+        };
+        let is_voter_full = replica.members().voters().any(|voter| is_full(&voter.node));
         // Enough for a member that takes bytes twice as fast as they are appended. One that hangs must not fill this disk.
         let most =
             trimming.keep.unwrap_or(0).saturating_mul(2).saturating_add(HEAD_START + 4 * trimming.bytes);
         let held = trimming.snapshots.own.iter().flatten().map(Saved::covers).filter(|through| *through > 0);
         let lends = (is_needed || is_missed)
             && !files.is_full()
+            && !is_voter_full
             && held.min().is_some_and(|oldest| files.bytes_behind(oldest) <= most);
         if core::mem::replace(&mut trimming.lends, lends) != lends {
             self.told.push_back(Told::Lends(lends));
