@@ -311,3 +311,34 @@ fn a_leader_keeps_nothing_for_a_member_that_hangs_while_a_voter_has_no_room() {
     all.world.eventually(secs(30), "what is kept fills its disk", |_| voter.status().is_full).unwrap();
     all.end(&appends);
 }
+
+/// The two that are there are a majority, and neither has a snapshot.
+#[test]
+fn a_fold_waits_for_the_last_holder_of_its_snapshot_however_often_its_copy_is_opened() {
+    let mut all = Machines::new(&[""; 3]);
+    let open =
+        |all: &mut Machines, host: u32| all.open([host], |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    (0..3).for_each(|host| open(&mut all, host));
+    (0..3).for_each(|host| _ = all.append(host));
+    all.world.disk(0, "node/net-logs/orders/snapshots").resize(0);
+    let log = all.log(2);
+    let _fold = all.on(2, async move { log.fold::<Count>().await.expect("there is a state") });
+    fill(&mut all, 2);
+    all.crash(2);
+    let disk = all.world.disk(1, "node/net-logs/orders/snapshots");
+    names(&disk).iter().for_each(|file| disk.put(file, b"damaged"));
+    for _ in 0..2 {
+        all.crash(1);
+        all.start(1);
+        open(&mut all, 1);
+        all.log(1);
+        all.run_for(secs(2));
+    }
+    let log = all.log(1);
+    let counted = all.begin(1, count(log));
+    all.run_for(secs(5));
+    assert_eq!(*counted.lock().unwrap(), None, "it has skipped records");
+    all.start(2);
+    open(&mut all, 2);
+    assert_eq!(all.end(&counted), 103);
+}

@@ -25,8 +25,9 @@ pub(crate) enum Ask {
     Forget(String, u64),
     /// Others may have this snapshot. The channel is closed when it is durable, or of no use; a message says: not now.
     Offer(String, Snapshot, Sender<()>),
-    /// A snapshot that goes at least through this position. The channel is closed if no member has one.
-    Load(String, u64, Sender<Snapshot>),
+    /// A snapshot that goes at least through this position, whose record the copy lacks. The channel is closed if no member has one.
+    /// `None`: any will do, and no voter is waited for, as the records may be there.
+    Load(String, Option<u64>, Sender<Snapshot>),
     /// These bytes of the snapshot that this copy holds, as far as it has them, and its position. The channel is closed if there is none to read.
     Piece(String, Range<u64>, Sender<(u64, Vec<u8>)>),
     /// As [`Group::recover`], of the log with this number. The channel is closed when that was tried; if it is closed before, it is not.
@@ -97,10 +98,10 @@ impl Shelf {
         _ = is_done.recv().await;
     }
 
-    /// Waits while it is fetched.
-    pub async fn load(&self, name: &str, through: u64) -> Option<Snapshot> {
+    /// See [`Ask::Load`]. Waits while it is fetched.
+    pub async fn load(&self, name: &str, lacks: Option<u64>) -> Option<Snapshot> {
         let (answer, answered) = async_channel::bounded(1);
-        self.ask(Ask::Load(name.into(), through, answer));
+        self.ask(Ask::Load(name.into(), lacks, answer));
         answered.recv().await.ok()
     }
 }

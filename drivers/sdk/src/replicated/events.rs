@@ -266,7 +266,7 @@ impl Keeper {
     /// Gives the plane all that was confirmed, and then as [`Self::serve`]. False, too, if the log trims and has no room for its fold.
     async fn open(&self, reading: &mut Reading) -> Result<bool, LogError> {
         let age = if self.shelf.is_new(&self.fold).await { Age::Unused } else { Age::Old };
-        let has_snapshot = self.load(reading, 1).await?;
+        let has_snapshot = self.load(reading, None).await?;
         self.catch_up(reading, age).await?;
         if age == Age::Unused {
             // The first that other members hear of the name is where it begins: they may lack the records before that.
@@ -346,7 +346,7 @@ impl Keeper {
                 }
             }
             Entry::Lost { positions, why } => {
-                if self.load(reading, positions.end - 1).await? {
+                if self.load(reading, Some(positions.end - 1)).await? {
                     return Ok(());
                 }
                 if age != Age::Unused || why != Gone::Expired {
@@ -359,9 +359,9 @@ impl Keeper {
         Ok(())
     }
 
-    /// Goes on from a snapshot that reaches this position. Whether there is one.
-    async fn load(&self, reading: &mut Reading, through: u64) -> Result<bool, LogError> {
-        let Some(Snapshot { progress, state, .. }) = self.shelf.load(&self.fold, through).await else {
+    /// Goes on from a snapshot, which has to reach the last record that the copy lacks. Whether there is one.
+    async fn load(&self, reading: &mut Reading, lacks: Option<u64>) -> Result<bool, LogError> {
+        let Some(Snapshot { progress, state, .. }) = self.shelf.load(&self.fold, lacks).await else {
             return Ok(false);
         };
         let at = progress.through();

@@ -1,7 +1,7 @@
 //! The task that keeps one snapshot of each fold of a replicated log: it takes those of this node's folds, fetches what the copy says others
 //! have better, and gives what it has to them. `docs/protocol/replica.md` has the rules.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::mem;
 use std::path::Path;
 use std::time::Duration;
@@ -40,7 +40,6 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         offers: Offers::new(),
         own: Vec::new(),
         loads: Vec::new(),
-        lost: BTreeSet::new(),
     };
     let shelf = Shelf { asks, group: group.clone(), every: keeping.trims().then(|| keeping.sizes().file) };
     let group = group.clone();
@@ -86,10 +85,8 @@ struct Keeper {
     offers: Offers,
     /// That this node's folds are needed, or forgotten, until the folder says so.
     own: Vec<Saved>,
-    /// Folds that wait for a snapshot through a position.
-    loads: Vec<(String, u64, Sender<Snapshot>)>,
-    /// Folds of which it had a snapshot, and has none now.
-    lost: BTreeSet<String>,
+    /// Folds that wait for a snapshot, with the last record that they lack.
+    loads: Vec<(String, Option<u64>, Sender<Snapshot>)>,
 }
 
 impl Keeper {
@@ -137,7 +134,6 @@ impl Keeper {
                     // The file stays for the next start: it may be whole, and the only one.
                     Err(why) => {
                         tracing::warn!(fold = %saved.name, %why, "a snapshot cannot be read, and is fetched from other members");
-                        self.lost.insert(saved.name.clone());
                         self.hold(Saved { through: 0, form: Form::Needed, ..saved }, None);
                     }
                 },
@@ -191,9 +187,6 @@ impl Keeper {
             .held(&saved.name)
             .map(|old| self.store.file(old))
             .filter(|old| *old != self.store.file(&saved));
-        if saved.form != Form::Needed {
-            self.lost.remove(&saved.name);
-        }
         self.hold(saved, list);
         self.say();
         if let Some(old) = old {
@@ -209,7 +202,6 @@ impl Keeper {
         if self.store.write(&needed, Vec::new()).await.is_ok() {
             self.store.remove(self.store.file(&saved)).await;
         }
-        self.lost.insert(saved.name);
         self.hold(needed, None);
     }
 
@@ -272,9 +264,9 @@ impl Keeper {
             // Only this task gives snapshots their names, so the copy has been told of all. Fetches end with their offers.
             Ask::Recover(log, _done) => {
                 self.group.recover(log);
-                self.offers = self.group.offers_now().await.unwrap_or_default();
+                self.offers = self.group.offers_now().await.unwrap_or_default().0;
             }
-            Ask::Load(name, through, answer) => self.loads.push((name, through, answer)),
+            Ask::Load(name, lacks, answer) => self.loads.push((name, lacks, answer)),
             Ask::Piece(name, bytes, answer) => {
                 let Some(saved) = self.held(&name).filter(|held| held.covers() > 0).cloned() else { return };
                 if let Ok(piece) = self.store.piece(&saved, bytes).await {
@@ -363,8 +355,8 @@ impl Keeper {
     /// Gives folds what they wait for. Those for which nothing is coming hear that.
     async fn answer(&mut self) -> Result<(), StateError> {
         let mut result = Ok(());
-        for (name, through, answer) in mem::take(&mut self.loads) {
-            let held = self.held(&name).filter(|held| held.covers() >= through).cloned();
+        for (name, lacks, answer) in mem::take(&mut self.loads) {
+            let held = self.held(&name).filter(|held| held.covers() >= lacks.unwrap_or(1)).cloned();
             let mut waits = false;
             if let Some(saved) = held {
                 match self.store.load(&saved).await {
@@ -379,20 +371,22 @@ impl Keeper {
                     Err(why) => (result, waits) = (Err(why), true),
                 }
             }
-            if !answer.is_closed() && (waits || self.may_come(&name, through).await) {
-                self.loads.push((name, through, answer));
+            if !answer.is_closed() && (waits || self.may_come(&name, lacks).await) {
+                self.loads.push((name, lacks, answer));
             }
         }
         result
     }
 
-    /// Whether another member has a snapshot through this position, or may have. A fold that is told otherwise may go on without the
-    /// records, and its state would replace theirs.
-    async fn may_come(&mut self, name: &str, through: u64) -> bool {
+    /// Whether another member has a snapshot with the records that a fold lacks, or may have. A fold that is told otherwise may go on
+    /// without them, and its state would replace theirs.
+    async fn may_come(&mut self, name: &str, lacks: Option<u64>) -> bool {
         // The copy may not have heard yet what is lacking here.
-        let Ok(offers) = self.group.offers_now().await else { return false };
-        let is_voter_away = self.group.status().members.iter().any(|it| it.votes && !it.is_heard);
-        offers.keys().any(|saved| saved.name == name && saved.covers() >= through)
-            || is_voter_away && self.lost.contains(name)
+        let Ok((offers, (heard, voters))) = self.group.offers_now().await else { return false };
+        let offered = || offers.keys().filter(|saved| saved.name == name);
+        let is_used = offered().chain(self.held(name)).any(|saved| saved.form != Form::Forgotten);
+        // A majority knows whether there is such a fold. But of the majority that had its snapshot, only one may still have it.
+        let is_sure = if is_used { heard == voters } else { 2 * heard > voters };
+        offered().any(|saved| saved.covers() >= lacks.unwrap_or(1)) || lacks.is_some() && !is_sure
     }
 }

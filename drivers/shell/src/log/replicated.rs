@@ -66,6 +66,8 @@ pub(super) struct Desk {
     offers: Offers,
     saved: Option<(Vec<Saved>, u64)>,
     lends: bool,
+    /// Of how many voters these offers know, and how many there are.
+    voters_heard: (usize, usize),
     /// How the log stands, and since when.
     status: Status,
     since: Instant,
@@ -227,12 +229,12 @@ impl Group {
     /// Waits until the snapshots that this copy should fetch are others than these. Fails when the log has ended. Dropping the future has
     /// no effect.
     pub async fn offers(&self, known: &Offers) -> Result<Offers, LogError> {
-        self.offers_when(|desk| desk.offers != *known).await
+        self.offers_when(|desk| desk.offers != *known).await.map(|(offers, _)| offers)
     }
 
-    /// The snapshots that this copy should fetch, once it has dealt with all that it was told before. Fails when the log has ended. Dropping
-    /// the future has no effect.
-    pub async fn offers_now(&self) -> Result<Offers, LogError> {
+    /// The snapshots that this copy should fetch, once it has dealt with all that it was told before; with them, how many voters have said
+    /// what they hold, and how many there are. Fails when the log has ended. Dropping the future has no effect.
+    pub async fn offers_now(&self) -> Result<(Offers, (usize, usize)), LogError> {
         let mut turn = 0;
         self.tell(|desk| {
             desk.asked += 1;
@@ -241,7 +243,7 @@ impl Group {
         self.offers_when(move |desk| desk.answered >= turn).await
     }
 
-    async fn offers_when(&self, is: impl Fn(&Desk) -> bool) -> Result<Offers, LogError> {
+    async fn offers_when(&self, is: impl Fn(&Desk) -> bool) -> Result<(Offers, (usize, usize)), LogError> {
         let mut waiting = Waiting { shared: &self.0, ticket: None };
         poll_fn(|cx| {
             let mut state = lock(&waiting.shared.state);
@@ -249,7 +251,7 @@ impl Group {
                 return Poll::Ready(Err(error));
             }
             if let Some(desk) = state.desk.as_deref().filter(|desk| is(desk)) {
-                return Poll::Ready(Ok(desk.offers.clone()));
+                return Poll::Ready(Ok((desk.offers.clone(), desk.voters_heard)));
             }
             state.waiters.enter(&mut waiting.ticket, cx);
             Poll::Pending
@@ -312,6 +314,7 @@ impl Log {
             offers: Offers::new(),
             saved: None,
             lends: false,
+            voters_heard: (0, 0),
             name: how.name.clone(),
             status: copy.status(),
             since: runtime.now(),
@@ -564,7 +567,7 @@ impl Task {
         if let Some(positions) = status.damaged.first().filter(|_| desk.status.damaged.is_empty()) {
             tracing::warn!(log = %self.how.name, ?positions, "records are damaged, and are taken from other members");
         }
-        (desk.status, desk.last) = (status, self.copy.last());
+        (desk.status, desk.last, desk.voters_heard) = (status, self.copy.last(), self.copy.voters_heard());
         for told in news {
             match told {
                 Told::From(next) => state.tail = Tail::new(self.shared.number, 0, next, RECENT),

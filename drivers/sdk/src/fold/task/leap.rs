@@ -20,7 +20,7 @@ impl<F: Fold> Task<F> {
         });
         let (Some(shelf), Some(last)) = (log.shelf(), last) else { return Ok(None) };
         let found = async {
-            let Some(Snapshot { progress, state, .. }) = shelf.load(F::NAME, last).await else {
+            let Some(Snapshot { progress, state, .. }) = shelf.load(F::NAME, Some(last)).await else {
                 // A log that has ended answers the same.
                 return shelf.group.until(|_| true).await.map(|_| None);
             };

@@ -115,6 +115,16 @@ impl Replicated {
         self.settle(now);
     }
 
+    /// How many voters are heard and have said which snapshots they hold, this copy among them if it votes; and how many voters there are.
+    pub fn voters_heard(&self) -> (usize, usize) {
+        let Phase::Keeping(replica, _) = &self.phase else { return (0, 0) };
+        let has_said = |node: &EntityId| {
+            *node == self.me || replica.hears(node) && self.trimming.snapshots.heard.contains_key(node)
+        };
+        let members = replica.members();
+        (members.voters().filter(|voter| has_said(&voter.node)).count(), members.voters().count())
+    }
+
     /// The last position that this copy does not have any more, or never had.
     pub(super) fn gone(&self) -> u64 {
         self.disk.summary.gone.max(self.disk.files.oldest() - 1)
