@@ -778,6 +778,21 @@ fn a_copy_whose_newest_file_was_cut_or_removed_is_a_new_one() {
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
+fn a_copy_that_does_not_know_how_far_it_had_come_is_a_new_one() {
+    for is_gone in [false, true] {
+        let (net, _) = confirmed_by_two();
+        let disk = net.world.disk(1, FOLDER);
+        remove(&disk, records(&disk).pop().expect("it has files"));
+        disk.put("reached", &[7; 100]);
+        if is_gone {
+            remove(&disk, "reached".into());
+        }
+        elects_nobody(net, Setup::default());
+        assert_eq!(disk.content("reached").map(|note| note.len()), Some(28), "it has a note again");
+    }
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
 fn a_copy_with_damage_in_records_that_may_not_be_committed_is_a_new_one() {
     let mut net = Net::new(1, [Setup::default(); 3]);
     net.elect(0);

@@ -1,7 +1,7 @@
 //! The files of a copy beside those of its log: a note of how far those have reached, and patches with records that they have lost.
 //!
-//! Nothing waits for them to be durable, and a write that fails is not told: each has a check, and one that fails it is not there. But a
-//! read that fails says nothing of its file.
+//! Only a copy's first note is waited for until it is durable. Other writes that fail are not told: each file has a check, and one that
+//! fails it is not there. But a read that fails says nothing of its file.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::format;
@@ -29,6 +29,8 @@ enum What {
     /// The note, and whether there may be one.
     Reached(bool),
     Note,
+    /// A step to a note that is made anew, and whether it is the last one.
+    Anew(bool),
     /// The patch that begins at the first position, for the record at the second.
     Patch(u64, u64),
     Other,
@@ -39,6 +41,8 @@ enum What {
 pub(super) enum Event {
     /// The note and the names of the patches were read, or why not.
     Opened(Result<(), StoreError>),
+    /// A note that was made anew is durable, or why not.
+    Made(Result<(), StoreError>),
     /// The patch that was read for the record at `at`; without records if it was of no use.
     Patch { at: u64, first: u64, runs: Vec<Run> },
     /// The patch for the record at this position cannot be read now.
@@ -54,7 +58,11 @@ pub(super) struct Beside {
     asked: u64,
     /// What the note says: the number of a file, and where a durable commit ends in it.
     pub reached: (u32, u64),
+    /// There is a note. No crash takes that back.
+    pub has_note: bool,
     noted: Option<Instant>,
+    /// The first error of the steps to a new one.
+    failed: Option<StoreError>,
     /// Where each patch begins, and the position behind it.
     patches: BTreeMap<u64, u64>,
     pub events: VecDeque<Event>,
@@ -103,6 +111,7 @@ impl Beside {
                     && let Ok(end) = end.try_into()
                 {
                     self.reached = (u32::from_le_bytes(*file), u64::from_le_bytes(end));
+                    self.has_note = true;
                 }
                 self.events.push_back(Event::Opened(error.filter(|_| is_there).map_or(Ok(()), Err)));
             }
@@ -117,10 +126,13 @@ impl Beside {
                 }
                 self.events.push_back(Event::Patch { at, first, runs });
             }
-            // There may have been no room to make it.
-            What::Note if error == Some(StoreError::NotFound) => {
-                self.ask(What::Other, StoreOp::Open { file: REACHED.into(), exclusive: false });
+            What::Anew(false) => self.failed = self.failed.or(error),
+            What::Anew(true) => {
+                let error = self.failed.take().or(error);
+                self.has_note = error.is_none();
+                self.events.push_back(Event::Made(error.map_or(Ok(()), Err)));
             }
+            What::Note if error == Some(StoreError::NotFound) => self.has_note = false,
             What::Note | What::Other => {}
         }
         None
@@ -153,12 +165,28 @@ impl Beside {
     /// The log's files are durable up to here. `rests`: no more may come for a long time.
     pub fn note(&mut self, now: Instant, reached: (u32, u64), rests: bool) {
         let is_due = rests || self.noted.is_none_or(|noted| noted + EVERY <= now);
-        if is_due && reached != self.reached && !self.pending.values().any(|what| matches!(what, What::Note))
-        {
-            (self.reached, self.noted) = (reached, Some(now));
-            let data = [&reached.0.to_le_bytes()[..], &reached.1.to_le_bytes()].concat();
-            self.write(What::Note, REACHED.into(), data);
+        let is_note = |what: &What| matches!(what, What::Note | What::Anew(_));
+        if is_due && reached != self.reached && !self.pending.values().any(is_note) {
+            self.noted = Some(now);
+            if self.has_note {
+                self.write_note(What::Note, reached);
+            } else {
+                self.make_note(reached);
+            }
         }
+    }
+
+    /// Makes the note anew, whatever its file has: then [`Event::Made`] follows.
+    pub fn make_note(&mut self, reached: (u32, u64)) {
+        self.ask(What::Anew(false), StoreOp::Open { file: REACHED.into(), exclusive: false });
+        self.ask(What::Anew(false), StoreOp::Truncate { file: REACHED.into(), len: 0 });
+        self.write_note(What::Anew(false), reached);
+        self.ask(What::Anew(true), StoreOp::Sync { file: REACHED.into() });
+    }
+
+    fn write_note(&mut self, what: What, reached: (u32, u64)) {
+        self.reached = reached;
+        self.write(what, REACHED.into(), [&reached.0.to_le_bytes()[..], &reached.1.to_le_bytes()].concat());
     }
 
     // --- patches

@@ -451,9 +451,9 @@ impl Replicated {
         match (self.disk.opened()?, &self.opening) {
             (None, _) if self.disk.files.next() > 1 => Err(Failure::NotReplicated),
             (None, Opening::Recover | Opening::Restore) => Err(Failure::Empty),
-            (None, Opening::Join(voters)) => {
-                self.phase = Phase::Blank(Founding::new(self.me, voters.clone(), self.random));
-                self.told.push_back(Told::From(1));
+            // Before it promises anything. Else a loss of power could leave all copies without one, and so without a vote.
+            (None, Opening::Join(_)) => {
+                self.beside.make_note((0, 0));
                 Ok(())
             }
             (Some(_), how)

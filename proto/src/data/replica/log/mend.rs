@@ -10,6 +10,7 @@ use super::{Failure, OWN, Opening, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
 use crate::log::{Cursor, Gone, Page, Part, Run};
 use crate::replica::disk::Runs;
+use crate::replica::founding::Founding;
 use crate::replica::message::Message;
 use crate::replica::upkeep::Upkeep;
 use crate::replica::{Frame, In, Kept, Say, Stand, beside};
@@ -182,6 +183,13 @@ impl Replicated {
                 return Err(Failure::Files(why.into()));
             }
             beside::Event::Opened(_) => return self.opened(),
+            beside::Event::Made(result) => {
+                if let (Phase::Opening, Opening::Join(voters)) = (&self.phase, &self.opening) {
+                    result.map_err(|why| Failure::Files(why.into()))?;
+                    self.phase = Phase::Blank(Founding::new(self.me, voters.clone(), self.random));
+                    self.told.push_back(Told::From(1));
+                }
+            }
             // These records are not lost for good, whatever the others say.
             beside::Event::Unread(at) => {
                 if let Some(damage) = self.mending.damaged.get_mut(&at) {
@@ -313,7 +321,9 @@ impl Replicated {
 
     /// Makes the copy that is being opened a new one if it may have forgotten something. Whether it did.
     pub(super) fn renew(&mut self, kept: &mut Kept) -> Result<bool, Failure> {
-        let is_short = self.mending.is_cut || self.disk.files.reached() < self.beside.reached;
+        // Without the note it cannot tell.
+        let is_short =
+            self.mending.is_cut || !self.beside.has_note || self.disk.files.reached() < self.beside.reached;
         kept.take_back(self.disk.summary.end);
         if !(is_short && !planted!(ForgetfulVotes) || self.opening == Opening::Restore) {
             return Ok(false);
@@ -379,6 +389,26 @@ mod tests {
             }
             let failure = is_there.then(|| Failure::Files(StoreError::Io.into()));
             assert_eq!((copy.failure(), copy.copy().is_some()), (failure.as_ref(), !is_there));
+        }
+    }
+
+    #[test]
+    fn a_copy_begins_only_when_its_note_is_durable() {
+        for error in [None, Some(StoreError::Full)] {
+            let mut copy = copy();
+            while let Some((ticket, op)) = copy.poll_store() {
+                assert_eq!(copy.copy(), None, "before {op:?}");
+                let result = match op {
+                    StoreOp::Open { .. } => Ok(Stored::Opened { len: 0 }),
+                    StoreOp::List => Ok(Stored::Names(Vec::new())),
+                    StoreOp::Read { .. } => Ok(Stored::Data(Vec::new())),
+                    StoreOp::Sync { file } if file == "reached" => error.map_or(Ok(Stored::Done), Err),
+                    _ => Ok(Stored::Done),
+                };
+                copy.handle_stored(Instant::ZERO, ticket, result);
+            }
+            let failure = error.map(|why| Failure::Files(why.into()));
+            assert_eq!((copy.failure(), copy.copy().is_some()), (failure.as_ref(), error.is_none()));
         }
     }
 
