@@ -1,7 +1,7 @@
 //! A node that starts does not know what the root of its mesh guards and has revoked. Any member could tell it that there is nothing, so it
 //! learns from the one that its user chose: the sender of its invite. Until then the application has no [`Mesh`], and so can offer nothing.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use net_proto::authority::Right;
 use net_proto::identity::EntityId;
@@ -20,10 +20,10 @@ const MOST: Duration = Duration::from_secs(60);
 /// Between two looks.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// When a node knew who is revoked, and which of its peers were members then.
+/// When a node knew who is revoked, and for each of its peers whether it was a member then.
 pub(crate) struct CaughtUp {
     at: Instant,
-    members: BTreeSet<EntityId>,
+    members: BTreeMap<EntityId, bool>,
 }
 
 impl Mesh {
@@ -46,11 +46,9 @@ impl Mesh {
             rt::sleep_until(&*node.runtime, now + LOOK).await;
         };
         let peers: Vec<_> = node.hub.peers().iter().map(|peer| peer.entity).collect();
-        let mut members = BTreeSet::new();
+        let mut members = BTreeMap::new();
         for id in peers {
-            if self.may(id, Right::Join, "").await?.is_ok() {
-                members.insert(id);
-            }
+            members.insert(id, self.may(id, Right::Join, "").await?.is_ok());
         }
         _ = node.caught_up.set(CaughtUp { at, members });
         Ok(())
@@ -58,10 +56,10 @@ impl Mesh {
 }
 
 impl Inner {
-    /// Whether a peer that is gone was let in before this node knew who is revoked, and was no member then or had left: its streams are
+    /// Whether a peer was let in before this node knew who is revoked, and was no member then or had left: its streams are
     /// for nobody.
     pub(crate) fn slipped_in(&self, peer: &PeerShared) -> bool {
-        let is_early = |then: &CaughtUp| peer.since <= then.at && !then.members.contains(&peer.entity);
-        self.caught_up.get().is_some_and(is_early) && peer.down().is_some()
+        let Some(then) = self.caught_up.get().filter(|then| peer.since <= then.at) else { return false };
+        then.members.get(&peer.entity).map_or_else(|| peer.down().is_some(), |is_member| !is_member)
     }
 }
