@@ -409,6 +409,21 @@ fn nothing_is_trimmed_before_a_majority_has_the_snapshot() {
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
+fn a_member_without_room_for_snapshots_keeps_no_majority_from_trimming_while_records_come() {
+    let mut net = Net::new(1, [FOLDS, TRIMS, TRIMS]);
+    net.wait(500);
+    net.world.disk(2, SNAPSHOTS).resize(0);
+    for round in 0..20 {
+        net.write(0, 10 * round..10 * (round + 1), 4);
+        net.wait(300);
+    }
+    for host in [0, 1] {
+        assert!(size(&net.world.disk(host, FOLDER)) < 4 * KEEP, "{host} has not trimmed");
+    }
+    assert!(net.board.status(0).full.is_empty(), "it has room for records");
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
 fn a_log_at_rest_is_trimmed_once_there_is_room_for_the_snapshot_that_others_get() {
     let mut net = Net::new(1, [FOLDS, TRIMS, TRIMS]);
     net.wait(500);

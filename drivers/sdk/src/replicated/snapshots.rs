@@ -40,6 +40,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         offers: Offers::new(),
         own: Vec::new(),
         loads: Vec::new(),
+        is_refused: false,
     };
     let shelf = Shelf { asks, group: group.clone(), every: keeping.trims().then(|| keeping.sizes().file) };
     let group = group.clone();
@@ -68,6 +69,8 @@ impl Drop for Running {
 enum News {
     /// The snapshot has arrived, with these chunks; `None`: its fetch failed.
     Fetched(Saved, Option<List>),
+    /// The disk did not take what was fetched.
+    Refused,
     Damaged(Saved),
 }
 
@@ -87,6 +90,8 @@ struct Keeper {
     own: Vec<Saved>,
     /// Folds that wait for a snapshot, with the last record that they lack.
     loads: Vec<(String, Option<u64>, Sender<Snapshot>)>,
+    /// The disk has refused a snapshot, and no other was tried since.
+    is_refused: bool,
 }
 
 impl Keeper {
@@ -157,6 +162,12 @@ impl Keeper {
             .saved(self.held.values().map(|(saved, _)| saved.clone()).collect(), self.sizes.values().sum());
     }
 
+    fn refused(&mut self, is_refused: bool) {
+        if mem::replace(&mut self.is_refused, is_refused) != is_refused {
+            self.group.refused(is_refused);
+        }
+    }
+
     /// This is durable. Whoever knows its id may fetch it: only members of the log are told that.
     fn hold(&mut self, saved: Saved, list: Option<List>) {
         self.sizes.insert(saved.name.clone(), list.as_ref().map_or(0, List::size));
@@ -188,6 +199,7 @@ impl Keeper {
             .map(|old| self.store.file(old))
             .filter(|old| *old != self.store.file(&saved));
         self.hold(saved, list);
+        self.refused(false);
         self.say();
         if let Some(old) = old {
             self.store.remove(old).await;
@@ -220,12 +232,14 @@ impl Keeper {
                     Ok(()) => self.replace(saved, list).await,
                     Err(why) => {
                         tracing::warn!(fold = %saved.name, %why, "a snapshot cannot be kept now");
+                        self.refused(true);
                         // It may have its name all the same.
                         self.store.remove(self.store.file(&saved)).await;
                         rt::sleep(AGAIN).await;
                     }
                 }
             }
+            News::Refused => self.refused(true),
             News::Damaged(saved) if self.held(&saved.name) == Some(&saved) => {
                 self.lose(saved).await;
                 self.say();
@@ -333,6 +347,8 @@ impl Keeper {
     }
 
     fn fetch(&mut self, saved: &Saved, blob: BlobId, from: Vec<EntityId>) {
+        // There may be room by now, and then this may need others to wait.
+        self.refused(false);
         let (store, port, tells, wanted) =
             (self.store.clone(), self.port.clone(), self.tells.clone(), saved.clone());
         let events = port.subscribe(EVENTS);
@@ -340,9 +356,10 @@ impl Keeper {
         port.tell(Command::Fetch { shelf: on.shelf, blob, readers: Readers::Nobody, from });
         let task = rt::spawn(async move {
             let taken = store.take(&wanted, &port, &events).await;
-            let list = taken.inspect_err(
-                |why| tracing::warn!(fold = %wanted.name, %why, "a snapshot cannot be fetched now"),
-            );
+            let list = taken.inspect_err(|why| {
+                tracing::warn!(fold = %wanted.name, %why, "a snapshot cannot be fetched now");
+                _ = tells.try_send(News::Refused);
+            });
             let list = list.ok().flatten();
             if list.is_none() {
                 rt::sleep(AGAIN).await;

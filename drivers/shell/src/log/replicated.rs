@@ -66,6 +66,8 @@ pub(super) struct Desk {
     offers: Offers,
     saved: Option<(Vec<Saved>, u64)>,
     lends: bool,
+    /// Whether the disk refuses snapshots, if that is news.
+    refused: Option<bool>,
     /// Of how many voters these offers know, and how many there are.
     voters_heard: (usize, usize),
     /// How the log stands, and since when.
@@ -221,6 +223,11 @@ impl Group {
         self.tell(|desk| desk.saved = Some((saved, bytes)));
     }
 
+    /// Whether the disk has just refused a snapshot that was fetched. Other members do not wait for a copy that cannot keep theirs.
+    pub fn refused(&self, is_refused: bool) {
+        self.tell(|desk| desk.refused = Some(is_refused));
+    }
+
     /// Whether a member catches up from these snapshots, so that no newer ones are to take their place now.
     pub fn lends(&self) -> bool {
         lock(&self.0.state).desk.as_ref().is_some_and(|desk| desk.lends)
@@ -314,6 +321,7 @@ impl Log {
             offers: Offers::new(),
             saved: None,
             lends: false,
+            refused: None,
             voters_heard: (0, 0),
             name: how.name.clone(),
             status: copy.status(),
@@ -497,7 +505,7 @@ impl Task {
         let (asked, marks, is_closing) =
             (state.asked.pop_front(), mem::take(&mut state.marks), state.is_closing);
         let Some(desk) = state.desk.as_deref_mut() else { return (false, true) };
-        let saved = desk.saved.take();
+        let (saved, refused) = (desk.saved.take(), desk.refused.take());
         self.asked = desk.asked;
         let submissions = if self.copy.has_room() { desk.take() } else { Vec::new() };
         let (wanted, shown, recovery) = (desk.wanted.take(), desk.shown.take(), desk.recovery.take());
@@ -519,6 +527,7 @@ impl Task {
         }
         // First: a recovery has to know of all snapshots.
         saved.into_iter().for_each(|(saved, bytes)| self.copy.handle_saved(now, saved, bytes));
+        refused.into_iter().for_each(|is_refused| self.copy.handle_refused(now, is_refused));
         recovery.into_iter().for_each(|log| self.copy.recover(now, log));
         wishes.into_iter().for_each(|wish| self.copy.wish(now, wish));
         asked.into_iter().for_each(|(reader, cursor)| self.copy.read(now, reader, cursor));

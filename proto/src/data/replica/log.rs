@@ -395,9 +395,9 @@ impl Replicated {
         if self.due.take_if(|due| *due <= now).is_some() {
             self.disk.files.make_room();
             self.disk.files.retry();
-            self.trimming.rest();
             self.seal();
         }
+        self.trimming.rest(now);
         self.settle(now);
     }
 

@@ -64,6 +64,15 @@ pub enum Room {
     Full,
     /// It has none, and another member should vote in its place.
     StepsAside,
+    /// It takes records, but has just refused a snapshot.
+    OnlyRecords,
+}
+
+impl Room {
+    /// Whether records do not fit.
+    pub(super) const fn is_full(self) -> bool {
+        matches!(self, Self::Full | Self::StepsAside)
+    }
 }
 
 /// A message about the disk of a copy.
@@ -95,7 +104,7 @@ impl Upkeep {
     pub(super) fn decode(kind: u8, r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(match kind {
             HOLDS => {
-                let rooms = [Room::Enough, Room::Full, Room::StepsAside];
+                let rooms = [Room::Enough, Room::Full, Room::StepsAside, Room::OnlyRecords];
                 let room = *rooms.get(usize::from(r.u8("room")?)).ok_or(DecodeError::Invalid("room"))?;
                 Self::Holds(room, (0..r.u8("folds")?).map(|_| saved(r)).collect::<Result<_, _>>()?)
             }

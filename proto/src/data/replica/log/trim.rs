@@ -36,6 +36,10 @@ pub(super) struct Trimming {
     lends: bool,
     /// and who has not got those before them.
     misses: Misses,
+    /// While one of those has missed too many: the last position that was applied, and when the log rests if no other follows.
+    rests: Option<(u64, Instant)>,
+    /// The disk has just refused a snapshot that was fetched.
+    is_refused: bool,
 }
 
 impl Trimming {
@@ -43,13 +47,16 @@ impl Trimming {
         Self { keep: (keep < u64::MAX).then_some(keep), ..Self::default() }
     }
 
-    /// No records come, so the next snapshot is the last one: nobody can miss it.
-    pub fn rest(&mut self) {
-        self.misses = Misses::default();
+    /// If no records come, the next snapshot is the last one: nobody can miss it.
+    pub fn rest(&mut self, now: Instant) {
+        if self.rests.take_if(|(_, due)| *due <= now).is_some() {
+            self.misses = Misses::default();
+        }
     }
 
     pub fn due(&self) -> Option<Instant> {
-        self.base.as_ref()?.search.due
+        let search = self.base.as_ref().and_then(|base| base.search.due);
+        search.into_iter().chain(self.rests.map(|(_, due)| due)).min()
     }
 }
 
@@ -115,6 +122,12 @@ impl Replicated {
         self.settle(now);
     }
 
+    /// Whether the disk has just refused a snapshot that was fetched. Meanwhile no other copy holds its snapshots back because this one misses them.
+    pub fn handle_refused(&mut self, now: Instant, is_refused: bool) {
+        self.trimming.is_refused = is_refused;
+        self.settle(now);
+    }
+
     /// How many voters are heard and have said which snapshots they hold, this copy among them if it votes; and how many voters there are.
     pub fn voters_heard(&self) -> (usize, usize) {
         let Phase::Keeping(replica, _) = &self.phase else { return (0, 0) };
@@ -132,8 +145,7 @@ impl Replicated {
 
     /// The members that have no room.
     pub(super) fn full(&self) -> Vec<EntityId> {
-        let others =
-            self.others.iter().filter(|(_, other)| other.room != Room::Enough).map(|(node, _)| *node);
+        let others = self.others.iter().filter(|(_, other)| other.room.is_full()).map(|(node, _)| *node);
         self.trimming.full_since.map(|_| self.me).into_iter().chain(others).collect()
     }
 
@@ -156,7 +168,7 @@ impl Replicated {
         }
         let has_begun = self.approach_base(now);
         // Who lends to a member behind a base takes only snapshots without which it could not go on.
-        let applied = if self.lend() { 0 } else { self.disk.summary.applied };
+        let applied = if self.lend(now) { 0 } else { self.disk.summary.applied };
         let base = self.trimming.base.as_ref().filter(|base| base.search.is_over());
         let mut offers = self.trimming.snapshots.offers(applied, base.map_or(gone, |base| base.at.position));
         if let Some(base) = base {
@@ -175,7 +187,7 @@ impl Replicated {
     ///
     /// For a member that has the records and keeps missing snapshots, any copy passes on no new ones. It still takes those of others:
     /// else two copies could wait for each other.
-    fn lend(&mut self) -> bool {
+    fn lend(&mut self, now: Instant) -> bool {
         let Phase::Keeping(replica, _) = &self.phase else { return false };
         let (files, trimming) = (&self.disk.files, &mut self.trimming);
         let has_caught_up = |matched: u64| {
@@ -190,10 +202,14 @@ impl Replicated {
         let can_fetch = |node: &EntityId| {
             replica.hears(node) && self.others.get(node).is_some_and(|it| it.room == Room::Enough)
         };
-        let is_missed = trimming.misses.waiting(&trimming.snapshots).iter().any(can_fetch);
+        let waiting = trimming.misses.waiting(&trimming.snapshots);
+        let is_missed = waiting.iter().any(can_fetch);
+        let applied = self.disk.summary.applied;
+        let rests = trimming.rests.filter(|(last, _)| *last == applied).unwrap_or((applied, now + REST));
+        trimming.rests = (!waiting.is_empty()).then_some(rests);
         // It may have to trim before anything can be committed, and that takes newer snapshots.
         let is_full = |node: &EntityId| {
-            replica.hears(node) && self.others.get(node).is_some_and(|it| it.room != Room::Enough)
+            replica.hears(node) && self.others.get(node).is_some_and(|it| it.room.is_full())
         };
         let is_voter_full = replica.members().voters().any(|voter| is_full(&voter.node));
         // Enough for a member that takes bytes twice as fast as they are appended. One that hangs must not fill this disk.
@@ -234,6 +250,7 @@ impl Replicated {
             trimming.full_since = None;
         }
         let room = match trimming.full_since {
+            None if trimming.is_refused => Room::OnlyRecords,
             None => Room::Enough,
             Some(since) if trimming.when_full == WhenFull::StepAside && since + SHORTAGE <= now => {
                 Room::StepsAside
