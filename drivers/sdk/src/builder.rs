@@ -343,7 +343,7 @@ impl MeshBuilder {
     ///
     /// `Ok`: the sockets are bound, the state directory is locked and its boot epoch durable, and the
     /// node goes by the guards and revocations that it kept there, if they can be read, and by those
-    /// that the sender of its [invite](Self::join) knows, unless that is away. It
+    /// that the sender of its [invite](Self::join) knows, unless that is away: in a mesh with a root it waits for those, a minute at most. It
     /// does not say that any peer was reached. Dropped half-way, nothing runs; an epoch may be used
     /// up, which does no harm.
     pub async fn start(self) -> Result<Mesh> {

@@ -108,7 +108,7 @@ impl Hosting {
     /// It takes only those of which this says `Ok`; who brings another one hears the text. It must answer at once.
     ///
     /// Without a rule it takes daemons from each node that may itself host, read and publish what the daemon does, by the guards that this node
-    /// knows. With or without one, a daemon is [halted](super::Halt) while its creator may not.
+    /// knows. With or without one, a daemon is [halted](super::Halt) while its patron, the node that said its terms, may not.
     pub fn rule(mut self, rule: impl Fn(&Arrival<'_>) -> Result<(), String> + Send + Sync + 'static) -> Self {
         self.rule = Some(Box::new(rule));
         self
@@ -268,6 +268,7 @@ impl Host {
     ///
     /// The first one of a daemon that stays, after all were tried. Then, and if the future is dropped, this host keeps the daemons and the
     /// votes that are still here, and takes no others: call this again, or drop it. Until then the kind cannot be hosted anew.
+    /// A [halted](super::Halt) daemon does not move: stop it first.
     pub async fn leave(&self) -> Result<()> {
         let (mesh, kind) = (&self.kind.mesh, self.kind.name);
         // First, or one could come between the list and that.

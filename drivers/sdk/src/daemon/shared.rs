@@ -60,7 +60,7 @@ pub struct About {
     pub inputs: Vec<Input>,
     /// Calls, and what it was told, that it has not dealt with.
     pub told: u64,
-    /// Why it stands still, if it does.
+    /// The right for want of which it is halted, if it is.
     #[serde(default)]
     pub halt: Option<Halt>,
     /// Whether it stands still because its kind [hangs](DaemonError::Hangs) on that node.
