@@ -58,5 +58,23 @@ pub(super) struct Posting {
     pub title: Vec<u8>,
     pub voters: usize,
     pub founders: Option<Vec<EntityId>>,
+    #[serde(default, rename = "without", skip_serializing_if = "Vec::is_empty")]
+    pub dead: Vec<EntityId>,
     pub keep: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_posting_speaks_of_dead_nodes_only_if_there_are_some() {
+        let plain = r#"{"title":[],"voters":3,"founders":null,"keep":1}"#;
+        let mut posting: Posting = serde_json::from_str(plain).unwrap();
+        assert_eq!(serde_json::to_string(&posting).unwrap(), plain);
+        posting.dead.push(crate::Identity::from_seed(&[7; 32]).id());
+        let json = serde_json::to_string(&posting).unwrap();
+        assert!(json.contains(r#""without":["#), "{json}");
+        assert_eq!(serde_json::from_str::<Posting>(&json).unwrap().dead, posting.dead);
+    }
 }

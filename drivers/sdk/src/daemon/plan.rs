@@ -29,6 +29,8 @@ pub(super) struct Joining {
     pub(super) voters: usize,
     /// Who may found its log; `None`: the first that come.
     pub(super) founders: Option<Vec<EntityId>>,
+    /// Who is not waited for with that, while it cannot be reached.
+    pub(super) dead: Vec<EntityId>,
     /// Bytes of that log that the node keeps.
     pub(super) keep: u64,
 }

@@ -42,15 +42,21 @@ const IN_VAIN: Duration = Duration::from_secs(60);
 pub(super) type Promises = BTreeMap<EntityId, Instant>;
 
 impl Posting {
-    fn of(Joining { mesh, name, terms, voters, founders, keep }: &Joining) -> Self {
+    fn of(Joining { mesh, name, terms, voters, founders, dead, keep }: &Joining) -> Self {
         let (id, mut title) = (mesh.mesh_id(), title(mesh, name, terms));
         title.terms.sign(&id, standby::id(&id, name), &mesh.inner.daemons.identity);
-        Self { title: title.to_vec(), voters: *voters, founders: founders.clone(), keep: *keep }
+        Self {
+            title: title.to_vec(),
+            voters: *voters,
+            founders: founders.clone(),
+            dead: dead.clone(),
+            keep: *keep,
+        }
     }
 
     fn read(&self, mesh: &Mesh) -> Option<Joining> {
         let Title { chain, terms, .. } = Title::decode_exact(&self.title).ok()?;
-        let Self { voters, founders, keep, .. } = self.clone();
+        let Self { voters, founders, dead, keep, .. } = self.clone();
         let is_sound = terms.is_durable
             && (MIN_VOTERS..=MAX_VOTERS).contains(&voters)
             && founders.as_ref().is_none_or(|it| (1..=voters).contains(&it.len()));
@@ -60,6 +66,7 @@ impl Posting {
             terms,
             voters,
             founders,
+            dead,
             keep,
         })
     }
@@ -113,30 +120,32 @@ async fn ask(joining: &Joining, node: EntityId) -> bool {
     matches!(answer, Ok(Outcome::Enlisted))
 }
 
-/// The other nodes that have said that they have a copy of the daemon's log, also those that cannot be reached now.
-fn keepers(mesh: &Mesh, name: &str) -> Vec<EntityId> {
+/// The other nodes that have said that they have a copy of the daemon's log, also those that cannot be reached now, unless they are said to be dead.
+fn keepers(Joining { mesh, name, dead, .. }: &Joining) -> Vec<EntityId> {
     let mut nodes = mesh.nodes();
     nodes
         .retain(|node| *node != mesh.id() && mesh.is_marked(*node, &mesh.inner.replicas, name) == Some(true));
+    nodes.retain(|node| !(dead.contains(node) && mesh.inner.known.read(|known| known.index.has_lost(node))));
     nodes
 }
 
 /// One of them, if there are some and all are away.
-fn absent_keeper(mesh: &Mesh, name: &str) -> Option<EntityId> {
-    let keepers = keepers(mesh, name);
+fn absent_keeper(joining: &Joining) -> Option<EntityId> {
+    let Joining { mesh, name, .. } = joining;
+    let keepers = keepers(joining);
     let is_there = mesh.find_nodes(offers::replicas(name)).iter().any(|it| keepers.contains(&it.id));
     keepers.first().copied().filter(|_| !is_there)
 }
 
 /// Opens the log of a daemon. Without named voters it founds none while the mesh knows of a copy, though nobody can reach that.
 pub(super) async fn open(joining: &Joining) -> Result<ReplicatedLog, LogError> {
-    let Joining { mesh, name, voters, founders, keep, .. } = joining;
-    let opening = mesh.log(name).keep(*keep);
+    let Joining { mesh, name, voters, founders, dead, keep, .. } = joining;
+    let opening = mesh.log(name).keep(*keep).without(dead.iter().copied());
     if let Some(nodes) = founders {
         return opening.voters(nodes.clone()).open().await;
     }
     loop {
-        let absent = absent_keeper(mesh, name);
+        let absent = absent_keeper(joining);
         // A node that is not named never founds a log.
         let opening = match absent {
             Some(node) => opening.clone().voters([node]),
@@ -146,8 +155,8 @@ pub(super) async fn open(joining: &Joining) -> Result<ReplicatedLog, LogError> {
             loop {
                 rt::sleep(LOOKS).await;
                 let has_changed = match absent {
-                    Some(_) => keepers(mesh, name).is_empty(),
-                    None => absent_keeper(mesh, name).is_some(),
+                    Some(_) => keepers(joining).is_empty(),
+                    None => absent_keeper(joining).is_some(),
                 };
                 // To a node with a copy it is all the same.
                 if has_changed && mesh.is_marked(mesh.id(), &mesh.inner.replicas, name) == Some(false) {
@@ -192,7 +201,7 @@ pub(super) async fn found(joining: &Joining) {
             }
             continue;
         }
-        while there.len() < *voters && keepers(mesh, name).is_empty() {
+        while there.len() < *voters && keepers(joining).is_empty() {
             let Some(node) = seek(joining, &there, &[], &mut promises).await else { break };
             there.push(node);
         }
@@ -299,12 +308,13 @@ async fn join_again(kind: &Kind, joining: Joining) {
 
 /// Waits until no node, this one included, has been known to have a copy of the daemon's log for a while. So this one has no vote, and who
 /// still wants to found the log asks again.
-pub(super) async fn until_in_vain(Joining { mesh, name, .. }: &Joining) {
+pub(super) async fn until_in_vain(joining: &Joining) {
+    let Joining { mesh, name, .. } = joining;
     let mut since = rt::now();
     while rt::now() < since + IN_VAIN {
         rt::sleep(WAITS).await;
         let is_blank = mesh.is_marked(mesh.id(), &mesh.inner.replicas, name) == Some(false);
-        if !is_blank || !keepers(mesh, name).is_empty() {
+        if !is_blank || !keepers(joining).is_empty() {
             since = rt::now();
         }
     }

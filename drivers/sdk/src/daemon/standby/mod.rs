@@ -52,7 +52,7 @@ impl<D: Daemon> Spawning<D> {
     /// [`Self::on`], [`Self::needs`] and zones. But with [`Self::starting_from`] all first voters have to spawn it. It is
     /// [durable](Self::durable), so each member needs a directory.
     pub fn standby(self, voters: usize) -> StandbySpawning<D> {
-        StandbySpawning { like: self, voters, founders: None, keep: KEEP }
+        StandbySpawning { like: self, voters, founders: None, dead: Vec::new(), keep: KEEP }
     }
 }
 
@@ -62,6 +62,7 @@ pub struct StandbySpawning<D> {
     like: Spawning<D>,
     voters: usize,
     founders: Option<Vec<EntityId>>,
+    dead: Vec<EntityId>,
     keep: u64,
 }
 
@@ -77,6 +78,15 @@ impl<D: Daemon> StandbySpawning<D> {
     /// [`ReplicatedLogBuilder::voters`](crate::ReplicatedLogBuilder::voters).
     pub fn voters(self, nodes: impl IntoIterator<Item = EntityId>) -> Self {
         Self { founders: Some(nodes.into_iter().collect()), ..self }
+    }
+
+    /// The way out when dead nodes hold up its founding: these are gone for good, and are not waited for while they cannot be reached. Say it
+    /// on all nodes that spawn it. Hosts are told when they are recruited; those that were recruited before are not.
+    ///
+    /// It begins anew, without the state that those nodes had. Should one of them come back with a copy, there are two daemons of this name. See
+    /// [`ReplicatedLogBuilder::without`](crate::ReplicatedLogBuilder::without).
+    pub fn without(self, nodes: impl IntoIterator<Item = EntityId>) -> Self {
+        Self { dead: nodes.into_iter().collect(), ..self }
     }
 
     /// This member keeps so many bytes of the newest records of its log; 16 MiB without this. Who lacks older ones gets a snapshot.
@@ -100,7 +110,7 @@ impl<D: Daemon> StandbySpawning<D> {
     }
 
     async fn begin(self) -> Result<Standby> {
-        let Self { like, voters, founders, keep } = self;
+        let Self { like, voters, founders, dead, keep } = self;
         like.check()?;
         let Spawning { mesh, name, mut terms, image, .. } = like;
         if !(MIN_VOTERS..=MAX_VOTERS).contains(&voters)
@@ -116,7 +126,7 @@ impl<D: Daemon> StandbySpawning<D> {
         terms.is_durable = true;
         let first = image.map_or_else(|| Ok(Image::default()), |image| first_image(&name, &image))?;
         service::begin(&mesh).await?;
-        let joining = Joining { mesh, name, terms, voters, founders, keep };
+        let joining = Joining { mesh, name, terms, voters, founders, dead, keep };
         joining.check_guards().map_err(DaemonError::Settings)?;
         // A host would begin with the default state.
         let may_recruit = first == Image::default();

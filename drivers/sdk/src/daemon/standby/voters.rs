@@ -101,7 +101,8 @@ async fn seek(member: &Member, status: &Status, lost: EntityId, promises: &mut P
     let (mesh, name, terms) = (member.mesh.clone(), member.name.clone(), member.terms.clone());
     // A node that is not named never founds a log.
     let founders = Some(vec![mesh.id()]);
-    let joining = Joining { mesh, name, terms, voters: member.voters, founders, keep: member.keep };
+    let joining =
+        Joining { mesh, name, terms, voters: member.voters, founders, dead: Vec::new(), keep: member.keep };
     recruit::seek(&joining, &left, &out, promises).await.is_some()
 }
 
