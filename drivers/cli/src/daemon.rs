@@ -102,13 +102,30 @@ fn told(it: &About, host: EntityId) -> Value {
     let input =
         |it: &Input| json!({"names": it.names, "waiting": it.waiting, "lag_us": it.lag.as_micros() as u64});
     let inputs: Vec<_> = it.inputs.iter().map(input).collect();
-    json!({
+    let told = json!({
         "event": "daemon", "id": it.id.to_string(), "name": it.name, "kind": it.kind, "host": host.to_string(),
         "durable": it.is_durable, "voters": it.voters, "moves": it.moves, "bytes": it.size,
         "events": it.events, "steps": it.steps, "errors": it.errors, "inputs": inputs, "told": it.told,
-        "halted": it.halt.as_ref().map(ToString::to_string), "unguarded": it.unguarded, "refused": it.refused,
-        "stalled": stall(it),
-    })
+    });
+    with_troubles(told, Some(it))
+}
+
+/// All that can be amiss with a daemon, each by the name of its field or row.
+fn troubles(it: Option<&About>) -> [(&'static str, Option<String>); 4] {
+    [
+        ("halted", it.and_then(|it| it.halt.as_ref()).map(ToString::to_string)),
+        ("stalled", it.and_then(stall).map(String::from)),
+        ("unguarded", it.and_then(|it| it.unguarded.clone())),
+        ("refused", it.and_then(|it| it.refused.clone())),
+    ]
+}
+
+/// Adds a field for each to an object: a text, or `null`.
+fn with_troubles(mut object: Value, it: Option<&About>) -> Value {
+    for (name, why) in troubles(it) {
+        object[name] = json!(why);
+    }
+    object
 }
 
 fn stall(it: &About) -> Option<&'static str> {
@@ -154,6 +171,7 @@ async fn stats(mesh: &Mesh, daemon: &str, output: Output) -> Result<()> {
     for Input { names, waiting, lag, .. } in &it.inputs {
         rows.push(("reads", format!("{}: {waiting} waiting, {} behind", printable(names), millis(*lag))));
     }
+    rows.extend(troubles(Some(&it)).into_iter().filter_map(|(name, why)| Some((name, printable(&why?)))));
     output.table(&printable(&it.name), &rows);
     Ok(())
 }
@@ -180,7 +198,8 @@ async fn why(mesh: &Mesh, daemon: &str, output: Output) -> Result<()> {
     for (node, verdict) in mesh.daemon(it.id).why().await.map_err(failure)? {
         let (free, why) = (verdict.as_ref().ok(), verdict.as_ref().err().map(ToString::to_string));
         let why = it.halt.as_ref().filter(|_| node == host).map(ToString::to_string).or(why);
-        output.emit(&json!({"event": "verdict", "node": node.to_string(), "runs": node == host, "free": free, "why": why}));
+        let told = json!({"event": "verdict", "node": node.to_string(), "runs": node == host, "free": free, "why": why});
+        output.emit(&with_troubles(told, (node == host).then_some(&it)));
         let says = match verdict {
             _ if node == host => printable(&format!("runs it{}", trouble(&it))),
             Ok(free) => format!("could run it, and {} % would stay free", free / 10),

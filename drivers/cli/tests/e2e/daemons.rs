@@ -68,8 +68,8 @@ async fn it_says_that_a_daemon_is_refused_or_halted() -> net_sdk::Result<()> {
     let _count = a.host::<Count>("count").reads("plant/*").spawn_on(b.id()).await?;
     let (invite, dir) = (a.invite().to_string(), dir.path().to_str().expect("UTF-8"));
     let net = |args: &[&str]| run(&[&["daemon"], args, &["--to", &invite, "--dir", dir]].concat());
-    let text = || {
-        let output = net(&["ls"]);
+    let text = |args: &[&str]| {
+        let output = net(args);
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     };
     let has = |value: &serde_json::Value, words: &str| value.as_str().is_some_and(|it| it.contains(words));
@@ -79,13 +79,20 @@ async fn it_says_that_a_daemon_is_refused_or_halted() -> net_sdk::Result<()> {
     until(&a, b.id(), |it| it.refused.is_some()).await;
     let (listed, words) = (last(&net(&["ls", "--json"])), "does not let this node read `plant/*`");
     assert!(has(&listed["refused"], words) && listed["halted"].is_null(), "{listed}");
-    assert!(text().contains(words));
+    assert!(text(&["ls"]).contains(words));
+    let stats = text(&["stats", "count"]);
+    assert!(stats.contains(words) && !stats.contains("halted"), "{stats}");
+    let verdicts = told(&net(&["why", "count", "--json"]));
+    assert!(verdicts.iter().any(|it| it["runs"] == true && has(&it["refused"], words)), "{verdicts:?}");
+    assert!(verdicts.iter().all(|it| it["runs"] == true || it["refused"].is_null()), "{verdicts:?}");
 
     b.guard("plant/*", Guard::new([Right::Read])).await?;
     until(&a, b.id(), |it| it.halt.is_some()).await;
     let (listed, words) = (last(&net(&["ls", "--json"])), "lacks `Right::Read` on `plant/*`");
     assert!(has(&listed["halted"], words), "{listed}");
-    assert!(text().contains("; halted: it runs for"));
+    assert!(text(&["ls"]).contains("; halted: it runs for"));
+    let stats = text(&["stats", "count"]);
+    assert!(stats.lines().any(|row| row.contains("halted") && row.contains(words)), "{stats}");
     let verdicts = told(&net(&["why", "count", "--json"]));
     assert!(verdicts.iter().any(|it| it["runs"] == true && has(&it["why"], words)), "{verdicts:?}");
     Ok(())
