@@ -102,7 +102,7 @@ impl Hosted {
         let mut json = Draft::new();
         serde_json::to_writer(&mut json, value).map_err(|why| DaemonError::Json(why.to_string()))?;
         let len = json.size();
-        self.open()?.put(move |state| Event::Told(json.finish(&mut state.block)), len, None).await
+        self.open()?.put(|state| Event::Told(json.finish(&mut state.block)), len, None).await
     }
 
     /// The same with bytes as they are.

@@ -27,10 +27,11 @@ impl Draft {
         self.used + self.long.len()
     }
 
-    /// A short one goes into the rest of this block, or into a new one.
-    pub(super) fn finish(self, block: &mut Option<Box<BytesMut>>) -> Bytes {
+    /// A short one goes into the rest of this block, or into a new one. The draft is borrowed, as each future that it moved through
+    /// would copy it.
+    pub(super) fn finish(&mut self, block: &mut Option<Box<BytesMut>>) -> Bytes {
         if !self.long.is_empty() {
-            return self.long.into();
+            return mem::take(&mut self.long).into();
         }
         let block: &mut BytesMut = block.get_or_insert_default();
         if block.capacity() < self.used {
