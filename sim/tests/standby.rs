@@ -255,6 +255,21 @@ fn voters_are_in_different_zones_and_a_lost_one_is_replaced() {
     until(&mut all, &count, Health::Dead);
 }
 
+/// The dead are most of the witnesses, and had all copies.
+#[test]
+fn it_is_founded_with_recruits_and_without_nodes_that_are_said_to_be_dead() {
+    let mut all = Machines::new(&[""; 7]);
+    let _old = spawn(&mut all, [4, 5, 6], |it| it);
+    all.run_for(secs(10));
+    (3..7).for_each(|host| all.crash(host));
+    let _hosts = [1, 2].map(|host| {
+        let mesh = all.node(host);
+        all.on(host, async move { mesh.hosts::<Count>().await.expect("it hosts") })
+    });
+    let [count] = spawn(&mut all, [0], |it| it.without([3, 4, 5, 6].map(id)));
+    until_voting(&mut all, &count, [id(1), id(2)]);
+}
+
 #[test]
 fn its_log_is_trimmed_and_a_new_member_serves_and_moves_it() {
     let mut all = Machines::new(&[""; 4]);
