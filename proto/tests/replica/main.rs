@@ -35,12 +35,13 @@ fn no_random_order_breaks_a_promise() {
     orders::walks(0..2_000, SOME);
 }
 
-/// Somebody stands for election, and leads; then its log grows.
+/// Somebody stands for election and may get a record, or two timers fire; nothing crashes, is wiped or is cut. Both searches stop at
+/// their cap with states left over, so longer orders are not tried.
 #[cfg_attr(not(feature = "planted"), test)]
-fn no_order_of_an_election_breaks_a_promise() {
+fn the_first_states_of_an_election_without_faults_break_no_promise() {
     let none = Limits { timers: 0, records: 0, crashes: 0, wipes: 0, cuts: 0 };
     for limits in [Limits { timers: 1, records: 1, ..none }, Limits { timers: 2, ..none }] {
-        println!("{} states", orders::every(limits, 20_000));
+        println!("{} states", orders::shortest(limits, 20_000));
     }
 }
 

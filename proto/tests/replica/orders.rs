@@ -1,4 +1,4 @@
-//! Three nodes that keep a log, and one that may learn, in any order of events: which frame arrives next, which write is durable, who
+//! Three nodes that keep a log, and one that may learn, in many orders of events: which frame arrives next, which write is durable, who
 //! stands for election, and when somebody loses its power, its files or its connections. Nothing depends on time.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -250,8 +250,9 @@ pub fn walks(seeds: Range<u64>, limits: Limits) {
     }
 }
 
-/// Every order of events, up to so many different states. Answers how many there were.
-pub fn every(limits: Limits, most: usize) -> usize {
+/// The shortest orders of events, breadth first. It stops without failing once it has seen `most` different states, and answers how many
+/// it saw: only fewer than `most` means that these were all.
+pub fn shortest(limits: Limits, most: usize) -> usize {
     let (mut seen, mut next) = (BTreeSet::new(), VecDeque::from([State::new(limits)]));
     while let Some(state) = next.pop_front().filter(|_| seen.len() < most) {
         if state.is_quiet() {
