@@ -1,4 +1,4 @@
-//! All that can happen to a few nodes which pass one daemon around, each with the real machine.
+//! All that can happen, within small budgets, to a few nodes which pass one daemon around, each with the real machine.
 //!
 //! A request that was sent once can arrive at any time and again and again, or never. Its answer reaches who still waits for it, or gets
 //! lost. An image is the number of steps that it has.
@@ -344,14 +344,16 @@ fn explore(nodes: usize, left: Budget) -> Result<usize, &'static str> {
     if reached.len() == seen.len() { Ok(seen.len()) } else { Err("it is stuck") }
 }
 
-/// Nodes, and what may happen to them: each single and each double fault at each point of a move there and back, and of one further on.
+/// Nodes, and what may happen to them at each point of a move there and back, and of one further on: up to two crashes, or one wipe.
+/// That is not each pair of faults: no world has two wipes, or a wipe and a step, and none of three nodes has a step.
 const WORLDS: [(usize, Budget); 4] = [
     (2, Budget { moves: 2, steps: 1, crashes: 2, wipes: 0, forces: 0 }),
     (3, Budget { moves: 2, steps: 0, crashes: 0, wipes: 1, forces: 0 }),
     (2, Budget { moves: 3, steps: 1, crashes: 1, wipes: 0, forces: 0 }),
     (3, Budget { moves: 2, steps: 0, crashes: 2, wipes: 0, forces: 0 }),
 ];
-/// The same for a force before, in and after a move; for one between two moves; and for two that do not know of each other.
+/// A force before, in and after a move; one between two moves; and two that do not know of each other. Only the second world has both a
+/// wipe and a crash, with two nodes and no step.
 const FORCED: [(usize, Budget); 4] = [
     (2, Budget { moves: 1, steps: 1, crashes: 2, wipes: 0, forces: 1 }),
     (2, Budget { moves: 1, steps: 0, crashes: 1, wipes: 1, forces: 1 }),
@@ -361,7 +363,7 @@ const FORCED: [(usize, Budget); 4] = [
 
 // Where bugs are planted, one test calls the other.
 #[cfg_attr(not(feature = "planted"), test)]
-fn one_copy_runs_with_all_steps_whatever_happens() {
+fn one_copy_runs_with_all_steps_within_each_budget() {
     for (nodes, budget) in WORLDS {
         let states = explore(nodes, budget).unwrap_or_else(|why| panic!("{why}: {nodes} nodes, {budget:?}"));
         println!("{nodes} nodes, {budget:?}: {states} states");
@@ -370,7 +372,7 @@ fn one_copy_runs_with_all_steps_whatever_happens() {
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
-fn after_a_force_one_copy_is_left_whatever_happens() {
+fn after_a_force_one_copy_is_left_within_each_budget() {
     for (nodes, budget) in FORCED {
         let states = explore(nodes, budget).unwrap_or_else(|why| panic!("{why}: {nodes} nodes, {budget:?}"));
         println!("{nodes} nodes, {budget:?}: {states} states");
@@ -383,8 +385,8 @@ fn after_a_force_one_copy_is_left_whatever_happens() {
 fn planted_bugs_are_found() {
     use net_proto::planted::{ALL, Bug, choose};
 
-    one_copy_runs_with_all_steps_whatever_happens();
-    after_a_force_one_copy_is_left_whatever_happens();
+    one_copy_runs_with_all_steps_within_each_budget();
+    after_a_force_one_copy_is_left_within_each_budget();
     for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_moves() && !bug.of_placement()) {
         choose(*bug);
         let worlds = if matches!(bug, Bug::ForcedTwice | Bug::ForceUnheard) { FORCED } else { WORLDS };
