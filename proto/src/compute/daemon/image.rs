@@ -55,7 +55,7 @@ pub enum Origin {
 /// Something that a daemon says to others.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Output {
-    /// Counts the outputs of the daemon, from 1, wherever it runs. Who hears a number again has the output already.
+    /// Counts the outputs of the daemon, from 1, wherever it runs. A channel that gets a number again has the output already.
     pub sequence: u64,
     /// The name that it goes to, at most 64 bytes.
     pub to: String,
