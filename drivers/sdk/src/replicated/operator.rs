@@ -88,6 +88,7 @@ impl RemoteLog {
 
     /// As [`Log::append_all`](crate::Log::append_all) at that node; the answer is the position of the last record. It takes the right to [`Write`](Right::Write) the
     /// name, too. `Ok`: they are committed. After an error with which the call [may have run](CallError::ran) they may be, all or none.
+    /// Nothing tells a repeated call from a new one, so appending them again can put them into the log twice.
     pub fn append_all<R: AsRef<[u8]>>(&self, records: &[R]) -> Call<u64> {
         let records = records.iter().map(|record| record.as_ref().to_vec()).collect();
         self.peer.call(RECORDS, &(&self.name, Asked::Append(records)))
