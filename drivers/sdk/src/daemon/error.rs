@@ -86,7 +86,7 @@ pub enum DaemonError {
         "four threads of this kind of daemons hang on the node: move its daemons away, start the program again, and find out what they wait for"
     )]
     Hangs,
-    /// It has events of 1,024 channels, and another one came.
+    /// A standby has events of 1,024 channels, and its first call or `tell` came: these count as one more.
     #[error("the daemon has events of 1,024 channels, and can have no more: let several publish on one")]
     Sources,
     /// What it is to be told is above the limit.

@@ -134,7 +134,7 @@ pub trait Daemon: Default + Serialize + DeserializeOwned + Send + 'static {
 pub enum Event {
     /// Somebody published under a name that it [reads](Spawning::reads). Each event comes once, and those of a publisher in order.
     Published(channel::Event),
-    /// A publisher discarded events before the daemon got them.
+    /// A publisher discarded events before the daemon got them, or the daemon cannot take them: its lines say why then.
     Lost {
         /// Who.
         publisher: EntityId,

@@ -96,6 +96,8 @@ pub(super) struct Task<D: Daemon> {
     pub(super) is_paused: bool,
     /// It is somebody else's, and gets nothing there that its publishers guard by themselves, unless its host lends that.
     pub(super) is_guest: bool,
+    /// Its lines say that it takes no more sources.
+    is_crowded: bool,
     /// Where it says something.
     channels: Vec<Channel>,
     /// Takes the calls of others.
@@ -134,6 +136,7 @@ impl<D: Daemon> Task<D> {
             sources: Vec::new(),
             is_paused: false,
             is_guest: false,
+            is_crowded: false,
             channels: Vec::new(),
             served: None,
         }
@@ -590,7 +593,18 @@ impl<D: Daemon> Task<D> {
         let mut state = self.shared.state();
         // There is room: only this task takes the last of it.
         let taken = state.cell.handle_event(self.shared.now(), (from, position), event, len);
-        taken.map_err(|_| DaemonError::Sources)
+        if taken != Err(net_proto::daemon::Refused::Sources) {
+            return taken.map_err(|_| DaemonError::Sources);
+        }
+        // The image has no room for its position. Whoever may publish must not be able to end the daemon by that.
+        _ = state.cell.handle_told(self.shared.now(), Event::Lost { publisher: by, channel }, 0);
+        drop(state);
+        if !mem::replace(&mut self.is_crowded, true) {
+            let why = DaemonError::Sources;
+            tracing::warn!(daemon = %self.shared.name, %why, "a daemon goes on without the events of further channels");
+            self.write(|all| all.write(self.shared.wall(), &why.to_string()));
+        }
+        Ok(())
     }
 }
 
