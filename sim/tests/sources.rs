@@ -64,3 +64,14 @@ fn a_channel_too_many_is_lost_and_the_daemon_goes_on() {
     assert!(notes.got.is_empty() && notes.lost > 0, "{notes:?}");
     assert_eq!(daemon.lines().iter().filter(|line| line.text.contains("1,024 channels")).count(), 1);
 }
+
+#[test]
+fn a_daemon_hears_that_the_positions_of_a_publisher_went_back() {
+    let mut all = Machines::new(&[""; 2]);
+    let source = Source { by: id(0), name: "plant/7".into(), part: "plant/*".into() };
+    let daemon = spawn(&mut all, [source].into_iter(), Position::new(u64::MAX - 1, 1));
+    let _open = publish(&mut all, "plant/7", 1);
+    let notes = notes(&mut all, &daemon);
+    assert!(notes.lost > 0, "{notes:?}");
+    assert!(daemon.lines().iter().any(|line| line.text.contains("went back")));
+}

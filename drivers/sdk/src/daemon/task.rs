@@ -571,6 +571,19 @@ impl<D: Daemon> Task<D> {
                 let len = event.bytes.len();
                 (event.publisher, channel, event.position, Event::Published(event), len)
             }
+            Item::Lost { publisher, channel, from, to } if to.major < from.major => {
+                // The cell would drop this with the events behind it: it cannot know which of them it has had in an earlier time.
+                let line =
+                    format!("{channel} went back from {from} to {to}: its events up to {from} are not taken");
+                tracing::warn!(daemon = %self.shared.name, ?publisher, "{line}");
+                self.write(|all| all.write(self.shared.wall(), &line));
+                _ = self.shared.state().cell.handle_told(
+                    self.shared.now(),
+                    Event::Lost { publisher, channel },
+                    0,
+                );
+                return Ok(());
+            }
             Item::Lost { publisher, channel, to, .. } => {
                 (publisher, channel.clone(), to, Event::Lost { publisher, channel }, 0)
             }
