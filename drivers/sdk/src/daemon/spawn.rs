@@ -172,7 +172,8 @@ impl<D: Daemon> Spawning<D> {
     /// A durable daemon that was spawned here and has moved is not started a second time: its handle says whether it
     /// [is here](Hosted::is_here). So a program can spawn the same at each of its starts. With one that another node has spawned and that has
     /// come here, this goes on only if that node is named as an [operator](Self::operator); else it fails with [`DaemonError::Settings`].
-    /// It also does if anything else is said of it than that node said, unless this one may [force](Self::force) it.
+    /// It also does if anything else is said of it than that node said, unless this one may [force](Self::force) it. If that
+    /// node is named, its daemon is not started a second time either when it has left.
     pub async fn spawn(self) -> Result<Hosted> {
         rt::enter(self.mesh.rt(), Box::pin(self.begin(false))).await.map(|(hosted, _)| hosted)
     }
@@ -236,7 +237,7 @@ impl<D: Daemon> Spawning<D> {
         }
         service::begin(&mesh).await?;
         let roster = &mesh.inner.daemons;
-        let known = || match store.as_ref().and_then(|store| by_name(store, &name, mesh.id())) {
+        let known = || match store.as_ref().and_then(|store| by_name(store, &name, &terms, mesh.id())) {
             Some(title) if is_foreign(&title.chain, &terms, mesh.id()) => {
                 let creator = title.chain.creator();
                 Err(DaemonError::Settings(format!(
@@ -278,11 +279,15 @@ impl<D: Daemon> Spawning<D> {
     }
 }
 
-/// The daemon that a node means by a name: the one that it owns, or else the one that it spawned.
-fn by_name(store: &Store, name: &str, me: EntityId) -> Option<Arc<Title>> {
+/// The daemon that a node means by a name: the one that it owns, or else the one that it spawned, or else one that has left, and with which
+/// these terms would go on if it were here.
+fn by_name(store: &Store, name: &str, terms: &Terms, me: EntityId) -> Option<Arc<Title>> {
+    let is_own = |it: &Title| it.chain.creator() == me;
+    let is_trusted =
+        |it: &Title| it.terms.kind == terms.kind && terms.operators.contains(&it.chain.creator());
     let titles =
-        store.titles(|it| it.chain.name() == name && (it.standing.owns() || it.chain.creator() == me));
-    titles.into_iter().max_by_key(|title| title.standing.owns())
+        store.titles(|it| it.chain.name() == name && (it.standing.owns() || is_own(it) || is_trusted(it)));
+    titles.into_iter().max_by_key(|title| (title.standing.owns(), is_own(title)))
 }
 
 /// Whether a daemon came from a creator whom these terms do not trust. That could move it away with all that it is told and reads here.

@@ -1,0 +1,88 @@
+//! A daemon is spawned again: by another node than at first, or with other patterns.
+
+use net_sdk::daemon::{Cx, Daemon, Event, Host, Hosted, Spawning};
+use serde::{Deserialize, Serialize};
+
+use crate::common::machines::{Machines, id};
+use crate::common::secs;
+
+/// Says the numbers that it is called with, and counts what it reads.
+#[derive(Default, Serialize, Deserialize)]
+struct Echo(u64);
+
+impl Daemon for Echo {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        match &event {
+            Event::Published(_) => self.0 += 1,
+            Event::Called { .. } => {
+                if let Ok(number) = event.json::<u64>() {
+                    cx.emit("said/a", &number);
+                }
+                cx.answer(&self.0);
+            }
+            _ => {}
+        }
+    }
+}
+
+fn echo(all: &mut Machines, at: u32) -> Spawning<Echo> {
+    all.node(at).host::<Echo>("echo").serves().publishes("said/a").durable()
+}
+
+fn spawn(all: &mut Machines, at: u32, how: impl FnOnce(Spawning<Echo>) -> Spawning<Echo>) -> Hosted {
+    let like = how(echo(all, at));
+    let hosted = all.on(at, async { like.spawn().await.unwrap() });
+    all.run_for(secs(3));
+    hosted
+}
+
+fn hosts(all: &mut Machines, at: u32) -> Host {
+    let hosting = all.node(at).hosts::<Echo>();
+    let host = all.on(at, async { hosting.await.unwrap() });
+    all.run_for(secs(3));
+    host
+}
+
+fn restart(all: &mut Machines, at: u32) {
+    all.crash(at);
+    all.start(at);
+    all.run_for(secs(5));
+}
+
+#[test]
+fn an_operator_that_went_on_with_a_daemon_starts_no_second_one_when_it_has_left() {
+    let mut all = Machines::new(&[""; 3]);
+    let (heir, _host) = (hosts(&mut all, 0), hosts(&mut all, 2));
+    let like = echo(&mut all, 1).operator(id(2));
+    let daemon = all.on(1, async { like.spawn_on(id(2)).await.unwrap().id() });
+    let program = |all: &mut Machines| {
+        restart(all, 2);
+        (hosts(all, 2), spawn(all, 2, |it| it.operator(id(1))))
+    };
+    let (host, own) = program(&mut all);
+    assert_eq!(own.id(), daemon);
+    all.on(2, async move { host.leave().await.unwrap() });
+    let (_host, again) = program(&mut all);
+    assert_eq!((again.id(), again.is_here(), heir.daemons().len()), (daemon, false, 1));
+}
+
+#[test]
+fn an_operator_that_forced_a_daemon_starts_no_second_one_when_it_has_left() {
+    let mut all = Machines::new(&[""; 3]);
+    let heir = hosts(&mut all, 0);
+    let first = spawn(&mut all, 1, |it| it.operator(id(2)));
+    let (daemon, image, reference) = (first.id(), first.image().unwrap(), all.node(2).daemon(first.id()));
+    let same = reference.clone();
+    all.on(2, async move { same.host().await.unwrap() });
+    all.crash(1);
+    let host = hosts(&mut all, 2);
+    let like = echo(&mut all, 2).operator(id(1)).starting_from(image);
+    all.on(2, async move {
+        let _forced = like.force(&reference).await.unwrap();
+        host.leave().await.unwrap();
+    });
+    restart(&mut all, 2);
+    let _host = hosts(&mut all, 2);
+    let again = spawn(&mut all, 2, |it| it.operator(id(1)));
+    assert_eq!((again.id(), again.is_here(), heir.daemons().len()), (daemon, false, 1));
+}
