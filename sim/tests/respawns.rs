@@ -1,6 +1,6 @@
 //! A daemon is spawned again: by another node than at first, or with other patterns.
 
-use net_sdk::daemon::{Cx, Daemon, Event, Host, Hosted, Spawning};
+use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Host, Hosted, Spawning};
 use serde::{Deserialize, Serialize};
 
 use crate::common::machines::{Machines, id};
@@ -85,4 +85,20 @@ fn an_operator_that_forced_a_daemon_starts_no_second_one_when_it_has_left() {
     let _host = hosts(&mut all, 2);
     let again = spawn(&mut all, 2, |it| it.operator(id(1)));
     assert_eq!((again.id(), again.is_here(), heir.daemons().len()), (daemon, false, 1));
+}
+
+#[test]
+fn a_spare_that_would_publish_under_a_wider_pattern_is_refused() {
+    let mut all = Machines::new(&[""; 4]);
+    let member = |all: &mut Machines, at: u32, names: &str| {
+        all.node(at).host::<Echo>("echo").publishes(names).standby(3).voters([0, 1, 2].map(id))
+    };
+    let begun = [0, 1, 2].map(|at| {
+        let like = member(&mut all, at, "said/a");
+        all.begin(at, async { like.spawn().await.unwrap() })
+    });
+    let _members = begun.map(|later| all.end(&later));
+    let wider = member(&mut all, 3, "said/*");
+    let refused = all.on(3, async { wider.spawn().await.err() });
+    assert!(matches!(&refused, Some(DaemonError::Settings(why)) if why.contains("`said/a`")), "{refused:?}");
 }

@@ -34,6 +34,9 @@ pub enum Refused {
     /// The node has other code than the first member, whose kind this is.
     #[error("the other members run it as a `{0}`: take that type, or another name")]
     Kind(String),
+    /// The node would publish under a pattern that has names in common with this channel, and is not the same. An output goes to one channel.
+    #[error("other members publish under `{0}`: say just that, or names that it does not have")]
+    Overlap(String),
     /// A later leader has taken over.
     #[error("another node has taken over")]
     Deposed,
@@ -266,6 +269,12 @@ impl Ledger {
         let first = self.kind.get_or_insert_with(|| kind.clone());
         if *first != kind {
             return Err(Refused::Kind(first.clone()));
+        }
+        let known = || self.channels.iter().map(|channel| &channel.names);
+        for new in publishes.iter().filter(|names| !known().any(|old| old == *names)) {
+            if let Some(old) = known().find(|old| covers(old, new) || covers(new, old)) {
+                return Err(Refused::Overlap(old.clone()));
+            }
         }
         self.zones.insert(node, zone);
         self.leaving.retain(|other| *other != node);
