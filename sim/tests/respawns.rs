@@ -1,5 +1,8 @@
 //! A daemon is spawned again: by another node than at first, or with other patterns.
 
+use std::sync::{Arc, Mutex};
+
+use net_sdk::channel::{Cursor, Item};
 use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Host, Hosted, Spawning};
 use serde::{Deserialize, Serialize};
 
@@ -101,4 +104,50 @@ fn a_spare_that_would_publish_under_a_wider_pattern_is_refused() {
     let wider = member(&mut all, 3, "said/*");
     let refused = all.on(3, async { wider.spawn().await.err() });
     assert!(matches!(&refused, Some(DaemonError::Settings(why)) if why.contains("`said/a`")), "{refused:?}");
+}
+
+/// What machine 0 hears of the daemon, from the oldest event on. `None` stands for a loss.
+fn listen(all: &mut Machines) -> Arc<Mutex<Vec<Option<u64>>>> {
+    let heard = Arc::<Mutex<Vec<Option<u64>>>>::default();
+    let (put, subscribing) = (heard.clone(), all.node(0).subscribe("said/a").after(Cursor::default()));
+    all.begin(0, async move {
+        let mut said = subscribing.await.unwrap();
+        while let Some(item) = said.next().await {
+            match item {
+                Item::Event(event) => put.lock().unwrap().push(Some(event.json().unwrap())),
+                Item::Lost { .. } => put.lock().unwrap().push(None),
+                _ => {}
+            }
+        }
+    });
+    all.run_for(secs(2));
+    heard
+}
+
+#[test]
+fn the_channel_of_a_guest_goes_on_when_its_host_becomes_its_patron() {
+    let mut all = Machines::new(&[""; 3]);
+    let early = listen(&mut all);
+    let _host = hosts(&mut all, 2);
+    let like = echo(&mut all, 1).operator(id(2));
+    let daemon = all.on(1, async { like.spawn_on(id(2)).await.unwrap().id() });
+    all.run_for(secs(5));
+    let say = |all: &mut Machines, number: u64| {
+        let echo = all.node(0).daemon(daemon);
+        all.on(0, async move { echo.call::<u64>(&number).await.unwrap() });
+        all.run_for(secs(1));
+    };
+    for number in 1..=3 {
+        say(&mut all, number);
+    }
+    restart(&mut all, 2);
+    let own = spawn(&mut all, 2, |it| it.operator(id(1)));
+    assert_eq!(own.id(), daemon);
+    let _again = hosts(&mut all, 2);
+    say(&mut all, 4);
+    let late = listen(&mut all);
+    all.run_for(secs(15));
+    for heard in [early, late] {
+        assert_eq!(*heard.lock().unwrap(), [1, 2, 3, 4].map(Some));
+    }
 }

@@ -156,7 +156,9 @@ impl<D: Daemon> Task<D> {
     /// Opens the channels on which the daemon publishes. Those that are open from an earlier stay go on.
     pub(super) async fn open(&mut self, terms: &Terms) -> Result<(), DaemonError> {
         self.channels.retain(|channel| terms.publishes.iter().any(|names| names == channel.name()));
-        let guest = terms.patron().filter(|patron| *patron != self.mesh.id());
+        // The patron may change, and the creator does not. Only what this node has both created and said opens the node's own channels.
+        let (me, creator) = (self.mesh.id(), self.shared.title().chain.creator());
+        let guest = if creator == me { terms.patron().filter(|patron| *patron != me) } else { Some(creator) };
         for names in &terms.publishes {
             if !self.channels.iter().any(|channel| channel.name() == names) {
                 let opening = self.mesh.channel(names.clone()).numbered(ProducerId(self.shared.id.number()));
