@@ -151,3 +151,29 @@ fn the_channel_of_a_guest_goes_on_when_its_host_becomes_its_patron() {
         assert_eq!(*heard.lock().unwrap(), [1, 2, 3, 4].map(Some));
     }
 }
+
+#[test]
+fn a_daemon_does_not_go_on_with_a_pattern_by_which_it_would_get_events_again() {
+    let mut all = Machines::new(&[""; 2]);
+    let mesh = all.node(0);
+    let _channel = all.on(0, async move {
+        let channel = mesh.channel("plant/*").open().await.unwrap();
+        channel.publish("plant/7", &1).unwrap();
+        channel
+    });
+    let count_and_stop = |all: &mut Machines, hosted: Hosted| {
+        all.run_for(secs(15));
+        let echo = all.node(0).daemon(hosted.id());
+        let count = all.on(0, async move { echo.call::<u64>(&()).await.unwrap() });
+        all.on(1, async move { hosted.stop().await.unwrap() });
+        all.run_for(secs(3));
+        count
+    };
+    let first = spawn(&mut all, 1, |it| it.reads("plant/7"));
+    assert_eq!(count_and_stop(&mut all, first), 1);
+    let again = spawn(&mut all, 1, |it| it.reads("plant/7").reads("plant/8"));
+    assert_eq!(count_and_stop(&mut all, again), 1);
+    let wider = echo(&mut all, 1).reads("plant/*");
+    let refused = all.on(1, async { wider.spawn().await.err() });
+    assert!(matches!(&refused, Some(DaemonError::Settings(why)) if why.contains("`plant/7`")), "{refused:?}");
+}

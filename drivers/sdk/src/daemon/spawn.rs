@@ -103,6 +103,9 @@ impl<D> fmt::Debug for Spawning<D> {
 impl<D: Daemon> Spawning<D> {
     /// It gets what is published under a name, or under all names of a pattern such as `plant/*`, whoever publishes there: everything that
     /// publishers still keep, then what comes. Call it again for other names.
+    ///
+    /// If its image has events that it got by a wider or a narrower pattern, it would get those again: [`Self::spawn`] fails with
+    /// [`DaemonError::Settings`].
     pub fn reads(mut self, names: impl Into<String>) -> Self {
         self.terms.reads.push(names.into());
         self
