@@ -146,7 +146,7 @@ impl Mesh {
     ///
     /// A key that a [guard](Guard::by) names can revoke what it granted. If it is the key of a node, the whole mesh learns of it.
     /// Otherwise only this node does, and only until it restarts: repeat it on each node that has the guard, and after each
-    /// restart.
+    /// restart. That takes a guard of this node's own: what a key granted that is of no node and named only by the root, the root revokes.
     ///
     /// The key of a node in another [subnet](crate::MeshBuilder::subnet) counts as that of no node: use it in its own.
     pub async fn revoke_grant(&self, by: &Identity, grant: &Grant) -> Result<Revoked> {
