@@ -223,12 +223,13 @@ impl Authority {
     /// Whether somebody revoked this after the time that a serial says.
     fn is_over(&self, by: EntityId, over: Over, serial: Micros) -> bool {
         let names_it = matches!(over, Over::Grant(_));
-        self.voids.get(&(by, over)).is_some_and(|until| names_it || serial <= *until)
+        let until = self.voids.get(&(by, over)).max(self.orphans.get(&by, &over));
+        until.is_some_and(|until| names_it || serial <= *until)
     }
 
     /// Whether one of these statements was revoked: by the root, or by who signed it or one on which it rests.
     fn is_revoked(&self, chain: &[Part]) -> bool {
-        !self.voids.is_empty()
+        !(self.voids.is_empty() && self.orphans.is_empty())
             && chain.iter().enumerate().any(|(at, (said, says))| {
                 let overs = Over::of(said, says);
                 let mut by = self.root.into_iter().chain(chain[at..].iter().map(|(above, _)| above.issuer));

@@ -7,6 +7,7 @@ mod ask;
 mod every;
 mod grant;
 mod guard;
+mod orphans;
 #[cfg(test)]
 mod tests;
 mod void;
@@ -24,6 +25,7 @@ pub use void::{Over, void, void_in};
 
 use ask::{Asker, Place};
 use guard::Guards;
+use orphans::Orphans;
 
 use crate::codec::Wire;
 use crate::handshake::MAX_GRANT;
@@ -158,6 +160,8 @@ pub struct Authority {
     voids: BTreeMap<(EntityId, Over), Micros>,
     /// Those of them that bring a grant.
     line: BTreeSet<Place>,
+    /// Those that brought none, and that the mesh has forgotten.
+    orphans: Orphans,
     /// Grants that were told, each by whom it is for and who told it: they count as if that node showed them.
     told: BTreeMap<(EntityId, EntityId), Grant>,
     /// What connected nodes showed.
@@ -180,6 +184,7 @@ impl Authority {
             own: Guards::default(),
             voids: BTreeMap::new(),
             line: BTreeSet::new(),
+            orphans: Orphans::default(),
             told: BTreeMap::new(),
             shown: BTreeMap::new(),
             turn: 0,
@@ -349,7 +354,8 @@ impl Authority {
     }
 
     /// A statement does not hold any more. Who was told a grant by it has to show that. What the root guards stays, and what
-    /// it revoked, or somebody whom a guard names: their grants count without them.
+    /// it revoked, or somebody whom a guard names: their grants count without them. So do those of a member, whose voids stay
+    /// within limits.
     pub fn forget(&mut self, said: &Statement) {
         if said.kind == GIVEN
             && let Ok(grant) = Grant::decode_exact(&said.body)
@@ -367,8 +373,11 @@ impl Authority {
         if said.kind == VOID
             && !self.decides(&said.issuer)
             && let Some(over) = Over::from_key(&said.key)
+            && let Some(serial) = self.voids.remove(&(said.issuer, over))
+            && self.place(said).is_none()
         {
-            self.voids.remove(&(said.issuer, over));
+            let matters = self.rests_on(&said.issuer);
+            self.turn += u64::from(self.orphans.keep(said.issuer, over, serial, matters) && matters);
         }
     }
 

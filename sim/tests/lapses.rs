@@ -1,0 +1,161 @@
+//! Rights that have ended stay so.
+
+use std::future::Future;
+use std::sync::{Arc, Mutex};
+
+use net_sdk::channel::{Item, Subscription};
+use net_sdk::{Grant, Guard, Identity, Mesh, Right, rt};
+use net_sim::{LinkConfig, World, WorldConfig, check, ensure};
+
+use crate::common::secs;
+
+type Verdict = Result<(), String>;
+
+fn run<F: Future<Output = Verdict> + Send + 'static>(name: &str, story: fn() -> F) {
+    check(name, 1, move |s| {
+        let mut world =
+            World::new(WorldConfig { right_clocks: true, ..s.config().link(LinkConfig::default()) });
+        let said = Arc::<Mutex<Option<Verdict>>>::default();
+        let put = said.clone();
+        world.spawn_task(move |runtime| {
+            rt::enter(runtime, async move {
+                let verdict = story().await;
+                *put.lock().unwrap() = Some(verdict);
+            })
+        });
+        world.eventually(secs(3000), "the story ends", |_| said.lock().unwrap().is_some())?;
+        let said = said.lock().unwrap().take().unwrap();
+        ensure(&world, said.is_ok(), || format!("{said:?}"))
+    });
+}
+
+#[derive(Clone, Default)]
+struct Diary(Arc<Mutex<Vec<String>>>);
+impl Diary {
+    fn all(&self) -> Vec<String> {
+        self.0.lock().unwrap().clone()
+    }
+    fn has(&self, what: &str) -> bool {
+        self.all().iter().any(|it| it == what)
+    }
+}
+
+/// Notes the events that come.
+fn listen(mut items: Subscription) -> Diary {
+    let diary = Diary::default();
+    let put = diary.clone();
+    std::mem::forget(rt::spawn(async move {
+        while let Some(item) = items.next().await {
+            if let Item::Event(event) = item {
+                put.0.lock().unwrap().push(event.json::<u32>().unwrap().to_string());
+            }
+        }
+    }));
+    diary
+}
+
+fn id(n: u8) -> Identity {
+    Identity::from_seed(&[n; 32])
+}
+
+fn joins(n: u8) -> Grant {
+    id(1).grant(id(n).id()).join().issue(rt::unix()).unwrap()
+}
+
+async fn office() -> Mesh {
+    Mesh::builder().root(&id(1)).start().await.unwrap()
+}
+
+async fn member(office: &Mesh, n: u8, grant: &Grant) -> Mesh {
+    Mesh::builder().identity(id(n)).join(&office.invite()).grant(grant).start().await.unwrap()
+}
+
+fn holds(ok: bool, why: String) -> Verdict {
+    if ok { Ok(()) } else { Err(why) }
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Ends {
+    Expires,
+    JoinRevoked,
+}
+
+/// `ops` (9) guards; the foreman (3) has a grant with a hop, passes it to the reader (4), and revokes that. Nobody restarts.
+async fn foreman(ends: Ends) -> Verdict {
+    let office = office().await;
+    let b = member(&office, 2, &joins(2)).await;
+    let ttl = if ends == Ends::Expires { secs(30) } else { secs(86_400) };
+    let join = id(1).grant(id(3).id()).join().ttl(ttl).issue(rt::unix()).unwrap();
+    let foreman = member(&office, 3, &join).await;
+    let a = member(&office, 4, &joins(4)).await;
+    let plant = b.channel("plant/*").guarded_by(id(9).id()).open().await.unwrap();
+    let upper =
+        id(9).grant(id(3).id()).in_mesh(b.mesh_id()).read("plant/*").hops(1).issue(rt::unix()).unwrap();
+    let lower = id(3).grant(a.id()).read("plant/*").under(&upper).issue(rt::unix()).unwrap();
+    a.show(&lower).await.unwrap();
+    rt::sleep(secs(2)).await;
+    let diary = listen(a.subscribe("plant/*").await.unwrap());
+    plant.publish("plant/7", &1).unwrap();
+    rt::sleep(secs(2)).await;
+    let _revoked = foreman.revoke_grant(&id(3), &lower).await.unwrap();
+    rt::sleep(secs(3)).await;
+    plant.publish("plant/7", &2).unwrap();
+    rt::sleep(secs(7)).await;
+    assert!(diary.has("1") && !diary.has("2"), "{:?}", diary.all());
+    match ends {
+        Ends::JoinRevoked => _ = office.revoke_grant(&id(1), &join).await.unwrap(),
+        Ends::Expires => {}
+    }
+    let began = rt::now();
+    plant.publish("plant/7", &3).unwrap();
+    for _ in 0..120 {
+        if diary.has("3") {
+            break;
+        }
+        rt::sleep(secs(1)).await;
+    }
+    holds(
+        !diary.has("3"),
+        format!("after {:?} the revoked reader has {:?}", rt::now().since(began), diary.all()),
+    )
+}
+
+#[test]
+fn a_revocation_stays_when_its_issuer_has_no_grant_any_more() {
+    run("issuer_has_no_grant_any_more", || foreman(Ends::Expires));
+}
+
+#[test]
+fn a_revocation_stays_when_its_issuer_loses_his_membership() {
+    run("issuer_loses_his_membership", || foreman(Ends::JoinRevoked));
+}
+
+/// The reader (4) admitted the foreman (3). It ends his membership after he has revoked its grant.
+#[test]
+fn the_revoked_cannot_undo_its_revocation() {
+    run("undo", || async {
+        let office = office().await;
+        office.guard_all(&id(1), "plant/*", Guard::new([Right::Read]).by(id(9).id())).await.unwrap();
+        let b = member(&office, 2, &joins(2)).await;
+        let deputy = id(1).grant(id(4).id()).join().hops(1).issue(rt::unix()).unwrap();
+        let a = member(&office, 4, &deputy).await;
+        let foreman =
+            member(&office, 3, &id(4).grant(id(3).id()).join().under(&deputy).issue(rt::unix()).unwrap())
+                .await;
+        let plant = b.channel("plant/*").open().await.unwrap();
+        let upper =
+            id(9).grant(id(3).id()).in_mesh(b.mesh_id()).read("plant/*").hops(1).issue(rt::unix()).unwrap();
+        let lower = id(3).grant(a.id()).read("plant/*").under(&upper).issue(rt::unix()).unwrap();
+        a.show(&lower).await.unwrap();
+        rt::sleep(secs(2)).await;
+        let diary = listen(a.subscribe("plant/*").await.unwrap());
+        let _revoked = foreman.revoke_grant(&id(3), &lower).await.unwrap();
+        rt::sleep(secs(3)).await;
+        plant.publish("plant/7", &2).unwrap();
+        rt::sleep(secs(7)).await;
+        assert!(!diary.has("2"));
+        let _revoked = a.revoke(&id(4), id(3).id()).await.unwrap();
+        rt::sleep(secs(10)).await;
+        holds(!diary.has("2"), format!("{:?}", diary.all()))
+    });
+}
