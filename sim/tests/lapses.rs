@@ -159,3 +159,29 @@ fn the_revoked_cannot_undo_its_revocation() {
         holds(!diary.has("2"), format!("{:?}", diary.all()))
     });
 }
+
+/// The grant to host is shown, not told, and holds until second 65 with the skew.
+#[test]
+fn a_publisher_is_not_read_after_its_grant_to_host() {
+    run("host_ends", || async {
+        let office = office().await;
+        let (b, a) = (member(&office, 2, &joins(2)).await, member(&office, 4, &joins(4)).await);
+        let plant = b.channel("plant/*").open().await.unwrap();
+        b.show(&id(1).grant(b.id()).host("plant/*").ttl(secs(35)).issue(rt::unix()).unwrap()).await.unwrap();
+        rt::sleep(secs(1)).await;
+        let diary = listen(a.subscribe("plant/*").await.unwrap());
+        office.guard_all(&id(1), "plant/*", Guard::new([Right::Host])).await.unwrap();
+        let mut refused = None;
+        for n in 1..=18 {
+            rt::sleep(secs(5)).await;
+            plant.publish("plant/7", &(n * 5)).unwrap();
+            if a.may(b.id(), Right::Host, "plant/*").await.unwrap().is_err() {
+                refused.get_or_insert(n * 5);
+            }
+        }
+        holds(
+            diary.has("5") && !diary.has("75"),
+            format!("`may` says no from {refused:?}; seconds: {:?}", diary.all()),
+        )
+    });
+}

@@ -380,6 +380,7 @@ impl MeshPlane {
     /// all members.
     pub(super) fn review(&mut self, fx: &mut dyn Effects, wall: Micros) -> bool {
         let Some(authority) = judge(self.rooted, GIVEN, fx) else { return false };
+        authority.lapse(wall);
         let changed = authority.turn() != self.turn;
         let pause = if changed { REVIEW_EACH * self.flood.book().count() as u32 } else { REVIEW };
         let next = self.reviewed + pause.min(REVIEW);

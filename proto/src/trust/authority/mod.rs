@@ -30,7 +30,7 @@ use orphans::Orphans;
 use crate::codec::Wire;
 use crate::handshake::MAX_GRANT;
 use crate::identity::{EntityId, MeshId};
-use crate::statement::{GIVEN, GUARD, MAX_ROOT, Micros, Statement, VOID};
+use crate::statement::{GIVEN, GUARD, MAX_ROOT, Micros, SKEW, Statement, VOID};
 
 /// Kind of the statements that grants consist of. Nobody floods them: who wants them believed shows them.
 pub const GRANT: u8 = 4;
@@ -146,6 +146,13 @@ impl Pass {
     pub const FREE: Self = Self { until: Micros::MAX, turn: 0 };
 }
 
+/// When the statements of a grant to host count no more.
+fn host_ends(grant: &Grant) -> impl Iterator<Item = Micros> {
+    let hosts = grant.says().next().is_some_and(|says| says.on(Right::Host).count() > 0);
+    let ends = grant.chain().iter().filter(move |_| hosts).map(|(said, _)| grant::end(said));
+    ends.map(|end| end.saturating_add(SKEW.as_micros() as u64))
+}
+
 /// Answers who may do what in one mesh.
 #[derive(Clone, Debug)]
 pub struct Authority {
@@ -166,6 +173,8 @@ pub struct Authority {
     told: BTreeMap<(EntityId, EntityId), Grant>,
     /// What connected nodes showed.
     shown: BTreeMap<EntityId, Vec<Grant>>,
+    /// No grant to host that was shown or told ends before.
+    lapses: Micros,
     turn: u64,
 }
 
@@ -187,6 +196,7 @@ impl Authority {
             orphans: Orphans::default(),
             told: BTreeMap::new(),
             shown: BTreeMap::new(),
+            lapses: Micros::MAX,
             turn: 0,
         }
     }
@@ -235,6 +245,7 @@ impl Authority {
         if grant.to() != *who || self.shown.get(who).is_some_and(|all| all.contains(&grant)) {
             return;
         }
+        self.lapses = host_ends(&grant).fold(self.lapses, Micros::min);
         let all = self.shown.entry(*who).or_default();
         all.push(grant);
         if all.len() > MAX_SHOWN {
@@ -244,6 +255,15 @@ impl Authority {
             let gone = first.map(|first| all.remove(first));
             // Whoever passed it on may revoke it later. Nobody would know then that an answer rests on it.
             self.turn += u64::from(gone.is_some_and(|gone| self.is_passed_on(&gone, |_| true)));
+        }
+    }
+
+    /// The [turn](Self::turn) rises if a grant to host has ended by now: nobody keeps a time with what others offer.
+    pub fn lapse(&mut self, now: Micros) {
+        if now >= self.lapses {
+            let all = self.shown.values().flatten().chain(self.told.values());
+            self.lapses = all.flat_map(host_ends).filter(|end| *end > now).min().unwrap_or(Micros::MAX);
+            self.turn += u64::from(self.guards(Right::Host));
         }
     }
 
@@ -349,6 +369,7 @@ impl Authority {
         let Some(grant) = grant.and_then(|grant| Grant::decode_exact(grant).ok()) else { return };
         let until = |grant: &Grant| self.proves(now, &told.0, Right::Join, "", Some(grant)).ok();
         if until(&grant) > self.told.get(&told).and_then(until) {
+            self.lapses = host_ends(&grant).fold(self.lapses, Micros::min);
             self.told.insert(told, grant);
         }
     }
