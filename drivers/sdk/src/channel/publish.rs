@@ -514,8 +514,8 @@ impl Channel {
         .await;
     }
 
-    /// Waits until every node that subscribes now has received all earlier events, or is gone. A subscriber that reads nothing for a while
-    /// delays it. Dropping the future only ends the waiting.
+    /// Waits until every subscriber that is admitted by now has received all earlier events, or is gone. One that reads nothing for a while
+    /// delays it. One that has yet to find the channel, as right after `open`, is not waited for. Dropping the future only ends the waiting.
     ///
     /// `Ok`: the events are in the memory of these nodes, or [`Item::Lost`](super::Item::Lost) is, for those that were no longer
     /// [kept](Opening::keep). Their programs may not have read them yet. Those of a
