@@ -47,6 +47,8 @@ pub(super) enum Start {
     Group(Member),
     /// With the oldest.
     Oldest,
+    /// With the first that there ever was: what lies before the oldest is lost.
+    First,
 }
 
 /// Where a reader stands.
@@ -420,6 +422,7 @@ impl Follower {
                 Stand::Last(n, age(began))
             }
             (None, Start::Oldest) => Stand::Oldest,
+            (None, Start::First) => Stand::At(Position::START),
             (None, Start::At(began)) => Stand::Since(age(began)),
             (None, Start::Group(_)) => Stand::Oldest,
         };

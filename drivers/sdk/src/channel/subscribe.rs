@@ -63,7 +63,7 @@ impl Subscribing {
     }
 
     /// Resumes where another subscription stopped ([`Subscription::cursor`]), also after a restart. From publishers that it did not know,
-    /// everything that they keep is read.
+    /// everything that they keep is read, after an [`Item::Lost`] for what they have discarded, unless the channel is in a replicated log.
     pub fn after(mut self, cursor: Cursor) -> Self {
         self.places = Some(cursor);
         self
@@ -457,7 +457,8 @@ impl Subscription {
             let mut names = if all { Vec::new() } else { vec![self.names.clone()] };
             names.extend(self.is_for_guest.then(|| String::from(FOR_GUEST)));
             let stands = self.places.get(&key).copied().unwrap_or_default();
-            let begins = (self.start, self.slack, stands);
+            let start = if self.start == Start::Oldest && !is_replicated { Start::First } else { self.start };
+            let begins = (start, self.slack, stands);
             let (tells, news) = async_channel::bounded(1);
             self.followed.insert(key.clone(), Followed { news: tells, lets: None });
             if is_replicated {
