@@ -126,7 +126,7 @@ impl Jobs {
     }
 
     /// How many events were discarded, as far as this worker was told, before anybody in the group did them. Some of them may have had other
-    /// names. If it rises, the group is too slow for what its publishers keep.
+    /// names. If it rises, the group is too slow for what its publishers keep, or began after they had discarded some.
     pub const fn lost(&self) -> u64 {
         self.lost
     }

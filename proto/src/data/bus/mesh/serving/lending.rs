@@ -76,7 +76,8 @@ impl Asked {
         };
         let id = match member.id {
             Some(id) => id,
-            None => match groups.join((reader, who), (topic, &member.name, &self.names), base) {
+            // A new group begins with the first event ever, so that it hears what gave way before it came.
+            None => match groups.join((reader, who), (topic, &member.name, &self.names), 1) {
                 Ok(id) => *member.id.insert(id),
                 Err(why) => return Next::Last(Frame::Refused { call, why }),
             },

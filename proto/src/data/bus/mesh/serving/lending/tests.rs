@@ -210,6 +210,23 @@ fn who_takes_next_hears_what_gave_way() {
 
 /// It might take nothing for as long as it works.
 #[test]
+fn a_new_group_hears_what_gave_way_before_it_came() {
+    let mut serving = keeper(3);
+    // A group begins when its first reader is answered.
+    publish(&mut serving, 1..11);
+    let mut lost = Vec::new();
+    let event = loop {
+        match serving.poll(NOW, ONE, PART) {
+            Some(Frame::Lent { lost: Some((after, upto)), .. }) => lost.push((after.minor, upto.minor)),
+            Some(Frame::Lent { runs, .. }) => break runs[0].0.minor,
+            Some(_) => {}
+            None => panic!("nothing is lent"),
+        }
+    };
+    assert_eq!((lost, event), (vec![(0, 7)], 8));
+}
+
+#[test]
 fn a_reader_of_a_group_holds_up_no_flush() {
     let mut serving = keeper(100);
     publish(&mut serving, 1..9);
