@@ -199,6 +199,11 @@ impl<F: Fold> Task<F> {
                     }
                     continue;
                 }
+                // It would be held back for a member. As soon as that ends, a full disk may wait for it.
+                Ok(None) if self.shared.log.shelf().is_some_and(|shelf| shelf.group.lends()) => {
+                    (self.pause, self.again) = (PAUSES.0, Some(self.runtime.now() + PAUSES.0));
+                    continue;
+                }
                 Ok(None) => {
                     self.pause = PAUSES.1.min(self.pause * 2);
                     self.save().await;

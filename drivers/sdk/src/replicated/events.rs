@@ -404,6 +404,13 @@ impl Keeper {
                     return;
                 }
                 wait = PAUSES.1.min(wait * 2);
+                // It would be held back for a member. As soon as that ends, a full disk may wait for it.
+                while shelf.group.lends() {
+                    wait = PAUSES.0;
+                    if rt::timeout(wait, unwanted.recv()).await.is_ok() {
+                        return;
+                    }
+                }
             }
         });
         reading.saving = Some((wanted, task));
