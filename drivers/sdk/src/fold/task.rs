@@ -149,6 +149,11 @@ impl<F: Fold> Task<F> {
                     if self.folder.is_some() && (self.pace.is_behind() || self.again.is_some()) {
                         self.save().await;
                     }
+                    // The snapshots that members pass on protect what it needs. Its own get no newer, and would keep all records.
+                    if self.shared.log.shelf().is_some() {
+                        self.settle().await;
+                        self.hold(None);
+                    }
                     break;
                 }
                 Stop::Failed(why) => {
