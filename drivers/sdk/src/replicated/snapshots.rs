@@ -157,6 +157,12 @@ impl Keeper {
         self.held(&saved.name).map_or(self.held.len() < MAX_FOLDS, |held| saved.replaces(held))
     }
 
+    /// The same for a snapshot of another member. The copy offers one of an older program only if what is held does not reach its records.
+    fn is_wanted(&self, saved: &Saved) -> bool {
+        let goes_further = self.held(&saved.name).is_some_and(|held| held.through < saved.covers());
+        self.is_better(saved) || goes_further && self.offers.contains_key(saved)
+    }
+
     fn say(&self) {
         self.group
             .saved(self.held.values().map(|(saved, _)| saved.clone()).collect(), self.sizes.values().sum());
@@ -225,7 +231,7 @@ impl Keeper {
                     return;
                 }
                 self.fetching.remove(&saved.name);
-                if list.is_none() || !self.is_better(&saved) {
+                if list.is_none() || !self.is_wanted(&saved) {
                     return;
                 }
                 match self.store.keep(&saved).await {
@@ -318,7 +324,7 @@ impl Keeper {
     /// Does what follows from what is held, offered and asked for. `Err`: some of it is left.
     async fn settle(&mut self) -> Result<(), StateError> {
         let offers: Offers =
-            self.offers.clone().into_iter().filter(|(saved, _)| self.is_better(saved)).collect();
+            self.offers.clone().into_iter().filter(|(saved, _)| self.is_wanted(saved)).collect();
         // A fetch goes on as long as it can, also if there is something better by now.
         self.fetching.retain(|_, (saved, _)| offers.contains_key(saved));
         let best: BTreeMap<&String, &Saved> = offers.keys().map(|saved| (&saved.name, saved)).collect();

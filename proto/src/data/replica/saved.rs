@@ -102,11 +102,22 @@ impl Snapshots {
         })
     }
 
+    /// The same, and for each fold that lacks records up to `gone` even with those, the snapshots of older programs that have them.
+    fn wanted(&self, gone: u64) -> impl Iterator<Item = (EntityId, &Saved)> {
+        let all = self.heard.iter().flat_map(|(node, list)| list.iter().map(|saved| (*node, saved)));
+        let older = all.filter(move |(_, saved)| {
+            saved.covers() >= gone
+                && (1..gone).contains(&covered(self.own.as_ref(), &saved.name))
+                && !self.better().any(|(_, other)| other.name == saved.name && other.covers() >= gone)
+        });
+        self.better().chain(older)
+    }
+
     /// What a copy should fetch that has the records up to `applied`, and is to do without those up to `gone`. A snapshot that is ahead
     /// of its records is among them only if it needs one.
     pub fn offers(&self, applied: u64, gone: u64) -> Offers {
         let mut offers = Offers::new();
-        for (node, saved) in self.better() {
+        for (node, saved) in self.wanted(gone) {
             if saved.covers() <= applied || covered(self.own.as_ref(), &saved.name) < gone {
                 offers.entry(saved.clone()).or_default().push(node);
             }
@@ -117,7 +128,9 @@ impl Snapshots {
     /// Whether this copy has all that it can get to do without the records up to this position, which `leader` does not have.
     pub fn cover(&self, position: u64, leader: &EntityId) -> bool {
         let lacks = |saved: &Saved| covered(self.own.as_ref(), &saved.name) < saved.covers().min(position);
-        self.own.is_some() && self.heard.contains_key(leader) && !self.better().any(|(_, saved)| lacks(saved))
+        self.own.is_some()
+            && self.heard.contains_key(leader)
+            && !self.wanted(position).any(|(_, saved)| lacks(saved))
     }
 
     /// Notes the folds of which a majority of the voters knows by now. Whoever commits anything hears of them from one of those.
@@ -258,7 +271,16 @@ mod tests {
         assert!(behind.cover(3, &NODES[1]) && !behind.cover(4, &NODES[1]));
         assert!(!known(&[], &[]).cover(4, &NODES[1]), "the leader has not said what it holds");
         let newer = known(&[blob(3, 2)], &[&[blob(8, 1)]]);
-        assert!(newer.offers(8, 6).is_empty() && newer.cover(6, &NODES[1]));
+        assert!(newer.offers(8, 3).is_empty() && newer.cover(3, &NODES[1]));
+    }
+
+    #[test]
+    fn a_copy_takes_the_snapshot_of_an_older_program_if_no_other_has_what_is_gone() {
+        let alone = known(&[blob(3, 2)], &[&[blob(8, 1)]]);
+        assert_eq!(alone.offers(3, 6), Offers::from([(blob(8, 1), [NODES[1]].to_vec())]));
+        assert!(!alone.cover(6, &NODES[1]));
+        let second = known(&[blob(3, 2)], &[&[blob(8, 1)], &[blob(7, 2)]]);
+        assert_eq!(second.offers(3, 6), Offers::from([(blob(7, 2), [NODES[2]].to_vec())]));
     }
 
     #[test]

@@ -1,0 +1,107 @@
+//! A fold of a replicated log whose version is raised on one member after the other.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use net_sdk::ReplicatedLog;
+use net_sdk::fold::{Fold, Folded, Old};
+use net_sdk::log::{Gone, WhenFull};
+
+use crate::common::machines::{Machines, id};
+use crate::common::secs;
+
+const KEEP: u64 = 256 << 10;
+const RECORD: [u8; 8 << 10] = [7; 8 << 10];
+
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Count<const V: u8, const MISS: bool>(u64);
+
+impl<const V: u8, const MISS: bool> Fold for Count<V, MISS> {
+    type Record = u64;
+    const NAME: &'static str = "count";
+    const VERSION: u8 = V;
+    fn apply(&mut self, _: u64, _: Duration, more: u64) -> Result<(), String> {
+        self.0 += more;
+        Ok(())
+    }
+    fn decode(_: &[u8]) -> Result<u64, String> {
+        Ok(1)
+    }
+    fn migrate(old: Old<'_>) -> Option<Self> {
+        old.read()
+    }
+    fn can_miss(&self, _: &Range<u64>, _: Gone) -> bool {
+        MISS
+    }
+}
+
+async fn count<const V: u8, const M: bool>(log: ReplicatedLog) -> Result<u64, String> {
+    let fold = log.fold::<Count<V, M>>().await.map_err(|e| e.to_string())?;
+    let last = log.latest().await.expect("a majority");
+    let n = Count::<V, M>::clone(&*fold.through(last).await.map_err(|e| e.to_string())?).0;
+    fold.close().await;
+    Ok(n)
+}
+
+fn write(all: &mut Machines, host: u32, n: usize) {
+    let log = all.log(host);
+    all.on(host, async move {
+        for _ in 0..n {
+            log.append(RECORD).expect("room").await.expect("it is committed");
+        }
+    });
+    all.run_for(secs(2));
+}
+
+fn open(all: &mut Machines, hosts: Range<u32>) {
+    all.open(hosts, |log| log.voters([0, 1, 2].map(id)).keep(KEEP).when_full(WhenFull::Trim));
+}
+
+/// Three voters, of which 0 leads; the log has three records.
+fn three(mut all: Machines) -> Machines {
+    open(&mut all, 0..3);
+    (0..3).for_each(|host| _ = all.append(host));
+    let log = all.log(0);
+    all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
+    all
+}
+
+fn fold<F: Fold>(all: &mut Machines, host: u32) -> Folded<F> {
+    let log = all.log(host);
+    all.on(host, async move { log.fold::<F>().await.expect("there is a state") })
+}
+
+fn upgrade<const M: bool>() {
+    let mut all = three(Machines::new(&[""; 4]));
+    let _old = [0, 1].map(|host| fold::<Count<1, M>>(&mut all, host));
+    // Member 2 is the first to run the new program.
+    let new = fold::<Count<2, M>>(&mut all, 2);
+    write(&mut all, 0, 2);
+    all.world.partition(&[2], &[0, 1, 3], true);
+    all.on(2, async move { new.close().await });
+    all.run_for(secs(1));
+    all.crash(2);
+    write(&mut all, 0, 100);
+    all.world.partition(&[2], &[0, 1, 3], false);
+    all.start(2);
+    open(&mut all, 2..3);
+    all.append(2);
+    all.run_for(secs(5));
+    let log = all.log(2);
+    let at_2 = all.on(2, count::<2, M>(log));
+    all.run_for(secs(5));
+    open(&mut all, 3..4);
+    let log = all.log(3);
+    let at_3 = all.on(3, count::<2, M>(log));
+    assert_eq!((at_2, at_3), (Ok(106), Ok(106)), "the upgraded member, and a new one");
+}
+
+#[test]
+fn an_updated_member_that_was_away_goes_on_from_the_snapshot_of_the_old_program() {
+    upgrade::<false>();
+}
+
+#[test]
+fn an_updated_member_that_was_away_spreads_no_state_with_a_gap() {
+    upgrade::<true>();
+}
