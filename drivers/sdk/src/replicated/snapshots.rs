@@ -2,8 +2,10 @@
 //! have better, and gives what it has to them. `docs/protocol/replica.md` has the rules.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::mem;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
@@ -25,6 +27,8 @@ use crate::{Mesh, rt};
 const AGAIN: Duration = Duration::from_secs(1);
 /// After so many attempts a copy is opened without the snapshots that it cannot read.
 const TRIES: u8 = 10;
+/// A fetch that makes no progress for so long gives way to that of a better snapshot.
+const STALL: Duration = Duration::from_secs(30);
 
 /// Starts the task for the copy in this folder, whose files have the number `log`. It ends with the copy.
 pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping: Keeping) -> Shelf {
@@ -72,6 +76,18 @@ enum News {
     /// The disk did not take what was fetched.
     Refused,
     Damaged(Saved),
+    /// Its fetch makes no progress.
+    Stalled(Saved),
+}
+
+/// Tells whenever a fetch has made no progress since the last look.
+async fn watch(saved: &Saved, has_moved: &AtomicBool, tells: &Sender<News>) -> Infallible {
+    loop {
+        rt::sleep(STALL).await;
+        if !has_moved.swap(false, Ordering::Relaxed) {
+            _ = tells.try_send(News::Stalled(saved.clone()));
+        }
+    }
 }
 
 struct Keeper {
@@ -251,6 +267,12 @@ impl Keeper {
                 self.say();
             }
             News::Damaged(_) => {}
+            // The disk of the only member that still offers it may hang.
+            News::Stalled(saved) => {
+                if self.offers.keys().any(|other| other.name == saved.name && *other > saved) {
+                    self.fetching.retain(|_, (fetched, _)| *fetched != saved);
+                }
+            }
         }
     }
 
@@ -361,7 +383,10 @@ impl Keeper {
         let on = On { port: port.clone(), shelf: events.number() };
         port.tell(Command::Fetch { shelf: on.shelf, blob, readers: Readers::Nobody, from });
         let task = rt::spawn(async move {
-            let taken = store.take(&wanted, &port, &events).await;
+            let has_moved = AtomicBool::new(false);
+            let taking = store.take(&wanted, &port, &events, &has_moved);
+            let taken = rt::first(taking, watch(&wanted, &has_moved, &tells)).await;
+            let taken = taken.unwrap_or_else(|never| match never {});
             let list = taken.inspect_err(|why| {
                 tracing::warn!(fold = %wanted.name, %why, "a snapshot cannot be fetched now");
                 _ = tells.try_send(News::Refused);

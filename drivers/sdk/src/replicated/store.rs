@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use net_proto::codec::Wire;
@@ -189,15 +190,19 @@ impl Store {
     }
 
     /// Writes what a fetch brings, beside what earlier ones of the same fold left. `Ok(Some)`: it is whole and durable, and can be
-    /// [kept](Self::keep).
+    /// [kept](Self::keep). `has_moved` is set whenever a chunk comes, or one that was there is checked.
     pub async fn take(
         &self,
         saved: &Saved,
         port: &Port<Exchange>,
         events: &Events<Exchange>,
+        has_moved: &AtomicBool,
     ) -> Result<Option<List>, StateError> {
         let (file, shelf, mut list) = (self.part(&saved.name, true), events.number(), List::new());
         while let Some(event) = events.next().await {
+            if matches!(event, Event::Came { .. } | Event::Wanted { .. }) {
+                has_moved.store(true, Ordering::Relaxed);
+            }
             match event {
                 Event::Came { item: 0, bytes, .. } => {
                     let (Ok(came), len) = (List::decode_exact(&bytes), self.len(&file).await?) else { break };
