@@ -330,6 +330,14 @@ impl Keeper {
                 });
                 let Ok(Some((bytes, list))) = listed.await else { return };
                 let saved = Saved { name, through, form: Form::Blob { version, id: list.id() } };
+                if let Some(Form::Blob { version: held, .. }) = self.held(&saved.name).map(|it| it.form)
+                    && held > version
+                {
+                    tracing::warn!(
+                        fold = %saved.name, version, held,
+                        "the log is trimmed only behind snapshots of a newer version: update this program, or raise its fold's `VERSION` above that"
+                    );
+                }
                 if self.is_better(&saved) {
                     match self.store.write(&saved, bytes).await {
                         Ok(()) => self.replace(saved, Some(list)).await,
