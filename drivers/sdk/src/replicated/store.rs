@@ -165,7 +165,7 @@ impl Store {
         events: &Events<Exchange>,
     ) -> bool {
         let (file, encoded) = (self.file(saved), Bytes::from(list.to_vec()));
-        let mut last = (0, encoded.clone());
+        let (mut last, mut has_warned) = ((0, encoded.clone()), false);
         while let Some(event) = events.next().await {
             let Event::Wanted { ticket, item, offset, len, .. } = event else { continue };
             if item != last.0 {
@@ -179,6 +179,10 @@ impl Store {
                     // Who gives other bytes than it listed counts as a liar.
                     Ok(chunk) if list.hash(item).is_some() && !list.is(item, &chunk) => return true,
                     Ok(chunk) => last = (item, chunk),
+                    Err(why) if !has_warned => {
+                        has_warned = true;
+                        tracing::warn!(fold = %saved.name, %why, "a snapshot cannot be read for another member; if this one leads, elect another");
+                    }
                     Err(_) => {}
                 }
             }
