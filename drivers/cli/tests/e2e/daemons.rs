@@ -65,6 +65,8 @@ async fn it_says_that_a_daemon_is_refused_or_halted() -> net_sdk::Result<()> {
     let b = Mesh::builder().bind("127.0.0.1:0").join(&a.invite()).start().await?;
     let _host = b.hosts::<Count>().await?;
     let plant = a.channel("plant/*").open().await?;
+    // It joins in the background, and until then `a` knows no way to it.
+    _ = b.connect(a.ticket()).await?;
     let _count = a.host::<Count>("count").reads("plant/*").spawn_on(b.id()).await?;
     let (invite, dir) = (a.invite().to_string(), dir.path().to_str().expect("UTF-8"));
     let net = |args: &[&str]| run(&[&["daemon"], args, &["--to", &invite, "--dir", dir]].concat());
