@@ -312,6 +312,7 @@ fn a_kind_that_hangs_is_refused_and_no_other() -> Result<()> {
     smol::block_on(rt::enter(crate::common::smol_runtime(), async {
         let b = node().await?;
         let c = member(&b).await?;
+        _ = soon("connect", c.connect(b.ticket())).await?;
         let _host = c.hosts::<Wary>().await?;
         let stays = soon("spawn", b.host::<Wary>("stays").serves().spawn()).await?;
         let moves = soon("spawn", b.host::<Wary>("moves").serves().spawn()).await?;
@@ -374,6 +375,7 @@ fn a_kind_that_hangs_is_refused_and_no_other() -> Result<()> {
 async fn who_stops_a_halted_daemon_hears_that_it_has_not_dealt_with_what_it_was_told(_: &str) -> Result<()> {
     let (a, (shut, number)) = (node().await?, gate());
     let b = member(&a).await?;
+    _ = soon("connect", b.connect(a.ticket())).await?;
     let host = b.hosts::<Stuck>().await?;
     let _far = soon("spawn", a.host::<Stuck>("stuck").reads("plant/*").spawn_on(b.id())).await?;
     let stuck = soon("it comes", host.arrival()).await;

@@ -194,6 +194,7 @@ async fn a_refusal_says_why_and_the_daemon_runs_on(on: &str) -> Result<()> {
     }
     let dirs = &format!("moves-refused-{on}");
     let c = Mesh::builder().bind("127.0.0.1:0").dir(fresh(dirs)).join(&b.invite()).start().await?;
+    _ = soon("connect", c.connect(b.ticket())).await?;
     let kept = c.host::<Total>("kept").durable().spawn().await?;
     let why = Refusal::NoDirectory.into();
     assert_eq!(soon("a move", kept.move_to(b.id())).await, Err(DaemonError::Move { to: b.id(), why }));
