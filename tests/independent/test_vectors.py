@@ -305,7 +305,8 @@ class Vectors(unittest.TestCase):
 
         source = bytes([7]) * 32 + lengthy(b"plant/*") + lengthy(b"plant/7")
         cursors = several(source + little(5, 8) + little(3, 8))
-        timers = several(lengthy(b"report") + little(NOW, 8))
+        dated = little(NOW - 60_000_000, 8)
+        timers = several(lengthy(b"report") + little(NOW, 8)) + dated
         outbox = several(
             little(7, 8) + lengthy(b"total") + lengthy(b"3"), little(9, 8) + lengthy(b"total") + lengthy(b"")
         )
