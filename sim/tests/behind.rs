@@ -1,46 +1,20 @@
 //! A member of a replicated log begins behind records that the others have removed.
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use net_proto::storage::{StoreOp, Stored};
-use net_sdk::fold::{Fold, Folded};
-use net_sdk::log::{Entry, Gone, LogError, Refused, Start};
+use net_sdk::fold::Folded;
+use net_sdk::log::{Entry, LogError, Refused, Start};
 use net_sdk::{Guard, ReplicatedLog, Right, rt};
 use net_sim::disk::Disk;
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
+use crate::common::tally::{KEEP, RECORD, Tally};
 use crate::common::{MS, secs};
 
-/// Four files of the smallest size.
-const KEEP: u64 = 256 << 10;
-const RECORD: [u8; 8 << 10] = [7; 8 << 10];
-
-/// Counts records, and goes on without those that nobody has.
-#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
-struct Count(u64);
-
-impl Fold for Count {
-    type Record = u64;
-    const NAME: &'static str = "count";
-    const VERSION: u8 = 1;
-
-    fn apply(&mut self, _: u64, _: Duration, more: u64) -> Result<(), String> {
-        self.0 += more;
-        Ok(())
-    }
-
-    fn decode(_: &[u8]) -> Result<u64, String> {
-        Ok(1)
-    }
-
-    fn can_miss(&self, _: &Range<u64>, _: Gone) -> bool {
-        true
-    }
-}
+type Count = Tally<true>;
 
 /// Machine 0 is the only voter, trims, and computes the state.
 fn found(all: &mut Machines) -> Folded<Count> {

@@ -1,34 +1,13 @@
 //! Snapshots of a replicated log that were held back for a member are passed on when that ends.
 
-use std::time::Duration;
-
-use net_sdk::fold::Fold;
 use net_sdk::rt;
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
 use crate::common::secs;
+use crate::common::tally::{KEEP, RECORD, Tally};
 
-const KEEP: u64 = 256 << 10;
-const RECORD: [u8; 8 << 10] = [7; 8 << 10];
-
-#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
-struct Count(u64);
-
-impl Fold for Count {
-    type Record = u64;
-    const NAME: &'static str = "count";
-    const VERSION: u8 = 1;
-
-    fn apply(&mut self, _: u64, _: Duration, more: u64) -> Result<(), String> {
-        self.0 += more;
-        Ok(())
-    }
-
-    fn decode(_: &[u8]) -> Result<u64, String> {
-        Ok(1)
-    }
-}
+type Count = Tally<false>;
 
 /// Records come so slowly that snapshots are held back for minutes before the voter's disk is full.
 #[test]

@@ -1,41 +1,24 @@
 //! Snapshots of a replicated log that are offered, but do not come.
 
-use std::time::Duration;
-
 use net_proto::storage::{StoreOp, Stored};
-use net_sdk::fold::Fold;
 use net_sdk::log::WhenFull;
 use net_sdk::rt;
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
+use crate::common::tally::{KEEP, RECORD, Tally};
 use crate::common::{MS, secs};
 
-const RECORD: [u8; 8 << 10] = [7; 8 << 10];
 const LOG: &str = "node/net-logs/orders";
 const SNAPSHOTS: &str = "node/net-logs/orders/snapshots";
 
-#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
-struct Count(u64);
-
-impl Fold for Count {
-    type Record = u64;
-    const NAME: &'static str = "count";
-    const VERSION: u8 = 1;
-    fn apply(&mut self, _: u64, _: Duration, more: u64) -> Result<(), String> {
-        self.0 += more;
-        Ok(())
-    }
-    fn decode(_: &[u8]) -> Result<u64, String> {
-        Ok(1)
-    }
-}
+type Count = Tally<false>;
 
 /// Voter 1 is far away, so under load it fetches snapshots that the leader has replaced. Then only voter 2 offers them.
 #[test]
 fn a_voter_whose_disk_hangs_keeps_no_majority_from_trimming() {
     let mut all = Machines::apart(&[""; 3], |a, b| if a == 1 || b == 1 { 100 * MS } else { MS });
-    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(256 << 10).when_full(WhenFull::Trim));
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(KEEP).when_full(WhenFull::Trim));
     (0..3).for_each(|host| _ = all.append(host));
     let log = all.log(0);
     all.on(0, async move { log.elect(id(0)).await.expect("it leads") });

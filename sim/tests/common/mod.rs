@@ -3,6 +3,7 @@
 
 pub mod counter;
 pub mod script;
+pub mod tally;
 
 pub mod machines;
 
