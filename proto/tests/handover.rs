@@ -1,31 +1,57 @@
 //! All that can happen, within small budgets, to a few nodes which pass one daemon around, each with the real machine.
 //!
 //! A request that was sent once can arrive at any time and again and again, or never. Its answer reaches who still waits for it, or gets
-//! lost. An image is the number of steps that it has.
+//! lost. Any question may be refused, any deadline reached, any move cancelled, and the daemon may stall. None of that is counted. What is
+//! counted is a [`Fault`]. An image is the number of steps that it has.
 //!
-//! An operator may force at any moment, with or without a reason, and knows only what the node knows that it forces. A force may be shown
-//! to anybody, however late.
+//! An operator may force at any moment, with or without a reason, and knows only what the node knows that it forces. A force, and the chain
+//! of each move that was committed, may be shown to anybody, however late.
+//!
+//! Two things keep the search small. What a node does with an input is worked out once, and nodes are known by a number from then on. And a
+//! state is left out if the same [`World`] was there with more [`Mail`]: no request has to arrive, so all that can follow was looked at then.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use net_proto::exchange::BlobId;
-use net_proto::handover::{Answer, Deed, Effect, Failure, Handover, Question, Standing, reign};
+use net_proto::handover::{Answer, Deed, Effect, Failure, Handover, Question, Refusal, Standing, reign};
 use net_proto::identity::EntityId;
 use net_proto::time::Instant;
 
 /// No time passes, and whatever has a deadline may reach it next.
 const NOW: Instant = Instant::FAR;
+const MAX_NODES: usize = 3;
 
 /// How often each thing may happen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Budget {
     moves: u8,
     steps: u8,
-    crashes: u8,
-    /// Crashes in which a node loses its memory.
-    wipes: u8,
     forces: u8,
+    /// Of whatever kinds.
+    faults: u8,
 }
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Fault {
+    Crash,
+    /// A crash in which a node loses its memory.
+    Wipe,
+}
+
+const FAULTS: [Fault; 2] = [Fault::Crash, Fault::Wipe];
+/// The states of the machine, as the page has them.
+const STAGES: [&str; 10] = [
+    "running",
+    "offering",
+    "copying",
+    "freezing",
+    "frozen",
+    "giving",
+    "given",
+    "away",
+    "expecting",
+    "taking",
+];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Body {
@@ -39,21 +65,41 @@ enum Body {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Message {
     from: usize,
-    /// Of who asks: an answer belongs to its call, and reaches no later life.
-    life: u8,
     to: usize,
     attempt: u64,
     body: Body,
 }
 
+/// What happens at a node. Messages, answers and deeds are there by their numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Input {
+    Request(usize),
+    Answer(usize),
+    Refusal,
+    Silence,
+    Stored,
+    Timeout,
+    Cancel,
+    Stall,
+    Frozen,
+    /// After it the image is this one.
+    Step(u8),
+    Move(usize),
+    Fault(Fault),
+    /// An operator starts it by this force, from an image that somebody kept.
+    Forced(usize),
+    ForceShown(usize),
+    ChainShown(usize),
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Node {
-    machine: Handover,
-    life: u8,
+    at: usize,
     /// These three survive a crash.
     memory: u64,
     title: Option<(Deed, Standing)>,
     image: Option<u8>,
+    machine: Handover,
     ready: Option<u8>,
     /// On its way to the disk.
     storing: Option<(Deed, Standing)>,
@@ -61,20 +107,64 @@ struct Node {
     asked: Option<Message>,
 }
 
+/// What no node knows.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct World {
-    nodes: Vec<Node>,
-    sent: BTreeSet<Message>,
+struct Facts {
+    left: Budget,
+    /// The last one, while another may follow.
+    fault: Option<Fault>,
+    /// A memory was lost, and no force has come since that overrules all others.
+    may_be_lost: bool,
     /// Steps that were committed, wherever.
     steps: u8,
     /// The image that was committed last in each reign.
     newest: BTreeMap<u32, u8>,
     /// Those that were signed, and whether the node that they name has taken them: before that no other sees them.
     forces: BTreeMap<Deed, bool>,
-    /// A memory was lost, and no force has come since.
-    may_be_lost: bool,
-    left: Budget,
 }
+
+/// A state without its requests, in numbers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct World {
+    nodes: [usize; MAX_NODES],
+    facts: usize,
+}
+
+/// The requests that were sent, with two bits for each: that it may arrive, and that its sender has not restarted since. An answer belongs
+/// to its call, and reaches no later life. There is room for 512 different ones.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Mail([u128; 8]);
+
+/// What comes of an input.
+#[derive(Clone, Copy)]
+struct Turn {
+    node: usize,
+    sent: Mail,
+    answer: Option<usize>,
+}
+
+/// Gives each value a number.
+struct Numbered<T> {
+    values: Vec<T>,
+    numbers: BTreeMap<T, usize>,
+}
+
+struct Model {
+    size: usize,
+    nodes: Numbered<Node>,
+    facts: Numbered<Facts>,
+    messages: Numbered<Message>,
+    deeds: Numbered<Deed>,
+    answers: Vec<Answer>,
+    /// Of each node.
+    turns: Vec<BTreeMap<Input, Turn>>,
+    /// Faults that were tried: with so many forces left, behind which other one, and in which stage.
+    met: BTreeSet<(u8, Option<Fault>, Fault, &'static str)>,
+    has_chain_ended_a_copy: bool,
+}
+
+/// A state that can follow, and whether one may count on it: not on what is counted, nor on a request that nobody waits for.
+type Next = (World, Mail, bool);
 
 fn id(node: usize) -> EntityId {
     EntityId([node as u8; 32])
@@ -84,300 +174,491 @@ fn root(image: u8) -> BlobId {
     BlobId([image; 32])
 }
 
+impl<T: Clone + Ord> Numbered<T> {
+    const fn new() -> Self {
+        Self { values: Vec::new(), numbers: BTreeMap::new() }
+    }
+
+    fn number(&mut self, value: T) -> usize {
+        *self.numbers.entry(value).or_insert_with_key(|value| {
+            self.values.push(value.clone());
+            self.values.len() - 1
+        })
+    }
+}
+
+impl Mail {
+    const fn send(&mut self, message: usize) {
+        self.0[message / 64] |= 3 << (message % 64 * 2);
+    }
+
+    const fn orphan(&mut self, message: usize) {
+        self.0[message / 64] &= !(2 << (message % 64 * 2));
+    }
+
+    /// Each request, and whether it can be answered.
+    fn requests(&self) -> Vec<(usize, bool)> {
+        let mut all = Vec::new();
+        for (word, mut bits) in self.0.into_iter().enumerate() {
+            while bits != 0 {
+                let bit = bits.trailing_zeros() as usize;
+                all.push((word * 64 + bit / 2, bits & (2 << bit) != 0));
+                bits &= !(3 << bit);
+            }
+        }
+        all
+    }
+
+    fn with(mut self, other: &Self) -> Self {
+        self.0.iter_mut().zip(&other.0).for_each(|(own, other)| *own |= other);
+        self
+    }
+
+    fn covers(&self, other: &Self) -> bool {
+        self.0.iter().zip(&other.0).all(|(own, other)| other & !own == 0)
+    }
+
+    fn weight(&self) -> u32 {
+        self.0.iter().map(|bits| bits.count_ones()).sum()
+    }
+}
+
 impl Node {
-    fn start(life: u8, memory: u64, title: Option<(Deed, Standing)>, image: Option<u8>) -> Self {
+    fn start(at: usize, memory: u64, title: Option<(Deed, Standing)>, image: Option<u8>) -> Self {
         let machine = Handover::new(memory, title);
-        Self { machine, life, memory, title, image, ready: None, storing: None, asked: None }
+        Self { at, memory, title, image, machine, ready: None, storing: None, asked: None }
     }
 
     fn reign(&self) -> u32 {
         self.title.map_or(0, |(deed, _)| reign(deed.epoch))
     }
-}
 
-impl World {
-    /// The world after something has happened at a node, and it has done what its machine wants.
-    fn after(&self, at: usize, happens: impl FnOnce(&mut Self)) -> Self {
-        let mut world = self.clone();
-        happens(&mut world);
-        world.drive(at);
-        world
-    }
-
-    fn drive(&mut self, at: usize) {
-        let node = &mut self.nodes[at];
-        while let Some(effect) = node.machine.poll_effect() {
-            match effect {
-                Effect::Ask(to, attempt, question) => {
-                    // The question may come before what is to be stored.
-                    let mut later = node.machine.clone();
-                    if let Some(Effect::Give(deed)) = later.poll_effect() {
-                        node.storing = Some((deed, Standing::Given));
-                    }
-                    let body = match (question, node.storing) {
-                        (Question::Offer, _) => Body::Offer(node.title.expect("it owns it").0.epoch),
-                        (Question::Image, _) => Body::Image(node.image.expect("it has the image")),
-                        (Question::Own, Some((deed, _))) => Body::Own(deed),
-                        (Question::Own, _) => Body::Own(node.title.expect("it gave it").0),
-                    };
-                    let message = Message { from: at, life: node.life, to: to.0[0].into(), attempt, body };
-                    node.asked = Some(message);
-                    self.sent.insert(message);
-                }
-                Effect::Cancel(to, attempt) => {
-                    node.asked = None;
-                    self.sent.insert(Message {
-                        from: at,
-                        life: node.life,
-                        to: to.0[0].into(),
-                        attempt,
-                        body: Body::Cancel,
-                    });
-                }
-                Effect::Give(deed) => node.storing = Some((deed, Standing::Given)),
-                Effect::Take(deed) => node.storing = Some((deed, Standing::Here)),
-                Effect::Release => {
-                    (node.title, node.image) = (node.title.map(|(deed, _)| (deed, Standing::Gone)), None);
-                    node.asked = None;
-                }
-                Effect::Yield(force) => (node.title, node.image) = (Some((force, Standing::Gone)), None),
-                Effect::Start | Effect::Discard => node.ready = None,
-                Effect::Freeze | Effect::Thaw | Effect::Progress(_) | Effect::Failed(..) => {}
-            }
+    fn stage(&self) -> &'static str {
+        match (self.storing, self.asked.map(|asked| asked.body), self.machine.may_run()) {
+            (Some((_, Standing::Given)), ..) => "giving",
+            (Some(_), ..) => "taking",
+            _ if self.machine.is_given() => "given",
+            _ if self.machine.is_away() => "away",
+            (_, Some(Body::Offer(_)), _) => "offering",
+            (_, Some(_), true) => "copying",
+            (_, Some(_), false) => "frozen",
+            (.., true) if self.machine.poll_timeout().is_some() => "freezing",
+            (.., true) => "running",
+            (.., false) => "expecting",
         }
     }
 
-    fn deliver(&mut self, Message { from, to, attempt, body, .. }: Message) -> Option<Answer> {
-        let (node, from) = (&mut self.nodes[to], id(from));
-        let answer = match body {
-            Body::Offer(epoch) => Some(node.machine.handle_offer(NOW, from, attempt, epoch)),
-            Body::Own(deed) => node.machine.handle_own(NOW, from, attempt, deed),
-            Body::Image(image) => Some(match node.machine.handle_image(NOW, from, attempt) {
+    /// Does what the machine wants, and says what it has sent.
+    fn drive(&mut self) -> Vec<Message> {
+        let (from, mut sent) = (self.at, Vec::new());
+        while let Some(effect) = self.machine.poll_effect() {
+            match effect {
+                Effect::Ask(to, attempt, question) => {
+                    // The question may come before what is to be stored.
+                    let mut later = self.machine.clone();
+                    if let Some(Effect::Give(deed)) = later.poll_effect() {
+                        self.storing = Some((deed, Standing::Given));
+                    }
+                    let body = match (question, self.storing) {
+                        (Question::Offer, _) => Body::Offer(self.title.expect("it owns it").0.epoch),
+                        (Question::Image, _) => Body::Image(self.image.expect("it has the image")),
+                        (Question::Own, Some((deed, _))) => Body::Own(deed),
+                        (Question::Own, _) => Body::Own(self.title.expect("it gave it").0),
+                    };
+                    self.asked = Some(Message { from, to: to.0[0].into(), attempt, body });
+                    sent.extend(self.asked);
+                }
+                Effect::Cancel(to, attempt) => {
+                    self.asked = None;
+                    sent.push(Message { from, to: to.0[0].into(), attempt, body: Body::Cancel });
+                }
+                Effect::Give(deed) => self.storing = Some((deed, Standing::Given)),
+                Effect::Take(deed) => self.storing = Some((deed, Standing::Here)),
+                Effect::Release => {
+                    (self.title, self.image) = (self.title.map(|(deed, _)| (deed, Standing::Gone)), None);
+                    self.asked = None;
+                }
+                Effect::Yield(later) => (self.title, self.image) = (Some((later, Standing::Gone)), None),
+                Effect::Start | Effect::Discard => self.ready = None,
+                Effect::Freeze | Effect::Thaw | Effect::Progress(_) | Effect::Failed(..) => {}
+            }
+        }
+        sent
+    }
+
+    fn answer(&mut self, Message { from, attempt, body, .. }: Message) -> Option<Answer> {
+        match body {
+            Body::Offer(epoch) => Some(self.machine.handle_offer(NOW, id(from), attempt, epoch)),
+            Body::Own(deed) => self.machine.handle_own(NOW, id(from), attempt, deed),
+            Body::Image(image) => Some(match self.machine.handle_image(NOW, id(from), attempt) {
                 Ok(()) => {
-                    node.ready = Some(image);
-                    node.machine.handle_ready(root(image));
+                    self.ready = Some(image);
+                    self.machine.handle_ready(root(image));
                     Answer::Ready(root(image))
                 }
                 Err(why) => Answer::Refused(why),
             }),
             Body::Cancel => {
-                node.machine.handle_withdrawn(from, attempt);
+                self.machine.handle_withdrawn(id(from), attempt);
                 None
             }
-        };
-        self.drive(to);
-        answer
+        }
     }
 
-    /// The node that a force names has stored it, with this image.
-    fn begin_reign(&mut self, force: Deed, image: u8) {
-        self.forces.insert(force, true);
-        self.newest.insert(reign(force.epoch), image);
-        self.may_be_lost = false;
+    fn hear(&mut self, answer: Option<Answer>) {
+        let Some(Message { to, attempt, .. }) = self.asked.take() else { return };
+        match answer {
+            Some(answer) => self.machine.handle_answer(NOW, id(to), attempt, answer),
+            None => self.machine.handle_silence(NOW, attempt, Failure::Unreachable),
+        }
     }
 
-    /// All that forces can do at a node next. One may count on being shown a force while somebody has the daemon by it.
-    fn next_by_force(&self, at: usize) -> Vec<(Self, bool)> {
-        let (node, mut all) = (&self.nodes[at], Vec::new());
-        // A node that knows nothing of the daemon notes nothing.
-        let knows = node.title.is_some() || !node.machine.is_away();
-        for (force, _) in
-            self.forces.iter().filter(|(force, is_taken)| knows && (**is_taken || force.owner == id(at)))
-        {
-            let shown = self.after(at, |world| {
-                let node = &mut world.nodes[at];
-                if node.machine.handle_force(id(at), *force).is_none() && node.storing.is_none() {
-                    node.ready = node.image;
+    fn handle(&mut self, input: Input, model: &Model) -> Option<Answer> {
+        let (at, deeds) = (self.at, &model.deeds.values);
+        match input {
+            Input::Request(message) => return self.answer(model.messages.values[message]),
+            Input::Answer(answer) => self.hear(Some(model.answers[answer].clone())),
+            Input::Refusal => self.hear(Some(Answer::Refused(Refusal::Busy))),
+            Input::Silence => self.hear(None),
+            Input::Stored => {
+                let (_, standing) = self.storing?;
+                self.image = if standing == Standing::Here { self.ready } else { self.image };
+                self.title = self.storing.take();
+                self.machine.handle_stored();
+            }
+            Input::Timeout => self.machine.handle_timeout(NOW),
+            Input::Cancel => self.machine.handle_cancel(),
+            Input::Stall => self.machine.handle_stalled(),
+            Input::Frozen => self.machine.handle_frozen(NOW, root(self.image?)),
+            Input::Step(image) => self.image = Some(image),
+            Input::Move(to) => self.machine.handle_move(id(to)).ok()?,
+            Input::Fault(Fault::Crash) => *self = Self::start(at, self.memory, self.title, self.image),
+            Input::Fault(Fault::Wipe) => *self = Self::start(at, self.memory + 1, None, None),
+            Input::Forced(force) => {
+                *self = Self::start(at, self.memory, Some((deeds[force], Standing::Here)), Some(0));
+            }
+            // A node that knows nothing of the daemon notes nothing.
+            Input::ForceShown(_) if self.title.is_none() && self.machine.is_away() => {}
+            Input::ForceShown(force) => {
+                if self.machine.handle_force(id(at), deeds[force]).is_none() && self.storing.is_none() {
+                    self.ready = self.image;
                 }
-            });
-            let has = |node: &Node| {
-                node.reign() == reign(force.epoch) && node.title.is_some_and(|(_, is)| is != Standing::Gone)
-            };
-            all.push((shown, self.nodes.iter().any(has)));
-        }
-        if self.left.forces == 0 {
-            return all;
-        }
-        let over = node.title.map_or(1, |(deed, _)| deed.epoch);
-        let forced = |root| Deed::forced(over, id(at), node.memory, root).expect("there are few");
-        let mut world = self.clone();
-        world.left.forces -= 1;
-        if let Some((given, Standing::Given)) = node.title {
-            // Back to who still has the image.
-            world.forces.entry(forced(given.root)).or_insert(false);
-            all.push((world, true));
-        } else if node.machine.is_away() {
-            // From an image that somebody kept.
-            let force = forced(root(0));
-            world.nodes[at] = Node::start(node.life + 1, node.memory, Some((force, Standing::Here)), Some(0));
-            world.begin_reign(force, 0);
-            all.push((world, true));
-        }
-        all
-    }
-
-    /// All that can happen next, and whether one may count on it: not on a request that nobody waits for.
-    fn next(&self) -> Vec<(Self, bool)> {
-        let mut all = Vec::new();
-        for message in &self.sent {
-            let mut world = self.clone();
-            let (answer, from) = (world.deliver(*message), message.from);
-            // Even the answer to an earlier question of the same attempt may be taken for that to the last one.
-            let waits = self.nodes[from].asked.is_some_and(|asked| {
-                (asked.life, asked.to, asked.attempt) == (message.life, message.to, message.attempt)
-            });
-            let is_fresh = self.nodes[from].asked == Some(*message);
-            if let Some(answer) = answer.filter(|_| waits) {
-                let heard = world.after(from, |world| {
-                    world.nodes[from].asked = None;
-                    world.nodes[from].machine.handle_answer(NOW, id(message.to), message.attempt, answer);
-                });
-                all.push((heard, is_fresh));
             }
-            all.push((world, is_fresh));
-        }
-        for (at, node) in self.nodes.iter().enumerate() {
-            all.extend(self.next_by_force(at));
-            let mut with = |happens: &dyn Fn(&mut Self)| all.push((self.after(at, happens), true));
-            if let Some(asked) = node.asked {
-                with(&|world| {
-                    world.nodes[at].asked = None;
-                    world.nodes[at].machine.handle_silence(NOW, asked.attempt, Failure::Unreachable);
-                });
-            }
-            if let Some((deed, standing)) = node.storing {
-                with(&|world| {
-                    let node = &mut world.nodes[at];
-                    node.image = if standing == Standing::Here { node.ready } else { node.image };
-                    node.title = node.storing.take();
-                    node.machine.handle_stored();
-                    if let Some(image) = node.image.filter(|_| deed.moves() == 0) {
-                        world.begin_reign(deed, image);
-                    }
-                });
-            }
-            with(&|world| world.nodes[at].machine.handle_timeout(NOW));
-            with(&|world| world.nodes[at].machine.handle_cancel());
-            if let Some(image) = node.image {
-                with(&|world| world.nodes[at].machine.handle_frozen(NOW, root(image)));
-            }
-            if node.machine.may_run() && self.left.steps > 0 {
-                with(&|world| {
-                    (world.steps, world.left.steps) = (self.steps + 1, self.left.steps - 1);
-                    world.nodes[at].image = Some(world.steps);
-                    world.newest.insert(node.reign(), world.steps);
-                });
-            }
-            for to in (0..self.nodes.len()).filter(|to| *to != at && self.left.moves > 0) {
-                with(&|world| {
-                    world.left.moves -= u8::from(world.nodes[at].machine.handle_move(id(to)).is_ok())
-                });
-            }
-            if self.left.crashes > 0 {
-                with(&|world| {
-                    world.left.crashes -= 1;
-                    world.nodes[at] = Node::start(node.life + 1, node.memory, node.title, node.image);
-                });
-            }
-            if self.left.wipes > 0 {
-                with(&|world| {
-                    (world.left.wipes, world.may_be_lost) = (self.left.wipes - 1, true);
-                    world.nodes[at] = Node::start(node.life + 1, node.memory + 1, None, None);
-                });
-            }
-        }
-        all
-    }
-
-    fn wrong(&self) -> Option<&'static str> {
-        let mut reigns = BTreeSet::new();
-        for node in self.nodes.iter().filter(|node| node.machine.may_run()) {
-            if !reigns.insert(node.reign()) {
-                return Some("two copies run");
-            }
-            if node.image != self.newest.get(&node.reign()).copied() {
-                return Some("a step is lost");
+            Input::ChainShown(message) => {
+                let Body::Own(deed) = model.messages.values[message].body else { return None };
+                self.machine.handle_outrun(deed);
             }
         }
         None
     }
+}
 
-    /// Whether the daemon runs, and nobody waits for anything.
-    fn is_settled(&self) -> bool {
-        let runs = |node: &&Node| node.machine.clone().handle_move(id(0)).is_ok();
-        let away = self.nodes.iter().filter(|node| node.machine.is_away()).count();
-        (self.nodes.iter().filter(runs).count(), away) == (1, self.nodes.len() - 1)
+impl Facts {
+    /// The node that a force names has stored it, with this image.
+    fn begin_reign(&mut self, force: Deed, image: u8) {
+        // A force that names a lost memory still ends all lower ones: nobody can tell that it was not used.
+        self.may_be_lost &= self.forces.keys().any(|other| other.epoch > force.epoch);
+        self.forces.insert(force, true);
+        self.newest.insert(reign(force.epoch), image);
     }
 }
 
-/// Goes through all states. `Ok`: how many there are. In none do two copies of one reign run, or one without all steps of its reign; and
-/// unless a memory was lost since the last force, each leads to one in which one copy runs and all is over, without another move, crash or
-/// force.
-fn explore(nodes: usize, left: Budget) -> Result<usize, &'static str> {
-    let born = Deed { epoch: 1, owner: id(0), memory: 0, root: root(0) };
-    let mut nodes: Vec<_> = (0..nodes).map(|_| Node::start(0, 0, None, None)).collect();
-    nodes[0] = Node::start(0, 0, Some((born, Standing::Here)), Some(0));
-    let (sent, newest, forces) = (BTreeSet::new(), BTreeMap::from([(0, 0)]), BTreeMap::new());
-    let first = World { nodes, sent, steps: 0, newest, forces, may_be_lost: false, left };
-    let (mut seen, mut open) = (BTreeMap::from([(first.clone(), 0)]), Vec::from([(first, 0)]));
-    let mut before: Vec<Vec<usize>> = Vec::from([Vec::new()]);
-    let mut good = Vec::new();
-    while let Some((world, number)) = open.pop() {
-        world.wrong().map_or(Ok(()), Err)?;
-        if world.is_settled() || world.may_be_lost {
-            good.push(number);
+impl Model {
+    fn new(size: usize, left: Budget) -> (Self, World) {
+        let mut model = Self {
+            size,
+            nodes: Numbered::new(),
+            facts: Numbered::new(),
+            messages: Numbered::new(),
+            deeds: Numbered::new(),
+            answers: Vec::new(),
+            turns: Vec::new(),
+            met: BTreeSet::new(),
+            has_chain_ended_a_copy: false,
+        };
+        let born = (Deed { epoch: 1, owner: id(0), memory: 0, root: root(0) }, Standing::Here);
+        let node = |at| Node::start(at, 0, (at == 0).then_some(born), (at == 0).then_some(0));
+        let nodes = std::array::from_fn(|at| model.nodes.number(node(at)));
+        let (newest, forces) = (BTreeMap::from([(0, 0)]), BTreeMap::new());
+        let facts = Facts { left, fault: None, may_be_lost: false, steps: 0, newest, forces };
+        let facts = model.facts.number(facts);
+        (model, World { nodes, facts })
+    }
+
+    fn nodes_of(&self, world: &World) -> impl Iterator<Item = &Node> {
+        world.nodes.into_iter().take(self.size).map(|node| &self.nodes.values[node])
+    }
+
+    fn turn(&mut self, number: usize, input: Input) -> Turn {
+        if let Some(turn) = self.turns.get(number).and_then(|turns| turns.get(&input)) {
+            return *turn;
         }
-        for (next, is_sure) in world.next().into_iter().filter(|(next, _)| *next != world) {
-            let is_free = is_sure && next.left == world.left;
-            let other = *seen.entry(next).or_insert_with_key(|next| {
-                open.push((next.clone(), before.len()));
-                before.push(Vec::new());
-                before.len() - 1
-            });
-            before[other].extend(is_free.then_some(number));
+        let (mut node, mut sent) = (self.nodes.values[number].clone(), Mail::default());
+        let answer = node.handle(input, self).map(|answer| {
+            self.answers.iter().position(|known| *known == answer).unwrap_or_else(|| {
+                self.answers.push(answer);
+                self.answers.len() - 1
+            })
+        });
+        node.drive().into_iter().for_each(|message| sent.send(self.messages.number(message)));
+        let turn = Turn { node: self.nodes.number(node), sent, answer };
+        self.has_chain_ended_a_copy |= matches!(input, Input::ChainShown(_)) && turn.node != number;
+        self.turns.resize_with(self.nodes.values.len(), BTreeMap::new);
+        self.turns[number].insert(input, turn);
+        turn
+    }
+
+    /// The state after something has happened at a node, unless that leaves the node as it is.
+    fn after(&mut self, mut world: World, mail: &Mail, at: usize, input: Input) -> Option<(World, Mail)> {
+        let turn = self.turn(world.nodes[at], input);
+        (std::mem::replace(&mut world.nodes[at], turn.node) != turn.node)
+            .then(|| (world, mail.with(&turn.sent)))
+    }
+
+    /// The same for an input with which a node begins another life.
+    fn restarted(&mut self, mut world: World, mut mail: Mail, at: usize, input: Input) -> Next {
+        for (message, _) in mail.requests() {
+            if self.messages.values[message].from == at {
+                mail.orphan(message);
+            }
+        }
+        let turn = self.turn(world.nodes[at], input);
+        world.nodes[at] = turn.node;
+        (world, mail.with(&turn.sent), false)
+    }
+
+    fn noted(&mut self, world: World, change: impl FnOnce(&mut Facts)) -> World {
+        let mut facts = self.facts.values[world.facts].clone();
+        change(&mut facts);
+        World { facts: self.facts.number(facts), ..world }
+    }
+
+    fn next_by_requests(&mut self, world: World, mail: &Mail, all: &mut Vec<Next>) {
+        for (number, is_awaited) in mail.requests() {
+            let message @ Message { from, to, attempt, body } = self.messages.values[number];
+            let asked = self.nodes.values[world.nodes[from]].asked.filter(|_| is_awaited);
+            let (turn, is_fresh) =
+                (self.turn(world.nodes[to], Input::Request(number)), asked == Some(message));
+            let (mut arrived, sent) = (world, mail.with(&turn.sent));
+            arrived.nodes[to] = turn.node;
+            all.extend((turn.node != world.nodes[to]).then_some((arrived, sent, is_fresh)));
+            // Even the answer to an earlier question of the same attempt may be taken for that to the last one.
+            let waits = asked.is_some_and(|asked| (asked.to, asked.attempt) == (to, attempt));
+            if let Some(answer) = turn.answer.filter(|_| waits) {
+                let (heard, sent) =
+                    self.after(arrived, &sent, from, Input::Answer(answer)).unwrap_or((arrived, sent));
+                all.push((heard, sent, is_fresh));
+            }
+            for at in (0..self.size).filter(|at| *at != to && matches!(body, Body::Own(_))) {
+                let shown = self.after(world, mail, at, Input::ChainShown(number));
+                all.extend(shown.map(|(world, mail)| (world, mail, false)));
+            }
         }
     }
+
+    /// One may count on being shown a force while somebody has the daemon by it.
+    fn next_by_force(&mut self, world: World, mail: &Mail, at: usize, all: &mut Vec<Next>) {
+        for (force, is_taken) in self.facts.values[world.facts].forces.clone() {
+            if !is_taken && force.owner != id(at) {
+                continue;
+            }
+            let has = |node: &Node| {
+                node.reign() == reign(force.epoch) && node.title.is_some_and(|(_, is)| is != Standing::Gone)
+            };
+            let number = self.deeds.number(force);
+            let shown = self.after(world, mail, at, Input::ForceShown(number));
+            all.extend(shown.map(|(next, mail)| (next, mail, self.nodes_of(&world).any(has))));
+        }
+        if self.facts.values[world.facts].left.forces == 0 {
+            return;
+        }
+        let node = &self.nodes.values[world.nodes[at]];
+        let over = node.title.map_or(1, |(deed, _)| deed.epoch);
+        let forced = |root| Deed::forced(over, id(at), node.memory, root).expect("there are few");
+        if let Some((given, Standing::Given)) = node.title {
+            // Back to who still has the image.
+            let force = forced(given.root);
+            let world = self.noted(world, |facts| {
+                facts.left.forces -= 1;
+                facts.forces.entry(force).or_insert(false);
+            });
+            all.push((world, *mail, false));
+        } else if node.machine.is_away() {
+            let deed = forced(root(0));
+            let force = self.deeds.number(deed);
+            let world = self.noted(world, |facts| {
+                facts.left.forces -= 1;
+                facts.begin_reign(deed, 0);
+            });
+            all.push(self.restarted(world, *mail, at, Input::Forced(force)));
+        }
+    }
+
+    fn next_at(&mut self, world: World, mail: &Mail, at: usize, all: &mut Vec<Next>) {
+        let Facts { left, fault: before, steps, .. } = self.facts.values[world.facts];
+        let node = &self.nodes.values[world.nodes[at]];
+        let (storing, ready, stage) = (node.storing, node.ready, node.stage());
+        let (may_run, own_reign) = (node.machine.may_run(), node.reign());
+        for input in
+            [Input::Refusal, Input::Silence, Input::Timeout, Input::Cancel, Input::Stall, Input::Frozen]
+        {
+            all.extend(self.after(world, mail, at, input).map(|(world, mail)| (world, mail, true)));
+        }
+        if let Some((deed, _)) = storing
+            && let Some((mut world, mail)) = self.after(world, mail, at, Input::Stored)
+        {
+            if let Some(image) = ready.filter(|_| deed.moves() == 0) {
+                world = self.noted(world, |facts| facts.begin_reign(deed, image));
+            }
+            all.push((world, mail, true));
+        }
+        if may_run
+            && left.steps > 0
+            && let Some((world, mail)) = self.after(world, mail, at, Input::Step(steps + 1))
+        {
+            let world = self.noted(world, |facts| {
+                (facts.steps, facts.left.steps) = (steps + 1, left.steps - 1);
+                facts.newest.insert(own_reign, steps + 1);
+            });
+            all.push((world, mail, false));
+        }
+        for to in (0..self.size).filter(|to| *to != at && left.moves > 0) {
+            if let Some((world, mail)) = self.after(world, mail, at, Input::Move(to)) {
+                all.push((self.noted(world, |facts| facts.left.moves -= 1), mail, false));
+            }
+        }
+        for fault in FAULTS.into_iter().filter(|_| left.faults > 0) {
+            self.met.insert((left.forces, before, fault, stage));
+            let world = self.noted(world, |facts| {
+                (facts.left.faults, facts.fault) = (left.faults - 1, (left.faults > 1).then_some(fault));
+                facts.may_be_lost |= fault == Fault::Wipe;
+            });
+            all.push(self.restarted(world, *mail, at, Input::Fault(fault)));
+        }
+    }
+
+    /// All that can happen next.
+    fn next(&mut self, world: World, mail: &Mail) -> Vec<Next> {
+        let mut all = Vec::new();
+        self.next_by_requests(world, mail, &mut all);
+        for at in 0..self.size {
+            self.next_by_force(world, mail, at, &mut all);
+            self.next_at(world, mail, at, &mut all);
+        }
+        all
+    }
+
+    fn judge(&self, world: &World) -> Result<(), &'static str> {
+        let mut reigns = BTreeSet::new();
+        for node in self.nodes_of(world).filter(|node| node.machine.may_run()) {
+            if !reigns.insert(node.reign()) {
+                return Err("two copies run");
+            }
+            if node.image != self.facts.values[world.facts].newest.get(&node.reign()).copied() {
+                return Err("a step is lost");
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the daemon runs and nobody waits for anything, or that cannot be asked for.
+    fn is_settled(&self, world: &World) -> bool {
+        let count = |stage| self.nodes_of(world).filter(|node| node.stage() == stage).count();
+        self.facts.values[world.facts].may_be_lost || (count("running"), count("away")) == (1, self.size - 1)
+    }
+
+    /// Each fault has struck in each stage, alone and behind each other one, before and behind each force.
+    fn assert_all_was_met(&self, budget: Budget) {
+        let firsts = FAULTS.into_iter().map(Some).chain([None]);
+        for (before, fault) in firsts.flat_map(|before| FAULTS.map(|fault| (before, fault))) {
+            for (forces, stage) in (0..=budget.forces).flat_map(|left| STAGES.map(|stage| (left, stage))) {
+                let case = (forces, before, fault, stage);
+                assert!(self.met.contains(&case), "never {case:?} with {budget:?}");
+            }
+        }
+        // It takes a third node: the two of a move know its chain.
+        if self.size > 2 {
+            assert_eq!(self.has_chain_ended_a_copy, budget.forces > 0, "{budget:?}");
+        }
+    }
+}
+
+/// Goes through all states: nothing ends it early but a defect. `Ok`: how many worlds there are. In none do two copies of one reign run, or
+/// one without all steps of its reign; and unless a memory was lost and no force has overruled all others since, each leads to one in which
+/// one copy runs and all is over, without another move, fault or force.
+fn explore(size: usize, budget: Budget) -> Result<usize, &'static str> {
+    let ((mut model, first), mut worlds) = (Model::new(size, budget), Numbered::new());
+    // The fullest mail first: it spares the most.
+    let mut open = BinaryHeap::from([(0, worlds.number(first), Mail::default())]);
+    // Of each world: its mails, of which none covers another; and the worlds that surely lead to it, whatever their mail.
+    let (mut mails, mut before) = (vec![vec![Mail::default()]], vec![BTreeSet::new()]);
+    while let Some((_, number, mail)) = open.pop() {
+        if !mails[number].contains(&mail) {
+            continue;
+        }
+        for (world, mail, is_sure) in model.next(worlds.values[number], &mail) {
+            let other = worlds.number(world);
+            if other == mails.len() {
+                model.judge(&world)?;
+                mails.push(Vec::new());
+                before.push(BTreeSet::new());
+            }
+            before[other].extend(is_sure.then_some(number));
+            if !mails[other].iter().any(|known| known.covers(&mail)) {
+                mails[other].retain(|known| !mail.covers(known));
+                mails[other].push(mail);
+                open.push((mail.weight(), other, mail));
+            }
+        }
+    }
+    let mut good: Vec<_> =
+        (0..mails.len()).filter(|number| model.is_settled(&worlds.values[*number])).collect();
     let mut reached: BTreeSet<usize> = good.iter().copied().collect();
     while let Some(number) = good.pop() {
         good.extend(before[number].iter().filter(|earlier| reached.insert(**earlier)));
     }
-    if reached.len() == seen.len() { Ok(seen.len()) } else { Err("it is stuck") }
+    if reached.len() < mails.len() {
+        return Err("it is stuck");
+    }
+    model.assert_all_was_met(budget);
+    Ok(mails.len())
 }
 
-/// Nodes, and what may happen to them at each point of a move there and back, and of one further on: up to two crashes, or one wipe.
-/// That is not each pair of faults: no world has two wipes, or a wipe and a step, and none of three nodes has a step.
-const WORLDS: [(usize, Budget); 4] = [
-    (2, Budget { moves: 2, steps: 1, crashes: 2, wipes: 0, forces: 0 }),
-    (3, Budget { moves: 2, steps: 0, crashes: 0, wipes: 1, forces: 0 }),
-    (2, Budget { moves: 3, steps: 1, crashes: 1, wipes: 0, forces: 0 }),
-    (3, Budget { moves: 2, steps: 0, crashes: 2, wipes: 0, forces: 0 }),
-];
-/// A force before, in and after a move; one between two moves; and two that do not know of each other. Only the second world has both a
-/// wipe and a crash, with two nodes and no step.
-const FORCED: [(usize, Budget); 4] = [
-    (2, Budget { moves: 1, steps: 1, crashes: 2, wipes: 0, forces: 1 }),
-    (2, Budget { moves: 1, steps: 0, crashes: 1, wipes: 1, forces: 1 }),
-    (2, Budget { moves: 2, steps: 0, crashes: 0, wipes: 0, forces: 1 }),
-    (3, Budget { moves: 1, steps: 0, crashes: 0, wipes: 0, forces: 2 }),
-];
+/// So many nodes, and any two faults.
+const fn among(nodes: usize, moves: u8, steps: u8, forces: u8) -> (usize, Budget) {
+    (nodes, Budget { moves, steps, forces, faults: 2 })
+}
+
+/// A move there, back and there again; and one further on.
+const WORLDS: [(usize, Budget); 2] = [among(2, 3, 1, 0), among(3, 2, 1, 0)];
+/// A force before, in, between and after moves; one that a third node hears of late; and two that need not know of each other.
+const FORCED: [(usize, Budget); 4] =
+    [among(2, 2, 1, 1), among(3, 1, 1, 1), among(2, 1, 1, 2), among(3, 1, 0, 2)];
+
+fn holds_in(worlds: &[(usize, Budget)]) {
+    for &(nodes, budget) in worlds {
+        let states = explore(nodes, budget).unwrap_or_else(|why| panic!("{why}: {nodes} nodes, {budget:?}"));
+        println!("{nodes} nodes, {budget:?}: {states} states");
+        assert!(states > 10_000, "{states}");
+    }
+}
 
 // Where bugs are planted, one test calls the other.
 #[cfg_attr(not(feature = "planted"), test)]
-fn one_copy_runs_with_all_steps_within_each_budget() {
-    for (nodes, budget) in WORLDS {
-        let states = explore(nodes, budget).unwrap_or_else(|why| panic!("{why}: {nodes} nodes, {budget:?}"));
-        println!("{nodes} nodes, {budget:?}: {states} states");
-        assert!(states > 1_000, "{states}");
-    }
+fn one_copy_runs_with_all_steps_after_any_two_faults() {
+    holds_in(&WORLDS);
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
-fn after_a_force_one_copy_is_left_within_each_budget() {
-    for (nodes, budget) in FORCED {
-        let states = explore(nodes, budget).unwrap_or_else(|why| panic!("{why}: {nodes} nodes, {budget:?}"));
-        println!("{nodes} nodes, {budget:?}: {states} states");
-        assert!(states > 200, "{states}");
-    }
+fn after_a_force_and_any_two_faults_one_copy_is_left() {
+    holds_in(&FORCED);
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+#[ignore = "takes half a minute: cargo test -p net-proto --test handover -- --ignored"]
+fn two_forces_leave_one_copy_in_larger_worlds() {
+    holds_in(&[among(2, 2, 1, 2), among(3, 1, 1, 2)]);
 }
 
 #[cfg(feature = "planted")]
@@ -385,12 +666,12 @@ fn after_a_force_one_copy_is_left_within_each_budget() {
 fn planted_bugs_are_found() {
     use net_proto::planted::{ALL, Bug, choose};
 
-    one_copy_runs_with_all_steps_within_each_budget();
-    after_a_force_one_copy_is_left_within_each_budget();
+    one_copy_runs_with_all_steps_after_any_two_faults();
+    after_a_force_and_any_two_faults_one_copy_is_left();
     for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_moves() && !bug.of_placement()) {
         choose(*bug);
-        let worlds = if matches!(bug, Bug::ForcedTwice | Bug::ForceUnheard) { FORCED } else { WORLDS };
-        let found = worlds.into_iter().find_map(|(nodes, budget)| explore(nodes, budget).err());
+        let worlds = if matches!(bug, Bug::ForcedTwice | Bug::ForceUnheard) { &FORCED[..] } else { &WORLDS };
+        let found = worlds.iter().find_map(|&(nodes, budget)| explore(nodes, budget).err());
         choose(Bug::None);
         println!("{name}: {found:?}");
         assert!(found.is_some(), "{name}");
