@@ -25,9 +25,21 @@ const STEP: usize = 2;
 struct Budget {
     published: u64,
     is_called: bool,
-    /// Each is an election, a leader that never hears what came of its records, a stop, or a call that is made again.
+    /// Of whatever kinds.
     faults: u8,
 }
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Fault {
+    Election,
+    /// A leader never hears what came of its records, and those that the log does not have yet are lost.
+    Silence,
+    Stop,
+    /// The call is made again.
+    Repeat,
+}
+
+const FAULTS: [Fault; 4] = [Fault::Election, Fault::Silence, Fault::Stop, Fault::Repeat];
 
 #[derive(Clone)]
 struct Leader {
@@ -51,6 +63,8 @@ struct World {
     /// How often the call is in the log. Only inputs need a position, so this is that of the last one.
     calls: u64,
     left: Budget,
+    /// Those that have happened, in their order.
+    faults: Vec<Fault>,
     wrong: Option<&'static str>,
 }
 
@@ -90,9 +104,10 @@ impl World {
         world
     }
 
-    fn after_fault(&self, happens: impl FnOnce(&mut Self)) -> Option<Self> {
+    fn after_fault(&self, fault: Fault, happens: impl FnOnce(&mut Self)) -> Option<Self> {
         let mut world = (self.left.faults > 0).then(|| self.after(happens))?;
         world.left.faults -= 1;
+        world.faults.push(fault);
         Some(world)
     }
 
@@ -177,18 +192,20 @@ impl World {
         for (at, leader) in self.leaders.iter().enumerate() {
             all.extend(self.next_of(at).into_iter().map(|world| (world, at == newest)));
             if !leader.written.is_empty() {
-                faults.push(self.after_fault(|world| world.leaders[at] = Leader::claims(leader.term)));
+                faults.push(
+                    self.after_fault(Fault::Silence, |world| world.leaders[at] = Leader::claims(leader.term)),
+                );
             }
         }
-        faults.push(
-            self.after_fault(|world| world.leaders.push(Leader::claims(self.leaders[newest].term + 1))),
-        );
+        faults.push(self.after_fault(Fault::Election, |world| {
+            world.leaders.push(Leader::claims(self.leaders[newest].term + 1))
+        }));
         if self.ledger.is_stopped() {
             all.push((self.after(|world| assert!(world.append(Record::Start))), true));
         } else {
-            faults.push(self.after_fault(|world| assert!(world.append(Record::Stop))));
+            faults.push(self.after_fault(Fault::Stop, |world| assert!(world.append(Record::Stop))));
             if self.calls > 0 {
-                faults.push(self.after_fault(Self::call));
+                faults.push(self.after_fault(Fault::Repeat, Self::call));
             } else if self.left.is_called {
                 all.push((self.after(Self::call), true));
             }
@@ -208,25 +225,42 @@ impl World {
             .iter()
             .map(|it| (it.term, it.image.as_ref().map(Wire::to_vec), &it.written))
             .collect();
-        let all = (&self.ledger, leaders, self.fence, self.calls, self.left.faults);
+        // Which faults it were matters only while another may follow.
+        let last = self.faults.last().filter(|_| self.left.faults > 0).map(|fault| *fault as u8);
+        let all = (&self.ledger, leaders, self.fence, self.calls, self.left.faults, last);
         *blake3::hash(&postcard::to_allocvec(&all).expect("it can be encoded")).as_bytes()
     }
 }
 
-/// Goes through all states. `Ok`: how many there are. In none is a leader heard behind a later one, or a step lost, doubled, or not what
+/// Goes through all states: nothing ends it early but a defect. `Ok`: how many there are. In none is a leader heard behind a later one, or a step lost, doubled, or not what
 /// others hear; and from each the newest leader alone gets all done.
 fn explore(left: Budget) -> Result<usize, &'static str> {
     let (ledger, leaders) = (Ledger::default(), vec![Leader::claims(1)]);
-    let mut first = World { ledger, leaders, fence: 0, history: Vec::new(), calls: 0, left, wrong: None };
+    let mut first = World {
+        ledger,
+        leaders,
+        fence: 0,
+        history: Vec::new(),
+        calls: 0,
+        left,
+        faults: Vec::new(),
+        wrong: None,
+    };
     let (zone, kind, publishes) = (String::new(), "Total".into(), vec![CHANNEL.into()]);
     assert!(first.append(Record::Joined { node: node(1), zone, kind, publishes }));
     let mut seen = BTreeMap::from([(first.key(), 0)]);
     let (mut open, mut good) = (vec![(first, 0)], Vec::<usize>::new());
     let mut before: Vec<Vec<usize>> = vec![Vec::new()];
+    let mut met = BTreeSet::new();
     while let Some((world, number)) = open.pop() {
         good.extend(world.is_done().then_some(number));
         for (next, is_sure) in world.next() {
             next.wrong.map_or(Ok(()), Err)?;
+            if let [.., first, second] = next.faults[..]
+                && next.left.faults < world.left.faults
+            {
+                met.insert((first, second, world.history.len() / STEP));
+            }
             let other = *seen.entry(next.key()).or_insert_with(|| {
                 open.push((next, before.len()));
                 before.push(Vec::new());
@@ -239,7 +273,26 @@ fn explore(left: Budget) -> Result<usize, &'static str> {
     while let Some(number) = good.pop() {
         good.extend(before[number].iter().filter(|earlier| reached.insert(**earlier)));
     }
-    if reached.len() == seen.len() { Ok(seen.len()) } else { Err("it is stuck") }
+    if reached.len() < seen.len() {
+        return Err("it is stuck");
+    }
+    assert_all_was_met(&met, left);
+    Ok(seen.len())
+}
+
+/// Each fault has come behind each one, before and behind each step.
+fn assert_all_was_met(met: &BTreeSet<(Fault, Fault, usize)>, budget: Budget) {
+    let kinds = || FAULTS.into_iter().filter(|fault| budget.is_called || *fault != Fault::Repeat);
+    for (first, second) in kinds().flat_map(|first| kinds().map(move |second| (first, second))) {
+        // Behind the last step only a new leader has a record of which it could hear nothing.
+        let is_idle = second == Fault::Silence && first != Fault::Election;
+        for steps in 0..=budget.published as usize + usize::from(budget.is_called) - usize::from(is_idle) {
+            assert!(
+                met.contains(&(first, second, steps)),
+                "never {first:?}, {second:?} at {steps}: {budget:?}"
+            );
+        }
+    }
 }
 
 /// Each single and each double fault, before and behind each record of two steps.
