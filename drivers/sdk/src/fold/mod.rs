@@ -336,7 +336,7 @@ impl Log {
     /// Keeps no more records for the fold with this [name](Fold::NAME), which is not used any more. Should it be opened again, it may find
     /// a [gap](FoldError::Gap). In a replicated log call it on each member that had the fold: the others hear of it.
     pub fn forget_fold(&self, name: &str) {
-        self.shelf().inspect(|shelf| shelf.ask(Ask::Forget(name.into(), self.last())));
+        self.shelf().inspect(|shelf| shelf.ask(Ask::Forget(name.into(), self.inner().reached())));
         self.inner().hold(&files::mark(name), None);
     }
 }
@@ -397,9 +397,11 @@ impl<F: Fold> Folded<F> {
     /// Dropping the future has no effect.
     pub async fn after(&self, position: u64) -> Result<State<F>, FoldError> {
         let shared = &self.handle.shared;
-        if position > shared.log.last() {
+        if position > shared.log.inner().reached() {
             return Err(FoldError::NotYet { position });
         }
+        // Another state may go through records that a replicated log has for itself, and this one need not get there.
+        let position = position.min(shared.log.last());
         loop {
             let (now, end, told) = shared.look();
             if let Some(now) = now {
@@ -503,7 +505,7 @@ impl<F> State<F> {
 }
 
 impl<F, T> State<F, T> {
-    /// Position of the last record that had its turn: it is in the state, or was skipped.
+    /// Position of the last record that had its turn: it is in the state, or was skipped. In a replicated log it may be one of the log's own.
     pub fn through(&self) -> u64 {
         self.held.progress.through()
     }

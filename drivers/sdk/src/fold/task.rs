@@ -18,6 +18,7 @@ use net_proto::fold::{Pace, Progress, Slots};
 use net_shell::runtime::Runtime;
 
 use super::{Fold, FoldError, Held, Lock, Shared, files, last_words};
+use crate::log::shelf::Shelf;
 use crate::log::{Entry, LogError, Start};
 use crate::rt;
 
@@ -71,6 +72,12 @@ async fn written(
         }
         (None, None) => pending().await,
     }
+}
+
+/// See [`Shelf::hidden`]. A log of one machine has no such records.
+async fn hidden(shelf: Option<&Shelf>, through: u64, pace: Pace) -> u64 {
+    let Some(shelf) = shelf else { return pending().await };
+    shelf.hidden(through, pace).await
 }
 
 pub(super) struct Task<F: Fold> {
@@ -195,6 +202,7 @@ impl<F: Fold> Task<F> {
             }
             let mut batch = VecDeque::new();
             let next = rt::first(tail.next(), self.life.recv());
+            let next = rt::first(next, hidden(self.shared.log.shelf(), through, self.pace));
             let next = match rt::first(written(&mut self.saving, self.again, &*self.runtime), next).await {
                 // No record may come before the log has room again, and that takes this snapshot.
                 Ok(Some(result)) => {
@@ -214,7 +222,17 @@ impl<F: Fold> Task<F> {
                     self.save().await;
                     continue;
                 }
-                Err(next) => next,
+                Err(Ok(next)) => next,
+                // Else no snapshot would have these, and the log would keep them all.
+                Err(Err(further)) => {
+                    self.change().await.progress.applied(further);
+                    self.pace.hidden(further - through);
+                    (through, tail) = (further, self.shared.log.tail(Start::At(further + 1)));
+                    if self.is_due() {
+                        self.save().await;
+                    }
+                    continue;
+                }
             };
             match next {
                 Ok(Ok(entry)) => batch.push_back(entry),
@@ -317,6 +335,7 @@ impl<F: Fold> Task<F> {
             }
         };
         let position = record.position;
+        self.pace.hidden(position.saturating_sub(held.progress.through() + 1));
         self.pace.record(record.value.len() + if self.folder.is_none() { AROUND } else { 0 });
         let applied = match self.panics.get(&position) {
             Some(why) => {

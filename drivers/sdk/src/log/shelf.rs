@@ -1,10 +1,11 @@
 //! How a fold reaches the snapshots that the members of its replicated log pass on.
 
+use std::future::pending;
 use std::ops::Range;
 use std::time::Duration;
 
 use async_channel::Sender;
-use net_proto::fold::Snapshot;
+use net_proto::fold::{Pace, Snapshot};
 use net_proto::replica::Status;
 use net_shell::log::{Group, LogError};
 
@@ -75,6 +76,13 @@ impl Shelf {
                 Err(false) => {}
             }
         }
+    }
+
+    /// Waits until only records that no reader sees have come behind the position `through`, and so many that a snapshot is due; the
+    /// position of the last one. Dropping the future has no effect.
+    pub async fn hidden(&self, through: u64, pace: Pace) -> u64 {
+        let Some(every) = self.every else { return pending().await };
+        self.group.hides(through, through.saturating_add(pace.hidden_until(every))).await
     }
 
     /// False: the disk did not take it, or a member still needs the one before. It is to be offered again.

@@ -335,8 +335,23 @@ impl Keeper {
 
     /// Gives the plane the next record of the log, or a snapshot that stands in for it.
     async fn apply(&self, reading: &mut Reading, age: Age) -> Result<(), LogError> {
-        match reading.tail.next().await? {
+        let hidden = self.shelf.hidden(reading.at, reading.pace);
+        let next = match age {
+            Age::New => rt::first(reading.tail.next(), hidden).await,
+            Age::Unused | Age::Old => Ok(reading.tail.next().await),
+        };
+        let entry = match next {
+            Ok(entry) => entry?,
+            // Else no snapshot would have these, and the log would keep them all.
+            Err(further) => {
+                reading.pace.hurry();
+                (reading.at, reading.tail) = (further, self.log.tail(Start::At(further + 1)));
+                return self.save(reading).await;
+            }
+        };
+        match entry {
             Entry::Record(record) => {
+                reading.pace.hidden(record.position.saturating_sub(reading.at + 1));
                 reading.at = record.position;
                 reading.pace.record(record.value.len());
                 self.tell(Keeping::Keep { record: record.value, is_old: age != Age::New }).await?;

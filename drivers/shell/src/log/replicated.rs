@@ -218,6 +218,24 @@ impl Group {
         .await
     }
 
+    /// Waits until the log has [reached](Log::reached) the position `until` with no record for readers behind `last`; how far it is then.
+    /// If one comes, or the log ends, this waits for ever: readers hear of that. Dropping the future has no effect.
+    pub async fn hides(&self, last: u64, until: u64) -> u64 {
+        let mut waiting = Waiting { shared: &self.0, ticket: None };
+        poll_fn(|cx| {
+            let mut state = lock(&waiting.shared.state);
+            if state.last() > last {
+                return Poll::Pending;
+            }
+            if state.tail.durable() >= until {
+                return Poll::Ready(state.tail.durable());
+            }
+            state.waiters.enter(&mut waiting.ticket, cx);
+            Poll::Pending
+        })
+        .await
+    }
+
     /// This is durable in the log's folder of each fold, and has so many bytes. Before that is said, the log removes nothing.
     pub fn saved(&self, saved: Vec<Saved>, bytes: u64) {
         self.tell(|desk| desk.saved = Some((saved, bytes)));

@@ -10,6 +10,8 @@ pub const MAX_SKIPPED: usize = 1024;
 pub const MAX_WHY: usize = 256;
 /// Bytes of records between two snapshots, at least.
 const BETWEEN: u64 = 64 << 20;
+/// About what a record takes on disk that a replicated log has for itself, with its share of a commit.
+const HIDDEN: u64 = 128;
 
 /// Records that are not in the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -135,6 +137,16 @@ impl Pace {
     pub fn record(&mut self, bytes: usize) {
         // Small ones cost something, too.
         self.since = self.since.saturating_add(bytes as u64 + 12);
+    }
+
+    /// So many records were passed that no reader sees. They take room, too, and go only behind a snapshot.
+    pub const fn hidden(&mut self, count: u64) {
+        self.since = self.since.saturating_add(count.saturating_mul(HIDDEN));
+    }
+
+    /// How many more of those make it [due](Self::is_due_after); at least one.
+    pub fn hidden_until(&self, bytes: u64) -> u64 {
+        self.size.max(bytes).saturating_sub(self.since).div_ceil(HIDDEN).max(1)
     }
 
     /// The next snapshot is due now: what came so far would take long to repeat.
