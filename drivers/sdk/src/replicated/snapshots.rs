@@ -27,7 +27,7 @@ use crate::{Mesh, rt};
 const AGAIN: Duration = Duration::from_secs(1);
 /// After so many attempts a copy is opened without the snapshots that it cannot read.
 const TRIES: u8 = 10;
-/// A fetch that makes no progress for so long gives way to that of a better snapshot.
+/// A fetch that makes no progress for so long gives way to that of another snapshot.
 const STALL: Duration = Duration::from_secs(30);
 
 /// Starts the task for the copy in this folder, whose files have the number `log`. It ends with the copy.
@@ -247,6 +247,9 @@ impl Keeper {
                     return;
                 }
                 self.fetching.remove(&saved.name);
+                if list.is_none() && !self.is_refused {
+                    return self.group.stalled(saved);
+                }
                 if list.is_none() || !self.is_wanted(&saved) {
                     return;
                 }
@@ -267,12 +270,8 @@ impl Keeper {
                 self.say();
             }
             News::Damaged(_) => {}
-            // The disk of the only member that still offers it may hang.
-            News::Stalled(saved) => {
-                if self.offers.keys().any(|other| other.name == saved.name && *other > saved) {
-                    self.fetching.retain(|_, (fetched, _)| *fetched != saved);
-                }
-            }
+            // The disk of the only member that offers it may hang, or be unable to read.
+            News::Stalled(saved) => self.group.stalled(saved),
         }
     }
 

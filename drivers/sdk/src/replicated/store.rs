@@ -181,7 +181,7 @@ impl Store {
                     Ok(chunk) => last = (item, chunk),
                     Err(why) if !has_warned => {
                         has_warned = true;
-                        tracing::warn!(fold = %saved.name, %why, "a snapshot cannot be read for another member; if this one leads, elect another");
+                        tracing::warn!(fold = %saved.name, %why, "a snapshot cannot be read for another member");
                     }
                     Err(_) => {}
                 }

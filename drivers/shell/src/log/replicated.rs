@@ -68,6 +68,8 @@ pub(super) struct Desk {
     lends: bool,
     /// Whether the disk refuses snapshots, if that is news.
     refused: Option<bool>,
+    /// Snapshots that did not come.
+    stalled: Vec<Saved>,
     /// Of how many voters these offers know, and how many there are.
     voters_heard: (usize, usize),
     /// How the log stands, and since when.
@@ -246,6 +248,11 @@ impl Group {
         self.tell(|desk| desk.refused = Some(is_refused));
     }
 
+    /// The fetch of this snapshot has failed, or makes no progress: the copy is to offer another one if it can.
+    pub fn stalled(&self, saved: Saved) {
+        self.tell(|desk| desk.stalled.push(saved));
+    }
+
     /// Whether a member catches up from these snapshots, so that no newer ones are to take their place now.
     pub fn lends(&self) -> bool {
         lock(&self.0.state).desk.as_ref().is_some_and(|desk| desk.lends)
@@ -340,6 +347,7 @@ impl Log {
             saved: None,
             lends: false,
             refused: None,
+            stalled: Vec::new(),
             voters_heard: (0, 0),
             name: how.name.clone(),
             status: copy.status(),
@@ -527,7 +535,7 @@ impl Task {
         self.asked = desk.asked;
         let submissions = if self.copy.has_room() { desk.take() } else { Vec::new() };
         let (wanted, shown, recovery) = (desk.wanted.take(), desk.shown.take(), desk.recovery.take());
-        let wishes = mem::take(&mut desk.wishes);
+        let (wishes, stalled) = (mem::take(&mut desk.wishes), mem::take(&mut desk.stalled));
         drop(state);
         let took = asked.is_some() || !submissions.is_empty();
         for (key, value) in marks {
@@ -546,6 +554,7 @@ impl Task {
         // First: a recovery has to know of all snapshots.
         saved.into_iter().for_each(|(saved, bytes)| self.copy.handle_saved(now, saved, bytes));
         refused.into_iter().for_each(|is_refused| self.copy.handle_refused(now, is_refused));
+        stalled.into_iter().for_each(|saved| self.copy.handle_stalled(now, saved));
         recovery.into_iter().for_each(|log| self.copy.recover(now, log));
         wishes.into_iter().for_each(|wish| self.copy.wish(now, wish));
         asked.into_iter().for_each(|(reader, cursor)| self.copy.read(now, reader, cursor));

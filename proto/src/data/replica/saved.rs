@@ -73,6 +73,18 @@ pub(super) fn narrow(offers: &mut Offers, leader: &EntityId, position: u64) {
     offers.retain(|saved, from| saved.covers() == 0 || from.contains(leader) || !lent.contains(&saved.name));
 }
 
+/// Leaves out the snapshots that have `stalled`, for as long as another one of their fold is offered that has not, and that reaches this
+/// position if they do. Without such a one they are tried again.
+pub(super) fn pass_over(offers: &mut Offers, stalled: &mut BTreeSet<Saved>, position: u64) {
+    let can_wait = |saved: &&Saved| {
+        let least = saved.covers().min(position).max(1);
+        let will_do = |it: &Saved| it.name == saved.name && it.covers() >= least && !stalled.contains(it);
+        offers.contains_key(*saved) && offers.keys().any(will_do)
+    };
+    *stalled = stalled.iter().filter(can_wait).cloned().collect();
+    offers.retain(|saved, _| !stalled.contains(saved));
+}
+
 /// What this copy and those that it can talk to hold.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
@@ -258,6 +270,18 @@ mod tests {
             narrow(&mut offers, &NODES[1], base);
             assert_eq!(offers.keys().next_back(), Some(&best));
         }
+    }
+
+    #[test]
+    fn a_snapshot_that_does_not_come_gives_way_to_one_that_reaches_the_base() {
+        let new = known(&[], &[&[blob(9, 1)], &[blob(8, 1)]]);
+        let left = |base: u64, stalled: &[u64]| {
+            let mut offers = new.offers(0, base);
+            pass_over(&mut offers, &mut stalled.iter().map(|through| blob(*through, 1)).collect(), base);
+            narrow(&mut offers, &NODES[1], base);
+            offers.keys().map(Saved::covers).collect::<Vec<_>>()
+        };
+        assert_eq!([left(8, &[]), left(8, &[9]), left(9, &[9]), left(8, &[8, 9])], [[9], [8], [9], [9]]);
     }
 
     #[test]

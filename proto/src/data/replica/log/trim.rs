@@ -1,5 +1,6 @@
 //! How much a copy keeps: it trims below snapshots, begins behind what the leader has trimmed, and makes room on a full disk.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::mend::PATIENCE;
@@ -7,7 +8,7 @@ use super::{Opening, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
 use crate::log::Run;
 use crate::replica::message::Message;
-use crate::replica::saved::{MAX_FOLDS, Misses, Offers, Saved, Snapshots, narrow};
+use crate::replica::saved::{MAX_FOLDS, Misses, Offers, Saved, Snapshots, narrow, pass_over};
 use crate::replica::upkeep::{Room, Upkeep, WhenFull};
 use crate::replica::{Frame, In, Place, Say};
 use crate::time::{Duration, Instant};
@@ -40,6 +41,8 @@ pub(super) struct Trimming {
     rests: Option<(u64, Instant)>,
     /// The disk has just refused a snapshot that was fetched.
     is_refused: bool,
+    /// Snapshots that are offered, but did not come.
+    stalled: BTreeSet<Saved>,
 }
 
 impl Trimming {
@@ -128,6 +131,12 @@ impl Replicated {
         self.settle(now);
     }
 
+    /// The fetch of this snapshot has failed, or makes no progress. Another one is offered in its place, if there is one that will do.
+    pub fn handle_stalled(&mut self, now: Instant, saved: Saved) {
+        self.trimming.stalled.insert(saved);
+        self.settle(now);
+    }
+
     /// How many voters are heard and have said which snapshots they hold, this copy among them if it votes; and how many voters there are.
     pub fn voters_heard(&self) -> (usize, usize) {
         let Phase::Keeping(replica, _) = &self.phase else { return (0, 0) };
@@ -170,7 +179,9 @@ impl Replicated {
         // Who lends to a member behind a base takes only snapshots without which it could not go on.
         let applied = if self.lend(now) { 0 } else { self.disk.summary.applied };
         let base = self.trimming.base.as_ref().filter(|base| base.search.is_over());
-        let mut offers = self.trimming.snapshots.offers(applied, base.map_or(gone, |base| base.at.position));
+        let lacks = base.map_or(gone, |base| base.at.position);
+        let mut offers = self.trimming.snapshots.offers(applied, lacks);
+        pass_over(&mut offers, &mut self.trimming.stalled, lacks);
         if let Some(base) = base {
             narrow(&mut offers, &base.leader, base.at.position);
         }
