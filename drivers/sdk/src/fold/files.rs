@@ -19,11 +19,6 @@ use crate::rt;
 /// Locked by whoever writes.
 const LOCK: &str = "lock";
 
-/// Under which name the log keeps records for a fold.
-pub(super) fn mark(name: &str) -> String {
-    format!("fold/{name}")
-}
-
 /// Where the snapshots of a fold are, inside the folder of its log.
 pub(super) fn beside(log: &Path, name: &str) -> PathBuf {
     log.join(format!("fold-{name}"))

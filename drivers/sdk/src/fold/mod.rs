@@ -70,7 +70,7 @@ use net_shell::log::{record_value, value_record};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::log::shelf::Ask;
+use crate::log::shelf::{Ask, mark};
 use crate::log::{Follower, Gone, Log, LogError, Receipt};
 use crate::rt;
 
@@ -323,7 +323,7 @@ impl Log {
             if let Err(why) = fold.read().await {
                 if matches!(why, FoldError::Gap { why: Gone::Expired, .. }) {
                     // The snapshots that members pass on protect what there is of it.
-                    self.inner().hold(&files::mark(F::NAME), None);
+                    self.inner().hold(&mark(F::NAME), None);
                 }
                 return Err(why);
             }
@@ -334,10 +334,11 @@ impl Log {
     }
 
     /// Keeps no more records for the fold with this [name](Fold::NAME), which is not used any more. Should it be opened again, it may find
-    /// a [gap](FoldError::Gap). In a replicated log call it on each member that had the fold: the others hear of it.
+    /// a [gap](FoldError::Gap). The other members of a replicated log hear of it, and drop its snapshots. But while one that this node can
+    /// talk to has the fold open, only this node's own claim ends, with a warning: `status().folds` goes on showing the fold.
     pub fn forget_fold(&self, name: &str) {
         self.shelf().inspect(|shelf| shelf.ask(Ask::Forget(name.into(), self.inner().reached())));
-        self.inner().hold(&files::mark(name), None);
+        self.inner().hold(&mark(name), None);
     }
 }
 

@@ -18,7 +18,7 @@ use net_proto::fold::{Pace, Progress, Slots};
 use net_shell::runtime::Runtime;
 
 use super::{Fold, FoldError, Held, Lock, Shared, files, last_words};
-use crate::log::shelf::Shelf;
+use crate::log::shelf::{InUse, Shelf, mark};
 use crate::log::{Entry, LogError, Start};
 use crate::rt;
 
@@ -98,6 +98,7 @@ pub(super) struct Task<F: Fold> {
     /// Records at which the code that applies them panicked, and why.
     panics: BTreeMap<u64, String>,
     end: FoldError,
+    _in_use: Option<InUse>,
     /// Another fold of this name may begin when this is gone.
     _running: Sender<()>,
 }
@@ -128,6 +129,7 @@ impl<F: Fold> Task<F> {
         let folder = shared.log.path().map(|log| files::beside(log, F::NAME));
         let kept = state(F::default(), Progress::default());
         Self {
+            _in_use: shared.log.shelf().map(|shelf| shelf.uses(F::NAME)),
             shared,
             runtime,
             life,
@@ -304,7 +306,7 @@ impl<F: Fold> Task<F> {
 
     /// From where on the log has to keep its records.
     fn hold(&self, from: Option<u64>) {
-        self.shared.log.inner().hold(&files::mark(F::NAME), from);
+        self.shared.log.inner().hold(&mark(F::NAME), from);
     }
 
     /// Applies what came, for as long as readers may wait; how far the state goes then.

@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_channel::Sender;
@@ -22,7 +23,7 @@ pub(crate) enum Ask {
     Need(String, Sender<()>),
     /// The channel gets something if the log has room for such a fold, and has never had one; else it is closed.
     IsNew(String, Sender<()>),
-    /// It needs none any more; the log ends at this position.
+    /// It needs none any more, unless another member has it open; the log ends at this position.
     Forget(String, u64),
     /// Others may have this snapshot. The channel is closed when it is durable, or of no use; a message says: not now.
     Offer(String, Snapshot, Sender<()>),
@@ -42,9 +43,50 @@ pub(crate) struct Shelf {
     pub group: Group,
     /// After how many bytes of records a fold offers one; `None`: the log removes nothing, so nobody needs them.
     pub every: Option<u64>,
+    /// The folds that are open on this node, each as often as it is.
+    pub open: Arc<Mutex<Vec<String>>>,
+}
+
+/// Under which name a log keeps records for a fold.
+pub(crate) fn mark(name: &str) -> String {
+    format!("fold/{name}")
+}
+
+/// A fold counts as open on this node until this is dropped.
+pub(crate) struct InUse(Shelf, String);
+
+impl Drop for InUse {
+    fn drop(&mut self) {
+        let mut open = self.0.open();
+        if let Some(at) = open.iter().position(|name| *name == self.1) {
+            open.remove(at);
+        }
+        self.0.group.has_open(open.clone());
+    }
 }
 
 impl Shelf {
+    fn open(&self) -> MutexGuard<'_, Vec<String>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Tells the other members that this fold is open here, so that none of them forgets it.
+    pub fn uses(&self, name: &str) -> InUse {
+        let mut open = self.open();
+        open.push(name.into());
+        self.group.has_open(open.clone());
+        InUse(self.clone(), name.into())
+    }
+
+    /// Unless this fold is open here, the copy keeps no more records for it than the other members do.
+    pub fn release(&self, name: &str) {
+        // Locked until it is done: a fold that is opened meanwhile sets its mark afterwards.
+        let open = self.open();
+        if let Some(log) = self.group.log().filter(|_| !open.iter().any(|it| it == name)) {
+            log.hold(&mark(name), None);
+        }
+    }
+
     pub fn ask(&self, ask: Ask) {
         // It has no limit, and is closed with the log.
         _ = self.asks.try_send(ask);

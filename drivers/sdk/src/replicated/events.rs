@@ -17,7 +17,7 @@ use net_proto::replica::Status;
 use net_shell::log::{record_value, value_record};
 
 use super::{ReplicatedLog, pause};
-use crate::log::shelf::Shelf;
+use crate::log::shelf::{InUse, Shelf};
 use crate::log::{Entry, Gone, LogError, Receipt, Start, Tail};
 use crate::offers::Offers;
 use crate::port::{Events, Port};
@@ -72,6 +72,7 @@ struct Keeper {
     /// To the log the events are a fold of this name.
     fold: String,
     shelf: Shelf,
+    _in_use: InUse,
     /// The log's number: positions mean nothing in another one.
     number: Option<u64>,
     /// Tells the mesh in which log the events are. It stays when that is recovered.
@@ -157,7 +158,8 @@ impl Outlet {
 
 impl ReplicatedLog {
     /// Keeps no more records for the events of this [channel](crate::channel::Opening::on), or of this name of the bus, which no member serves
-    /// any more. The others hear of it. Once the log has removed records, the name cannot be opened on it again.
+    /// any more; nothing happens while another one is known to. The others hear of it.
+    /// Once the log has removed records, the name cannot be opened on it again.
     pub fn forget_events(&self, name: &str) {
         self.forget_fold(&Image::fold(name));
     }
@@ -207,7 +209,19 @@ impl ReplicatedLog {
         let (log, number, feed) = (self.clone(), self.status().log, ports.subscribe(4));
         let (name, offers) = (name.to_string(), offers.clone());
         let (fold, shelf) = (Image::fold(&name), self.shelf().cloned().ok_or(Some(Why::Disk))?);
-        let keeper = Keeper { log, fold, shelf, number, mark, name, ports, feed, offers, is_opening: true };
+        let keeper = Keeper {
+            _in_use: shelf.uses(&fold),
+            log,
+            fold,
+            shelf,
+            number,
+            mark,
+            name,
+            ports,
+            feed,
+            offers,
+            is_opening: true,
+        };
         let random = mesh.inner.runtime.entropy().first_chunk().copied().map_or(0, u64::from_le_bytes);
         let major = (number.unwrap_or_default() >> 2).max(1);
         keeper

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::mem;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -29,14 +30,20 @@ const AGAIN: Duration = Duration::from_secs(1);
 const TRIES: u8 = 10;
 /// A fetch that makes no progress for so long gives way to that of another snapshot.
 const STALL: Duration = Duration::from_secs(30);
+/// So long after the log was opened, it keeps the records for the folds that were open when its program ended.
+const GRACE: Duration = Duration::from_secs(60);
 
 /// Starts the task for the copy in this folder, whose files have the number `log`. It ends with the copy.
 pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping: Keeping) -> Shelf {
     let ((asks, asked), (tells, told)) = (async_channel::unbounded(), async_channel::unbounded());
+    let every = keeping.trims().then(|| keeping.sizes().file);
+    let shelf = Shelf { asks, group: group.clone(), every, open: Arc::default() };
+    let grace = grace(tells.clone());
     let keeper = Keeper {
         store: Store::new(mesh.rt(), folder, log),
         port: Port::new(&mesh.inner.builtin),
         group: group.clone(),
+        shelf: shelf.clone(),
         tells,
         held: BTreeMap::new(),
         sizes: BTreeMap::new(),
@@ -46,10 +53,9 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         loads: Vec::new(),
         is_refused: false,
     };
-    let shelf = Shelf { asks, group: group.clone(), every: keeping.trims().then(|| keeping.sizes().file) };
     let group = group.clone();
     drop(rt::spawn_on(mesh.rt(), async move {
-        _ = rt::first(group.closed(), keeper.run(&asked, &told)).await;
+        _ = rt::first(group.closed(), rt::first(keeper.run(&asked, &told), grace)).await;
         // Nobody waits for an answer.
         asked.close();
         while asked.try_recv().is_ok() {}
@@ -78,6 +84,14 @@ enum News {
     Damaged(Saved),
     /// Its fetch makes no progress.
     Stalled(Saved),
+    /// The program has had the time to open its folds.
+    Started,
+}
+
+async fn grace(tells: Sender<News>) -> Infallible {
+    rt::sleep(GRACE).await;
+    _ = tells.try_send(News::Started);
+    std::future::pending().await
 }
 
 /// Tells whenever a fetch has made no progress since the last look.
@@ -94,6 +108,7 @@ struct Keeper {
     store: Store,
     port: Port<Exchange>,
     group: Group,
+    shelf: Shelf,
     tells: Sender<News>,
     /// By the name of the fold: what is durable,
     held: BTreeMap<String, (Saved, Option<Running>)>,
@@ -270,6 +285,8 @@ impl Keeper {
                 self.say();
             }
             News::Damaged(_) => {}
+            // As if they had been closed: what is held here protects what they need.
+            News::Started => self.held.keys().for_each(|name| self.shelf.release(name)),
             // The disk of the only member that offers it may hang, or be unable to read.
             News::Stalled(saved) => self.group.stalled(saved),
         }
@@ -295,6 +312,9 @@ impl Keeper {
                 if !is_known && self.held.len() < MAX_FOLDS {
                     _ = answer.try_send(());
                 }
+            }
+            Ask::Forget(name, _) if self.group.is_open_elsewhere(&name) => {
+                tracing::warn!(fold = %name, "a fold is not forgotten, as another member has it open: close it there first");
             }
             Ask::Forget(name, last) if Saved::is_name(&name) => {
                 let through = self.held(&name).map_or(0, |held| held.through).max(last);

@@ -70,6 +70,9 @@ pub(super) struct Desk {
     refused: Option<bool>,
     /// Snapshots that did not come.
     stalled: Vec<Saved>,
+    /// The folds that are open here, if that is news; and those that other members have open.
+    open: Option<Vec<String>>,
+    open_elsewhere: Vec<String>,
     /// Of how many voters these offers know, and how many there are.
     voters_heard: (usize, usize),
     /// How the log stands, and since when.
@@ -253,6 +256,16 @@ impl Group {
         self.tell(|desk| desk.stalled.push(saved));
     }
 
+    /// These folds are open on this node.
+    pub fn has_open(&self, folds: Vec<String>) {
+        self.tell(|desk| desk.open = Some(folds));
+    }
+
+    /// Whether another member says that it has this fold open.
+    pub fn is_open_elsewhere(&self, fold: &str) -> bool {
+        lock(&self.0.state).desk.as_ref().is_some_and(|desk| desk.open_elsewhere.iter().any(|it| it == fold))
+    }
+
     /// Whether a member catches up from these snapshots, so that no newer ones are to take their place now.
     pub fn lends(&self) -> bool {
         lock(&self.0.state).desk.as_ref().is_some_and(|desk| desk.lends)
@@ -348,6 +361,8 @@ impl Log {
             lends: false,
             refused: None,
             stalled: Vec::new(),
+            open: None,
+            open_elsewhere: Vec::new(),
             voters_heard: (0, 0),
             name: how.name.clone(),
             status: copy.status(),
@@ -531,7 +546,7 @@ impl Task {
         let (asked, marks, is_closing) =
             (state.asked.pop_front(), mem::take(&mut state.marks), state.is_closing);
         let Some(desk) = state.desk.as_deref_mut() else { return (false, true) };
-        let (saved, refused) = (desk.saved.take(), desk.refused.take());
+        let (saved, refused, open) = (desk.saved.take(), desk.refused.take(), desk.open.take());
         self.asked = desk.asked;
         let submissions = if self.copy.has_room() { desk.take() } else { Vec::new() };
         let (wanted, shown, recovery) = (desk.wanted.take(), desk.shown.take(), desk.recovery.take());
@@ -555,6 +570,7 @@ impl Task {
         saved.into_iter().for_each(|(saved, bytes)| self.copy.handle_saved(now, saved, bytes));
         refused.into_iter().for_each(|is_refused| self.copy.handle_refused(now, is_refused));
         stalled.into_iter().for_each(|saved| self.copy.handle_stalled(now, saved));
+        open.into_iter().for_each(|folds| self.copy.handle_open(now, folds));
         recovery.into_iter().for_each(|log| self.copy.recover(now, log));
         wishes.into_iter().for_each(|wish| self.copy.wish(now, wish));
         asked.into_iter().for_each(|(reader, cursor)| self.copy.read(now, reader, cursor));
@@ -604,6 +620,9 @@ impl Task {
             tracing::warn!(log = %self.how.name, ?positions, "records are damaged, and are taken from other members");
         }
         (desk.status, desk.last, desk.voters_heard) = (status, self.copy.last(), self.copy.voters_heard());
+        if !self.copy.open_elsewhere().eq(&desk.open_elsewhere) {
+            desk.open_elsewhere = self.copy.open_elsewhere().cloned().collect();
+        }
         for told in news {
             match told {
                 Told::From(next) => state.tail = Tail::new(self.shared.number, 0, next, RECENT),

@@ -13,6 +13,7 @@ mod trim;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
 
@@ -134,6 +135,8 @@ struct Other {
     /// What it said of its disk, and which word of this node's it has had.
     room: Room,
     said: u64,
+    /// The folds that it has open.
+    open: Vec<String>,
     /// The last answer to its records was an ACK.
     fits: bool,
 }

@@ -1,9 +1,10 @@
 //! What copies say to each other about their disks: which snapshots they hold, whether they have room, and which records they miss.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::kept::number;
-use super::saved::{Form, Saved};
+use super::saved::{Form, MAX_FOLDS, Saved};
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
 use crate::exchange::BlobId;
 use crate::log::{Run, Sizes};
@@ -78,8 +79,8 @@ impl Room {
 /// A message about the disk of a copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Upkeep {
-    /// What the sender has durable of each fold. Said first, and again whenever it changes.
-    Holds(Room, Vec<Saved>),
+    /// What the sender has durable of each fold, and the names of the folds that it has open. Said first, and again whenever it changes.
+    Holds(Room, Vec<Saved>, Vec<String>),
     /// Send me committed records.
     Pull {
         /// Position of the first.
@@ -106,7 +107,12 @@ impl Upkeep {
             HOLDS => {
                 let rooms = [Room::Enough, Room::Full, Room::StepsAside, Room::OnlyRecords];
                 let room = *rooms.get(usize::from(r.u8("room")?)).ok_or(DecodeError::Invalid("room"))?;
-                Self::Holds(room, (0..r.u8("folds")?).map(|_| saved(r)).collect::<Result<_, _>>()?)
+                let list = (0..r.u8("folds")?).map(|_| saved(r)).collect::<Result<_, _>>()?;
+                let mut open = Vec::new();
+                while !r.is_empty() && open.len() < MAX_FOLDS {
+                    open.push(name(r)?);
+                }
+                Self::Holds(room, list, open)
             }
             PULL => Self::Pull { from: number(r, "from")?, through: number(r, "through")? },
             PULLED => {
@@ -123,7 +129,7 @@ impl Upkeep {
 
     pub(super) fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
         match self {
-            Self::Holds(room, list) => {
+            Self::Holds(room, list, open) => {
                 w.put(&[HOLDS, *room as u8, list.len() as u8])?;
                 list.iter().try_for_each(|Saved { name, through, form }| {
                     w.bytes(name.as_bytes())?;
@@ -133,7 +139,8 @@ impl Upkeep {
                         Form::Blob { version, id } => w.put(&[1, *version]).and_then(|()| w.put(&id.0)),
                         Form::Forgotten => w.u8(2),
                     }
-                })
+                })?;
+                open.iter().try_for_each(|name| w.bytes(name.as_bytes()))
             }
             Self::Pull { from, through } => {
                 w.u8(PULL)?;
@@ -159,7 +166,7 @@ impl Upkeep {
         let blob = Form::Blob { version: 1, id: BlobId([7; 32]) };
         let list = [saved("new", 0, Form::Needed), saved("old", 3, Form::Forgotten), saved("sum", 7, blob)];
         [
-            ("HOLDS", Self::Holds(Room::Full, list.into())),
+            ("HOLDS", Self::Holds(Room::Full, list.into(), Vec::new())),
             ("PULL", Self::Pull { from: 3, through: 7 }),
             ("PULLED", Self::Pulled { from: 3, applied: 9, runs: [run].into() }),
             ("FORGOT", Self::Forgot(0x22)),
@@ -167,10 +174,14 @@ impl Upkeep {
     }
 }
 
-fn saved(r: &mut Reader<'_>) -> Result<Saved, DecodeError> {
+fn name(r: &mut Reader<'_>) -> Result<String, DecodeError> {
     // It becomes part of a file's name.
     let name = core::str::from_utf8(r.bytes(64, "name")?).ok().filter(|name| Saved::is_name(name));
-    let (name, through) = (name.ok_or(DecodeError::Invalid("name"))?.into(), number(r, "through")?);
+    name.map(String::from).ok_or(DecodeError::Invalid("name"))
+}
+
+fn saved(r: &mut Reader<'_>) -> Result<Saved, DecodeError> {
+    let (name, through) = (name(r)?, number(r, "through")?);
     let form = match r.u8("form")? {
         0 => Form::Needed,
         1 => Form::Blob { version: r.u8("version")?, id: BlobId(r.array("blob")?) },

@@ -83,8 +83,8 @@ impl Replicated {
         let (gone, applied) = (self.gone(), self.disk.summary.applied);
         let Some(other) = self.others.get_mut(&node) else { return };
         match message {
-            Upkeep::Holds(room, saved) => {
-                other.room = room;
+            Upkeep::Holds(room, saved, open) => {
+                (other.room, other.open) = (room, open);
                 self.trimming.snapshots.heard.insert(node, saved);
             }
             Upkeep::Pull { from, through } if gone < from && from <= through.min(applied) => {

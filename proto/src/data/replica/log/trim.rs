@@ -1,6 +1,7 @@
 //! How much a copy keeps: it trims below snapshots, begins behind what the leader has trimmed, and makes room on a full disk.
 
 use alloc::collections::BTreeSet;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::mend::PATIENCE;
@@ -43,6 +44,8 @@ pub(super) struct Trimming {
     is_refused: bool,
     /// Snapshots that are offered, but did not come.
     stalled: BTreeSet<Saved>,
+    /// The folds that are open on this node.
+    open: Vec<String>,
 }
 
 impl Trimming {
@@ -135,6 +138,18 @@ impl Replicated {
     pub fn handle_stalled(&mut self, now: Instant, saved: Saved) {
         self.trimming.stalled.insert(saved);
         self.settle(now);
+    }
+
+    /// These folds are open on this node, in the place of those before. The others are told.
+    pub fn handle_open(&mut self, now: Instant, folds: Vec<String>) {
+        self.trimming.open = folds.into_iter().filter(|name| Saved::is_name(name)).take(MAX_FOLDS).collect();
+        self.trimming.said += 1;
+        self.settle(now);
+    }
+
+    /// The folds that are open on the other members that this copy can talk to; one may be named more than once.
+    pub fn open_elsewhere(&self) -> impl Iterator<Item = &String> {
+        self.others.values().filter(|other| other.is_up).flat_map(|other| &other.open)
     }
 
     /// How many voters are heard and have said which snapshots they hold, this copy among them if it votes; and how many voters there are.
@@ -238,12 +253,13 @@ impl Replicated {
     }
 
     fn say_what_it_holds(&mut self) {
-        let Trimming { snapshots: Snapshots { own: Some(own), .. }, room, said, .. } = &self.trimming else {
+        let Trimming { snapshots: Snapshots { own: Some(own), .. }, room, said, open, .. } = &self.trimming
+        else {
             return;
         };
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up && other.said != *said) {
             other.said = *said;
-            let message = Message::Upkeep(Upkeep::Holds(*room, own.clone())).bytes().into();
+            let message = Message::Upkeep(Upkeep::Holds(*room, own.clone(), open.clone())).bytes().into();
             self.told.push_back(Told::Send { to: *node, link: other.link, message });
         }
     }

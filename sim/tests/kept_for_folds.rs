@@ -1,0 +1,142 @@
+//! What the members of a replicated log keep for a fold, and when they let it go.
+
+use net_proto::storage::{StoreOp, Stored};
+use net_sdk::fold::Folded;
+use net_sdk::log::{LogError, Refused};
+use net_sim::plan::DiskFault;
+
+use crate::common::machines::{Machines, id};
+use crate::common::secs;
+use crate::common::tally::{KEEP, RECORD, Tally};
+
+const LOG: &str = "node/net-logs/orders";
+const SNAPSHOTS: &str = "node/net-logs/orders/snapshots";
+
+type Count = Tally<false>;
+
+fn open(all: &mut Machines, hosts: impl IntoIterator<Item = u32>) {
+    all.open(hosts, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+}
+
+/// Four machines. Three vote, and 0 leads; the log has three records.
+fn three() -> Machines {
+    let mut all = Machines::new(&[""; 4]);
+    open(&mut all, 0..3);
+    (0..3).for_each(|host| _ = all.append(host));
+    let log = all.log(0);
+    all.on(0, async move { log.prefer(id(0)).await.expect("it leads") });
+    all
+}
+
+fn fold(all: &mut Machines, host: u32) -> Folded<Count> {
+    let log = all.log(host);
+    all.on(host, async move { log.fold::<Count>().await.expect("there is a state") })
+}
+
+/// Opens the fold and reads it.
+fn count(all: &mut Machines, host: u32) -> u64 {
+    let (fold, log) = (fold(all, host), all.log(host));
+    all.on(host, async move {
+        let last = log.latest().await.expect("a majority");
+        let count = Count::clone(&*fold.through(last).await.expect("it gets there")).0;
+        fold.close().await;
+        count
+    })
+}
+
+fn write(all: &mut Machines, n: usize) {
+    let log = all.log(0);
+    all.on(0, async move {
+        for _ in 0..n {
+            log.append(RECORD).expect("room").await.expect("it is committed");
+        }
+    });
+    all.run_for(secs(2));
+}
+
+/// Asks for the latest so often that the answers take several times what is kept.
+fn ask(all: &mut Machines) {
+    let log = all.log(0);
+    all.on(0, async move {
+        for _ in 0..4_000 {
+            log.latest().await.expect("a majority");
+        }
+    });
+    all.run_for(secs(2));
+}
+
+#[track_caller]
+fn has_trimmed(all: &Machines, host: u32) {
+    let disk = all.world.disk(host, LOG);
+    let Ok(Stored::Names(files)) = disk.hold().run(StoreOp::List) else { panic!("it has a folder") };
+    let bytes: usize = files.iter().filter_map(|file| disk.content(file)).map(|it| it.len()).sum();
+    assert!((bytes as u64) < 2 * KEEP, "{host} keeps {bytes} bytes");
+}
+
+#[test]
+fn a_log_with_a_fold_that_is_only_asked_for_the_latest_is_trimmed() {
+    let mut all = three();
+    let fold = fold(&mut all, 1);
+    ask(&mut all);
+    (0..3).for_each(|host| has_trimmed(&all, host));
+    open(&mut all, [3]);
+    assert_eq!(count(&mut all, 3), 3);
+    // The state has gone on behind the last record for readers, and its position still serves.
+    all.on(1, async move {
+        let through = fold.read().await.expect("there is a state").through();
+        drop(fold.through(through).await.expect("it is there"));
+        let last = fold.append_if(through, &1).expect("room").await.expect("nobody was faster");
+        let again = fold.append_if(through, &1).expect("room").await;
+        assert_eq!(again, Err(LogError::Refused(Refused::Changed(last))));
+        assert_eq!(Count::clone(&*fold.after(last).await.expect("it is applied")).0, 4);
+    });
+}
+
+#[test]
+fn a_log_with_events_that_is_only_asked_for_the_latest_is_trimmed() {
+    let mut all = three();
+    let (mesh, log) = (all.node(1), all.log(1));
+    let _plant = all.on(1, async move { mesh.channel("plant/*").on(&log).open().await.expect("it opens") });
+    ask(&mut all);
+    (0..3).for_each(|host| has_trimmed(&all, host));
+}
+
+#[test]
+fn a_fold_that_is_open_on_another_member_is_not_forgotten() {
+    let mut all = three();
+    let _fold = fold(&mut all, 0);
+    write(&mut all, 100);
+    assert_eq!(count(&mut all, 1), 103);
+    let log = all.log(1);
+    all.on(1, async move { log.forget_fold("count") });
+    all.run_for(secs(2));
+    open(&mut all, [3]);
+    assert_eq!(count(&mut all, 3), 103);
+}
+
+#[test]
+fn a_new_member_takes_the_snapshot_of_others_if_the_leader_cannot_read_its_own() {
+    let mut all = three();
+    let _fold = fold(&mut all, 1);
+    write(&mut all, 100);
+    all.world.disk(0, SNAPSHOTS).worsen(0, &DiskFault::Errors(1_000_000));
+    write(&mut all, 20);
+    open(&mut all, [3]);
+    assert_eq!(count(&mut all, 3), 123);
+    assert_eq!(all.status(3).leader, Some(id(0)));
+}
+
+#[test]
+fn a_member_trims_though_its_program_ended_with_a_fold_that_it_never_opens_again() {
+    let mut all = three();
+    let _folds = [0, 1].map(|host| fold(&mut all, host));
+    write(&mut all, 20);
+    all.crash(1);
+    all.start(1);
+    open(&mut all, [1]);
+    all.append(1);
+    all.run_for(secs(60));
+    write(&mut all, 100);
+    has_trimmed(&all, 1);
+    assert_eq!(count(&mut all, 1), 124);
+}
