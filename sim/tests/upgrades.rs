@@ -1,4 +1,4 @@
-//! A fold of a replicated log whose version is raised on one member after the other.
+//! A fold of a replicated log whose version is raised on one member after the other, or taken back.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -12,6 +12,8 @@ use crate::common::secs;
 
 const KEEP: u64 = 256 << 10;
 const RECORD: [u8; 8 << 10] = [7; 8 << 10];
+/// A record that the first version cannot read.
+const NEW: &[u8] = b"new";
 
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 struct Count<const V: u8, const MISS: bool>(u64);
@@ -24,8 +26,8 @@ impl<const V: u8, const MISS: bool> Fold for Count<V, MISS> {
         self.0 += more;
         Ok(())
     }
-    fn decode(_: &[u8]) -> Result<u64, String> {
-        Ok(1)
+    fn decode(record: &[u8]) -> Result<u64, String> {
+        if V < 2 && record == NEW { Err("it is unknown".into()) } else { Ok(1) }
     }
     fn migrate(old: Old<'_>) -> Option<Self> {
         old.read()
@@ -104,4 +106,38 @@ fn an_updated_member_that_was_away_goes_on_from_the_snapshot_of_the_old_program(
 #[test]
 fn an_updated_member_that_was_away_spreads_no_state_with_a_gap() {
     upgrade::<true>();
+}
+
+/// Member 2 runs the new program for a while, and the others stay with the old one.
+fn taken_back(record: &'static [u8]) -> (Machines, [Folded<Count<1, false>>; 2]) {
+    let mut all = three(Machines::new(&[""; 4]));
+    let old = [0, 1].map(|host| fold::<Count<1, false>>(&mut all, host));
+    let new = fold::<Count<2, false>>(&mut all, 2);
+    write(&mut all, 0, 20);
+    all.on(2, async move {
+        let position = new.log().append(record).expect("room").await.expect("it is committed");
+        drop(new.after(position).await.expect("it is applied"));
+        new.close().await;
+    });
+    all.run_for(secs(2));
+    (all, old)
+}
+
+#[test]
+fn a_log_is_trimmed_again_after_an_update_was_taken_back() {
+    let (mut all, _old) = taken_back(b"old");
+    (0..3).for_each(|host| all.world.disk(host, "node/net-logs/orders").resize(4 * KEEP));
+    (0..20).for_each(|_| write(&mut all, 0, 10));
+    open(&mut all, 3..4);
+    let log = all.log(3);
+    assert_eq!(all.on(3, count::<1, false>(log)), Ok(224));
+}
+
+#[test]
+fn no_snapshot_of_the_old_program_replaces_one_with_a_record_that_it_has_skipped() {
+    let (mut all, _old) = taken_back(NEW);
+    (0..10).for_each(|_| write(&mut all, 0, 10));
+    open(&mut all, 3..4);
+    let log = all.log(3);
+    assert_eq!(all.on(3, count::<2, false>(log)), Ok(124));
 }

@@ -8,6 +8,7 @@ mod records;
 mod keeping;
 mod snapshots;
 mod store;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;

@@ -19,6 +19,7 @@ use net_shell::log::Group;
 use net_shell::storage::state::StateError;
 
 use super::store::{Store, list_of};
+use super::versions::Origin;
 use crate::blob::{EVENTS, On};
 use crate::log::shelf::{Ask, Shelf};
 use crate::port::Port;
@@ -47,6 +48,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         tells,
         held: BTreeMap::new(),
         sizes: BTreeMap::new(),
+        origins: BTreeMap::new(),
         fetching: BTreeMap::new(),
         offers: Offers::new(),
         own: Vec::new(),
@@ -114,6 +116,8 @@ struct Keeper {
     held: BTreeMap<String, (Saved, Option<Running>)>,
     /// how many bytes that has,
     sizes: BTreeMap<String, u64>,
+    /// which program made it, once a fold here has asked,
+    origins: BTreeMap<String, Origin>,
     /// and what is to take its place.
     fetching: BTreeMap<String, (Saved, Running)>,
     offers: Offers,
@@ -207,6 +211,7 @@ impl Keeper {
 
     /// This is durable. Whoever knows its id may fetch it: only members of the log are told that.
     fn hold(&mut self, saved: Saved, list: Option<List>) {
+        self.origins.remove(&saved.name);
         self.sizes.insert(saved.name.clone(), list.as_ref().map_or(0, List::size));
         let giving = list.map(|list| {
             let (store, port, tells, saved) =
@@ -340,26 +345,21 @@ impl Keeper {
                 _ = done.try_send(());
             }
             Ask::Offer(name, snapshot, done) => {
-                let (through, version) =
-                    (snapshot.progress.through(), snapshot.state.first().copied().unwrap_or(0));
+                let (through, origin) = (snapshot.progress.through(), Origin::of(&snapshot));
                 let listed = rt::blocking(move || {
                     // Without the number of a copy, equal states are one blob on all members.
                     let bytes = Snapshot { log: 0, ..snapshot }.to_vec();
                     list_of(&bytes).map(|list| (bytes, list))
                 });
                 let Ok(Some((bytes, list))) = listed.await else { return };
+                let Some(version) = self.rank(&name, &origin, list.size(), &done).await else { return };
                 let saved = Saved { name, through, form: Form::Blob { version, id: list.id() } };
-                if let Some(Form::Blob { version: held, .. }) = self.held(&saved.name).map(|it| it.form)
-                    && held > version
-                {
-                    tracing::warn!(
-                        fold = %saved.name, version, held,
-                        "the log is trimmed only behind snapshots of a newer version: update this program, or raise its fold's `VERSION` above that"
-                    );
-                }
                 if self.is_better(&saved) {
                     match self.store.write(&saved, bytes).await {
-                        Ok(()) => self.replace(saved, Some(list)).await,
+                        Ok(()) => {
+                            self.replace(saved.clone(), Some(list)).await;
+                            self.origins.insert(saved.name, origin);
+                        }
                         Err(why) => {
                             tracing::warn!(fold = %saved.name, %why, "there is no new snapshot for others");
                             _ = done.try_send(());
@@ -368,6 +368,42 @@ impl Keeper {
                 }
             }
         }
+    }
+
+    /// The [rank](super::versions) for a snapshot of this node's fold, which has so many bytes. `None`: it is not passed on; `again` gets
+    /// something if it may be later.
+    async fn rank(&mut self, name: &str, new: &Origin, bytes: u64, again: &Sender<()>) -> Option<u8> {
+        let Some(saved) = self.held(name).cloned() else { return Some(new.version) };
+        let Form::Blob { version: rank, .. } = saved.form else { return Some(new.version) };
+        if !self.origins.contains_key(name) {
+            let Ok(Some((snapshot, _))) = self.store.load(&saved).await else { return Some(new.version) };
+            self.origins.insert(name.into(), Origin::of(&snapshot));
+        }
+        let held = self.origins.get_mut(name)?;
+        let rank = held.rank_of(new, rank);
+        if new.version >= held.version {
+            return Some(rank);
+        }
+        if held.has_more_than(new) {
+            tracing::warn!(
+                fold = %name, version = new.version, held = held.version,
+                "this program skips records, so the log is trimmed only behind snapshots of a newer version: update it, or raise its fold's `VERSION` above that"
+            );
+            return None;
+        }
+        let (every, size) = (self.shelf.every.unwrap_or(0), self.sizes.get(name).copied().unwrap_or(0));
+        if !held.is_left_behind(bytes.max(every), size.max(every)) {
+            return None;
+        }
+        // A voter that is away may still have the newer program.
+        let (_, (heard, voters)) = self.group.offers_now().await.ok()?;
+        if heard < voters {
+            tracing::warn!(fold = %name, "the log is trimmed only behind snapshots of a newer version, until all voters are there");
+            _ = again.try_send(());
+            return None;
+        }
+        tracing::info!(fold = %name, version = new.version, "an update counts as taken back");
+        Some(rank)
     }
 
     /// Does what follows from what is held, offered and asked for. `Err`: some of it is left.

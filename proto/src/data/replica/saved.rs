@@ -32,7 +32,7 @@ pub enum Form {
     Needed,
     /// A snapshot.
     Blob {
-        /// The version of the state.
+        /// Its rank: the version of the state, or more if an update of that was ever taken back.
         version: u8,
         /// By which it is fetched and checked.
         id: BlobId,

@@ -1,0 +1,41 @@
+//! Which snapshot the members of a log pass on when their programs have different versions of a fold.
+//!
+//! Members compare snapshots by a *rank*, and none replaces one of a greater rank. That is the version of its state, until an update is
+//! taken back: then the older program goes on with the rank of the newer one, and the next update gets a greater one.
+
+use net_proto::fold::{Progress, Snapshot};
+
+/// An update counts as taken back when its snapshot has outlasted so many of an older program, at the pace of the larger ones.
+const OUTLASTED: u64 = 4;
+
+/// What only its file says of a snapshot.
+pub(super) struct Origin {
+    pub version: u8,
+    progress: Progress,
+    /// About how many bytes of records have come behind it, as far as an older program on this node has offered snapshots with them.
+    behind: u64,
+}
+
+impl Origin {
+    pub fn of(snapshot: &Snapshot) -> Self {
+        let version = snapshot.state.first().copied().unwrap_or(0);
+        Self { version, progress: snapshot.progress.clone(), behind: 0 }
+    }
+
+    /// The rank of a snapshot that is to replace this one, which has that rank.
+    pub fn rank_of(&self, new: &Self, rank: u8) -> u8 {
+        if new.version > self.version { new.version.max(rank.saturating_add(1)) } else { rank }
+    }
+
+    /// Whether the other one lacks records that this one may have: those of a newer program, which an older one cannot read.
+    pub fn has_more_than(&self, other: &Self) -> bool {
+        other.progress.skipped().any(|skipped| !self.progress.has_skipped(&skipped.positions))
+    }
+
+    /// An older program offers a snapshot, as it does after so many `bytes` of records. Whether by now the newer one, which does so after
+    /// `pace` bytes, would have replaced this one if it ran anywhere.
+    pub fn is_left_behind(&mut self, bytes: u64, pace: u64) -> bool {
+        self.behind = self.behind.saturating_add(bytes);
+        self.behind >= OUTLASTED.saturating_mul(pace)
+    }
+}
