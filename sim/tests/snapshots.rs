@@ -929,8 +929,10 @@ fn a_member_with_a_full_disk_removes_what_a_fold_has_let_go() {
     all.open([0], |log| log.voters([id(0)]).keep(KEEP));
     let log = all.log(0);
     all.world.disk(0, FOLDER).resize(3 * KEEP);
+    // The fold stays open and gets no snapshot, so it holds the first record.
+    all.world.disk(0, "node/net-logs/orders/fold-ledger").resize(0);
     all.on(0, async move {
-        drop(log.fold::<Ledger>().await.expect("there is a state"));
+        let _ledger = log.fold::<Ledger>().await.expect("there is a state");
         rt::sleep(millis(1_000)).await;
         let waits = loop {
             let mut receipt = log.append(text(0)).expect("room in memory");
