@@ -93,6 +93,20 @@ fn a_log_with_a_fold_that_is_only_asked_for_the_latest_is_trimmed() {
 }
 
 #[test]
+fn a_watch_of_each_change_ends_with_a_fold_that_has_passed_hidden_records() {
+    let mut all = three();
+    let fold = fold(&mut all, 1);
+    let watch = fold.watch(|count| count.0);
+    let mut each = all.on(1, async move { watch.each().await.expect("there is a state") });
+    ask(&mut all);
+    all.on(1, async move {
+        assert_eq!(each.next().await, Ok(3));
+        fold.close().await;
+        assert!(each.next().await.is_err());
+    });
+}
+
+#[test]
 fn a_log_with_events_that_is_only_asked_for_the_latest_is_trimmed() {
     let mut all = three();
     let (mesh, log) = (all.node(1), all.log(1));

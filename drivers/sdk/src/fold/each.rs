@@ -65,7 +65,19 @@ impl<F: Fold, R: Clone + PartialEq> Each<F, R> {
                 if self.known.through() <= through {
                     self.known = beyond(&self.watch.fold.handle.shared, through).await?;
                 }
-                match self.tail.next().await? {
+                // The fold may have gone on through records that no reader sees, and not have had the next one yet.
+                let (log, known) = (self.watch.fold.log(), self.known.through());
+                let entry = if log.last() > through { Some(self.tail.next().await?) } else { None };
+                let is_known = |entry: &Entry| match entry {
+                    Entry::Record(record) => record.position <= known,
+                    Entry::Lost { positions, .. } => positions.start <= known,
+                };
+                let Some(entry) = entry.filter(is_known) else {
+                    self.own.progress.applied(known);
+                    self.tail = log.tail(Start::At(known + 1));
+                    continue;
+                };
+                match entry {
                     Entry::Record(record) => self.apply(&record),
                     Entry::Lost { positions, .. } if self.known.has_skipped(&positions) => {
                         self.own.progress.applied(positions.end - 1);

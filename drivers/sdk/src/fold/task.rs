@@ -228,6 +228,7 @@ impl<F: Fold> Task<F> {
                 // Else no snapshot would have these, and the log would keep them all.
                 Err(Err(further)) => {
                     self.change().await.progress.applied(further);
+                    self.shared.tell(|_| {});
                     self.pace.hidden(further - through);
                     (through, tail) = (further, self.shared.log.tail(Start::At(further + 1)));
                     if self.is_due() {
