@@ -376,7 +376,12 @@ impl Keeper {
         let Some(saved) = self.held(name).cloned() else { return Some(new.version) };
         let Form::Blob { version: rank, .. } = saved.form else { return Some(new.version) };
         if !self.origins.contains_key(name) {
-            let Ok(Some((snapshot, _))) = self.store.load(&saved).await else { return Some(new.version) };
+            let Ok(found) = self.store.load(&saved).await else { return Some(new.version) };
+            let Some((snapshot, _)) = found else {
+                self.lose(saved).await;
+                self.say();
+                return Some(new.version);
+            };
             self.origins.insert(name.into(), Origin::of(&snapshot));
         }
         let held = self.origins.get_mut(name)?;
