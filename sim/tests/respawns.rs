@@ -91,6 +91,27 @@ fn an_operator_that_forced_a_daemon_starts_no_second_one_when_it_has_left() {
 }
 
 #[test]
+fn an_operator_that_does_not_name_the_creator_is_refused_also_when_the_daemon_has_left() {
+    let mut all = Machines::new(&[""; 3]);
+    let (heir, host) = (hosts(&mut all, 0), hosts(&mut all, 2));
+    let like = echo(&mut all, 1).operator(id(2));
+    let daemon = all.on(1, async { like.spawn_on(id(2)).await.unwrap().id() });
+    all.on(2, async move { host.leave().await.unwrap() });
+    for _life in 0..2 {
+        let like = echo(&mut all, 2);
+        let refused = all.on(2, async { like.spawn().await.err() });
+        let creator = id(1).to_string();
+        assert!(
+            matches!(&refused, Some(DaemonError::Settings(why)) if why.contains(&creator)),
+            "{refused:?}"
+        );
+        restart(&mut all, 2);
+    }
+    let again = spawn(&mut all, 2, |it| it.operator(id(1)));
+    assert_eq!((again.id(), again.is_here(), heir.daemons().len()), (daemon, false, 1));
+}
+
+#[test]
 fn a_spare_that_would_publish_under_a_wider_pattern_is_refused() {
     let mut all = Machines::new(&[""; 4]);
     let member = |all: &mut Machines, at: u32, names: &str| {

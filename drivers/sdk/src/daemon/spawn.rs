@@ -176,7 +176,8 @@ impl<D: Daemon> Spawning<D> {
     /// [is here](Hosted::is_here). So a program can spawn the same at each of its starts. With one that another node has spawned and that has
     /// come here, this goes on only if that node is named as an [operator](Self::operator); else it fails with [`DaemonError::Settings`].
     /// It also does if anything else is said of it than that node said, unless this one may [force](Self::force) it. If that
-    /// node is named, its daemon is not started a second time either when it has left.
+    /// node is named, its daemon is not started a second time either when it has left. If it is not named, and this node is an operator of the
+    /// daemon that has left, this fails as if that were still here.
     pub async fn spawn(self) -> Result<Hosted> {
         rt::enter(self.mesh.rt(), Box::pin(self.begin(false))).await.map(|(hosted, _)| hosted)
     }
@@ -282,15 +283,16 @@ impl<D: Daemon> Spawning<D> {
     }
 }
 
-/// The daemon that a node means by a name: the one that it owns, or else the one that it spawned, or else one that has left, and with which
-/// these terms would go on if it were here.
+/// The daemon that a node means by a name: the one that it owns, or else the one that it spawned, or else one of the kind that has left: with
+/// which these terms would go on if it were here, or which this node operates.
 fn by_name(store: &Store, name: &str, terms: &Terms, me: EntityId) -> Option<Arc<Title>> {
     let is_own = |it: &Title| it.chain.creator() == me;
-    let is_trusted =
-        |it: &Title| it.terms.kind == terms.kind && terms.operators.contains(&it.chain.creator());
+    let is_trusted = |it: &Title| terms.operators.contains(&it.chain.creator());
+    let operates = |it: &Title| it.chain.may_force(&me) || it.terms.operators.contains(&me);
+    let is_meant = |it: &Title| it.terms.kind == terms.kind && (is_trusted(it) || operates(it));
     let titles =
-        store.titles(|it| it.chain.name() == name && (it.standing.owns() || is_own(it) || is_trusted(it)));
-    titles.into_iter().max_by_key(|title| (title.standing.owns(), is_own(title)))
+        store.titles(|it| it.chain.name() == name && (it.standing.owns() || is_own(it) || is_meant(it)));
+    titles.into_iter().max_by_key(|title| (title.standing.owns(), is_own(title), is_trusted(title)))
 }
 
 /// Whether a daemon came from a creator whom these terms do not trust. That could move it away with all that it is told and reads here.
