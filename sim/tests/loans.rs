@@ -347,6 +347,29 @@ fn a_halted_daemon_keeps_its_name_from_other_services() {
     });
 }
 
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_halted_daemon_keeps_no_host_from_leaving_and_goes_on_there_later() {
+    let mut all = Machines::new(&[""; 3]);
+    let (heir, host) = (hosting(&mut all, 0), hosting(&mut all, HOST));
+    all.run_for(secs(4));
+    let (mesh, creator) = (all.node(HOST), all.node(CREATOR));
+    let [halted, free] = all.on(CREATOR, async move {
+        let like = |name: &str| creator.host::<Count>(name).serves().durable();
+        let halted = like("halted").reads("plant/*").spawn_on(id(HOST)).await.unwrap();
+        [halted, like("free").spawn_on(id(HOST)).await.unwrap()].map(|daemon| daemon.id())
+    });
+    let again = all.on(HOST, async move {
+        mesh.guard("plant/*", Guard::new([Right::Read]).by(id(HOST))).await.unwrap();
+        rt::sleep(secs(5)).await;
+        assert_eq!(host.leave().await, Ok(()));
+        assert!(host.daemons().is_empty());
+        mesh.guard("plant/*", Guard::default()).await.unwrap();
+        mesh.hosts::<Count>().await.unwrap()
+    });
+    let ids = |host: &Host| host.daemons().iter().map(|daemon| daemon.id()).collect::<Vec<_>>();
+    assert_eq!((ids(&heir), ids(&again)), (vec![free], vec![halted]));
+}
+
 fn hosting(all: &mut Machines, place: u32) -> Host {
     let hosting = all.node(place).hosts::<Count>();
     all.on(place, async { hosting.await.unwrap() })

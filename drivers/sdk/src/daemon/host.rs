@@ -264,11 +264,13 @@ impl Host {
     /// hears are no majority without those that began to leave before it. While the daemon is stopped it always leaves: a
     /// vote that no host takes stays in its directory, and the next `spawn` may need it.
     ///
+    /// A [halted](super::Halt) daemon cannot move, and who has lost a right must not keep a host from leaving. So it ends here, with a warning in
+    /// the log. A durable one goes on when the kind is hosted again; of a volatile one only a handle has the [image](Hosted::image).
+    ///
     /// # Errors
     ///
     /// The first one of a daemon that stays, after all were tried. Then, and if the future is dropped, this host keeps the daemons and the
     /// votes that are still here, and takes no others: call this again, or drop it. Until then the kind cannot be hosted anew.
-    /// A [halted](super::Halt) daemon does not move: stop it first.
     pub async fn leave(&self) -> Result<()> {
         let (mesh, kind) = (&self.kind.mesh, self.kind.name);
         // First, or one could come between the list and that.
@@ -289,17 +291,24 @@ impl Host {
     }
 }
 
-/// Moves a daemon away if it is here or comes, and ends its seat.
+/// Moves a daemon away if it is here or comes, unless it is halted, and ends its seat.
 async fn send_off(seat: Hosted) -> Result<()> {
     let is_done = || {
         let state = seat.handle.shared.state();
         state.is_away || state.is_over
     };
+    let halted = || seat.handle.shared.state().halted();
     while !is_done() {
         if seat.is_here() {
+            if let Err(why) = halted() {
+                tracing::warn!(daemon = %seat.name(), %why, "a daemon ends with its host, as it cannot move");
+                break;
+            }
             match seat.move_away().await {
                 Ok(_) => break,
                 Err(DaemonError::Moved { .. } | DaemonError::Move { why: Failure::Moving, .. }) => {}
+                // It was halted meanwhile.
+                Err(_) if halted().is_err() => {}
                 Err(why) => return Err(why),
             }
         }
