@@ -370,6 +370,28 @@ fn a_halted_daemon_keeps_no_host_from_leaving_and_goes_on_there_later() {
     assert_eq!((ids(&heir), ids(&again)), (vec![free], vec![halted]));
 }
 
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_guest_publishes_under_no_name_that_its_host_keeps_from_its_patron() {
+    let mut all = Machines::new(&[""; 3]);
+    let _host = hosting(&mut all, HOST);
+    all.run_for(secs(4));
+    let (mesh, creator) = (all.node(HOST), all.node(CREATOR));
+    let like = creator.host::<Count>("early").publishes("plant/*");
+    let _early = all.on(CREATOR, async move { like.spawn_on(id(HOST)).await.unwrap() });
+    all.on(
+        HOST,
+        async move { mesh.guard("plant/7/*", Guard::new([Right::Host]).by(id(HOST))).await.unwrap() },
+    );
+    all.run_for(secs(1));
+    all.on(CREATOR, async move {
+        let halt = creator.daemons_of(id(HOST)).await.unwrap().remove(0).halt.expect("it is halted");
+        assert_eq!((halt.right, halt.name.as_str()), (Right::Host, "plant/*"));
+        let late = creator.host::<Count>("late").publishes("plant/7/oven").spawn_on(id(HOST)).await;
+        let why = Unmoved::Refused(Refusal::NoRight("plant/7/oven".into()));
+        assert_eq!(late.err(), Some(DaemonError::Move { to: id(HOST), why }));
+    });
+}
+
 fn hosting(all: &mut Machines, place: u32) -> Host {
     let hosting = all.node(place).hosts::<Count>();
     all.on(place, async { hosting.await.unwrap() })
