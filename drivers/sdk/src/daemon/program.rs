@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use super::{Daemon, DaemonError, Hosted, Spawning};
+use super::{Daemon, DaemonError, Hosted, Hosting, Spawning};
 use crate::{Invite, Mesh, rt};
 
 /// How long its daemons have to leave. Kubernetes kills a program 30 s after it has asked it to end.
@@ -32,7 +32,24 @@ const HANGS: u32 = 5;
 /// # let _ = program::main;
 /// ```
 ///
-/// Behind the type and the name come methods of [`Spawning`] with one argument or none. The program has to depend on `tokio`, with the
+/// Behind the type and the name come methods of [`Spawning`] with one argument or none, and behind a semicolon those of [`Hosting`] with one:
+///
+/// ```no_run
+/// # mod program {
+/// # use net_sdk::daemon::{Cx, Daemon, Event};
+/// # #[derive(Default, serde::Serialize, serde::Deserialize)]
+/// # struct Total(u64);
+/// # impl Daemon for Total { fn handle(&mut self, _: &mut Cx, _: Event) {} }
+/// net_sdk::daemon_main!(
+///     Total, "total", reads: "plant/7";
+///     lends: "plant/*",
+///     rule: |it| if it.name == "total" { Ok(()) } else { Err("only the total".into()) },
+/// );
+/// # }
+/// # let _ = program::main;
+/// ```
+///
+/// The program has to depend on `tokio`, with the
 /// features `rt-multi-thread` and `signal`. On another runtime, or with more to do, await [`Mesh::hosts`] and, at the end,
 /// [`Host::leave`](crate::daemon::Host::leave).
 ///
@@ -52,7 +69,7 @@ const HANGS: u32 = 5;
 /// If it gets no runtime, or cannot listen for signals, it says so and ends with code 1 before it joins the mesh.
 #[macro_export]
 macro_rules! daemon_main {
-    ($kind:ty, $name:expr $(, $method:ident $(: $argument:expr)?)* $(,)?) => {
+    ($kind:ty, $name:expr $(, $method:ident $(: $argument:expr)?)* $(,)? $(; $($setting:ident : $value:expr),+ $(,)?)?) => {
         /// Hosts the daemon until the program is asked to end.
         pub fn main() -> ::std::process::ExitCode {
             let runtime = match ::tokio::runtime::Runtime::new() {
@@ -64,7 +81,12 @@ macro_rules! daemon_main {
             };
             let code = runtime.block_on(async {
                 let asked = $crate::asked_to_end!();
-                $crate::daemon::program(|mesh| mesh.host::<$kind>($name)$(.$method($($argument)?))*, asked).await
+                $crate::daemon::program(
+                    |mesh| mesh.hosts::<$kind>()$($(.$setting($value))+)?,
+                    |mesh| mesh.host::<$kind>($name)$(.$method($($argument)?))*,
+                    asked,
+                )
+                .await
             });
             // A step that hangs would keep the program for ever.
             runtime.shutdown_background();
@@ -105,10 +127,11 @@ macro_rules! asked_to_end {
 /// All of [`daemon_main!`](crate::daemon_main) that needs no runtime by name.
 #[doc(hidden)]
 pub async fn program<D: Daemon>(
+    hosting: impl FnOnce(&Mesh) -> Hosting,
     daemon: impl FnOnce(&Mesh) -> Spawning<D>,
     asked: io::Result<impl Future<Output = ()>>,
 ) -> ExitCode {
-    match Box::pin(run(daemon, asked)).await {
+    match Box::pin(run(hosting, daemon, asked)).await {
         Ok(()) => ExitCode::SUCCESS,
         Err(why) => {
             eprintln!("{why}");
@@ -118,6 +141,7 @@ pub async fn program<D: Daemon>(
 }
 
 async fn run<D: Daemon>(
+    hosting: impl FnOnce(&Mesh) -> Hosting,
     daemon: impl FnOnce(&Mesh) -> Spawning<D>,
     asked: io::Result<impl Future<Output = ()>>,
 ) -> Result<(), Box<dyn Error>> {
@@ -142,7 +166,7 @@ async fn run<D: Daemon>(
     if invite.is_none() {
         println!("NET_INVITE={}", mesh.invite());
     }
-    let host = mesh.hosts::<D>().await?;
+    let host = hosting(&mesh).await?;
     let own = if variable("NET_SPARE").is_none() { Some(daemon(&mesh).spawn().await?) } else { None };
     let failed = rt::first(failure(&host, own.as_ref()), hanging(&mesh, D::kind()));
     let ended = rt::first(asked, failed).await.map_err(|(Ok(why) | Err(why))| why);
@@ -212,9 +236,10 @@ mod tests {
     fn a_program_that_cannot_listen_for_signals_says_so_and_does_not_begin() {
         let deaf = || Err::<std::future::Pending<()>, _>(io::Error::other("not allowed"));
         let daemon = |mesh: &Mesh| mesh.host::<Brittle>("brittle");
-        let why = smol::block_on(Box::pin(run(daemon, deaf()))).unwrap_err().to_string();
+        let why =
+            smol::block_on(Box::pin(run(Mesh::hosts::<Brittle>, daemon, deaf()))).unwrap_err().to_string();
         assert!(why.starts_with("cannot listen for signals: not allowed"), "{why}");
-        assert_eq!(smol::block_on(program(daemon, deaf())), ExitCode::FAILURE);
+        assert_eq!(smol::block_on(program(Mesh::hosts::<Brittle>, daemon, deaf())), ExitCode::FAILURE);
     }
 
     #[test]
