@@ -28,7 +28,7 @@ pub use image::{
 };
 pub(crate) use image::{count, text};
 pub use inbox::MAX_STEP;
-pub use lazy::Lazy;
+pub use lazy::{Lazy, Seed};
 
 /// Images for tests and fuzzers: a new daemon, one that has counted, and one with everything that there can be.
 #[doc(hidden)]

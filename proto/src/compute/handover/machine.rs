@@ -8,6 +8,7 @@ use super::chain::{Deed, reign};
 use super::refusal::{Failure, Refusal};
 use super::terms::Standing;
 use super::wire::Answer;
+use crate::daemon::Seed;
 use crate::exchange::BlobId;
 use crate::identity::EntityId;
 use crate::time::{Duration, Instant};
@@ -133,7 +134,7 @@ pub struct Handover {
     effects: VecDeque<Effect>,
 }
 
-/// All that there is to a [`Handover`] whose daemon runs here and stays. It becomes that again by `From`.
+/// All that there is to a [`Handover`] whose daemon runs here and stays. It is the [`Seed`] of that.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Resting {
     memory: u64,
@@ -141,9 +142,10 @@ pub struct Resting {
     attempt: u64,
 }
 
-impl From<Resting> for Handover {
-    fn from(Resting { memory, epoch, attempt }: Resting) -> Self {
-        Self { epoch, attempt, phase: Phase::Running, ..Self::new(memory, None) }
+impl Seed<Handover> for Resting {
+    fn grow(&self) -> Handover {
+        let Self { memory, epoch, attempt } = *self;
+        Handover { epoch, attempt, phase: Phase::Running, ..Handover::new(memory, None) }
     }
 }
 
@@ -167,7 +169,7 @@ impl Handover {
     /// The same in less room, if nothing is lost by that.
     pub fn resting(&self) -> Option<Resting> {
         let resting = Resting { memory: self.memory, epoch: self.epoch, attempt: self.attempt };
-        (Self::from(resting) == *self).then_some(resting)
+        (resting.grow() == *self).then_some(resting)
     }
 
     /// Whether this node may begin steps of the daemon.

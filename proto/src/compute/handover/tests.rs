@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::codec::{Reader, Wire};
-use crate::daemon::Image;
+use crate::daemon::{Image, Seed};
 use crate::entropy::Entropy;
 use crate::exchange::{BlobId, List};
 use crate::identity::{EntityId, Identity, MeshId};
@@ -244,7 +244,7 @@ fn a_machine_rests_only_while_it_has_nothing_to_do() {
     machine.handle_cancel();
     assert_eq!(machine.resting(), None, "its effects wait");
     effects(&mut machine);
-    assert_eq!(machine.resting().map(Handover::from), Some(machine));
+    assert_eq!(machine.resting().map(|resting| resting.grow()), Some(machine));
 }
 
 /// A source whose offer was taken.

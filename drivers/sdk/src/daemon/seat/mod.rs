@@ -4,7 +4,6 @@
 //! the daemon said here. `source` has what it does to pass the daemon on, `target` what it does to get it, and `forced`
 //! what it does about a force; `halted` keeps a daemon within the rights of its patron.
 
-mod compact;
 mod forced;
 mod halted;
 mod source;
@@ -16,12 +15,11 @@ use std::time::Duration;
 
 use net_proto::authority::covers;
 use net_proto::codec::Wire;
-use net_proto::daemon::{Cell, Image};
-use net_proto::handover::{Chain, Effect, Handover, Standing, Title};
+use net_proto::daemon::{Cell, Image, Lazy};
+use net_proto::handover::{Chain, Effect, Handover, Resting, Standing, Title};
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::caps;
 
-use self::compact::Compact;
 use super::courier::Courier;
 use super::hosted::{Handle, Hosted};
 use super::life::{Claim, Stay};
@@ -57,7 +55,7 @@ pub(super) fn start<D: Daemon>(mesh: &Mesh, claim: Claim, plan: Plan) -> Hosted 
     mesh.inner.daemons.enter(&hosted);
     let seat = Box::new(Seat::<D> {
         task: Task::new(mesh.clone(), shared, life, store),
-        handover: Compact::new(Handover::new(memory, stored)),
+        handover: Lazy::from(Handover::new(memory, stored)),
         is_passing,
         is_freezing: false,
         stay: None,
@@ -83,7 +81,7 @@ async fn live<D: Daemon>(mut seat: Box<Seat<D>>, past: Past) {
         let busy = Box::pin(rt::enter(seat.task.mesh.rt(), Box::pin(seat.run(past.take()))));
         let Some(idle) = busy.await else { return };
         seat = idle;
-        seat.handover.shrink();
+        seat.handover.shrink_to_seed(Handover::resting);
         seat.task.shrink();
         seat.task.wanted.rung().await;
     }
@@ -91,7 +89,8 @@ async fn live<D: Daemon>(mut seat: Box<Seat<D>>, past: Past) {
 
 struct Seat<D: Daemon> {
     task: Task<D>,
-    handover: Compact,
+    /// That of a daemon that runs here and stays takes a fifth of its room.
+    handover: Lazy<Handover, Resting>,
     /// The daemon does not run here: its cell is frozen from the start.
     is_passing: bool,
     /// The hand-over waits for the daemon to stand still.
