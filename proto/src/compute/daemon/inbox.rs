@@ -31,12 +31,17 @@ impl<T> Inbox<T> {
     }
 
     pub(super) fn push(&mut self, event: T) {
-        if self.batches.back().is_none_or(|last| last.len() >= MAX_STEP) {
-            self.batches.push_back(core::mem::take(&mut self.spare));
-        }
-        if let Some(last) = self.batches.back_mut() {
+        if let Some(last) = self.batches.back_mut().filter(|last| last.len() < MAX_STEP) {
             last.push(event);
+            return;
         }
+        let mut batch = core::mem::take(&mut self.spare);
+        // One that follows a full one is likely to be filled, too, and would be copied each time that it grows.
+        if !self.batches.is_empty() {
+            batch.reserve_exact(MAX_STEP);
+        }
+        batch.push(event);
+        self.batches.push_back(batch);
     }
 
     /// The oldest ones: all, if they are no more than [`MAX_STEP`].
@@ -67,6 +72,16 @@ impl<T> Inbox<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_batch_behind_a_full_one_begins_with_all_its_room() {
+        let mut inbox = Inbox::default();
+        inbox.push(0);
+        assert!(inbox.take().capacity() < MAX_STEP);
+        (0..=MAX_STEP).for_each(|n| inbox.push(n));
+        assert_eq!(inbox.take().len(), MAX_STEP);
+        assert!(inbox.take().capacity() >= MAX_STEP);
+    }
 
     #[test]
     fn events_keep_their_order_and_their_place_and_room_is_used_again() {
