@@ -214,6 +214,44 @@ fn a_renewed_grant_outlasts_a_restart_of_the_host() {
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
+fn idle_guests_do_not_wake_and_yet_are_halted_when_the_clock_is_set_behind_their_grant() {
+    const GUESTS: u64 = 20;
+    check(
+        "idle_guests_do_not_wake_and_yet_are_halted_when_the_clock_is_set_behind_their_grant",
+        1,
+        |s: Sim| {
+            let mut all = Plant::new(s)?;
+            let host = all.host()?;
+            let (creator, _) = all.creator(secs(3600))?;
+            let mut polls = Vec::new();
+            for numbers in [0..1, 1..GUESTS] {
+                let mesh = creator.clone();
+                all.on(CREATOR, async move {
+                    for number in numbers {
+                        let like = mesh.host::<Count>(format!("count/{number}"));
+                        _ = like.spawn_on(id(HOST)).await.unwrap();
+                    }
+                })?;
+                all.world.run_for(secs(70))?;
+                let before = all.world.stats().polls;
+                all.world.run_for(secs(300))?;
+                polls.push(all.world.stats().polls - before);
+            }
+            // Less than one for each guest and minute.
+            ensure(&all.world, polls[1] < polls[0] + 5 * GUESTS, || format!("{polls:?}"))?;
+
+            let like = creator.host::<Count>("count").reads("plant/*");
+            _ = all.on(CREATOR, async move { like.spawn_on(id(HOST)).await.unwrap() })?;
+            let reader = host.daemons().into_iter().find(|daemon| daemon.name() == "count").expect("it came");
+            all.world.set_wall(all.places[HOST as usize], 7_200_000_000_000);
+            all.world.run_for(secs(70))?;
+            let told = all.on(HOST, async move { reader.tell(&()).await })?;
+            ensure(&all.world, matches!(told, Err(DaemonError::Halted(_))), || format!("{told:?}"))
+        },
+    );
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
 fn a_renewed_grant_outlasts_a_restart_of_a_recruit() {
     check("a_renewed_grant_outlasts_a_restart_of_a_recruit", 1, |s: Sim| {
         let mut all = Plant::new(s)?;

@@ -1,10 +1,11 @@
 //! What a host lends to a daemon that is somebody else's: its rights, for as long as that one has them, too.
 
+use std::collections::BTreeMap;
 use std::future::pending;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
-use async_channel::Receiver;
+use async_channel::{Receiver, Sender};
 use net_proto::authority::{Grant, Right, SHOWABLE};
 use net_proto::codec::Wire;
 use net_proto::handover::Terms;
@@ -13,13 +14,19 @@ use net_proto::mesh::{Ask, Command, Event, MeshPlane, hosted};
 use net_proto::statement::Micros;
 
 use super::error::{DaemonError, Halt};
+use crate::mesh::Inner;
 use crate::port::Port;
+use crate::rt::Instant;
 use crate::{Mesh, rt};
 
 /// After a no it is asked again so often: nothing tells of a new grant.
 const AGAIN: Duration = Duration::from_secs(2);
-/// A yes that rests on a grant is kept for so long at most: the clock may be set, and the grant be renewed.
-const KEPT: Duration = Duration::from_secs(60);
+/// While a yes rests on a grant, the node looks so often whether its clock was set or the patron has other grants: once for all its daemons.
+const LOOKS: Duration = Duration::from_secs(60);
+/// A clock that is off by less than this was not set.
+const SLACK: Duration = Duration::from_secs(1);
+/// No timer is set for longer, however long a grant lasts.
+const KEPT: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// The rights that a daemon uses on its host.
 pub(super) fn rights(name: &str, terms: &Terms) -> Vec<(Right, String)> {
@@ -48,14 +55,58 @@ fn keep(kept: &[Vec<u8>], known: &[Vec<u8>], unix: Duration) -> Vec<Vec<u8>> {
     all.iter().map(|grant| grant.to_vec()).collect()
 }
 
-/// Tells all loans of a node when somebody may have lost a right, with one question for all.
+/// What a yes rests on, and can change without a word: the grants that are known of a patron, and the clock.
+#[derive(Clone)]
+struct Grounds {
+    grants: Vec<Vec<u8>>,
+    at: Instant,
+    /// The time of day then.
+    unix: Duration,
+}
+
+impl Grounds {
+    /// `Err`: the node has ended.
+    async fn of(mesh: &Mesh, patron: EntityId) -> Result<Self, DaemonError> {
+        let Ok(Event::Joins { grants: shown, .. }) = mesh.inner.ask_rights(Ask::Grants(patron)).await else {
+            return Err(DaemonError::Ended);
+        };
+        let joined = mesh.grant_of(patron).map(|grant| grant.to_vec());
+        let grants = joined.into_iter().chain(shown).collect();
+        Ok(Self { grants, at: mesh.inner.runtime.now(), unix: mesh.inner.runtime.wall().unix })
+    }
+
+    /// Whether later ones are the same.
+    fn are_still(&self, later: &Self) -> bool {
+        self.grants == later.grants && (self.unix + later.at.since(self.at)).abs_diff(later.unix) < SLACK
+    }
+
+    /// Waits until they have changed, or no loan listens. Between its looks it does not keep the node running.
+    async fn changed(self, node: Weak<Inner>, patron: EntityId, tells: Sender<()>) {
+        loop {
+            rt::sleep(LOOKS).await;
+            // One listener is for loans that are to come.
+            let Some(inner) = node.upgrade().filter(|_| tells.receiver_count() > 1) else { return };
+            let mesh = Mesh { inner };
+            if !Self::of(&mesh, patron).await.is_ok_and(|now| self.are_still(&now)) {
+                return;
+            }
+        }
+    }
+}
+
+/// Tells the loans of a node when to ask again, so that none has to wake to find out.
 #[derive(Default)]
-pub(super) struct Doubts(Mutex<Option<Receiver<()>>>);
+pub(super) struct Doubts {
+    /// Somebody may have lost a right: one question for all.
+    rights: Mutex<Option<Receiver<()>>>,
+    /// The grounds of a patron have changed: one task for all of its daemons.
+    grounds: Mutex<BTreeMap<EntityId, (Grounds, Receiver<()>)>>,
+}
 
 impl Doubts {
     /// It is closed when an answer may be wrong that is asked for from now on, or the node has ended.
     fn next(&self, mesh: &Mesh) -> Receiver<()> {
-        let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiting = self.rights.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(news) = waiting.as_ref().filter(|news| !news.is_closed()) {
             return news.clone();
         }
@@ -67,6 +118,25 @@ impl Doubts {
             drop(tells);
         }));
         waiting.insert(news).clone()
+    }
+
+    /// It is closed when these grounds of a patron have changed, and perhaps before.
+    fn next_of(&self, mesh: &Mesh, patron: EntityId, grounds: Grounds) -> Receiver<()> {
+        let mut all = self.grounds.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((watched, news)) = all.get(&patron)
+            && !news.is_closed()
+            && watched.are_still(&grounds)
+        {
+            return news.clone();
+        }
+        let (tells, news) = async_channel::bounded::<()>(1);
+        all.retain(|_, (_, news)| !news.is_closed());
+        all.insert(patron, (grounds.clone(), news.clone()));
+        drop(all);
+        // So the task ends with the node.
+        let (doubt, changed) = (self.next(mesh), grounds.changed(Arc::downgrade(&mesh.inner), patron, tells));
+        drop(rt::spawn_on(mesh.rt(), Box::pin(async move { _ = rt::first(doubt.recv(), changed).await })));
+        news
     }
 }
 
@@ -82,6 +152,8 @@ pub(super) struct Loan {
     is_renewed: bool,
     /// What ends the last answer, and after how long it ends anyway.
     ends: Option<(Receiver<()>, Option<Duration>)>,
+    /// What ends it, too, if it is a yes that rests on a grant.
+    shaken: Option<Receiver<()>>,
 }
 
 impl Loan {
@@ -96,6 +168,7 @@ impl Loan {
             checked: 0,
             is_renewed: false,
             ends: None,
+            shaken: None,
         })
     }
 
@@ -109,8 +182,9 @@ impl Loan {
     /// Asks the authority. [`DaemonError::Halted`]: the patron lacks a right. Any other error: the node has ended.
     pub(super) async fn ask(&mut self) -> Result<(), DaemonError> {
         let news = self.mesh.inner.daemons.doubts.next(&self.mesh);
-        self.ends = Some((news.clone(), Some(AGAIN)));
-        self.refresh().await?;
+        (self.ends, self.shaken) = (Some((news.clone(), Some(AGAIN))), None);
+        let grounds = Grounds::of(&self.mesh, self.patron).await?;
+        self.refresh(&grounds).await?;
         let (patron, mut until) = (self.patron, Micros::MAX);
         for (right, name) in &self.rights {
             let ask = Ask::MayBy(patron, *right, name.clone(), self.grants.clone());
@@ -123,19 +197,15 @@ impl Loan {
         let left = Duration::from_micros(until).saturating_sub(self.mesh.inner.runtime.wall().unix);
         // The node reads its clock only now and then.
         self.ends = Some((news, (until < Micros::MAX).then(|| left.clamp(AGAIN / 20, KEPT))));
+        if until < Micros::MAX {
+            self.shaken = Some(self.mesh.inner.daemons.doubts.next_of(&self.mesh, patron, grounds));
+        }
         Ok(())
     }
 
     /// [Adds](keep) the grants that are known of the patron now.
-    async fn refresh(&mut self) -> Result<(), DaemonError> {
-        let Ok(Event::Joins { grants: shown, .. }) =
-            self.mesh.inner.ask_rights(Ask::Grants(self.patron)).await
-        else {
-            return Err(DaemonError::Ended);
-        };
-        let joined = self.mesh.grant_of(self.patron).map(|grant| grant.to_vec());
-        let known: Vec<Vec<u8>> = joined.into_iter().chain(shown).collect();
-        let mut all = keep(&self.grants, &known, self.mesh.inner.runtime.wall().unix);
+    async fn refresh(&mut self, grounds: &Grounds) -> Result<(), DaemonError> {
+        let mut all = keep(&self.grants, &grounds.grants, grounds.unix);
         if !all.iter().all(|grant| self.grants[..self.checked].contains(grant)) {
             let (mesh, patron) = (self.mesh.mesh_id(), self.patron);
             let checking = rt::blocking(move || {
@@ -167,7 +237,11 @@ impl Loan {
             let Some(left) = left else { return pending::<()>().await };
             rt::sleep(*left).await;
         };
-        _ = rt::first(news.recv(), time).await;
+        let shaken = async {
+            let Some(shaken) = &self.shaken else { return pending::<()>().await };
+            _ = shaken.recv().await;
+        };
+        _ = rt::first(news.recv(), rt::first(shaken, time)).await;
     }
 
     /// Waits until the patron has all rights. `Ok`: the grants by which it has them. `Err`: the node has ended.
