@@ -17,7 +17,7 @@ use crate::run::Failure;
 use crate::world::World;
 
 /// Of the daemon and of its channel.
-const NAME: &str = "tally";
+pub(super) const NAME: &str = "tally";
 const VOTERS: usize = 3;
 
 /// Says after each number how many it has had, and their sum. Answers a call with how many calls it has had.

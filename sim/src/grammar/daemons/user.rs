@@ -2,23 +2,26 @@
 
 use std::future::pending;
 
+use net_proto::identity::MeshId;
 use net_proto::time::Duration;
 use net_sdk::call::Ran;
 use net_sdk::channel::{Cursor, Item};
 use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Failure, Host, Hosted, Progress};
-use net_sdk::{Mesh, rt};
+use net_sdk::{Guard, Identity, Mesh, Right, rt};
 use serde::{Deserialize, Serialize};
 
 use super::truth::{Book, COPIED, FROZEN, GIVEN, MOVED, Truth, Verdict};
 use super::{standby, ward};
 use crate::checkers::Broken;
-use crate::fleet::Seat;
+use crate::fleet::{Seat, identity};
 use crate::grammar::work::ms;
-use crate::keyed::{Domain, Rng};
+use crate::keyed::{Domain, Rng, bytes32};
 use crate::sometimes;
 
 /// Between two looks, and before another try.
 const LOOK: Duration = ms(100);
+/// How long a grant lasts: longer than any clock is off.
+const GRANTED: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Says after each number how many it has had, and their sum. Answers a call with how many calls it has had.
 #[derive(Default, Serialize, Deserialize)]
@@ -97,9 +100,30 @@ impl User {
         }
     }
 
+    /// On every fourth seed the mesh has a root, which guards who may host the daemons, and grants that to each machine in each life.
+    async fn starts(&self) -> net_sdk::Result<Mesh> {
+        let mut invite = self.seat.invite((self.node + 1) % self.nodes);
+        let builder = self.seat.mesh_builder().dir("disk");
+        if self.seed % 4 != 2 {
+            return builder.join(&invite).start().await;
+        }
+        let root = Identity::from_seed(&bytes32(self.seed, Domain::Identity, u64::MAX, 1));
+        invite.mesh.id = MeshId(root.id().0);
+        let [(many, _), (one, _)] = self.with(|book| book.groups());
+        let names = ["total", standby::NAME, ward::NAME, many, one];
+        let joins = root.grant(identity(self.seed, self.node).id()).join().ttl(GRANTED);
+        let grant = names.into_iter().fold(joins, |grant, name| grant.host(name)).issue(rt::unix())?;
+        let mesh = builder.join(&invite).grant(&grant).start().await?;
+        if self.node == 0 {
+            for name in names {
+                mesh.guard_all(&root, name, Guard::new([Right::Host])).await?;
+            }
+        }
+        Ok(mesh)
+    }
+
     async fn runs(&self) -> Ended {
-        let invite = self.seat.invite((self.node + 1) % self.nodes);
-        let mesh = self.seat.mesh_builder().dir("disk").join(&invite).start().await?;
+        let mesh = self.starts().await?;
         standby::begin(self.seed, &self.truth, &self.seat, &mesh);
         ward::begin(&self.truth, &self.seat, &mesh, self.rng(3)).await?;
         if self.node == 0 { self.reference(mesh).await } else { self.hosts(mesh).await }

@@ -22,7 +22,7 @@ use crate::run::Failure;
 use crate::sometimes;
 use crate::world::World;
 
-const NAME: &str = "ward";
+pub(super) const NAME: &str = "ward";
 /// Between two rings of its timer.
 const TICK: Duration = ms(700);
 /// In this time a timer has rung, and that was seen. Clocks differ by up to hours.
