@@ -8,7 +8,6 @@ use core::str::FromStr;
 use thiserror::Error;
 
 use super::guard::{check, covers};
-use super::void::name;
 use super::{GRANT, LONGEST, Right, SHOWABLE};
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
 use crate::handshake::MAX_GRANT;
@@ -219,6 +218,13 @@ impl Grant {
     pub fn name(&self) -> [u8; 16] {
         self.chain.first().map_or([0; 16], |(said, _)| name(said))
     }
+}
+
+/// Of a statement. Its signature has no part in it, as others can change that; nor has what stands beside it in a grant.
+pub(super) fn name(said: &Statement) -> [u8; 16] {
+    let mut all = said.to_vec();
+    all.truncate(all.len() - said.signature.len());
+    blake3::hash(&all).as_bytes().first_chunk().copied().unwrap_or_default()
 }
 
 /// When a part of a grant is over, as its issuer's clock has it.

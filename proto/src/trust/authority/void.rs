@@ -46,7 +46,7 @@ impl Over {
     /// All by which a statement of a grant may have been revoked.
     pub(super) fn of(said: &Statement, says: &GrantSays) -> [Self; 4] {
         let issued = if planted!(IssuedStays) { says.to } else { said.issuer };
-        [Self::Everything, Self::Node(says.to), Self::Node(issued), Self::Grant(name(said))]
+        [Self::Everything, Self::Node(says.to), Self::Node(issued), Self::Grant(grant::name(said))]
     }
 }
 
@@ -54,13 +54,6 @@ impl From<Option<EntityId>> for Over {
     fn from(whom: Option<EntityId>) -> Self {
         whom.map_or(Self::Everything, Self::Node)
     }
-}
-
-/// Of a statement. Its signature has no part in it, as others can change that; nor has what stands beside it in a grant.
-pub(super) fn name(said: &Statement) -> [u8; 16] {
-    let mut all = said.to_vec();
-    all.truncate(all.len() - said.signature.len());
-    blake3::hash(&all).as_bytes().first_chunk().copied().unwrap_or_default()
 }
 
 /// What a root says to revoke something; `Some(node)` and `None` are a node, and everything. What rests on it ends, too.
