@@ -4,7 +4,7 @@ use std::future::Future;
 use std::sync::{Arc, Mutex};
 
 use net_sdk::channel::{Item, Subscription};
-use net_sdk::{Grant, Guard, Identity, Mesh, Right, rt};
+use net_sdk::{Grant, Guard, Identity, Mesh, No, Right, rt};
 use net_sim::{LinkConfig, World, WorldConfig, check, ensure};
 
 use crate::common::secs;
@@ -157,6 +157,66 @@ fn the_revoked_cannot_undo_its_revocation() {
         let _revoked = a.revoke(&id(4), id(3).id()).await.unwrap();
         rt::sleep(secs(10)).await;
         holds(!diary.has("2"), format!("{:?}", diary.all()))
+    });
+}
+
+/// A publisher starts, and guards its channel by `ops` (9) unless the root does. The reader shows a grant that was revoked before.
+async fn newcomer_refuses(b: Mesh, a: &Mesh) -> Verdict {
+    let plant = b.channel("plant/*");
+    let plant = if b.guards().is_empty() { plant.guarded_by(id(9).id()) } else { plant };
+    let plant = plant.open().await.unwrap();
+    let _peer = a.connect(b.ticket()).await.unwrap();
+    rt::sleep(secs(2)).await;
+    let diary = a.subscribe("plant/*").await.map(listen).unwrap_or_default();
+    plant.publish("plant/7", &1).unwrap();
+    rt::sleep(secs(5)).await;
+    let may = b.may(a.id(), Right::Read, "plant/7").await.unwrap();
+    holds(may == Err(No::Revoked) && !diary.has("1"), format!("{may:?}, and it has {:?}", diary.all()))
+}
+
+#[test]
+fn who_starts_hears_what_a_forgotten_member_revoked() {
+    run("forgotten_member", || async {
+        let office = office().await;
+        let join = joins(3);
+        let (foreman, a) = (member(&office, 3, &join).await, member(&office, 4, &joins(4)).await);
+        let upper = id(9).grant(id(3).id()).in_mesh(a.mesh_id()).read("plant/*").hops(1);
+        let upper = upper.issue(rt::unix()).unwrap();
+        let lower = id(3).grant(a.id()).read("plant/*").under(&upper).issue(rt::unix()).unwrap();
+        a.show(&lower).await.unwrap();
+        let _revoked = foreman.revoke_grant(&id(3), &lower).await.unwrap();
+        rt::sleep(secs(3)).await;
+        let _revoked = office.revoke_grant(&id(1), &join).await.unwrap();
+        rt::sleep(secs(10)).await;
+        newcomer_refuses(member(&office, 2, &joins(2)).await, &a).await
+    });
+}
+
+#[test]
+fn a_key_in_a_guard_of_the_root_revokes_without_a_node() {
+    run("key_of_no_node", || async {
+        let office = office().await;
+        office.guard_all(&id(1), "plant/*", Guard::new([Right::Read]).by(id(9).id())).await.unwrap();
+        let a = member(&office, 4, &joins(4)).await;
+        let grant = id(9).grant(a.id()).in_mesh(a.mesh_id()).read("plant/*").issue(rt::unix()).unwrap();
+        a.show(&grant).await.unwrap();
+        let mut revoked = office.revoke_grant(&id(9), &grant).await.map_err(|why| why.to_string())?;
+        while revoked.next().await.is_some() {}
+        newcomer_refuses(member(&office, 2, &joins(2)).await, &a).await
+    });
+}
+
+#[test]
+fn without_a_root_who_starts_hears_what_the_key_of_its_guard_revoked() {
+    run("no_root", || async {
+        let first = Mesh::builder().start().await.unwrap();
+        first.guard("plant/*", Guard::new([Right::Read]).by(id(9).id())).await.unwrap();
+        let a = Mesh::builder().join(&first.invite()).start().await.unwrap();
+        let grant = id(9).grant(a.id()).in_mesh(a.mesh_id()).read("plant/*").issue(rt::unix()).unwrap();
+        a.show(&grant).await.unwrap();
+        let _revoked = first.revoke_grant(&id(9), &grant).await.unwrap();
+        rt::sleep(secs(3)).await;
+        newcomer_refuses(Mesh::builder().join(&first.invite()).start().await.unwrap(), &a).await
     });
 }
 

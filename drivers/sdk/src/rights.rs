@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use net_proto::authority::{Grant, Guard, No, Over, Right, covers, void_in};
 use net_proto::codec::Wire;
 use net_proto::identity::{EntityId, Identity};
-use net_proto::mesh::{Ask, Command, Event, MeshPlane};
+use net_proto::mesh::{Ask, Command, Event, MeshPlane, SayError};
 use net_proto::rpc::MAX_SERVICE;
 use net_proto::statement::{Slot, Statement, VOID};
 use net_proto::time::{Duration, Instant};
@@ -144,11 +144,9 @@ impl Mesh {
     /// Ends one grant, and all that rests on it; what else was granted to that node stays. Otherwise as [`Mesh::revoke`]. If it was by this grant
     /// that the node joined, and it has no other one, it is no member any more.
     ///
-    /// A key that a [guard](Guard::by) names can revoke what it granted. If it is the key of a node, the whole mesh learns of it.
-    /// Otherwise only this node does, and only until it restarts: repeat it on each node that has the guard, and after each
-    /// restart. That takes a guard of this node's own: what a key granted that is of no node and named only by the root, the root revokes.
-    ///
-    /// The key of a node in another [subnet](crate::MeshBuilder::subnet) counts as that of no node: use it in its own.
+    /// A key that a [guard](Guard::by) names can revoke what it granted. So can whoever passed that on. It need not be the key of a node: the
+    /// whole mesh learns of it, and tells those who come later. If this node takes no part in the mesh, and its own guard names the key, only
+    /// this node knows, and only until it restarts.
     pub async fn revoke_grant(&self, by: &Identity, grant: &Grant) -> Result<Revoked> {
         if !grant.was_given_in(&self.mesh_id()) {
             return Err(Error::Config("the grant is not of this mesh".into()));
@@ -219,14 +217,14 @@ impl Mesh {
         let said = self.void(by, now, over, held)?;
         // What it granted rests on nobody else, whatever its holder has put behind it.
         let is_guard = id.0 != self.mesh_id().0 && (is_last || said.body.is_empty());
-        let is_node = || id == self.id() || self.inner.known.read(|known| known.node(&id).is_some());
-        if is_guard && !is_node() && self.ends_here(&said).await? {
-            return Ok(Revoked::here(self, &said));
+        let is_ended = is_guard && self.ends_here(&said).await?;
+        match self.end(&said, joined).await {
+            Err(Error::Say(SayError::Alone)) if is_ended => Ok(Revoked::here(self, &said)),
+            told => told,
         }
-        self.end(&said, joined).await
     }
 
-    /// What `by` says to revoke something. Only what brings a grant of the root outlasts who says it: `held`, or that by which it joined.
+    /// What `by` says to revoke something. It is kept best if it brings a grant of the root: `held`, or that by which it joined.
     pub(crate) fn void(&self, by: &Identity, now: u64, over: Over, held: Option<Grant>) -> Result<Statement> {
         let held = held.into_iter().chain(self.grant_of(by.id()));
         void_in(self.mesh_id(), by, now, over, held).map_err(|why| Error::Say(why.into()))
@@ -249,8 +247,8 @@ impl Mesh {
         // What nobody would go by, this node has forgotten already.
         let heard = self.inner.known.read(|known| known.heard(&void.slot()));
         if heard.is_none_or(|heard| heard < void.serial) {
-            let why = "other nodes would ignore this: only a node that they can find may revoke, or whoever admitted that one by a grant of the \
-                       mesh's root that is still valid";
+            let why = "other nodes would ignore this: the grant by which that key may revoke is no longer valid, so have the mesh's \
+                       root revoke it";
             return Err(Error::Config(why.into()));
         }
         let (mut out, mut behind) = (BTreeSet::new(), BTreeSet::new());

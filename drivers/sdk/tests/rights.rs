@@ -441,7 +441,7 @@ async fn who_guards_revokes_what_it_granted(_: &str) -> Result<()> {
 
     let refused = Err((Cause::NoGrant(No::Revoked, Ran::No), Ran::No));
     let mut revoked = b.revoke_grant(&ops, &to_a).await?;
-    assert_eq!(revoked.next().await, None, "nobody else has to know");
+    while soon("all know it", revoked.next()).await.is_some() {}
     assert_eq!([calls(&a).await, calls(&c).await], [refused.clone(), Ok(2)]);
 
     let d = member(5).start().await?;
@@ -584,10 +584,6 @@ async fn who_passed_on_what_a_guard_granted_revokes_that(_: &str) -> Result<()> 
     let peer = soon("connect", a.connect(b.ticket())).await?;
     assert_eq!(outcome(soon("answer", peer.call::<u8>("deploy", &1)).await), Ok(2));
 
-    let nobody = b.revoke_grant(&deputy, &passed_on).await.map(drop);
-    assert!(matches!(nobody, Err(Error::Config(_))), "nobody knows who says it: {nobody:?}");
-    let c = member(5).start().await?;
-    until("it is known", async || b.nodes().contains(&c.id())).await;
     b.revoke_grant(&deputy, &passed_on).await?;
     let refused = Err((Cause::NoGrant(No::Revoked, Ran::No), Ran::No));
     assert_eq!(outcome(soon("no", peer.call::<u8>("deploy", &1)).await), refused);

@@ -22,6 +22,7 @@ mod outlived;
 mod part;
 mod seats;
 mod speakers;
+mod strangers;
 #[cfg(test)]
 mod tests;
 mod wanted;
@@ -233,6 +234,8 @@ pub struct Flood {
     held: BTreeMap<Slot, Held>,
     release: BTreeSet<(Instant, Slot)>,
     speakers: Speakers,
+    /// When keys that are no member's have saved up again all that they may say together.
+    strange: Option<Instant>,
     load: Load,
     /// Issuers that say nothing any more, and when they have saved up again what they may say.
     spent: BTreeSet<(Instant, EntityId)>,
@@ -264,6 +267,7 @@ impl Flood {
             held: BTreeMap::new(),
             release: BTreeSet::new(),
             speakers: Speakers::new(),
+            strange: None,
             load: Load::NONE,
             spent: BTreeSet::new(),
             round: None,
@@ -621,7 +625,7 @@ impl Flood {
         if said.is_over(self.clock.1) {
             return;
         }
-        let waits = Class::of(&said) != Class::Node && !self.book.stands_alone(&said);
+        let waits = Class::of(&said) != Class::Node && !self.needs_no_node(&said);
         if waits && !self.is_known(&issuer) {
             self.wait(now, seat, said, why);
             return;
@@ -855,6 +859,9 @@ impl Flood {
         }
         let at = if self.is_root(&said.issuer) {
             now
+        } else if self.is_strange(said) {
+            let Some(at) = self.pace_strange(now) else { return };
+            at
         } else {
             let share = Share::of(said, notes);
             let issuer = self.issuers.entry(said.issuer.short()).or_default();

@@ -1,5 +1,5 @@
-//! Members of other subnets that revoked something. Their voids hold everywhere, and count as long as their `node` does: so that is kept
-//! and passed on, too, but shown to nobody. `docs/protocol/gateways.md` has the rules.
+//! Members of other subnets that revoked something. Their voids hold everywhere, and count by their `node` where there is no room
+//! for them to last: so that is kept and passed on, too, but shown to nobody. `docs/protocol/gateways.md` has the rules.
 
 use alloc::vec::Vec;
 

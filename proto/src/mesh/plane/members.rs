@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::iter::once;
 
-use crate::authority::{Authority, Grant, Right};
+use crate::authority::{Authority, Grant, Guard, Right};
 use crate::codec::{Reader, Wire};
 use crate::handshake::MAX_GRANT;
 use crate::identity::EntityId;
@@ -21,7 +21,7 @@ use crate::time::Duration;
 
 use super::clock::Clock;
 use super::file::{self, File};
-use super::{MeshPlane, SayError};
+use super::{Ask, MeshPlane, SayError};
 
 /// Kinds of tags by which nodes offer something under a name: calls, events, channels.
 const OFFERS: [&str; 3] = ["nrpc", "log", "chan"];
@@ -85,6 +85,10 @@ pub(super) fn admit(
     let who = &said.issuer;
     if book.stands_alone(said) {
         return authority.is_deputy(said).then(|| said.body.clone());
+    }
+    if book.is_bare(said) {
+        // It ends nothing but what its issuer signed, and the book takes only as many as it has room for.
+        return Some(Vec::new());
     }
     if !is_node(said) || said.body.is_empty() && was_here {
         // Its `node` may have gone while the signature was checked.
@@ -169,15 +173,15 @@ pub(super) fn idle(authority: &Authority, book: &Book) -> Vec<Slot> {
 }
 
 /// What was revoked, and what the root guards, as the file `net-revoked` holds it: it has to outlive a time when all nodes of a mesh are
-/// down. What others revoked has the room that the root leaves, first those whom it named.
+/// down. What others revoked has the room that the root leaves, first those whom it or a guard named, last those who bring no grant.
 pub(super) fn revoked(book: &Book, room: usize) -> Vec<u8> {
     let root = EntityId(book.mesh().0);
     let by_root = book.of(&root).filter(|said| [VOID, GUARD].contains(&said.kind));
-    let alone = book.iter().map(|(_, said)| said).filter(|said| book.stands_alone(said));
-    let (by_named, by_others): (Vec<&Statement>, Vec<&Statement>) =
-        alone.partition(|said| book.is_named(said));
+    let lasting = book.iter().map(|(_, said)| said).filter(|said| book.lasts(said));
+    let mut by_others: Vec<&Statement> = lasting.collect();
+    by_others.sort_by_cached_key(|said| (!book.is_named(said), book.is_bare(said)));
     let mut held = Vec::new();
-    for said in by_root.chain(by_named).chain(by_others).map(Wire::to_vec) {
+    for said in by_root.chain(by_others).map(Wire::to_vec) {
         if held.len() + said.len() <= room {
             held.extend(said);
         }
@@ -196,6 +200,42 @@ impl MeshPlane {
     pub(super) fn open_files(&mut self, fx: &mut dyn Effects) {
         if self.revoked.is_none() && judge(self.rooted, GIVEN, fx).is_some() {
             (self.revoked, self.granted) = (Some(File::new("net-revoked")), Some(File::new("net-grant")));
+        }
+    }
+
+    /// A statement stands no more: a newer one has taken its place, it is over, or its issuer is forgotten.
+    pub(super) fn unhear(&self, fx: &mut dyn Effects, old: &Statement, is_replaced: bool) {
+        let Some(authority) = judge(self.rooted, old.kind, fx) else { return };
+        // Of bare voids only those are remembered beside the book that it has no room for: any key can say the others.
+        let is_bare = self.flood.book().is_bare(old);
+        if is_bare && is_replaced {
+            return;
+        }
+        if is_bare && self.wall().is_some_and(|wall| old.is_over(wall)) {
+            authority.expire(old);
+        } else {
+            authority.forget(old);
+        }
+    }
+
+    /// If this is a guard of the root, what those revoke whom it names is kept from now on.
+    pub(super) fn hear_guard(&mut self, said: &Statement) {
+        if said.kind == GUARD && said.issuer.0 == self.flood.book().mesh().0 {
+            self.name_keys(&said.body);
+        }
+    }
+
+    /// Takes a question about rights. If it sets a guard of this node, the same holds for that.
+    pub(super) fn ask_rights(&mut self, call: u64, ask: Ask) {
+        if let Ask::Guard(_, guard) = &ask {
+            self.name_keys(guard);
+        }
+        self.proofs.ask(call, ask);
+    }
+
+    fn name_keys(&mut self, guard: &[u8]) {
+        for key in Guard::decode_exact(guard).unwrap_or_default().guards() {
+            self.flood.name(self.now, *key);
         }
     }
 

@@ -368,7 +368,7 @@ impl MeshPlane {
     fn read(&mut self, fx: &mut dyn Effects, Change { slot, old, stands }: Change) {
         let was_here = old.is_some();
         if let Some(old) = &old {
-            members::judge(self.rooted, old.kind, fx).into_iter().for_each(|all| all.forget(old));
+            self.unhear(fx, old, stands);
         }
         let (said, before) = if stands { (self.flood.book().get(&slot).cloned(), old) } else { (old, None) };
         let (Some(mut said), Some(wall)) = (said, self.wall()) else { return };
@@ -398,6 +398,7 @@ impl MeshPlane {
             self.get(&said.body);
         }
         if stands {
+            self.hear_guard(&said);
             self.hear_life(&said);
         }
         // As it was said, also what does not count.
@@ -867,7 +868,7 @@ impl Plane for MeshPlane {
                 self.events.push_back(Event::Said { call, result });
             }
             Command::Across { call, ask } => self.bridge.ask(call, ask),
-            Command::Rights { call, ask } => self.proofs.ask(call, ask),
+            Command::Rights { call, ask } => self.ask_rights(call, ask),
             Command::CatchUp { call, with } => {
                 let is_heard = |peer: &Peer| self.peers.get(peer).is_some_and(|neighbour| !neighbour.silent);
                 let peer = self.ids.get(&with).copied().filter(is_heard);

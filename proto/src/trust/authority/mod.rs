@@ -402,6 +402,13 @@ impl Authority {
         }
     }
 
+    /// The time of a void that brings no grant is over, and so is that of all that it ended.
+    pub fn expire(&mut self, said: &Statement) {
+        if let Some(over) = Over::from_key(&said.key).filter(|_| !self.decides(&said.issuer)) {
+            self.voids.remove(&(said.issuer, over));
+        }
+    }
+
     /// Whether somebody may do something with a name, or with all names of a pattern, by what it shows now and [showed](Self::show), or
     /// what was told of it: until when, or why not. The signatures of the grant [have to be checked](Grant::is_signed) before.
     pub fn may(

@@ -123,7 +123,7 @@ mod tests {
     use crate::time::Duration;
 
     #[test]
-    fn who_fills_the_book_keeps_out_no_void_of_one_that_the_root_named() {
+    fn who_fills_the_book_keeps_out_no_void_from_below_another_that_the_root_named() {
         let [root, honest, liar, made] = [1, 2, 3, 4].map(|seed| Identity::from_seed(&[seed; 32]));
         let (mesh, unix) = (MeshId(root.id().0), Duration::from_secs(1_800_000_000));
         let now = unix.as_micros() as Micros;
@@ -131,6 +131,12 @@ mod tests {
         let below = liar.grant(made.id()).join().hops(1).under(&named(&liar)).issue(unix).unwrap();
         let deep = below.void(&made, now, Over::Everything).unwrap();
         let (mut book, mut number) = (Book::new(mesh), 0_u32);
+        // He uses up the share of all below him, and then all that is for anybody.
+        for other in [5, 6].map(|seed| Identity::from_seed(&[seed; 32])) {
+            let below = liar.grant(other.id()).join().hops(1).under(&named(&liar)).issue(unix).unwrap();
+            let said = below.void(&other, now, Over::Everything).unwrap();
+            (0..200).for_each(|n| _ = book.tell(Statement { key: vec![n; 16], ..said.clone() }));
+        }
         for len in [MAX_BODY, 0] {
             loop {
                 number += 1;
@@ -144,9 +150,14 @@ mod tests {
         // Neither by a grant of his own making does he get further, nor by lending that of the root.
         let lent = named(&liar).void(&made, now, Over::Everything).unwrap();
         assert_eq!([deep, lent].map(|said| book.offer(now, said)), [Offer::Full; 2]);
-        let void = void_in(mesh, &honest, now, Some(made.id()), [named(&honest)]).unwrap();
-        let Offer::Check { number: check, .. } = book.offer(now, void.clone()) else { panic!("no room") };
-        book.checked(check, true);
-        assert_eq!(book.get(&void.slot()), Some(&void));
+        let deputy = Identity::from_seed(&[7; 32]);
+        let passed_on = honest.grant(deputy.id()).join().hops(1).under(&named(&honest)).issue(unix).unwrap();
+        for (by, held) in [(&honest, named(&honest)), (&deputy, passed_on)] {
+            let void = void_in(mesh, by, now, Some(made.id()), [held]).unwrap();
+            let Offer::Check { number: check, .. } = book.offer(now, void.clone()) else { panic!("no room") };
+            book.checked(check, true);
+            assert_eq!(book.get(&void.slot()), Some(&void));
+        }
+        book.invariants();
     }
 }

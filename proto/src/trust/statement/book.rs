@@ -4,7 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use super::{GUARD, LINKS, Micros, NODE, SKEW, Slot, Statement, StatementError, VOID};
-use crate::codec::Wire;
+use crate::codec::{Reader, Wire};
 use crate::identity::{EntityId, MeshId};
 
 /// Most bytes by which one issuer says who it is, and names its links: room for 2,048 of these.
@@ -17,6 +17,10 @@ pub const MAX_ROOT: usize = 4 << 20;
 pub const MAX_BOOK: usize = 64 << 20;
 /// In a mesh with a root so much of that is for the voids of those whom the root named. Each of them takes 562 KiB at most.
 const FOR_VOIDS: usize = 8 << 20;
+/// All below one of those may use so much of that together.
+const FOR_DEEPER: usize = 256 << 10;
+/// So much is for [bare](Book::is_bare) voids that stay without their issuer, although no guard names him.
+const FOR_LASTING: usize = 4 << 20;
 /// What a statement takes beside its length.
 const EACH: usize = 450;
 /// Most bytes that are kept of the root, with what each takes beside them: no statement has fewer than 112.
@@ -76,6 +80,8 @@ struct Entry {
     statement: Statement,
     rank: (Micros, [u8; 32]),
     bytes: usize,
+    /// It has a place in [`FOR_LASTING`], which nobody can take from it.
+    lasts: bool,
 }
 
 /// What is kept of one issuer: its slots in the order in which they give way.
@@ -119,6 +125,12 @@ pub struct Book {
     checks: BTreeMap<u64, (Statement, [u8; 32])>,
     next: u64,
     bytes: usize,
+    /// Keys that a guard names, or has named.
+    guards: BTreeSet<EntityId>,
+    /// What is used of [`FOR_LASTING`],
+    lasting: usize,
+    /// and what the voids take that come from below each whom the root named.
+    deeper: BTreeMap<EntityId, usize>,
     /// How often somebody looked at a statement.
     #[cfg(test)]
     pub looks: core::cell::Cell<u64>,
@@ -136,6 +148,9 @@ impl Book {
             checks: BTreeMap::new(),
             next: 0,
             bytes: 0,
+            guards: BTreeSet::new(),
+            lasting: 0,
+            deeper: BTreeMap::new(),
             #[cfg(test)]
             looks: core::cell::Cell::default(),
         }
@@ -152,16 +167,63 @@ impl Book {
         self.rooted && said.kind == VOID && !said.body.is_empty() && said.issuer.0 != self.mesh.0
     }
 
-    /// Whether it is a void that brings what the root gave its issuer, and nothing else. Members can make any number of issuers, but not of
-    /// these.
-    pub fn is_named(&self, said: &Statement) -> bool {
-        // A grant of one statement, whose body begins with whom it is for. Whoever checks the void checks that, too.
-        let [1, top @ ..] = &said.body[..] else { return false };
-        let names = |top: Statement| top.issuer.0 == self.mesh.0 && top.body.starts_with(&said.issuer.0);
-        self.stands_alone(said) && Statement::decode_exact(top).is_ok_and(names)
+    /// Whether it is a void that brings no grant, and is not the root's. Any key can say such a one, and only those can tell whether it
+    /// matters who know the guards and grants that it is about.
+    pub fn is_bare(&self, said: &Statement) -> bool {
+        said.kind == VOID && !self.stands_alone(said) && said.issuer.0 != self.mesh.0
     }
 
-    /// Whether a void of somebody stands here that counts only while its `node` does.
+    /// A guard names this key: its voids need no `node`, and stay. Answers whether that is news.
+    pub fn name(&mut self, key: EntityId) -> bool {
+        self.guards.insert(key)
+    }
+
+    /// Whether it is a void of a key that a guard [names](Self::name), or one that brings what the root gave its issuer, and nothing else.
+    /// Members can make any number of issuers, but not of these.
+    pub fn is_named(&self, said: &Statement) -> bool {
+        self.is_bare(said) && self.guards.contains(&said.issuer)
+            || self.top(said).is_some_and(|(_, depth)| depth == 1)
+    }
+
+    /// Of a void that brings a grant to pass on: whom the root named in that, and how many statements it has.
+    fn top(&self, said: &Statement) -> Option<(EntityId, u64)> {
+        let mut r = Some(Reader::new(&said.body)).filter(|_| self.stands_alone(said))?;
+        let count = r.varint("count of grants").ok()?;
+        let (mut who, mut hops) = (said.issuer, 0);
+        for depth in 1..=count {
+            // Its body begins with whom it is for, and its hops. Whoever checks the void checks the signatures, too.
+            let part = Statement::decode(&mut r).ok()?;
+            hops = part.body.strip_prefix(&who.0[..])?.first().copied().filter(|more| *more > hops)?;
+            if part.issuer.0 == self.mesh.0 {
+                return (depth == count).then_some((who, depth));
+            }
+            who = part.issuer;
+        }
+        None
+    }
+
+    /// To whose share of [`FOR_DEEPER`] a statement counts.
+    fn above(&self, said: &Statement) -> Option<EntityId> {
+        self.top(said).filter(|(_, depth)| *depth > 1).map(|(top, _)| top)
+    }
+
+    /// Whether it is a bare void that would stay here without the `node` of its issuer.
+    pub fn would_last(&self, said: &Statement) -> bool {
+        let fits = || {
+            let before = self.slots.get(&said.slot()).filter(|entry| entry.lasts);
+            let before = before.map_or(0, |entry| entry.bytes + EACH);
+            self.lasting - before + said.to_vec().len() + EACH <= FOR_LASTING
+        };
+        self.is_bare(said) && (self.is_named(said) || fits())
+    }
+
+    /// Whether a statement that stands here stays when its issuer is [forgotten](Self::forget).
+    pub fn lasts(&self, said: &Statement) -> bool {
+        let has_place = || self.slots.get(&said.slot()).is_some_and(|entry| entry.lasts);
+        self.stands_alone(said) || self.is_bare(said) && (self.is_named(said) || has_place())
+    }
+
+    /// Whether a void of somebody stands here that brings no grant: where there is no room for it to last, it counts by his `node`.
     pub fn revokes(&self, issuer: &EntityId) -> bool {
         let voids = (Stays::Long, 0, Slot([0; 16]))..(Stays::Longer, 0, Slot([0; 16]));
         self.issuers.get(issuer).is_some_and(|account| {
@@ -302,12 +364,17 @@ impl Book {
         }
         let old = self.remove(&slot);
         let (issuer, bytes) = (statement.issuer, statement.to_vec().len());
+        let lasts = self.would_last(&statement) && !self.is_named(&statement);
         self.bytes += bytes;
+        self.lasting += if lasts { bytes + EACH } else { 0 };
+        if let Some(top) = self.above(&statement) {
+            *self.deeper.entry(top).or_default() += bytes + EACH;
+        }
         self.ends.insert((statement.end(), slot));
         let account = self.issuers.entry(issuer).or_default();
         account.bytes += bytes;
         account.slots.insert(place(slot, &statement));
-        self.slots.insert(slot, Entry { statement, rank, bytes });
+        self.slots.insert(slot, Entry { statement, rank, bytes, lasts });
         let mut changes = alloc::vec![Change { slot, old, stands: true }];
         while let Some(oldest) = self.oldest_too_many(&issuer) {
             match changes.iter_mut().find(|change| change.slot == oldest) {
@@ -348,9 +415,9 @@ impl Book {
         self.ends.first().map(|(end, slot)| (end.saturating_add(SKEW.as_micros() as u64), *slot))
     }
 
-    /// Forgets one issuer: it lost its place, or others need the room. What [stands alone](Self::stands_alone) stays.
+    /// Forgets one issuer: it lost its place, or others need the room. What [lasts](Self::lasts) stays.
     pub fn forget(&mut self, issuer: &EntityId) -> Vec<Change> {
-        let gone = self.of(issuer).filter(|said| !self.stands_alone(said));
+        let gone = self.of(issuer).filter(|said| !self.lasts(said));
         let slots: Vec<_> = gone.map(Statement::slot).collect();
         slots.into_iter().map(|slot| Change { slot, old: self.remove(&slot), stands: false }).collect()
     }
@@ -369,19 +436,34 @@ impl Book {
             assert!(said > 0 && said == account.bytes, "an issuer is charged with what it does not say");
         }
         assert_eq!(self.bytes, self.slots.keys().map(bytes).sum::<usize>(), "the book is miscounted");
+        let (mut lasting, mut deeper) = (0, BTreeMap::<EntityId, usize>::new());
+        for entry in self.slots.values() {
+            lasting += if entry.lasts { entry.bytes + EACH } else { 0 };
+            if let Some(top) = self.above(&entry.statement) {
+                *deeper.entry(top).or_default() += entry.bytes + EACH;
+            }
+        }
+        assert!(lasting == self.lasting && deeper == self.deeper, "the room for voids is miscounted");
         let listed: usize = self.issuers.values().map(|account| account.slots.len()).sum();
         assert_eq!([listed, self.ends.len()], [self.slots.len(); 2], "what is gone has a place");
     }
 
     /// Whoever is known may always say the same again. The root may say anything, within a limit of its own: otherwise somebody who fills the
-    /// book would keep others from hearing that he was revoked. For the same reason he cannot take the room of those whom the root named.
+    /// book would keep others from hearing that he was revoked. For the same reason he cannot take the room of those whom the root named,
+    /// nor the share of those below another one of them.
     fn has_room(&self, statement: &Statement) -> bool {
         if self.rooted && statement.issuer.0 == self.mesh.0 {
             return true;
         }
+        let is_member = || self.slots.contains_key(&Slot::of(&statement.issuer, NODE, b""));
+        if self.is_bare(statement) && !is_member() && !self.would_last(statement) {
+            return false;
+        }
         let bytes = statement.to_vec().len();
         let before = self.slots.get(&statement.slot()).map_or(0, |entry| entry.bytes + EACH);
-        let most = if self.rooted && !self.is_named(statement) { MAX_BOOK - FOR_VOIDS } else { MAX_BOOK };
+        let has_share = |top: EntityId| self.deeper.get(&top).unwrap_or(&0) + bytes + EACH <= FOR_DEEPER;
+        let has_own = self.is_named(statement) || self.above(statement).is_some_and(has_share);
+        let most = if self.rooted && !has_own { MAX_BOOK - FOR_VOIDS } else { MAX_BOOK };
         bytes + EACH <= before || self.bytes + self.slots.len() * EACH + bytes + EACH - before <= most
     }
 
@@ -395,6 +477,15 @@ impl Book {
     fn remove(&mut self, slot: &Slot) -> Option<Statement> {
         let entry = self.slots.remove(slot)?;
         self.bytes -= entry.bytes;
+        self.lasting -= if entry.lasts { entry.bytes + EACH } else { 0 };
+        if let Some(top) = self.above(&entry.statement)
+            && let Some(used) = self.deeper.get_mut(&top)
+        {
+            *used -= entry.bytes + EACH;
+            if *used == 0 {
+                self.deeper.remove(&top);
+            }
+        }
         self.ends.remove(&(entry.statement.end(), *slot));
         let issuer = entry.statement.issuer;
         if let Some(account) = self.issuers.get_mut(&issuer) {

@@ -345,3 +345,28 @@ fn what_outlasts_its_withdrawal_is_withdrawn_again() {
     let Heard::Again(again) = issuer.hear(9 * HOUR, &offer) else { panic!("it is believed everywhere") };
     assert!(again.body.is_empty() && again.end() >= offer.end());
 }
+
+#[test]
+fn made_up_keys_push_out_no_void_and_keep_out_none_of_a_member_or_a_guard() {
+    let mut book = Book::new(MESH);
+    let void = |n| issuer(n).issue(NOW, VOID, b"", 60, b"").unwrap();
+    let (first, named, member, noise) = (void(1), void(2), void(3), void(4));
+    learn(&mut book, NOW, &first);
+    for number in 0_u32.. {
+        let mut said = noise.clone();
+        said.issuer.0[..4].copy_from_slice(&number.to_le_bytes());
+        let Offer::Check { number: check, .. } = book.offer(NOW, said) else { break };
+        book.checked(check, true);
+    }
+    assert!(book.count() < 8_192, "{} are kept", book.count());
+    assert_eq!([&named, &member].map(|said| book.offer(NOW, said.clone())), [Offer::Full; 2]);
+    book.name(named.issuer);
+    learn(&mut book, NOW, &issuer(3).issue(NOW, NODE, b"", 60, b"here").unwrap());
+    for (said, stays) in [(&first, true), (&named, true), (&member, false)] {
+        learn(&mut book, NOW, said);
+        assert_eq!(book.get(&said.slot()), Some(said));
+        book.forget(&said.issuer);
+        assert_eq!(book.get(&said.slot()).is_some(), stays);
+    }
+    book.invariants();
+}
