@@ -229,11 +229,17 @@ impl Authority {
 
     /// Whether one of these statements was revoked: by the root, or by who signed it or one on which it rests.
     fn is_revoked(&self, chain: &[Part]) -> bool {
-        !(self.voids.is_empty() && self.orphans.is_empty())
-            && chain.iter().enumerate().any(|(at, (said, says))| {
-                let overs = Over::of(said, says);
-                let mut by = self.root.into_iter().chain(chain[at..].iter().map(|(above, _)| above.issuer));
-                by.any(|by| overs.iter().any(|over| self.is_over(by, *over, said.serial)))
-            })
+        // Who passes on what the root gave brings that with his voids: they are never among the orphans.
+        let in_doubt = |((top, _), below): (&Part, &[Part])| {
+            Some(top.issuer) != self.root && below.iter().any(|(said, _)| self.orphans.doubts(said.serial))
+        };
+        chain.split_last().is_some_and(in_doubt)
+            || !(self.voids.is_empty() && self.orphans.is_empty())
+                && chain.iter().enumerate().any(|(at, (said, says))| {
+                    let overs = Over::of(said, says);
+                    let mut by =
+                        self.root.into_iter().chain(chain[at..].iter().map(|(above, _)| above.issuer));
+                    by.any(|by| overs.iter().any(|over| self.is_over(by, *over, said.serial)))
+                })
     }
 }

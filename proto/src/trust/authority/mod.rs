@@ -169,6 +169,8 @@ pub struct Authority {
     line: BTreeSet<Place>,
     /// Those that brought none, and that the mesh has forgotten.
     orphans: Orphans,
+    /// When the last void was heard.
+    heard: Micros,
     /// Grants that were told, each by whom it is for and who told it: they count as if that node showed them.
     told: BTreeMap<(EntityId, EntityId), Grant>,
     /// What connected nodes showed.
@@ -194,6 +196,7 @@ impl Authority {
             voids: BTreeMap::new(),
             line: BTreeSet::new(),
             orphans: Orphans::default(),
+            heard: 0,
             told: BTreeMap::new(),
             shown: BTreeMap::new(),
             lapses: Micros::MAX,
@@ -306,6 +309,7 @@ impl Authority {
                 }
             }
             VOID => {
+                self.heard = self.heard.max(now);
                 if let Some(place) = self.place(said) {
                     self.line.insert(place);
                 }
@@ -398,7 +402,8 @@ impl Authority {
             && self.place(said).is_none()
         {
             let matters = self.rests_on(&said.issuer);
-            self.turn += u64::from(self.orphans.keep(said.issuer, over, serial, matters) && matters);
+            let latest = self.heard.saturating_add(SKEW.as_micros() as u64);
+            self.turn += u64::from(self.orphans.keep(said.issuer, over, serial, latest, matters));
         }
     }
 

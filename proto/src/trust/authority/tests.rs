@@ -366,6 +366,26 @@ fn who_passed_on_what_a_guard_granted_ends_that() {
     assert_eq!(authority.pass(NOW, &node, Right::Read, "log"), Err(No::Revoked));
 }
 
+/// Members who have nothing to revoke come and go, and nobody shows the grant meanwhile.
+#[test]
+fn no_crowd_makes_a_node_forget_what_was_revoked() {
+    let rootless = MeshId([7; 32]);
+    let (owner, deputy, node) = (who(1), who(2), who(3).id());
+    let mut authority = Authority::of(&rootless);
+    authority.guard("log", Guard::new([Right::Read]).by(owner.id())).unwrap();
+    let first = owner.grant(deputy.id()).read("log").in_mesh(rootless).hops(1).issue(at(NOW)).unwrap();
+    let passed_on = |now| deputy.grant(node).read("log").under(&first).issue(at(now)).unwrap();
+    let void = first.void(&deputy, NOW, Over::Grant(passed_on(NOW).name())).unwrap();
+    for n in 0..600_u32 {
+        let mut said = Statement { serial: NOW + u64::from(n), ..void.clone() };
+        said.issuer.0.iter_mut().zip(n.to_le_bytes()).for_each(|(byte, other)| *byte ^= other);
+        authority.hear(NOW, &said);
+        authority.forget(&said);
+    }
+    let may = |now| authority.may(NOW, &node, Right::Read, "log", Some(&passed_on(now))).map(drop);
+    assert_eq!([NOW, NOW + 1].map(may), [Err(No::Revoked), Ok(())]);
+}
+
 /// Somebody between them guards another name.
 #[test]
 fn who_passed_on_a_right_ends_it_whoever_passed_it_on_after_that() {
