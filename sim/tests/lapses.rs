@@ -245,3 +245,24 @@ fn a_publisher_is_not_read_after_its_grant_to_host() {
         )
     });
 }
+
+#[test]
+fn without_a_root_a_subscriber_reads_only_whom_it_lets_host() {
+    run("host_without_a_root", || async {
+        let a = Mesh::builder().start().await.unwrap();
+        let joins = |n| Mesh::builder().identity(id(n)).join(&a.invite()).start();
+        let (named, other) = (joins(2).await.unwrap(), joins(3).await.unwrap());
+        let before = other.channel("plant/a").open().await.unwrap();
+        rt::sleep(secs(2)).await;
+        a.guard("plant/*", Guard::new([Right::Host]).by(named.id())).await.unwrap();
+        let diary = listen(a.subscribe("plant/*").await.unwrap());
+        let (allowed, after) = (named.channel("plant/b").open().await, other.channel("plant/c").open().await);
+        let (allowed, after) = (allowed.unwrap(), after.unwrap());
+        rt::sleep(secs(2)).await;
+        before.publish("plant/a", &1).unwrap();
+        allowed.publish("plant/b", &2).unwrap();
+        after.publish("plant/c", &3).unwrap();
+        rt::sleep(secs(5)).await;
+        holds(diary.all() == ["2"], format!("{:?}", diary.all()))
+    });
+}

@@ -141,7 +141,9 @@ pub(super) fn offers_that_count(
     grant: Option<&Grant>,
     says: &mut Capabilities,
 ) {
-    let is_guarded = authority.guards(Right::Host);
+    // Without a root a node does not guard against itself, and nobody looked at who signed what a `node` shows.
+    let is_guarded = authority.guards(Right::Host) && (authority.is_rooted() || who != me);
+    let grant = grant.filter(|_| authority.is_rooted());
     let may = |name: &str| authority.may(wall, who, Right::Host, name, grant).is_ok();
     let hosts = |name: &str| !is_guarded || may(name);
     let sees = |name: &str| who == me || authority.sees(wall, me, name);
@@ -229,6 +231,7 @@ impl MeshPlane {
     pub(super) fn ask_rights(&mut self, call: u64, ask: Ask) {
         if let Ask::Guard(_, guard) = &ask {
             self.name_keys(guard);
+            self.judges_offers |= Guard::decode_exact(guard).is_ok_and(|guard| guard.speaks_for(Right::Host));
         }
         self.proofs.ask(call, ask);
     }
@@ -392,7 +395,7 @@ impl MeshPlane {
 
     /// There may be other rights to host something, or to see it: what nodes offer is looked at again, of one or of all.
     pub(super) fn offer_again(&mut self, fx: &mut dyn Effects, wall: Micros, who: Option<EntityId>) {
-        let Some(authority) = judge(self.rooted, GIVEN, fx) else { return };
+        let Some(authority) = judge(self.judges_offers, TAGS, fx) else { return };
         if who.is_none_or(|who| who == self.me) {
             self.bridge.doubt();
         }

@@ -151,6 +151,8 @@ pub struct MeshPlane {
     rooted: bool,
     /// Some of what others offer may not be shown.
     hides_offers: bool,
+    /// Somebody decides whose offers count: a root, or a guard of this node.
+    judges_offers: bool,
     /// `None`: it takes no part in the mesh.
     bound: Option<Vec<SocketAddr>>,
     /// Nobody may connect to it.
@@ -221,6 +223,7 @@ impl MeshPlane {
             proofs: Proofs::default(),
             rooted: flood.book().is_rooted(),
             hides_offers: false,
+            judges_offers: flood.book().is_rooted(),
             flood,
             overlay: Overlay::new(me),
             bound: None,
@@ -380,7 +383,8 @@ impl MeshPlane {
             return;
         }
         let is_far = stands && (self.is_far(&said) || self.only_revokes(&said));
-        if let Some(authority) = members::judge(self.rooted, said.kind, fx).filter(|_| stands) {
+        let is_judged = if said.kind == TAGS { self.judges_offers } else { self.rooted };
+        if let Some(authority) = members::judge(is_judged, said.kind, fx).filter(|_| stands) {
             authority.hear(wall, &said);
             let was_here = was_here || said.issuer == self.me;
             let admit = |wall| members::admit(authority, wall, self.flood.book(), &self.me, &said, was_here);

@@ -160,7 +160,7 @@ impl Proofs {
         Ok(())
     }
 
-    /// Whether this node shows a grant that it did not show the last time: it may have more rights.
+    /// Whether this node shows a grant that it did not show the last time, or has another guard: other offers may count.
     pub(super) fn take_more(&mut self) -> bool {
         core::mem::take(&mut self.more)
     }
@@ -326,6 +326,8 @@ impl Proofs {
                 Ask::Guard(on, guard) => {
                     let guard = Guard::decode_exact(&guard).ok();
                     let set = fx.authority().zip(guard).map(|(authority, guard)| authority.guard(&on, guard));
+                    // With a root all is looked at again whenever the turn rises.
+                    self.more |= fx.authority().is_some_and(|authority| !authority.is_rooted());
                     let result = if let Some(Ok(())) = set { Ok(()) } else { Err(SayError::NoGuard) };
                     events.push_back(Event::Said { call, result });
                 }
