@@ -115,7 +115,7 @@ impl Publisher {
             // However long that takes, and whoever has them by then.
             channel.stored().await?;
         }
-        match tokio::time::timeout(PATIENCE, channel.flush()).await {
+        match tokio::time::timeout(PATIENCE, channel.delivered()).await {
             // Nobody finds it.
             Ok(Err(error)) => return Err(error.into()),
             arrived => done.arrived = arrived.is_ok(),

@@ -92,7 +92,7 @@ pub async fn pour(there: Channel, payload: usize, limit: Duration) -> Result<u64
         }
         sent += batch;
         // `publish` never waits for a reader: one that is too slow would lose some.
-        there.flush().await?;
+        there.delivered().await?;
     }
     Ok(sent)
 }

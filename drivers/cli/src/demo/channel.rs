@@ -37,7 +37,7 @@ pub async fn program(root: &Identity, [a, b, c]: [&Mesh; 3]) -> Result<Got> {
     let (at_a, _) = reader(root, a).await?;
     let (at_c, grant) = reader(root, c).await?;
     prices.publish_many(PRICES, 0..HALF)?;
-    prices.flush().await?; // Ok: both have them
+    prices.delivered().await?; // Ok: both have them
     b.revoke_grant(root, &grant).await?; // Ok: `c` gets nothing more from `b`
     prices.publish_many(PRICES, HALF..Got::ALL)?;
     let (all, some) = tokio::try_join!(read(at_a), read(at_c))?;

@@ -5,6 +5,7 @@ use std::fmt;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::{Poll, Waker};
+use std::time::Duration;
 
 use net_proto::authority::covers;
 use net_proto::bus::mesh::{
@@ -26,6 +27,9 @@ const ROOM: usize = 8 << 20;
 const LIMITS: Limits = Limits { shards: 1, events: 1 << 20, bytes: 64 << 20 };
 /// The same of one that may lose some.
 const FEW: Limits = Limits { shards: 1, events: 1 << 10, bytes: 4 << 20 };
+/// How long subscribers that wait for a channel are given to find it; its publisher knows nothing of them before they ask. The mesh may
+/// hold the news, or that of a new node's links, for a second; then come its way, a dial and the question.
+const FINDING: Duration = Duration::from_secs(2);
 
 impl Mesh {
     /// Opens a channel on which this node publishes: a name, or all names of a pattern such as `plant/*`, up to 64 bytes.
@@ -41,6 +45,7 @@ impl Mesh {
             producer: None,
             guest: None,
             log: None,
+            finding: FINDING,
         }
     }
 }
@@ -60,6 +65,8 @@ pub struct Opening {
     /// See [`Hosting::guest`].
     guest: Option<EntityId>,
     log: Option<ReplicatedLog>,
+    /// See [`FINDING`].
+    finding: Duration,
 }
 
 impl Opening {
@@ -114,7 +121,8 @@ impl Opening {
     /// If reading, writing or hosting any of its names is guarded, and every member may [`Host`](Right::Host) the log, `open` fails with
     /// [`ChannelError::Unguarded`]. [`Channel::flush`] does if that comes about later.
     pub fn on(self, log: &ReplicatedLog) -> Self {
-        Self { log: Some(log.clone()), ..self }
+        // The events outlive this channel.
+        Self { log: Some(log.clone()), finding: Duration::ZERO, ..self }
     }
 
     /// Reading takes a grant from this entity, from the first event on. Call it again for others whose grants count.
@@ -131,7 +139,8 @@ impl Opening {
 
     /// For [`Channel::publish_numbered`]. Its numbers are of this producer, whatever becomes of the channel.
     pub(crate) fn numbered(self, producer: ProducerId) -> Self {
-        Self { producer: Some(producer), ..self }
+        // A daemon flushes when it moves, and stands still meanwhile.
+        Self { producer: Some(producer), finding: Duration::ZERO, ..self }
     }
 
     /// If it is for a daemon of another node, it goes on only with what the daemons of that node have left on the disk.
@@ -169,7 +178,7 @@ impl Opening {
     /// and the node has no directory, or if it has more channels than it can announce: open one for a pattern instead.
     pub async fn open(self) -> Result<Channel> {
         let hosting = self.hosting().await?;
-        let Self { mesh, name, guard, producer, log, .. } = self;
+        let Self { mesh, name, guard, producer, log, finding, .. } = self;
         if let Some(guard) = guard {
             if mesh.inner.sight.has_other(&name, &guard) {
                 return Err(ChannelError::Guarded { name });
@@ -204,7 +213,9 @@ impl Opening {
         let producer = producer.unwrap_or(ProducerId(u64::from_le_bytes([a, b, c, d, e, f, g, h])));
         let state = Mutex::new(State { next: 1, ..State::default() });
         let (watch, runtime) = (OnceLock::new(), mesh.inner.runtime.clone());
-        let shared = Arc::new(Shared { mesh, ports, name, link, producer, is_replicated, log, state, watch });
+        let found = runtime.now() + finding;
+        let shared =
+            Arc::new(Shared { mesh, ports, name, link, producer, is_replicated, log, found, state, watch });
         let weak = Arc::downgrade(&shared);
         told.intercept(move |event| acknowledges(&weak, event));
         _ = shared.watch.set(rt::spawn_on(runtime, watch_link(Arc::downgrade(&shared), told)));
@@ -255,6 +266,8 @@ struct Shared {
     is_replicated: bool,
     /// The name of that log.
     log: Option<String>,
+    /// Until then subscribers that were waiting may be on their way.
+    found: rt::Instant,
     state: Mutex<State>,
     /// Waits for the end of the link.
     watch: OnceLock<rt::Task<()>>,
@@ -515,7 +528,10 @@ impl Channel {
     }
 
     /// Waits until every subscriber that is admitted by now has received all earlier events, or is gone. One that reads nothing for a while
-    /// delays it. One that has yet to find the channel, as right after `open`, is not waited for. Dropping the future only ends the waiting.
+    /// delays it. Dropping the future only ends the waiting.
+    ///
+    /// Subscribers that were waiting for the channel have to find it first. So this does not end before it has been open for 2 s, unless it is
+    /// in a replicated log; one that takes longer is not waited for. [`Channel::delivered`] does without that time.
     ///
     /// `Ok`: the events are in the memory of these nodes, or [`Item::Lost`](super::Item::Lost) is, for those that were no longer
     /// [kept](Opening::keep). Their programs may not have read them yet. Those of a
@@ -529,6 +545,17 @@ impl Channel {
     /// [`ChannelError::Unguarded`] if the channel is guarded by now, and its replicated log is not: the events are committed, and every member
     /// can get them.
     pub async fn flush(&self) -> Result<()> {
+        let shared = &self.open.shared;
+        let runtime = &*shared.mesh.inner.runtime;
+        if runtime.now() < shared.found {
+            rt::sleep_until(runtime, shared.found).await;
+        }
+        self.delivered().await
+    }
+
+    /// As [`Channel::flush`], with the same errors, but it gives subscribers no time to find a new channel: for a publisher that keeps the
+    /// channel open, or knows that they are there.
+    pub async fn delivered(&self) -> Result<()> {
         let shared = &self.open.shared;
         shared.give(&mut shared.state());
         if shared.is_replicated {

@@ -160,7 +160,7 @@ async fn publish(plant: &Channel, events: usize, burst: usize, waits: bool) -> R
             plant.ready().await;
         }
         if waits && n % burst == 0 {
-            plant.flush().await?;
+            plant.delivered().await?;
         }
     }
     Ok(())
