@@ -124,6 +124,21 @@ fn publish(all: &mut Machines, host: u32, plant: &Channel, numbers: std::ops::Ra
 }
 
 #[test]
+fn a_cursor_hears_what_was_discarded_before_it_read() {
+    let mut all = machines();
+    let opening = all.node(0).channel("plant/*").keep(2, 1 << 20).on(&all.log(0));
+    let plant = all.on(0, async { opening.open().await.expect("it opens") });
+    publish(&mut all, 0, &plant, 0..5);
+    let mesh = all.node(3);
+    let got = all.on(3, async move {
+        let mut items = mesh.subscribe("plant/7").after(Cursor::default()).await.expect("it subscribes");
+        items.next().await;
+        items.next().await
+    });
+    assert!(matches!(got, Some(Item::Lost { to, .. }) if to.minor == 3), "it begins with an event");
+}
+
+#[test]
 fn a_log_with_events_is_trimmed_and_its_members_go_on_from_snapshots() {
     let mut all = Machines::new(&[""; 3]);
     all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(256 << 10));

@@ -44,3 +44,24 @@ fn a_publisher_that_flushes_and_ends_at_once_reaches_who_was_waiting() {
         ensure(world, heard == ["1", "2", "3"], || format!("{heard:?}"))
     });
 }
+
+#[test]
+fn a_cursor_knows_a_channel_as_soon_as_it_has_joined() {
+    check("a_cursor_knows_a_channel_as_soon_as_it_has_joined", 1, |s: Sim| {
+        let world = &mut World::new(s.config().link(LinkConfig::default()));
+        let (here, mesh) = node(world, Mesh::builder())?;
+        let heard = on(world, here, "it is opened twice", async move {
+            let plant = mesh.channel("plant").open().await.unwrap();
+            let mut items = mesh.subscribe("plant").await.unwrap();
+            assert!(matches!(items.next().await, Some(Item::Joined { .. })));
+            let cursor = items.cursor();
+            drop(items);
+            plant.publish("plant", &1).unwrap();
+            drop(plant);
+            let plant = mesh.channel("plant").open().await.unwrap();
+            plant.publish("plant", &2).unwrap();
+            read(mesh.subscribe("plant").after(cursor).await.unwrap()).await
+        })?;
+        ensure(world, heard == ["lost", "2"], || format!("{heard:?}"))
+    });
+}

@@ -45,8 +45,6 @@ pub(super) enum Start {
     Last(u32, Instant),
     /// Wherever its group stands.
     Group(Member),
-    /// With the oldest.
-    Oldest,
     /// With the first that there ever was: what lies before the oldest is lost.
     First,
 }
@@ -131,7 +129,8 @@ impl Stands {
 pub(super) enum Told {
     /// The events of the next part are lent.
     Lent(Lease),
-    Joined,
+    /// With the first part: whoever hears of this has to know where the reader stands.
+    Joined(Part, Stands),
     /// Whether its publisher said that all was told.
     Left(bool),
     /// It did not answer for [`PATIENCE`].
@@ -139,6 +138,13 @@ pub(super) enum Told {
     Refused(Why),
     /// Events, and where the reader stands behind them.
     Part(Part, Stands),
+}
+
+impl Told {
+    /// A part for a reader that has `joined` from now on.
+    pub fn part(joined: &mut bool, part: Part, stands: Stands) -> Self {
+        if std::mem::replace(joined, true) { Self::Part(part, stands) } else { Self::Joined(part, stands) }
+    }
 }
 
 /// A reader of a group. It is copied with where it begins.
@@ -327,14 +333,11 @@ impl Follower {
                 Some(Event::Part { part, .. }) => {
                     (reading.admitted, reading.asked) = (true, None);
                     (self.pause, self.refused, self.late) = (Duration::ZERO, None, None);
-                    if !std::mem::replace(&mut self.joined, true) {
-                        self.told.push_back(Told::Joined);
-                    }
                     let (mut first, mut parts) = (Some(part), VecDeque::new());
                     while let Some(part) = first.take().or_else(|| parts.pop_front()) {
                         reading.dealt += part.cost();
                         let part = self.stands.take(part);
-                        self.told.push_back(Told::Part(part, self.stands));
+                        self.told.push_back(Told::part(&mut self.joined, part, self.stands));
                         if self.stands.last == 0 {
                             parts.extend(reading.early.drain(..));
                         }
@@ -421,7 +424,6 @@ impl Follower {
                 self.stands.last = n;
                 Stand::Last(n, age(began))
             }
-            (None, Start::Oldest) => Stand::Oldest,
             (None, Start::First) => Stand::At(Position::START),
             (None, Start::At(began)) => Stand::Since(age(began)),
             (None, Start::Group(_)) => Stand::Oldest,
@@ -451,15 +453,13 @@ impl Follower {
         if self.is_barred().await {
             return;
         }
-        if !std::mem::replace(&mut self.joined, true) {
-            self.told.push_back(Told::Joined);
-        }
         let before = match (first.lost, first.runs.first()) {
             (Some((from, upto)), _) => (from == upto).then_some(upto),
             (None, run) => run.map(|(at, _)| Position::new(at.major, at.minor - 1)),
         };
         let lost = before.filter(|before| before.minor > 0).map(|before| (Position::START, before));
-        self.told.push_back(Told::Part(Part { shard: 0, lost, more: true, runs: Vec::new() }, self.stands));
+        let part = Part { shard: 0, lost, more: true, runs: Vec::new() };
+        self.told.push_back(Told::part(&mut self.joined, part, self.stands));
         let rest = std::iter::from_fn(|| match reading.feed.try_next()? {
             Event::Part { part, .. } => Some(part),
             _ => None,

@@ -137,12 +137,11 @@ impl Reader {
                     return Some(Told::Part(part, stands));
                 }
                 Some(Told::Lent(lease)) => return Some(Told::Lent(lease)),
-                Some(Told::Joined) => {
+                Some(Told::Joined(part, stands)) => {
                     self.failed.clear();
                     self.hindered = None;
-                    if !std::mem::replace(&mut self.joined, true) {
-                        return Some(Told::Joined);
-                    }
+                    self.begins.2 = stands;
+                    return Some(Told::part(&mut self.joined, part, stands));
                 }
                 trouble => {
                     self.failed.insert(to);

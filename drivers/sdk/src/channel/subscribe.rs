@@ -63,7 +63,7 @@ impl Subscribing {
     }
 
     /// Resumes where another subscription stopped ([`Subscription::cursor`]), also after a restart. From publishers that it did not know,
-    /// everything that they keep is read, after an [`Item::Lost`] for what they have discarded, unless the channel is in a replicated log.
+    /// everything that they keep is read, after an [`Item::Lost`] for what they have discarded.
     pub fn after(mut self, cursor: Cursor) -> Self {
         self.places = Some(cursor);
         self
@@ -80,7 +80,7 @@ impl Subscribing {
         let now = mesh.inner.runtime.now();
         let start = match (last, &places, member) {
             (.., Some(member)) => Start::Group(member),
-            (_, Some(_), _) => Start::Oldest,
+            (_, Some(_), _) => Start::First,
             (0, None, _) => Start::At(now),
             (last, None, _) => Start::Last(last, now),
         };
@@ -346,7 +346,7 @@ impl Subscription {
                 return Ok(());
             };
             let (key, told) = told.ok_or(ChannelError::Shutdown)?;
-            let is_in = matches!(told, Some(Told::Joined));
+            let is_in = matches!(told, Some(Told::Joined(..)));
             self.told(key, told);
             if is_in {
                 return Ok(());
@@ -394,7 +394,10 @@ impl Subscription {
                 self.meet(publisher);
             }
             Some(Told::Lent(lease)) => _ = self.leases.insert(key, lease),
-            Some(Told::Joined) => self.says(&key, Some(Ok(())), Item::Joined { publisher, channel }),
+            Some(Told::Joined(part, stands)) => {
+                self.says(&key, Some(Ok(())), Item::Joined { publisher, channel });
+                self.told(key, Some(Told::Part(part, stands)));
+            }
             Some(Told::Left(complete)) => self.says(&key, None, Item::Left { publisher, channel, complete }),
             Some(Told::Unreachable) => {
                 self.says(&key, Some(Err(silent(&key))), Item::Unreachable { publisher, channel });
@@ -457,8 +460,7 @@ impl Subscription {
             let mut names = if all { Vec::new() } else { vec![self.names.clone()] };
             names.extend(self.is_for_guest.then(|| String::from(FOR_GUEST)));
             let stands = self.places.get(&key).copied().unwrap_or_default();
-            let start = if self.start == Start::Oldest && !is_replicated { Start::First } else { self.start };
-            let begins = (start, self.slack, stands);
+            let begins = (self.start, self.slack, stands);
             let (tells, news) = async_channel::bounded(1);
             self.followed.insert(key.clone(), Followed { news: tells, lets: None });
             if is_replicated {
