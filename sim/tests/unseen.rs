@@ -1,10 +1,10 @@
 //! What a subscriber hears of events that were published before it was admitted, or had read anything.
 
-use net_sdk::channel::{Item, Subscription};
-use net_sdk::{Mesh, rt};
+use net_sdk::channel::{Cursor, Item, Subscription};
+use net_sdk::{Guard, Identity, Mesh, Right, rt};
 use net_sim::{LinkConfig, Sim, World, check, ensure};
 
-use crate::common::script::{joined, node, on};
+use crate::common::script::{joined, node, on, start};
 use crate::common::secs;
 
 /// Events and losses, until none has come for 20 s.
@@ -63,5 +63,48 @@ fn a_cursor_knows_a_channel_as_soon_as_it_has_joined() {
             read(mesh.subscribe("plant").after(cursor).await.unwrap()).await
         })?;
         ensure(world, heard == ["lost", "2"], || format!("{heard:?}"))
+    });
+}
+
+#[test]
+fn who_was_refused_hears_that_an_earlier_life_of_its_publisher_is_lost() {
+    check("who_was_refused_hears_that_an_earlier_life_of_its_publisher_is_lost", 1, |s: Sim| {
+        let world = &mut World::new(s.config().link(LinkConfig::default()));
+        let (here, reader) = node(world, Mesh::builder())?;
+        let builder = || Mesh::builder().identity(Identity::from_seed(&[3; 32])).join(&reader.invite());
+        let (there, publisher) = node(world, builder())?;
+        let first = publisher.clone();
+        let plant = on(world, there, "it opens", async move {
+            first.guard("plant", Guard::new([Right::Read])).await.unwrap();
+            first.channel("plant").open().await.unwrap()
+        })?;
+        world.run_for(secs(3))?;
+        let plant_at = || reader.subscribe("plant");
+        let starts = [plant_at(), plant_at().last(2), plant_at().after(Cursor::default())];
+        let readings = on(world, here, "all are refused", async move {
+            let mut readings = Vec::new();
+            for subscribing in starts {
+                let mut items = subscribing.await.unwrap();
+                assert!(matches!(items.next().await, Some(Item::Refused { .. })));
+                readings.push(rt::spawn(read(items)));
+            }
+            readings
+        })?;
+        on(world, there, "it publishes and ends", async move {
+            plant.publish("plant", &1).unwrap();
+            rt::sleep(secs(2)).await;
+            _ = publisher.shutdown().await;
+        })?;
+        let publisher = start(world, there, builder())?;
+        let _plant = on(world, there, "it lets all read", async move {
+            let plant = publisher.channel("plant").open().await.unwrap();
+            plant.publish("plant", &2).unwrap();
+            plant
+        })?;
+        for reading in readings {
+            let heard = on(world, here, "it has read", async move { reading.await.unwrap() })?;
+            ensure(world, heard == ["lost", "2"], || format!("{heard:?}"))?;
+        }
+        Ok(())
     });
 }

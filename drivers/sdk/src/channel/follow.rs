@@ -35,6 +35,8 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_
 const REFUSED: Duration = Duration::from_secs(1);
 /// Whoever is found later may have published before it heard of this reader, and messages take their time.
 pub(super) const SLACK: Duration = Duration::from_secs(1);
+/// A reader says that it has known a channel for so much less, and a thousandth: clocks differ, and the channel must not look younger.
+const MARGIN: Duration = Duration::from_millis(50);
 
 /// Where a reader begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -208,6 +210,8 @@ pub(super) struct Follower {
     /// How long the subscription took until it stood, once it does.
     stood: Arc<OnceLock<Duration>>,
     stands: Stands,
+    /// Since when its subscription has known the channel, if that may begin anew.
+    pub met: Option<Instant>,
     /// The mesh may not know the channel any more. As a stream it goes on listening from one part to the next.
     news: Pin<Box<Receiver<()>>>,
     /// By which its publisher joined, as was known last.
@@ -276,6 +280,7 @@ impl Follower {
             slack,
             stood,
             stands,
+            met: None,
             news: Box::pin(news),
             grant: None,
             reading: None,
@@ -428,6 +433,7 @@ impl Follower {
             (None, Start::At(began)) => Stand::Since(age(began)),
             (None, Start::Group(_)) => Stand::Oldest,
         };
+        let stand = if is_new { waited(stand, now.since(self.met.unwrap_or(now))) } else { stand };
         let (call, to, name, names) =
             (feed.number(), self.to, String::from(&*self.channel), self.names.clone());
         self.ports.tell(match &self.start {
@@ -565,6 +571,18 @@ impl Reading {
             let bytes = u32::try_from(std::mem::take(&mut self.dealt)).unwrap_or(u32::MAX);
             self.ports.tell(Command::Give { call: self.feed.number(), bytes });
         }
+    }
+}
+
+/// Where a reader begins that has known a channel for so long without a position in it: it may have been another one at first.
+fn waited(stand: Stand, known: Duration) -> Stand {
+    let known = u64::try_from(known.saturating_sub(MARGIN + known / 1_000).as_micros()).unwrap_or(u64::MAX);
+    match stand {
+        _ if known == 0 => stand,
+        Stand::Last(n, age) => Stand::Waited(n, age, known),
+        Stand::Since(age) => Stand::Waited(0, age, known),
+        Stand::At(Position::START) => Stand::Waited(0, u64::MAX, known),
+        _ => stand,
     }
 }
 

@@ -95,6 +95,7 @@ impl Subscribing {
             leases: BTreeMap::new(),
             followers: SelectAll::new(),
             followed: BTreeMap::new(),
+            met: BTreeMap::new(),
             places: places.unwrap_or_default().into_map(),
             turn: None,
             items: VecDeque::new(),
@@ -250,6 +251,8 @@ pub struct Subscription {
     followers: SelectAll<BoxStream<'static, (Key, Option<Told>)>>,
     /// What they read.
     followed: BTreeMap<Key, Followed>,
+    /// Since when it has known channels that have not admitted it yet, also those that the mesh does not know any more.
+    met: BTreeMap<Key, Instant>,
     /// Of publishers whose parts were given out: where it stands.
     places: BTreeMap<Key, Stands>,
     /// Whose part is given out, and where the reader stands behind it.
@@ -395,6 +398,7 @@ impl Subscription {
             }
             Some(Told::Lent(lease)) => _ = self.leases.insert(key, lease),
             Some(Told::Joined(part, stands)) => {
+                self.met.remove(&key);
                 self.says(&key, Some(Ok(())), Item::Joined { publisher, channel });
                 self.told(key, Some(Told::Part(part, stands)));
             }
@@ -476,7 +480,10 @@ impl Subscription {
                 ));
                 continue;
             }
-            self.follow(Follower::new(&self.mesh, key, names, begins, news, self.stood.clone()));
+            let met = *self.met.entry(key.clone()).or_insert(self.mesh.inner.runtime.now());
+            let mut follower = Follower::new(&self.mesh, key, names, begins, news, self.stood.clone());
+            follower.met = Some(met);
+            self.follow(follower);
         }
     }
 

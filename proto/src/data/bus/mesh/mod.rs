@@ -821,7 +821,7 @@ impl Plane for BusPlane {
                 let fits = !name.is_empty() && name.len() <= MAX_NAME;
                 let done = match (fits, hosting.durable) {
                     (false, _) => Err(Why::Limit),
-                    (_, false) => self.serving.host(name, hosting),
+                    (_, false) => self.serving.host_anew(now, &name, hosting),
                     (_, true) => match self.serving.host_durably(now, call, name, hosting) {
                         // When what is there was read.
                         Ok(()) => return,

@@ -436,6 +436,15 @@ impl Serving {
         Ok(())
     }
 
+    /// The same for events that are nowhere else: who knew of the name before has lost what it had then.
+    pub fn host_anew(&mut self, now: Instant, name: &str, hosting: Hosting) -> Result<(), Why> {
+        self.host(name.into(), hosting)?;
+        if let Some(topic) = self.topics.get_mut(name) {
+            topic.store.began = Some(now);
+        }
+        Ok(())
+    }
+
     /// Whether events can be kept so under a name.
     fn may_keep(&self, name: &str, hosting: &Hosting) -> Result<(), Why> {
         if hosting.limits.shards == 0 || hosting.limits.events == 0 {

@@ -171,6 +171,8 @@ pub(super) struct Past {
 pub(super) struct Store {
     major: u64,
     pub past: Option<Past>,
+    /// Since when the name is kept; `None`: its events outlive a time.
+    pub began: Option<Instant>,
     limits: Limits,
     shards: BTreeMap<Shard, Kept>,
     lives: BTreeMap<Life, Had>,
@@ -240,6 +242,7 @@ impl Store {
         Self {
             major,
             past: None,
+            began: None,
             limits,
             shards: BTreeMap::new(),
             lives: BTreeMap::new(),
@@ -421,6 +424,14 @@ impl Store {
         // Up to the last that gave way.
         let gone = self.at(base - 1);
         let begin = |lost: Lost| (Place::before(base, lost.map(|_| base - 1)), lost);
+        // The last so many of each name come before that.
+        let with_last = |last: u32, (recent, lost): (Place, Lost)| match last {
+            0 => (recent, lost),
+            _ => (Place { next: 1, told: None, last, end: recent.next }, lost),
+        };
+        let began_within = |micros: u64| {
+            self.began.is_some_and(|began| now.as_nanos().saturating_sub(began.as_nanos()) / 1_000 < micros)
+        };
         Ok(match stand {
             // Nothing went before: the reader stands here, and learns what does from now on.
             Stand::Oldest | Stand::At(Position::START) if next == 1 => begin(Some((gone, gone))),
@@ -436,12 +447,13 @@ impl Store {
             // Events of another life went with it, and those that gave way since. It may have begun later than this one: the name
             // was kept by a node that is gone.
             Stand::At(at) => begin(Some((at, gone))),
-            Stand::Last(last, age) => {
-                let (recent, lost) = self.place(now, shard, Stand::Since(age))?;
-                if last == 0 {
-                    return Ok((recent, lost));
-                }
-                (Place { next: 1, told: None, last, end: recent.next }, lost)
+            // What the reader knew of was an earlier time of the name.
+            Stand::Waited(last, _, known) if began_within(known) => {
+                with_last(last, begin(Some((Position::START, gone))))
+            }
+            Stand::Waited(_, u64::MAX, _) => self.place(now, shard, Stand::At(Position::START))?,
+            Stand::Last(last, age) | Stand::Waited(last, age, _) => {
+                with_last(last, self.place(now, shard, Stand::Since(age))?)
             }
             Stand::Rest(_, after, _) if after.major != self.major => begin(Some((after, gone))),
             Stand::Rest(_, after, upto) if after.minor.max(upto) >= next => return Err(Why::Ahead),

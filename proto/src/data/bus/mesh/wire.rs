@@ -38,6 +38,9 @@ pub enum Stand {
     Since(u64),
     /// Behind this one, among the last so many events of each name up to that number: their reader was interrupted.
     Rest(u32, Position, u64),
+    /// As [`Stand::Last`], for a reader that has known of the name for so many microseconds, the third number, without being admitted. If
+    /// it was not kept all that time, what it had before is lost. With the greatest age the reader stands before everything.
+    Waited(u32, u64, u64),
 }
 
 impl core::convert::From<Option<Position>> for Stand {
@@ -346,6 +349,7 @@ impl Stand {
             Self::Last(n, age) => varint_len(n as u64) + varint_len(age),
             Self::Since(age) => varint_len(age),
             Self::Rest(n, _, upto) => varint_len(n as u64) + 16 + varint_len(upto),
+            Self::Waited(n, age, known) => varint_len(n as u64) + varint_len(age) + varint_len(known),
         }
     }
 
@@ -356,6 +360,7 @@ impl Stand {
             2 => Self::Last(small(r, "last")?, r.varint("age")?),
             3 => Self::Since(r.varint("age")?),
             4 => Self::Rest(small(r, "last")?, position(r)?, r.varint("end of the last")?),
+            5 => Self::Waited(small(r, "last")?, r.varint("age")?, r.varint("known")?),
             _ => return Err(DecodeError::Invalid("stands")),
         })
     }
@@ -371,6 +376,12 @@ impl Stand {
                 w.varint(n.into())?;
                 put_position(w, after)?;
                 w.varint(upto)
+            }
+            Self::Waited(n, age, known) => {
+                w.u8(5)?;
+                w.varint(n.into())?;
+                w.varint(age)?;
+                w.varint(known)
             }
         }
     }
@@ -675,6 +686,7 @@ mod tests {
             Stand::Last(9, 300),
             Stand::Since(1),
             Stand::Rest(500, at, 70_000),
+            Stand::Waited(2, u64::MAX, 300),
         ];
         let (until, names) = (Until::Cancelled, Vec::new());
         let read =

@@ -364,3 +364,19 @@ fn who_had_all_of_a_name_loses_nothing_when_it_is_kept_again() {
     }
     assert!(lost(&again(third, 11), 7, 0).is_some(), "it has missed the third");
 }
+
+#[test]
+fn who_knew_of_a_name_before_it_was_kept_has_lost_what_it_had_then() {
+    let mut store = Store::new(5, Limits::default());
+    store.append(NOW, &ME, 0, &run(1, 1..4)).unwrap();
+    let now = NOW + Duration::from_micros(100);
+    let place = |store: &Store, stand| store.place(now, 0, stand).unwrap();
+    assert_eq!(place(&store, Stand::Waited(0, 200, 101)).1, None, "its events outlive a time");
+    store.began = Some(NOW);
+    for last in [0, 2] {
+        assert_eq!(place(&store, Stand::Waited(last, 200, 100)), place(&store, Stand::Last(last, 200)));
+        let (at, lost) = place(&store, Stand::Waited(last, 200, 101));
+        assert_eq!((at.next, at.last, lost), (1, last, Some((Position::START, Position::new(5, 0)))));
+    }
+    assert_eq!(place(&store, Stand::Waited(0, u64::MAX, 100)), place(&store, Stand::At(Position::START)));
+}
