@@ -8,6 +8,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::cmp::Reverse;
 use core::ops::Range;
 
 use super::Way;
@@ -38,7 +39,7 @@ pub(super) const MAX_PLACES: usize = 2 * MAX_GROUPS;
 const IDLE: Duration = Duration::from_secs(3600);
 /// Events of a group that readers have, or had and did not do. While there are as many, new ones wait in the log.
 const MAX_OPEN: usize = 4096;
-/// Events of a log that were put aside, and their bytes; more push out the oldest.
+/// Events of a log that were put aside, and their bytes; with more some [give way](Asides::next_to_go).
 const MAX_ASIDE: usize = 1024;
 const MAX_ASIDE_BYTES: usize = 4 << 20;
 
@@ -183,6 +184,20 @@ struct Asides {
 }
 
 impl Asides {
+    /// The place of the one that gives way: the oldest, if it was dealt with, else the oldest of the name that has most of what is short. So
+    /// who may read one name, and fails at its events, leaves the others their share.
+    fn next_to_go(&self) -> Option<usize> {
+        if self.all.front()?.number <= self.dealt {
+            return Some(0);
+        }
+        let mut names: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
+        for (place, one) in self.all.iter().enumerate() {
+            let (has, _) = names.entry(one.run.name()).or_insert((0, place));
+            *has += if self.bytes > MAX_ASIDE_BYTES { one.run.bytes() } else { 1 };
+        }
+        names.into_values().min_by_key(|&(has, oldest)| (Reverse(has), oldest)).map(|(_, oldest)| oldest)
+    }
+
     /// Events of a group with which nobody dealt yet.
     fn left(&self, of: [u8; 16]) -> impl Iterator<Item = Left> {
         let left = self.all.iter().filter(move |one| one.number > self.dealt && one.of == of);
@@ -685,8 +700,8 @@ impl Groups {
         asides.bytes += run.bytes();
         asides.all.push_back(Aside { number: asides.came, of, group: group.name.clone(), at, run });
         while asides.all.len() > MAX_ASIDE || asides.bytes > MAX_ASIDE_BYTES {
-            let Some(oldest) = asides.all.pop_front() else { break };
-            asides.bytes -= oldest.run.bytes();
+            let Some(gone) = asides.next_to_go().and_then(|place| asides.all.remove(place)) else { break };
+            asides.bytes -= gone.run.bytes();
         }
     }
 

@@ -424,6 +424,29 @@ fn what_was_put_aside_can_be_looked_at() {
     assert!(groups.aside("plant", 0).is_none());
 }
 
+#[test]
+fn what_is_put_aside_of_one_name_does_not_push_out_that_of_another() {
+    // Too many, and too long.
+    for (events, len) in [(MAX_ASIDE as u64 + 9, 1), (20, MAX_ASIDE_BYTES / 8)] {
+        let mut groups = Groups::new();
+        let id = join(&mut groups, 1);
+        for event in 1..=events {
+            for _ in 0..TRIES {
+                let (_, lent) = take(&mut groups, Instant::ZERO, id, 1, event).expect("one");
+                assert!(groups.said(Instant::ZERO, id, (event, lent, &who(1)), Work::Later(0)));
+            }
+            let (name, len) = if event == 1 { ("jobs/rare", 1) } else { ("jobs/many", len) };
+            let first = EventId { producer: ProducerId(1), incarnation: 1, shard: 0, seq: event };
+            let mut run = RunBuilder::new(first, 0).named(name);
+            assert!(run.push(first, 0, &vec![0; len]));
+            groups.put_aside(id, event, Some((Position::new(1, event), run.finish())));
+        }
+        let behind = |after| groups.aside("jobs/*", after).map(|aside| aside.number);
+        assert_eq!((behind(0), behind(events - 1)), (Some(1), Some(events)));
+        assert!(behind(1) > Some(2), "the oldest of the other name gave way");
+    }
+}
+
 /// The machine has no clock that runs while it is off: its lives are 1, 2, 3.
 #[test]
 fn a_new_group_does_not_take_the_number_of_one_that_outlived_the_node() {
