@@ -174,7 +174,7 @@ fn the_channel_of_a_guest_goes_on_when_its_host_becomes_its_patron() {
 }
 
 #[test]
-fn a_daemon_does_not_go_on_with_a_pattern_by_which_it_would_get_events_again() {
+fn a_daemon_that_goes_on_with_more_or_wider_patterns_gets_no_event_again() {
     let mut all = Machines::new(&[""; 2]);
     let mesh = all.node(0);
     let _channel = all.on(0, async move {
@@ -194,7 +194,6 @@ fn a_daemon_does_not_go_on_with_a_pattern_by_which_it_would_get_events_again() {
     assert_eq!(count_and_stop(&mut all, first), 1);
     let again = spawn(&mut all, 1, |it| it.reads("plant/7").reads("plant/8"));
     assert_eq!(count_and_stop(&mut all, again), 1);
-    let wider = echo(&mut all, 1).reads("plant/*");
-    let refused = all.on(1, async { wider.spawn().await.err() });
-    assert!(matches!(&refused, Some(DaemonError::Settings(why)) if why.contains("`plant/7`")), "{refused:?}");
+    let wider = spawn(&mut all, 1, |it| it.reads("plant/*"));
+    assert_eq!(count_and_stop(&mut all, wider), 1);
 }

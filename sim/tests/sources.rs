@@ -1,4 +1,4 @@
-//! A daemon hears of events that it cannot take, and goes on.
+//! A daemon takes each event of its sources once, or hears that it may have missed some, however they and it come and go.
 
 use net_proto::bus::Position;
 use net_proto::codec::Wire;
@@ -15,6 +15,7 @@ use crate::common::secs;
 struct Notes {
     got: Vec<u64>,
     lost: u64,
+    left: u64,
 }
 
 impl Daemon for Notes {
@@ -22,6 +23,7 @@ impl Daemon for Notes {
         match &event {
             Event::Published(_) => self.got.push(event.json().unwrap()),
             Event::Lost { .. } => self.lost += 1,
+            Event::Left { .. } => self.left += 1,
             Event::Called { .. } => cx.answer(&*self),
             _ => {}
         }
@@ -66,12 +68,106 @@ fn a_channel_too_many_is_lost_and_the_daemon_goes_on() {
 }
 
 #[test]
-fn a_daemon_hears_that_the_positions_of_a_publisher_went_back() {
+fn sources_that_have_left_make_room_for_others() {
+    let mut all = Machines::new(&[""; 2]);
+    let source = |n| Source { by: id(9), name: format!("plant/{n}"), part: "plant/*".into() };
+    let daemon = spawn(&mut all, (0..MAX_SOURCES).map(source), Position::new(1, 1));
+    all.run_for(secs(10));
+    let _open = publish(&mut all, "plant/new", 1);
+    let notes = notes(&mut all, &daemon);
+    assert_eq!((notes.got, notes.lost, notes.left), (vec![1], 0, MAX_SOURCES as u64));
+}
+
+#[test]
+fn a_daemon_gets_the_events_of_a_publisher_whose_positions_went_back() {
     let mut all = Machines::new(&[""; 2]);
     let source = Source { by: id(0), name: "plant/7".into(), part: "plant/*".into() };
     let daemon = spawn(&mut all, [source].into_iter(), Position::new(u64::MAX - 1, 1));
     let _open = publish(&mut all, "plant/7", 1);
     let notes = notes(&mut all, &daemon);
-    assert!(notes.lost > 0, "{notes:?}");
-    assert!(daemon.lines().iter().any(|line| line.text.contains("went back")));
+    assert_eq!((notes.got, notes.lost), (vec![1], 1));
+}
+
+/// Starts a durable one on machine 1, or goes on with it.
+fn durable(all: &mut Machines, names: &str) -> Hosted {
+    let it = all.node(1).host::<Notes>("notes").serves().reads(names).durable();
+    let it = all.on(1, async { it.spawn().await.unwrap() });
+    all.run_for(secs(15));
+    it
+}
+
+fn restart(all: &mut Machines, names: &str) -> Hosted {
+    all.crash(1);
+    all.start(1);
+    durable(all, names)
+}
+
+/// Opens `plant/*` on a machine, publishes each number under a name of its own, and waits until the daemon has them.
+fn open(all: &mut Machines, at: u32, is_durable: bool, numbers: &'static [u64]) -> Channel {
+    let opening = all.node(at).channel("plant/*");
+    all.on(at, async move {
+        let it = if is_durable { opening.durable() } else { opening }.open().await.unwrap();
+        for number in numbers {
+            it.publish(&format!("plant/{number}"), number).unwrap();
+        }
+        rt::sleep(secs(10)).await;
+        it
+    })
+}
+
+fn close(all: &mut Machines, at: u32, channel: Channel) {
+    all.on(at, async move { drop(channel) });
+    all.run_for(secs(5));
+}
+
+#[test]
+fn a_durable_channel_goes_on_after_a_volatile_one_had_its_name() {
+    let mut all = Machines::new(&[""; 2]);
+    let _first = durable(&mut all, "plant/*");
+    for (is_durable, numbers) in [(true, &[1, 2]), (false, &[3, 4])] {
+        let channel = open(&mut all, 0, is_durable, numbers);
+        close(&mut all, 0, channel);
+    }
+    let daemon = restart(&mut all, "plant/*");
+    let _open = open(&mut all, 0, true, &[5]);
+    assert_eq!(notes(&mut all, &daemon).got, [1, 2, 3, 4, 5]);
+}
+
+#[test]
+fn a_daemon_hears_once_of_a_publisher_that_died_while_it_was_down() {
+    for numbers in [&[1][..], &[]] {
+        let mut all = Machines::new(&[""; 3]);
+        let _first = durable(&mut all, "plant/*");
+        let _open = open(&mut all, 2, false, numbers);
+        all.crash(1);
+        all.crash(2);
+        all.start(1);
+        let daemon = durable(&mut all, "plant/*");
+        assert_eq!(notes(&mut all, &daemon).left, 1, "after {numbers:?}");
+        let daemon = restart(&mut all, "plant/*");
+        assert_eq!(notes(&mut all, &daemon).left, 1, "after {numbers:?}, and another restart");
+    }
+}
+
+#[test]
+fn a_restart_tells_nothing_of_publishers_that_have_closed_or_are_still_there() {
+    let mut all = Machines::new(&[""; 3]);
+    let _first = durable(&mut all, "plant/*");
+    let (_open, closes) = (open(&mut all, 0, false, &[1]), open(&mut all, 2, false, &[2]));
+    close(&mut all, 2, closes);
+    let daemon = restart(&mut all, "plant/*");
+    let notes = notes(&mut all, &daemon);
+    assert_eq!((notes.got, notes.lost, notes.left), (vec![1, 2], 0, 0));
+}
+
+#[test]
+fn each_event_counts_once_when_a_pattern_is_widened_and_narrowed() {
+    let mut all = Machines::new(&[""; 2]);
+    let _open = open(&mut all, 0, false, &[1, 2, 3]);
+    let _first = durable(&mut all, "plant/2");
+    for names in ["plant/*", "plant/3", "*"] {
+        let daemon = restart(&mut all, names);
+        let notes = notes(&mut all, &daemon);
+        assert_eq!((notes.got, notes.lost, notes.left), (vec![2, 1, 3], 0, 0), "by {names}");
+    }
 }

@@ -301,10 +301,12 @@ class Vectors(unittest.TestCase):
             return varint(len(parts)) + b"".join(parts)
 
         def image(epoch: int, last: int, *lists: bytes) -> bytes:
-            return b"ndi\x02" + little(epoch, 8) + little(last, 8) + b"".join(lists) + lengthy(b"\1three")
+            return b"ndi\x03" + little(epoch, 8) + little(last, 8) + b"".join(lists) + lengthy(b"\1three")
 
         source = bytes([7]) * 32 + lengthy(b"plant/*") + lengthy(b"plant/7")
-        cursors = several(source + little(5, 8) + little(3, 8))
+        none, first, second = little(0, 8), little(5, 8) + little(3, 8), little(4, 8) + little(1, 8)
+        cursors = none + several(source + b"\1" + none + none + several(first))
+        left = none + several(source + b"\0" + little(6, 8) + none + several(first, second))
         dated = little(NOW - 60_000_000, 8)
         timers = several(lengthy(b"report") + little(NOW, 8)) + dated
         outbox = several(
@@ -317,7 +319,7 @@ class Vectors(unittest.TestCase):
         )
         nothing = several()
         made = {"counted": image(1, 0, cursors, nothing, nothing, nothing)}
-        made |= {"everything": image(2, 9, cursors, timers, outbox, aside)}
+        made |= {"everything": image(2, 9, left, timers, outbox, aside)}
         self.same("Images", made)
 
     def test_the_table_of_frames_is_complete(self):

@@ -86,8 +86,8 @@ pub enum DaemonError {
         "four threads of this kind of daemons hang on the node: move its daemons away, start the program again, and find out what they wait for"
     )]
     Hangs,
-    /// A standby has events of 1,024 channels, and its first call or `tell` came: these count as one more.
-    #[error("the daemon has events of 1,024 channels, and can have no more: let several publish on one")]
+    /// A standby reads 1,024 channels at once, and its first call or `tell` came: these count as one more.
+    #[error("the daemon reads 1,024 channels, and can have no more: let several publish on one")]
     Sources,
     /// What it is to be told is above the limit.
     #[error("{len} bytes are above the limit of {limit}: put them into a file, and tell its name")]

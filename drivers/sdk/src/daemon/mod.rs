@@ -41,6 +41,7 @@ mod group;
 mod herald;
 mod host;
 mod hosted;
+mod intake;
 mod kind;
 mod life;
 mod lines;
@@ -134,7 +135,8 @@ pub trait Daemon: Default + Serialize + DeserializeOwned + Send + 'static {
 pub enum Event {
     /// Somebody published under a name that it [reads](Spawning::reads). Each event comes once, and those of a publisher in order.
     Published(channel::Event),
-    /// A publisher discarded events before the daemon got them, or the daemon cannot take them: its lines say why then.
+    /// A publisher discarded events before the daemon got them, or the daemon cannot take them: it reads too many channels, or may have had them from
+    /// one that it has forgotten.
     Lost {
         /// Who.
         publisher: EntityId,
@@ -142,7 +144,7 @@ pub enum Event {
         channel: Arc<str>,
     },
     /// A publisher is gone, or cannot be read any more, and may have published more than the daemon has got. If it comes back, the rest comes,
-    /// or [`Self::Lost`]. This is news of the moment: it may come again for the same publisher, and a crash may take it away.
+    /// or [`Self::Lost`]. It may come again for the same publisher. Of one that went while the daemon was not running, it comes after 10 s.
     Left {
         /// Who.
         publisher: EntityId,

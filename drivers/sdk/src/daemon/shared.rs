@@ -252,6 +252,7 @@ impl State {
             match &event.from {
                 // With a standby, what is told and asked comes from its log.
                 from if standby::position(from).is_some() => told += 1,
+                Origin::Source(..) if event.what.is_none() => {}
                 Origin::Source(source, _) => {
                     let (waiting, lag) = parts.entry(source.part.as_str()).or_default();
                     *waiting += 1;

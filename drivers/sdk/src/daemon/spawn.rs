@@ -104,8 +104,7 @@ impl<D: Daemon> Spawning<D> {
     /// It gets what is published under a name, or under all names of a pattern such as `plant/*`, whoever publishes there: everything that
     /// publishers still keep, then what comes. Call it again for other names.
     ///
-    /// If its image has events that it got by a wider or a narrower pattern, it would get those again: [`Self::spawn`] fails with
-    /// [`DaemonError::Settings`].
+    /// Events that its image has by a wider or a narrower pattern do not come again.
     pub fn reads(mut self, names: impl Into<String>) -> Self {
         self.terms.reads.push(names.into());
         self

@@ -170,6 +170,8 @@ pub(super) struct Step<D> {
 pub(super) struct Done<D> {
     pub(super) value: D,
     pub(super) ran: Ran,
+    /// How many of its events the code got.
+    pub(super) heard: u64,
     /// By the number of the call in the cell, or its position in the log of a standby daemon. `None`: it had none.
     pub(super) answers: Vec<(u64, Option<Answer>)>,
 }
@@ -191,9 +193,8 @@ impl<D: Daemon> Step<D> {
             mistake: None,
             progress: progress.clone(),
         };
-        let mut answers = Vec::new();
+        let (mut answers, mut heard) = (Vec::new(), 0);
         for (at, event) in events.iter().enumerate() {
-            progress.at.store(at, Ordering::Relaxed);
             let call = match (&event.from, &event.what) {
                 (Origin::Told(number), Some(Event::Called { .. })) => Some(*number),
                 (from, Some(Event::Called { .. })) => standby::position(from),
@@ -202,8 +203,13 @@ impl<D: Daemon> Step<D> {
             let what = match (&event.what, &event.from) {
                 (Some(what), _) => what.clone(),
                 (None, Origin::Timer(name, _)) => Event::Rang(name.clone()),
-                (None, _) => continue,
+                (None, _) => {
+                    cx.ran.events = at + 1;
+                    continue;
+                }
             };
+            progress.at.store(at, Ordering::Relaxed);
+            heard += 1;
             let handled = catch_unwind(AssertUnwindSafe(|| value.handle(&mut cx, what)));
             handled.map_err(|panic| format!("it panicked: {}", last_words(&*panic)))?;
             if let Some(mistake) = cx.mistake.take() {
@@ -221,7 +227,7 @@ impl<D: Daemon> Step<D> {
             catch_unwind(AssertUnwindSafe(|| sized_record(D::VERSION, &value, size + size / 1024 + 8)));
         let state = state.map_err(|panic| format!("its state panicked: {}", last_words(&*panic)))?;
         cx.ran.state = state.map_err(|why| why.to_string())?.into_boxed_slice().into();
-        Ok(Done { value, ran: cx.ran, answers })
+        Ok(Done { value, ran: cx.ran, heard, answers })
     }
 }
 

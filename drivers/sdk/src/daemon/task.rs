@@ -13,12 +13,13 @@ use futures_core::Stream;
 use futures_util::FutureExt;
 use net_proto::authority::covers;
 use net_proto::bus::{MAX_EVENT, ProducerId};
-use net_proto::daemon::{Aside, Effect, Image, Lazy, Origin, Output, Phase, Source};
+use net_proto::daemon::{Aside, Change, Effect, Image, Lazy, Origin, Output, Phase};
 use net_proto::handover::Terms;
 use net_proto::storage::Ticket;
 use net_shell::log::record_value;
 
 use super::book::Pen;
+use super::intake::{News, RollCall};
 use super::life::Life;
 use super::lines::Lines;
 use super::shared::Shared;
@@ -92,6 +93,8 @@ pub(super) struct Task<D: Daemon> {
     pace: Lazy<Pace>,
     /// What it reads, each with its names.
     pub(super) sources: Vec<(String, Subscription)>,
+    /// There until it knows which of its earlier sources are among those.
+    roll: Option<Box<RollCall>>,
     /// It takes nothing from those.
     pub(super) is_paused: bool,
     /// It is somebody else's, and gets nothing there that its publishers guard by themselves, unless its host lends that.
@@ -134,6 +137,7 @@ impl<D: Daemon> Task<D> {
             value: None,
             pace: Lazy::default(),
             sources: Vec::new(),
+            roll: None,
             is_paused: false,
             is_guest: false,
             is_crowded: false,
@@ -185,12 +189,13 @@ impl<D: Daemon> Task<D> {
     /// Subscribes to what it reads, behind what an image has. It may go on with a later image: the cell takes no event twice.
     pub(super) async fn subscribe(&mut self, terms: &Terms, image: &Image) -> Result<(), DaemonError> {
         for part in terms.reads.iter().skip(self.sources.len()) {
-            let own = image.cursors.iter().filter(|(source, _)| source.part == *part);
-            let last = Cursor::behind(own.map(|(source, at)| (source.by, source.name.clone(), *at)));
+            let own = image.cursors.positions().filter(|(source, _)| source.part == *part);
+            let last = Cursor::behind(own.map(|(source, at)| (source.by, source.name.clone(), at)));
             let is_lent = self.mesh.inner.daemons.kind(D::kind()).is_some_and(|kind| kind.lends(part));
             let source = self.mesh.subscribe(part.clone()).for_guest(self.is_guest && !is_lent);
             let source = source.after(last).await?;
             self.sources.push((part.clone(), source));
+            self.roll = Some(Box::default());
         }
         Ok(())
     }
@@ -362,7 +367,7 @@ impl<D: Daemon> Task<D> {
                 (self.value, self.pace.answers) = (Some(done.value), done.answers);
                 let mut state = self.shared.state();
                 state.steps += 1;
-                state.events += done.ran.events as u64;
+                state.events += done.heard;
                 state.cell.handle_ran(now, ticket, done.ran);
                 return Ok(());
             }
@@ -499,13 +504,17 @@ impl<D: Daemon> Task<D> {
             let looks = state.is_stalled.then(|| self.shared.runtime.now() + LOOKS);
             (state.cell.poll_timeout(), !self.is_paused && state.cell.has_room(self.room()), looks)
         };
-        let Self { shared, wanted, sources, channels, pace, .. } = self;
+        let Self { shared, wanted, sources, roll, channels, pace, .. } = self;
         let (runtime, now) = (&*shared.runtime, shared.now());
         let is_over = wanted.is_closed();
+        let reads = has_room && !is_over && !sources.is_empty();
+        let called = roll.as_mut().filter(|_| reads).map(|roll| roll.until(runtime.now()));
         let rung = wanted.rung();
         let due = due.map(|due| runtime.now() + Duration::from_micros(due.saturating_sub(now)));
         let timer = async {
-            let Some(due) = due.into_iter().chain(until).chain(looks).min() else { return pending().await };
+            let Some(due) = due.into_iter().chain(until).chain(looks).chain(called).min() else {
+                return pending().await;
+            };
             rt::sleep_until(runtime, due).await;
         };
         let oldest = pace.leaving.front().copied();
@@ -521,7 +530,12 @@ impl<D: Daemon> Task<D> {
         };
         let news = rt::first(rt::first(rung, timer), rt::first(kept, item)).await;
         match news {
-            Ok(_) => self.shared.state().cell.handle_timeout(self.shared.now()),
+            Ok(_) => {
+                self.shared.state().cell.handle_timeout(self.shared.now());
+                if called.is_some_and(|called| called <= self.shared.runtime.now()) {
+                    self.gather()?;
+                }
+            }
             Err(Ok(kept)) => {
                 kept?;
                 self.delivered();
@@ -539,10 +553,21 @@ impl<D: Daemon> Task<D> {
         MAX_EVENT as usize * if self.pen.is_some() { 2 } else { 1 }
     }
 
+    /// Whether the cell takes anything of its channels now.
+    fn may_take(&self) -> bool {
+        !self.is_paused
+            && !self.sources.is_empty()
+            && !self.wanted.is_closed()
+            && self.shared.state().cell.has_room(self.room())
+    }
+
     /// Takes what the channels have by now.
     pub(super) fn gather(&mut self) -> Result<(), DaemonError> {
+        if self.roll.is_some() && self.may_take() {
+            self.call_the_roll()?;
+        }
         for _ in 0..GATHER {
-            if self.is_paused || self.wanted.is_closed() || !self.shared.state().cell.has_room(self.room()) {
+            if !self.may_take() {
                 break;
             }
             let next = next_item(&mut self.sources, &mut self.pace.turn).now_or_never();
@@ -567,52 +592,41 @@ impl<D: Daemon> Task<D> {
     /// Gives the cell what a channel had.
     fn take(&mut self, (at, item): (usize, Item)) -> Result<(), DaemonError> {
         let (part, source) = &self.sources[at];
-        let (by, channel, position, event, len) = match item {
-            Item::Event(event) => {
-                let Some(channel) = source.channel() else { return Ok(()) };
-                let len = event.bytes.len();
-                (event.publisher, channel, event.position, Event::Published(event), len)
-            }
-            Item::Lost { publisher, channel, from, to } if to.major < from.major => {
-                // The cell would drop this with the events behind it: it cannot know which of them it has had in an earlier time.
-                let line =
-                    format!("{channel} went back from {from} to {to}: its events up to {from} are not taken");
-                tracing::warn!(daemon = %self.shared.name, ?publisher, "{line}");
-                self.write(|all| all.write(self.shared.wall(), &line));
-                _ = self.shared.state().cell.handle_told(
-                    self.shared.now(),
-                    Event::Lost { publisher, channel },
-                    0,
-                );
-                return Ok(());
-            }
-            Item::Lost { publisher, channel, to, .. } => {
-                (publisher, channel.clone(), to, Event::Lost { publisher, channel }, 0)
-            }
-            Item::Left { publisher, channel, complete: false } => {
-                // It has no position, as it may come any number of times between two events. There is room, as below.
-                _ = self.shared.state().cell.handle_told(
-                    self.shared.now(),
-                    Event::Left { publisher, channel },
-                    0,
-                );
-                return Ok(());
-            }
-            other => {
-                tracing::debug!(daemon = %self.shared.name, ?other, "news of what a daemon reads");
-                self.note_refusal();
-                return Ok(());
-            }
-        };
-        let from = Source { by, name: String::from(&*channel), part: part.clone() };
+        if !matches!(item, Item::Event(_)) {
+            tracing::debug!(daemon = %self.shared.name, ?item, "news of what a daemon reads");
+            self.note_refusal();
+        }
+        if let Some(roll) = &mut self.roll {
+            roll.hear(part, &item);
+        }
+        let wall = self.shared.runtime.wall().unix;
+        let news = News::of(self.shared.state().cell.cursors(), part, (item, source.channel()), wall);
+        news.map_or(Ok(()), |news| self.give(news))
+    }
+
+    /// Tells the cell of the sources that went while it was not reading, when they have had their time to come.
+    fn call_the_roll(&mut self) -> Result<(), DaemonError> {
+        let now = self.shared.runtime.now();
+        let Some(roll) = self.roll.take_if(|roll| roll.until(now) <= now) else { return Ok(()) };
+        let reads: Vec<&str> = self.sources.iter().map(|(part, _)| part.as_str()).collect();
+        let absent = roll.absent(self.shared.state().cell.cursors(), &reads);
+        absent.into_iter().try_for_each(|news| self.give(news))
+    }
+
+    fn give(&mut self, News { from, change, what }: News) -> Result<(), DaemonError> {
+        let len = if let Some(Event::Published(event)) = &what { event.bytes.len() } else { 0 };
         let mut state = self.shared.state();
-        // There is room: only this task takes the last of it.
-        let taken = state.cell.handle_event(self.shared.now(), (from, position), event, len);
-        if taken != Err(net_proto::daemon::Refused::Sources) {
+        if change == Change::Left || state.cell.cursors().has_room(&from.0) {
+            // There is room: only this task takes the last of it.
+            let taken = state.cell.handle_change(self.shared.now(), from, change, what, len);
             return taken.map_err(|_| DaemonError::Sources);
         }
+        if what.is_none() {
+            return Ok(());
+        }
         // The image has no room for its position. Whoever may publish must not be able to end the daemon by that.
-        _ = state.cell.handle_told(self.shared.now(), Event::Lost { publisher: by, channel }, 0);
+        let lost = Event::Lost { publisher: from.0.by, channel: from.0.name.into() };
+        _ = state.cell.handle_told(self.shared.now(), lost, 0);
         drop(state);
         if !mem::replace(&mut self.is_crowded, true) {
             let why = DaemonError::Sources;

@@ -8,7 +8,8 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use thiserror::Error;
 
-use super::image::{Aside, Image, MAX_OUTPUTS, MAX_SOURCES, Origin, Output, Source};
+use super::cursors::{Change, Cursors, Source};
+use super::image::{Aside, Image, MAX_OUTPUTS, Origin, Output};
 use super::inbox::{Inbox, MAX_STEP};
 use super::lazy::Lazy;
 use crate::bus::Position;
@@ -73,8 +74,10 @@ impl Phase {
 pub struct Event<E> {
     /// Where it came from.
     pub from: Origin,
-    /// What it is; `None` for a timer.
+    /// What it is; `None` for a timer, and for a change of a source of which the code hears nothing.
     pub what: Option<E>,
+    /// What becomes of its source by it.
+    change: Option<Change>,
     /// Bytes that count for it; 0 for a timer, which is not in the inbox.
     size: usize,
 }
@@ -115,8 +118,8 @@ pub enum Refused {
     /// [`MAX_INBOX`] bytes wait.
     #[error("4 MiB are waiting for the daemon already: try again when it has dealt with some")]
     Full,
-    /// It has events of [`MAX_SOURCES`] sources.
-    #[error("the daemon has events of 1,024 sources, and takes no more: let several publish on one channel")]
+    /// It reads [`MAX_SOURCES`](super::MAX_SOURCES) sources, and none has left.
+    #[error("the daemon reads 1,024 sources, and takes no more: let several publish on one channel")]
     Sources,
 }
 
@@ -136,8 +139,8 @@ pub struct Cell<E> {
     step: Option<Arc<Vec<Event<E>>>>,
     /// Bytes of both.
     waiting: usize,
-    /// The last event that came from each source.
-    seen: Lazy<BTreeMap<Source, Position>>,
+    /// What came from each source.
+    seen: Lazy<Cursors>,
     /// Events that were told.
     told: u64,
     /// The last step began with a timer.
@@ -226,13 +229,33 @@ impl<E: Clone> Cell<E> {
         what: E,
         bytes: usize,
     ) -> Result<(), Refused> {
-        match self.seen.get(&source) {
-            Some(seen) if *seen >= position => return Ok(()),
-            None if self.seen.len() >= MAX_SOURCES => return Err(Refused::Sources),
-            _ => {}
+        if self.seen.has(&source, position) {
+            return Ok(());
         }
-        self.take(Origin::Source(source.clone(), position), what, bytes)?;
-        self.seen.insert(source, position);
+        self.handle_change(now, (source, position), Change::Reached(0), Some(what), bytes)
+    }
+
+    /// Where it stands in its sources behind all that it took, committed or not.
+    pub fn cursors(&self) -> &Cursors {
+        &self.seen
+    }
+
+    /// Something became of a source that is new by [`Self::cursors`]. It is committed in its turn, together with what the code makes of
+    /// `what`. If that is `None`, the code hears nothing of it.
+    pub fn handle_change(
+        &mut self,
+        now: u64,
+        (source, position): (Source, Position),
+        change: Change,
+        what: Option<E>,
+        bytes: usize,
+    ) -> Result<(), Refused> {
+        if change != Change::Left && !self.seen.has_room(&source) {
+            return Err(Refused::Sources);
+        }
+        let size = self.reserve(bytes)?;
+        self.seen.note(&source, position, change);
+        self.inbox.push(Event { from: Origin::Source(source, position), what, change: Some(change), size });
         self.go(now);
         Ok(())
     }
@@ -240,7 +263,8 @@ impl<E: Clone> Cell<E> {
     /// A program of this node tells the daemon something, of so many bytes. Answers its number.
     pub fn handle_told(&mut self, now: u64, what: E, bytes: usize) -> Result<u64, Refused> {
         let number = self.told + 1;
-        self.take(Origin::Told(number), what, bytes)?;
+        let size = self.reserve(bytes)?;
+        self.inbox.push(Event { from: Origin::Told(number), what: Some(what), change: None, size });
         self.told = number;
         self.go(now);
         Ok(number)
@@ -256,14 +280,14 @@ impl<E: Clone> Cell<E> {
         self.has_room(bytes.saturating_add(AROUND).saturating_add(next))
     }
 
-    fn take(&mut self, from: Origin, what: E, bytes: usize) -> Result<(), Refused> {
+    /// Takes the room for an event of so many bytes, and answers how much that is.
+    fn reserve(&mut self, bytes: usize) -> Result<usize, Refused> {
         if !self.has_room(bytes) {
             return Err(Refused::Full);
         }
         let size = bytes.saturating_add(AROUND);
         self.waiting = self.waiting.saturating_add(size);
-        self.inbox.push(Event { from, what: Some(what), size });
-        Ok(())
+        Ok(size)
     }
 
     /// The time that [`Self::poll_timeout`] named has come.
@@ -367,7 +391,7 @@ impl<E: Clone> Cell<E> {
     /// Gives back the room of events and effects that are gone: for a cell that may be idle for long.
     pub fn shrink(&mut self) {
         self.inbox.forget_if(Inbox::is_empty);
-        self.seen.forget_if(BTreeMap::is_empty);
+        self.seen.forget_if(Cursors::is_empty);
         self.failed.forget_if(BTreeMap::is_empty);
         self.delivered.forget_if(BTreeSet::is_empty);
         self.effects.forget_if(VecDeque::is_empty);
@@ -438,12 +462,14 @@ impl<E: Clone> Cell<E> {
         let step = self.next_step(now);
         let Some(first) = step.first() else { return };
         let is_hopeless = self.failed.get(&first.from).is_some_and(|(times, _)| *times >= TRIES);
+        let is_silent = step.iter().all(|event| event.what.is_none() && event.change.is_some());
         let events = Arc::new(step);
         self.turn(Turn::Begins);
-        if is_hopeless {
+        if is_hopeless || is_silent {
+            // One that is hopeless is alone.
+            let ran = Ran { events: events.len(), state: self.image.state.clone(), ..Ran::default() };
             self.step = Some(events);
-            let state = self.image.state.clone();
-            return self.end(now, Ran { state, ..Ran::default() });
+            return self.end(now, ran);
         }
         self.step = Some(events.clone());
         self.ask(|ticket| Effect::Run(ticket, events));
@@ -458,6 +484,7 @@ impl<E: Clone> Cell<E> {
         let timer = |(name, due): (&String, &u64)| Event {
             from: Origin::Timer(name.clone(), *due),
             what: None,
+            change: None,
             size: 0,
         };
         let timer = due.map(timer);
@@ -517,8 +544,9 @@ impl<E: Clone> Cell<E> {
         for event in self.step().iter().take(events) {
             match &event.from {
                 Origin::Source(source, position) => {
-                    let at = next.cursors.entry(source.clone()).or_default();
-                    *at = (*at).max(*position);
+                    if let Some(change) = event.change {
+                        next.cursors.note(source, *position, change);
+                    }
                 }
                 Origin::Timer(name, _) => _ = next.timers.remove(name),
                 Origin::Told(_) => {}
@@ -546,7 +574,7 @@ impl<E: Clone> Cell<E> {
     /// The events of the step wait again; timers are still there.
     fn put_back(&mut self) {
         let mut step = self.take_step();
-        step.retain(|event| event.what.is_some());
+        step.retain(|event| !matches!(event.from, Origin::Timer(..)));
         self.inbox.put_back(step);
     }
 

@@ -5,20 +5,19 @@ use alloc::string::String;
 
 use bytes::Bytes;
 
+use super::cursors::{Cursors, Source};
 use super::cuts::{CHUNK, Cuts};
 use super::encoded::Encoded;
+use super::fields::{count, read_position, text, write_position};
 use crate::bus::mesh::MAX_NAME;
 use crate::bus::{MAX_EVENT, Position};
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer, varint_bytes};
 use crate::exchange::List;
 use crate::fold::MAX_WHY;
-use crate::identity::EntityId;
 
 const MAGIC: [u8; 3] = *b"ndi";
 /// Of this format. Raise it with each change, and that of the ledger's snapshots too: they have images.
-const VERSION: u8 = 2;
-/// Sources that a daemon reads, over its whole life.
-pub const MAX_SOURCES: usize = 1024;
+const VERSION: u8 = 3;
 /// Timers that a daemon has at a time.
 pub const MAX_TIMERS: usize = 1024;
 /// Events set aside that are remembered; the oldest are forgotten first.
@@ -30,21 +29,10 @@ pub const MAX_OUTPUTS: usize = 4 << 20;
 /// What an output counts beside its bytes.
 const AROUND: usize = 64;
 
-/// What a daemon gets events from.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Source {
-    /// The node that keeps them.
-    pub by: EntityId,
-    /// The name of the channel or log, at most 64 bytes.
-    pub name: String,
-    /// Which names of it are read, likewise: who reads two of them in turn has a place in each.
-    pub part: String,
-}
-
-/// Where an event came from. No two events of a daemon have the same.
+/// Where an event came from. No two that were published, told or rung have the same.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
-    /// A source has it at this position.
+    /// A source has it at this position. That it has joined or left is at (0, 0), however often it does.
     Source(Source, Position),
     /// The daemon's timer of this name was due then, in microseconds since 1970 by the clock of its cell.
     Timer(String, u64),
@@ -86,8 +74,8 @@ pub struct Image {
     pub epoch: u64,
     /// Number of the last output.
     pub sequence: u64,
-    /// The last event of each source that the state has.
-    pub cursors: BTreeMap<Source, Position>,
+    /// Which events of each source the state has.
+    pub cursors: Cursors,
     /// When each timer is due, in microseconds since 1970,
     pub timers: BTreeMap<String, u64>,
     /// and what the same clock said when the image was [dated](Self::dated). Only an image with timers has that; else it is 0.
@@ -181,39 +169,6 @@ impl Image {
     }
 }
 
-pub(crate) fn text(r: &mut Reader<'_>, limit: usize, what: &'static str) -> Result<String, DecodeError> {
-    let text = core::str::from_utf8(r.bytes(limit, what)?);
-    text.map(Into::into).map_err(|_| DecodeError::Invalid(what))
-}
-
-impl Source {
-    fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let (by, name) = (EntityId(r.array("source")?), text(r, MAX_NAME, "source")?);
-        Ok(Self { by, name, part: text(r, MAX_NAME, "source")? })
-    }
-
-    fn write(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
-        w.put(&self.by.0)?;
-        w.bytes(self.name.as_bytes())?;
-        w.bytes(self.part.as_bytes())
-    }
-}
-
-fn read_position(r: &mut Reader<'_>) -> Result<Position, DecodeError> {
-    Ok(Position::new(r.u64("position")?, r.u64("position")?))
-}
-
-fn write_position(position: Position, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
-    w.u64(position.major)?;
-    w.u64(position.minor)
-}
-
-/// A count of at most `limit`.
-pub(crate) fn count(r: &mut Reader<'_>, limit: usize, what: &'static str) -> Result<u64, DecodeError> {
-    let (value, limit) = (r.varint(what)?, limit as u64);
-    if value > limit { Err(DecodeError::TooLarge { what, value, limit }) } else { Ok(value) }
-}
-
 impl Origin {
     fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(match r.u8("origin")? {
@@ -253,14 +208,8 @@ impl Image {
         if found != VERSION {
             return Err(DecodeError::Version { found, known: VERSION });
         }
-        let mut image = Self { epoch: r.u64("epoch")?, sequence: r.u64("sequence")?, ..Self::default() };
-        for _ in 0..count(r, MAX_SOURCES, "sources")? {
-            let source = Source::read(r)?;
-            if image.cursors.last_key_value().is_some_and(|(last, _)| *last >= source) {
-                return Err(DecodeError::NotCanonical("sources"));
-            }
-            image.cursors.insert(source, read_position(r)?);
-        }
+        let (epoch, sequence) = (r.u64("epoch")?, r.u64("sequence")?);
+        let mut image = Self { epoch, sequence, cursors: Cursors::read(r)?, ..Self::default() };
         for _ in 0..count(r, MAX_TIMERS, "timers")? {
             let name = text(r, MAX_NAME, "timer")?;
             if image.timers.last_key_value().is_some_and(|(last, _)| *last >= name) {
@@ -302,7 +251,7 @@ impl Wire for Image {
     }
 
     fn likely_len(&self) -> usize {
-        let entries = 1 + self.cursors.len() + self.timers.len() + 2 * self.aside.len();
+        let entries = 1 + 2 * self.cursors.len() + self.timers.len() + 2 * self.aside.len();
         256 * entries + self.outbox.iter().map(Output::weight).sum::<usize>() + self.state.len()
     }
 
@@ -311,11 +260,7 @@ impl Wire for Image {
         w.u8(VERSION)?;
         w.u64(self.epoch)?;
         w.u64(self.sequence)?;
-        w.varint(self.cursors.len() as u64)?;
-        for (source, position) in &self.cursors {
-            source.write(w)?;
-            write_position(*position, w)?;
-        }
+        self.cursors.write(w)?;
         w.varint(self.timers.len() as u64)?;
         for (name, due) in &self.timers {
             w.bytes(name.as_bytes())?;

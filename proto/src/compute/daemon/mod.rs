@@ -11,8 +11,10 @@
 //! images.
 
 mod cell;
+mod cursors;
 mod cuts;
 mod encoded;
+mod fields;
 mod image;
 mod inbox;
 mod lazy;
@@ -20,13 +22,12 @@ mod lazy;
 mod tests;
 
 pub use cell::{Cell, Effect, Event, MAX_INBOX, Phase, Ran, Refused, TRIES};
+pub use cursors::{Change, Cursors, MAX_LIVES, MAX_SOURCES, Source};
 pub(crate) use cuts::CHUNK;
 pub use cuts::Cuts;
 pub use encoded::Encoded;
-pub use image::{
-    Aside, Image, MAX_ASIDE, MAX_OUTPUTS, MAX_SOURCES, MAX_STATE, MAX_TIMERS, Origin, Output, Source,
-};
-pub(crate) use image::{count, text};
+pub(crate) use fields::{count, text};
+pub use image::{Aside, Image, MAX_ASIDE, MAX_OUTPUTS, MAX_STATE, MAX_TIMERS, Origin, Output};
 pub use inbox::MAX_STEP;
 pub use lazy::{Lazy, Seed};
 
@@ -41,7 +42,7 @@ pub fn samples() -> [Image; 3] {
     let source = Source { by: EntityId([7; 32]), name: "plant/*".into(), part: "plant/7".into() };
     let counted = Image {
         epoch: 1,
-        cursors: [(source.clone(), Position::new(5, 3))].into(),
+        cursors: [(source.clone(), Position::new(5, 3))].into_iter().collect(),
         state: Bytes::from_static(b"\x01three"),
         ..Image::default()
     };
@@ -50,9 +51,13 @@ pub fn samples() -> [Image; 3] {
         to: "total".into(),
         body: Bytes::from_static(body),
     };
+    let mut cursors = counted.cursors.clone();
+    cursors.note(&source, Position::new(4, 1), Change::Reached(6));
+    cursors.note(&source, Position::START, Change::Left);
     let whole = Image {
         epoch: 2,
         sequence: 9,
+        cursors,
         timers: [("report".into(), 1_800_000_000_000_000)].into(),
         time: 1_799_999_940_000_000,
         outbox: [output(7, b"3"), output(9, b"")].into(),

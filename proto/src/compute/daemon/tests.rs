@@ -66,7 +66,7 @@ fn what_no_cell_makes_is_refused() {
     let [.., whole] = samples();
     let mut old = whole.to_vec();
     old[3] = 1;
-    assert_eq!(Image::decode_exact(&old), Err(DecodeError::Version { found: 1, known: 2 }));
+    assert_eq!(Image::decode_exact(&old), Err(DecodeError::Version { found: 1, known: 3 }));
     let mut wrong = whole.clone();
     wrong.outbox.swap(0, 1);
     assert_eq!(Image::decode_exact(&wrong.to_vec()), Err(DecodeError::Invalid("sequence")));
@@ -601,6 +601,25 @@ fn a_full_inbox_refuses_and_forgets_nothing() {
         cell.handle_event(1, (by, Position::new(1, 1)), 0, 1).unwrap();
     }
     assert_eq!(cell.handle_event(1, (source(9), Position::new(1, 1)), 0, 1), Err(Refused::Sources));
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_change_that_the_code_does_not_hear_is_committed_in_its_turn() {
+    let (mut cell, nowhere) = (idle(), (source(1), Position::START));
+    cell.handle_change(1, nowhere.clone(), Change::Joined, None, 0).unwrap();
+    let Some(Effect::Commit(ticket, _)) = cell.poll_effect() else { panic!("no code runs for it") };
+    cell.handle_event(1, (source(1), Position::new(1, 1)), 7, 1).unwrap();
+    cell.handle_change(1, nowhere, Change::Left, None, 0).unwrap();
+    cell.handle_committed(1, ticket);
+    assert!(cell.image().cursors.is_open(&source(1)));
+    let (ticket, _) = step(&mut cell);
+    cell.handle_stalled(ticket);
+    cell.thaw(1);
+    let (ticket, events) = step(&mut cell);
+    assert_eq!(events, [Some(7), None]);
+    commit(&mut cell, ticket, Ran { events: 2, ..Ran::default() });
+    assert!(cell.is_drained() && !cell.cursors().is_open(&source(1)));
+    assert_eq!(&cell.image().cursors, cell.cursors());
 }
 
 #[cfg_attr(not(feature = "planted"), test)]

@@ -58,7 +58,7 @@ impl Log {
 
     /// Commits an image that has all inputs.
     fn commit(&mut self, scribe: &mut Scribe, image: Image) {
-        let image = Image { cursors: [origin(self.1)].into(), ..image };
+        let image = Image { cursors: [origin(self.1)].into_iter().collect(), ..image };
         for record in scribe.commit(Chunks::of(&image), []) {
             assert_eq!(self.add(record), Ok(()));
         }

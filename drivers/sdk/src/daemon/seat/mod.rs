@@ -207,15 +207,6 @@ impl<D: Daemon> Seat<D> {
         if let Some(output) = image.outbox.iter().find(|output| !has_way(&output.to)) {
             return Err(DaemonError::Unsent { name: title.chain.name().into(), to: output.to.clone() });
         }
-        // Its places in what it reads hold for one pattern each.
-        let read = || image.cursors.keys().map(|source| &source.part).filter(|part| !part.is_empty());
-        for new in title.terms.reads.iter().filter(|names| !read().any(|old| old == *names)) {
-            if let Some(old) = read().find(|old| covers(old, new) || covers(new, old)) {
-                return Err(DaemonError::Settings(format!(
-                    "it has read `{old}`, and would get events again by `{new}`: keep that, and add other names beside it"
-                )));
-            }
-        }
         // What it has said here leaves from here.
         self.is_passing &= image.outbox.is_empty();
         if !self.is_passing {

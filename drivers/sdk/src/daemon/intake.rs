@@ -1,0 +1,131 @@
+//! What a daemon makes of the items of its subscriptions: each event once, and word of all that it may have missed.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use net_proto::authority::covers;
+use net_proto::bus::Position;
+use net_proto::daemon::{Change, Cursors, Source};
+use net_proto::identity::EntityId;
+
+use super::Event;
+use crate::channel::Item;
+use crate::rt::Instant;
+
+/// How long a daemon that goes on waits for a source that it was reading, before it hears that this has left.
+const AWAITS: Duration = Duration::from_secs(10);
+/// A stamp is remembered as no further ahead of this node's clock: a wrong one must not make all later events look old.
+const AHEAD: Duration = Duration::from_secs(60);
+
+/// What the cell is to take.
+pub(super) struct News {
+    pub(super) from: (Source, Position),
+    pub(super) change: Change,
+    /// What the daemon's code hears of it.
+    pub(super) what: Option<Event>,
+}
+
+impl News {
+    /// What an item means for a daemon that stands there and reads these names. `channel` is that of an event, and `wall` the time of day.
+    pub(super) fn of(
+        had: &Cursors,
+        part: &str,
+        (item, channel): (Item, Option<Arc<str>>),
+        wall: Duration,
+    ) -> Option<Self> {
+        let source = |by: EntityId, name: &str| Source { by, name: name.into(), part: part.into() };
+        match item {
+            Item::Event(event) => {
+                let (publisher, channel, at) = (event.publisher, channel?, event.position);
+                let from = source(publisher, &channel);
+                if had.has(&from, at) {
+                    return None;
+                }
+                let latest = u64::try_from((wall + AHEAD).as_nanos()).unwrap_or(u64::MAX);
+                let change = Change::Reached(event.stamp.min(latest));
+                let what = if had.has_by_any(&from, &event.name, at) {
+                    None
+                } else if had.may_have_had(&from, event.stamp) {
+                    Some(Event::Lost { publisher, channel })
+                } else {
+                    Some(Event::Published(event))
+                };
+                Some(Self { from: (from, at), change, what })
+            }
+            Item::Lost { publisher, channel, from: last, to } => {
+                let from = source(publisher, &channel);
+                // The end of the life that it was reading is lost, also if the one that follows is known from before.
+                let turns = last != Position::START
+                    && last.major != to.major
+                    && had.get(&from).is_none_or(|at| at.major != to.major);
+                if !turns && had.has(&from, to) {
+                    return None;
+                }
+                let is_new = turns || !had.has_by_any(&from, part, to);
+                let what = is_new.then_some(Event::Lost { publisher, channel });
+                Some(Self { from: (from, to), change: Change::Reached(0), what })
+            }
+            Item::Joined { publisher, channel, .. } => {
+                let from = source(publisher, &channel);
+                let is_new = !had.is_open(&from);
+                is_new.then_some(Self { from: (from, Position::START), change: Change::Joined, what: None })
+            }
+            Item::Left { publisher, channel, complete } => {
+                let from = source(publisher, &channel);
+                (!complete || had.is_open(&from)).then(|| Self::left(from, !complete))
+            }
+            Item::Unreachable { publisher, channel } | Item::Refused { publisher, channel, .. } => {
+                let from = source(publisher, &channel);
+                had.is_open(&from).then(|| Self::left(from, true))
+            }
+        }
+    }
+
+    /// A source is not read any more, and the daemon may miss something of it, or not.
+    fn left(source: Source, may_miss: bool) -> Self {
+        let what =
+            may_miss.then(|| Event::Left { publisher: source.by, channel: source.name.as_str().into() });
+        Self { from: (source, Position::START), change: Change::Left, what }
+    }
+}
+
+/// Finds the sources that went while the daemon was not reading: a new subscription knows nothing of them.
+#[derive(Default)]
+pub(super) struct RollCall {
+    until: Option<Instant>,
+    present: BTreeSet<Source>,
+}
+
+impl RollCall {
+    /// When it ends. Its time runs from the first question: until then the daemon takes no items.
+    pub(super) fn until(&mut self, now: Instant) -> Instant {
+        *self.until.get_or_insert(now + AWAITS)
+    }
+
+    /// The subscription to these names has an item.
+    pub(super) fn hear(&mut self, part: &str, item: &Item) {
+        if let Item::Joined { publisher, channel, .. } = item {
+            self.present.insert(Source { by: *publisher, name: String::from(&**channel), part: part.into() });
+        }
+    }
+
+    /// Those that have not come, for a daemon that reads these names by now.
+    pub(super) fn absent(&self, had: &Cursors, reads: &[&str]) -> Vec<News> {
+        let overlap = |one: &str, other: &str| covers(one, other) || covers(other, one);
+        // The inputs of a standby have no name, and never leave.
+        let absent = had.open().filter(|source| !source.name.is_empty() && !self.present.contains(*source));
+        let left = |source: &Source| {
+            let life = had.get(source).map(|at| at.major);
+            // Another pattern has taken its place, in the same life.
+            let is_heir = |other: &Source| {
+                (other.by, &other.name) == (source.by, &source.name)
+                    && overlap(&other.part, &source.part)
+                    && (life.is_none() || life == had.get(other).map(|at| at.major))
+            };
+            let is_wanted = reads.iter().any(|names| overlap(names, &source.part));
+            News::left(source.clone(), is_wanted && !self.present.iter().any(is_heir))
+        };
+        absent.map(left).collect()
+    }
+}

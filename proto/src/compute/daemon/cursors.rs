@@ -1,0 +1,283 @@
+//! What a daemon remembers of its sources: enough to take no event twice, and to tell of each that it may have missed.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::fields::{count, read_position, text, write_position};
+use crate::authority::covers;
+use crate::bus::Position;
+use crate::bus::mesh::MAX_NAME;
+use crate::codec::{BufferTooSmall, DecodeError, Reader, Writer};
+use crate::identity::EntityId;
+
+/// Sources that a daemon remembers. Those that have left make room for others.
+pub const MAX_SOURCES: usize = 1024;
+/// Lives of one source that it remembers: its positions have another major part in each.
+pub const MAX_LIVES: usize = 8;
+
+/// What a daemon gets events from.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Source {
+    /// The node that keeps them.
+    pub by: EntityId,
+    /// The name of the channel or log, at most 64 bytes.
+    pub name: String,
+    /// Which names of it are read, likewise: who reads two of them in turn has a place in each.
+    pub part: String,
+}
+
+/// What became of a source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// It is read from now on.
+    Joined,
+    /// It was read up to a position. The event there has this stamp, in nanoseconds since 1970; 0: none.
+    Reached(u64),
+    /// It is not read any more, and the daemon has heard of what it may have missed.
+    Left,
+}
+
+/// Where a daemon stands in one source.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Place {
+    /// It has not left.
+    is_open: bool,
+    /// The highest stamp of its events.
+    stamp: u64,
+    /// The horizon when it came: it may be one of those that were forgotten by then.
+    floor: u64,
+    /// The last position in each life. The one that was read last comes last: majors have no order.
+    lives: Vec<Position>,
+}
+
+impl Place {
+    fn has(&self, position: Position) -> bool {
+        self.lives.iter().any(|at| at.major == position.major && at.minor >= position.minor)
+    }
+
+    fn reach(&mut self, mut position: Position) {
+        if let Some(life) = self.lives.iter().position(|at| at.major == position.major) {
+            position = position.max(self.lives.remove(life));
+        } else if self.lives.len() >= MAX_LIVES {
+            self.lives.remove(0);
+        }
+        self.lives.push(position);
+    }
+}
+
+/// Where a daemon stands in all of its sources.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Cursors {
+    places: BTreeMap<Source, Place>,
+    /// The highest stamp of the sources that were forgotten.
+    horizon: u64,
+}
+
+impl Cursors {
+    /// How many sources it remembers.
+    pub fn len(&self) -> usize {
+        self.places.len()
+    }
+
+    /// Whether it never had any.
+    pub fn is_empty(&self) -> bool {
+        self.places.is_empty() && self.horizon == 0
+    }
+
+    /// Behind which position a source is read on.
+    pub fn get(&self, source: &Source) -> Option<&Position> {
+        self.places.get(source)?.lives.last()
+    }
+
+    /// The same of all that have one.
+    pub fn positions(&self) -> impl Iterator<Item = (&Source, Position)> {
+        self.places.iter().filter_map(|(source, place)| Some((source, *place.lives.last()?)))
+    }
+
+    /// The sources that have not left.
+    pub fn open(&self) -> impl Iterator<Item = &Source> {
+        self.places.iter().filter(|(_, place)| place.is_open).map(|(source, _)| source)
+    }
+
+    /// Whether this is one of them.
+    pub fn is_open(&self, source: &Source) -> bool {
+        self.places.get(source).is_some_and(|place| place.is_open)
+    }
+
+    /// Whether a source was read up to there.
+    pub fn has(&self, source: &Source, position: Position) -> bool {
+        self.places.get(source).is_some_and(|place| place.has(position))
+    }
+
+    /// Whether its channel was, by any pattern that covers this name or pattern.
+    pub fn has_by_any(&self, source: &Source, names: &str, position: Position) -> bool {
+        let is_same = |(other, _): &(&Source, &Place)| other.by == source.by && other.name == source.name;
+        let before = self.places.range::<Source, _>(..source).rev().take_while(is_same);
+        let mut all = before.chain(self.places.range::<Source, _>(source..).take_while(is_same));
+        all.any(|(other, place)| covers(&other.part, names) && place.has(position))
+    }
+
+    /// Whether an event with this stamp may have come before, and been forgotten with its source.
+    pub fn may_have_had(&self, source: &Source, stamp: u64) -> bool {
+        let floor = self.places.get(source).map_or(self.horizon, |place| place.floor);
+        floor > 0 && stamp <= floor
+    }
+
+    /// Whether it remembers a source, or could.
+    pub fn has_room(&self, source: &Source) -> bool {
+        self.places.len() < MAX_SOURCES
+            || self.places.contains_key(source)
+            || self.places.values().any(|place| !place.is_open)
+    }
+
+    /// Goes on as if it never had that source.
+    pub(crate) fn remove(&mut self, source: &Source) {
+        self.places.remove(source);
+    }
+
+    /// Notes a change. The same changes in the same order give the same cursors: so those of the image follow those of the cell.
+    pub(super) fn note(&mut self, source: &Source, position: Position, change: Change) {
+        if change != Change::Left && !self.places.contains_key(source) {
+            self.admit(source);
+        }
+        let Some(place) = self.places.get_mut(source) else { return };
+        place.is_open = change != Change::Left;
+        if let Change::Reached(stamp) = change {
+            place.stamp = place.stamp.max(stamp);
+            place.reach(position);
+        }
+    }
+
+    /// Gives a source a place: if need be, that of the one with the oldest events among those that have left.
+    fn admit(&mut self, source: &Source) {
+        let place = Place { floor: self.horizon, ..Place::default() };
+        if self.places.len() >= MAX_SOURCES {
+            let left = self.places.iter().filter(|(_, place)| !place.is_open);
+            let Some((oldest, gone)) = left.min_by_key(|(_, place)| place.stamp) else { return };
+            self.horizon = self.horizon.max(gone.stamp);
+            let oldest = oldest.clone();
+            self.places.remove(&oldest);
+        }
+        self.places.insert(source.clone(), place);
+    }
+
+    pub(super) fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let mut all = Self { horizon: r.u64("horizon")?, places: BTreeMap::new() };
+        for _ in 0..count(r, MAX_SOURCES, "sources")? {
+            let source = Source::read(r)?;
+            if all.places.last_key_value().is_some_and(|(last, _)| *last >= source) {
+                return Err(DecodeError::NotCanonical("sources"));
+            }
+            let is_open = match r.u8("open")? {
+                0 => false,
+                1 => true,
+                _ => return Err(DecodeError::Invalid("open")),
+            };
+            let (stamp, floor, mut lives) = (r.u64("stamp")?, r.u64("floor")?, Vec::<Position>::new());
+            for _ in 0..count(r, MAX_LIVES, "lives")? {
+                let position = read_position(r)?;
+                if lives.iter().any(|at| at.major == position.major) {
+                    return Err(DecodeError::Invalid("lives"));
+                }
+                lives.push(position);
+            }
+            all.places.insert(source, Place { is_open, stamp, floor, lives });
+        }
+        Ok(all)
+    }
+
+    pub(super) fn write(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
+        w.u64(self.horizon)?;
+        w.varint(self.places.len() as u64)?;
+        for (source, Place { is_open, stamp, floor, lives }) in &self.places {
+            source.write(w)?;
+            w.u8(u8::from(*is_open))?;
+            w.u64(*stamp)?;
+            w.u64(*floor)?;
+            w.varint(lives.len() as u64)?;
+            for position in lives {
+                write_position(*position, w)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Of a daemon that has read these sources up to there.
+impl FromIterator<(Source, Position)> for Cursors {
+    fn from_iter<I: IntoIterator<Item = (Source, Position)>>(had: I) -> Self {
+        let mut all = Self::default();
+        for (source, position) in had {
+            all.note(&source, position, Change::Reached(0));
+        }
+        all
+    }
+}
+
+impl Source {
+    pub(super) fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let (by, name) = (EntityId(r.array("source")?), text(r, MAX_NAME, "source")?);
+        Ok(Self { by, name, part: text(r, MAX_NAME, "source")? })
+    }
+
+    pub(super) fn write(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
+        w.put(&self.by.0)?;
+        w.bytes(self.name.as_bytes())?;
+        w.bytes(self.part.as_bytes())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::string::ToString;
+
+    use super::*;
+
+    fn source(name: u64, part: &str) -> Source {
+        Source { by: EntityId([1; 32]), name: name.to_string(), part: part.into() }
+    }
+
+    #[test]
+    fn each_life_has_its_own_position_in_whatever_order_they_come() {
+        let (it, at) = (source(0, "*"), Position::new);
+        let mut all: Cursors = [at(9, 5), at(3, 2)].map(|at| (it.clone(), at)).into_iter().collect();
+        assert_eq!(all.get(&it), Some(&at(3, 2)));
+        assert!(all.has(&it, at(9, 5)) && !all.has(&it, at(3, 3)) && !all.has(&it, at(4, 0)));
+        all.note(&it, at(9, 0), Change::Reached(0));
+        assert_eq!(all.get(&it), Some(&at(9, 5)), "it goes on where it was in that life");
+        for major in 1..MAX_LIVES as u64 {
+            all.note(&it, at(10 + major, 1), Change::Reached(0));
+        }
+        assert!(all.has(&it, at(9, 5)) && !all.has(&it, at(3, 2)), "the one that was read longest ago goes");
+    }
+
+    #[test]
+    fn an_event_was_had_by_any_pattern_that_covers_its_name() {
+        let at = |minor| Position::new(1, minor);
+        let had = [(source(1, "a/*"), at(5)), (source(1, "c"), at(7)), (source(2, "*"), at(9))];
+        let all: Cursors = had.into_iter().collect();
+        for new in [source(1, "*"), source(1, "b"), source(1, "d")] {
+            assert!(all.has_by_any(&new, "a/1", at(5)) && all.has_by_any(&new, "c", at(7)));
+            assert!(!all.has_by_any(&new, "a/1", at(6)) && !all.has_by_any(&new, "b", at(1)));
+        }
+    }
+
+    #[test]
+    fn sources_that_have_left_make_room_and_are_not_taken_for_new_when_they_come_back() {
+        let (mut all, most, at) = (Cursors::default(), MAX_SOURCES as u64, Position::new(1, 1));
+        for n in 1..=most {
+            all.note(&source(n, "*"), at, Change::Reached(10 * n));
+        }
+        let (new, back) = (source(0, "*"), source(5, "*"));
+        assert!(!all.has_room(&new) && !all.may_have_had(&new, 0));
+        for n in [7, 5] {
+            all.note(&source(n, "*"), Position::START, Change::Left);
+        }
+        all.note(&new, Position::START, Change::Joined);
+        assert!(all.len() == MAX_SOURCES && all.has(&source(7, "*"), at) && !all.has(&back, at));
+        assert!(!all.may_have_had(&new, 1), "it came before anything was forgotten");
+        all.note(&back, Position::START, Change::Joined);
+        assert!(all.may_have_had(&back, 50) && !all.may_have_had(&back, 51));
+    }
+}
