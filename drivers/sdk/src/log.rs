@@ -42,8 +42,8 @@ use net_proto::bus::mesh::Entry as Events;
 pub use net_proto::log::{Gone, Refused};
 use net_proto::log::{Part, Sizes};
 pub use net_proto::replica::{Failure as ReplicaFailure, MemberStatus, Status, WhenFull};
+pub use net_shell::log::{AppendName, LogError, Receipt};
 use net_shell::log::{Group, Reader, record_value, value_record};
-pub use net_shell::log::{LogError, Receipt};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -23,7 +23,7 @@ use net_proto::time::Instant;
 use net_shell::hub::Notice;
 use net_shell::log::{Group, LogError, Replicating};
 
-use crate::log::{Log, Refused, WeakLog};
+use crate::log::{AppendName, Log, Refused, WeakLog, are_no_events};
 use crate::mesh::News;
 use crate::{Mesh, offers, rt};
 
@@ -466,6 +466,26 @@ impl ReplicatedLog {
                 Err(why) => return Err(why),
             }
         }
+    }
+
+    /// A new name for one [`Self::append_once`]. Take it shortly before: the records that come in between may have to be read.
+    pub fn append_name(&self) -> AppendName {
+        self.log.inner().append_name()
+    }
+
+    /// As [`Log::append_all`], unless the log has the records of this name; the position of the last one. So after any error, and after a
+    /// restart, it can be called again with the same name and records, on any member or [from elsewhere](RemoteLog::append_once): they get
+    /// into the log once. Calls that are under way together have no order.
+    ///
+    /// It fails with [`LogError::Unsure`], and appends nothing, if it would have to look through records that this copy has removed. If the future is
+    /// dropped, the records may still be appended.
+    pub async fn append_once<R: AsRef<[u8]>>(
+        &self,
+        name: AppendName,
+        records: &[R],
+    ) -> Result<u64, LogError> {
+        are_no_events(records)?;
+        self.log.inner().append_once(name, records).await
     }
 
     /// Who leads, who keeps the log, and how far they are, as this node knows it now.

@@ -1,5 +1,6 @@
 //! A log as a program uses it: callers append and read under a short lock, a task writes.
 
+mod once;
 mod replicated;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -25,6 +26,7 @@ use crate::bell::{Bell, lock};
 use crate::runtime::{BoxFuture, Runtime, Timer};
 use crate::wait::Waiters;
 
+pub use once::AppendName;
 use replicated::Desk;
 pub use replicated::{Group, Replicating};
 
@@ -353,6 +355,16 @@ impl Log {
     /// Takes records, all or none, which are written together. With `after` only if that is the position of the last record
     /// now. `Ok`: they are in memory, and get the positions that the receipt names.
     pub fn append<R: AsRef<[u8]>>(&self, records: &[R], after: Option<u64>) -> Result<Receipt, LogError> {
+        self.take(records, after, None)
+    }
+
+    /// With a name, which only a replicated log takes, no records count against `after` but those of that name.
+    fn take<R: AsRef<[u8]>>(
+        &self,
+        records: &[R],
+        after: Option<u64>,
+        name: Option<u64>,
+    ) -> Result<Receipt, LogError> {
         let shared = &self.0.shared;
         let now = nanos(shared.runtime.wall().unix);
         let mut state = lock(&shared.state);
@@ -368,7 +380,7 @@ impl Log {
         let (position, sequence) = match &mut state.desk {
             None => (state.tail.append(records, after, now)?, None),
             Some(desk) if records.is_empty() => (desk.last, None),
-            Some(desk) => (0, Some(desk.append(records, after, now)?)),
+            Some(desk) => (0, Some(desk.append(records, after, name, now)?)),
         };
         let mut wakers = None;
         if shared.folder.is_none() {

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::records::{self, Asked, Piece};
 use super::{AGAIN, MAX_NAME, ReplicatedLog, pause};
 use crate::fold::Fold;
-use crate::log::Entry;
+use crate::log::{AppendName, Entry};
 use crate::{Call, CallError, Caller, Mesh, Peer, Refused, rt};
 
 /// The service of each node that has opened a replicated log.
@@ -88,10 +88,22 @@ impl RemoteLog {
 
     /// As [`Log::append_all`](crate::Log::append_all) at that node; the answer is the position of the last record. It takes the right to [`Write`](Right::Write) the
     /// name, too. `Ok`: they are committed. After an error with which the call [may have run](CallError::ran) they may be, all or none.
-    /// Nothing tells a repeated call from a new one, so appending them again can put them into the log twice.
+    /// A second call is another append: use [`Self::append_once`] for what you may have to repeat.
     pub fn append_all<R: AsRef<[u8]>>(&self, records: &[R]) -> Call<u64> {
         let records = records.iter().map(|record| record.as_ref().to_vec()).collect();
         self.peer.call(RECORDS, &(&self.name, Asked::Append(records)))
+    }
+
+    /// As [`ReplicatedLog::append_name`]. It takes the right to [`Write`](Right::Write) the log's name, too.
+    pub fn append_name(&self) -> Call<AppendName> {
+        self.peer.call(RECORDS, &(&self.name, Asked::Name))
+    }
+
+    /// As [`ReplicatedLog::append_once`]: after any error, call it again with the same name and records, at this member or another one. It takes
+    /// the right to [`Write`](Right::Write) the log's name, too.
+    pub fn append_once<R: AsRef<[u8]>>(&self, name: AppendName, records: &[R]) -> Call<u64> {
+        let records = records.iter().map(|record| record.as_ref().to_vec()).collect();
+        self.peer.call(RECORDS, &(&self.name, Asked::Once(name, records)))
     }
 
     /// As [`Log::last`](crate::Log::last) at that node. It takes the right to [`Read`](Right::Read) the name, too.

@@ -7,7 +7,7 @@ use net_proto::time::{Instant, nanos};
 use serde::{Deserialize, Serialize};
 
 use super::{ReplicatedLog, pause};
-use crate::log::{Entry, Gone, LogError, Record, Start, are_no_events};
+use crate::log::{AppendName, Entry, Gone, LogError, Record, Start, are_no_events};
 use crate::{Refused, rt};
 
 /// An answer ends when its records have so many bytes, with so many for each,
@@ -22,13 +22,15 @@ pub(super) enum Asked {
     Last,
     Read(u64),
     Append(Vec<Vec<u8>>),
+    Name,
+    Once(AppendName, Vec<Vec<u8>>),
     /// Of this fold, from this byte on.
     Snapshot(String, u64),
 }
 
 impl Asked {
     pub const fn right(&self) -> Right {
-        if matches!(self, Self::Append(_)) { Right::Write } else { Right::Read }
+        if matches!(self, Self::Append(_) | Self::Name | Self::Once(..)) { Right::Write } else { Right::Read }
     }
 }
 
@@ -36,6 +38,7 @@ impl Asked {
 #[serde(untagged)]
 pub(super) enum Answer {
     Position(u64),
+    Name(AppendName),
     Entries(Vec<Told>),
     Piece(Option<Piece>),
 }
@@ -87,6 +90,12 @@ pub(super) async fn answer(log: &ReplicatedLog, asked: Asked, until: Instant) ->
             are_no_events(&records)?;
             let receipt = log.append_all(&records)?;
             let outcome = rt::first(receipt, rt::sleep_until(&*log.mesh.inner.runtime, until)).await;
+            Answer::Position(outcome.unwrap_or(Err(LogError::Unsure))?)
+        }
+        Asked::Name => Answer::Name(log.append_name()),
+        Asked::Once(name, records) => {
+            let appending = log.append_once(name, &records);
+            let outcome = rt::first(appending, rt::sleep_until(&*log.mesh.inner.runtime, until)).await;
             Answer::Position(outcome.unwrap_or(Err(LogError::Unsure))?)
         }
     })

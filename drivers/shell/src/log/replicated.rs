@@ -10,6 +10,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll};
 
+use net_proto::bus::ProducerId;
 use net_proto::identity::EntityId;
 use net_proto::lane::Member;
 use net_proto::log::{Refused, Run, Tail};
@@ -51,12 +52,14 @@ pub struct Replicating {
     pub site: Site,
 }
 
+/// By the first sequence: how many records depend on which last position, and the name of that append if it has one.
+type Conditions = BTreeMap<u64, (u32, u64, Option<u64>)>;
+
 /// What callers and the task share, beside what every log has.
 pub(super) struct Desk {
     /// Records that were appended here and are not committed. Their positions in it are their sequences.
     outbox: Tail,
-    /// By the first sequence: how many records depend on which last position.
-    conditions: BTreeMap<u64, (u32, u64)>,
+    conditions: Conditions,
     /// By the sequence of a receipt: what it will say.
     pub(super) outcomes: BTreeMap<u64, Option<Result<u64, LogError>>>,
     /// Position of the last record that readers see.
@@ -95,11 +98,12 @@ impl Desk {
         &mut self,
         records: &[R],
         after: Option<u64>,
+        name: Option<u64>,
         now: u64,
     ) -> Result<u64, Refused> {
         let first = self.outbox.last() + 1;
         let last = self.outbox.append(records, None, now)?;
-        self.conditions.extend(after.map(|after| (first, (records.len() as u32, after))));
+        self.conditions.extend(after.map(|after| (first, (records.len() as u32, after, name))));
         self.outcomes.insert(last, None);
         Ok(last)
     }
@@ -132,18 +136,20 @@ impl Desk {
 }
 
 /// Cuts a run where records have a condition, and takes those conditions. Each record is passed twice, however many they are.
-fn cut(mut rest: Option<Run>, conditions: &mut BTreeMap<u64, (u32, u64)>) -> Vec<Submission> {
+fn cut(mut rest: Option<Run>, conditions: &mut Conditions) -> Vec<Submission> {
     let mut all = Vec::new();
     while let Some(run) = rest.filter(|run| !run.is_empty()) {
-        let (count, last) = conditions.remove(&run.seq).map_or_else(
+        let (count, last, name) = conditions.remove(&run.seq).map_or_else(
             || {
                 let next = conditions.first_key_value().filter(|_| !net_proto::planted!(ConditionSwallowed));
                 let next = next.map_or(u64::MAX, |(first, _)| first - run.seq);
-                (next.min(run.len().into()) as u32, None)
+                (next.min(run.len().into()) as u32, None, None)
             },
-            |(count, last)| (count, Some(last)),
+            |(count, last, name)| (count, Some(last), name),
         );
-        all.push(Submission { run: run.part(0, count, usize::MAX), last });
+        let mut part = run.part(0, count, usize::MAX);
+        part.producer = name.map_or(part.producer, ProducerId);
+        all.push(Submission { run: part, last, is_named: name.is_some() });
         rest = (count < run.len()).then(|| run.rest(count.into(), 0));
     }
     all
@@ -663,7 +669,7 @@ mod tests {
     fn a_batch_is_cut_at_each_of_many_conditions() {
         let mut outbox = Tail::new(1, 1, 1, 0);
         outbox.append(&vec![[7u8]; 65_536], None, 0).unwrap();
-        let mut conditions = (3..=65_535).map(|seq| (seq, (1, seq))).collect();
+        let mut conditions = (3..=65_535).map(|seq| (seq, (1, seq, None))).collect();
         let all = cut(outbox.take().map(|batch| batch.finish()), &mut conditions);
         let found = all.iter().map(|it| (it.run.seq, it.run.events().count(), it.last));
         let single = (3..=65_535).map(|seq| (seq, 1, Some(seq)));

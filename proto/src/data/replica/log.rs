@@ -746,7 +746,7 @@ impl Replicated {
         let upto = replica.committed.min(replica.durable);
         if self.disk.skip(upto) {
             self.told.push_back(Told::From(self.disk.start));
-            while let Some(Submission { run, last }) = self.outbox.pop() {
+            while let Some(Submission { run, last, .. }) = self.outbox.pop() {
                 // A condition that cannot hold makes a read: no record is in doubt.
                 if last != Some(u64::MAX) {
                     self.unsure += u64::from(run.len());

@@ -89,9 +89,10 @@ impl Wire for Message {
             PREFER => Self::Wish(Wish::Prefer(Some(EntityId(r.array("node")?)))),
             SUBMIT => {
                 let term = number(r, "term")?;
-                let last = match r.u8("condition")? {
+                let condition = r.u8("condition")?;
+                let last = match condition {
                     0 => None,
-                    1 => Some(r.u64("last")?),
+                    1 | 2 => Some(r.u64("last")?),
                     _ => return Err(DecodeError::Invalid("condition")),
                 };
                 let run = Run::decode(r)?;
@@ -102,7 +103,7 @@ impl Wire for Message {
                 if value > limit {
                     return Err(DecodeError::TooLarge { what: "entries", value, limit });
                 }
-                Self::Submit(term, Submission { run, last })
+                Self::Submit(term, Submission { run, last, is_named: condition == 2 })
             }
             VOTERS => {
                 let (value, limit) = (u64::from(r.u8("voters")?), MAX_VOTERS as u64);
@@ -144,10 +145,10 @@ impl Wire for Message {
                 w.u8(PREFER)?;
                 node.iter().try_for_each(|node| w.put(&node.0))
             }
-            Self::Submit(term, Submission { run, last }) => {
+            Self::Submit(term, Submission { run, last, is_named }) => {
                 w.u8(SUBMIT)?;
                 w.u64(*term)?;
-                w.u8(u8::from(last.is_some()))?;
+                w.u8(last.map_or(0, |_| 1 + u8::from(*is_named)))?;
                 last.iter().try_for_each(|last| w.u64(*last))?;
                 run.encode(w)
             }
@@ -202,7 +203,7 @@ pub fn message_samples() -> Vec<(&'static str, Message)> {
     let upkeep = Upkeep::samples(run.clone()).map(|(name, it)| (name, Message::Upkeep(it)));
     [
         ("HELLO", Message::Hello(Stand::Keeps(0xa7))),
-        ("SUBMIT", Message::Submit(5, Submission { run, last: Some(9) })),
+        ("SUBMIT", Message::Submit(5, Submission { run, last: Some(9), is_named: false })),
         ("VOTERS", Message::Wish(Wish::Voters([EntityId([1; 32])].into()))),
         ("ELECT", Message::Wish(Wish::Leader(EntityId([2; 32])))),
     ]

@@ -2,9 +2,13 @@
 //!
 //! Nothing is kept on disk for that. Within a term the leader knows what it has taken. A writer turns to the leader of a later term only
 //! when it has seen a committed record of that term: then it has seen all of its own that earlier leaders will ever commit.
+//!
+//! Who cannot wait for that at one member gives its records a name, and a position before which they are not. The leader takes them only if it
+//! knows of no such name behind that position. Else the member looks into the log itself.
 
 use alloc::collections::{BTreeMap, VecDeque};
 
+use crate::data::event::ProducerId;
 use crate::identity::EntityId;
 use crate::log::{Run, RunBuilder};
 
@@ -12,6 +16,8 @@ use crate::log::{Run, RunBuilder};
 const REFUSED: &str = "\0refused";
 /// Submissions of one node that are under way. Each is a message, and those of all members have to fit into what waits for the leader.
 const UNDER_WAY: usize = 48;
+/// So many names of appends a leader remembers.
+const NAMES: usize = 1_024;
 
 /// Records that are to be appended together. The sequences of a writer's runs rise, and it never uses its producer and incarnation again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,6 +26,8 @@ pub struct Submission {
     pub run: Run,
     /// Only if the last record that readers see is at this position.
     pub last: Option<u64>,
+    /// The producer of the run is the name of this one append, and only records of that name count against `last`.
+    pub is_named: bool,
 }
 
 /// What became of a submission.
@@ -100,6 +108,10 @@ pub(super) struct Intake {
     waiting: VecDeque<Submission>,
     /// Position of the last record for readers that was appended in this term.
     last: Option<u64>,
+    /// The newest appends with a name, and where each ends.
+    names: VecDeque<(ProducerId, u64)>,
+    /// Those are all that stand behind this position.
+    known: u64,
 }
 
 impl Intake {
@@ -121,11 +133,26 @@ impl Intake {
 
     /// What is to be appended to a log that ends at `end`. `before`: the last record for readers of earlier terms.
     pub fn next(&mut self, before: u64, end: u64) -> Option<Run> {
-        let Submission { run, last } = self.waiting.pop_front()?;
+        let Submission { run, last, is_named } = self.waiting.pop_front()?;
+        if self.last.is_none() {
+            self.known = before;
+        }
         let now = self.last.get_or_insert(before);
-        let from = if planted!(ConditionStale) { before } else { *now };
+        let from = if is_named {
+            self.names.iter().rfind(|(name, _)| *name == run.producer).map_or(self.known, |(_, at)| *at)
+        } else if planted!(ConditionStale) {
+            before
+        } else {
+            *now
+        };
         if last.is_none_or(|last| (from..=end).contains(&last)) {
             *now = end + u64::from(run.len());
+            self.names.extend(is_named.then_some((run.producer, *now)));
+            if self.names.len() > NAMES
+                && let Some((_, at)) = self.names.pop_front()
+            {
+                self.known = at;
+            }
             return Some(run);
         }
         // The refusal is a record, too: so the writer hears of it as surely, and once.
@@ -134,5 +161,37 @@ impl Intake {
         let is_first = refusal.push(id, 0, &[]);
         debug_assert!(is_first, "an empty run takes its first record");
         Some(refusal.finish())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::Tail;
+
+    /// Whether a leader whose earlier terms end at 10 appends a record with this name, which is not among those up to `since`.
+    fn appends(intake: &mut Intake, end: &mut u64, name: u64, since: u64) -> bool {
+        let mut tail = Tail::new(name, 1, *end, 0);
+        tail.append(&["one"], None, 0).unwrap();
+        let run = tail.take().unwrap().finish();
+        intake.take(EntityId([1; 32]), Submission { run, last: Some(since), is_named: true });
+        let run = intake.next(10, *end).unwrap();
+        *end += 1;
+        !run.is_hidden()
+    }
+
+    #[test]
+    fn a_name_is_appended_only_by_a_leader_that_knows_it_to_be_new() {
+        let (intake, end) = (&mut Intake::of(2), &mut 11);
+        assert!(!appends(intake, end, 0, 9), "an earlier leader may have appended it");
+        assert!(!appends(intake, end, 0, 99), "the log does not reach so far");
+        for name in 0..NAMES as u64 {
+            assert!(appends(intake, end, name, 10), "other records do not count against {name}");
+        }
+        assert!(!appends(intake, end, 0, 10), "it is there");
+        assert!(appends(intake, end, 5_000, 10));
+        assert!(!appends(intake, end, 0, 10), "it is there, though it is forgotten");
+        assert!(appends(intake, end, 5_001, 14), "only what is forgotten has to be looked through");
+        assert_eq!(intake.names.len(), NAMES);
     }
 }

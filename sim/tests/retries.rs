@@ -1,0 +1,108 @@
+//! Appends to a replicated log whose outcome is not known, and which are repeated under their names.
+
+use net_sdk::log::{Entry, LogError, Start};
+use net_sdk::{RemoteLog, rt};
+use net_sim::Fault;
+use net_sim::plan::{LinkFault, Nodes, What};
+
+use crate::common::machines::{Machines, id};
+use crate::common::{MS, secs};
+
+/// Three voters, of which the first one leads, and a machine that is no member.
+fn machines() -> Machines {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    let log = all.log(0);
+    all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
+    all
+}
+
+fn remote(all: &mut Machines, host: u32) -> RemoteLog {
+    let (member, mesh) = (all.node(host), all.node(3));
+    let ticket = all.on(host, async move { member.ticket() });
+    all.on(3, async move { mesh.connect(ticket).await.expect("it is there").log("orders") })
+}
+
+/// Where the log has this record.
+fn positions(all: &mut Machines, host: u32, value: &'static str) -> Vec<u64> {
+    let log = all.log(host);
+    all.on(host, async move {
+        let (last, mut tail) = (log.latest().await.expect("a majority"), log.tail(Start::Oldest));
+        let mut found = Vec::new();
+        loop {
+            let Ok(Entry::Record(record)) = tail.next().await else { panic!("nothing is lost") };
+            found.extend((record.value == value).then_some(record.position));
+            if record.position == last {
+                return found;
+            }
+        }
+    })
+}
+
+#[test]
+fn a_remote_append_is_there_once_whenever_its_member_dies() {
+    // From before the request has arrived until after the answer has.
+    for after in [0, 1, 2, 3, 5, 8, 50] {
+        let mut all = machines();
+        let (first, second) = (remote(&mut all, 0), remote(&mut all, 1));
+        let asked = first.clone();
+        let name = all.on(3, async move { asked.append_name().await.expect("it may") });
+        all.append(2);
+        let attempt =
+            all.begin(3, async move { first.append_once(name, &["a", "b"]).within(secs(1)).await.ok() });
+        all.run_for(after * MS);
+        all.crash(0);
+        let answer = all.end(&attempt);
+        let last =
+            all.on(3, async move { second.append_once(name, &["a", "b"]).await.expect("two are there") });
+        assert!(answer.is_none_or(|answer| answer == last), "{answer:?}, and then {last}");
+        assert_eq!(
+            [positions(&mut all, 2, "a"), positions(&mut all, 2, "b")],
+            [[last - 1], [last]],
+            "{after} ms"
+        );
+    }
+}
+
+#[test]
+fn all_members_append_one_name_at_once_among_other_records() {
+    let mut all = machines();
+    let log = all.log(1);
+    let name = all.on(1, async move { log.append_name() });
+    let attempts = [0, 1, 2].map(|host| {
+        let log = all.log(host);
+        all.begin(host, async move {
+            drop(log.append("other").expect("room"));
+            log.append_once(name, &["a"]).await.expect("it is committed")
+        })
+    });
+    let answers = attempts.map(|attempt| all.end(&attempt));
+    assert_eq!(positions(&mut all, 0, "a").repeat(3), answers);
+    assert_eq!(positions(&mut all, 0, "other").len(), 3);
+}
+
+#[test]
+fn what_was_unsure_is_repeated_after_the_log_is_opened_again() {
+    let mut all = machines();
+    let log = all.log(1);
+    let name = all.on(1, async move { log.append_name() });
+    // Its records reach the leader, and no answer comes back.
+    let deaf =
+        What::Link { from: Nodes::of([0, 2, 3]), to: Nodes::one(1), both: false, does: LinkFault::Cut };
+    all.world.schedule_fault(Fault::new(secs(0), secs(60), deaf));
+    all.run_for(MS);
+    let log = all.log(1);
+    let outcome = all.on(1, async move {
+        let writer = log.clone();
+        let attempt = rt::spawn(async move { writer.append_once(name, &["a"]).await });
+        rt::sleep(100 * MS).await;
+        log.close().await;
+        attempt.await.expect("no panic")
+    });
+    assert_eq!(outcome, Err(LogError::Unsure));
+    all.world.heal();
+    all.open([1], |log| log.voters([0, 1, 2].map(id)));
+    let log = all.log(1);
+    let position = all.on(1, async move { log.append_once(name, &["a"]).await.expect("it is committed") });
+    assert_eq!(positions(&mut all, 0, "a"), [position]);
+}
