@@ -1,4 +1,4 @@
-//! Appends to a replicated log whose outcome is not known, and which are repeated under their names.
+//! Appends to a replicated log whose outcome is not known: they are repeated under their names, or set aside.
 
 use net_sdk::log::{Entry, LogError, Start};
 use net_sdk::{RemoteLog, rt};
@@ -105,4 +105,28 @@ fn what_was_unsure_is_repeated_after_the_log_is_opened_again() {
     let log = all.log(1);
     let position = all.on(1, async move { log.append_once(name, &["a"]).await.expect("it is committed") });
     assert_eq!(positions(&mut all, 0, "a"), [position]);
+}
+
+#[test]
+fn what_the_loser_of_a_partition_wrote_is_set_aside_unless_its_writer_appends_it_again() {
+    for crashes in [false, true] {
+        let mut all = machines();
+        all.append(0);
+        all.world.partition(&[0], &[1, 2, 3], true);
+        let log = all.log(0);
+        all.on(0, async move { drop(log.append("lost").expect("room")) });
+        all.append(1);
+        if crashes {
+            all.crash(0);
+        }
+        all.world.partition(&[0], &[1, 2, 3], false);
+        if crashes {
+            all.start(0);
+            all.open([0], |log| log.voters([0, 1, 2].map(id)));
+        }
+        assert_eq!(positions(&mut all, 0, "lost").len(), usize::from(!crashes));
+        let aside: Vec<_> = all.log(0).aside().into_iter().map(|record| record.value).collect();
+        assert_eq!(aside, ["lost"][..usize::from(crashes)]);
+        assert_eq!(all.status(0).aside, u64::from(crashes));
+    }
 }

@@ -989,7 +989,7 @@ fn a_record_without_a_receipt_does_not_vanish_untold_behind_what_others_have_tri
     net.wait(2_000);
     assert!(net.has_trimmed(1) && net.has_trimmed(2) && net.board.status(0).unsure == 0);
     net.world.heal();
-    net.until("it is told", |board| board.status(0).unsure == 1);
+    net.until("it is told", |board| board.status(0).unsure == 1 && board.status(0).aside == 1);
     net.write(0, 100..101, 0);
     assert!(!net.read(1).0.contains(&999));
 }

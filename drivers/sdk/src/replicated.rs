@@ -23,7 +23,7 @@ use net_proto::time::Instant;
 use net_shell::hub::Notice;
 use net_shell::log::{Group, LogError, Replicating};
 
-use crate::log::{AppendName, Log, Refused, WeakLog, are_no_events};
+use crate::log::{AppendName, Log, Record, Refused, WeakLog, are_no_events};
 use crate::mesh::News;
 use crate::{Mesh, offers, rt};
 
@@ -491,6 +491,21 @@ impl ReplicatedLog {
     /// Who leads, who keeps the log, and how far they are, as this node knows it now.
     pub fn status(&self) -> Status {
         self.group.status()
+    }
+
+    /// The records that this copy has given up without having seen them committed, as when it led on the losing side of a partition and their
+    /// writer is gone; the oldest first, and all with the position 0. They are the newest 4 MiB of those that [`Status::aside`] counts, in at most
+    /// 1,024 batches, and are **only in memory**. One may still be in the log: behind records that this copy has missed, or as its writer comes back.
+    pub fn aside(&self) -> Vec<Record> {
+        let mut all = Vec::new();
+        for run in self.group.aside() {
+            all.extend(run.events().map(|event| Record {
+                position: 0,
+                time: Duration::from_nanos(event.stamp),
+                value: run.share(event.body),
+            }));
+        }
+        all
     }
 
     /// Waits until the leader or a member is other than in `since`; more records do not count. Fails once the log is closed. Dropping the

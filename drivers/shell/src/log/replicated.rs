@@ -64,6 +64,9 @@ pub(super) struct Desk {
     pub(super) outcomes: BTreeMap<u64, Option<Result<u64, LogError>>>,
     /// Position of the last record that readers see.
     pub(super) last: u64,
+    /// What the copy has set aside, and how many records those were when it last had a leader.
+    aside: Vec<Run>,
+    warned: u64,
     name: String,
     /// Which snapshots this copy should hold; which it does, with their bytes, if that is news; and whether those are to stay.
     offers: Offers,
@@ -210,6 +213,11 @@ impl Group {
     pub fn status(&self) -> Status {
         let now = self.0.runtime.now();
         lock(&self.0.state).desk.as_ref().map(|desk| desk.status(now)).unwrap_or_default()
+    }
+
+    /// The records that the copy has [set aside](Status::aside), the oldest first.
+    pub fn aside(&self) -> Vec<Run> {
+        lock(&self.0.state).desk.as_ref().map(|desk| desk.aside.clone()).unwrap_or_default()
     }
 
     /// Waits until the status is so. Fails when the log has ended. Dropping the future has no effect.
@@ -362,6 +370,8 @@ impl Log {
             conditions: BTreeMap::new(),
             outcomes: BTreeMap::new(),
             last: 0,
+            aside: Vec::new(),
+            warned: 0,
             offers: Offers::new(),
             saved: None,
             lends: false,
@@ -621,6 +631,12 @@ impl Task {
         if status.unsure > desk.status.unsure {
             let records = status.unsure - desk.status.unsure;
             tracing::warn!(log = %self.how.name, records, "records that were not confirmed may be missing in a replicated log");
+        }
+        if let Some(runs) = self.copy.poll_aside() {
+            desk.aside = runs;
+        }
+        if status.is_current && mem::replace(&mut desk.warned, status.aside) < status.aside {
+            tracing::warn!(log = %self.how.name, records = status.aside, "records that this copy has not seen committed are set aside");
         }
         if let Some(positions) = status.damaged.first().filter(|_| desk.status.damaged.is_empty()) {
             tracing::warn!(log = %self.how.name, ?positions, "records are damaged, and are taken from other members");

@@ -157,6 +157,13 @@ impl Disk {
         self.mark_summary()
     }
 
+    /// The runs that a write takes away, and that readers have not seen.
+    pub fn replaced_by(&self, write: &Write) -> impl Iterator<Item = &Run> {
+        let stays = if write.anew.is_some() { self.summary.applied } else { write.after };
+        let index = self.recent.0.partition_point(|(first, _)| *first <= stays);
+        self.recent.0.range(index..).map(|(_, run)| run)
+    }
+
     /// Takes a write. Its records can be read at once.
     pub fn write(&mut self, write: Write) {
         let recent = &mut self.recent.0;

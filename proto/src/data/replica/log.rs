@@ -20,6 +20,7 @@ use core::mem;
 use bytes::Bytes;
 use thiserror::Error;
 
+use super::aside::Aside;
 use super::beside::Beside;
 use super::disk::{Disk, Runs, Unsound};
 use super::founding::{Begin, Founding, Stand, Voters};
@@ -190,6 +191,7 @@ pub struct Replicated {
     intake: Intake,
     /// Records of whose outcome it cannot know.
     unsure: u64,
+    aside: Aside,
     /// All first voters have a copy.
     is_founded: bool,
     out: Vec<Out>,
@@ -221,6 +223,7 @@ impl Replicated {
             outbox: Outbox::default(),
             intake: Intake::default(),
             unsure: 0,
+            aside: Aside::default(),
             is_founded: false,
             out: Vec::new(),
             told: VecDeque::new(),
@@ -279,7 +282,7 @@ impl Replicated {
         }
         (status.full, status.damaged) = (self.full(), self.damaged());
         status.folds.extend(self.trimming.snapshots.known.iter().cloned());
-        status.unsure = self.unsure;
+        (status.unsure, status.aside) = (self.unsure, self.aside.records);
         status.is_full = status.full.contains(&self.me);
         status.is_current &= !self.mending.is_renewed;
         status
@@ -446,6 +449,12 @@ impl Replicated {
     #[must_use]
     pub fn poll_event(&mut self) -> Option<Told> {
         self.told.pop_front()
+    }
+
+    /// The records that it has [set aside](Status::aside), if they are others than the last time.
+    #[must_use]
+    pub fn poll_aside(&mut self) -> Option<Vec<Run>> {
+        self.aside.news()
     }
 
     // --- opening
@@ -727,7 +736,13 @@ impl Replicated {
                     }
                     self.send(to, &Message::Frame(frame));
                 }
-                Out::Write(write) => self.disk.write(write),
+                Out::Write(write) => {
+                    // Its own go to the next leader.
+                    for run in self.disk.replaced_by(&write).filter(|run| !self.outbox.has(run)) {
+                        self.aside.keep(run);
+                    }
+                    self.disk.write(write);
+                }
                 Out::Read { to, term, from, through } => {
                     let Some(Other { feed, .. }) = self.others.get_mut(&to) else { continue };
                     if mem::replace(&mut feed.term, term) != term {
@@ -750,12 +765,14 @@ impl Replicated {
                 // A condition that cannot hold makes a read: no record is in doubt.
                 if last != Some(u64::MAX) {
                     self.unsure += u64::from(run.len());
+                    self.aside.keep(&run);
                 }
                 self.told.push_back(Told::Settled(run, Outcome::Unknown));
             }
         }
         while let Some(run) = self.disk.apply(upto) {
             let settled = self.outbox.settle(&run, self.disk.summary.visible);
+            self.aside.settle(&run);
             self.told.push_back(Told::Committed(run));
             self.told.extend(settled.map(|(own, outcome)| Told::Settled(own, outcome)));
         }

@@ -10,6 +10,7 @@
 //! [`Replica`] is one node's part in Raft. It knows positions and terms; records are in the log, which writes and reads them as it is
 //! told. [`Replicated`] is both together, with what lets any member append, and the [`plane`] carries its messages.
 
+mod aside;
 mod beside;
 mod disk;
 mod follow;

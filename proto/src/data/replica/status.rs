@@ -38,6 +38,9 @@ pub struct Status {
     /// How many records that this node appended may be in the log or not, since it opened it: it had sent them, and then missed records
     /// that all have trimmed. Their receipts say so, too.
     pub unsure: u64,
+    /// How many records this copy has given up since it was opened, and has not seen committed: those that it wrote while it was on the losing
+    /// side of a partition, and the [unsure](Self::unsure) ones. It keeps the newest of them aside.
+    pub aside: u64,
     /// Whether its disk has no room, or may not be written. Others go on without it.
     pub is_full: bool,
     /// The members of which that is so, among this one and those that it can talk to.

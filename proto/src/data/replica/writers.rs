@@ -41,6 +41,11 @@ pub enum Outcome {
     Unknown,
 }
 
+/// What tells a submission from all others, in its run and in its refusal.
+pub(super) fn name_of(run: &Run) -> (ProducerId, u64, u64) {
+    (run.producer, run.incarnation, end_of(run))
+}
+
 /// The sequence of a run's last record.
 fn end_of(run: &Run) -> u64 {
     run.seq.saturating_add(u64::from(run.len())).saturating_sub(1)
@@ -62,6 +67,10 @@ impl Outbox {
         self.pending.len()
     }
 
+    pub fn has(&self, run: &Run) -> bool {
+        self.pending.iter().any(|own| name_of(&own.run) == name_of(run))
+    }
+
     pub fn push(&mut self, submission: Submission) {
         self.pending.push_back(submission);
     }
@@ -81,9 +90,8 @@ impl Outbox {
     /// A run is committed; `last` is the position of the last record that readers see then. Whose outcome that is, if any's.
     pub fn settle(&mut self, run: &Run, last: u64) -> Option<(Run, Outcome)> {
         let own = &self.pending.front()?.run;
-        let name = |run: &Run| (run.producer, run.incarnation, end_of(run));
         let outcome = match run.name() {
-            _ if name(own) != name(run) => return None,
+            _ if name_of(own) != name_of(run) => return None,
             "" => Outcome::Committed(last),
             REFUSED => Outcome::Changed(last),
             _ => return None,
