@@ -5,6 +5,7 @@ use std::future::pending;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use net_sdk::db::NetDb;
 use net_sdk::log::{Entry, LogError, Refused, Start};
 use net_sdk::{EntityId, Guard, Invite, Mesh, ReplicatedLog, Right, rt};
 use net_sim::plan::What;
@@ -198,6 +199,47 @@ fn writes_go_on_within_a_second_after_the_leader_died() {
     }
     assert!(board.get().terms >= 4, "each one was followed");
     board.settle(&mut world, 3).unwrap();
+}
+
+/// The story of the demo.
+#[test]
+fn a_database_goes_on_within_a_second_without_its_leader_which_comes_back_and_catches_up() {
+    let open = |all: &mut Machines, host| {
+        let log = all.log(host);
+        all.on(host, async move { NetDb::on(&log).await.expect("it opens") })
+    };
+    for crashes in [false, true] {
+        let mut all = Machines::new(&[""; 3]);
+        all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+        let (db, _leaders, log) = (open(&mut all, 0), open(&mut all, 2), all.log(0));
+        let create = |all: &mut Machines| {
+            let db = db.clone();
+            all.on(0, async move { db.tasks().create("water the plants").await.expect("it is committed") });
+        };
+        all.on(0, async move { log.elect(id(2)).await.expect("it leads") });
+        create(&mut all);
+        let (gone, leader) = (all.world.now(), all.node(2));
+        if crashes {
+            all.crash(2);
+        } else {
+            all.on(2, async move { leader.shutdown_within(Duration::ZERO).await });
+        }
+        create(&mut all);
+        let gap = all.world.now() - gone;
+        assert!(gap < millis(1_000), "{gap:?}; it crashed: {crashes}");
+
+        if !crashes {
+            all.crash(2);
+        }
+        all.start(2);
+        all.open([2], |log| log.voters([0, 1, 2].map(id)));
+        let (db, log) = (open(&mut all, 2), all.log(2));
+        let tasks = all.on(2, async move {
+            let latest = log.latest().await.expect("a majority");
+            db.fold().through(latest).await.expect("it is computed").tasks.len()
+        });
+        assert_eq!(tasks, 2);
+    }
 }
 
 #[test]
