@@ -28,10 +28,11 @@ fn each_record_is_there_once_whatever_breaks() {
     });
 }
 
-/// Every fifth seed begins with one of ten trials.
+/// Every fifth seed begins with one of ten trials. In the last one, the first packet under the keys of two voters is overtaken by
+/// those under their next keys.
 #[test]
 fn a_leader_that_fails_is_replaced_and_a_busy_machine_causes_no_election() {
-    for seed in (4..50).step_by(5) {
+    for seed in (4..50).step_by(5).chain([41_744]) {
         let plan = Plan::quiet("replicas", seed, 4, Duration::ZERO);
         live(&plan).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
     }

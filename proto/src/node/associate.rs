@@ -633,9 +633,9 @@ impl Node {
         if stands.is_some_and(|s| (s.incarnation, s.life) == (half.incarnation, half.life)) {
             let slot = self.join(now, half.peer, epoch)?;
             self.admitted(half.peer, &half.grant);
-            if let (Some(path), Some(session)) = (proven, self.slots[slot as usize].session.as_deref_mut()) {
-                session.proven_at(now, path);
-            }
+            let session = self.slots[slot as usize].session.as_deref_mut()?;
+            session.confirmed_by(index, counter);
+            proven.into_iter().for_each(|path| session.proven_at(now, path));
             if !half.quiet {
                 self.heard_wanted(half.peer, half.incarnation);
             }

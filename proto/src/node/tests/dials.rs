@@ -166,3 +166,29 @@ fn who_is_told_something_now_and_then_is_looked_for_in_time() {
         assert!(took < Duration::from_secs(5), "every {every} ms, after {before}: {took:?}");
     }
 }
+
+/// As over a relay that stands still for a moment, while the peer finds a direct path.
+#[test]
+fn keys_whose_first_packet_is_overtaken_do_not_take_the_place_of_the_next_ones() {
+    let (mut net, peer) = Net::joined();
+    let (stream, entity) = (net.open(0, peer, "s", Mode::Reliable), net.nodes[1].me);
+    let epochs = |net: &Net, at: usize| net.nodes[at].peer_stats(net.peer(at, 1 - at)).unwrap().epochs;
+    let renew = |net: &mut Net, id: u64| {
+        net.command(0, Command::Dial { id, entity, paths: vec![far(1)] });
+        net.run_until(Duration::from_secs(1), |net| epochs(net, 0) == id);
+        net.send(0, peer, stream, &messages(1, 10));
+        net.run(MS);
+    };
+    renew(&mut net, 2);
+    let late = core::mem::take(&mut net.wire);
+    renew(&mut net, 3);
+    net.run(MS * 10);
+    assert_eq!(epochs(&net, 1), 2);
+    net.wire.extend(late);
+    net.run(Duration::from_secs(1));
+    assert_eq!(epochs(&net, 1), 3);
+    net.send(0, peer, stream, &messages(1, 10));
+    net.run(MS * 100);
+    let stats = net.nodes[0].peer_stats(peer).unwrap();
+    assert_eq!((net.count(1), stats.in_flight), (3, 0), "each understands the other");
+}

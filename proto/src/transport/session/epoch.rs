@@ -180,6 +180,15 @@ impl Epochs {
         self.renewed = now;
     }
 
+    /// The peer has left the epoch with this index already: if that was just added and sends, the one before it does again.
+    pub(super) fn pass_over(&mut self, index: u32) {
+        if let [.., before, last] = &mut self.list[..]
+            && last.local_index == index
+        {
+            core::mem::swap(before, last);
+        }
+    }
+
     fn give_back(&mut self, index: u32) {
         if self.retired.len() >= MAX_RETIRED {
             self.retired.pop_front();

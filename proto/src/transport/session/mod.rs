@@ -362,6 +362,14 @@ impl Session {
         self.heard(now);
     }
 
+    /// The keys with this index were added for a packet with this counter. If it was overtaken by one under other keys, the peer has gone on to
+    /// those: it would soon not understand these any more, and this side would forget the ones that it uses.
+    pub fn confirmed_by(&mut self, index: u32, counter: u64) {
+        if counter < self.replay.next() {
+            self.epochs.pass_over(index);
+        }
+    }
+
     /// Whether only the meshes of the two want it, and no application.
     pub const fn is_quiet(&self) -> bool {
         self.epochs.quiet
