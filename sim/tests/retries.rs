@@ -86,6 +86,7 @@ fn what_was_unsure_is_repeated_after_the_log_is_opened_again() {
     let mut all = machines();
     let log = all.log(1);
     let name = all.on(1, async move { log.append_name() });
+    all.append(1);
     // Its records reach the leader, and no answer comes back.
     let deaf =
         What::Link { from: Nodes::of([0, 2, 3]), to: Nodes::one(1), both: false, does: LinkFault::Cut };
