@@ -316,3 +316,42 @@ fn a_fold_waits_for_the_last_holder_of_its_snapshot_however_often_its_copy_is_op
     open(&mut all, 2);
     assert_eq!(all.end(&counted), 103);
 }
+
+/// The only voter has nobody else to wait for.
+#[test]
+fn a_fold_waits_a_while_for_a_learner_that_has_its_snapshot() {
+    let mut all = Machines::new(&[""; 2]);
+    all.open(0..2, |log| log.voters([id(0)]).keep(KEEP));
+    all.append(1);
+    let log = all.log(1);
+    let _fold = all.on(1, async move { log.fold::<Count>().await.expect("there is a state") });
+    fill(&mut all, 0);
+    all.crash(0);
+    let disk = all.world.disk(0, "node/net-logs/orders/snapshots");
+    names(&disk).iter().for_each(|file| disk.put(file, b"damaged"));
+    all.world.partition(&[0], &[1], true);
+    all.start(0);
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    let log = all.log(0);
+    let counted = all.begin(0, count(log));
+    all.run_for(secs(1));
+    all.world.partition(&[0], &[1], false);
+    assert_eq!(all.end(&counted), 101);
+}
+
+#[test]
+fn a_leader_keeps_nothing_for_a_member_whose_disk_refuses_snapshots() {
+    let mut all = Machines::new(&[""; 2]);
+    let _fold = found(&mut all);
+    fill(&mut all, 0);
+    let refusing = all.world.disk(1, "node/net-logs/orders/snapshots");
+    refusing.resize(0);
+    all.open([1], |log| log.voters([id(0)]).keep(KEEP));
+    all.run_for(secs(2));
+    fill(&mut all, 0);
+    let disk = all.world.disk(0, "node/net-logs/orders");
+    all.world.eventually(secs(10), "the leader trims", |_| files(&disk) <= 8).unwrap();
+    refusing.resize(1 << 30);
+    let log = all.log(1);
+    assert_eq!(all.on(1, count(log)), 200);
+}

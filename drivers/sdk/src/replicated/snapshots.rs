@@ -29,6 +29,8 @@ use crate::{Mesh, rt};
 const AGAIN: Duration = Duration::from_secs(1);
 /// After so many attempts a copy is opened without the snapshots that it cannot read.
 const TRIES: u8 = 10;
+/// So long after a copy is opened its learners have said what they hold, if they are there: lanes are tried at least every 6.4 s.
+const LEARNERS: Duration = Duration::from_secs(10);
 /// A fetch that makes no progress for so long gives way to that of another snapshot.
 const STALL: Duration = Duration::from_secs(30);
 /// So long after the log was opened, it keeps the records for the folds that were open when its program ended.
@@ -45,6 +47,8 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         port: Port::new(&mesh.inner.builtin),
         group: group.clone(),
         shelf: shelf.clone(),
+        me: mesh.id(),
+        opened: mesh.rt().now(),
         tells,
         held: BTreeMap::new(),
         sizes: BTreeMap::new(),
@@ -111,6 +115,8 @@ struct Keeper {
     port: Port<Exchange>,
     group: Group,
     shelf: Shelf,
+    me: EntityId,
+    opened: rt::Instant,
     tells: Sender<News>,
     /// By the name of the fold: what is durable,
     held: BTreeMap<String, (Saved, Option<Running>)>,
@@ -502,7 +508,12 @@ impl Keeper {
         let offered = || offers.keys().filter(|saved| saved.name == name);
         let is_used = offered().chain(self.held(name)).any(|saved| saved.form != Form::Forgotten);
         // A majority knows whether there is such a fold. But of the majority that had its snapshot, only one may still have it.
-        let is_sure = if is_used { heard == voters } else { 2 * heard > voters };
+        // A learner may have it, too. Those stay members when they have left for good, so they are not waited for without end.
+        let awaits_learner = || {
+            rt::now() < self.opened + LEARNERS
+                && self.group.status().members.iter().any(|member| !member.votes && member.node != self.me)
+        };
+        let is_sure = if is_used { heard == voters && !awaits_learner() } else { 2 * heard > voters };
         offered().any(|saved| saved.covers() >= lacks.unwrap_or(1)) || lacks.is_some() && !is_sure
     }
 }

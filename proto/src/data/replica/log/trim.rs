@@ -128,7 +128,7 @@ impl Replicated {
         self.settle(now);
     }
 
-    /// Whether the disk has just refused a snapshot that was fetched. Meanwhile no other copy holds its snapshots back because this one misses them.
+    /// Whether the disk has just refused a snapshot that was fetched. Meanwhile no other copy holds its snapshots back for this one.
     pub fn handle_refused(&mut self, now: Instant, is_refused: bool) {
         self.trimming.is_refused = is_refused;
         self.settle(now);
@@ -223,7 +223,8 @@ impl Replicated {
         let mut is_needed = false;
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.feed.is_behind) {
             other.feed.is_behind = !replica.lead.matched(node).is_some_and(has_caught_up);
-            is_needed |= other.feed.is_behind && replica.is_leader() && replica.hears(node);
+            let can_catch_up = replica.hears(node) && other.room != Room::OnlyRecords;
+            is_needed |= other.feed.is_behind && replica.is_leader() && can_catch_up;
         }
         let can_fetch = |node: &EntityId| {
             replica.hears(node) && self.others.get(node).is_some_and(|it| it.room == Room::Enough)
