@@ -391,6 +391,57 @@ impl World {
 pub fn run(seed: u64) -> (usize, u64) {
     let mut world = World::new(seed);
     world.run(FAULTS);
+    end(world)
+}
+
+/// Five voters that have had no faults so far, of which node 0 leads.
+fn five_voters(seed: u64) -> World {
+    let mut world = World::new(seed);
+    world.events.retain(|_, event| !matches!(event, Event::Fault));
+    world.run(2_000);
+    let aim = (0..NODES).map(|node| (id(node), true)).collect();
+    world.act(0, |replica, now, out| replica.set_members(now, aim, out).expect("it leads"));
+    world.run(2_000);
+    assert!(
+        world
+            .nodes
+            .iter()
+            .all(|node| node.replica.members().list.iter().filter(|it| it.votes).count() == NODES)
+    );
+    world
+}
+
+/// Two of five voters lose their files while records come, at once or while the first one is being replaced.
+pub fn wipe_two(seed: u64) {
+    let mut world = five_voters(seed);
+    let one = world.random.below(NODES as u64) as usize;
+    let other = (one + 1 + world.random.below(NODES as u64 - 1) as usize) % NODES;
+    for node in [one, other] {
+        world.crash(node, true);
+        let pause = world.pick(&[0, 30, 150, 300, 800]);
+        world.run(pause);
+    }
+    end(world);
+}
+
+/// The leader of five hears two others, one of which has lost its files, and has a change of the members under way. The other one hears
+/// all.
+pub fn strand_the_leader() {
+    let mut world = five_voters(0);
+    world.crash(1, true);
+    world.join(0, 1);
+    [3, 4].into_iter().for_each(|other| world.part(0, other));
+    let aim = (0..NODES).map(|node| (id(node), true)).collect();
+    world.act(0, |replica, now, out| replica.set_members(now, aim, out).expect("it leads"));
+    world.run(1_000);
+    let before = world.promises.last();
+    world.run(10_000);
+    assert!(world.promises.last() > before, "nothing is committed, though three voters hear each other");
+    end(world);
+}
+
+/// Faults end, and all have to agree. What there has been: elections, and committed records.
+fn end(mut world: World) -> (usize, u64) {
     world.heal();
     let before = world.promises.last();
     world.run(10_000);

@@ -135,7 +135,7 @@ impl Replica {
     pub(super) fn go_on_leading(&mut self, now: Instant, out: &mut Vec<Out>) {
         self.count(out);
         let has_left = !self.is_voter(self.kept.replica) && self.committed >= self.kept.newest().0;
-        if has_left || !self.hears_majority() {
+        if has_left || !self.hears_majority() || self.is_stranded() {
             return self.stop(out);
         }
         if self.may_change()
@@ -162,6 +162,22 @@ impl Replica {
             self.feed(node, out);
         }
         self.let_go(out);
+    }
+
+    /// Whether the node of this member has another copy now: then that one is gone for ever.
+    fn is_gone(&self, member: &Member) -> bool {
+        let now = self.lead.progress.get(&member.node);
+        member.node != self.me && now.is_some_and(|now| ![0, member.replica].contains(&now.replica))
+    }
+
+    /// Whether those that it hears are a majority only with copies that are gone, and it cannot take these out before it has committed
+    /// more. Another node may hear enough of the others.
+    fn is_stranded(&self) -> bool {
+        let voters = || self.members().voters();
+        let counts =
+            |voter: &&Member| voter.node == self.me || self.hears(&voter.node) && !self.is_gone(voter);
+        self.committed < self.lead.begins.max(self.kept.newest().0)
+            && 2 * voters().filter(counts).count() <= voters().count()
     }
 
     // --- records
@@ -306,10 +322,6 @@ impl Replica {
             |node: &EntityId| self.lead.progress.get(node).filter(|progress| progress.replica != 0);
         let wanted = |node: &EntityId| aim.iter().find(|(other, _)| other == node).map(|(_, votes)| *votes);
         let mut next = list.clone();
-        // A copy whose node has another one now is gone for ever.
-        let is_gone = |member: &Member| {
-            member.node != self.me && progress(&member.node).is_some_and(|now| now.replica != member.replica)
-        };
         // Whoever comes learns first, and votes when it has this list. It may never have all that is committed: a node that is further
         // away than the voters lags for as long as records come.
         let listed = self.lead.begins.max(self.kept.newest().0);
@@ -336,7 +348,7 @@ impl Replica {
             let rest = list.iter().filter(|other| other.votes && other.node != member.node);
             !member.votes || 2 * rest.clone().filter(|other| is_there(&other.node)).count() > rest.count()
         };
-        if let Some(index) = list.iter().position(is_gone) {
+        if let Some(index) = list.iter().position(|member| self.is_gone(member)) {
             next.remove(index);
         } else if let Some((node, replica)) = new {
             next.push(Member { node, replica, votes: false });
