@@ -3,6 +3,8 @@
 // Which bug is planted is a setting of the process, so one test tries all, and the others are not run beside it.
 #![cfg_attr(feature = "planted", allow(dead_code))]
 
+mod cases;
+mod exhaust;
 mod node;
 mod orders;
 mod stories;
@@ -35,14 +37,26 @@ fn no_random_order_breaks_a_promise() {
     orders::walks(0..2_000, SOME);
 }
 
-/// Somebody stands for election and may get a record, or two timers fire; nothing crashes, is wiped or is cut. Both searches stop at
-/// their cap with states left over, so longer orders are not tried.
 #[cfg_attr(not(feature = "planted"), test)]
-fn the_first_states_of_an_election_without_faults_break_no_promise() {
-    let none = Limits { timers: 0, records: 0, crashes: 0, wipes: 0, cuts: 0 };
-    for limits in [Limits { timers: 1, records: 1, ..none }, Limits { timers: 2, ..none }] {
-        println!("{} states", orders::shortest(limits, 20_000));
-    }
+fn two_of_five_voters_that_lose_their_files_come_back() {
+    (0..30).for_each(storm::wipe_two);
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_leader_whose_majority_rests_on_a_wiped_node_makes_way() {
+    storm::strand_the_leader();
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn no_order_within_small_limits_breaks_a_promise() {
+    cases::small().iter().for_each(exhaust::search);
+}
+
+#[cfg(not(feature = "planted"))]
+#[test]
+#[ignore = "goes through ten million states"]
+fn no_order_within_larger_limits_breaks_a_promise() {
+    cases::large().iter().for_each(exhaust::search);
 }
 
 #[cfg(feature = "planted")]
@@ -63,5 +77,26 @@ fn planted_bugs_are_found() {
         let is_found = finds();
         choose(Bug::None);
         assert!(is_found, "{name} is not found");
+    }
+
+    // The search finds each by itself, from a start that was reached without the bug.
+    let cases: Vec<_> = cases::small().into_iter().chain(cases::large()).collect();
+    for (bug, name) in [
+        (Bug::GrantUnsynced, "second candidate"),
+        (Bug::CopyUnsynced, "two crashes"),
+        (Bug::OldTermCounted, "two ends"),
+        (Bug::PlaceIgnored, "two ends"),
+        (Bug::WipedVotes, "record"),
+        (Bug::LearnerCounted, "one voter stays"),
+        (Bug::HandOverStays, "hand-over"),
+    ] {
+        let case = cases.iter().find(|case| case.name == name).expect("a case");
+        choose(bug);
+        let failure = catch_unwind(AssertUnwindSafe(|| exhaust::search(case))).err();
+        choose(Bug::None);
+        // A search that does not end, or misses a sight, names its case. That is no broken promise.
+        let is_found =
+            failure.is_some_and(|why| why.downcast_ref::<String>().is_none_or(|why| !why.starts_with(name)));
+        assert!(is_found, "`{name}` does not find {bug:?}");
     }
 }

@@ -27,7 +27,7 @@ pub fn place(id: EntityId) -> usize {
 type Record = (u64, Run);
 
 /// What is in a log.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Disk {
     /// The last position that is gone.
     pub base: u64,
@@ -74,7 +74,7 @@ impl Disk {
 }
 
 /// What all nodes together promise. Panics when a promise is broken.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Promises {
     /// Who led in each term.
     leaders: BTreeMap<u64, usize>,
@@ -82,6 +82,8 @@ pub struct Promises {
     written: BTreeMap<(u64, u64), Run>,
     /// What is committed.
     pub committed: BTreeMap<u64, Record>,
+    /// How far that went in each term.
+    reached: BTreeMap<u64, u64>,
 }
 
 impl Promises {
@@ -95,7 +97,12 @@ impl Promises {
 
     /// Whether a log has all that is committed.
     pub fn are_in(&self, disk: &Disk) -> bool {
-        self.committed.range(disk.base + 1..).all(|(at, record)| disk.at(*at) == Some(record))
+        self.are_in_through(u64::MAX, disk)
+    }
+
+    fn are_in_through(&self, last: u64, disk: &Disk) -> bool {
+        let mut records = self.committed.range(disk.base + 1..).take_while(|(at, _)| **at <= last);
+        records.all(|(at, record)| disk.at(*at) == Some(record))
     }
 
     fn write(&mut self, write: &Write, view: &Disk) {
@@ -106,7 +113,9 @@ impl Promises {
         }
     }
 
-    fn commit(&mut self, upto: u64, node: usize, view: &Disk) {
+    fn commit(&mut self, upto: u64, term: u64, node: usize, view: &Disk) {
+        let reached = self.reached.entry(term).or_default();
+        *reached = upto.max(*reached);
         let first = self.last().min(upto.saturating_sub(50)).max(view.base) + 1;
         for position in first..=upto {
             let record = view.at(position).expect("what is committed is there");
@@ -118,14 +127,20 @@ impl Promises {
     fn lead(&mut self, term: u64, node: usize, view: &Disk) {
         let is_new = !self.leaders.contains_key(&term);
         assert_eq!(*self.leaders.entry(term).or_insert(node), node, "two leaders of term {term}");
-        assert!(!is_new || self.are_in(view), "leader {node} of term {term} lacks what is committed");
+        // A vote may arrive when a later term has committed more. Who is elected by it can commit nothing.
+        let last = self.reached.range(..=term).map(|(_, last)| *last).max().unwrap_or(0);
+        assert!(
+            !is_new || self.are_in_through(last, view),
+            "leader {node} of term {term} lacks what is committed"
+        );
     }
 }
 
 impl Hash for Promises {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.leaders.hash(state);
-        self.committed.len().hash(state);
+        self.written.keys().for_each(|place| place.hash(state));
+        self.reached.hash(state);
     }
 }
 
@@ -139,7 +154,7 @@ pub enum Effect {
 }
 
 /// A node.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Node {
     me: usize,
     pub replica: Replica,
@@ -179,7 +194,7 @@ impl Node {
                     let runs = self.view.read(from, through);
                     effects.push(Effect::Read(In::Read { to, term, from, runs }));
                 }
-                Out::Committed(upto) => promises.commit(upto, self.me, &self.view),
+                Out::Committed(upto) => promises.commit(upto, self.replica.term(), self.me, &self.view),
             }
         }
         if self.replica.is_leader() {

@@ -1,11 +1,10 @@
 //! Three nodes that keep a log, and one that may learn, in many orders of events: which frame arrives next, which write is durable, who
 //! stands for election, and when somebody loses its power, its files or its connections. Nothing depends on time.
 
-use std::collections::{BTreeSet, VecDeque};
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::collections::VecDeque;
 use std::ops::Range;
 
-use net_proto::bus::mesh::RunBuilder;
+use net_proto::bus::mesh::{Run, RunBuilder};
 use net_proto::bus::{EventId, ProducerId};
 use net_proto::codec::Wire;
 use net_proto::entropy::Entropy;
@@ -19,7 +18,7 @@ const NODES: usize = 4;
 const VOTERS: usize = 3;
 
 /// How often something may happen besides what the nodes do by themselves.
-#[derive(Clone, Copy, Hash)]
+#[derive(Clone, Copy)]
 pub struct Limits {
     /// Somebody stands for election.
     pub timers: u8,
@@ -50,7 +49,7 @@ pub enum Step {
 pub struct State {
     pub nodes: Vec<Node>,
     pub links: [[VecDeque<Vec<u8>>; NODES]; NODES],
-    promises: Promises,
+    pub promises: Promises,
     left: Limits,
     records: u64,
 }
@@ -83,7 +82,7 @@ impl State {
         }
     }
 
-    fn feed(&mut self, node: usize, input: In) {
+    pub fn feed(&mut self, node: usize, input: In) {
         self.act(node, |replica, out| replica.handle(Instant::ZERO, input, out));
     }
 
@@ -123,11 +122,9 @@ impl State {
     /// A leader gets a record.
     pub fn record(&mut self, node: usize) {
         self.records += 1;
-        let id = EventId { producer: ProducerId(1), incarnation: 1, shard: 0, seq: 1_000 + self.records };
-        let mut run = RunBuilder::new(id, 0);
-        assert!(run.push(id, 0, b"a record"));
+        let run = record(1_000 + self.records);
         self.act(node, |replica, out| {
-            replica.append(Instant::ZERO, [run.finish()].into(), out).expect("it leads, and takes records");
+            replica.append(Instant::ZERO, [run].into(), out).expect("it leads, and takes records");
         });
     }
 
@@ -229,6 +226,14 @@ impl State {
     }
 }
 
+/// A record, alone in its run.
+pub fn record(seq: u64) -> Run {
+    let id = EventId { producer: ProducerId(1), incarnation: 1, shard: 0, seq };
+    let mut run = RunBuilder::new(id, 0);
+    assert!(run.push(id, 0, b"a record"));
+    run.finish()
+}
+
 fn others(node: usize) -> impl Iterator<Item = usize> {
     (0..NODES).filter(move |other| *other != node)
 }
@@ -248,27 +253,4 @@ pub fn walks(seeds: Range<u64>, limits: Limits) {
             state.step(steps[random.below(steps.len() as u64) as usize]);
         }
     }
-}
-
-/// The shortest orders of events, breadth first. It stops without failing once it has seen `most` different states, and answers how many
-/// it saw: only fewer than `most` means that these were all.
-pub fn shortest(limits: Limits, most: usize) -> usize {
-    let (mut seen, mut next) = (BTreeSet::new(), VecDeque::from([State::new(limits)]));
-    while let Some(state) = next.pop_front().filter(|_| seen.len() < most) {
-        if state.is_quiet() {
-            state.clone().agree();
-        }
-        let mut steps = state.steps();
-        steps.dedup();
-        for step in steps {
-            let mut after = state.clone();
-            after.step(step);
-            let mut hasher = DefaultHasher::new();
-            (&after.nodes, &after.links, &after.promises, after.left).hash(&mut hasher);
-            if seen.insert(hasher.finish()) {
-                next.push_back(after);
-            }
-        }
-    }
-    seen.len()
 }

@@ -47,8 +47,13 @@ fn sync(state: &mut State, node: usize) {
     talk(state, [node, node], &[node], |_| false);
 }
 
-/// A record of an earlier term is on two of three disks, and is replaced all the same.
-pub fn what_an_earlier_term_left_may_be_replaced() {
+/// Nobody leads, as the leader has just started again.
+pub fn without_a_leader() -> State {
+    State::new(NONE)
+}
+
+/// Nodes 0 and 2 have different records at their last position, and node 0 has just been elected once more.
+pub fn with_two_ends() -> State {
     let mut state = State::new(NONE);
     let position = last(&state, 0) + 1;
     // Each leads for a moment, and writes a first record that nobody else gets.
@@ -58,9 +63,16 @@ pub fn what_an_earlier_term_left_may_be_replaced() {
         state.crash(node, false);
         assert_eq!(last(&state, node), position);
     }
-    // The first one gives its record to the one in the middle, but not yet one of its present term.
     assert!(elect(&mut state, 0, 1, &[0, 1]));
     sync(&mut state, 0);
+    state
+}
+
+/// A record of an earlier term is on two of three disks, and is replaced all the same.
+pub fn what_an_earlier_term_left_may_be_replaced() {
+    let mut state = with_two_ends();
+    let position = last(&state, 2);
+    // The first one gives its record to the one in the middle, but not yet one of its present term.
     talk(&mut state, [0, 1], &[0, 1], |state| state.nodes[1].synced.last() >= position);
     while !state.links[1][0].is_empty() {
         state.step(Step::Frame(1, 0));
@@ -79,11 +91,17 @@ pub fn a_vote_that_was_not_synced_was_not_given() {
     state.agree();
 }
 
-/// A leader with all that is committed gets a record.
-fn with_a_record() -> State {
+/// Node 0 leads, and all have everything.
+pub fn at_rest() -> State {
     let mut state = State::new(NONE);
     assert!(elect(&mut state, 0, 1, &[0, 1]));
     state.agree();
+    state
+}
+
+/// That leader gets a record.
+pub fn with_a_record() -> State {
+    let mut state = at_rest();
     state.record(0);
     state
 }
@@ -110,9 +128,7 @@ pub fn who_lost_its_files_does_not_vote() {
 
 /// A record is on two disks, but one of them only learns.
 pub fn who_learns_does_not_count() {
-    let mut state = State::new(NONE);
-    assert!(elect(&mut state, 0, 1, &[0, 1]));
-    state.agree();
+    let mut state = at_rest();
     let aim = (0..4).map(|node| (id(node), node < 3)).collect();
     state.act(0, |replica, out| replica.set_members(Instant::ZERO, aim, out).expect("it leads"));
     state.agree();
