@@ -180,7 +180,8 @@ fn who_starts_hears_what_a_forgotten_member_revoked() {
         let office = office().await;
         let join = joins(3);
         let (foreman, a) = (member(&office, 3, &join).await, member(&office, 4, &joins(4)).await);
-        let upper = id(9).grant(id(3).id()).in_mesh(a.mesh_id()).read("plant/*").hops(1);
+        let ops = id(9);
+        let upper = ops.grant(id(3).id()).in_mesh(a.mesh_id()).read("plant/*").hops(1);
         let upper = upper.issue(rt::unix()).unwrap();
         let lower = id(3).grant(a.id()).read("plant/*").under(&upper).issue(rt::unix()).unwrap();
         a.show(&lower).await.unwrap();
