@@ -395,11 +395,13 @@ impl Authority {
         {
             self.line.remove(&place);
         }
+        // One that brings a worthless grant never counted, and any member can make up issuers of these.
+        let is_bare = self.root.is_none() || said.body.is_empty();
         if said.kind == VOID
             && !self.decides(&said.issuer)
             && let Some(over) = Over::from_key(&said.key)
             && let Some(serial) = self.voids.remove(&(said.issuer, over))
-            && self.place(said).is_none()
+            && is_bare
         {
             let matters = self.rests_on(&said.issuer);
             let latest = self.heard.saturating_add(SKEW.as_micros() as u64);

@@ -386,6 +386,18 @@ fn no_crowd_makes_a_node_forget_what_was_revoked() {
     assert_eq!([NOW, NOW + 1].map(may), [Err(No::Revoked), Ok(())]);
 }
 
+/// The book refuses them at once. If they were remembered, enough of them would end all that was passed on below a guard's key.
+#[test]
+fn nothing_stays_of_voids_that_bring_a_worthless_grant() {
+    let mut authority = authority();
+    let borrowed = who(1).grant(who(2).id()).join().issue(at(NOW)).unwrap();
+    let said = Issuer::new(mesh(), who(3)).issue(NOW, VOID, b"", 60, &borrowed.to_vec()).unwrap();
+    authority.hear(NOW, &said);
+    assert!(!authority.is_deputy(&said));
+    authority.forget(&said);
+    assert!(authority.voids.is_empty() && authority.orphans.is_empty());
+}
+
 /// Somebody between them guards another name.
 #[test]
 fn who_passed_on_a_right_ends_it_whoever_passed_it_on_after_that() {
