@@ -267,3 +267,37 @@ fn without_a_root_a_subscriber_reads_only_whom_it_lets_host() {
         holds(diary.all() == ["2"], format!("{:?}", diary.all()))
     });
 }
+
+/// A key that nobody knows.
+fn made_up(n: u32) -> Identity {
+    let mut seed = [200; 32];
+    seed[..4].copy_from_slice(&n.to_le_bytes());
+    Identity::from_seed(&seed)
+}
+
+/// A node that leaves says at once all that it has held back.
+#[test]
+fn voids_of_made_up_keys_do_not_hold_up_what_a_node_revokes() {
+    run("made_up_keys", || async {
+        let office = office().await;
+        let (b, a) = (member(&office, 2, &joins(2)).await, member(&office, 4, &joins(4)).await);
+        let reads = |by: &Identity| by.grant(a.id()).in_mesh(a.mesh_id()).read("plant/*").issue(rt::unix());
+        let plant = b.channel("plant/*").guarded_by(id(9).id()).open().await.unwrap();
+        let grant = reads(&id(9)).unwrap();
+        a.show(&grant).await.unwrap();
+        let liar = member(&office, 5, &joins(5)).await;
+        rt::sleep(secs(2)).await;
+        let diary = listen(a.subscribe("plant/*").await.unwrap());
+        for key in (0..200).map(made_up) {
+            drop(liar.revoke_grant(&key, &reads(&key).unwrap()).await.unwrap());
+        }
+        _ = liar.shutdown().await;
+        plant.publish("plant/7", &1).unwrap();
+        rt::sleep(secs(2)).await;
+        let _revoked = office.revoke_grant(&id(9), &grant).await.unwrap();
+        rt::sleep(secs(2)).await;
+        plant.publish("plant/7", &2).unwrap();
+        rt::sleep(secs(2)).await;
+        holds(diary.all() == ["1"], format!("{:?}", diary.all()))
+    });
+}

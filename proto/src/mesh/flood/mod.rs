@@ -352,7 +352,12 @@ impl Flood {
         self.look_at_clock(now, wall);
         let changes = self.book.tell(said);
         if let Some(slot) = self.changed(changes) {
-            self.announce(now, &slot, Seats::default(), false);
+            // Made-up keys can use up what strangers may say together, but only neighbours bring those.
+            if self.book.get(&slot).is_some_and(|said| self.is_strange(said)) {
+                self.spread(now, &slot, &Seats::default(), false);
+            } else {
+                self.announce(now, &slot, Seats::default(), false);
+            }
         }
     }
 
