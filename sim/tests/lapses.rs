@@ -301,3 +301,35 @@ fn voids_of_made_up_keys_do_not_hold_up_what_a_node_revokes() {
         holds(diary.all() == ["1"], format!("{:?}", diary.all()))
     });
 }
+
+/// Such voids are taken only from members, and stay when these are gone. A void is dated as late as the root's part of the grant, whose
+/// signature nobody looks at for that.
+async fn dated_ahead(each: u32) -> Verdict {
+    let office = office().await;
+    let far = id(1).grant(id(8).id()).read("x").hops(1).issue(rt::unix() + secs(1_000 * 86_400)).unwrap();
+    for n in [4, 5] {
+        let liar = member(&office, n, &joins(n)).await;
+        for to in (0..each).map(made_up) {
+            let grant = id(n).grant(to.id()).read("x").under(&far).issue(rt::unix()).unwrap();
+            drop(liar.revoke_grant(&id(n), &grant).await.unwrap());
+        }
+        _ = liar.shutdown().await;
+        rt::sleep(secs(2)).await;
+        drop(office.revoke(&id(1), id(n).id()).await.unwrap());
+    }
+    rt::sleep(secs(2)).await;
+    let began = rt::now();
+    let _newcomer = member(&office, 2, &joins(2)).await;
+    let took = rt::now().since(began);
+    holds(took < secs(3), format!("it took {took:?} to start"))
+}
+
+#[test]
+fn voids_that_a_newcomer_does_not_take_do_not_hold_up_its_start() {
+    run("one_void_dated_ahead", || dated_ahead(1));
+}
+
+#[test]
+fn nor_do_more_of_them_than_can_wait() {
+    run("many_voids_dated_ahead", || dated_ahead(300));
+}

@@ -236,6 +236,8 @@ pub struct Flood {
     speakers: Speakers,
     /// When keys that are no member's have saved up again all that they may say together.
     strange: Option<Instant>,
+    /// Voids of such keys were dropped, as too many waited.
+    strays: bool,
     load: Load,
     /// Issuers that say nothing any more, and when they have saved up again what they may say.
     spent: BTreeSet<(Instant, EntityId)>,
@@ -268,6 +270,7 @@ impl Flood {
             release: BTreeSet::new(),
             speakers: Speakers::new(),
             strange: None,
+            strays: false,
             load: Load::NONE,
             spent: BTreeSet::new(),
             round: None,
@@ -668,19 +671,29 @@ impl Flood {
         let most = share(MAX_WAITING, self.links.len());
         let Some(link) = self.links.get_mut(&seat) else { return };
         let node = Slot::of(&said.issuer, NODE, b"");
+        let comes = |node: Slot| self.checks.values().any(|brought| brought.slot == node);
+        // A void is given behind the `node` of its issuer, and may have outlasted that: to ask for either would never end.
+        let is_stray =
+            |said: &Statement| self.book.is_bare(said) && !comes(Slot::of(&said.issuer, NODE, b""));
+        let asks = !is_stray(&said);
         link.waiting_bytes += said.to_vec().len();
         link.waiting.push_back((said, why));
         while link.waiting_bytes > most
             && let Some((oldest, _)) = link.waiting.pop_front()
         {
             link.waiting_bytes -= oldest.to_vec().len();
-            self.wanted.offer(seat, oldest.slot(), version(oldest.rank()), now + PERIOD);
+            if is_stray(&oldest) {
+                self.strays = true;
+            } else {
+                self.wanted.offer(seat, oldest.slot(), version(oldest.rank()), now + PERIOD);
+            }
             if !link.waiting.iter().any(|(said, _)| said.issuer == oldest.issuer) {
                 self.wanted.spare(seat, &Slot::of(&oldest.issuer, NODE, b""));
             }
         }
-        let comes = self.checks.values().any(|brought| brought.slot == node);
-        self.wanted.need(seat, node, if comes { now + NOTE_WAIT } else { now });
+        if asks {
+            self.wanted.need(seat, node, if comes(node) { now + NOTE_WAIT } else { now });
+        }
     }
 
     /// Whether the source of what stands in a slot is gone: nobody brings the next news unasked.

@@ -16,6 +16,11 @@ impl Flood {
     pub fn name(&mut self, now: Instant, key: EntityId) {
         if self.book.name(key) {
             self.admit(now, &key);
+            if core::mem::take(&mut self.strays) {
+                // Some of them may be among those that were dropped.
+                self.links.keys().for_each(|seat| self.turns.again(*seat));
+                self.pass_turn(now);
+            }
         }
     }
 
