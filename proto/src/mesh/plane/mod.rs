@@ -960,6 +960,8 @@ impl Plane for MeshPlane {
     fn leave(&mut self, now: Instant) {
         self.now = now;
         self.own.leave();
+        // A void on which no answer here rests has waited for the next review.
+        self.unkept |= self.bound.is_some();
     }
 
     fn owes(&self) -> bool {

@@ -403,6 +403,20 @@ fn made_up_deputies_keep_no_void_of_one_that_the_root_named_from_the_disk() {
     assert_eq!((held.first(), held.len()), (Some(&void), 2));
 }
 
+#[test]
+fn a_node_that_ends_writes_the_voids_that_changed_no_answer() {
+    let grant = root().grant(identity(3).id()).join().issue(NOON).unwrap();
+    let mut node = Alone::new(3, &grant, Disk::new());
+    node.wait(Duration::from_secs(70));
+    let wall = node.unix().as_micros() as Micros;
+    let said = Issuer::new(mesh(), identity(4)).issue(wall, VOID, b"", 86_400, &[]).unwrap();
+    node.hear(&said);
+    node.plane.leave(node.now);
+    node.run();
+    let again = Alone::new(3, &grant, node.desk.disk);
+    assert_eq!(again.plane.flood.book().get(&said.slot()), Some(&said));
+}
+
 /// Voids of single grants last for a year.
 #[test]
 fn neighbours_that_tell_a_later_time_keep_no_revocation_from_a_node() {
