@@ -313,6 +313,15 @@ impl Store {
         }
     }
 
+    /// All is [restored](Self::restore). Events that had given way before came no later than the oldest that is there: who wants that one
+    /// may have wanted them, too.
+    pub fn restored(&mut self) {
+        for kept in self.shards.values_mut().filter(|kept| kept.base > 1) {
+            let oldest = kept.runs.front().map(|lain| lain.came);
+            kept.gone = kept.gone.filter(|gone| *gone > Came::MIN).or(oldest);
+        }
+    }
+
     /// The next event of a shard gets this number. Those that are left out are gone.
     pub fn resume(&mut self, shard: Shard, next: u64) {
         let kept = self.shards.entry(shard).or_insert_with(Kept::empty);

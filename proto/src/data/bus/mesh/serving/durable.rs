@@ -348,6 +348,7 @@ impl Serving {
         let Some(shelf) = self.disks.all.get_mut(name) else { return };
         let Stage::Opening(opening) = mem::replace(&mut shelf.stage, Stage::Open) else { return };
         let Opening { call, hosting, mut store, major, groups, .. } = *opening;
+        store.restored();
         if let Some(major) = major {
             store.continues(major);
         }

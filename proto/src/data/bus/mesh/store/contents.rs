@@ -65,11 +65,8 @@ impl Store {
                 }
             }
             runs.into_iter().filter(is_sound).for_each(|run| self.restore(now, unix, shard, run));
-            if let Some(kept) = self.shards.get_mut(&shard).filter(|kept| kept.base > 1) {
-                // No later than that.
-                kept.gone = kept.runs.front().map(|lain| lain.came);
-            }
         }
+        self.restored();
         for ((from, producer, incarnation, shard), high) in contents.lives {
             self.had(from, (producer, incarnation), shard, high);
         }

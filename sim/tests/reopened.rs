@@ -1,0 +1,50 @@
+//! What a subscriber hears of a channel that is closed and opened again.
+
+use std::time::Duration;
+
+use net_sdk::channel::{Item, Subscription};
+use net_sdk::rt;
+
+use crate::common::machines::Machines;
+use crate::common::secs;
+
+/// Two machines, and a subscription at the first one.
+fn subscribed(names: &'static str) -> (Machines, Subscription) {
+    let mut all = Machines::new(&["", ""]);
+    all.run_for(secs(5));
+    let mesh = all.node(0);
+    let items = all.on(0, async move { mesh.subscribe(names).await.unwrap() });
+    (all, items)
+}
+
+/// Events and losses, until nothing has come for so long.
+async fn read(mut items: Subscription, quiet: Duration) -> Vec<Item> {
+    let mut heard = Vec::new();
+    while let Ok(Some(item)) = rt::timeout(quiet, items.next()).await {
+        if matches!(item, Item::Event(_) | Item::Lost { .. }) {
+            heard.push(item);
+        }
+    }
+    heard
+}
+
+/// The oldest event that is kept is the first of its file, so the disk has nothing of those before.
+#[test]
+fn a_subscriber_hears_what_a_durable_channel_discarded_before_it_was_opened_again() {
+    let (mut all, items) = subscribed("plant");
+    let mesh = all.node(1);
+    let _plant = all.on(1, async move {
+        let opening = || mesh.channel("plant").durable().keep(2, 2 << 20);
+        let plant = opening().open().await.unwrap();
+        for _ in 0..20 {
+            plant.publish_bytes("plant", vec![7; 600_000]).unwrap();
+            plant.stored().await.unwrap();
+        }
+        rt::sleep(secs(5)).await;
+        drop(plant);
+        opening().open().await.unwrap()
+    });
+    let heard = all.on(0, read(items, secs(10)));
+    let is_told = matches!(&heard[..], [Item::Lost { to, .. }, _, _] if to.minor == 18);
+    assert!(is_told, "{} items, and no loss of the first 18 events", heard.len());
+}
