@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use net_sdk::channel::{Item, Subscription};
 use net_sdk::rt;
+use net_sim::LinkConfig;
 
 use crate::common::machines::Machines;
-use crate::common::secs;
+use crate::common::{MS, secs};
 
 /// Two machines, and a subscription at the first one.
 fn subscribed(names: &'static str) -> (Machines, Subscription) {
@@ -47,4 +48,32 @@ fn a_subscriber_hears_what_a_durable_channel_discarded_before_it_was_opened_agai
     let heard = all.on(0, read(items, secs(10)));
     let is_told = matches!(&heard[..], [Item::Lost { to, .. }, _, _] if to.minor == 18);
     assert!(is_told, "{} items, and no loss of the first 18 events", heard.len());
+}
+
+/// Now and then the first answer is sent again, and later events overtake it.
+#[test]
+fn each_gap_is_told_of_a_lossy_channel_that_begins_anew() {
+    let (mut all, items) = subscribed("plant");
+    let heard = all.begin(0, read(items, secs(30)));
+    all.world.set_links(0, 1, &LinkConfig::delay(MS * 10).with_loss(100_000));
+    let mesh = all.node(1);
+    all.on(1, async move {
+        for _ in 0..60 {
+            let plant = mesh.channel("plant").lossy().open().await.unwrap();
+            for _ in 0..200 {
+                plant.publish_bytes("plant", [7; 600]).unwrap();
+                rt::sleep(MS * 5).await;
+            }
+        }
+    });
+    let heard = all.end(&heard);
+    assert!(heard.len() > 1_000, "only {} items", heard.len());
+    for pair in heard.windows(2) {
+        let (before, at) = match pair {
+            [Item::Event(before), Item::Event(event)] => (before.position, event.position),
+            [Item::Lost { to, .. }, Item::Event(event)] => (*to, event.position),
+            _ => continue,
+        };
+        assert_eq!((before.major, before.minor + 1), (at.major, at.minor), "a gap is not told");
+    }
 }

@@ -81,11 +81,10 @@ impl Stands {
     }
 
     /// Whether a part overtook the first answer, or the last events of each name: what may get lost comes on another lane. Without those
-    /// nobody knows what is missing before it.
+    /// nobody knows what is missing before it; nor does who stands in an earlier time of the channel.
     fn is_early(&self, part: &Part) -> bool {
-        (self.last > 0 || self.at.is_none())
-            && !part.runs.is_empty()
-            && part.lost.is_some_and(|(from, upto)| from == upto)
+        let is_unsure = |upto: Position| self.last > 0 || self.at.is_none_or(|at| at.major != upto.major);
+        !part.runs.is_empty() && part.lost.is_some_and(|(from, upto)| from == upto && is_unsure(upto))
     }
 
     /// Notes where the reader stands behind a part, and leaves out what it had, or heard of as lost.
