@@ -77,3 +77,21 @@ fn each_gap_is_told_of_a_lossy_channel_that_begins_anew() {
         assert_eq!((before.major, before.minor + 1), (at.major, at.minor), "a gap is not told");
     }
 }
+
+#[test]
+fn who_had_all_of_its_names_loses_nothing_when_a_channel_is_opened_again() {
+    let (mut all, items) = subscribed("plant/7");
+    let heard = all.begin(0, read(items, secs(10)));
+    let mesh = all.node(1);
+    all.on(1, async move {
+        for _ in 0..2 {
+            let plant = mesh.channel("plant/*").open().await.unwrap();
+            plant.publish_many("plant/7", 0..4).unwrap();
+            plant.publish("plant/8", &4).unwrap();
+            plant.flush().await.unwrap();
+        }
+    });
+    let heard = all.end(&heard);
+    let lost = heard.iter().find(|item| matches!(item, Item::Lost { .. }));
+    assert_eq!((heard.len(), lost), (8, None));
+}

@@ -40,10 +40,12 @@ impl Served {
         for asked in follow {
             let call = asked.call;
             for (shard, spot) in asked.spots.iter().filter(|_| !durable) {
-                if let Spot::At(place) = spot
-                    && let Some((_, end)) = ends.iter().find(|(of, _)| of == shard)
-                    && place.next <= end.minor
-                {
+                let Spot::At(place) = spot else { continue };
+                let Some((_, end)) = ends.iter().find(|(of, _)| of == shard) else { continue };
+                // The last ones had other names: it has to know that it stands behind them, should the name be kept again.
+                let is_untold =
+                    !topic.store.loses && place.last == 0 && place.told.is_some_and(|told| told < end.minor);
+                if place.next <= end.minor || is_untold {
                     let (shard, lost) = (*shard, Some((topic.store.at(place.next - 1), *end)));
                     self.out.push_back(Frame::Part { call, shard, lost, more: false, runs: Vec::new() });
                 }
