@@ -30,7 +30,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(24 * 3600);
 /// In nanoseconds. After a restart pauses are known to the minute.
 const MINUTE: u64 = 60_000_000_000;
 /// Groups on a node; one more takes the place of one that had no reader for [`IDLE`], or is refused. Whoever began some may begin another one
-/// while he has less than half of what others leave free: so one reader does not have them all.
+/// while he has less than half of what others leave free: so one reader does not have them all. Beyond that only his own give way.
 const MAX_GROUPS: usize = 256;
 /// Groups of a durable log of which is known what is left to do, those that are away among them; of more, those furthest behind begin with the
 /// oldest event.
@@ -316,11 +316,10 @@ impl Groups {
         };
         let own = self.all.values().filter(|group| group.by == who).count();
         let others = self.all.values().filter(|group| group.by != who && !is_idle(group)).count();
-        if own > 0 && own >= (MAX_GROUPS - others) / 2 {
-            return Err(Why::Full);
-        }
-        if self.all.len() >= MAX_GROUPS {
-            let idle = self.all.iter().filter(|(_, group)| is_idle(group));
+        let has_his_share = own > 0 && own >= (MAX_GROUPS - others) / 2;
+        if has_his_share || self.all.len() >= MAX_GROUPS {
+            let idle =
+                self.all.iter().filter(|(_, group)| is_idle(group) && (!has_his_share || group.by == who));
             let oldest = idle.min_by_key(|(_, group)| group.idle).map(|(id, _)| *id);
             self.all.remove(&oldest.ok_or(Why::Full)?);
         }
