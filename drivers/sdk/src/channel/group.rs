@@ -1,10 +1,11 @@
 //! Groups of readers: an event is a job for one of them, until it is done.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::future::{Future, IntoFuture};
 use std::ops::Deref;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -14,11 +15,16 @@ use net_proto::identity::EntityId;
 use super::follow::{Lease, Member};
 use super::{Channel, ChannelError, Event, Item, Result, Subscribing, Subscription};
 use crate::call::CROSSED;
+use crate::lines::Line;
 use crate::rt::{self, Instant};
 use crate::{Mesh, places};
 
 /// What came to this node so long before it was asked for may be another reader's by now.
 const LONG: Duration = Duration::from_secs(20);
+/// How long a channel has to send another job in the place of one that waited here too long,
+const OWED: Duration = Duration::from_secs(1);
+/// and how many jobs of others may wait for that.
+const PASSED: usize = 64;
 /// How long a publisher has to answer that is told of a job.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Between attempts.
@@ -65,7 +71,8 @@ impl IntoFuture for Joining {
             if subscribing.member.is_none() {
                 return Err(ChannelError::Group(group));
             }
-            Ok(Jobs { items: subscribing.await?, job: None, lost: 0, silent: BTreeMap::new() })
+            let (items, came) = (subscribing.await?, VecDeque::new());
+            Ok(Jobs { items, came, owed: None, job: None, lost: 0, silent: BTreeMap::new() })
         })
     }
 }
@@ -76,6 +83,11 @@ impl IntoFuture for Joining {
 #[must_use]
 pub struct Jobs {
     items: Subscription,
+    /// What came out of that, and waits for its turn.
+    came: VecDeque<(Event, Lease)>,
+    /// A channel whose job waited here until its time was over: until then its next one goes first. Else a worker whose jobs take longer than
+    /// that time would get fresh ones only from where it did the last one.
+    owed: Option<(Arc<Line>, Instant)>,
     /// The next one, until it is known that it is still this reader's.
     job: Option<Job>,
     lost: u64,
@@ -103,20 +115,48 @@ impl Jobs {
                     if let ChannelError::Unreachable { publisher, .. } = error {
                         self.silent.insert(publisher, runtime.now());
                     }
+                    let is_late = matches!(error, ChannelError::Late);
+                    self.owed = is_late.then(|| (job.lease.line.clone(), runtime.now() + OWED));
                     self.job = None;
                     continue;
                 }
+                self.owed = None;
                 return self.job.take();
             }
-            match self.items.next().await? {
-                Item::Event(event) => {
-                    let mesh = self.items.mesh().clone();
-                    let is_silent = |lease: &Lease| {
-                        self.silent.get(&lease.line.to).is_some_and(|since| lease.came <= *since)
-                    };
-                    let lease = self.items.lease().filter(|lease| !is_silent(lease) && !lease.is_broken());
-                    self.job = lease.map(|lease| Job { event, lease, mesh, is_over: false });
-                }
+            let (event, lease) = self.fetch().await?;
+            let is_silent = self.silent.get(&lease.line.to).is_some_and(|since| lease.came <= *since);
+            if !is_silent && !lease.is_broken() {
+                self.job = Some(Job { event, lease, mesh: self.items.mesh().clone(), is_over: false });
+            }
+        }
+    }
+
+    /// The event whose turn it is. Dropping the future takes nothing.
+    async fn fetch(&mut self) -> Option<(Event, Lease)> {
+        loop {
+            if self.came.len() > PASSED {
+                self.owed = None;
+            }
+            let place = self.came.iter().position(|(_, lease)| {
+                self.owed.as_ref().is_none_or(|(line, _)| Arc::ptr_eq(line, &lease.line))
+            });
+            if let Some(place) = place {
+                return self.came.remove(place);
+            }
+            let until = self.owed.as_ref().map(|(_, until)| *until);
+            let item = if let Some(until) = until {
+                let runtime = self.items.mesh().inner.runtime.clone();
+                let patience = rt::sleep_until(&*runtime, until);
+                rt::first(self.items.next(), patience).await
+            } else {
+                Ok(self.items.next().await)
+            };
+            let Ok(item) = item else {
+                self.owed = None;
+                continue;
+            };
+            match item? {
+                Item::Event(event) => self.came.extend(self.items.lease().map(|lease| (event, lease))),
                 Item::Lost { from, to, .. } => {
                     self.lost = self.lost.saturating_add(to.minor.saturating_sub(from.minor));
                 }
