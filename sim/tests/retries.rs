@@ -109,6 +109,22 @@ fn what_was_unsure_is_repeated_after_the_log_is_opened_again() {
 }
 
 #[test]
+fn a_far_member_appends_under_a_name_while_near_ones_append_more_than_a_leader_remembers() {
+    let mut all = Machines::apart(&[""; 4], |_, host| if host == 3 { 200 * MS } else { MS });
+    all.open(0..4, |log| log.voters([0, 1, 2].map(id)));
+    let far = all.log(3);
+    for host in [0, 1, 2].repeat(48) {
+        let log = all.log(host);
+        all.begin(host, async move { while log.append_once(log.append_name(), &["near"]).await.is_ok() {} });
+    }
+    all.run_for(secs(4));
+    all.on(3, async move {
+        let appending = far.append_once(far.append_name(), &["far"]);
+        rt::timeout(secs(6), appending).await.expect("it ends").expect("it is committed");
+    });
+}
+
+#[test]
 fn what_the_loser_of_a_partition_wrote_is_set_aside_unless_its_writer_appends_it_again() {
     for crashes in [false, true] {
         let mut all = machines();

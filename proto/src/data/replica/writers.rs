@@ -16,7 +16,7 @@ use crate::log::{Run, RunBuilder};
 const REFUSED: &str = "\0refused";
 /// Submissions of one node that are under way. Each is a message, and those of all members have to fit into what waits for the leader.
 const UNDER_WAY: usize = 48;
-/// So many names of appends a leader remembers.
+/// So many names of appends a leader remembers, and as many of those that it has refused.
 const NAMES: usize = 1_024;
 
 /// Records that are to be appended together. The sequences of a writer's runs rise, and it never uses its producer and incarnation again.
@@ -120,6 +120,9 @@ pub(super) struct Intake {
     names: VecDeque<(ProducerId, u64)>,
     /// Those are all that stand behind this position.
     known: u64,
+    /// The newest names that were refused, each with a position behind which it does not stand. Else a member would be refused for ever while
+    /// more names come than are remembered in the time that it takes to look and ask again.
+    refused: VecDeque<(ProducerId, u64)>,
 }
 
 impl Intake {
@@ -147,7 +150,10 @@ impl Intake {
         }
         let now = self.last.get_or_insert(before);
         let from = if is_named {
-            self.names.iter().rfind(|(name, _)| *name == run.producer).map_or(self.known, |(_, at)| *at)
+            let index = self.refused.iter().position(|(name, _)| *name == run.producer);
+            let refused = index.and_then(|index| self.refused.remove(index));
+            let appended = self.names.iter().rfind(|(name, _)| *name == run.producer).copied();
+            appended.or(refused).map_or(self.known, |(_, at)| at)
         } else if planted!(ConditionStale) {
             before
         } else {
@@ -162,6 +168,10 @@ impl Intake {
                 self.known = at;
             }
             return Some(run);
+        }
+        self.refused.extend(is_named.then_some((run.producer, from)));
+        if self.refused.len() > NAMES {
+            self.refused.pop_front();
         }
         // The refusal is a record, too: so the writer hears of it as surely, and once.
         let id = run.id(0, end_of(&run));
@@ -201,5 +211,18 @@ mod tests {
         assert!(!appends(intake, end, 0, 10), "it is there, though it is forgotten");
         assert!(appends(intake, end, 5_001, 14), "only what is forgotten has to be looked through");
         assert_eq!(intake.names.len(), NAMES);
+    }
+
+    #[test]
+    fn a_name_that_was_refused_is_taken_once_however_many_others_come_before_it_is_back() {
+        let (intake, end) = (&mut Intake::of(2), &mut 11);
+        assert!(!appends(intake, end, 0, 9));
+        for is_new in [true, false] {
+            for _ in 0..2 * NAMES {
+                let last = *end;
+                assert!(appends(intake, end, last, last));
+            }
+            assert_eq!(appends(intake, end, 0, 12), is_new);
+        }
     }
 }
