@@ -125,6 +125,32 @@ fn a_far_member_appends_under_a_name_while_near_ones_append_more_than_a_leader_r
 }
 
 #[test]
+fn a_member_without_a_copy_gives_no_name_that_nobody_can_use() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..2, |log| log.voters([0, 1].map(id)).keep(1 << 20));
+    let log = all.log(0);
+    all.on(0, async move {
+        for _ in 0..100 {
+            log.append(vec![7u8; 1 << 16]).expect("room").await.expect("it is committed");
+        }
+        for leader in [0, 1] {
+            log.elect(id(leader)).await.expect("it leads");
+        }
+    });
+    let (new, old) = (remote(&mut all, 2), remote(&mut all, 0));
+    all.world.partition(&[2], &[0, 1], true);
+    all.open([2], |log| log.voters([0, 1].map(id)));
+    all.run_for(secs(1));
+    all.on(3, async move {
+        let name = match new.append_name().within(secs(1)).await {
+            Ok(name) => name,
+            Err(_) => old.append_name().await.expect("it has a leader"),
+        };
+        old.append_once(name, &["a"]).await.expect("it is committed");
+    });
+}
+
+#[test]
 fn what_the_loser_of_a_partition_wrote_is_set_aside_unless_its_writer_appends_it_again() {
     for crashes in [false, true] {
         let mut all = machines();

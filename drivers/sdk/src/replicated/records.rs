@@ -92,7 +92,13 @@ pub(super) async fn answer(log: &ReplicatedLog, asked: Asked, until: Instant) ->
             let outcome = rt::first(receipt, rt::sleep_until(&*log.mesh.inner.runtime, until)).await;
             Answer::Position(outcome.unwrap_or(Err(LogError::Unsure))?)
         }
-        Asked::Name => Answer::Name(log.append_name()),
+        Asked::Name => {
+            // Else its position may be so old that no member has the records behind it.
+            let current = log.group.until(|status| status.is_current);
+            let outcome = rt::first(current, rt::sleep_until(&*log.mesh.inner.runtime, until)).await;
+            outcome.map_err(|()| Refused::new("this member has no leader: ask another one"))??;
+            Answer::Name(log.append_name())
+        }
         Asked::Once(name, records) => {
             let appending = log.append_once(name, &records);
             let outcome = rt::first(appending, rt::sleep_until(&*log.mesh.inner.runtime, until)).await;
