@@ -151,6 +151,20 @@ fn a_member_without_a_copy_gives_no_name_that_nobody_can_use() {
 }
 
 #[test]
+fn a_remote_reader_does_not_keep_a_log_open_that_its_node_has_dropped() {
+    let mut all = Machines::new(&[""; 4]);
+    let builder = all.node(0).log("orders").voters([id(0)]);
+    let (first, reader) = (builder.clone(), remote(&mut all, 0));
+    let log = all.on(0, async move { first.open().await.expect("it opens") });
+    all.begin(3, async move { reader.read(99).await.is_ok() });
+    all.run_for(secs(1));
+    all.on(0, async move {
+        drop(log);
+        builder.open().await.expect("it opens again");
+    });
+}
+
+#[test]
 fn what_the_loser_of_a_partition_wrote_is_set_aside_unless_its_writer_appends_it_again() {
     for crashes in [false, true] {
         let mut all = machines();

@@ -169,7 +169,7 @@ pub(super) async fn answer(mesh: &Mesh) {
         let mesh = still_running();
         async move {
             let log = admit(mesh?, caller.id(), &name, Some(asked.right())).await?;
-            records::answer(&log, asked, caller.until()).await
+            records::answer(log, asked, caller.until()).await
         }
     };
     // Repeatable, so that a handler ends when nobody waits for it.

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use net_proto::authority::Right;
 use net_proto::time::{Instant, nanos};
+use net_shell::log::Group;
 use serde::{Deserialize, Serialize};
 
 use super::{ReplicatedLog, pause};
-use crate::log::{AppendName, Entry, Gone, LogError, Record, Start, are_no_events};
+use crate::log::{AppendName, Entry, Gone, LogError, Record, Start, Tail, are_no_events};
 use crate::{Refused, rt};
 
 /// An answer ends when its records have so many bytes, with so many for each,
@@ -73,12 +74,15 @@ impl Told {
 }
 
 /// Its caller waits until then.
-pub(super) async fn answer(log: &ReplicatedLog, asked: Asked, until: Instant) -> Result<Answer, Refused> {
+pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> Result<Answer, Refused> {
     Ok(match asked {
         Asked::Last => Answer::Position(log.last()),
         Asked::Read(from) => {
+            let (tail, group, mesh) = (log.tail(Start::At(from)), log.group.clone(), log.mesh.clone());
+            // A reader waits here nearly all the time, and must not keep the log open.
+            drop(log);
             let mut all = Vec::new();
-            rt::first(read(log, from, &mut all), pause(&log.mesh, WAIT)).await.unwrap_or(Ok(()))?;
+            rt::first(read(tail, &group, &mut all), pause(&mesh, WAIT)).await.unwrap_or(Ok(()))?;
             Answer::Entries(all)
         }
         Asked::Snapshot(fold, from) => {
@@ -108,8 +112,8 @@ pub(super) async fn answer(log: &ReplicatedLog, asked: Asked, until: Instant) ->
 }
 
 /// Waits for the first one, and takes those that are there with it.
-async fn read(log: &ReplicatedLog, from: u64, all: &mut Vec<Told>) -> Result<(), LogError> {
-    let (mut tail, mut bytes) = (log.tail(Start::At(from)), 0);
+async fn read(mut tail: Tail, group: &Group, all: &mut Vec<Told>) -> Result<(), LogError> {
+    let mut bytes = 0;
     loop {
         let next = match tail.next().await? {
             Entry::Record(Record { position, time, value }) => {
@@ -127,7 +131,7 @@ async fn read(log: &ReplicatedLog, from: u64, all: &mut Vec<Told>) -> Result<(),
                 positions.end
             }
         };
-        if bytes >= PAGE || next > log.last() {
+        if bytes >= PAGE || group.log().is_none_or(|log| next > log.last()) {
             return Ok(());
         }
     }
