@@ -108,6 +108,42 @@ fn an_updated_member_that_was_away_spreads_no_state_with_a_gap() {
     upgrade::<true>();
 }
 
+/// One member after the other is updated, and at once appends a record that the old program cannot read.
+fn one_after_the_other(keep: u64, between: usize) {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(keep));
+    let old = [0, 1, 2].map(|host| fold::<Count<1, false>>(&mut all, host));
+    write(&mut all, 0, 100);
+    let mut new = Vec::new();
+    for (host, old) in (0..).zip(old) {
+        all.on(host, async move { old.close().await });
+        new.push(fold::<Count<2, false>>(&mut all, host));
+        all.run_for(secs(2));
+        let log = all.log(host);
+        all.on(host, async move { log.append(NEW).expect("room").await.expect("it is committed") });
+        write(&mut all, 0, between);
+    }
+    write(&mut all, 0, 100);
+    drop(new);
+    all.open([3], |log| log.voters([0, 1, 2].map(id)).keep(keep));
+    let counts = [0, 1, 2, 3].map(|host| {
+        let log = all.log(host);
+        all.on(host, count::<2, false>(log))
+    });
+    assert_eq!(counts, [0; 4].map(|_| Ok(203 + 3 * between as u64)));
+}
+
+#[test]
+fn members_that_are_updated_later_compute_anew_what_they_have_skipped() {
+    one_after_the_other(u64::MAX, 1);
+}
+
+#[test]
+fn members_that_are_updated_later_take_what_they_have_skipped_from_the_snapshot_of_the_first() {
+    one_after_the_other(KEEP, 1);
+    one_after_the_other(KEEP, 60);
+}
+
 /// Member 2 runs the new program for a while, and the others stay with the old one.
 fn taken_back(record: &'static [u8]) -> (Machines, [Folded<Count<1, false>>; 2]) {
     let mut all = three(Machines::new(&[""; 4]));

@@ -126,25 +126,30 @@ async fn list(runtime: &dyn Runtime, folder: &Path) -> Result<Stored, LogError> 
 /// Which of the two files count, and the newest state that can be used.
 type Loaded<F> = (Slots, Option<(F, Progress)>);
 
-/// Reads the snapshots of a fold, and says how many bytes the larger one has.
+/// Reads the snapshots of a fold, and says how many bytes the larger one has, and whether an older program made one of them.
 pub(super) async fn load<F: Fold>(
     runtime: &dyn Runtime,
     folder: &Path,
     log: &Log,
-) -> Result<(Loaded<F>, usize), FoldError> {
+) -> Result<(Loaded<F>, usize, bool), FoldError> {
     let mut storage = runtime.storage(folder).map_err(|why| wrong(folder, why))?;
     let files = read(&mut *storage).await.map_err(|why| wrong(folder, why))?;
     drop(storage);
     let size = files[0].len().max(files[1].len());
-    let (number, last) = (log.inner().number(), log.inner().reached());
+    let (number, mut last) = (log.inner().number(), log.inner().reached());
     let of_log = move |bytes: Vec<u8>| Snapshot::decode_exact(&bytes).ok().filter(|it| it.log == number);
     let mut found = rt::blocking(move || files.map(of_log)).await.map_err(|rt::Gone| LogError::Closed)?;
+    let is_updated = found.iter().flatten().any(restored::is_older::<F>);
     if found.iter().flatten().all(|snapshot| snapshot.belongs(number, last)) {
+        restored::take_over::<F>(&mut found, log).await;
+        // The log may have grown meanwhile, and that snapshot with it.
+        last = log.inner().reached();
         restored::pass_over::<F>(&mut found, log).await?;
     }
     // If the code that reads a state panics, it is computed from the log.
     let loaded = rt::blocking(move || newest(found, number, last)).await;
-    Ok((loaded.unwrap_or_else(|rt::Gone| Ok(Loaded::default())).map_err(|why| wrong(folder, why))?, size))
+    let loaded = loaded.unwrap_or_else(|rt::Gone| Ok(Loaded::default())).map_err(|why| wrong(folder, why))?;
+    Ok((loaded, size, is_updated))
 }
 
 /// `Err`: why nobody may go on from here.

@@ -1,4 +1,4 @@
-//! Snapshots that were taken without damaged records, when the log has those again.
+//! Snapshots that were taken without records which can be read now: damaged ones that are back, and those that an older program did not know.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,14 +13,41 @@ use crate::rt;
 /// How long the other members of a replicated log are waited for. Whether a voter that is away has the records, nobody can say.
 const PATIENCE: Duration = Duration::from_secs(3);
 
+/// Whether an older program made this snapshot.
+pub(super) fn is_older<F: Fold>(snapshot: &Snapshot) -> bool {
+    Old(&snapshot.state).version() < F::VERSION
+}
+
+/// Whether it may lack records of members that were updated before this one.
+fn may_lack<F: Fold>(snapshot: &Snapshot) -> bool {
+    is_older::<F>(snapshot) && snapshot.progress.skipped().next().is_some()
+}
+
+/// Puts the snapshot that the members of a replicated log pass on, if it has this version, in the place of those that may lack their records.
+pub(super) async fn take_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &Log) {
+    let Some(shelf) = log.shelf().filter(|_| found.iter().flatten().any(may_lack::<F>)) else { return };
+    let Some(theirs) = shelf.load(F::NAME, None).await else { return };
+    if Old(&theirs.state).version() != F::VERSION || theirs.progress.through() > log.inner().reached() {
+        return;
+    }
+    let mut theirs = Some(Snapshot { log: log.inner().number(), ..theirs });
+    for snapshot in found {
+        if snapshot.as_ref().is_some_and(may_lack::<F>) {
+            *snapshot = theirs.take();
+        }
+    }
+}
+
 /// Takes away the snapshots that lack records which can be read again, if the state can be computed without them and loses nothing by that.
 /// All belong to the log.
 pub(super) async fn pass_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &Log) -> Result<(), LogError> {
     let (mut lacking, mut newest, mut from) = ([false; 2], None::<&Progress>, 1);
     for (snapshot, lacks) in found.iter().zip(&mut lacking) {
-        let Some(Snapshot { progress, state, .. }) = snapshot else { continue };
+        let Some(snapshot) = snapshot else { continue };
+        let Snapshot { progress, state, .. } = snapshot;
         *lacks = if log.shelf().is_some() {
-            rt::timeout(PATIENCE, is_restored(log, progress)).await.unwrap_or(Ok(false))?
+            may_lack::<F>(snapshot)
+                || rt::timeout(PATIENCE, is_restored(log, progress)).await.unwrap_or(Ok(false))?
         } else {
             is_restored(log, progress).await?
         };
@@ -41,11 +68,12 @@ pub(super) async fn pass_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
     };
     if finds(log, from..newest.next(), is_missed).await? {
         tracing::warn!(
-            "damaged records are back, but the state stays without them: it has others that are lost, or cannot be read any more"
+            fold = F::NAME,
+            "skipped records may be readable now, but the state stays without them: it has others that are lost, or cannot be read any more"
         );
         return Ok(());
     }
-    tracing::info!(from, "damaged records are back: the state is computed again");
+    tracing::info!(fold = F::NAME, from, "skipped records may be readable now: the state is computed again");
     found.iter_mut().zip(lacking).filter(|(_, lacks)| *lacks).for_each(|(snapshot, _)| *snapshot = None);
     Ok(())
 }
@@ -65,7 +93,8 @@ async fn is_restored(log: &Log, progress: &Progress) -> Result<bool, LogError> {
 /// Whether the log has such an entry at these positions, which are all durable.
 async fn finds(log: &Log, positions: Range<u64>, is_it: impl Fn(&Entry) -> bool) -> Result<bool, LogError> {
     let (mut tail, mut next) = (log.tail(Start::At(positions.start)), positions.start);
-    while next < positions.end {
+    // They may end with records that no reader sees.
+    while next < positions.end && next <= log.last() {
         let mut entry = tail.next().await?;
         let first = match &mut entry {
             Entry::Record(record) => {

@@ -94,6 +94,8 @@ pub(super) struct Task<F: Fold> {
     again: Option<rt::Instant>,
     pause: Duration,
     pace: Pace,
+    /// The other members are to get a snapshot of this version soon. Else theirs stand in for records that only this one can read.
+    is_updated: bool,
     now: Lock<F>,
     /// Records at which the code that applies them panicked, and why.
     panics: BTreeMap<u64, String>,
@@ -141,6 +143,7 @@ impl<F: Fold> Task<F> {
             again: None,
             pause: PAUSES.0,
             pace: Pace::default(),
+            is_updated: false,
             panics: BTreeMap::new(),
             end: FoldError::Log(LogError::Closed),
             _running: running,
@@ -201,6 +204,10 @@ impl<F: Fold> Task<F> {
             }
             if self.life.is_closed() {
                 return Stop::Closed;
+            }
+            if self.is_updated && self.saving.is_none() && through >= self.shared.log.last() {
+                self.is_updated = false;
+                self.save().await;
             }
             let mut batch = VecDeque::new();
             let next = rt::first(tail.next(), self.life.recv());
@@ -291,7 +298,8 @@ impl<F: Fold> Task<F> {
         self.pace = Pace::default();
         if let Some(folder) = &self.folder {
             let log = &self.shared.log;
-            let ((slots, newest), size) = files::load::<F>(&*self.runtime, folder, log).await?;
+            let ((slots, newest), size, is_updated) = files::load::<F>(&*self.runtime, folder, log).await?;
+            self.is_updated = is_updated && log.shelf().is_some_and(|shelf| shelf.every.is_some());
             let (value, progress) = newest.unwrap_or_default();
             (self.slots, self.now) = (slots, state(value, progress));
             self.pace = Pace::after(size as u64);
