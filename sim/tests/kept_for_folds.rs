@@ -1,7 +1,9 @@
 //! What the members of a replicated log keep for a fold, and when they let it go.
 
+use std::time::Duration;
+
 use net_proto::storage::{StoreOp, Stored};
-use net_sdk::fold::Folded;
+use net_sdk::fold::{Fold, FoldError, Folded};
 use net_sdk::log::{LogError, Refused};
 use net_sim::plan::DiskFault;
 
@@ -153,4 +155,42 @@ fn a_member_trims_though_its_program_ended_with_a_fold_that_it_never_opens_again
     write(&mut all, 100);
     has_trimmed(&all, 1);
     assert_eq!(count(&mut all, 1), 124);
+}
+
+/// The next version of [`Count`], whose snapshots that cannot read.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Newer;
+
+impl Fold for Newer {
+    type Record = ();
+    const NAME: &'static str = Count::NAME;
+    const VERSION: u8 = 2;
+
+    fn apply(&mut self, _: u64, _: Duration, (): ()) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn decode(_: &[u8]) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+#[test]
+fn a_member_trims_though_its_fold_has_failed() {
+    let mut all = three();
+    let _newer = [0, 1].map(|host| {
+        let log = all.log(host);
+        all.on(host, async move { log.fold::<Newer>().await.expect("there is a state") })
+    });
+    let older = fold(&mut all, 2);
+    // Behind the time in which folds are opened again.
+    all.run_for(secs(70));
+    all.world.partition(&[2], &[0, 1, 3], true);
+    write(&mut all, 100);
+    all.world.partition(&[2], &[0, 1, 3], false);
+    all.run_for(secs(20));
+    let failed = all.on(2, async move { older.read().await.map(drop) });
+    assert!(matches!(failed, Err(FoldError::Gap { .. })), "{failed:?}");
+    write(&mut all, 100);
+    has_trimmed(&all, 2);
 }

@@ -320,13 +320,7 @@ impl Log {
         let fold = Folded { handle: Arc::new(Handle { shared, life }) };
         if let Some(shelf) = self.shelf() {
             // First: for a state that cannot be computed, all members would keep all records from now on.
-            if let Err(why) = fold.read().await {
-                if matches!(why, FoldError::Gap { why: Gone::Expired, .. }) {
-                    // The snapshots that members pass on protect what there is of it.
-                    self.inner().hold(&mark(F::NAME), None);
-                }
-                return Err(why);
-            }
+            fold.read().await?;
             shelf.need(F::NAME).await?;
         }
         fold.read().await?;

@@ -161,11 +161,6 @@ impl<F: Fold> Task<F> {
                     if self.folder.is_some() && (self.pace.is_behind() || self.again.is_some()) {
                         self.save().await;
                     }
-                    // The snapshots that members pass on protect what it needs. Its own get no newer, and would keep all records.
-                    if self.shared.log.shelf().is_some() {
-                        self.settle().await;
-                        self.hold(None);
-                    }
                     break;
                 }
                 Stop::Failed(why) => {
@@ -186,6 +181,10 @@ impl<F: Fold> Task<F> {
             }
         }
         self.settle().await;
+        // The snapshots that members pass on protect what it needs. Its own get no newer, and would keep all records.
+        if self.shared.log.shelf().is_some() {
+            self.hold(None);
+        }
     }
 
     /// Goes on from the newest snapshot. Readers see the state as soon as it has all records up to `until`.
