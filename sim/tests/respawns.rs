@@ -174,6 +174,37 @@ fn the_channel_of_a_guest_goes_on_when_its_host_becomes_its_patron() {
 }
 
 #[test]
+fn the_channel_on_the_node_of_the_creator_goes_on_under_each_patron() {
+    let mut all = Machines::new(&[""; 3]);
+    let early = listen(&mut all);
+    let _hosts = [1, 2].map(|at| hosts(&mut all, at));
+    let first = spawn(&mut all, 1, |it| it.operator(id(2)));
+    let daemon = first.id();
+    let say = |all: &mut Machines, number: u64| {
+        let echo = all.node(0).daemon(daemon);
+        all.on(0, async move { echo.call::<u64>(&number).await.unwrap() });
+        all.run_for(secs(5));
+    };
+    say(&mut all, 1);
+    all.on(1, async move { first.move_to(id(2)).await.unwrap() });
+    restart(&mut all, 2);
+    let second = spawn(&mut all, 2, |it| it.operator(id(1)));
+    all.on(2, async move { second.move_to(id(1)).await.unwrap() });
+    say(&mut all, 2);
+    // It goes on for the operator, and then for its creator again.
+    restart(&mut all, 1);
+    let _host = hosts(&mut all, 1);
+    say(&mut all, 3);
+    restart(&mut all, 1);
+    let _own = spawn(&mut all, 1, |it| it.operator(id(2)));
+    say(&mut all, 4);
+    let late = listen(&mut all);
+    all.run_for(secs(15));
+    let heard = [early, late].map(|heard| heard.lock().unwrap().clone());
+    assert_eq!(heard, [[1, 2, 3, 4].map(Some); 2]);
+}
+
+#[test]
 fn a_daemon_that_goes_on_with_more_or_wider_patterns_gets_no_event_again() {
     let mut all = Machines::new(&[""; 2]);
     let mesh = all.node(0);

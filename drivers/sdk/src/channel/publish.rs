@@ -43,7 +43,7 @@ impl Mesh {
             durable: false,
             guard: None,
             producer: None,
-            guest: None,
+            apart: None,
             log: None,
             finding: FINDING,
         }
@@ -62,8 +62,8 @@ pub struct Opening {
     guard: Option<Guard>,
     /// Who numbers the events, if somebody does.
     producer: Option<ProducerId>,
-    /// See [`Hosting::guest`].
-    guest: Option<EntityId>,
+    /// See [`Hosting::apart`].
+    apart: Option<[u8; 32]>,
     log: Option<ReplicatedLog>,
     /// See [`FINDING`].
     finding: Duration,
@@ -143,9 +143,9 @@ impl Opening {
         Self { producer: Some(producer), finding: Duration::ZERO, ..self }
     }
 
-    /// If it is for a daemon of another node, it goes on only with what the daemons of that node have left on the disk.
-    pub(crate) fn for_guest(self, guest: Option<EntityId>) -> Self {
-        Self { guest, ..self }
+    /// For a daemon: it goes on only with what was left on the disk under the same key.
+    pub(crate) fn apart(self, key: [u8; 32]) -> Self {
+        Self { apart: Some(key), ..self }
     }
 
     /// How much is kept for slow or later subscribers: events, and their bytes plus 256 for each batch. By default 1,048,576 events and 64 MiB.
@@ -163,8 +163,8 @@ impl Opening {
         }
         may_publish(&self.mesh, &self.name).await?;
         let (writers, readers) = (Access::Only(Vec::new()), Access::Anyone);
-        let Self { limits, loses, durable, guest, .. } = *self;
-        Ok(Hosting { limits, loses, writers, readers, durable, guest })
+        let Self { limits, loses, durable, apart, .. } = *self;
+        Ok(Hosting { limits, loses, writers, readers, durable, apart })
     }
 
     /// Opens the channel. `Ok`: this node keeps what is published from now on, and is telling the mesh about the channel. Dropping the future may

@@ -160,13 +160,11 @@ impl<D: Daemon> Task<D> {
     /// Opens the channels on which the daemon publishes. Those that are open from an earlier stay go on.
     pub(super) async fn open(&mut self, terms: &Terms) -> Result<(), DaemonError> {
         self.channels.retain(|channel| terms.publishes.iter().any(|names| names == channel.name()));
-        // The patron may change, and the creator does not. Only what this node has both created and said opens the node's own channels.
-        let (me, creator) = (self.mesh.id(), self.shared.title().chain.creator());
-        let guest = if creator == me { terms.patron().filter(|patron| *patron != me) } else { Some(creator) };
+        let key = self.shared.title().chain.channels_key();
         for names in &terms.publishes {
             if !self.channels.iter().any(|channel| channel.name() == names) {
                 let opening = self.mesh.channel(names.clone()).numbered(ProducerId(self.shared.id.number()));
-                let opening = if terms.is_durable { opening.durable().for_guest(guest) } else { opening };
+                let opening = if terms.is_durable { opening.durable().apart(key) } else { opening };
                 self.channels.push(opening.open().await?);
             }
         }

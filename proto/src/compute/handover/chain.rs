@@ -271,6 +271,12 @@ impl Chain {
         self.birth.1.owner
     }
 
+    /// Under which its durable channels are kept on each node. Its creator and its name never change, and whoever says its terms cannot
+    /// choose them.
+    pub fn channels_key(&self) -> [u8; 32] {
+        *blake3::Hasher::new().update(&self.creator().0).update(self.name().as_bytes()).finalize().as_bytes()
+    }
+
     /// What the newest statement says,
     pub fn deed(&self) -> Deed {
         self.last().1

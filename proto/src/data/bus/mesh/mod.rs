@@ -94,8 +94,8 @@ pub struct Hosting {
     /// The events are on the disk, too, in the directory of the node, and outlive it: who keeps the same name there again goes on
     /// with them. Nobody gets an event, or hears that it is kept, before that is durable.
     pub durable: bool,
-    /// They are of a daemon of this other node: on the disk they lie apart from all else that was kept under the name.
-    pub guest: Option<EntityId>,
+    /// They are of the daemon that this key stands for: on the disk they lie apart from all else that was kept under the name.
+    pub apart: Option<[u8; 32]>,
 }
 
 /// What applications ask of the plane. `call` and `link` are numbers under which answers come.

@@ -15,7 +15,6 @@ use super::super::{Hosting, Way};
 use super::lending::SHARD;
 use super::{Serving, Topic, wake};
 use crate::bus::{MAX_SHARDS, Shard};
-use crate::identity::EntityId;
 use crate::lane::Lane;
 use crate::storage::{StoreOp, StoreResult, Ticket};
 use crate::time::{Instant, nanos};
@@ -126,10 +125,10 @@ impl Disks {
     }
 }
 
-/// The folder of a shard in the node's directory. No name leads a guest to that of the node, or of another guest.
-fn folder(name: &str, guest: Option<EntityId>, shard: Shard) -> String {
+/// The folder of a shard in the node's directory. No name leads a daemon to that of the node, or of another daemon.
+fn folder(name: &str, apart: Option<[u8; 32]>, shard: Shard) -> String {
     let name = name.as_bytes();
-    let hash = guest.map_or_else(|| blake3::hash(name), |guest| blake3::keyed_hash(&guest.0, name));
+    let hash = apart.map_or_else(|| blake3::hash(name), |key| blake3::keyed_hash(&key, name));
     let hash = hash.as_bytes().first_chunk().copied().unwrap_or_default();
     format!("net-events-{:032x}-{shard}", u128::from_be_bytes(hash))
 }
@@ -174,7 +173,7 @@ impl Serving {
         let random = blake3::hash(&[self.disks.secret, store.at(0).major].map(u64::to_le_bytes).concat());
         let random = random.as_bytes().first_chunk().copied().map_or(0, u64::from_le_bytes);
         let left: BTreeSet<Shard> = (0..hosting.limits.shards.min(MAX_SHARDS)).collect();
-        let disk = |shard| Disk::new(folder(&name, hosting.guest, shard), hosting.limits.bytes, random);
+        let disk = |shard| Disk::new(folder(&name, hosting.apart, shard), hosting.limits.bytes, random);
         let shards = left.iter().map(|shard| (*shard, disk(*shard))).collect();
         let groups = Places::new();
         let all = left.clone();
