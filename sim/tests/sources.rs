@@ -171,3 +171,45 @@ fn each_event_counts_once_when_a_pattern_is_widened_and_narrowed() {
         assert_eq!((notes.got, notes.lost, notes.left), (vec![2, 1, 3], 0, 0), "by {names}");
     }
 }
+
+#[test]
+fn a_daemon_hears_of_a_channel_that_began_anew_before_it_had_an_event_of_it() {
+    for (names, restarts) in [("plant/*", true), ("plant/*", false), ("plant/2", true)] {
+        let mut all = Machines::new(&[""; 3]);
+        let first = open(&mut all, 2, false, if names == "plant/2" { &[1] } else { &[] });
+        let _daemon = durable(&mut all, names);
+        all.crash(1);
+        let first = all.on(2, async move {
+            first.publish("plant/2", &2).unwrap();
+            first.stored().await.unwrap();
+            first
+        });
+        if restarts {
+            all.crash(2);
+            all.start(2);
+        } else {
+            close(&mut all, 2, first);
+        }
+        let _second = open(&mut all, 2, false, &[]);
+        all.start(1);
+        let daemon = durable(&mut all, names);
+        let notes = notes(&mut all, &daemon);
+        assert_eq!((notes.got, notes.lost), (vec![], 1), "by {names}; its node restarts: {restarts}");
+    }
+}
+
+#[test]
+fn a_channel_without_events_for_a_daemon_is_no_loss_when_it_goes_on_by_other_patterns() {
+    for numbers in [&[1][..], &[]] {
+        let mut all = Machines::new(&[""; 2]);
+        let _open = open(&mut all, 0, false, numbers);
+        let _first = durable(&mut all, "plant/2");
+        for names in ["plant/2", "plant/*", "plant/3", "plant/*"] {
+            let daemon = restart(&mut all, names);
+            let notes = notes(&mut all, &daemon);
+            assert_eq!((notes.lost, notes.left), (0, 0), "by {names}, after {numbers:?}");
+        }
+        let daemon = restart(&mut all, "plant/*");
+        assert_eq!(notes(&mut all, &daemon).got, numbers);
+    }
+}

@@ -291,19 +291,29 @@ impl Subscription {
     /// Its position: after everything that [`Subscription::next`] returned.
     pub fn cursor(&self) -> Cursor {
         let mut all = self.places.clone();
-        if let Some((key, stands)) = self.turn.clone() {
-            // Before the first that was not given out.
-            let next = self.items.iter().find_map(|item| match item {
-                Item::Event(event) => Some(Position::new(event.position.major, event.position.minor - 1)),
-                Item::Lost { from, .. } => Some(*from),
-                _ => None,
-            });
-            all.insert(key, next.map_or(stands, |had| stands.back_to(had)));
+        if let Some((key, stands)) = &self.turn {
+            all.insert(key.clone(), self.given_of(*stands));
         }
         all.retain(|_, stands| stands.at.is_some());
         let place =
             |((publisher, channel), stands): (Key, Stands)| (publisher, String::from(&*channel), stands);
         Cursor(all.into_iter().map(place).collect())
+    }
+
+    /// Where it stands in the channel whose [`Item::Joined`] was given out last, right behind that; `None`: nowhere yet.
+    pub(crate) fn joined_at(&self) -> Option<Position> {
+        let (_, stands) = self.turn.as_ref()?;
+        self.given_of(*stands).at.filter(|at| *at != Position::START)
+    }
+
+    /// Where it stands before the first item that was not given out, of a part behind which it stands so.
+    fn given_of(&self, stands: Stands) -> Stands {
+        let next = self.items.iter().find_map(|item| match item {
+            Item::Event(event) => Some(Position::new(event.position.major, event.position.minor - 1)),
+            Item::Lost { from, .. } => Some(*from),
+            _ => None,
+        });
+        next.map_or(stands, |had| stands.back_to(had))
     }
 
     /// Checks that a publisher lets this node read now, or that nobody publishes: for programs that are useless without.

@@ -1,7 +1,6 @@
 //! What a daemon makes of the items of its subscriptions: each event once, and word of all that it may have missed.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use net_proto::authority::covers;
@@ -10,7 +9,7 @@ use net_proto::daemon::{Change, Cursors, Source};
 use net_proto::identity::EntityId;
 
 use super::Event;
-use crate::channel::Item;
+use crate::channel::{Item, Subscription};
 use crate::rt::Instant;
 
 /// How long a daemon that goes on waits for a source that it was reading, before it hears that this has left.
@@ -27,17 +26,17 @@ pub(super) struct News {
 }
 
 impl News {
-    /// What an item means for a daemon that stands there and reads these names. `channel` is that of an event, and `wall` the time of day.
+    /// What an item means for a daemon that stands there and reads these names. It is the last that the subscription gave out, and `wall` the time of day.
     pub(super) fn of(
         had: &Cursors,
         part: &str,
-        (item, channel): (Item, Option<Arc<str>>),
+        (item, subscription): (Item, &Subscription),
         wall: Duration,
     ) -> Option<Self> {
         let source = |by: EntityId, name: &str| Source { by, name: name.into(), part: part.into() };
         match item {
             Item::Event(event) => {
-                let (publisher, channel, at) = (event.publisher, channel?, event.position);
+                let (publisher, channel, at) = (event.publisher, subscription.channel()?, event.position);
                 let from = source(publisher, &channel);
                 if had.has(&from, at) {
                     return None;
@@ -68,6 +67,10 @@ impl News {
             }
             Item::Joined { publisher, channel, .. } => {
                 let from = source(publisher, &channel);
+                // By a position it learns later whether the channel has begun anew, also if it has had no event of it.
+                if let Some(at) = subscription.joined_at().filter(|_| had.get(&from).is_none()) {
+                    return Some(Self { from: (from, at), change: Change::Reached(0), what: None });
+                }
                 let is_new = !had.is_open(&from);
                 is_new.then_some(Self { from: (from, Position::START), change: Change::Joined, what: None })
             }

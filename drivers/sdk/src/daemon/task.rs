@@ -598,7 +598,7 @@ impl<D: Daemon> Task<D> {
             roll.hear(part, &item);
         }
         let wall = self.shared.runtime.wall().unix;
-        let news = News::of(self.shared.state().cell.cursors(), part, (item, source.channel()), wall);
+        let news = News::of(self.shared.state().cell.cursors(), part, (item, source), wall);
         news.map_or(Ok(()), |news| self.give(news))
     }
 
