@@ -264,8 +264,9 @@ impl Host {
     /// hears are no majority without those that began to leave before it. While the daemon is stopped it always leaves: a
     /// vote that no host takes stays in its directory, and the next `spawn` may need it.
     ///
-    /// A [halted](super::Halt) daemon cannot move, and who has lost a right must not keep a host from leaving. So it ends here, with a warning in
-    /// the log. A durable one goes on when the kind is hosted again; of a volatile one only a handle has the [image](Hosted::image).
+    /// A [halted](super::Halt) daemon cannot move. A durable one ends here, with a warning in the log, and goes on when the kind is hosted again.
+    /// If something would be lost by that, as it is volatile or has not dealt with all that it was told, it stays, and this fails with
+    /// [`DaemonError::Halted`]. To give that up, [stop](Hosted::stop) it; its [image](Hosted::image) can be kept.
     ///
     /// # Errors
     ///
@@ -291,7 +292,7 @@ impl Host {
     }
 }
 
-/// Moves a daemon away if it is here or comes, unless it is halted, and ends its seat.
+/// Moves a daemon away if it is here or comes, and ends its seat. One that is halted only ends, if nothing is lost by that.
 async fn send_off(seat: Hosted) -> Result<()> {
     let is_done = || {
         let state = seat.handle.shared.state();
@@ -301,6 +302,10 @@ async fn send_off(seat: Hosted) -> Result<()> {
     while !is_done() {
         if seat.is_here() {
             if let Err(why) = halted() {
+                let shared = &seat.handle.shared;
+                if !shared.title().terms.is_durable || shared.state().has_told() {
+                    return Err(why);
+                }
                 tracing::warn!(daemon = %seat.name(), %why, "a daemon ends with its host, as it cannot move");
                 break;
             }

@@ -63,7 +63,7 @@ const HANGS: u32 = 5;
 /// On SIGTERM or Ctrl-C all daemons of the kind have 20 s to move to other hosts. The exit code is 0 if they did. Otherwise it is 1: a durable
 /// one goes on when the program is started again, and a volatile one is gone. One whose kind hangs moves
 /// [without the events that wait](crate::daemon::Hosted::allow_loss), and that is logged as an error. One that is
-/// [halted](crate::daemon::Halt) ends with a warning, and does not count for the exit code.
+/// [halted](crate::daemon::Halt) does not move, and counts for the exit code only if it is volatile or has not dealt with all that it was told.
 ///
 /// It ends in the same way, with code 1 and the reason, when its daemon fails or the kind [hangs](crate::daemon::DaemonError::Hangs) for 5 s: have it started again then.
 /// If it gets no runtime, or cannot listen for signals, it says so and ends with code 1 before it joins the mesh.

@@ -224,6 +224,11 @@ impl State {
         self.halt.as_deref().map_or(Ok(()), |halt| Err(DaemonError::Halted(halt.clone())))
     }
 
+    /// Whether it was told something that is not committed. Calls do not count: their callers hear what came of them.
+    pub(super) fn has_told(&self) -> bool {
+        self.cell.told().any(|event| matches!(event, Event::Told(_)))
+    }
+
     /// How many events a move would leave behind. Calls do not count: their callers are sent on.
     pub(super) fn undone(&self) -> usize {
         let events = self.cell.waiting().filter_map(|event| event.what.as_ref());

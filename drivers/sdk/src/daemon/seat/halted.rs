@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Seat;
 use crate::daemon::loan::Loan;
 use crate::daemon::shared::{Mail, Shared};
-use crate::daemon::{Daemon, DaemonError, Event, Result};
+use crate::daemon::{Daemon, DaemonError, Result};
 use crate::rt;
 
 /// Asks for the rights of the daemon's patron, until it is dropped.
@@ -42,7 +42,7 @@ fn note(shared: &Shared, answer: Result<()>) -> Result<()> {
 /// Ends a daemon that is halted. Who stops it hears if it has not dealt with what it was told.
 fn give_up(shared: &Shared) -> DaemonError {
     let mut state = shared.state();
-    let is_undone = state.cell.told().any(|event| matches!(event, Event::Told(_)));
+    let is_undone = state.has_told();
     if is_undone && let Err(why) = state.halted() {
         state.end = Some(Box::new(why));
     }
