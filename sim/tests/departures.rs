@@ -1,6 +1,6 @@
 //! A host leaves, and what it had is not lost by that.
 
-use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Host};
+use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Health, Host};
 use net_sdk::{Guard, Right, rt};
 use serde::{Deserialize, Serialize};
 
@@ -64,4 +64,33 @@ fn a_host_does_not_leave_with_the_state_of_a_halted_volatile_daemon() {
 #[test]
 fn a_host_does_not_leave_with_what_a_halted_durable_daemon_was_told() {
     leaves_with_a_halted_daemon(true);
+}
+
+#[test]
+fn a_replica_that_moves_slowly_outlasts_the_blank_one_that_was_spawned_for_it() {
+    let mut all = Machines::apart(&[""; 4], |a, b| if a == 1 || b == 1 { 100 * MS } else { MS });
+    let host = hosts(&mut all, 1);
+    let like = all.node(0).host::<Count>("count").serves();
+    let group = all.on(0, async { like.replicas(1).await.unwrap() });
+    let _heirs = [2, 3].map(|at| hosts(&mut all, at));
+    all.on(1, async move {
+        host.arrival().await.tell(&()).await.unwrap();
+        host.leave().await.unwrap();
+    });
+    all.run_for(secs(30));
+    let (replica, _) = group.members().remove(0);
+    assert_eq!(all.on(0, async move { replica.call::<u64>(&()).await }), Ok(1));
+}
+
+#[test]
+fn a_replica_that_has_come_to_the_node_of_its_group_keeps_no_other_from_being_spawned() {
+    let mut all = Machines::new(&[""; 5]);
+    let [_own, leaving, _dying] = [0, 1, 2].map(|at| hosts(&mut all, at));
+    let like = all.node(0).host::<Count>("count").serves();
+    let group = all.on(0, async { like.replicas(2).await.unwrap() });
+    all.on(1, async move { leaving.leave().await.unwrap() });
+    let _spares = [3, 4].map(|at| hosts(&mut all, at));
+    all.crash(2);
+    all.run_for(secs(100));
+    assert_eq!((group.health(), group.trouble()), (Health::Healthy, None));
 }

@@ -151,6 +151,13 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
         }
         let mut trouble = None;
         while members.len() < group.wanted && trouble.is_none() && !wanted.is_closed() {
+            if let Some((daemon, host)) = members.iter_mut().find(|(_, host)| *host == mesh.id()) {
+                match make_way(&like, *daemon).await {
+                    Ok(other) => *host = other,
+                    Err(why) => trouble = Some(why),
+                }
+                continue;
+            }
             let siblings: Vec<_> = members.iter().map(|(_, host)| *host).collect();
             match add(&like, &siblings).await {
                 Ok(daemon) => members.extend(daemon.last_host().map(|host| (daemon.id(), host))),
@@ -179,6 +186,13 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
     }
 }
 
+/// Sends a replica on that was moved to this node: the next one is born here, under the name that it has. `Ok`: its new host.
+async fn make_way<D: Daemon>(like: &Spawning<D>, replica: DaemonId) -> Result<EntityId> {
+    let replica = like.mesh.daemon(replica);
+    let moved = rt::timeout(OWED, Box::pin(replica.move_away())).await;
+    moved.map_err(|rt::Elapsed| DaemonError::InUse { name: like.name.clone() })?
+}
+
 /// Spawns a replica. A move waits for ever for a host that dies right after the commit, and a group must not. If the host has it after all,
 /// a later look finds it.
 async fn add<D: Daemon>(like: &Spawning<D>, siblings: &[EntityId]) -> Result<DaemonRef> {
@@ -205,14 +219,15 @@ async fn look<D: Daemon>(like: &Spawning<D>) -> (Vec<(DaemonId, EntityId)>, Vec<
     let (mut found, mut halted, mut is_sure) = (BTreeMap::new(), Vec::new(), true);
     while let Some((host, answer)) = answers.next().await {
         match answer {
-            Ok(Some((chain, false))) => _ = found.insert(chain.id(), (chain.since(), host)),
+            Ok(Some((chain, false))) => _ = found.insert(chain.id(), (chain.born_at(), host)),
             Ok(Some((chain, true))) => halted.push(chain.id()),
             Ok(None) => {}
             Err(_) => is_sure = false,
         }
     }
     let mut members: Vec<_> = found.into_iter().collect();
-    members.sort_by_key(|(_, (since, _))| *since);
+    // By birth: one that has just moved has more state than the one that was spawned while it could not be found.
+    members.sort_by_key(|(_, (born, _))| *born);
     (members.into_iter().map(|(daemon, (_, host))| (daemon, host)).collect(), halted, is_sure)
 }
 

@@ -277,6 +277,11 @@ impl Chain {
         *blake3::Hasher::new().update(&self.creator().0).update(self.name().as_bytes()).finalize().as_bytes()
     }
 
+    /// When it was spawned, by the clock of its creator.
+    pub const fn born_at(&self) -> Micros {
+        self.birth.0.serial
+    }
+
     /// What the newest statement says,
     pub fn deed(&self) -> Deed {
         self.last().1
