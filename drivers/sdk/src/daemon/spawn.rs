@@ -177,6 +177,9 @@ impl<D: Daemon> Spawning<D> {
     /// It also does if anything else is said of it than that node said, unless this one may [force](Self::force) it. If that
     /// node is named, its daemon is not started a second time either when it has left. If it is not named, and this node is an operator of the
     /// daemon that has left, this fails as if that were still here.
+    ///
+    /// A daemon that is elsewhere, or has come back and runs already, **keeps its earlier settings**, its operators among them. To change them,
+    /// move it here, stop it, and spawn it again.
     pub async fn spawn(self) -> Result<Hosted> {
         rt::enter(self.mesh.rt(), Box::pin(self.begin(false))).await.map(|(hosted, _)| hosted)
     }
@@ -256,6 +259,7 @@ impl<D: Daemon> Spawning<D> {
             Err(Some(same))
                 if Some(same.id()) == meant && same.handle.shared.title().chain.deed().epoch > 1 =>
             {
+                warn_of_old_terms(&same.handle.shared.title(), &terms, mesh.id());
                 return same.begun().await.map(|()| (same, false));
             }
             Err(_) => return Err(DaemonError::InUse { name }),
@@ -266,7 +270,10 @@ impl<D: Daemon> Spawning<D> {
                 let terms = terms_again(&title, terms, mesh.id())?;
                 (Arc::new(Title { chain: title.chain.clone(), terms, standing: Standing::Here }), Past::Known)
             }
-            Some(title) => (title, Past::Known),
+            Some(title) => {
+                warn_of_old_terms(&title, &terms, mesh.id());
+                (title, Past::Known)
+            }
             None => {
                 let image = image.map_or_else(|| Ok(Image::default()), |image| first_image(&name, &image))?;
                 let (now, memory) =
@@ -309,6 +316,13 @@ fn terms_again(title: &Title, said: Terms, me: EntityId) -> Result<Terms> {
         return Err(DaemonError::Settings(format!("say of `{name}` what {patron} said when it spawned it")));
     }
     Ok(Terms { version: said.version, ..terms.clone() })
+}
+
+/// Tells people if the creator of a daemon says something new of it that has no effect, as it is elsewhere or runs already.
+fn warn_of_old_terms(title: &Title, said: &Terms, me: EntityId) {
+    if title.chain.creator() == me && title.terms.fixed() != said.fixed() {
+        tracing::warn!(daemon = %title.chain.name(), "a daemon keeps its earlier settings: to change them move it to this node, stop it, and spawn it again");
+    }
 }
 
 /// What a new daemon makes of the image of another one: it has said nothing yet.
