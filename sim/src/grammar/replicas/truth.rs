@@ -310,15 +310,16 @@ impl fmt::Display for Truth {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let book = self.book();
         let node = |id: EntityId| book.ids.iter().position(|other| *other == id).unwrap_or(usize::MAX);
-        for (number, Member { disk, openings, error, status, read, .. }) in book.members.iter().enumerate() {
-            let (term, leader, committed) = (status.term, status.leader.map(node), status.committed);
+        for (number, member) in book.members.iter().enumerate() {
+            let Member { disk, openings, error, status, read, folded, is_done, .. } = member;
+            let (term, leader) = (status.term, status.leader.map(node));
             let voters: Vec<_> = status.voters().map(node).collect();
             let heard: Vec<_> =
                 status.members.iter().filter(|it| it.is_heard).map(|it| node(it.node)).collect();
             writeln!(
                 f,
                 "node {number}: disk {disk}, opening {openings}, term {term}, leader {leader:?}, voters {voters:?}, \
-                 hears {heard:?}, committed {committed}, read {read}, last error {error:?}"
+                 hears {heard:?}, read {read}, folded {folded}, done {is_done}, last error {error:?}"
             )?;
         }
         Ok(())

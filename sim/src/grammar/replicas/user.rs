@@ -422,10 +422,15 @@ impl User {
                 self.judge(Err(format!("latest: it is {latest}, but this copy ends at {}", log.last())));
             }
             let (through, found) = fold.through(latest).await.map(|state| (state.through(), state.0))?;
-            while self.truth.sum_through(through).is_none() {
+            let mut last = through;
+            while self.truth.sum_through(last).is_none() {
                 rt::sleep(LOOK).await;
+                // A state may end among the log's own records, which nobody reads: then it has all others that there are.
+                if self.truth.sum_through(last).is_none() {
+                    last = last.min(log.latest().await?);
+                }
             }
-            if through < latest || self.truth.sum_through(through) != Some(found) {
+            if through < latest || self.truth.sum_through(last) != Some(found) {
                 self.judge(Err(format!("state: through {through} it is not what the records give")));
             }
             self.truth.of(self.node, |it| it.folded = through);
