@@ -20,10 +20,11 @@ pub(super) const REFUSED: &str = "a condition did not hold";
 pub(super) const UNSURE: &str = "a receipt is unsure";
 pub(super) const TRIMMED: &str = "a reader is told that records were removed";
 pub(super) const DAMAGED: &str = "a damaged copy is opened";
+pub(super) const REPEATED: &str = "an append is repeated at another member";
 const LOST: &str = "a copy is lost";
 
 /// Marks that a campaign must reach.
-pub const REQUIRED: &[&str] = &[LEADS, CONFIRMED, ELECTS, CHANGES, REFUSED, LOST];
+pub const REQUIRED: &[&str] = &[LEADS, CONFIRMED, ELECTS, CHANGES, REFUSED, REPEATED, LOST];
 /// Those that faults wait for.
 const MOMENTS: [&str; 4] = [LEADS, CONFIRMED, ELECTS, CHANGES];
 /// A kind that stands here twice is drawn twice as often.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use net_proto::identity::EntityId;
 use net_proto::time::Duration;
-use net_sdk::log::Status;
+use net_sdk::log::{AppendName, Status};
 
 use crate::checkers::history::Log;
 use crate::checkers::{Broken, Checker, Seen, Wants};
@@ -76,6 +76,15 @@ pub(super) enum Answer {
     Last(u64),
 }
 
+/// An append with a name: all that another member needs to repeat it.
+#[derive(Clone, Debug)]
+pub(super) struct Named {
+    pub name: AppendName,
+    pub records: Vec<u64>,
+    /// When it was first called.
+    pub call: Duration,
+}
+
 #[derive(Debug, Default)]
 struct Book {
     ids: Vec<EntityId>,
@@ -86,6 +95,8 @@ struct Book {
     /// By a record's number: who appended it in which opening, when, and behind which position alone.
     calls: Vec<((u32, u32), Duration, Option<u64>)>,
     refused: Vec<u64>,
+    /// Appends with a name that nobody has repeated yet, each with its node.
+    named: Vec<(u32, Named)>,
     /// Each with the time of its call and its own.
     answers: Vec<(Answer, Duration, Duration)>,
     /// The furthest position in them.
@@ -247,6 +258,23 @@ impl Truth {
         let (writer, now) = ((node, book.members[node as usize].openings), book.tick());
         book.calls.push((writer, now, after));
         book.calls.len() as u64 - 1
+    }
+
+    /// A node appends so many records under a name. They have no order among its others, so they count as those of a writer of their own.
+    pub fn names(&self, node: u32, name: AppendName, count: u64) -> Named {
+        let mut book = self.book();
+        let (first, call) = (book.calls.len() as u64, book.tick());
+        book.calls.extend((0..count).map(|_| ((u32::MAX, first as u32), call, None)));
+        let named = Named { name, records: (first..first + count).collect(), call };
+        book.named.push((node, named.clone()));
+        named
+    }
+
+    /// Takes the oldest of those that is of another node, whatever has become of it there.
+    pub fn repeats(&self, node: u32) -> Option<Named> {
+        let named = &mut self.book().named;
+        let at = named.iter().position(|(by, _)| *by != node)?;
+        Some(named.remove(at).1)
     }
 
     /// A call that began then is answered.

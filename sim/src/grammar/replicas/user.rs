@@ -9,7 +9,7 @@ use net_sdk::fold::{Fold, Folded};
 use net_sdk::log::{Entry, Gone, LogError, Refused, Start};
 use net_sdk::{Mesh, ReplicatedLog, rt};
 
-use super::faults::{CHANGES, CONFIRMED, DAMAGED, ELECTS, LEADS, REFUSED, TRIMMED, UNSURE};
+use super::faults::{CHANGES, CONFIRMED, DAMAGED, ELECTS, LEADS, REFUSED, REPEATED, TRIMMED, UNSURE};
 use super::lists::Lists;
 use super::truth::{Answer, Phase, Truth, Verdict, sum};
 use super::work::{BULKY, KEEP, Work, body, number};
@@ -362,15 +362,7 @@ impl User {
             for (call, records, after, receipt) in receipts {
                 let record = records[0];
                 match receipt.await {
-                    Ok(position) => {
-                        for (record, at) in records.iter().rev().zip((0..=position).rev()) {
-                            self.truth.answers(call, Answer::At(*record, at));
-                        }
-                        if log.last() < position {
-                            self.judge(Err(format!("kept: {position} is confirmed, and not in this copy")));
-                        }
-                        sometimes!(CONFIRMED);
-                    }
+                    Ok(position) => self.confirms(&log, call, &records, position),
                     Err(LogError::Refused(Refused::Changed(last))) => {
                         if after.is_none_or(|after| after == last) {
                             self.judge(Err(format!("condition: record {record} is refused for no reason")));
@@ -388,11 +380,43 @@ impl User {
                 }
             }
             self.truth.of(self.node, |it| it.served = began);
+            if self.work.repeats && self.truth.is(Phase::Errands) {
+                self.appends_once(&log, &mut rng).await?;
+            }
             rt::sleep(ms(rng.below(self.work.pace))).await;
         }
         self.hangs_up(&mesh, &log).await?;
         self.truth.of(self.node, |it| it.is_done = true);
         pending().await
+    }
+
+    /// The records of a call that began then are said to end at this position.
+    fn confirms(&self, log: &ReplicatedLog, call: Duration, records: &[u64], position: u64) {
+        for (record, at) in records.iter().rev().zip((0..=position).rev()) {
+            self.truth.answers(call, Answer::At(*record, at));
+        }
+        if log.last() < position {
+            self.judge(Err(format!("kept: {position} is confirmed, and not in this copy")));
+        }
+        sometimes!(CONFIRMED);
+    }
+
+    /// Repeats an append of another node, which may be under way, confirmed, or gone with a crash; or else begins one with a new name.
+    async fn appends_once(&self, log: &ReplicatedLog, rng: &mut Rng) -> Ended {
+        let other = self.truth.repeats(self.node);
+        let is_repeated = other.is_some();
+        let named = other.unwrap_or_else(|| self.truth.names(self.node, log.append_name(), rng.range(1, 3)));
+        let bodies: Vec<_> = named.records.iter().map(|record| body(*record, 1)).collect();
+        match log.append_once(named.name, &bodies).await {
+            Ok(position) => {
+                self.confirms(log, named.call, &named.records, position);
+                sometimes!(REPEATED, is_repeated);
+            }
+            // They may be among those that this copy has removed.
+            Err(LogError::Unsure) if self.work.trims => {}
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
     }
 
     /// The node before the leader loses its last record with their association. No election follows that would make up for it.

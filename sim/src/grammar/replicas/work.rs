@@ -89,6 +89,8 @@ pub(super) struct Work {
     /// All members remove old records; and the first one computes a state that the others do not.
     pub trims: bool,
     pub has_spare: bool,
+    /// Some appends have a name, and another member repeats each of them.
+    pub repeats: bool,
 }
 
 impl Work {
@@ -117,6 +119,7 @@ impl Work {
             size: if rng.chance(100_000) { LARGE } else { SMALL },
             trims,
             has_spare: trims && seed % 2 == 1,
+            repeats: seed % 3 == 1,
         }
     }
 
