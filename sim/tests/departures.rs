@@ -1,7 +1,7 @@
 //! A host leaves, and what it had is not lost by that.
 
-use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Health, Host};
-use net_sdk::{Guard, Right, rt};
+use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Group, Health, Host};
+use net_sdk::{Guard, Right, pred, rt};
 use serde::{Deserialize, Serialize};
 
 use crate::common::machines::{Machines, id};
@@ -93,4 +93,43 @@ fn a_replica_that_has_come_to_the_node_of_its_group_keeps_no_other_from_being_sp
     all.crash(2);
     all.run_for(secs(100));
     assert_eq!((group.health(), group.trouble()), (Health::Healthy, None));
+}
+
+/// A group of one on machine 0. Its host, machine 1, has tried to leave, and no other took the replica.
+fn group_on_a_host_that_could_not_leave(all: &mut Machines) -> (Group, Host) {
+    let host = hosts(all, 1);
+    let like = all.node(0).host::<Count>("count").serves();
+    let group = all.on(0, async { like.replicas(1).await.unwrap() });
+    let host = all.on(1, async move {
+        assert!(matches!(host.leave().await, Err(DaemonError::Unplaced(_))));
+        host
+    });
+    all.run_for(secs(20));
+    (group, host)
+}
+
+#[test]
+fn a_replica_whose_host_could_not_leave_is_stopped_with_its_group() {
+    let mut all = Machines::new(&[""; 2]);
+    let (group, host) = group_on_a_host_that_could_not_leave(&mut all);
+    all.on(0, async move { group.stop().await.unwrap() });
+    assert!(host.daemons().is_empty());
+}
+
+#[test]
+fn a_replica_whose_host_could_not_leave_counts_until_it_ends() {
+    let mut all = Machines::new(&[""; 3]);
+    let (group, host) = group_on_a_host_that_could_not_leave(&mut all);
+    assert_eq!(group.health(), Health::Healthy);
+    let spare = hosts(&mut all, 2);
+    assert!(spare.daemons().is_empty());
+
+    let replica = host.daemons().remove(0);
+    all.on(1, async move { replica.stop().await.unwrap() });
+    all.run_for(secs(10));
+    assert_eq!((group.health(), host.daemons().len(), spare.daemons().len()), (Health::Healthy, 0, 1));
+
+    let _left = all.on(1, async move { host.leave().await.map(|()| host).unwrap() });
+    all.run_for(secs(4));
+    assert_eq!(all.node(0).find_nodes(pred!(host("Count").life)).len(), 1);
 }

@@ -10,6 +10,7 @@ use async_channel::{Receiver, Sender};
 use futures_util::{FutureExt, StreamExt, stream};
 use net_proto::handover::{Answer, Chain, DaemonId, Failure, Request};
 use net_proto::identity::{EntityId, MeshId};
+use net_proto::mesh::index::Predicate;
 use net_proto::placement::Health;
 use net_proto::pred;
 use net_shell::hub::Notice;
@@ -124,6 +125,11 @@ impl<D: Daemon> Spawning<D> {
     }
 }
 
+/// The nodes that may have a replica: hosts of its kind, also those that have begun to leave.
+fn may_have<D: Daemon>() -> Predicate {
+    pred!(host({ D::kind() }).life)
+}
+
 /// Looks after a group whenever a host of its kind comes, goes, or has more or less room. If nobody wants it any more, this ends behind
 /// a look: so none runs that it has not seen.
 async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()>) {
@@ -131,7 +137,7 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
     // A node that has just started would not find those of its earlier life.
     let mut news = News::of(&mesh.inner);
     while news.wait(&mesh.inner, Instant::FAR).await {}
-    let (mut hosts, mut pause) = (mesh.watch_nodes(pred!(host({ D::kind() }))), PAUSES.0);
+    let (mut hosts, mut pause) = (mesh.watch_nodes(may_have::<D>()), PAUSES.0);
     let (mut told, mut rest, mut rested) = (None, CALM, rt::now());
     let mut report = || {
         let health = group.health(&group.seen());
@@ -213,7 +219,7 @@ async fn add<D: Daemon>(like: &Spawning<D>, siblings: &[EntityId]) -> Result<Dae
 /// answered.
 async fn look<D: Daemon>(like: &Spawning<D>) -> (Vec<(DaemonId, EntityId)>, Vec<DaemonId>, bool) {
     let (mesh, name) = (&like.mesh, like.name.as_str());
-    let hosts: Vec<_> = mesh.find_nodes(pred!(host({ D::kind() }))).iter().map(|found| found.id).collect();
+    let hosts: Vec<_> = mesh.find_nodes(may_have::<D>()).iter().map(|found| found.id).collect();
     let ask = |host| async move { (host, replica(mesh, name, host).await) };
     let mut answers = stream::iter(hosts).map(ask).buffer_unordered(AT_ONCE);
     let (mut found, mut halted, mut is_sure) = (BTreeMap::new(), Vec::new(), true);

@@ -226,7 +226,7 @@ pub struct Host {
 impl Drop for Host {
     /// Others may have its kind for a moment longer.
     fn drop(&mut self) {
-        self.kind.close();
+        self.kind.withdraw();
         self.kind.mesh.inner.daemons.remove_kind(&self.kind);
     }
 }
@@ -287,6 +287,7 @@ impl Host {
         let (handed, left) = rt::enter(mesh.rt(), Box::pin(future::join(handed, left))).await;
         handed.into_iter().chain(left).collect::<Result<()>>()?;
         self.kind.guests().recruits.clear();
+        self.kind.withdraw();
         mesh.inner.daemons.remove_kind(&self.kind);
         Ok(())
     }

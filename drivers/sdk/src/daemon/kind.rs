@@ -9,7 +9,7 @@ use async_channel::Sender;
 use net_proto::authority::covers;
 use net_proto::handover::{DaemonId, Offer, Refusal, Terms};
 use net_proto::identity::EntityId;
-use net_proto::mesh::index::caps;
+use net_proto::mesh::index::{Capabilities, caps};
 use net_proto::placement::{Room, judge};
 use net_proto::rpc::services::OWN;
 
@@ -53,6 +53,12 @@ pub(super) struct Guests {
     pub(super) is_closed: bool,
 }
 
+impl Guests {
+    fn tags(&self) -> Capabilities {
+        if self.is_closed { self.room.closed_tags() } else { self.room.tags() }
+    }
+}
+
 /// A kind that a node hosts, as its seats and its service see it.
 pub(super) struct Kind {
     pub(super) mesh: Mesh,
@@ -80,17 +86,22 @@ impl Kind {
     /// Changes something, and tells the mesh what is free now. What is told last holds.
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut Guests) -> T) -> T {
         let mut guests = self.guests();
-        let before = guests.is_announced.then(|| guests.room.tags());
+        let before = guests.is_announced.then(|| guests.tags());
         let done = change(&mut guests);
-        let tags = guests.room.tags();
+        let tags = guests.tags();
         if guests.is_announced && before.as_ref() != Some(&tags) {
             announce(&self.mesh, &self.part, &tags);
         }
         done
     }
 
-    /// Takes no more daemons, and tells the mesh so. Those that are here stay.
+    /// Takes no more daemons, and tells the mesh so. Those that are here stay, and their groups still ask this node.
     pub(super) fn close(&self) {
+        self.change(|guests| guests.is_closed = true);
+    }
+
+    /// Takes no more daemons, and says nothing of the kind any more.
+    pub(super) fn withdraw(&self) {
         let mut guests = self.guests();
         guests.is_closed = true;
         if mem::take(&mut guests.is_announced) {

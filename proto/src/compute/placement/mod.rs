@@ -79,6 +79,11 @@ impl Room {
         if self.zone.is_empty() || zoned.check().is_err() { said } else { zoned }
     }
 
+    /// What it announces while it takes no more daemons, and may still have some: all but that it hosts the kind.
+    pub fn closed_tags(&self) -> Capabilities {
+        self.tags().without(&format!("host:{}", self.kind))
+    }
+
     fn add_to(&self, said: Capabilities) -> Capabilities {
         let kind = &self.kind;
         let said = said.number(&format!("host:{kind}"), self.version);
