@@ -1,9 +1,11 @@
 //! A daemon is spawned again: by another node than at first, or with other patterns.
 
+use std::future::pending;
 use std::sync::{Arc, Mutex};
 
 use net_sdk::channel::{Cursor, Item};
-use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Host, Hosted, Spawning};
+use net_sdk::daemon::{Cx, Daemon, DaemonError, DaemonId, Event, Host, Hosted, Spawning, attend};
+use net_sdk::rt;
 use serde::{Deserialize, Serialize};
 
 use crate::common::machines::{Machines, id};
@@ -227,4 +229,81 @@ fn a_daemon_that_goes_on_with_more_or_wider_patterns_gets_no_event_again() {
     assert_eq!(count_and_stop(&mut all, again), 1);
     let wider = spawn(&mut all, 1, |it| it.reads("plant/*"));
     assert_eq!(count_and_stop(&mut all, wider), 1);
+}
+
+/// Machine 1 spawns the daemon with machine 2 as its operator, and gives it to machine 0. Answers the host there, and the daemon.
+fn sent_away(all: &mut Machines) -> (Host, DaemonId) {
+    let (heir, like) = (hosts(all, 0), echo(all, 1).operator(id(2)));
+    (heir, all.on(1, async { like.spawn_on(id(0)).await.unwrap().id() }))
+}
+
+fn bring_home(all: &mut Machines, daemon: DaemonId) {
+    let echo = all.node(1).daemon(daemon);
+    all.on(1, async move { echo.move_to(id(1)).await.unwrap() });
+    all.run_for(secs(3));
+}
+
+/// The daemon reads `plant/*`, and machine 2 operates it no longer.
+fn assert_renewed(all: &mut Machines, daemon: DaemonId) {
+    let mesh = all.node(2);
+    let (count, stopped) = all.on(2, async move {
+        let plant = mesh.channel("plant/*").open().await.unwrap();
+        plant.publish("plant/7", &1).unwrap();
+        rt::sleep(secs(5)).await;
+        let echo = mesh.daemon(daemon);
+        (echo.call::<u64>(&()).await, echo.stop().await)
+    });
+    assert_eq!((count, stopped), (Ok(1), Err(DaemonError::NotOperator)));
+}
+
+#[test]
+fn new_settings_reach_a_daemon_that_has_come_back_and_was_started_by_its_host() {
+    let mut all = Machines::new(&[""; 3]);
+    let ((heir, daemon), _home) = (sent_away(&mut all), hosts(&mut all, 1));
+    bring_home(&mut all, daemon);
+    restart(&mut all, 1);
+    let host = hosts(&mut all, 1);
+    let own = spawn(&mut all, 1, |it| it.reads("plant/*"));
+    drop(spawn(&mut all, 1, |it| it.reads("plant/*")));
+    assert!(own.is_here(), "the same settings end nothing");
+    drop(own);
+    all.run_for(secs(3));
+    assert_eq!(host.daemons().len(), 1, "its host keeps it");
+    all.on(1, async move { host.leave().await.unwrap() });
+    assert_eq!(heir.daemons().len(), 1);
+    assert_renewed(&mut all, daemon);
+}
+
+#[test]
+fn new_settings_for_a_daemon_that_is_elsewhere_are_refused_until_it_is_moved_here() {
+    let mut all = Machines::new(&[""; 3]);
+    let (_heir, daemon) = sent_away(&mut all);
+    restart(&mut all, 1);
+    let refused = |all: &mut Machines| {
+        let like = echo(all, 1);
+        let why = all.on(1, async { like.spawn().await.err() });
+        assert_eq!(why, Some(DaemonError::OldSettings { name: "echo".into(), id: daemon }));
+    };
+    // Without a seat, and with one.
+    refused(&mut all);
+    let as_before = spawn(&mut all, 1, |it| it.operator(id(2)));
+    assert_eq!((as_before.id(), as_before.is_here()), (daemon, false));
+    refused(&mut all);
+
+    let _host = hosts(&mut all, 1);
+    bring_home(&mut all, daemon);
+    let _own = spawn(&mut all, 1, |it| it.reads("plant/*"));
+    assert_renewed(&mut all, daemon);
+}
+
+#[test]
+fn a_program_with_new_settings_goes_on_hosting_and_gives_them_to_its_daemon_when_that_comes_back() {
+    let mut all = Machines::new(&[""; 3]);
+    let (_heir, daemon) = sent_away(&mut all);
+    restart(&mut all, 1);
+    let (mesh, host, like) = (all.node(1), hosts(&mut all, 1), echo(&mut all, 1).reads("plant/*"));
+    all.begin(1, async move { Box::pin(attend(&mesh, &host, Some(like), pending())).await.map(drop) });
+    all.run_for(secs(5));
+    bring_home(&mut all, daemon);
+    assert_renewed(&mut all, daemon);
 }

@@ -103,6 +103,16 @@ pub enum DaemonError {
     /// Something that was said of a daemon, or of a kind of them, is impossible.
     #[error("{0}")]
     Settings(String),
+    /// A durable daemon was spawned with other settings than it had when it left this node. It is elsewhere, and keeps its own.
+    #[error(
+        "`{name}` is on another node and keeps its earlier settings: move {id} here and spawn it again, or say what was said before"
+    )]
+    OldSettings {
+        /// The daemon,
+        name: String,
+        /// and its id, for [`Mesh::daemon`](crate::Mesh::daemon).
+        id: DaemonId,
+    },
     /// It takes nothing in and does not move, for want of a right.
     #[error("the daemon is halted: {0}")]
     Halted(Halt),

@@ -170,6 +170,18 @@ impl Kind {
         self.guests().recruits.get(id).filter(|it| !it.0.is_closed() && !it.0.is_gone()).cloned()
     }
 
+    /// Keeps room and seat again for a daemon that goes on with other terms, whether there is room or not.
+    pub(super) fn keep(&self, seat: &Hosted) {
+        self.change(|guests| {
+            // Asked under this lock: one that ends or leaves later gives both back.
+            if seat.is_here() {
+                guests.room.keep(seat.id(), &seat.handle.shared.title().terms);
+                guests.seats.insert(seat.id(), seat.clone());
+            }
+        });
+        self.has_arrived(seat.id());
+    }
+
     pub(super) fn has_arrived(&self, id: DaemonId) {
         _ = self.arrives.force_send(id);
     }

@@ -86,7 +86,7 @@ pub use hosted::{Hosted, Moving, Verdicts};
 pub use kind::Arrival;
 pub use lines::Line;
 #[doc(hidden)]
-pub use program::program;
+pub use program::{attend, program};
 pub use reference::DaemonRef;
 pub(crate) use roster::Roster;
 pub use shared::{About, Input};

@@ -3,13 +3,14 @@
 use std::error::Error;
 use std::future::pending;
 use std::io;
+use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 
-use super::{Daemon, DaemonError, Hosted, Hosting, Spawning};
+use super::{Daemon, DaemonError, DaemonId, Host, Hosted, Hosting, Spawning};
 use crate::{Invite, Mesh, rt};
 
 /// How long its daemons have to leave. Kubernetes kills a program 30 s after it has asked it to end.
@@ -51,7 +52,7 @@ const HANGS: u32 = 5;
 ///
 /// The program has to depend on `tokio`, with the
 /// features `rt-multi-thread` and `signal`. On another runtime, or with more to do, await [`Mesh::hosts`] and, at the end,
-/// [`Host::leave`](crate::daemon::Host::leave).
+/// [`Host::leave`].
 ///
 /// | Variable | |
 /// |---|---|
@@ -59,6 +60,9 @@ const HANGS: u32 = 5;
 /// | `NET_DIR` | its [directory](crate::MeshBuilder::dir), which a durable daemon needs |
 /// | `NET_BIND` | its [address](crate::MeshBuilder::bind) |
 /// | `NET_SPARE` | if this is set, it spawns nothing, and only takes what others move to it. Set it on all machines but one |
+///
+/// If it says new settings of a durable daemon that is [elsewhere](crate::daemon::DaemonError::OldSettings), it prints that, hosts the kind, and gives
+/// them to the daemon within a second of its coming back.
 ///
 /// On SIGTERM or Ctrl-C all daemons of the kind have 20 s to move to other hosts. The exit code is 0 if they did. Otherwise it is 1: a durable
 /// one goes on when the program is started again, and a volatile one is gone. One whose kind hangs moves
@@ -167,9 +171,8 @@ async fn run<D: Daemon>(
         println!("NET_INVITE={}", mesh.invite());
     }
     let host = hosting(&mesh).await?;
-    let own = if variable("NET_SPARE").is_none() { Some(daemon(&mesh).spawn().await?) } else { None };
-    let failed = rt::first(failure(&host, own.as_ref()), hanging(&mesh, D::kind()));
-    let ended = rt::first(asked, failed).await.map_err(|(Ok(why) | Err(why))| why);
+    let like = variable("NET_SPARE").is_none().then(|| daemon(&mesh));
+    let (_own, ended) = attend(&mesh, &host, like, asked).await?;
     // What waits for a stalled daemon ends with the program anyway. Its state need not.
     mesh.inner.daemons.all().iter().for_each(Hosted::allow_loss);
     let left = rt::timeout(LEAVES, host.leave()).await;
@@ -177,6 +180,50 @@ async fn run<D: Daemon>(
     mesh.shutdown_within(GOODBYE).await;
     ended?;
     Ok(left.map_err(|rt::Elapsed| "a daemon has not left within 20 s")??)
+}
+
+/// Spawns the daemon of a program, if it has one, and waits until the program is to end. `Ok`: its handle, and why it ends, unless it was
+/// `asked` to. `Err`: it cannot be spawned.
+#[doc(hidden)]
+pub async fn attend<D: Daemon>(
+    mesh: &Mesh,
+    host: &Host,
+    like: Option<Spawning<D>>,
+    asked: impl Future<Output = ()>,
+) -> Result<(Option<Hosted>, Result<(), DaemonError>), DaemonError> {
+    let mut asked = pin!(asked);
+    loop {
+        let spawned = match &like {
+            Some(like) => like.clone().spawn().await.map(Some),
+            None => Ok(None),
+        };
+        let (own, away) = match spawned {
+            // If the program ended, the daemon could not come here to get them.
+            Err(DaemonError::OldSettings { name, id }) => {
+                eprintln!(
+                    "`{name}` is on another node, and keeps its earlier settings until it is moved here"
+                );
+                (None, Some(id))
+            }
+            spawned => (spawned?, None),
+        };
+        let failed = rt::first(failure(host, own.as_ref()), hanging(mesh, D::kind()));
+        let ended = rt::first(rt::first(asked.as_mut(), failed), comeback(host, away)).await;
+        if let Ok(ended) = ended {
+            return Ok((own, ended.map_err(|(Ok(why) | Err(why))| why)));
+        }
+    }
+}
+
+/// Waits until a daemon runs here; without one, for ever.
+async fn comeback(host: &Host, daemon: Option<DaemonId>) {
+    let Some(id) = daemon else { return pending().await };
+    loop {
+        rt::sleep(Duration::from_secs(1)).await;
+        if host.daemons().iter().any(|it| it.id() == id) {
+            return;
+        }
+    }
 }
 
 /// Waits until the threads of a kind do not seem to come back.
@@ -190,9 +237,11 @@ async fn hanging(mesh: &Mesh, kind: &str) -> DaemonError {
 }
 
 /// Waits until the program's own daemon fails. Of those that other nodes brought that is only told.
-async fn failure(host: &super::Host, own: Option<&Hosted>) -> DaemonError {
+async fn failure(host: &Host, own: Option<&Hosted>) -> DaemonError {
     let end = |daemon: Hosted| async move { (daemon.id(), daemon.ended().await) };
-    let mut ends: FuturesUnordered<_> = own.cloned().into_iter().map(end).collect();
+    // An earlier call may have taken the arrivals of some that are here.
+    while host.arrival().now_or_never().is_some() {}
+    let mut ends: FuturesUnordered<_> = own.cloned().into_iter().chain(host.daemons()).map(end).collect();
     loop {
         let ended = async {
             let Some(ended) = ends.next().await else { return pending().await };

@@ -178,8 +178,13 @@ impl<D: Daemon> Spawning<D> {
     /// node is named, its daemon is not started a second time either when it has left. If it is not named, and this node is an operator of the
     /// daemon that has left, this fails as if that were still here.
     ///
-    /// A daemon that is elsewhere, or has come back and runs already, **keeps its earlier settings**, its operators among them. To change them,
-    /// move it here, stop it, and spawn it again.
+    /// One that has come here and runs already, as [`Mesh::hosts`] has gone on with it, ends and goes on **with what is said now**, if that or its
+    /// [patron](super::Halt::patron) is new. Its earlier handles end, and it [arrives](super::Host::arrival) again. If it cannot begin so, or the
+    /// future is dropped, it may stay ended until it is spawned again. If it is halted and has not dealt with all that it was told, nothing
+    /// changes, and this fails with [`DaemonError::Halted`].
+    ///
+    /// New settings cannot reach one that is elsewhere: this fails with [`DaemonError::OldSettings`], which has its id. Host its kind,
+    /// [move](DaemonRef::move_to) it here, and spawn it again.
     pub async fn spawn(self) -> Result<Hosted> {
         rt::enter(self.mesh.rt(), Box::pin(self.begin(false))).await.map(|(hosted, _)| hosted)
     }
@@ -189,7 +194,7 @@ impl<D: Daemon> Spawning<D> {
     /// future is as for a [`Moving`](super::Moving).
     ///
     /// A node with a directory remembers a durable daemon by its name, as with [`Self::spawn`], and answers the same one again, wherever it is.
-    /// If that has come back to this node and does not run, it goes on, and moves.
+    /// If that has come back to this node and does not run, or runs with other settings, it goes on, and moves.
     pub async fn spawn_on(self, node: EntityId) -> Result<DaemonRef> {
         if node == self.mesh.id() {
             return Err(DaemonError::Settings(
@@ -253,17 +258,26 @@ impl<D: Daemon> Spawning<D> {
             title => Ok(title),
         };
         let meant = known()?.map(|title| title.chain.id());
-        let claim = match roster.claim(&name, meant).await {
-            Ok(claim) => claim,
-            // It has a seat because it has moved, or the host of its kind has gone on with it.
-            Err(Some(same))
-                if Some(same.id()) == meant && same.handle.shared.title().chain.deed().epoch > 1 =>
-            {
-                warn_of_old_terms(&same.handle.shared.title(), &terms, mesh.id());
-                return same.begun().await.map(|()| (same, false));
+        let mut was_guest = false;
+        let claim = loop {
+            let same = match roster.claim(&name, meant).await {
+                Ok(claim) => break claim,
+                // It has a seat because it has moved, or the host of its kind has gone on with it.
+                Err(Some(same))
+                    if Some(same.id()) == meant && same.handle.shared.title().chain.deed().epoch > 1 =>
+                {
+                    same
+                }
+                Err(_) => return Err(DaemonError::InUse { name }),
+            };
+            same.begun().await?;
+            if !is_renewed(&same, &terms, mesh.id())? {
+                return Ok((same, false));
             }
-            Err(_) => return Err(DaemonError::InUse { name }),
+            was_guest |= roster.kind(D::kind()).is_some_and(|it| it.guests().seats.contains_key(&same.id()));
+            same.handle.life.close();
         };
+        let mut is_as_said = Ok(());
         // Only now nobody changes it.
         let (title, past) = match known()? {
             Some(title) if title.standing.owns() => {
@@ -271,7 +285,7 @@ impl<D: Daemon> Spawning<D> {
                 (Arc::new(Title { chain: title.chain.clone(), terms, standing: Standing::Here }), Past::Known)
             }
             Some(title) => {
-                warn_of_old_terms(&title, &terms, mesh.id());
+                is_as_said = check_elsewhere(&title, &terms, mesh.id());
                 (title, Past::Known)
             }
             None => {
@@ -285,7 +299,12 @@ impl<D: Daemon> Spawning<D> {
         };
         let is_passing = is_passing && title.chain.deed().epoch == 1;
         let hosted = seat::start::<D>(&mesh, claim, Plan { title, past, store, is_passing });
-        hosted.begun().await.map(|()| (hosted, true))
+        hosted.begun().await?;
+        if let Some(kind) = roster.kind(D::kind()).filter(|_| was_guest) {
+            kind.keep(&hosted);
+        }
+        // Only now: its seat may have a move to finish.
+        is_as_said.map(|()| (hosted, true))
     }
 }
 
@@ -318,11 +337,38 @@ fn terms_again(title: &Title, said: Terms, me: EntityId) -> Result<Terms> {
     Ok(Terms { version: said.version, ..terms.clone() })
 }
 
-/// Tells people if the creator of a daemon says something new of it that has no effect, as it is elsewhere or runs already.
-fn warn_of_old_terms(title: &Title, said: &Terms, me: EntityId) {
-    if title.chain.creator() == me && title.terms.fixed() != said.fixed() {
-        tracing::warn!(daemon = %title.chain.name(), "a daemon keeps its earlier settings: to change them move it to this node, stop it, and spawn it again");
+/// Whether a daemon that has a seat has to end, so that it goes on as is said now. `Err`: that is impossible.
+fn is_renewed(seat: &Hosted, said: &Terms, me: EntityId) -> Result<bool> {
+    let title = seat.handle.shared.title();
+    if !title.standing.owns() {
+        return check_elsewhere(&title, said, me).map(|()| false);
     }
+    let gist = |terms: &Terms| (terms.fixed(), terms.patron().unwrap_or(me));
+    if gist(&terms_again(&title, said.clone(), me)?) == gist(&title.terms) {
+        return Ok(false);
+    }
+    let state = seat.handle.shared.state();
+    if state.has_told() {
+        state.halted()?;
+    }
+    Ok(true)
+}
+
+/// Fails if something else is said of a daemon that has left than it had here.
+fn check_elsewhere(Title { chain, terms, .. }: &Title, said: &Terms, me: EntityId) -> Result<()> {
+    let gist = |terms: &Terms| {
+        let mut terms = terms.fixed();
+        // An operator names the creator where that names the operator. Who may not force has no say in them.
+        terms.operators.retain(|node| chain.may_force(&me) && ![me, chain.creator()].contains(node));
+        terms.operators.sort_unstable();
+        terms.reads.sort_unstable();
+        terms.publishes.sort_unstable();
+        terms
+    };
+    if gist(terms) == gist(said) {
+        return Ok(());
+    }
+    Err(DaemonError::OldSettings { name: chain.name().into(), id: chain.id() })
 }
 
 /// What a new daemon makes of the image of another one: it has said nothing yet.
