@@ -33,6 +33,9 @@ async fn read(mut items: Subscription, quiet: Duration) -> Vec<Item> {
 #[test]
 fn a_subscriber_hears_what_a_durable_channel_discarded_before_it_was_opened_again() {
     let (mut all, items) = subscribed("plant");
+    // It finds the channel only afterwards.
+    all.world.partition(&[0], &[1], true);
+    let heard = all.begin(0, read(items, secs(60)));
     let mesh = all.node(1);
     let _plant = all.on(1, async move {
         let opening = || mesh.channel("plant").durable().keep(2, 2 << 20);
@@ -45,7 +48,8 @@ fn a_subscriber_hears_what_a_durable_channel_discarded_before_it_was_opened_agai
         drop(plant);
         opening().open().await.unwrap()
     });
-    let heard = all.on(0, read(items, secs(10)));
+    all.world.partition(&[0], &[1], false);
+    let heard = all.end(&heard);
     let is_told = matches!(&heard[..], [Item::Lost { to, .. }, _, _] if to.minor == 18);
     assert!(is_told, "{} items, and no loss of the first 18 events", heard.len());
 }

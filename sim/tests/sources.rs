@@ -16,6 +16,8 @@ struct Notes {
     got: Vec<u64>,
     lost: u64,
     left: u64,
+    /// Takes room on the disk, from when it is told something until it is called.
+    ballast: Vec<u64>,
 }
 
 impl Daemon for Notes {
@@ -24,7 +26,11 @@ impl Daemon for Notes {
             Event::Published(_) => self.got.push(event.json().unwrap()),
             Event::Lost { .. } => self.lost += 1,
             Event::Left { .. } => self.left += 1,
-            Event::Called { .. } => cx.answer(&*self),
+            Event::Told(_) => self.ballast = (0..200_000u64).map(|n| n.wrapping_mul(u64::MAX / 7)).collect(),
+            Event::Called { .. } => {
+                self.ballast.clear();
+                cx.answer(&*self);
+            }
             _ => {}
         }
     }
@@ -212,4 +218,29 @@ fn a_channel_without_events_for_a_daemon_is_no_loss_when_it_goes_on_by_other_pat
         let daemon = restart(&mut all, "plant/*");
         assert_eq!(notes(&mut all, &daemon).got, numbers);
     }
+}
+
+#[test]
+fn a_daemon_whose_disk_is_full_gets_what_was_flushed_on_channels_that_are_closed_by_now() {
+    let mut all = Machines::new(&[""; 3]);
+    let daemon = durable(&mut all, "plant/*");
+    let channel = open(&mut all, 2, false, &[1]);
+    close(&mut all, 2, channel);
+    all.world.disk(1, "node/net-daemons").resize(0);
+    let told = daemon.clone();
+    all.begin(1, async move { told.tell(&1).await });
+    for (at, number) in [(2, 2), (2, 3), (0, 4)] {
+        let opening = all.node(at).channel("plant/*");
+        all.on(at, async move {
+            let it = opening.open().await.unwrap();
+            it.publish("plant/1", &number).unwrap();
+            it.flush().await.unwrap();
+        });
+        all.run_for(secs(3));
+    }
+    all.world.disk(1, "node/net-daemons").resize(u64::MAX);
+    all.run_for(secs(60));
+    let mut notes = notes(&mut all, &daemon);
+    notes.got.sort_unstable();
+    assert_eq!((notes.got, notes.lost, notes.left), (vec![1, 2, 3, 4], 0, 0));
 }

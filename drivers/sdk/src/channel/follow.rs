@@ -1,16 +1,19 @@
 //! One reader of one channel of one publisher: it begins again where it was whenever the connection breaks.
 
 use std::collections::VecDeque;
+use std::future::{pending, poll_fn};
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::task::Poll;
 use std::time::Duration;
 
 use async_channel::Receiver;
 use futures_util::StreamExt;
+use futures_util::task::AtomicWaker;
 use net_proto::authority::Grant;
-use net_proto::bus::Position;
 use net_proto::bus::mesh::{BusPlane, Command, EACH, Event, MAX_NAME, Part, Run, Stand, Until, Why};
+use net_proto::bus::{MAX_EVENT, Position};
 use net_proto::codec::Wire;
 use net_proto::identity::EntityId;
 use net_proto::mesh::{self, Ask};
@@ -25,6 +28,10 @@ use crate::{Mesh, Peer, offers, places};
 
 /// Bytes that may be under way to a reader from one publisher.
 const WINDOW: u32 = 1 << 20;
+/// Room for more is given in steps of at least this.
+const STEP: usize = WINDOW as usize / 4;
+/// More than a window brings, with the event that passes its limit. A lossy channel has none, and is read no further ahead of the program.
+pub(super) const AHEAD: usize = 2 * WINDOW as usize + MAX_EVENT as usize;
 /// Parts that may wait: as many as fit into the window.
 const PARTS: usize = WINDOW as usize / EACH + 2;
 /// How long a publisher that the mesh knows has to answer, before somebody is told that it does not.
@@ -37,6 +44,47 @@ const REFUSED: Duration = Duration::from_secs(1);
 pub(super) const SLACK: Duration = Duration::from_secs(1);
 /// A reader says that it has known a channel for so much less, and a thousandth: clocks differ, and the channel must not look younger.
 const MARGIN: Duration = Duration::from_millis(50);
+
+/// A channel of a publisher.
+pub(super) type Key = (EntityId, Arc<str>);
+
+/// The bytes of the parts that a follower has told and the program has not taken. Its publisher gets no room in their place. It is used
+/// only under the lock of its subscription.
+#[derive(Debug, Default)]
+pub(super) struct Unread {
+    bytes: AtomicUsize,
+    /// At how many the follower is to be woken.
+    wanted: AtomicUsize,
+    follower: AtomicWaker,
+}
+
+impl Unread {
+    pub fn add(&self, bytes: usize) {
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    pub fn take(&self, bytes: usize) {
+        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
+        if self.bytes() <= self.wanted.load(Ordering::Relaxed) {
+            self.follower.wake();
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Waits until they are no more than so many; for ever without a number.
+    async fn falls_to(&self, bytes: Option<usize>) {
+        let Some(bytes) = bytes else { return pending().await };
+        poll_fn(|cx| {
+            self.wanted.store(bytes, Ordering::Relaxed);
+            self.follower.register(cx.waker());
+            if self.bytes() <= bytes { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+}
 
 /// Where a reader begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -209,6 +257,7 @@ pub(super) struct Follower {
     /// How long the subscription took until it stood, once it does.
     stood: Arc<OnceLock<Duration>>,
     stands: Stands,
+    unread: Arc<Unread>,
     /// Since when its subscription has known the channel, if that may begin anew.
     pub met: Option<Instant>,
     /// The mesh may not know the channel any more. As a stream it goes on listening from one part to the next.
@@ -234,7 +283,7 @@ pub(super) struct Follower {
 struct Reading {
     ports: Port<BusPlane>,
     feed: Arc<Events<BusPlane>>,
-    /// What was dealt with and not said yet, in bytes.
+    /// What was told, and its publisher has got no room for yet, in bytes.
     dealt: usize,
     admitted: bool,
     /// The mesh did not know the channel at some time: it may not tell any more if the publisher loses its right.
@@ -261,11 +310,12 @@ impl Drop for Follower {
 impl Follower {
     pub fn new(
         mesh: &Mesh,
-        (to, channel): (EntityId, Arc<str>),
+        (to, channel): Key,
         names: Vec<String>,
         (start, slack, stands): (Start, Duration, Stands),
         news: Receiver<()>,
         stood: Arc<OnceLock<Duration>>,
+        unread: Arc<Unread>,
     ) -> Self {
         let now = mesh.inner.runtime.now();
         Self {
@@ -279,6 +329,7 @@ impl Follower {
             slack,
             stood,
             stands,
+            unread,
             met: None,
             news: Box::pin(news),
             grant: None,
@@ -293,8 +344,8 @@ impl Follower {
         }
     }
 
-    /// What happens next; `None` once the mesh does not know the channel any more. Who asks again has dealt with the last part.
-    /// The future has to run to its end.
+    /// What happens next; `None` once the mesh does not know the channel any more. Who asks again has dealt with the last part,
+    /// or counts it as [`Unread`]. The future has to run to its end.
     pub async fn next(&mut self) -> Option<Told> {
         loop {
             if let Some(told) = self.told.pop_front() {
@@ -311,14 +362,21 @@ impl Follower {
                 self.fall_back().await;
                 continue;
             };
-            reading.give();
+            reading.give(self.unread.bytes());
+            if reading.dealt > AHEAD {
+                self.unread.falls_to(Some(0)).await;
+                continue;
+            }
             if reading.feed.missed() > 0 {
                 // Also that the read is over may have found no place here. What did not is still there.
                 self.reading = None;
                 continue;
             }
             // Whoever sends on and on does not keep the news from it.
-            let event = rt::first(self.news.next(), reading.feed.next()).await.err();
+            let heard = rt::first(self.news.next(), reading.feed.next());
+            let has_room = self.unread.falls_to(reading.dealt.checked_sub(STEP));
+            let Ok(heard) = rt::first(heard, has_room).await else { continue };
+            let event = heard.err();
             reading.in_doubt |= event.is_none();
             if reading.in_doubt && self.is_barred().await {
                 self.reading = None;
@@ -564,10 +622,12 @@ impl Reading {
         spare.is_some_and(|spare| self.took(came) > spare)
     }
 
-    /// Says that there is room for more, not for each part.
-    fn give(&mut self) {
-        if self.dealt >= WINDOW as usize / 4 {
-            let bytes = u32::try_from(std::mem::take(&mut self.dealt)).unwrap_or(u32::MAX);
+    /// Says that there is room for more, not for each part. What is `unread` are the last parts that were told.
+    fn give(&mut self, unread: usize) {
+        let room = self.dealt.saturating_sub(unread);
+        if room >= STEP {
+            self.dealt -= room;
+            let bytes = u32::try_from(room).unwrap_or(u32::MAX);
             self.ports.tell(Command::Give { call: self.feed.number(), bytes });
         }
     }

@@ -24,11 +24,14 @@
 //! The node that publishes keeps the events, for as long as there is room; readers follow it and have a place in what it keeps. So
 //! a slow reader holds up nobody, and one whose connection broke goes on where it was.
 
+mod backlog;
+mod bell;
 mod error;
 mod follow;
 mod group;
 mod publish;
 mod replicated;
+mod sources;
 mod subscribe;
 
 pub use error::ChannelError;

@@ -10,7 +10,7 @@ use futures_util::stream::{BoxStream, unfold};
 use net_proto::bus::mesh::Why;
 use net_proto::identity::EntityId;
 
-use super::follow::{Follower, Stands, Start, Told};
+use super::follow::{Follower, Key, Stands, Start, Told, Unread};
 use crate::{Mesh, NodeWatch, offers, rt};
 
 /// The publisher of all channels that are [in a replicated log](super::Opening::on): it stands for their members, of which a subscriber
@@ -22,9 +22,6 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// After all members were of no use, before the others are asked again.
 const AGAIN: Duration = Duration::from_secs(5);
 
-/// A publisher, and its channel.
-type Key = (EntityId, Arc<str>);
-
 struct Reader {
     mesh: Mesh,
     channel: Arc<str>,
@@ -32,6 +29,7 @@ struct Reader {
     /// As a follower takes it, with where the reader stands by now.
     begins: (Start, Duration, Stands),
     stood: Arc<OnceLock<Duration>>,
+    unread: Arc<Unread>,
     watch: NodeWatch,
     /// The member that is read, and how it hears that the mesh does not show it any more.
     reading: Option<(Follower, Sender<()>)>,
@@ -53,6 +51,7 @@ pub(super) fn follow(
     names: Vec<String>,
     begins: (Start, Duration, Stands),
     stood: Arc<OnceLock<Duration>>,
+    unread: Arc<Unread>,
 ) -> BoxStream<'static, (Key, Option<Told>)> {
     let (mesh, failed) = (mesh.clone(), BTreeSet::new());
     let reader = Reader {
@@ -61,6 +60,7 @@ pub(super) fn follow(
         names,
         begins,
         stood,
+        unread,
         watch,
         reading: None,
         failed,
@@ -178,8 +178,8 @@ impl Reader {
         };
         let (tells, news) = async_channel::bounded(1);
         let (key, names) = ((to, self.channel.clone()), self.names.clone());
-        self.reading =
-            Some((Follower::new(&self.mesh, key, names, self.begins, news, self.stood.clone()), tells));
+        let (stood, unread) = (self.stood.clone(), self.unread.clone());
+        self.reading = Some((Follower::new(&self.mesh, key, names, self.begins, news, stood, unread), tells));
         true
     }
 }

@@ -4,29 +4,24 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::future::{Future, IntoFuture, poll_fn};
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
-use async_channel::Sender;
 use bytes::Bytes;
 use futures_core::Stream;
-use futures_util::stream::{BoxStream, SelectAll, unfold};
 use net_proto::authority::covers;
 use net_proto::bus::Position;
-use net_proto::bus::mesh::{FOR_GUEST, Part, Why};
+use net_proto::bus::mesh::{Part, Why};
 use net_proto::identity::EntityId;
-use net_proto::mesh::index::{Change, Want};
+use net_proto::mesh::index::Want;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::follow::{Follower, Lease, Member, PATIENCE, SLACK, Stands, Start, Told, channels_of};
-use super::{ChannelError, REPLICATED, Result, replicated};
+use super::follow::{Key, Lease, Member, PATIENCE, Stands, Start, Told};
+use super::sources::{News, Sources, lock};
+use super::{ChannelError, Result};
 use crate::rt::{self, Instant};
-use crate::{Mesh, NodeWatch, offers};
-
-/// A channel of a publisher.
-type Key = (EntityId, Arc<str>);
+use crate::{Mesh, offers};
 
 impl Mesh {
     /// Subscribes to a name, or to all names of a pattern such as `plant/*`, whoever publishes there. Await it.
@@ -84,33 +79,24 @@ impl Subscribing {
             (0, None, _) => Start::At(now),
             (last, None, _) => Start::Last(last, now),
         };
+        let watch = mesh.watch_with(offers::publishers(), || Want::Channels(names.clone()));
+        if let Some(abroad) = &watch.abroad {
+            abroad.answered(now + PATIENCE).await;
+        }
+        let places = places.unwrap_or_default().into_map();
+        let sources = Sources::new(mesh.clone(), watch, (names.clone(), is_for_guest), start, places.clone());
         let mut all = Subscription {
-            watch: mesh.watch_with(offers::publishers(), || Want::Channels(names.clone())),
             mesh,
             names,
-            is_for_guest,
-            start,
-            slack: Duration::ZERO,
-            stood: Arc::default(),
+            sources: Arc::new(Mutex::new(sources)),
+            stand_in: None,
             leases: BTreeMap::new(),
-            followers: SelectAll::new(),
-            followed: BTreeMap::new(),
-            met: BTreeMap::new(),
-            places: places.unwrap_or_default().into_map(),
+            places,
             turn: None,
             items: VecDeque::new(),
         };
-        if let Some(abroad) = &all.watch.abroad {
-            abroad.answered(now + PATIENCE).await;
-        }
-        for found in all.mesh.find_nodes(offers::publishers()) {
-            all.meet(found.id);
-        }
-        if let Start::At(_) = all.start {
-            all.slack = SLACK;
-        }
         all.answered(now + PATIENCE).await?;
-        _ = all.stood.set(all.mesh.inner.runtime.now().since(now));
+        all.stand_in = Sources::stand(&all.sources, all.mesh.inner.runtime.now().since(now));
         Ok(all)
     }
 }
@@ -139,6 +125,9 @@ pub enum Item {
     Event(Event),
     /// Events that the publisher discarded before this subscriber got them, or lost in a restart: those after `from`, up to `to`. Some of
     /// them may have had other names.
+    ///
+    /// If both are (0, 0), so much was waiting to be read that publishers were not asked for a while: channels that were open only in that
+    /// time are missed. `publisher` is this node then, and `channel` what it subscribed to.
     Lost {
         /// Who published them.
         publisher: EntityId,
@@ -192,7 +181,7 @@ pub enum Item {
 pub struct Event {
     /// The name under which it was published.
     pub name: Arc<str>,
-    /// Who published it: proven. [`REPLICATED`] if its channel is in a replicated log.
+    /// Who published it: proven. [`REPLICATED`](super::REPLICATED) if its channel is in a replicated log.
     pub publisher: EntityId,
     /// Where it lies in what the channel keeps: rises with each event.
     pub position: Position,
@@ -225,40 +214,31 @@ impl Cursor {
     }
 }
 
-/// A channel that is read.
-struct Followed {
-    /// How its reader hears that the mesh does not know it any more.
-    news: Sender<()>,
-    /// Whether it lets this node read; `None`: it has not said yet.
-    lets: Option<Result<()>>,
-}
-
 /// The events published under the requested names, in order for each publisher. Publishers that come, go, move or restart are
-/// followed automatically, and reported. It keeps the node running.
+/// followed automatically, and reported, also while nobody awaits an item. It keeps the node running.
 #[must_use]
 pub struct Subscription {
     mesh: Mesh,
     names: String,
-    is_for_guest: bool,
-    start: Start,
-    /// How much further back than that a publisher is asked that is found now.
-    slack: Duration,
-    /// How long it took until it stood: nothing may be missing of what is published from then on.
-    stood: Arc<OnceLock<Duration>>,
+    sources: Arc<Mutex<Sources>>,
+    /// Drives them while the program is busy.
+    stand_in: Option<rt::Task<()>>,
     /// By channel, of the part that comes next or is given out.
     leases: BTreeMap<Key, Lease>,
-    watch: NodeWatch,
-    followers: SelectAll<BoxStream<'static, (Key, Option<Told>)>>,
-    /// What they read.
-    followed: BTreeMap<Key, Followed>,
-    /// Since when it has known channels that have not admitted it yet, also those that the mesh does not know any more.
-    met: BTreeMap<Key, Instant>,
     /// Of publishers whose parts were given out: where it stands.
     places: BTreeMap<Key, Stands>,
     /// Whose part is given out, and where the reader stands behind it.
     turn: Option<(Key, Stands)>,
     /// Of that part. What is given out is gone from here.
     items: VecDeque<Item>,
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        if let Some(stand_in) = &self.stand_in {
+            stand_in.abort();
+        }
+    }
 }
 
 impl fmt::Debug for Subscription {
@@ -323,44 +303,33 @@ impl Subscription {
     /// [`ChannelError::Refused`] if all publishers refuse, with the reason of one of them; [`ChannelError::Unreachable`] if nobody lets this
     /// node read, and one does not answer.
     pub fn admitted(&self) -> Result<()> {
-        let mut all = Ok(());
-        for lets in self.followed.values().filter_map(|followed| followed.lets.as_ref()) {
-            match lets {
-                Ok(()) => return Ok(()),
-                // Who is silent may let it in.
-                Err(error) if all.is_ok() || error.is_retryable() => all = Err(error.clone()),
-                Err(_) => {}
-            }
-        }
-        all
+        lock(&self.sources).admitted()
     }
 
     /// Why a publisher does not let this node read now, if there is one.
-    pub(crate) fn refusal(&self) -> Option<&ChannelError> {
-        let mut errors = self.followed.values().filter_map(|followed| followed.lets.as_ref()?.as_ref().err());
-        errors.find(|error| matches!(error, ChannelError::Refused { .. }))
+    pub(crate) fn refusal(&self) -> Option<ChannelError> {
+        lock(&self.sources).refusal()
     }
 
-    /// Other [subnets](crate::MeshBuilder::subnet) in which there may be publishers that it does not know now: as [`NodeWatch::missing`].
+    /// Other [subnets](crate::MeshBuilder::subnet) in which there may be publishers that it does not know now: as
+    /// [`NodeWatch::missing`](crate::NodeWatch::missing).
     pub fn missing(&self) -> Vec<String> {
-        self.watch.missing()
+        lock(&self.sources).missing()
     }
 
     /// Waits until a publisher lets this node read, or all that it knows have answered.
     async fn answered(&mut self, until: Instant) -> Result<()> {
         let runtime = self.mesh.inner.runtime.clone();
-        while self.followed.values().any(|followed| followed.lets.is_none()) {
+        while !lock(&self.sources).have_answered() {
             let patience = rt::sleep_until(&*runtime, until);
-            let told = rt::first(poll_fn(|cx| self.poll_told(cx)), patience).await;
-            let Ok(told) = told else {
-                for (key, followed) in &mut self.followed {
-                    followed.lets.get_or_insert_with(|| Err(silent(key)));
-                }
+            let news = rt::first(poll_fn(|cx| lock(&self.sources).poll_news(cx)), patience).await;
+            let Ok(news) = news else {
+                lock(&self.sources).lose_patience();
                 return Ok(());
             };
-            let (key, told) = told.ok_or(ChannelError::Shutdown)?;
-            let is_in = matches!(told, Some(Told::Joined(..)));
-            self.told(key, told);
+            let news = news.ok_or(ChannelError::Shutdown)?;
+            let is_in = matches!(news, News::Of(_, Some(Told::Joined(..))));
+            self.hear(news);
             if is_in {
                 return Ok(());
             }
@@ -376,50 +345,34 @@ impl Subscription {
             if let Some((key, stands)) = self.turn.take() {
                 self.places.insert(key, stands);
             }
-            let Some((key, told)) = ready!(self.poll_told(cx)) else { return Poll::Ready(None) };
-            self.told(key, told);
+            let Some(news) = ready!(lock(&self.sources).poll_news(cx)) else { return Poll::Ready(None) };
+            self.hear(news);
         }
     }
 
-    /// What is learnt of a publisher next, or that it is not read any more; `None` after the end of the mesh.
-    fn poll_told(&mut self, cx: &mut Context<'_>) -> Poll<Option<(Key, Option<Told>)>> {
-        while let Poll::Ready(change) = Pin::new(&mut self.watch).poll_next(cx) {
-            match change {
-                None => return Poll::Ready(None),
-                Some(Change::Came(found) | Change::Changed(found)) => self.meet(found.id),
-                Some(Change::Gone(publisher)) => self.meet(publisher),
+    fn hear(&mut self, news: News) {
+        match news {
+            News::Of(key, told) => self.told(key, told),
+            News::Overrun => {
+                let (publisher, channel, start) =
+                    (self.mesh.id(), self.names.as_str().into(), Position::START);
+                self.items.push_back(Item::Lost { publisher, channel, from: start, to: start });
             }
-        }
-        match Pin::new(&mut self.followers).poll_next(cx) {
-            // There is nobody to read.
-            Poll::Ready(None) => Poll::Pending,
-            told => told,
         }
     }
 
     fn told(&mut self, key: Key, told: Option<Told>) {
         let (publisher, channel) = key.clone();
         match told {
-            None => {
-                self.followed.remove(&key);
-                self.leases.remove(&key);
-                // It may be back by now, and that was told before.
-                self.meet(publisher);
-            }
+            None => _ = self.leases.remove(&key),
             Some(Told::Lent(lease)) => _ = self.leases.insert(key, lease),
             Some(Told::Joined(part, stands)) => {
-                self.met.remove(&key);
-                self.says(&key, Some(Ok(())), Item::Joined { publisher, channel });
+                self.items.push_back(Item::Joined { publisher, channel });
                 self.told(key, Some(Told::Part(part, stands)));
             }
-            Some(Told::Left(complete)) => self.says(&key, None, Item::Left { publisher, channel, complete }),
-            Some(Told::Unreachable) => {
-                self.says(&key, Some(Err(silent(&key))), Item::Unreachable { publisher, channel });
-            }
-            Some(Told::Refused(why)) => {
-                let refused = ChannelError::Refused { publisher, channel: String::from(&*channel), why };
-                self.says(&key, Some(Err(refused)), Item::Refused { publisher, channel, why });
-            }
+            Some(Told::Left(complete)) => self.items.push_back(Item::Left { publisher, channel, complete }),
+            Some(Told::Unreachable) => self.items.push_back(Item::Unreachable { publisher, channel }),
+            Some(Told::Refused(why)) => self.items.push_back(Item::Refused { publisher, channel, why }),
             Some(Told::Part(Part { lost, mut runs, .. }, stands)) => {
                 runs.retain(|(_, run)| belongs(run.name(), &key.1, &self.names));
                 let lost = lost.filter(|(from, to)| from != to);
@@ -440,78 +393,6 @@ impl Subscription {
             }
         }
     }
-
-    /// Somebody lets this node read, or does not.
-    fn says(&mut self, key: &Key, lets: Option<Result<()>>, item: Item) {
-        if let Some(followed) = self.followed.get_mut(key) {
-            followed.lets = lets;
-        }
-        self.items.push_back(item);
-    }
-
-    /// Reads the channels of a node that have a wanted name and are not read yet. Who reads one that the mesh does not know any more
-    /// looks why.
-    fn meet(&mut self, publisher: EntityId) {
-        let channels = channels_of(&self.mesh, &publisher);
-        let first: Key = (publisher, "".into());
-        for ((_, read), followed) in self.followed.range(first..).take_while(|((of, _), _)| *of == publisher)
-        {
-            if !channels.iter().any(|channel| **channel == **read) {
-                // If it has not heard of the last time yet, it looks once.
-                _ = followed.news.try_send(());
-            }
-        }
-        for channel in channels {
-            let all = covers(&self.names, &channel);
-            let Some(is_replicated) = self.mesh.is_marked(publisher, &self.mesh.inner.channels, &channel)
-            else {
-                continue;
-            };
-            let key: Key = (if is_replicated { REPLICATED } else { publisher }, channel.into());
-            if !all && !covers(&key.1, &self.names) || self.followed.contains_key(&key) {
-                continue;
-            }
-            let mut names = if all { Vec::new() } else { vec![self.names.clone()] };
-            names.extend(self.is_for_guest.then(|| String::from(FOR_GUEST)));
-            let stands = self.places.get(&key).copied().unwrap_or_default();
-            let begins = (self.start, self.slack, stands);
-            let (tells, news) = async_channel::bounded(1);
-            self.followed.insert(key.clone(), Followed { news: tells, lets: None });
-            if is_replicated {
-                // Gateways get no other question than that of the subscription.
-                let watch = self.mesh.watch_with(offers::publishers(), || Want::Channels(self.names.clone()));
-                self.followers.push(replicated::follow(
-                    &self.mesh,
-                    watch,
-                    key.1,
-                    names,
-                    begins,
-                    self.stood.clone(),
-                ));
-                continue;
-            }
-            let met = *self.met.entry(key.clone()).or_insert(self.mesh.inner.runtime.now());
-            let mut follower = Follower::new(&self.mesh, key, names, begins, news, self.stood.clone());
-            follower.met = Some(met);
-            self.follow(follower);
-        }
-    }
-
-    fn follow(&mut self, follower: Follower) {
-        // It is moved in and out for each part.
-        let told = unfold(Some(Box::new(follower)), |follower| async move {
-            let mut follower = follower?;
-            let told = follower.next().await;
-            let key = (follower.to, follower.channel.clone());
-            let goes_on = told.is_some();
-            Some(((key, told), goes_on.then_some(follower)))
-        });
-        self.followers.push(Box::pin(told));
-    }
-}
-
-fn silent((publisher, channel): &Key) -> ChannelError {
-    ChannelError::Unreachable { publisher: *publisher, channel: String::from(&**channel) }
 }
 
 /// Whether an event of a channel may have this name. Who may host one name could else speak under others, that are guarded.

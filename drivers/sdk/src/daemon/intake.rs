@@ -52,6 +52,16 @@ impl News {
                 };
                 Some(Self { from: (from, at), change, what })
             }
+            // Channels that nobody can name may have been missed: no source has a position by that.
+            Item::Lost { publisher, channel, from: Position::START, to: Position::START } => {
+                let from = source(publisher, &channel);
+                let change = if had.is_open(&from) { Change::Joined } else { Change::Left };
+                Some(Self {
+                    from: (from, Position::START),
+                    change,
+                    what: Some(Event::Lost { publisher, channel }),
+                })
+            }
             Item::Lost { publisher, channel, from: last, to } => {
                 let from = source(publisher, &channel);
                 // The end of the life that it was reading is lost, also if the one that follows is known from before.

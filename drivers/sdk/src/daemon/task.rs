@@ -577,7 +577,7 @@ impl<D: Daemon> Task<D> {
 
     /// Tells people if a publisher keeps its events from the daemon, whose code hears nothing of that.
     fn note_refusal(&self) {
-        let now = self.sources.iter().find_map(|(_, source)| source.refusal()).cloned().map(Box::new);
+        let now = self.sources.iter().find_map(|(_, source)| source.refusal()).map(Box::new);
         let before = mem::replace(&mut self.shared.state().refused, now.clone());
         if before != now
             && let Some(why) = now

@@ -1,0 +1,336 @@
+//! The channels that a subscription reads: they are found, asked and followed, whether its program waits for an item or not.
+
+use std::collections::BTreeMap;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use async_channel::Sender;
+use futures_core::Stream;
+use futures_util::stream::{BoxStream, SelectAll, unfold};
+use net_proto::authority::covers;
+use net_proto::bus::mesh::FOR_GUEST;
+use net_proto::identity::EntityId;
+use net_proto::mesh::index::{Change, Want};
+use net_shell::runtime::Runtime;
+
+use super::backlog::Backlog;
+use super::bell::{Bell, IndexBell};
+use super::follow::{Follower, Key, SLACK, Stands, Start, Told, Unread, channels_of};
+use super::{ChannelError, REPLICATED, Result, replicated};
+use crate::rt::{self, Instant};
+use crate::{Mesh, NodeWatch, offers};
+
+/// How long a program has to deal with what there is, before a task stands in for it.
+const GRACE: Duration = Duration::from_millis(50);
+
+/// What a subscription learns next.
+pub(super) enum News {
+    /// Of a channel; `None`: it is not read any more.
+    Of(Key, Option<Told>),
+    /// Nobody was asked for a while, as the backlog was full.
+    Overrun,
+}
+
+/// A channel that is read.
+struct Followed {
+    /// How its reader hears that the mesh does not know it any more.
+    news: Sender<()>,
+    /// Whether it lets this node read; `None`: it has not said yet.
+    lets: Option<Result<()>>,
+    unread: Arc<Unread>,
+}
+
+/// A program that keeps up drives this itself, with no task in between. For one that does not, [`stand_in`] does.
+pub(super) struct Sources {
+    mesh: Mesh,
+    names: String,
+    is_for_guest: bool,
+    start: Start,
+    /// How much further back than that a publisher is asked that is found now.
+    slack: Duration,
+    /// How long it took until it stood: nothing may be missing of what is published from then on.
+    stood: Arc<OnceLock<Duration>>,
+    watch: NodeWatch,
+    followers: SelectAll<BoxStream<'static, (Key, Option<Told>)>>,
+    /// What they read.
+    followed: BTreeMap<Key, Followed>,
+    /// Since when it has known channels that have not admitted it yet, also those that the mesh does not know any more.
+    met: BTreeMap<Key, Instant>,
+    /// Where it stands behind all that came, the backlog included.
+    reached: BTreeMap<Key, Stands>,
+    backlog: Backlog,
+    /// The backlog was full: nothing is done until it is empty.
+    is_overrun: bool,
+    /// The mesh has ended.
+    is_over: bool,
+    /// What the followers ring, and the watch; each also as a waker.
+    bell: (Arc<Bell>, Waker),
+    index: (Arc<IndexBell>, Waker),
+}
+
+pub(super) fn lock(sources: &Mutex<Sources>) -> MutexGuard<'_, Sources> {
+    sources.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Goes on for a program that is busy. It runs at most once in [`GRACE`], and never while nothing happens.
+async fn stand_in(sources: Weak<Mutex<Sources>>, bell: Arc<Bell>, runtime: Arc<dyn Runtime>) {
+    loop {
+        bell.due().await;
+        rt::sleep_until(&*runtime, runtime.now() + GRACE).await;
+        if bell.was_answered() {
+            continue;
+        }
+        let Some(sources) = sources.upgrade() else { return };
+        lock(&sources).catch_up();
+        bell.wake_reader();
+    }
+}
+
+impl Sources {
+    /// `watch` tells of those who publish.
+    pub fn new(
+        mesh: Mesh,
+        watch: NodeWatch,
+        (names, is_for_guest): (String, bool),
+        start: Start,
+        reached: BTreeMap<Key, Stands>,
+    ) -> Self {
+        let bell = Bell::new();
+        let index = IndexBell::new(bell.clone());
+        let mut all = Self {
+            mesh,
+            names,
+            is_for_guest,
+            start,
+            slack: Duration::ZERO,
+            stood: Arc::default(),
+            watch,
+            followers: SelectAll::new(),
+            followed: BTreeMap::new(),
+            met: BTreeMap::new(),
+            reached,
+            backlog: Backlog::default(),
+            is_overrun: false,
+            is_over: false,
+            bell: (bell.clone(), bell.into()),
+            index: (index.clone(), index.into()),
+        };
+        for found in all.mesh.find_nodes(offers::publishers()) {
+            all.meet(found.id);
+        }
+        if let Start::At(_) = all.start {
+            all.slack = SLACK;
+        }
+        all
+    }
+
+    /// The subscription stands, after so long. Starts the task that stands in for its program; a worker has none, as it would be lent
+    /// jobs that nobody has asked for.
+    pub fn stand(this: &Arc<Mutex<Self>>, after: Duration) -> Option<rt::Task<()>> {
+        let all = lock(this);
+        _ = all.stood.set(after);
+        let (start, bell, runtime) = (all.start, all.bell.0.clone(), all.mesh.inner.runtime.clone());
+        drop(all);
+        let is_worker = matches!(start, Start::Group(_));
+        (!is_worker).then(|| rt::spawn_on(runtime.clone(), stand_in(Arc::downgrade(this), bell, runtime)))
+    }
+
+    /// See [`Subscription::admitted`](super::Subscription::admitted).
+    pub fn admitted(&self) -> Result<()> {
+        let mut all = Ok(());
+        for lets in self.followed.values().filter_map(|followed| followed.lets.as_ref()) {
+            match lets {
+                Ok(()) => return Ok(()),
+                // Who is silent may let it in.
+                Err(error) if all.is_ok() || error.is_retryable() => all = Err(error.clone()),
+                Err(_) => {}
+            }
+        }
+        all
+    }
+
+    /// Why a publisher does not let this node read now, if there is one.
+    pub fn refusal(&self) -> Option<ChannelError> {
+        let mut errors = self.followed.values().filter_map(|followed| followed.lets.as_ref()?.as_ref().err());
+        errors.find(|error| matches!(error, ChannelError::Refused { .. })).cloned()
+    }
+
+    pub fn missing(&self) -> Vec<String> {
+        self.watch.missing()
+    }
+
+    /// Whether all that it knows have answered.
+    pub fn have_answered(&self) -> bool {
+        self.followed.values().all(|followed| followed.lets.is_some())
+    }
+
+    /// Those that have not count as silent.
+    pub fn lose_patience(&mut self) {
+        for (key, followed) in &mut self.followed {
+            followed.lets.get_or_insert_with(|| Err(silent(key)));
+        }
+    }
+
+    /// What the program learns next; `None` after the end of the mesh.
+    pub fn poll_news(&mut self, cx: &Context<'_>) -> Poll<Option<News>> {
+        if !self.backlog.is_empty() && self.bell.0.is_due() {
+            self.catch_up();
+        }
+        if self.is_over {
+            return Poll::Ready(None);
+        }
+        if let Some((key, told)) = self.backlog.pop() {
+            return Poll::Ready(Some(News::Of(key, told)));
+        }
+        let news = if std::mem::take(&mut self.is_overrun) {
+            Poll::Ready(Some(News::Overrun))
+        } else {
+            self.bell.0.listen(cx.waker());
+            self.poll_told().map(|told| told.map(|(key, told)| News::Of(key, told)))
+        };
+        match news {
+            // There may be more, and the program may not come back for long.
+            Poll::Ready(_) => self.bell.0.make_due(),
+            Poll::Pending => self.bell.0.answer(),
+        }
+        news
+    }
+
+    /// Does all that can be done now, and puts what is learnt into the backlog.
+    fn catch_up(&mut self) {
+        self.bell.0.hush();
+        while !self.is_overrun {
+            let Poll::Ready(Some((key, told))) = self.poll_told() else { break };
+            let unread = self.followed.get(&key).map(|followed| &followed.unread);
+            self.backlog.push(key, told, unread);
+            self.is_overrun = self.backlog.is_full(self.followed.len());
+        }
+    }
+
+    /// What is learnt of a publisher next, or that it is not read any more; `None` after the end of the mesh.
+    fn poll_told(&mut self) -> Poll<Option<(Key, Option<Told>)>> {
+        self.bell.0.hush();
+        if self.index.0.has_rung() {
+            let waker = self.index.1.clone();
+            let mut cx = Context::from_waker(&waker);
+            while !self.is_over {
+                match Pin::new(&mut self.watch).poll_next(&mut cx) {
+                    Poll::Pending => break,
+                    Poll::Ready(None) => self.is_over = true,
+                    Poll::Ready(Some(Change::Came(found) | Change::Changed(found))) => self.meet(found.id),
+                    Poll::Ready(Some(Change::Gone(publisher))) => self.meet(publisher),
+                }
+            }
+        }
+        if self.is_over {
+            return Poll::Ready(None);
+        }
+        let next = Pin::new(&mut self.followers).poll_next(&mut Context::from_waker(&self.bell.1));
+        // Or there is nobody to read.
+        let Poll::Ready(Some((key, told))) = next else { return Poll::Pending };
+        self.note(&key, told.as_ref());
+        Poll::Ready(Some((key, told)))
+    }
+
+    fn note(&mut self, key: &Key, told: Option<&Told>) {
+        let lets = match told {
+            None => {
+                self.followed.remove(key);
+                // It may be back by now, and that was told before.
+                return self.meet(key.0);
+            }
+            Some(Told::Lent(_)) => return,
+            Some(Told::Part(_, stands)) => {
+                // It has joined before.
+                if let Some(reached) = self.reached.get_mut(key) {
+                    *reached = *stands;
+                }
+                return;
+            }
+            Some(Told::Joined(_, stands)) => {
+                self.met.remove(key);
+                self.reached.insert(key.clone(), *stands);
+                Some(Ok(()))
+            }
+            Some(Told::Left(_)) => None,
+            Some(Told::Unreachable) => Some(Err(silent(key))),
+            Some(Told::Refused(why)) => Some(Err(ChannelError::Refused {
+                publisher: key.0,
+                channel: String::from(&*key.1),
+                why: *why,
+            })),
+        };
+        if let Some(followed) = self.followed.get_mut(key) {
+            followed.lets = lets;
+        }
+    }
+
+    /// Reads the channels of a node that have a wanted name and are not read yet. Who reads one that the mesh does not know any more
+    /// looks why.
+    fn meet(&mut self, publisher: EntityId) {
+        let channels = channels_of(&self.mesh, &publisher);
+        let first: Key = (publisher, "".into());
+        for ((_, read), followed) in self.followed.range(first..).take_while(|((of, _), _)| *of == publisher)
+        {
+            if !channels.iter().any(|channel| **channel == **read) {
+                // If it has not heard of the last time yet, it looks once.
+                _ = followed.news.try_send(());
+            }
+        }
+        for channel in channels {
+            let all = covers(&self.names, &channel);
+            let Some(is_replicated) = self.mesh.is_marked(publisher, &self.mesh.inner.channels, &channel)
+            else {
+                continue;
+            };
+            let key: Key = (if is_replicated { REPLICATED } else { publisher }, channel.into());
+            if !all && !covers(&key.1, &self.names) || self.followed.contains_key(&key) {
+                continue;
+            }
+            let mut names = if all { Vec::new() } else { vec![self.names.clone()] };
+            names.extend(self.is_for_guest.then(|| String::from(FOR_GUEST)));
+            let stands = self.reached.get(&key).copied().unwrap_or_default();
+            let begins = (self.start, self.slack, stands);
+            let (tells, news) = async_channel::bounded(1);
+            let unread = self.backlog.unread(&key).unwrap_or_default();
+            self.followed.insert(key.clone(), Followed { news: tells, lets: None, unread: unread.clone() });
+            if is_replicated {
+                // Gateways get no other question than that of the subscription.
+                let watch = self.mesh.watch_with(offers::publishers(), || Want::Channels(self.names.clone()));
+                self.followers.push(replicated::follow(
+                    &self.mesh,
+                    watch,
+                    key.1,
+                    names,
+                    begins,
+                    self.stood.clone(),
+                    unread,
+                ));
+                continue;
+            }
+            let met = *self.met.entry(key.clone()).or_insert(self.mesh.inner.runtime.now());
+            let mut follower =
+                Follower::new(&self.mesh, key, names, begins, news, self.stood.clone(), unread);
+            follower.met = Some(met);
+            self.follow(follower);
+        }
+    }
+
+    fn follow(&mut self, follower: Follower) {
+        // It is moved in and out for each part.
+        let told = unfold(Some(Box::new(follower)), |follower| async move {
+            let mut follower = follower?;
+            let told = follower.next().await;
+            let key = (follower.to, follower.channel.clone());
+            let goes_on = told.is_some();
+            Some(((key, told), goes_on.then_some(follower)))
+        });
+        self.followers.push(Box::pin(told));
+    }
+}
+
+fn silent((publisher, channel): &Key) -> ChannelError {
+    ChannelError::Unreachable { publisher: *publisher, channel: String::from(&**channel) }
+}
