@@ -262,6 +262,12 @@ impl Subscription {
         self.turn.as_ref().map(|((_, channel), _)| channel.clone())
     }
 
+    /// Publisher, channel and the major part of its positions, if the item that was given out last is `Joined`, an event or a loss.
+    pub(crate) fn life(&self) -> Option<(EntityId, &str, u64)> {
+        let ((publisher, channel), stands) = self.turn.as_ref()?;
+        Some((*publisher, &**channel, stands.at?.major))
+    }
+
     /// Of the event that was given out last, in a group.
     pub(super) fn lease(&self) -> Option<Lease> {
         let (key, _) = self.turn.as_ref()?;

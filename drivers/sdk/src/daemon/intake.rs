@@ -1,6 +1,6 @@
 //! What a daemon makes of the items of its subscriptions: each event once, and word of all that it may have missed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use net_proto::authority::covers;
@@ -54,13 +54,7 @@ impl News {
             }
             // Channels that nobody can name may have been missed: no source has a position by that.
             Item::Lost { publisher, channel, from: Position::START, to: Position::START } => {
-                let from = source(publisher, &channel);
-                let change = if had.is_open(&from) { Change::Joined } else { Change::Left };
-                Some(Self {
-                    from: (from, Position::START),
-                    change,
-                    what: Some(Event::Lost { publisher, channel }),
-                })
+                Some(Self::beside(had, source(publisher, &channel), Event::Lost { publisher, channel }))
             }
             Item::Lost { publisher, channel, from: last, to } => {
                 let from = source(publisher, &channel);
@@ -95,6 +89,12 @@ impl News {
         }
     }
 
+    /// The code hears something, and the source stays as it is.
+    fn beside(had: &Cursors, source: Source, what: Event) -> Self {
+        let change = if had.is_open(&source) { Change::Joined } else { Change::Left };
+        Self { from: (source, Position::START), change, what: Some(what) }
+    }
+
     /// A source is not read any more, and the daemon may miss something of it, or not.
     fn left(source: Source, may_miss: bool) -> Self {
         let what =
@@ -104,20 +104,47 @@ impl News {
 }
 
 /// Finds the sources that went while the daemon was not reading: a new subscription knows nothing of them.
-#[derive(Default)]
 pub(super) struct RollCall {
     until: Option<Instant>,
     present: BTreeSet<Source>,
+    /// The life of each source in which the subscriptions began.
+    began: BTreeMap<Source, u64>,
+    /// Other lives that the daemon was reading when it went on, as it did so with a later image, and that no subscription has shown yet.
+    /// `None` before the first item.
+    unseen: Option<BTreeMap<Source, u64>>,
 }
 
 impl RollCall {
+    /// For subscriptions that begin behind these positions.
+    pub(super) fn new(behind: &Cursors) -> Self {
+        let began = behind.positions().map(|(source, at)| (source.clone(), at.major)).collect();
+        Self { until: None, present: BTreeSet::new(), began, unseen: None }
+    }
+
     /// When it ends. Its time runs from the first question: until then the daemon takes no items.
     pub(super) fn until(&mut self, now: Instant) -> Instant {
         *self.until.get_or_insert(now + AWAITS)
     }
 
-    /// The subscription to these names has an item.
-    pub(super) fn hear(&mut self, part: &str, item: &Item) {
+    /// The subscription to these names has an item, which the daemon has not taken yet. `life` is [`Subscription::life`].
+    pub(super) fn hear(
+        &mut self,
+        had: &Cursors,
+        part: &str,
+        item: &Item,
+        life: Option<(EntityId, &str, u64)>,
+    ) {
+        let unseen = self.unseen.get_or_insert_with(|| {
+            let open = had.positions().filter(|(source, _)| had.is_open(source));
+            let other = open.filter(|(source, at)| self.began.get(*source) != Some(&at.major));
+            other.map(|(source, at)| (source.clone(), at.major)).collect()
+        });
+        if let Some((by, name, life)) = life.filter(|_| !unseen.is_empty()) {
+            let source = Source { by, name: name.into(), part: part.into() };
+            if unseen.get(&source) == Some(&life) {
+                unseen.remove(&source);
+            }
+        }
         if let Item::Joined { publisher, channel, .. } = item {
             self.present.insert(Source { by: *publisher, name: String::from(&**channel), part: part.into() });
         }
@@ -139,6 +166,43 @@ impl RollCall {
             let is_wanted = reads.iter().any(|names| overlap(names, &source.part));
             News::left(source.clone(), is_wanted && !self.present.iter().any(is_heir))
         };
-        absent.map(left).collect()
+        // The channel has come, but in other lives only. Nobody has seen how this one ended.
+        let unseen =
+            self.unseen.iter().flat_map(BTreeMap::keys).filter(|source| self.present.contains(*source));
+        let ended = |source: &Source| {
+            let what = Event::Left { publisher: source.by, channel: source.name.as_str().into() };
+            News::beside(had, source.clone(), what)
+        };
+        absent.map(left).chain(unseen.map(ended)).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BY: EntityId = EntityId([1; 32]);
+
+    fn in_life(life: u64) -> Cursors {
+        let source = Source { by: BY, name: "plant".into(), part: "plant".into() };
+        [(source, Position::new(life, 1))].into_iter().collect()
+    }
+
+    /// How often a daemon that was reading the second life hears `Left`, if its subscription began in one and shows these.
+    fn lefts(began: u64, shown: &[u64]) -> usize {
+        let (mut roll, had) = (RollCall::new(&in_life(began)), in_life(2));
+        let joined = Item::Joined { publisher: BY, channel: "plant".into() };
+        for life in shown {
+            roll.hear(&had, "plant", &joined, Some((BY, "plant", *life)));
+        }
+        let news = roll.absent(&had, &["plant"]);
+        news.iter().filter(|news| matches!(news.what, Some(Event::Left { .. }))).count()
+    }
+
+    #[test]
+    fn other_lives_of_a_channel_do_not_hide_that_the_one_which_was_read_is_gone() {
+        assert_eq!([lefts(1, &[]), lefts(1, &[1]), lefts(1, &[3]), lefts(1, &[1, 3])], [1; 4]);
+        assert_eq!([lefts(1, &[2]), lefts(1, &[1, 2, 3])], [0; 2]);
+        assert_eq!(lefts(2, &[3]), 0, "the publisher says what is lost behind where it began");
     }
 }

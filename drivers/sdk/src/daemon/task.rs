@@ -193,7 +193,7 @@ impl<D: Daemon> Task<D> {
             let source = self.mesh.subscribe(part.clone()).for_guest(self.is_guest && !is_lent);
             let source = source.after(last).await?;
             self.sources.push((part.clone(), source));
-            self.roll = Some(Box::default());
+            self.roll = Some(Box::new(RollCall::new(&image.cursors)));
         }
         Ok(())
     }
@@ -595,7 +595,7 @@ impl<D: Daemon> Task<D> {
             self.note_refusal();
         }
         if let Some(roll) = &mut self.roll {
-            roll.hear(part, &item);
+            roll.hear(self.shared.state().cell.cursors(), part, &item, source.life());
         }
         let wall = self.shared.runtime.wall().unix;
         let news = News::of(self.shared.state().cell.cursors(), part, (item, source), wall);
