@@ -141,3 +141,16 @@ fn a_reader_waits_for_the_copy_that_is_being_opened_and_for_no_other() {
     let reader = all.end(&orders).expect("it gets the voter's copy");
     assert_eq!(all.append(0), reader.last());
 }
+
+#[test]
+fn a_log_without_records_opens_again_while_it_waits_for_a_new_voter() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    let log = all.log(0);
+    all.begin(0, async move { _ = log.members([0, 1, 2, 3].map(id)).await });
+    all.run_for(secs(2));
+    all.crash(1);
+    all.start(1);
+    all.open([1], |log| log.voters([0, 1, 2].map(id)));
+    all.append(1);
+}

@@ -16,6 +16,8 @@ const TOLD: usize = 64;
 const VERSION: u8 = 1;
 /// Added to the count of an aim whose voters are placed.
 const PLACED: u8 = 128;
+/// And to that of a log that has had all its first voters.
+const FOUNDED: u8 = 64;
 
 /// A position, and the term in which its record was written. Of two logs the one with the greater last place is ahead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -183,6 +185,8 @@ pub struct Policy {
     pub is_placed: bool,
     /// This voter of the aim leads whenever it can; else the one that is nearest to a majority.
     pub preferred: Option<EntityId>,
+    /// An earlier list had all the voters of its aim, so nobody waits for those that this one lacks.
+    pub was_founded: bool,
 }
 
 impl Members {
@@ -198,6 +202,11 @@ impl Members {
     pub(super) fn has_all_voters(&self) -> bool {
         let votes = |node: &EntityId| self.voters().any(|voter| voter.node == *node);
         !self.aim.is_empty() && self.aim.iter().all(|(node, is_voter)| !is_voter || votes(node))
+    }
+
+    /// Whether all first voters vote, or did so once.
+    pub(super) fn is_founded(&self) -> bool {
+        self.policy.was_founded || self.has_all_voters()
     }
 
     pub(super) fn voters(&self) -> impl Iterator<Item = &Member> {
@@ -237,7 +246,8 @@ impl Wire for Members {
         }
         let aimed = r.u8("members")?;
         members.policy.is_placed = aimed & PLACED != 0;
-        for _ in 0..count(aimed & !PLACED)? {
+        members.policy.was_founded = aimed & FOUNDED != 0;
+        for _ in 0..count(aimed & !(PLACED | FOUNDED))? {
             let (node, role) = (EntityId(r.array("node")?), r.u8("votes")?);
             if role > 2 || role == 2 && members.policy.preferred.replace(node).is_some() {
                 return Err(DecodeError::Invalid("votes"));
@@ -258,7 +268,9 @@ impl Wire for Members {
             w.u64(*replica)?;
             w.u8(u8::from(*votes))?;
         }
-        w.u8(self.aim.len() as u8 | if self.policy.is_placed { PLACED } else { 0 })?;
+        let placed = if self.policy.is_placed { PLACED } else { 0 };
+        let founded = if self.policy.was_founded { FOUNDED } else { 0 };
+        w.u8(self.aim.len() as u8 | placed | founded)?;
         for (node, votes) in &self.aim {
             w.put(&node.0)?;
             w.u8(if self.policy.preferred == Some(*node) { 2 } else { u8::from(*votes) })?;

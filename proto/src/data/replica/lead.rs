@@ -308,7 +308,8 @@ impl Replica {
         self.lead.moving.is_none() && self.committed >= self.lead.begins.max(self.kept.newest().0)
     }
 
-    fn change(&mut self, now: Instant, members: Members, out: &mut Vec<Out>) {
+    fn change(&mut self, now: Instant, mut members: Members, out: &mut Vec<Out>) {
+        members.policy.was_founded = self.members().is_founded();
         let position = self.last().position;
         let at = Place { term: self.kept.term, position: position + 1 };
         let run = wire::own_run(self.log, at, Some(&members));

@@ -778,7 +778,7 @@ impl Replicated {
         }
         // Nobody appends before, so a record shows it, too.
         let has_records = self.disk.summary.visible > 0 || self.disk.summary.gone > 0;
-        self.is_founded |= has_records || replica.kept.settled.1.has_all_voters();
+        self.is_founded |= has_records || replica.kept.settled.1.is_founded();
     }
 
     /// Hands the leader what it does not have yet.

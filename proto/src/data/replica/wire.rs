@@ -214,7 +214,7 @@ fn sample_members() -> Members {
 #[doc(hidden)]
 pub fn members_samples() -> [Members; 4] {
     let members = sample_members();
-    let policy = Policy { is_placed: true, preferred: Some(EntityId([2; 32])) };
+    let policy = Policy { is_placed: true, preferred: Some(EntityId([2; 32])), was_founded: false };
     let placed = Members { policy, ..members.clone() };
     [Members::default(), Members { aim: Vec::new(), ..members.clone() }, members, placed]
 }
