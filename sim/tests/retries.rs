@@ -187,3 +187,25 @@ fn what_the_loser_of_a_partition_wrote_is_set_aside_unless_its_writer_appends_it
         assert_eq!(all.status(0).aside, u64::from(crashes));
     }
 }
+
+#[test]
+fn what_was_repeated_under_its_name_at_another_member_is_not_aside() {
+    let mut all = machines();
+    all.append(0);
+    all.world.partition(&[0], &[1, 2, 3], true);
+    let (first, second) = (all.log(0), all.log(1));
+    let asked = first.clone();
+    let [repeated, lost] = all.on(0, async move { [asked.append_name(), asked.append_name()] });
+    for (name, record) in [(repeated, "repeated"), (lost, "lost")] {
+        let log = first.clone();
+        all.begin(0, async move { _ = log.append_once(name, &[record]).await });
+    }
+    all.on(1, async move { second.append_once(repeated, &["repeated"]).await.expect("two are there") });
+    all.crash(0);
+    all.world.partition(&[0], &[1, 2, 3], false);
+    all.start(0);
+    all.open([0], |log| log.voters([0, 1, 2].map(id)));
+    assert_eq!(positions(&mut all, 0, "repeated").len(), 1);
+    let aside: Vec<_> = all.log(0).aside().into_iter().map(|record| record.value).collect();
+    assert_eq!(aside, ["lost"]);
+}

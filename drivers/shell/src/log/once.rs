@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 
 use net_proto::log::{Part, Refused};
+use net_proto::replica::NAMED;
 use serde::{Deserialize, Serialize};
 
 use super::{Log, LogError};
@@ -11,7 +12,7 @@ use super::{Log, LogError};
 /// once. It can be stored, and used after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct AppendName {
-    /// Random.
+    /// Random, but for the bit [`NAMED`].
     number: u64,
     /// The log was committed up to here before anybody had this name.
     since: u64,
@@ -21,7 +22,7 @@ impl Log {
     /// A new name for [`Self::append_once`].
     pub fn append_name(&self) -> AppendName {
         let number = self.0.shared.runtime.entropy().first_chunk().copied().map_or(0, u64::from_le_bytes);
-        AppendName { number, since: self.reached() }
+        AppendName { number: number | NAMED, since: self.reached() }
     }
 
     /// Appends records to a replicated log, unless it has those of this name; the position of the last one. [`LogError::Unsure`] also if

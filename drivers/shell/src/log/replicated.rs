@@ -17,7 +17,8 @@ use net_proto::log::{Refused, Run, Tail};
 use net_proto::node::Builtin;
 use net_proto::replica::plane::{Command, Event, Link, ReplicaPlane};
 use net_proto::replica::{
-    Keeping, Offers, Opening, Outcome, Replicated, Saved, Site, Status, Submission, Timeouts, Told, Wish,
+    Keeping, NAMED, Offers, Opening, Outcome, Replicated, Saved, Site, Status, Submission, Timeouts, Told,
+    Wish,
 };
 use net_proto::storage::Storage;
 use net_proto::time::{Duration, Instant};
@@ -366,7 +367,7 @@ impl Log {
             copy.handle_stored(runtime.now(), ticket, result);
         };
         let desk = Desk {
-            outbox: Tail::new(number, random(), 1, 0),
+            outbox: Tail::new(number & !NAMED, random(), 1, 0),
             conditions: BTreeMap::new(),
             outcomes: BTreeMap::new(),
             last: 0,

@@ -4,7 +4,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::mem;
 
-use super::writers::name_of;
+use super::writers::{name_of, repeats};
 use crate::log::Run;
 
 /// Most runs and bytes that are kept. Then the oldest ones go.
@@ -36,9 +36,10 @@ impl Aside {
         }
     }
 
-    /// This run is committed: the records of a writer that has submitted them again, or their refusal.
+    /// This run is committed: the records of a writer that has submitted them again, or their refusal; or those that anybody has repeated
+    /// under their name.
     pub fn settle(&mut self, run: &Run) {
-        let index = self.runs.iter().position(|kept| name_of(kept) == name_of(run));
+        let index = self.runs.iter().position(|kept| name_of(kept) == name_of(run) || repeats(run, kept));
         if let Some(kept) = index.and_then(|index| self.runs.remove(index)) {
             self.bytes -= kept.bytes();
             self.records -= u64::from(kept.len());

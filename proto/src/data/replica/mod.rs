@@ -54,7 +54,7 @@ pub use saved::{Form, MAX_FOLDS, Offers, Saved};
 pub use status::{MemberStatus, Status};
 pub use upkeep::{Keeping, Room, Upkeep, WhenFull};
 pub use wire::{Frame, Say, frame_samples, kept_samples, members_samples};
-pub use writers::{Outcome, Submission};
+pub use writers::{NAMED, Outcome, Submission};
 
 /// A disk that takes longer to sync hangs.
 const HUNG: Duration = Duration::from_secs(1);

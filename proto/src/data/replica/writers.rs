@@ -19,6 +19,9 @@ const UNDER_WAY: usize = 48;
 /// So many names of appends a leader remembers, and as many of those that it has refused.
 const NAMES: usize = 1_024;
 
+/// This bit is set in the name of an append, and in no other producer of a member's runs. So a run shows whether it has one.
+pub const NAMED: u64 = 1 << 63;
+
 /// Records that are to be appended together. The sequences of a writer's runs rise, and it never uses its producer and incarnation again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Submission {
@@ -44,6 +47,11 @@ pub enum Outcome {
 /// What tells a submission from all others, in its run and in its refusal.
 pub(super) fn name_of(run: &Run) -> (ProducerId, u64, u64) {
     (run.producer, run.incarnation, end_of(run))
+}
+
+/// Whether a run has the records of another one, which was appended under the same name. A refusal has none.
+pub(super) fn repeats(run: &Run, other: &Run) -> bool {
+    run.producer.0 & NAMED != 0 && run.producer == other.producer && !run.is_hidden()
 }
 
 /// The sequence of a run's last record.
