@@ -177,3 +177,41 @@ fn no_snapshot_of_the_old_program_replaces_one_with_a_record_that_it_has_skipped
     let log = all.log(3);
     assert_eq!(all.on(3, count::<2, false>(log)), Ok(124));
 }
+
+/// Member 2 has run the new program. Its snapshot was made while it was cut off, and those of the others go further: they never take it.
+fn apart() -> (Machines, [Folded<Count<1, false>>; 2]) {
+    let mut all = three(Machines::new(&[""; 3]));
+    let old = [0, 1].map(|host| fold::<Count<1, false>>(&mut all, host));
+    let new = fold::<Count<2, false>>(&mut all, 2);
+    write(&mut all, 0, 2);
+    all.world.partition(&[2], &[0, 1], true);
+    all.on(2, async move { new.close().await });
+    write(&mut all, 0, 20);
+    all.world.partition(&[2], &[0, 1], false);
+    all.append(2);
+    all.run_for(secs(2));
+    (all, old)
+}
+
+#[test]
+fn a_member_trims_though_nobody_else_has_its_snapshot_of_an_update_that_was_taken_back() {
+    let (mut all, _old) = apart();
+    all.world.disk(2, "node/net-logs/orders").resize(4 * KEEP);
+    (0..20).for_each(|_| write(&mut all, 0, 10));
+    assert!(!all.status(2).is_full);
+    let log = all.log(2);
+    assert_eq!(all.on(2, count::<1, false>(log)), Ok(226));
+}
+
+#[test]
+fn old_programs_keep_what_they_skip_for_an_updated_member_whose_snapshot_they_lack() {
+    let (mut all, _old) = apart();
+    all.crash(2);
+    let log = all.log(0);
+    all.on(0, async move { log.append(NEW).expect("room").await.expect("it is committed") });
+    write(&mut all, 0, 100);
+    all.start(2);
+    open(&mut all, 2..3);
+    let log = all.log(2);
+    assert_eq!(all.on(2, count::<2, false>(log)), Ok(127));
+}

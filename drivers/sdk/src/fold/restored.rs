@@ -19,7 +19,7 @@ pub(super) fn is_older<F: Fold>(snapshot: &Snapshot) -> bool {
 }
 
 /// Whether it may lack records of members that were updated before this one.
-fn may_lack<F: Fold>(snapshot: &Snapshot) -> bool {
+pub(super) fn may_lack<F: Fold>(snapshot: &Snapshot) -> bool {
     is_older::<F>(snapshot) && snapshot.progress.skipped().next().is_some()
 }
 

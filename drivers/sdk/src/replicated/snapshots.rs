@@ -19,7 +19,7 @@ use net_shell::log::Group;
 use net_shell::storage::state::StateError;
 
 use super::store::{Store, list_of};
-use super::versions::Origin;
+use super::versions::{Origin, Rival};
 use crate::blob::{EVENTS, On};
 use crate::log::shelf::{Ask, Shelf};
 use crate::port::Port;
@@ -53,6 +53,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         held: BTreeMap::new(),
         sizes: BTreeMap::new(),
         origins: BTreeMap::new(),
+        rivals: BTreeMap::new(),
         fetching: BTreeMap::new(),
         offers: Offers::new(),
         own: Vec::new(),
@@ -124,6 +125,8 @@ struct Keeper {
     sizes: BTreeMap<String, u64>,
     /// which program made it, once a fold here has asked,
     origins: BTreeMap<String, Origin>,
+    /// what others hold of a newer one,
+    rivals: BTreeMap<String, Rival>,
     /// and what is to take its place.
     fetching: BTreeMap<String, (Saved, Running)>,
     offers: Offers,
@@ -359,6 +362,7 @@ impl Keeper {
                 });
                 let Ok(Some((bytes, list))) = listed.await else { return };
                 let Some(version) = self.rank(&name, &origin, list.size(), &done).await else { return };
+                let Some(version) = self.rank_among_others(&name, &origin, version).await else { return };
                 let saved = Saved { name, through, form: Form::Blob { version, id: list.id() } };
                 if self.is_better(&saved) {
                     match self.store.write(&saved, bytes).await {
@@ -415,6 +419,41 @@ impl Keeper {
         }
         tracing::info!(fold = %name, version = new.version, "an update counts as taken back");
         Some(rank)
+    }
+
+    /// The same once more, for a snapshot that has this `rank` by what is held here: another member may hold one of a newer program.
+    async fn rank_among_others(&mut self, name: &str, new: &Origin, rank: u8) -> Option<u8> {
+        let Some(newer) = self.group.newer_elsewhere(name).filter(|newer| newer.rank() > rank) else {
+            self.rivals.remove(name);
+            return Some(rank);
+        };
+        if self.origins.get(name).map_or(new.has_skipped(), |held| held.has_more_than(new)) {
+            tracing::warn!(
+                fold = %name, version = new.version, newer = newer.rank(),
+                "this program skips records, so the log keeps them for a member with a newer version: update it, or raise its fold's `VERSION` above that"
+            );
+            return None;
+        }
+        let rival = self.rivals.entry(name.into()).or_insert_with(|| Rival::new(newer.clone()));
+        if !rival.is_left_behind(&newer) {
+            return Some(rank);
+        }
+        // That snapshot may be all that is left of those records.
+        if new.has_skipped() {
+            tracing::warn!(
+                fold = %name, version = new.version, newer = newer.rank(),
+                "this program has skipped records, so a member with the snapshot of a newer version trims nothing: open the fold there, or raise its `VERSION` above that"
+            );
+            return Some(rank);
+        }
+        // A voter that is away may still have the newer program.
+        let (_, (heard, voters)) = self.group.offers_now().await.ok()?;
+        if heard < voters {
+            tracing::warn!(fold = %name, "a member with the snapshot of a newer version trims nothing, until all voters are there");
+            return Some(rank);
+        }
+        tracing::info!(fold = %name, version = new.version, "an update counts as taken back");
+        Some(newer.rank())
     }
 
     /// Does what follows from what is held, offered and asked for. `Err`: some of it is left.

@@ -4,6 +4,7 @@
 //! taken back: then the older program goes on with the rank of the newer one, and the next update gets a greater one.
 
 use net_proto::fold::{Progress, Snapshot};
+use net_proto::replica::Saved;
 
 /// An update counts as taken back when its snapshot has outlasted so many of an older program, at the pace of the larger ones.
 const OUTLASTED: u64 = 4;
@@ -32,10 +33,37 @@ impl Origin {
         other.progress.skipped().any(|skipped| !self.progress.has_skipped(&skipped.positions))
     }
 
+    /// Whether its state lacks any record.
+    pub fn has_skipped(&self) -> bool {
+        self.progress.skipped().next().is_some()
+    }
+
     /// An older program offers a snapshot, as it does after so many `bytes` of records. Whether by now the newer one, which does so after
     /// `pace` bytes, would have replaced this one if it ran anywhere.
     pub fn is_left_behind(&mut self, bytes: u64, pace: u64) -> bool {
         self.behind = self.behind.saturating_add(bytes);
         self.behind >= OUTLASTED.saturating_mul(pace)
+    }
+}
+
+/// A snapshot of a greater rank that only other members hold, as this node's went further when it heard of that.
+pub(super) struct Rival {
+    saved: Saved,
+    /// How many snapshots this node has offered since.
+    outlasted: u64,
+}
+
+impl Rival {
+    pub const fn new(saved: Saved) -> Self {
+        Self { saved, outlasted: 0 }
+    }
+
+    /// This node offers one more, and others hold `newest`. Whether by now their program would have replaced that if it ran anywhere.
+    pub fn is_left_behind(&mut self, newest: &Saved) -> bool {
+        if self.saved != *newest {
+            *self = Self::new(newest.clone());
+        }
+        self.outlasted += 1;
+        self.outlasted >= OUTLASTED
     }
 }

@@ -80,6 +80,8 @@ pub(super) struct Desk {
     /// The folds that are open here, if that is news; and those that other members have open.
     open: Option<Vec<String>>,
     open_elsewhere: Vec<String>,
+    /// Snapshots of other members that have a greater rank than this copy's.
+    newer: Vec<Saved>,
     /// Of how many voters these offers know, and how many there are.
     voters_heard: (usize, usize),
     /// How the log stands, and since when.
@@ -281,6 +283,13 @@ impl Group {
         lock(&self.0.state).desk.as_ref().is_some_and(|desk| desk.open_elsewhere.iter().any(|it| it == fold))
     }
 
+    /// The best snapshot of this fold with a greater rank than this copy's that another member holds, or held when it was last heard.
+    pub fn newer_elsewhere(&self, fold: &str) -> Option<Saved> {
+        let state = lock(&self.0.state);
+        let newer = state.desk.as_ref()?.newer.iter().filter(|saved| saved.name == fold);
+        newer.max_by_key(|saved| (saved.rank(), saved.through)).cloned()
+    }
+
     /// Whether a member catches up from these snapshots, so that no newer ones are to take their place now.
     pub fn lends(&self) -> bool {
         lock(&self.0.state).desk.as_ref().is_some_and(|desk| desk.lends)
@@ -380,6 +389,7 @@ impl Log {
             stalled: Vec::new(),
             open: None,
             open_elsewhere: Vec::new(),
+            newer: Vec::new(),
             voters_heard: (0, 0),
             name: how.name.clone(),
             status: copy.status(),
@@ -645,6 +655,9 @@ impl Task {
         (desk.status, desk.last, desk.voters_heard) = (status, self.copy.last(), self.copy.voters_heard());
         if !self.copy.open_elsewhere().eq(&desk.open_elsewhere) {
             desk.open_elsewhere = self.copy.open_elsewhere().cloned().collect();
+        }
+        if !self.copy.newer_elsewhere().eq(&desk.newer) {
+            desk.newer = self.copy.newer_elsewhere().cloned().collect();
         }
         for told in news {
             match told {

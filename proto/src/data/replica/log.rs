@@ -554,7 +554,8 @@ impl Replicated {
     }
 
     fn down(&mut self, now: Instant, node: EntityId) {
-        self.trimming.snapshots.heard.remove(&node);
+        let snapshots = &mut self.trimming.snapshots;
+        snapshots.away.extend(snapshots.heard.remove_entry(&node));
         if self.others.remove(&node).is_some_and(|other| other.is_up) {
             self.raft(now, In::Down(node));
         }

@@ -61,6 +61,11 @@ impl Saved {
     pub const fn covers(&self) -> u64 {
         if let Form::Blob { .. } = self.form { self.through } else { 0 }
     }
+
+    /// The rank of the snapshot; 0 if it is none.
+    pub const fn rank(&self) -> u8 {
+        if let Form::Blob { version, .. } = self.form { version } else { 0 }
+    }
 }
 
 /// What a copy should hold in the place of what it does, and who holds that; by name, and for each name the best one last.
@@ -91,6 +96,8 @@ pub(super) struct Snapshots {
     /// `None`: its folder was not read yet.
     pub own: Option<Vec<Saved>>,
     pub heard: BTreeMap<EntityId, Vec<Saved>>,
+    /// What members said last that it cannot talk to any more.
+    pub away: BTreeMap<EntityId, Vec<Saved>>,
     /// Folds of which a majority of the voters was seen to know, until this copy has them as forgotten.
     pub known: BTreeSet<String>,
 }
@@ -125,6 +132,13 @@ impl Snapshots {
         self.better().chain(older)
     }
 
+    /// The snapshots of others that have a greater rank than this copy's, however far they go; also of those that are away.
+    pub fn newer(&self) -> impl Iterator<Item = &Saved> {
+        self.heard.values().chain(self.away.values()).flatten().filter(|saved| {
+            self.own.iter().flatten().any(|own| own.name == saved.name && own.rank() < saved.rank())
+        })
+    }
+
     /// What a copy should fetch that has the records up to `applied`, and is to do without those up to `gone`. A snapshot that is ahead
     /// of its records is among them only if it needs one.
     pub fn offers(&self, applied: u64, gone: u64) -> Offers {
@@ -147,7 +161,7 @@ impl Snapshots {
 
     /// Notes the folds of which a majority of the voters knows by now. Whoever commits anything hears of them from one of those.
     pub fn count(&mut self, me: EntityId, voters: &[EntityId]) {
-        let Self { own, heard, known } = self;
+        let Self { own, heard, known, .. } = self;
         let (own, heard) = (own.as_ref(), &*heard);
         let is_forgotten = |name: &str| form(own, name) == Some(Form::Forgotten);
         known.retain(|name| !is_forgotten(name));
@@ -230,7 +244,7 @@ mod tests {
 
     fn known(own: &[Saved], others: &[&[Saved]]) -> Snapshots {
         let heard = NODES[1..].iter().zip(others).map(|(node, list)| (*node, list.to_vec())).collect();
-        Snapshots { own: Some(own.into()), heard, known: BTreeSet::new() }
+        Snapshots { own: Some(own.into()), heard, ..Snapshots::default() }
     }
 
     #[test]

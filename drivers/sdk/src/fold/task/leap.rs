@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use net_proto::fold::{Pace, Snapshot};
 
 use super::{AGAIN, Stop, Task, state};
-use crate::fold::{Fold, files};
+use crate::fold::{Fold, files, restored};
 use crate::log::{Entry, Start};
 use crate::rt;
 
@@ -20,10 +20,17 @@ impl<F: Fold> Task<F> {
         });
         let (Some(shelf), Some(last)) = (log.shelf(), last) else { return Ok(None) };
         let found = async {
-            let Some(Snapshot { progress, state, .. }) = shelf.load(F::NAME, Some(last)).await else {
+            let Some(snapshot) = shelf.load(F::NAME, Some(last)).await else {
                 // A log that has ended answers the same.
                 return shelf.group.until(|_| true).await.map(|_| None);
             };
+            if restored::may_lack::<F>(&snapshot) {
+                tracing::warn!(
+                    fold = F::NAME,
+                    "the state may have to do without records that an older program has skipped and removed: `skipped()` names them"
+                );
+            }
+            let Snapshot { progress, state, .. } = snapshot;
             let size = state.len() as u64;
             let Ok(Some(value)) = rt::blocking(move || files::revive::<F>(&state)).await else {
                 return Ok(None);

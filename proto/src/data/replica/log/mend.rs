@@ -85,6 +85,7 @@ impl Replicated {
         match message {
             Upkeep::Holds(room, saved, open) => {
                 (other.room, other.open) = (room, open);
+                self.trimming.snapshots.away.remove(&node);
                 self.trimming.snapshots.heard.insert(node, saved);
             }
             Upkeep::Pull { from, through } if gone < from && from <= through.min(applied) => {

@@ -152,6 +152,11 @@ impl Replicated {
         self.others.values().filter(|other| other.is_up).flat_map(|other| &other.open)
     }
 
+    /// The snapshots of newer programs that other members hold in the place of this copy's, or held when they were last heard.
+    pub fn newer_elsewhere(&self) -> impl Iterator<Item = &Saved> {
+        self.trimming.snapshots.newer()
+    }
+
     /// How many voters are heard and have said which snapshots they hold, this copy among them if it votes; and how many voters there are.
     pub fn voters_heard(&self) -> (usize, usize) {
         let Phase::Keeping(replica, _) = &self.phase else { return (0, 0) };
@@ -181,6 +186,10 @@ impl Replicated {
         // After a crash the copy reads all records again of which its disk does not say that they are committed.
         let unneeded = self.trimming.snapshots.bound(self.me, &voters).max(self.disk.summary.gone);
         self.trimming.snapshots.count(self.me, &voters);
+        self.trimming
+            .snapshots
+            .away
+            .retain(|node, _| replica.members().list.iter().any(|it| it.node == *node));
         self.disk.files.protect(unneeded.min(self.disk.settled) + 1);
         self.make_room(now);
         self.say_what_it_holds();
