@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use net_proto::storage::{StoreOp, Stored};
 use net_sdk::fold::{Fold, FoldError, Folded};
-use net_sdk::log::{LogError, Refused};
+use net_sdk::log::{LogError, Refused, WhenFull};
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
@@ -193,4 +193,34 @@ fn a_member_trims_though_its_fold_has_failed() {
     assert!(matches!(failed, Err(FoldError::Gap { .. })), "{failed:?}");
     write(&mut all, 100);
     has_trimmed(&all, 2);
+}
+
+#[test]
+fn a_log_whose_disks_have_filled_goes_on_when_the_only_member_with_its_fold_is_back() {
+    let open = |all: &mut Machines, hosts: &[u32]| {
+        all.open(hosts.iter().copied(), |log| {
+            log.voters([0, 1, 2].map(id)).keep(KEEP).when_full(WhenFull::Trim)
+        });
+    };
+    let mut all = Machines::new(&[""; 3]);
+    open(&mut all, &[0, 1, 2]);
+    let log = all.log(0);
+    all.on(0, async move { log.elect(id(1)).await.expect("it leads") });
+    let _first = fold(&mut all, 2);
+    write(&mut all, 50);
+    all.crash(2);
+    (0..2).for_each(|host| all.world.disk(host, LOG).resize(4 * KEEP));
+    let log = all.log(0);
+    let writer = all.begin(0, async move {
+        for _ in 0..25 {
+            log.append_all(&[&RECORD[..]; 8]).expect("room").await.expect("it is committed");
+        }
+    });
+    all.run_for(secs(30));
+    let status = all.status(0);
+    assert!(status.leader.is_none() && status.full.len() == 2, "{status:?}");
+    all.start(2);
+    open(&mut all, &[2]);
+    let _second = fold(&mut all, 2);
+    all.end(&writer);
 }

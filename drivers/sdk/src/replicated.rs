@@ -144,6 +144,8 @@ impl ReplicatedLogBuilder {
     ///
     /// This copy has all records that it ever showed. Those that came while it was closed may still be on their way here:
     /// [`ReplicatedLog::latest`] waits for them.
+    ///
+    /// If the log [is jammed](Status::is_jammed), it opens after 10 s without a leader: a fold that is opened then lets the others trim.
     pub async fn open(self) -> Result<ReplicatedLog, LogError> {
         match &self.voters {
             Voters::Any(count) => check_count(*count)?,
@@ -426,7 +428,7 @@ impl Deref for ReplicatedLog {
 }
 
 impl ReplicatedLog {
-    /// Waits until this node is a member, and has reached a leader.
+    /// Waits until this node is a member, and has reached a leader; or there will be none before a fold is opened.
     async fn led(&self) -> Result<(), LogError> {
         loop {
             if let Ok(status) =
@@ -435,6 +437,10 @@ impl ReplicatedLog {
                 return status.map(drop);
             }
             let status = self.status();
+            if status.is_jammed {
+                tracing::warn!(log = %self.group.name(), full = ?status.full, "a replicated log has no leader until full disks have room: open its folds, so that they can be trimmed");
+                return Ok(());
+            }
             if let Some(node) = in_the_way(&status) {
                 return Err(LogError::Another { node });
             }

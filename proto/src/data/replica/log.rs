@@ -8,6 +8,7 @@
 
 mod steer;
 
+mod jam;
 mod mend;
 mod trim;
 
@@ -36,6 +37,7 @@ use crate::identity::EntityId;
 use crate::log::{self, Cursor, Files, FilesError, Gone, Page, Part, Run, Sizes};
 use crate::storage::{StoreOp, StoreResult, Ticket};
 use crate::time::{Duration, Instant};
+use jam::Jam;
 use mend::Mending;
 use steer::{Standing, Steering};
 use trim::Trimming;
@@ -183,6 +185,7 @@ pub struct Replicated {
     beside: Beside,
     trimming: Trimming,
     mending: Mending,
+    jam: Jam,
     others: BTreeMap<EntityId, Other>,
     /// Who the mesh says has opened the log's name.
     shown: Option<BTreeSet<EntityId>>,
@@ -217,6 +220,7 @@ impl Replicated {
             beside: Beside::default(),
             trimming,
             mending: Mending::default(),
+            jam: Jam::default(),
             others: BTreeMap::new(),
             shown: None,
             steering: Steering::default(),
@@ -272,6 +276,7 @@ impl Replicated {
             self.steering.complete(&mut status, replica.is_leader());
             let is_member = replica.members().list.iter().any(|member| member.replica == replica.copy());
             status.is_current = is_member && status.leader.is_some() && self.is_current(replica);
+            status.is_jammed = is_member && self.is_jammed(replica) && self.has_all_it_showed(replica);
             let is_stranger =
                 |other: &Other| matches!(other.stand, Some(Stand::Keeps(log)) if log != replica.log);
             status
@@ -422,7 +427,7 @@ impl Replicated {
             return founding.due();
         }
         let Phase::Keeping(replica, _) = &self.phase else { return None };
-        let due = [self.due, self.steering.due(), self.mending.due, self.trimming.due()];
+        let due = [self.due, self.steering.due(), self.mending.due, self.trimming.due(), self.jam.due];
         replica
             .poll_timeout()
             .map(|(at, _)| at)
@@ -513,6 +518,7 @@ impl Replicated {
         let mut replica = Replica::open(summary.log, self.me, kept, summary.gone, summary.end)
             .map_err(|_| Failure::Damaged)?;
         replica.commit(summary.applied, &mut self.out);
+        self.jam.opened_at = summary.end;
         replica.is_changed |= is_changed;
         self.phase =
             Phase::Keeping(Box::new(replica), if is_new { Stand::Blank } else { Stand::Keeps(summary.log) });
@@ -848,6 +854,7 @@ impl Replicated {
             self.carry_out();
             self.apply();
             moved |= self.trim(now) | self.mend(now);
+            self.pull_in_jam(now);
             self.forward();
             self.lead(now);
             self.steer(now);

@@ -81,6 +81,9 @@ impl Replicated {
     /// A message about the disk of a copy came.
     pub(super) fn upkeep(&mut self, now: Instant, node: EntityId, message: Upkeep) {
         let (gone, applied) = (self.gone(), self.disk.summary.applied);
+        if matches!(message, Upkeep::Pull { .. }) {
+            self.tell_term(node);
+        }
         let Some(other) = self.others.get_mut(&node) else { return };
         match message {
             Upkeep::Holds(room, saved, open) => {
@@ -95,7 +98,9 @@ impl Replicated {
                 self.send(node, &Message::Upkeep(Upkeep::Pulled { from, applied, runs: Vec::new() }));
             }
             Upkeep::Pulled { from, applied, runs } => {
-                if let Some(runs) = self.before_base(now, node, from, applied >= from, runs) {
+                if let Some(runs) = self.before_base(now, node, from, applied >= from, runs)
+                    && let Some(runs) = self.pulled_in_jam(now, from, runs)
+                {
                     self.pulled(node, from, applied >= from, runs);
                 }
             }

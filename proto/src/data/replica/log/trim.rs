@@ -9,7 +9,7 @@ use super::{Opening, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
 use crate::log::Run;
 use crate::replica::message::Message;
-use crate::replica::saved::{MAX_FOLDS, Misses, Offers, Saved, Snapshots, narrow, pass_over};
+use crate::replica::saved::{Form, MAX_FOLDS, Misses, Offers, Saved, Snapshots, narrow, pass_over};
 use crate::replica::upkeep::{Room, Upkeep, WhenFull};
 use crate::replica::{Frame, In, Place, Say};
 use crate::time::{Duration, Instant};
@@ -51,6 +51,17 @@ pub(super) struct Trimming {
 impl Trimming {
     pub fn new(keep: u64) -> Self {
         Self { keep: (keep < u64::MAX).then_some(keep), ..Self::default() }
+    }
+
+    /// Whether the log has a fold, and this copy would pass on snapshots of it.
+    pub fn may_offer(&self) -> bool {
+        (self.keep.is_some() || self.when_full == WhenFull::Trim)
+            && self.snapshots.own.iter().flatten().any(|saved| saved.form != Form::Forgotten)
+    }
+
+    /// Whether a fold is open on this node.
+    pub const fn has_open(&self) -> bool {
+        !self.open.is_empty()
     }
 
     /// If no records come, the next snapshot is the last one: nobody can miss it.

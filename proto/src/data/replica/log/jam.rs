@@ -1,0 +1,91 @@
+//! A log that has no leader because too many disks are full, and those wait for a snapshot that only this node can make. The copy takes the
+//! committed records for it from the full ones.
+
+use alloc::vec::Vec;
+
+use super::{Phase, REST, Replicated};
+use crate::codec::VARINT_MAX;
+use crate::identity::EntityId;
+use crate::log::Run;
+use crate::replica::message::Message;
+use crate::replica::upkeep::Upkeep;
+use crate::replica::{Replica, Say};
+use crate::time::Instant;
+
+#[derive(Debug, Default)]
+pub(super) struct Jam {
+    /// Where the records ended when the copy was opened. Readers may have seen them all, though its disk does not say so.
+    pub opened_at: u64,
+    /// A voter was asked for records. If none have come by then, it is the turn of the next one.
+    pub due: Option<Instant>,
+    turn: usize,
+}
+
+impl Replicated {
+    /// The other voters that it hears, and that have no room.
+    fn full_voters<'a>(&'a self, replica: &'a Replica) -> impl Iterator<Item = EntityId> + 'a {
+        let heard = replica.members().voters().map(|voter| voter.node).filter(|node| replica.hears(node));
+        heard.filter(|node| self.others.get(node).is_some_and(|other| other.room.is_full()))
+    }
+
+    /// Whether it hears a majority only with voters that could not write their vote, and a snapshot from here may change that.
+    pub(super) fn is_jammed(&self, replica: &Replica) -> bool {
+        if replica.hears_leader() || !replica.hears_majority() || !self.trimming.may_offer() {
+            return false;
+        }
+        let voters = || replica.members().voters();
+        let heard = voters().filter(|voter| voter.node == self.me || replica.hears(&voter.node)).count();
+        2 * heard.saturating_sub(self.full_voters(replica).count()) <= voters().count()
+    }
+
+    /// Whether readers find all that they did before the copy was opened. What has been replaced since, they have never seen.
+    pub(super) fn has_all_it_showed(&self, replica: &Replica) -> bool {
+        !self.mending.is_renewed
+            && self.disk.summary.applied >= self.jam.opened_at.min(replica.last().position)
+    }
+
+    /// Asks for the next records. Beyond those that it had, not before a fold is open: else they would only fill this disk, too.
+    pub(super) fn pull_in_jam(&mut self, now: Instant) {
+        let Phase::Keeping(replica, _) = &self.phase else { return };
+        if !self.is_jammed(replica) || self.has_all_it_showed(replica) && !self.trimming.has_open() {
+            self.jam.due = None;
+            return;
+        }
+        if self.jam.due.take_if(|due| *due <= now).is_some() {
+            self.jam.turn = self.jam.turn.wrapping_add(1);
+        }
+        // No faster than the disk takes them.
+        if self.jam.due.is_some() || !replica.writes.is_empty() {
+            return;
+        }
+        let full: Vec<EntityId> = self.full_voters(replica).collect();
+        let Some(node) = full.get(self.jam.turn % full.len().max(1)).copied() else { return };
+        let pull = Upkeep::Pull { from: replica.committed + 1, through: VARINT_MAX };
+        self.jam.due = Some(now + REST);
+        self.send(node, &Message::Upkeep(pull));
+    }
+
+    /// Before records that a node has asked for. With them it must not follow a leader from before they were committed, so it has to
+    /// know this term. A leader has said that already.
+    pub(super) fn tell_term(&mut self, node: EntityId) {
+        if let Phase::Keeping(replica, _) = &self.phase
+            && !replica.is_leader()
+        {
+            replica.say(node, Say::Over, &mut self.out);
+            self.carry_out();
+        }
+    }
+
+    /// An answer to a PULL. Gives the records back unless they are the ones that it waits for.
+    pub(super) fn pulled_in_jam(&mut self, now: Instant, from: u64, runs: Vec<Run>) -> Option<Vec<Run>> {
+        let Phase::Keeping(replica, _) = &mut self.phase else { return Some(runs) };
+        if self.jam.due.is_none() || replica.hears_leader() || from != replica.committed + 1 {
+            return Some(runs);
+        }
+        replica.learn(now, runs, &mut self.out);
+        if replica.committed >= from {
+            self.jam.due = None;
+        }
+        None
+    }
+}
