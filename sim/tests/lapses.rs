@@ -3,6 +3,8 @@
 use std::future::Future;
 use std::sync::{Arc, Mutex};
 
+use net_proto::codec::Wire;
+use net_proto::statement::{Slot, VOID};
 use net_sdk::channel::{Item, Subscription};
 use net_sdk::{Grant, Guard, Identity, Mesh, No, Right, rt};
 use net_sim::{LinkConfig, World, WorldConfig, check, ensure};
@@ -332,4 +334,36 @@ fn voids_that_a_newcomer_does_not_take_do_not_hold_up_its_start() {
 #[test]
 fn nor_do_more_of_them_than_can_wait() {
     run("many_voids_dated_ahead", || dated_ahead(300));
+}
+
+/// The reader (4) puts a grant of its own for `ops` (9) behind what that gave it, and `ops` revokes this copy. If the void brought that
+/// grant, the reader could revoke it, and fill the line of the voids that stay.
+#[test]
+fn the_revoked_does_not_choose_the_grant_that_a_void_brings() {
+    run("lent_grant", || async {
+        let office = office().await;
+        let top = id(1).grant(id(4).id()).join().hops(2).issue(rt::unix()).unwrap();
+        let a = member(&office, 4, &top).await;
+        let lends =
+            |to: &Identity| id(4).grant(to.id()).join().hops(1).under(&top).issue(rt::unix()).unwrap();
+        let grant = id(9).grant(a.id()).in_mesh(a.mesh_id()).read("plant/*").issue(rt::unix()).unwrap();
+        a.show(&grant).await.unwrap();
+        let lent = lends(&id(9));
+        let padded = [&[3][..], &grant.to_vec()[1..], &lent.to_vec()[1..]].concat();
+        let padded: Grant = Grant::decode_exact(&padded).unwrap().to_string().parse().unwrap();
+        drop(office.revoke_grant(&id(9), &padded).await.unwrap());
+        let slot = Slot::of(&id(9).id(), VOID, &grant.name());
+        for key in (0..6).map(made_up) {
+            let held = lends(&key);
+            let given = |n| key.grant(made_up(n).id()).join().under(&held).issue(rt::unix()).unwrap();
+            let first = (100..).map(given).filter(|given| Slot::of(&key.id(), VOID, &given.name()) < slot);
+            for given in first.take(90) {
+                drop(a.revoke_grant(&key, &given).await.unwrap());
+            }
+        }
+        rt::sleep(secs(200)).await;
+        drop(a.revoke_grant(&id(4), &lent).await.unwrap());
+        rt::sleep(secs(70)).await;
+        newcomer_refuses(member(&office, 2, &joins(2)).await, &a).await
+    });
 }

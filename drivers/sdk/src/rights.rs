@@ -212,7 +212,8 @@ impl Mesh {
         if id.0 != self.mesh_id().0 && grant.signed_by(&id) == 0 {
             return Err(Error::NotTheirs { by: id, node: grant.to(), granted: Some(grant.by()) });
         }
-        let held = grant.passed_on_by(&id);
+        // A void that brought what the holder has put behind a guard's part would stay only as long as he likes.
+        let held = grant.clone().up_to_guard().passed_on_by(&id);
         let is_last = held.is_none();
         let said = self.void(by, now, over, held)?;
         // What it granted rests on nobody else, whatever its holder has put behind it.

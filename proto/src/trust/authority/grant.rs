@@ -190,6 +190,14 @@ impl Grant {
         self
     }
 
+    /// Without what stands behind the first part that was signed [as by a guard](Granting::in_mesh): that was the end when it was made.
+    #[must_use]
+    pub fn up_to_guard(mut self) -> Self {
+        let end = self.chain.iter().position(|(said, _)| !said.key.is_empty());
+        self.chain.truncate(end.map_or(usize::MAX, |end| end + 1));
+        self
+    }
+
     /// Whether it is over when `by` [revokes](super::Over::Node) a node.
     pub fn rests_on(&self, node: &EntityId, by: &EntityId) -> bool {
         let of_it = |(said, says): &(Statement, GrantSays)| says.to == *node || said.issuer == *node;
