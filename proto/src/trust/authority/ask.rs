@@ -182,7 +182,9 @@ impl Authority {
             return false;
         }
         let before = (says.to, 0, Slot([0; 16]))..(says.to, chain.len(), said.slot());
-        planted!(DatedStays) || !self.is_revoked(chain) || self.line.range(before).nth(MAX_LEFT - 1).is_none()
+        // What a key in a guard of the root grants rests on nobody who admitted it, and members cannot make up such keys.
+        let stays = !self.is_revoked(chain) || self.rooted.name(&said.issuer);
+        planted!(DatedStays) || stays || self.line.range(before).nth(MAX_LEFT - 1).is_none()
     }
 
     /// The statements of a grant from somebody up to the root, if he may pass it on. There is at least one.

@@ -587,3 +587,22 @@ fn a_revoked_key_counts_in_no_guard_of_the_root_whatever_the_dates() {
         }
     }
 }
+
+/// Whoever admitted it can revoke that, and make up any number of deputies.
+#[test]
+fn what_a_key_in_a_guard_of_the_root_revoked_needs_no_place_in_the_line() {
+    let (root, above, ops) = (who(1), who(2), who(3));
+    let first = root.grant(above.id()).join().hops(2).issue(at(NOW)).unwrap();
+    let held = above.grant(ops.id()).join().hops(1).under(&first).issue(at(NOW)).unwrap();
+    let said = held.void(&ops, NOW, Over::Node(who(4).id())).unwrap();
+    let ends = first.void(&above, NOW, Over::Everything).unwrap();
+    let mut authority = authority();
+    authority.hear(NOW, &said);
+    for n in 0..512 {
+        authority.hear(NOW, &Statement { key: (n as u128).to_be_bytes().into(), ..ends.clone() });
+    }
+    authority.hear(NOW, &ends);
+    assert!(!authority.is_deputy(&said));
+    authority.hear(NOW, &Guard::new([Right::Call]).by(ops.id()).issue(&root, NOW, "deploy").unwrap());
+    assert!(authority.is_deputy(&said));
+}
