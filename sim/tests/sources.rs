@@ -2,13 +2,13 @@
 
 use net_proto::bus::Position;
 use net_proto::codec::Wire;
-use net_proto::daemon::{Image, MAX_SOURCES, Source};
-use net_sdk::daemon::{Cx, Daemon, Event, Hosted};
+use net_proto::daemon::{Image, MAX_LIVES, MAX_SOURCES, Source};
+use net_sdk::daemon::{Cx, Daemon, Event, Hosted, Progress};
 use net_sdk::{Channel, rt};
 use serde::{Deserialize, Serialize};
 
 use crate::common::machines::{Machines, id};
-use crate::common::secs;
+use crate::common::{MS, secs};
 
 /// Notes what it gets.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -243,4 +243,32 @@ fn a_daemon_whose_disk_is_full_gets_what_was_flushed_on_channels_that_are_closed
     let mut notes = notes(&mut all, &daemon);
     notes.got.sort_unstable();
     assert_eq!((notes.got, notes.lost, notes.left), (vec![1, 2, 3, 4], 0, 0));
+}
+
+#[test]
+fn a_move_that_is_tried_again_doubles_nothing_of_a_channel_that_was_opened_often_meanwhile() {
+    let mut all = Machines::apart(&[""; 3], |a, b| if (a, b) == (1, 2) { 100 * MS } else { MS });
+    let hosting = all.node(2).hosts::<Notes>();
+    let _host = all.on(2, async { hosting.await.unwrap() });
+    let first = durable(&mut all, "plant/*");
+    let _moving = all.on(1, async move {
+        let mut moving = first.move_to(id(2));
+        while !matches!(moving.next().await.unwrap(), Progress::Restore) {}
+        (first, moving)
+    });
+    // The target has subscribed, and nobody tells it that the move is over.
+    let daemon = restart(&mut all, "plant/*");
+    let numbers: Vec<u64> = (0..=MAX_LIVES as u64).collect();
+    for number in numbers.clone() {
+        let opening = all.node(0).channel("plant/1");
+        all.on(0, async move {
+            let it = opening.open().await.unwrap();
+            it.publish("plant/1", &number).unwrap();
+            it.flush().await.unwrap();
+        });
+    }
+    let moves = daemon.clone();
+    all.on(1, async move { moves.move_to(id(2)).await.unwrap() });
+    all.run_for(secs(15));
+    assert_eq!(notes(&mut all, &daemon).got, numbers);
 }

@@ -59,6 +59,14 @@ impl<D: Daemon> Seat<D> {
             _ if !is_wanted => return Ok(Answer::Refused(Refusal::Busy)),
             Request::Offer(offer) => {
                 let answer = self.handover.handle_offer(now, from, offer.attempt, offer.chain.deed().epoch);
+                // The daemon has read on since an earlier attempt, and may have forgotten lives of which events wait here. It would
+                // take those again, so the next image subscribes anew.
+                if matches!(answer, Answer::Take { .. })
+                    && let Some(stage) = &mut self.stage
+                {
+                    stage.ready = None;
+                    self.task.sources.clear();
+                }
                 (offer, answer)
             }
             Request::Own(offer) => loop {
