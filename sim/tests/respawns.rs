@@ -307,3 +307,56 @@ fn a_program_with_new_settings_goes_on_hosting_and_gives_them_to_its_daemon_when
     bring_home(&mut all, daemon);
     assert_renewed(&mut all, daemon);
 }
+
+#[test]
+fn a_program_whose_daemon_cannot_go_on_when_it_comes_back_gets_to_send_its_guests_away() {
+    let mut all = Machines::new(&[""; 3]);
+    let (_heir, daemon) = sent_away(&mut all);
+    restart(&mut all, 1);
+    let (mesh, host, like) = (all.node(1), hosts(&mut all, 1), echo(&mut all, 1).publishes("taken"));
+    let program = all.begin(1, async move {
+        let _taken = mesh.channel("taken").open().await.unwrap();
+        let attended = Box::pin(attend(&mesh, &host, Some(like), pending())).await;
+        attended.map(|(_, ended)| ended)
+    });
+    all.run_for(secs(5));
+    bring_home(&mut all, daemon);
+    // Only after `Ok` a program leaves.
+    let attended = all.end(&program);
+    assert!(matches!(attended, Ok(Err(DaemonError::Channel(_)))), "{attended:?}");
+}
+
+#[test]
+fn an_operator_that_went_on_with_a_daemon_can_still_move_it_when_it_has_left() {
+    let mut all = Machines::new(&[""; 3]);
+    let (_heir, host) = (hosts(&mut all, 0), hosts(&mut all, 2));
+    let like = echo(&mut all, 1).operator(id(2));
+    let daemon = all.on(1, async { like.spawn_on(id(2)).await.unwrap().id() });
+    let own = spawn(&mut all, 2, |it| it.operator(id(1)));
+    let echo = all.node(2).daemon(daemon);
+    let back = all.on(2, async move {
+        own.move_to(id(0)).await.unwrap();
+        echo.move_to(id(2)).await
+    });
+    assert_eq!((back, host.daemons().len()), (Ok(()), 1));
+}
+
+/// Another kind, which can read the state of an [`Echo`].
+#[derive(Default, Serialize, Deserialize)]
+struct Mute(u64);
+
+impl Daemon for Mute {
+    fn handle(&mut self, _: &mut Cx, _: Event) {
+        self.0 = 0;
+    }
+}
+
+#[test]
+fn a_daemon_of_another_kind_does_not_end_one_that_has_come_back() {
+    let mut all = Machines::new(&[""; 3]);
+    let ((_heir, daemon), home) = (sent_away(&mut all), hosts(&mut all, 1));
+    bring_home(&mut all, daemon);
+    let like = all.node(1).host::<Mute>("echo").durable();
+    let refused = all.on(1, async { like.spawn().await.err() });
+    assert_eq!((refused, home.daemons().len()), (Some(DaemonError::InUse { name: "echo".into() }), 1));
+}

@@ -183,7 +183,7 @@ async fn run<D: Daemon>(
 }
 
 /// Spawns the daemon of a program, if it has one, and waits until the program is to end. `Ok`: its handle, and why it ends, unless it was
-/// `asked` to. `Err`: it cannot be spawned.
+/// `asked` to. `Err`: it cannot be spawned at the start.
 #[doc(hidden)]
 pub async fn attend<D: Daemon>(
     mesh: &Mesh,
@@ -191,7 +191,7 @@ pub async fn attend<D: Daemon>(
     like: Option<Spawning<D>>,
     asked: impl Future<Output = ()>,
 ) -> Result<(Option<Hosted>, Result<(), DaemonError>), DaemonError> {
-    let mut asked = pin!(asked);
+    let (mut asked, mut is_back) = (pin!(asked), false);
     loop {
         let spawned = match &like {
             Some(like) => like.clone().spawn().await.map(Some),
@@ -205,6 +205,8 @@ pub async fn attend<D: Daemon>(
                 );
                 (None, Some(id))
             }
+            // By now others may have brought daemons, which have to leave before the program ends.
+            Err(why) if is_back => return Ok((None, Err(why))),
             spawned => (spawned?, None),
         };
         let failed = rt::first(failure(host, own.as_ref()), hanging(mesh, D::kind()));
@@ -212,6 +214,7 @@ pub async fn attend<D: Daemon>(
         if let Ok(ended) = ended {
             return Ok((own, ended.map_err(|(Ok(why) | Err(why))| why)));
         }
+        is_back = true;
     }
 }
 

@@ -185,7 +185,11 @@ async fn seat_for(mesh: &Mesh, from: EntityId, offer: &Offer) -> Result<Hosted, 
 }
 
 fn operates(mesh: &Mesh, who: EntityId, Title { chain, terms, .. }: &Title) -> bool {
-    who == mesh.id() || who == chain.creator() || terms.operators.contains(&who)
+    // An operator that has spawned it again does not name itself.
+    who == mesh.id()
+        || who == chain.creator()
+        || terms.patron() == Some(who)
+        || terms.operators.contains(&who)
 }
 
 async fn may_see(mesh: &Mesh, who: EntityId, title: &Title) -> bool {

@@ -343,6 +343,9 @@ fn is_renewed(seat: &Hosted, said: &Terms, me: EntityId) -> Result<bool> {
     if !title.standing.owns() {
         return check_elsewhere(&title, said, me).map(|()| false);
     }
+    if title.terms.kind != said.kind {
+        return Err(DaemonError::InUse { name: seat.name().into() });
+    }
     let gist = |terms: &Terms| (terms.fixed(), terms.patron().unwrap_or(me));
     if gist(&terms_again(&title, said.clone(), me)?) == gist(&title.terms) {
         return Ok(false);
