@@ -360,3 +360,76 @@ fn a_daemon_of_another_kind_does_not_end_one_that_has_come_back() {
     let refused = all.on(1, async { like.spawn().await.err() });
     assert_eq!((refused, home.daemons().len()), (Some(DaemonError::InUse { name: "echo".into() }), 1));
 }
+
+#[test]
+fn a_daemon_that_was_stopped_elsewhere_is_not_said_to_run() {
+    let mut all = Machines::new(&[""; 3]);
+    let (heir, daemon) = sent_away(&mut all);
+    let again = |all: &mut Machines| {
+        let like = echo(all, 1).operator(id(2));
+        all.on(1, async { like.spawn_on(id(0)).await.map(|it| it.id()) })
+    };
+    assert_eq!(again(&mut all), Ok(daemon));
+    let reference = all.node(1).daemon(daemon);
+    all.on(1, async move { reference.stop().await.unwrap() });
+    assert_eq!(again(&mut all), Err(DaemonError::NotRunning { name: "echo".into(), host: id(0) }));
+    assert!(heir.daemons().is_empty());
+}
+
+/// The next release of [`Echo`], which publishes under one more name.
+#[derive(Default, Serialize, Deserialize)]
+struct Newer(u64);
+
+impl Daemon for Newer {
+    fn kind() -> &'static str {
+        Echo::kind()
+    }
+
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        match &event {
+            Event::Published(_) => {
+                self.0 += 1;
+                cx.emit("more", &self.0);
+            }
+            Event::Called { .. } => cx.answer(&self.0),
+            _ => {}
+        }
+    }
+}
+
+#[test]
+fn an_update_that_publishes_under_a_new_name_loses_no_event() {
+    for is_by_spare in [false, true] {
+        let mut all = Machines::new(&[""; 3]);
+        let (_heir, like) = (hosts(&mut all, 0), echo(&mut all, 1).reads("plant/*"));
+        let daemon = all.on(1, async { like.spawn_on(id(0)).await.unwrap().id() });
+        restart(&mut all, 1);
+        let mesh = all.node(1);
+        all.begin(1, async move {
+            let host = mesh.hosts::<Newer>().await.unwrap();
+            let like = mesh.host::<Newer>("echo").serves().publishes("said/a").publishes("more");
+            Box::pin(attend(&mesh, &host, Some(like.reads("plant/*").durable()), pending())).await.map(drop)
+        });
+        let mesh = all.node(2);
+        all.begin(2, async move {
+            let _spare = mesh.hosts::<Newer>().await.unwrap();
+            let plant = mesh.channel("plant/*").open().await.unwrap();
+            for number in 0..500 {
+                plant.publish("plant/7", &number).unwrap();
+                rt::sleep(secs(1) / 50).await;
+            }
+            pending::<()>().await;
+        });
+        all.run_for(secs(5));
+        if is_by_spare {
+            let echo = all.node(1).daemon(daemon);
+            all.on(1, async move { echo.move_to(id(2)).await.unwrap() });
+            all.run_for(secs(2));
+        }
+        bring_home(&mut all, daemon);
+        all.run_for(secs(20));
+        let echo = all.node(2).daemon(daemon);
+        let count = all.on(2, async move { echo.call::<u64>(&()).await });
+        assert_eq!(count, Ok(500), "by a spare: {is_by_spare}");
+    }
+}

@@ -113,6 +113,22 @@ pub enum DaemonError {
         /// and its id, for [`Mesh::daemon`](crate::Mesh::daemon).
         id: DaemonId,
     },
+    /// A durable daemon that has left this node was spawned again, and no node that answers runs it. No second one was started.
+    #[error(
+        "`{name}` belongs to {host} and does not answer: let that node host its kind; if it was stopped, spawn it there, and name its creator with `operator`"
+    )]
+    NotRunning {
+        /// The daemon,
+        name: String,
+        /// and its newest owner that is known.
+        host: EntityId,
+    },
+    /// A durable daemon that has moved since it was spawned emitted under a name that its settings do not cover, at a published event or a timer.
+    /// It stands still before that event until it is spawned with new ones. It can be moved, unless something waits that it was told.
+    #[error(
+        "the daemon is held, as it emits under a name that `publishes` does not cover (see its lines): spawn it with that name; if it was told something that waits, stop it first"
+    )]
+    Held,
     /// It takes nothing in and does not move, for want of a right.
     #[error("the daemon is halted: {0}")]
     Halted(Halt),
@@ -173,7 +189,7 @@ impl DaemonError {
             Self::Channel(error) => error.is_retryable(),
             Self::Log(error) => error.is_retryable(),
             Self::Move { why, .. } => why.is_retryable(),
-            Self::Unplaced(_) | Self::NotFound(_) => true,
+            Self::Unplaced(_) | Self::NotFound(_) | Self::NotRunning { .. } => true,
             _ => false,
         }
     }

@@ -62,7 +62,8 @@ const HANGS: u32 = 5;
 /// | `NET_SPARE` | if this is set, it spawns nothing, and only takes what others move to it. Set it on all machines but one |
 ///
 /// If it says new settings of a durable daemon that is [elsewhere](crate::daemon::DaemonError::OldSettings), it prints that, hosts the kind, and gives
-/// them to the daemon within a second of its coming back.
+/// them to the daemon within a second of its coming back. Where it needs a new name of `publishes` before that, also on a spare, it is
+/// [held](crate::daemon::DaemonError::Held).
 ///
 /// On SIGTERM or Ctrl-C all daemons of the kind have 20 s to move to other hosts. The exit code is 0 if they did. Otherwise it is 1: a durable
 /// one goes on when the program is started again, and a volatile one is gone. One whose kind hangs moves

@@ -181,7 +181,7 @@ impl<D: Daemon> Spawning<D> {
     /// One that has come here and runs already, as [`Mesh::hosts`] has gone on with it, ends and goes on **with what is said now**, if that or its
     /// [patron](super::Halt::patron) is new. Its earlier handles end, and it [arrives](super::Host::arrival) again. If it cannot begin so, or the
     /// future is dropped, it may stay ended until it is spawned again. If it is halted and has not dealt with all that it was told, nothing
-    /// changes, and this fails with [`DaemonError::Halted`].
+    /// changes, and this fails with [`DaemonError::Halted`]; likewise with [`DaemonError::Held`].
     ///
     /// New settings cannot reach one that is elsewhere: this fails with [`DaemonError::OldSettings`], which has its id. Host its kind,
     /// [move](DaemonRef::move_to) it here, and spawn it again.
@@ -194,7 +194,8 @@ impl<D: Daemon> Spawning<D> {
     /// future is as for a [`Moving`](super::Moving).
     ///
     /// A node with a directory remembers a durable daemon by its name, as with [`Self::spawn`], and answers the same one again, wherever it is.
-    /// If that has come back to this node and does not run, or runs with other settings, it goes on, and moves.
+    /// If that has come back to this node and does not run, or runs with other settings, it goes on, and moves. If it is elsewhere, `Ok`
+    /// says that its host has answered that it runs; without that this fails after 10 s with [`DaemonError::NotRunning`].
     pub async fn spawn_on(self, node: EntityId) -> Result<DaemonRef> {
         if node == self.mesh.id() {
             return Err(DaemonError::Settings(
@@ -214,6 +215,16 @@ impl<D: Daemon> Spawning<D> {
         let mesh = self.mesh.clone();
         let (hosted, is_started) = rt::enter(mesh.rt(), Box::pin(self.begin(true))).await?;
         let title = || hosted.handle.shared.title();
+        if !title().standing.owns() {
+            // It left earlier, and may have been stopped since.
+            let chain = title().chain.clone();
+            let (name, owner) = (String::from(chain.name()), chain.deed().owner);
+            let daemon = DaemonRef::at(&mesh, chain);
+            if Box::pin(daemon.host()).await.is_err() {
+                return Err(DaemonError::NotRunning { name, host: daemon.last_host().unwrap_or(owner) });
+            }
+            return Ok(daemon);
+        }
         // Here it would end with this handle.
         if is_started && title().standing.owns() {
             match to {
@@ -353,6 +364,9 @@ fn is_renewed(seat: &Hosted, said: &Terms, me: EntityId) -> Result<bool> {
     let state = seat.handle.shared.state();
     if state.has_told() {
         state.halted()?;
+        if state.is_held {
+            return Err(DaemonError::Held);
+        }
     }
     Ok(true)
 }

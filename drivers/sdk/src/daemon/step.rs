@@ -1,7 +1,7 @@
 //! A step: the code of a daemon at some events, on a thread where it may take its time.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -73,7 +73,8 @@ impl Cx {
     }
 
     /// Publishes a value as JSON, under a name that [`Spawning::publishes`](super::Spawning::publishes) covers. Subscribers get it once.
-    /// Under any other name the step fails as if it had panicked, and in the end the event is [set aside](super::Hosted::aside).
+    /// Under any other name the step fails as if it had panicked, and in the end the event is [set aside](super::Hosted::aside). A durable daemon
+    /// that has moved since it was spawned may be [held](super::DaemonError::Held) instead: its code may be newer than its settings.
     pub fn emit(&mut self, name: &str, value: &(impl Serialize + ?Sized)) {
         match serde_json::to_vec(value) {
             Ok(json) => self.emit_bytes(name, json),
@@ -84,6 +85,7 @@ impl Cx {
     /// The same with bytes as they are, up to 1 MiB.
     pub fn emit_bytes(&mut self, name: &str, bytes: impl Into<Bytes>) {
         if name.ends_with('*') || !self.publishes.iter().any(|names| covers(names, name)) {
+            self.progress.lacks_name.fetch_or(!name.ends_with('*'), Ordering::Relaxed);
             return self.fails(format!("it does not publish under `{name}`: say so with `publishes`"));
         }
         let bytes = bytes.into();
@@ -138,6 +140,8 @@ impl Cx {
 pub(super) struct Progress {
     /// Which event it is at.
     at: AtomicUsize,
+    /// At that one it emitted under a name that only other settings would allow.
+    lacks_name: AtomicBool,
     /// What it has written. They are here, as a step that hangs gives nothing back.
     lines: Mutex<Lines>,
 }
@@ -145,6 +149,10 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) fn at(&self) -> usize {
         self.at.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn lacks_name(&self) -> bool {
+        self.lacks_name.load(Ordering::Relaxed)
     }
 
     pub(super) fn lines(&self) -> MutexGuard<'_, Lines> {

@@ -286,7 +286,7 @@ impl<D: Daemon> Task<D> {
         }
     }
 
-    /// The daemon is given away. Only one that is stalled has not dealt with all that it got.
+    /// The daemon is given away. Only one that is stalled or held has not dealt with all that it got.
     pub(super) fn leave_undone(&self) {
         let (events, callers) = {
             let mut state = self.shared.state();
@@ -323,9 +323,9 @@ impl<D: Daemon> Task<D> {
             // From now on it takes nothing, and ends when it has dealt with what it was told, or cannot.
             state.close();
             let is_done = state.cell.told().next().is_none();
-            if (is_done || state.is_stalled) && matches!(effect, None | Some(Effect::Run(..))) {
+            if (is_done || state.stands_still()) && matches!(effect, None | Some(Effect::Run(..))) {
                 if !is_done {
-                    state.end = Some(Box::new(DaemonError::Hangs));
+                    state.end = Some(Box::new(state.why_still()));
                 }
                 return Err(DaemonError::Ended);
             }
@@ -364,9 +364,14 @@ impl<D: Daemon> Task<D> {
             Ok(Ok(done)) => {
                 (self.value, self.pace.answers) = (Some(done.value), done.answers);
                 let mut state = self.shared.state();
+                state.is_held = false;
                 state.steps += 1;
                 state.events += done.heard;
                 state.cell.handle_ran(now, ticket, done.ran);
+                return Ok(());
+            }
+            Ok(Err(why)) if seen.lacks_name() && self.may_hold(seen.at()) => {
+                self.hold(ticket, &why);
                 return Ok(());
             }
             Ok(Err(why)) => why,
@@ -377,6 +382,7 @@ impl<D: Daemon> Task<D> {
         tracing::warn!(daemon = %self.shared.name, %why, "the code of a daemon failed at an event");
         self.write(|all| all.write(self.shared.wall(), &format!("a step failed: {why}")));
         let mut state = self.shared.state();
+        state.is_held = false;
         state.errors += 1;
         if has_hung {
             state.cell.handle_hung(now, ticket, seen.at(), &why);
@@ -384,6 +390,30 @@ impl<D: Daemon> Task<D> {
             state.cell.handle_failed(now, ticket, seen.at(), &why);
         }
         Ok(())
+    }
+
+    /// Whether this event of the step can wait for other settings. Only a durable daemon gets any, and only those that were signed for a move
+    /// can be older than its code. What it is told or asked would not outlast the change.
+    fn may_hold(&self, at: usize) -> bool {
+        let state = self.shared.state();
+        let comes_again = state.cell.waiting().nth(at).is_some_and(|it| !matches!(it.from, Origin::Told(_)));
+        comes_again && self.store.is_some() && state.title.get().terms.patron().is_some()
+    }
+
+    /// Nothing of the step counts, and no event is blamed: all wait until the daemon is spawned again, or moves.
+    fn hold(&self, ticket: Ticket, why: &str) {
+        let was_held = {
+            let mut state = self.shared.state();
+            state.cell.handle_stalled(ticket);
+            state.errors += 1;
+            mem::replace(&mut state.is_held, true)
+        };
+        self.shared.wake();
+        if !was_held {
+            tracing::error!(daemon = %self.shared.name, %why, "a daemon is held until it is spawned with new settings");
+            let line = format!("it is held until it is spawned with new settings: {why}");
+            self.write(|all| all.write(self.shared.wall(), &line));
+        }
     }
 
     /// Adds to its lines.

@@ -127,7 +127,9 @@ impl<D: Daemon> Seat<D> {
         let shared = &self.task.shared;
         let would_lose = {
             let state = shared.state();
-            state.undone() > 0 && !state.may_lose
+            // One that is held has to get to its new settings, with which it reads again what is published anyway.
+            let would_stay = if state.is_held { state.has_told() } else { state.undone() > 0 };
+            would_stay && !state.may_lose
         };
         if would_lose {
             self.handover.handle_stalled();
@@ -175,7 +177,7 @@ impl<D: Daemon> Seat<D> {
         {
             let mut state = self.task.shared.state();
             (state.cell, state.cuts, state.is_stalled) = (no_cell(), None, false);
-            state.may_lose = false;
+            (state.is_held, state.may_lose) = (false, false);
         }
         self.task.shared.set_gate(Gate::Moved(owner));
         self.task.sources.clear();
