@@ -195,15 +195,53 @@ fn a_member_trims_though_its_fold_has_failed() {
     has_trimmed(&all, 2);
 }
 
+fn open_to_trim(all: &mut Machines, hosts: impl IntoIterator<Item = u32>) {
+    all.open(hosts, |log| log.voters([0, 1, 2].map(id)).keep(KEEP).when_full(WhenFull::Trim));
+}
+
+/// Within a minute all voters have room, and the state of so many records.
+fn have_recovered(all: &mut Machines, records: u64) {
+    all.run_for(secs(60));
+    (0..3).for_each(|host| assert!(!all.status(host).is_full, "{host} stays full"));
+    (0..2).for_each(|host| assert_eq!(count(all, host), records));
+}
+
+#[test]
+fn a_full_member_with_an_old_snapshot_goes_on_when_the_leader_has_trimmed_past_it() {
+    let mut all = Machines::new(&[""; 3]);
+    open_to_trim(&mut all, 0..3);
+    let log = all.log(0);
+    all.on(0, async move { log.prefer(id(1)).await.expect("it leads") });
+    let write = |all: &mut Machines, batches: usize| {
+        let log = all.log(1);
+        all.begin(1, async move {
+            for _ in 0..batches {
+                log.append_all(&[&RECORD[..]; 8]).expect("room").await.expect("it is committed");
+            }
+        })
+    };
+    let _first = fold(&mut all, 2);
+    let writer = write(&mut all, 6);
+    all.end(&writer);
+    all.run_for(secs(2));
+    all.crash(2);
+    all.world.disk(0, LOG).resize(4 * KEEP);
+    let writer = write(&mut all, 25);
+    all.run_for(secs(20));
+    assert!(all.status(0).is_full);
+    all.start(2);
+    open_to_trim(&mut all, [2]);
+    let _second = fold(&mut all, 2);
+    all.end(&writer);
+    let writer = write(&mut all, 30);
+    all.end(&writer);
+    have_recovered(&mut all, 8 * (6 + 25 + 30));
+}
+
 #[test]
 fn a_log_whose_disks_have_filled_goes_on_when_the_only_member_with_its_fold_is_back() {
-    let open = |all: &mut Machines, hosts: &[u32]| {
-        all.open(hosts.iter().copied(), |log| {
-            log.voters([0, 1, 2].map(id)).keep(KEEP).when_full(WhenFull::Trim)
-        });
-    };
-    let mut all = Machines::new(&[""; 3]);
-    open(&mut all, &[0, 1, 2]);
+    let mut all = Machines::new(&[""; 4]);
+    open_to_trim(&mut all, 0..3);
     let log = all.log(0);
     all.on(0, async move { log.elect(id(1)).await.expect("it leads") });
     let _first = fold(&mut all, 2);
@@ -212,7 +250,7 @@ fn a_log_whose_disks_have_filled_goes_on_when_the_only_member_with_its_fold_is_b
     (0..2).for_each(|host| all.world.disk(host, LOG).resize(4 * KEEP));
     let log = all.log(0);
     let writer = all.begin(0, async move {
-        for _ in 0..25 {
+        for _ in 0..30 {
             log.append_all(&[&RECORD[..]; 8]).expect("room").await.expect("it is committed");
         }
     });
@@ -220,7 +258,10 @@ fn a_log_whose_disks_have_filled_goes_on_when_the_only_member_with_its_fold_is_b
     let status = all.status(0);
     assert!(status.leader.is_none() && status.full.len() == 2, "{status:?}");
     all.start(2);
-    open(&mut all, &[2]);
+    open_to_trim(&mut all, [2]);
     let _second = fold(&mut all, 2);
     all.end(&writer);
+    // The leader trims past the other voter, if that is still full.
+    write(&mut all, 100);
+    have_recovered(&mut all, 50 + 8 * 30 + 100);
 }

@@ -91,6 +91,8 @@ pub(super) struct Disk {
     queue: VecDeque<Write>,
     /// So many writes are in the commit that is under way.
     writing: usize,
+    /// Until all writes are durable, a crash may leave records up to here, also those that a later write takes away.
+    reach: u64,
     /// The last commit had both marks, and no records.
     is_marked: bool,
     /// All records that are not applied yet, and some before them.
@@ -116,6 +118,7 @@ impl Disk {
             summary,
             queue,
             writing: 0,
+            reach: 0,
             is_marked: false,
             recent,
             start: 1,
@@ -185,7 +188,13 @@ impl Disk {
             recent.push_back((at, run.clone()));
             at += u64::from(run.len());
         }
+        self.reach = self.reach.max(self.summary.end).max(at - 1);
         self.queue.push_back(write);
+    }
+
+    /// Whether the records end before this position, whenever it crashes.
+    pub fn ends_before(&self, position: u64) -> bool {
+        self.reach.max(self.summary.end) < position
     }
 
     /// Begins a commit with as many writes as follow each other and fit, if none is under way.
@@ -253,6 +262,9 @@ impl Disk {
             return 0;
         }
         self.settled = self.marked;
+        if self.queue.is_empty() {
+            self.reach = 0;
+        }
         if self.summary.gone > 0 {
             self.files.release(self.summary.gone + 1);
         }
@@ -359,6 +371,18 @@ mod tests {
             runs.extend([1, 2].map(|n| own_run(1, Place { term, position: after + n }, None)));
         }
         Write { after, anew: is_anew.then_some(after), term, runs, kept: Some(kept.clone()) }
+    }
+
+    #[test]
+    fn records_that_are_given_up_count_until_that_is_durable() {
+        let (mut folder, mut kept) = (Folder::new(), Kept::new(7));
+        let (mut disk, _) = open(&mut folder);
+        for (after, term) in [(0, 1), (2, 2), (1, 3)] {
+            disk.write(write(&mut kept, after, term, false));
+        }
+        assert!(!disk.ends_before(4) && disk.ends_before(5));
+        run(&mut disk, &mut folder, &mut { usize::MAX });
+        assert!(!disk.ends_before(3) && disk.ends_before(4));
     }
 
     #[test]

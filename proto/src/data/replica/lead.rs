@@ -26,6 +26,15 @@ impl Lead {
     pub fn matched(&self, node: &EntityId) -> Option<u64> {
         self.progress.get(node).filter(|progress| progress.replica != 0).map(|progress| progress.matched)
     }
+
+    /// Waits for nothing from a node whose next record is at or before the base: it is due a BASE. Whether that is so.
+    pub fn stop_waiting(&mut self, node: &EntityId, base: u64) -> bool {
+        let Some(progress) = self.progress.get_mut(node).filter(|progress| progress.next <= base) else {
+            return false;
+        };
+        progress.flow = Flow::Ask;
+        true
+    }
 }
 
 /// The lead goes to another node.

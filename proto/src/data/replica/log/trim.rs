@@ -14,7 +14,7 @@ use crate::replica::upkeep::{Room, Upkeep, WhenFull};
 use crate::replica::{Frame, In, Place, Say};
 use crate::time::{Duration, Instant};
 
-/// A disk that is full for no longer costs nobody the vote.
+/// A disk that is full for no longer costs nobody the vote, and no copy the records before a base.
 const SHORTAGE: Duration = Duration::from_secs(5);
 /// So many bytes of records may come while a member catches up, however little is kept: that takes round trips and syncs, too.
 const HEAD_START: u64 = 16 << 20;
@@ -210,10 +210,12 @@ impl Replicated {
         if is_trimmed {
             self.raft(now, In::Trimmed(gone));
         }
+        self.send_base_to_full(now);
         let has_begun = self.approach_base(now);
         // Who lends to a member behind a base takes only snapshots without which it could not go on.
         let applied = if self.lend(now) { 0 } else { self.disk.summary.applied };
-        let base = self.trimming.base.as_ref().filter(|base| base.search.is_over());
+        let base = self.trimming.base.as_ref();
+        let base = base.filter(|base| base.search.is_over() || self.cannot_search(now, base));
         let lacks = base.map_or(gone, |base| base.at.position);
         let mut offers = self.trimming.snapshots.offers(applied, lacks);
         pass_over(&mut offers, &mut self.trimming.stalled, lacks);
@@ -243,7 +245,7 @@ impl Replicated {
         let mut is_needed = false;
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.feed.is_behind) {
             other.feed.is_behind = !replica.lead.matched(node).is_some_and(has_caught_up);
-            let can_catch_up = replica.hears(node) && other.room != Room::OnlyRecords;
+            let can_catch_up = replica.hears(node) && other.room == Room::Enough;
             is_needed |= other.feed.is_behind && replica.is_leader() && can_catch_up;
         }
         let can_fetch = |node: &EntityId| {
@@ -306,6 +308,25 @@ impl Replicated {
             Some(_) => Room::Full,
         };
         trimming.said += u64::from(core::mem::replace(&mut trimming.room, room) != room);
+    }
+
+    /// A full member acknowledges nothing, so the leader would never come to tell it that its next records are gone.
+    fn send_base_to_full(&mut self, now: Instant) {
+        let Phase::Keeping(replica, _) = &mut self.phase else { return };
+        let base = replica.kept.outline.base.position;
+        for (node, _) in self.others.iter().filter(|(_, other)| other.is_up && other.room.is_full()) {
+            if replica.lead.stop_waiting(node, base) {
+                replica.settle(now, &mut self.out);
+            }
+        }
+    }
+
+    /// Whether it takes no records before a base until it has trimmed, and so needs the snapshots first. Those have to be ahead of all
+    /// that its disk may hold: should it be recovered, it could not tell that they have other records.
+    fn cannot_search(&self, now: Instant, base: &Base) -> bool {
+        self.trimming.when_full == WhenFull::Trim
+            && self.trimming.full_since.is_some_and(|since| since + SHORTAGE <= now)
+            && self.disk.ends_before(base.at.position)
     }
 
     /// The leader gives the vote of a member that steps aside to the learner that has most, among those with room.
