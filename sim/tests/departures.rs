@@ -2,6 +2,7 @@
 
 use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Group, Health, Host};
 use net_sdk::{Guard, Right, pred, rt};
+use net_sim::plan::DiskFault;
 use serde::{Deserialize, Serialize};
 
 use crate::common::machines::{Machines, id};
@@ -32,6 +33,8 @@ fn leaves_with_a_halted_daemon(is_durable: bool) {
     let (mesh, like) = (all.node(1), all.node(2).host::<Count>("count").reads("plant/*").serves());
     let like = if is_durable { like.durable() } else { like };
     let daemon = all.on(2, async { like.spawn_on(id(1)).await.unwrap() });
+    // The first commit outlasts the right, so what is told meanwhile waits, also if the timer of the teller is late.
+    all.world.disk(1, "node/net-daemons").worsen(0, &DiskFault::Slow(200 * MS));
     let told = all.on(1, async move {
         let guest = host.arrival().await;
         let teller = rt::spawn(async move {
