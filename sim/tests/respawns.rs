@@ -129,6 +129,26 @@ fn a_spare_that_would_publish_under_a_wider_pattern_is_refused() {
     assert!(matches!(&refused, Some(DaemonError::Settings(why)) if why.contains("`said/a`")), "{refused:?}");
 }
 
+#[test]
+fn a_second_standby_with_the_same_channel_is_told_to_take_another() {
+    let mut all = Machines::new(&[""; 6]);
+    let mut begin = |name: &str, voters: [u32; 3]| {
+        let begun = voters.map(|at| {
+            let like = all.node(at).host::<Echo>(name).publishes("said/a").standby(3).voters(voters.map(id));
+            all.begin(at, async { rt::timeout(secs(30), like.spawn()).await })
+        });
+        begun.map(|later| all.end(&later))
+    };
+    let first = begin("first", [0, 1, 2]);
+    assert!(first.iter().all(|it| matches!(it, Ok(Ok(_)))));
+    // Who is left without a majority waits.
+    let refusals: Vec<_> = begin("second", [3, 4, 5]).into_iter().flatten().collect();
+    assert!(!refusals.is_empty());
+    for it in refusals {
+        assert!(matches!(&it, Err(DaemonError::Settings(why)) if why.contains("of its own")), "{it:?}");
+    }
+}
+
 /// What machine 0 hears of the daemon, from the oldest event on. `None` stands for a loss.
 fn listen(all: &mut Machines) -> Arc<Mutex<Vec<Option<u64>>>> {
     let heard = Arc::<Mutex<Vec<Option<u64>>>>::default();

@@ -90,7 +90,13 @@ impl Feed {
             why.map_or(ChannelError::Shutdown, |why| ChannelError::Open { name: names.into(), why })
         };
         let hosting = mesh.channel(names).hosting().await?;
-        let outlet = log.outlet(mesh, names, hosting).await.map_err(refused)?;
+        let outlet = log.outlet(mesh, names, hosting).await.map_err(|why| match why {
+            Some(Why::Exists) => DaemonError::Settings(format!(
+                "`{}` cannot publish on `{names}`: another daemon with a standby or another replicated log has that channel, or it is open on this node. Give each one a channel of its own",
+                member.name
+            )),
+            why => refused(why).into(),
+        })?;
         let mut feed = Self { names: names.into(), outlet, had: 0 };
         feed.had = feed.pass_on(member, 0, true).await?;
         if !feed.outlet.serve().await.map_err(of_log)? {

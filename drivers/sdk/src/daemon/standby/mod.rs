@@ -102,7 +102,8 @@ impl<D: Daemon> StandbySpawning<D> {
     ///
     /// # Errors
     ///
-    /// [`DaemonError::Settings`] for a wrong number of voters, if the other members have another [kind](Daemon::kind) under this name, or if
+    /// [`DaemonError::Settings`] for a wrong number of voters, if the other members have another [kind](Daemon::kind) under this name, if
+    /// another daemon with a standby has one of its channels (members that leave for that may leave the others waiting for a majority), or if
     /// what it reads, publishes or serves is guarded while every member may [`Host`](crate::Right::Host) its name;
     /// [`DaemonError::NoDirectory`]; [`DaemonError::InUse`]; [`DaemonError::Log`].
     pub async fn spawn(self) -> Result<Standby> {

@@ -235,8 +235,8 @@ pub enum Why {
     /// A reader stands where nothing was written yet.
     #[error("the cursor lies ahead of the events")]
     Ahead,
-    /// The name is in use on this node.
-    #[error("this node keeps events of this name already")]
+    /// The name is in use on this node, or by another replicated log.
+    #[error("this node, or another replicated log, keeps events of this name already: take another name")]
     Exists,
     /// The other side broke the protocol.
     #[error("protocol violation")]
