@@ -45,7 +45,7 @@ impl News {
                 let change = Change::Reached(event.stamp.min(latest));
                 let what = if had.has_by_any(&from, &event.name, at) {
                     None
-                } else if had.may_have_had(&from, event.stamp) {
+                } else if had.may_have_had(&from, &event.name, event.stamp) {
                     Some(Event::Lost { publisher, channel })
                 } else {
                     Some(Event::Published(event))

@@ -45,7 +45,7 @@ struct Place {
     is_open: bool,
     /// The highest stamp of its events.
     stamp: u64,
-    /// The horizon when it came: it may be one of those that were forgotten by then.
+    /// Events up to this stamp may have come, and been forgotten: the horizon when it came, or its stamp when it last forgot a life.
     floor: u64,
     /// The last position in each life. The one that was read last comes last: majors have no order.
     lives: Vec<Position>,
@@ -61,6 +61,7 @@ impl Place {
             position = position.max(self.lives.remove(life));
         } else if self.lives.len() >= MAX_LIVES {
             self.lives.remove(0);
+            self.floor = self.floor.max(self.stamp);
         }
         self.lives.push(position);
     }
@@ -112,15 +113,22 @@ impl Cursors {
 
     /// Whether its channel was, by any pattern that covers this name or pattern.
     pub fn has_by_any(&self, source: &Source, names: &str, position: Position) -> bool {
-        let is_same = |(other, _): &(&Source, &Place)| other.by == source.by && other.name == source.name;
-        let before = self.places.range::<Source, _>(..source).rev().take_while(is_same);
-        let mut all = before.chain(self.places.range::<Source, _>(source..).take_while(is_same));
-        all.any(|(other, place)| covers(&other.part, names) && place.has(position))
+        self.covering(source, names).any(|place| place.has(position))
     }
 
-    /// Whether an event with this stamp may have come before, and been forgotten with its source.
-    pub fn may_have_had(&self, source: &Source, stamp: u64) -> bool {
-        let floor = self.places.get(source).map_or(self.horizon, |place| place.floor);
+    /// Where it stands in the channel of a source, by each pattern that covers this name or pattern.
+    fn covering(&self, source: &Source, names: &str) -> impl Iterator<Item = &Place> {
+        let is_same =
+            move |(other, _): &(&Source, &Place)| other.by == source.by && other.name == source.name;
+        let before = self.places.range::<Source, _>(..source).rev().take_while(is_same);
+        let all = before.chain(self.places.range::<Source, _>(source..).take_while(is_same));
+        all.filter(move |(other, _)| covers(&other.part, names)).map(|(_, place)| place)
+    }
+
+    /// Whether an event of this name and stamp may have come before, by any pattern, and been forgotten with its source or its life.
+    pub fn may_have_had(&self, source: &Source, name: &str, stamp: u64) -> bool {
+        let own = self.places.get(source).map_or(self.horizon, |place| place.floor);
+        let floor = self.covering(source, name).map(|place| place.floor).fold(own, u64::max);
         floor > 0 && stamp <= floor
     }
 
@@ -144,8 +152,9 @@ impl Cursors {
         let Some(place) = self.places.get_mut(source) else { return };
         place.is_open = change != Change::Left;
         if let Change::Reached(stamp) = change {
-            place.stamp = place.stamp.max(stamp);
+            // In this order: the event that pushes a life out does not count for the floor, as the next one may have its stamp.
             place.reach(position);
+            place.stamp = place.stamp.max(stamp);
         }
     }
 
@@ -253,6 +262,26 @@ mod tests {
     }
 
     #[test]
+    fn events_of_a_life_that_is_forgotten_are_not_taken_for_new_by_any_pattern() {
+        let (mut all, it, most) = (Cursors::default(), source(0, "a/*"), MAX_LIVES as u64);
+        for life in 1..=most {
+            all.note(&it, Position::new(life, 1), Change::Reached(10 * life));
+        }
+        assert!(!all.may_have_had(&it, "a/1", 10), "nothing is forgotten yet");
+        all.note(&it, Position::new(most + 1, 1), Change::Reached(1000));
+        assert!(all.may_have_had(&it, "a/1", 10) && !all.may_have_had(&it, "a/1", 1000));
+        let wider = source(0, "*");
+        assert!(all.may_have_had(&wider, "a/1", 10) && !all.may_have_had(&wider, "b", 10));
+        // Each life that comes again pushes out the next one.
+        for life in 1..=most + 1 {
+            let (at, stamp) = (Position::new(life, 1), if life > most { 1000 } else { 10 * life });
+            assert!(!all.has(&it, at) && all.may_have_had(&it, "a/1", stamp), "life {life}");
+            all.note(&it, at, Change::Reached(stamp));
+        }
+        assert!(!all.may_have_had(&it, "a/1", 1001));
+    }
+
+    #[test]
     fn an_event_was_had_by_any_pattern_that_covers_its_name() {
         let at = |minor| Position::new(1, minor);
         let had = [(source(1, "a/*"), at(5)), (source(1, "c"), at(7)), (source(2, "*"), at(9))];
@@ -270,14 +299,14 @@ mod tests {
             all.note(&source(n, "*"), at, Change::Reached(10 * n));
         }
         let (new, back) = (source(0, "*"), source(5, "*"));
-        assert!(!all.has_room(&new) && !all.may_have_had(&new, 0));
+        assert!(!all.has_room(&new) && !all.may_have_had(&new, "a", 0));
         for n in [7, 5] {
             all.note(&source(n, "*"), Position::START, Change::Left);
         }
         all.note(&new, Position::START, Change::Joined);
         assert!(all.len() == MAX_SOURCES && all.has(&source(7, "*"), at) && !all.has(&back, at));
-        assert!(!all.may_have_had(&new, 1), "it came before anything was forgotten");
+        assert!(!all.may_have_had(&new, "a", 1), "it came before anything was forgotten");
         all.note(&back, Position::START, Change::Joined);
-        assert!(all.may_have_had(&back, 50) && !all.may_have_had(&back, 51));
+        assert!(all.may_have_had(&back, "a", 50) && !all.may_have_had(&back, "a", 51));
     }
 }
