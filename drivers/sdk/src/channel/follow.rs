@@ -640,7 +640,7 @@ fn waited(stand: Stand, known: Duration) -> Stand {
         _ if known == 0 => stand,
         Stand::Last(n, age) => Stand::Waited(n, age, known),
         Stand::Since(age) => Stand::Waited(0, age, known),
-        Stand::At(Position::START) => Stand::Waited(0, u64::MAX, known),
+        Stand::At(Position::START) => Stand::Waited(0, Stand::ALWAYS, known),
         _ => stand,
     }
 }

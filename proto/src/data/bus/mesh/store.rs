@@ -460,7 +460,7 @@ impl Store {
             Stand::Waited(last, _, known) if began_within(known) => {
                 with_last(last, begin(Some((Position::START, gone))))
             }
-            Stand::Waited(_, u64::MAX, _) => self.place(now, shard, Stand::At(Position::START))?,
+            Stand::Waited(_, Stand::ALWAYS, _) => self.place(now, shard, Stand::At(Position::START))?,
             Stand::Last(last, age) | Stand::Waited(last, age, _) => {
                 with_last(last, self.place(now, shard, Stand::Since(age))?)
             }

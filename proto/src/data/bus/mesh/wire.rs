@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::EACH;
 use crate::authority::No;
-use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer, varint_len};
+use crate::codec::{BufferTooSmall, DecodeError, Reader, VARINT_MAX, Wire, Writer, varint_len};
 use crate::data::event::{MAX_SHARDS, Position, Shard, name};
 use crate::log::Run;
 
@@ -39,7 +39,7 @@ pub enum Stand {
     /// Behind this one, among the last so many events of each name up to that number: their reader was interrupted.
     Rest(u32, Position, u64),
     /// As [`Stand::Last`], for a reader that has known of the name for so many microseconds, the third number, without being admitted. If
-    /// it was not kept all that time, what it had before is lost. With the greatest age the reader stands before everything.
+    /// it was not kept all that time, what it had before is lost. With the age [`Stand::ALWAYS`] the reader stands before everything.
     Waited(u32, u64, u64),
 }
 
@@ -342,6 +342,9 @@ fn small(r: &mut Reader<'_>, what: &'static str) -> Result<u32, DecodeError> {
 }
 
 impl Stand {
+    /// The greatest age that a frame can carry.
+    pub const ALWAYS: u64 = VARINT_MAX;
+
     const fn size(self) -> usize {
         1 + match self {
             Self::Oldest => 0,
@@ -686,7 +689,7 @@ mod tests {
             Stand::Last(9, 300),
             Stand::Since(1),
             Stand::Rest(500, at, 70_000),
-            Stand::Waited(2, u64::MAX, 300),
+            Stand::Waited(2, Stand::ALWAYS, 300),
         ];
         let (until, names) = (Until::Cancelled, Vec::new());
         let read =

@@ -378,5 +378,8 @@ fn who_knew_of_a_name_before_it_was_kept_has_lost_what_it_had_then() {
         let (at, lost) = place(&store, Stand::Waited(last, 200, 101));
         assert_eq!((at.next, at.last, lost), (1, last, Some((Position::START, Position::new(5, 0)))));
     }
-    assert_eq!(place(&store, Stand::Waited(0, u64::MAX, 100)), place(&store, Stand::At(Position::START)));
+    assert_eq!(
+        place(&store, Stand::Waited(0, Stand::ALWAYS, 100)),
+        place(&store, Stand::At(Position::START))
+    );
 }
