@@ -152,7 +152,7 @@ fn a_statement_waits_for_the_node_of_its_issuer() {
 
 /// Who revoked something may be gone, or have never been a node.
 #[test]
-fn what_is_revoked_by_a_grant_needs_nobody_who_knows_its_issuer() {
+fn what_is_revoked_needs_nobody_who_knows_its_issuer() {
     let mesh = MeshId(Identity::from_seed(&[1; 32]).id().0);
     let (mut flood, from) = (Flood::new(mesh, signer(99).id()), forge::peer(0, 0));
     assert!(flood.up(NOW, from));
@@ -161,12 +161,13 @@ fn what_is_revoked_by_a_grant_needs_nobody_who_knows_its_issuer() {
     let said = said.map(|(kind, body)| issue(&mut issuer, kind, body, body));
     receive(&mut flood, NOW, from, &Frame::Give(said.to_vec())).unwrap();
     let stands = |flood: &Flood| said.each_ref().map(|said| flood.book().get(&said.slot()).is_some());
-    assert_eq!(stands(&flood), [false, true, false]);
+    assert_eq!(stands(&flood), [true, true, false]);
     let node = issue(&mut issuer, 1, b"", b"here");
     receive(&mut flood, NOW, from, &Frame::Give(vec![node])).unwrap();
     assert_eq!(stands(&flood), [true; 3]);
     flood.forget(&issuer.id());
-    assert_eq!(stands(&flood), [false, true, false]);
+    assert_eq!(stands(&flood), [true, true, false]);
+    flood.refuse(&said[0].slot());
     flood.refuse(&said[1].slot());
     assert_eq!(flood.book().bytes(), 0);
 }
