@@ -270,6 +270,29 @@ fn without_a_root_a_subscriber_reads_only_whom_it_lets_host() {
     });
 }
 
+/// It would outlast its revocation and its expiry.
+#[test]
+fn without_a_root_no_grant_makes_an_offer_count() {
+    run("rootless_grant_to_host", || async {
+        let a = Mesh::builder().start().await.unwrap();
+        let b = Mesh::builder().identity(id(2)).join(&a.invite()).start().await.unwrap();
+        a.guard("plant/*", Guard::new([Right::Host]).by(id(9).id())).await.unwrap();
+        let grant = id(9).grant(b.id()).in_mesh(a.mesh_id()).host("plant/*").issue(rt::unix()).unwrap();
+        b.show(&grant).await.unwrap();
+        rt::sleep(secs(2)).await;
+        let plant = b.channel("plant/*").open().await.unwrap();
+        rt::sleep(secs(2)).await;
+        let diary = a.subscribe("plant/*").await.map(listen).unwrap_or_default();
+        plant.publish("plant/7", &1).unwrap();
+        rt::sleep(secs(2)).await;
+        drop(a.revoke_grant(&id(9), &grant).await.unwrap());
+        rt::sleep(secs(70)).await;
+        plant.publish("plant/7", &2).unwrap();
+        rt::sleep(secs(5)).await;
+        holds(diary.all().is_empty(), format!("{:?}", diary.all()))
+    });
+}
+
 /// A key that nobody knows.
 fn made_up(n: u32) -> Identity {
     let mut seed = [200; 32];

@@ -429,6 +429,11 @@ impl Authority {
         Asker { authority: self, now, who, shown: &self.all(who, shown) }.may(right, name)
     }
 
+    /// Whether somebody may do that without any grant: an answer that no revocation or expiry changes in a mesh without a root.
+    pub(crate) fn needs_no_grant(&self, now: Micros, who: &EntityId, right: Right, name: &str) -> bool {
+        Asker { authority: self, now, who, shown: &[] }.may(right, name).is_ok()
+    }
+
     /// What a node shows now and showed, and what was told of it.
     fn all<'a>(&'a self, who: &EntityId, shown: Option<&'a Grant>) -> Vec<&'a Grant> {
         let before = self.shown.get(who).into_iter().flatten();
