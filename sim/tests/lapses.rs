@@ -359,6 +359,25 @@ fn nor_do_more_of_them_than_can_wait() {
     run("many_voids_dated_ahead", || dated_ahead(300));
 }
 
+fn lends(top: &Grant, to: &Identity) -> Grant {
+    id(4).grant(to.id()).join().hops(1).under(top).issue(rt::unix()).unwrap()
+}
+
+/// Node 4 says 540 voids that stand before `slot` in its line, and ends the grant that it lent.
+async fn crowd(a: &Mesh, top: &Grant, lent: &Grant, slot: Slot) {
+    for key in (0..6).map(made_up) {
+        let held = lends(top, &key);
+        let given = |n| key.grant(made_up(n).id()).join().under(&held).issue(rt::unix()).unwrap();
+        let first = (100..).map(given).filter(|given| Slot::of(&key.id(), VOID, &given.name()) < slot);
+        for given in first.take(90) {
+            drop(a.revoke_grant(&key, &given).await.unwrap());
+        }
+    }
+    rt::sleep(secs(200)).await;
+    drop(a.revoke_grant(&id(4), lent).await.unwrap());
+    rt::sleep(secs(70)).await;
+}
+
 /// The reader (4) puts a grant of its own for `ops` (9) behind what that gave it, and `ops` revokes this copy. If the void brought that
 /// grant, the reader could revoke it, and fill the line of the voids that stay.
 #[test]
@@ -367,26 +386,44 @@ fn the_revoked_does_not_choose_the_grant_that_a_void_brings() {
         let office = office().await;
         let top = id(1).grant(id(4).id()).join().hops(2).issue(rt::unix()).unwrap();
         let a = member(&office, 4, &top).await;
-        let lends =
-            |to: &Identity| id(4).grant(to.id()).join().hops(1).under(&top).issue(rt::unix()).unwrap();
         let grant = id(9).grant(a.id()).in_mesh(a.mesh_id()).read("plant/*").issue(rt::unix()).unwrap();
         a.show(&grant).await.unwrap();
-        let lent = lends(&id(9));
+        let lent = lends(&top, &id(9));
         let padded = [&[3][..], &grant.to_vec()[1..], &lent.to_vec()[1..]].concat();
         let padded: Grant = Grant::decode_exact(&padded).unwrap().to_string().parse().unwrap();
         drop(office.revoke_grant(&id(9), &padded).await.unwrap());
-        let slot = Slot::of(&id(9).id(), VOID, &grant.name());
-        for key in (0..6).map(made_up) {
-            let held = lends(&key);
-            let given = |n| key.grant(made_up(n).id()).join().under(&held).issue(rt::unix()).unwrap();
-            let first = (100..).map(given).filter(|given| Slot::of(&key.id(), VOID, &given.name()) < slot);
-            for given in first.take(90) {
-                drop(a.revoke_grant(&key, &given).await.unwrap());
-            }
-        }
-        rt::sleep(secs(200)).await;
-        drop(a.revoke_grant(&id(4), &lent).await.unwrap());
-        rt::sleep(secs(70)).await;
+        crowd(&a, &top, &lent, Slot::of(&id(9).id(), VOID, &grant.name())).await;
         newcomer_refuses(member(&office, 2, &joins(2)).await, &a).await
+    });
+}
+
+/// A deputy (3) below 7 revokes a member (5) by its id. That one shows the deputy's statement below a grant of its friend (4).
+#[test]
+fn a_deputy_that_runs_revokes_by_the_grant_by_which_it_joined() {
+    run("rechained", || async {
+        let office = office().await;
+        let first = id(1).grant(id(7).id()).join().hops(2).issue(rt::unix()).unwrap();
+        let held = id(7).grant(id(3).id()).join().hops(1).under(&first).issue(rt::unix()).unwrap();
+        let deputy = member(&office, 3, &held).await;
+        rt::sleep(secs(1)).await;
+        let top = id(1).grant(id(4).id()).join().hops(2).issue(rt::unix()).unwrap();
+        let a = member(&office, 4, &top).await;
+        let honest = id(3).grant(id(5).id()).join().under(&held).issue(rt::unix()).unwrap();
+        let lent = lends(&top, &id(3));
+        let bytes = honest.to_vec();
+        let leaf = &bytes[..bytes.len() - (held.to_vec().len() - 1)];
+        let bent = Grant::decode_exact(&[leaf, &lent.to_vec()[1..]].concat()).unwrap();
+        let node = member(&office, 5, &bent).await;
+        rt::sleep(secs(3)).await;
+        assert_eq!(deputy.grant_of(deputy.id()), Some(held));
+        let mut revoked = deputy.revoke(&id(3), id(5).id()).await.unwrap();
+        while revoked.next().await.is_some() {}
+        assert!(revoked.out().contains(&id(5).id()));
+        _ = node.shutdown().await;
+        crowd(&a, &top, &lent, Slot::of(&id(3).id(), VOID, &id(5).id().0)).await;
+        let _back = Mesh::builder().identity(id(5)).join(&office.invite()).grant(&honest).start().await;
+        rt::sleep(secs(10)).await;
+        let may = office.may(id(5).id(), Right::Join, "").await.unwrap();
+        holds(may.is_err(), format!("a member again: {may:?}"))
     });
 }

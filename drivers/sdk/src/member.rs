@@ -225,7 +225,13 @@ impl Mesh {
         let granted = given.map(|held| held.since()).fold(granted, u64::max);
         let now = micros(self.inner.runtime.wall().unix).max(granted);
         let held = if by.id() == root { None } else { Some(self.passed_on(by.id(), node, &grants)?) };
-        let said = self.void(by, now, Over::Node(node), held)?;
+        // The node chooses what it shows above the deputy's statement: a friend of it may have made that, and can revoke it. So unless
+        // that is the root's own word, the void brings it only if the deputy joined by nothing that will do.
+        let straight = held.clone().filter(|held| held.by() == root);
+        let mut said = self.void(by, now, Over::Node(node), straight)?;
+        if said.body.is_empty() && held.is_some() {
+            said = self.void(by, now, Over::Node(node), held)?;
+        }
         let rests = |id: &EntityId| self.grant_of(*id).is_some_and(|grant| grant.rests_on(&node, &by.id()));
         let joined = self.nodes().into_iter().filter(|id| *id == node || rests(id)).collect();
         self.end(&said, joined).await
