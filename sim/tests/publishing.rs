@@ -1,7 +1,7 @@
-//! What the calls of a publisher promise: batches, and the two ways to wait for subscribers.
+//! What the calls of a publisher promise: batches, the two ways to wait for subscribers, and who keeps it out.
 
 use net_sdk::channel::{Item, Subscription};
-use net_sdk::{ChannelError, Mesh, rt};
+use net_sdk::{ChannelError, EntityId, Guard, Identity, Mesh, No, Right, pred, rt};
 use net_sim::{LinkConfig, Sim, World, check, ensure};
 
 use crate::common::script::{joined, node, on};
@@ -69,5 +69,55 @@ fn delivered_waits_for_subscribers_and_flush_for_those_to_come_too() {
         on(world, there, "it ends", async move { plant.delivered().await.unwrap() })?;
         let heard = on(world, here, "it has read", async move { reading.await.unwrap().len() })?;
         ensure(world, heard == 40, || format!("{heard} events"))
+    });
+}
+
+#[test]
+fn a_publisher_learns_which_subscribers_keep_it_out_and_why() {
+    check("a_publisher_learns_which_subscribers_keep_it_out_and_why", 2, |s: Sim| {
+        let world = &mut World::new(s.config().link(LinkConfig::default()));
+        let (there, publisher) = node(world, Mesh::builder())?;
+        let (here, reader) = joined(world, Mesh::builder(), &publisher)?;
+        let (id, reader_id, ops) = (publisher.id(), reader.id(), Identity::from_seed(&[9; 32]));
+        let guard = Guard::new([Right::Host]).by(ops.id());
+        let mesh = publisher.clone();
+        let (plant, dock) = on(world, there, "it opens", async move {
+            // Without a root that does not help, and must not hide the refusal either.
+            let grant = ops.grant(id).in_mesh(mesh.mesh_id()).host("*").issue(rt::unix()).unwrap();
+            mesh.show(&grant).await.unwrap();
+            (mesh.channel("plant/*").open().await.unwrap(), mesh.channel("dock").open().await.unwrap())
+        })?;
+        let hears = |world: &mut World, wary: usize, refusals: &[(EntityId, No)]| {
+            let said = || publisher.find_nodes(pred!(chan_guard)).len();
+            world.eventually(secs(10), "it is known who has to be asked", |_| said() == wary)?;
+            let (plant, dock) = (plant.clone(), dock.clone());
+            let heard: Vec<_> = on(world, there, "it asks", async move {
+                plant.flush().await.unwrap();
+                assert!(dock.refusals().await.is_empty(), "nobody subscribes there");
+                plant.refusals().await.iter().map(|refusal| (refusal.by, refusal.why)).collect()
+            })?;
+            ensure(world, heard == refusals, || format!("{heard:?}"))
+        };
+        let set = |world: &mut World, guard: Guard| {
+            let reader = reader.clone();
+            on(world, here, "it guards", async move { reader.guard("*", guard).await.unwrap() })
+        };
+        let subscribe = |world: &mut World| {
+            let reader = reader.clone();
+            on(world, here, "it subscribes", async move { reader.subscribe("plant/7").await.unwrap() })
+        };
+        let refused = [(reader_id, No::Missing)];
+        let first = subscribe(world)?;
+        set(world, guard.clone())?;
+        hears(world, 1, &refused[..])?;
+        let second = subscribe(world)?;
+        on(world, here, "one of two ends", async move { drop(first) })?;
+        hears(world, 1, &refused[..])?;
+        on(world, here, "the other one ends", async move { drop(second) })?;
+        hears(world, 0, &[][..])?;
+        let _third = subscribe(world)?;
+        hears(world, 1, &refused[..])?;
+        set(world, guard.by(id))?;
+        hears(world, 1, &[][..])
     });
 }

@@ -92,7 +92,7 @@ pub async fn list(args: args::Nodes, config: &Config, output: Output) -> Result<
 pub async fn why(args: args::Why, config: &Config, output: Output) -> Result<()> {
     let why = async |mesh: &Mesh| match visit::named(mesh, &args.node) {
         Ok(id) => tell(mesh, id, &args, output),
-        Err(failure) if failure.code == Code::Unreachable => rights::why(mesh, &args.node, output).await,
+        Err(failure) if failure.code == Code::Unreachable => rights::why(mesh, &args, config, output).await,
         Err(failure) => Err(failure),
     };
     visit::ask(&args.at, config, output, why).await

@@ -3,6 +3,8 @@
 //!
 //! The command says the name on a line, with [`AS_DURABLE`] behind it if the events are to be on the disk, then each event behind its length
 //! (u32, little-endian), and closes its side. The node answers with one JSON object on a line; at once if it refuses.
+//!
+//! With [`WHO_REFUSES`] behind a name or pattern nothing is published: the answer only says who does not read the channels that have such names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -11,22 +13,27 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use net_proto::authority::covers;
 use net_sdk::net::MAX_EVENT;
-use net_sdk::{Channel, ChannelError, Mesh};
+use net_sdk::{Channel, ChannelError, EntityId, Mesh};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::net::unix::OwnedReadHalf;
 use tokio::sync::Mutex;
+use tokio::task::JoinSet;
 
 use crate::failure::{Code, Failure, Result};
+use crate::output::Output;
 use crate::stats;
 
 /// The socket's name in the state directory.
 pub const SOCKET: &str = "publish.sock";
 /// Behind a name.
 pub const AS_DURABLE: &str = "\tdurable";
+/// The same.
+const WHO_REFUSES: &str = "\trefusals";
 /// The file in the state directory with the names of durable channels, one a line. The next run goes on with them.
 const DURABLE: &str = "durable-channels";
 /// Channels that a node opens for commands: others read no more of one node.
@@ -46,6 +53,48 @@ pub struct Done {
     /// Why it did not publish more, and what to do about it.
     pub refused: Option<String>,
     pub remedy: Option<String>,
+    /// Who subscribes, and does not read them.
+    #[serde(default)]
+    pub refusals: Vec<Refusal>,
+}
+
+/// A subscriber whose own guard keeps a channel of the node out.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Refusal {
+    pub by: EntityId,
+    pub channel: String,
+    /// For people.
+    pub why: String,
+}
+
+impl Refusal {
+    /// Tells programs of it.
+    pub fn emit(&self, output: Output) {
+        let Self { by, channel, why } = self;
+        output.emit(&json!({"event": "not_read", "channel": channel, "by": by.to_string(), "why": why}));
+    }
+}
+
+async fn refusals_of(channel: Channel) -> Vec<Refusal> {
+    let all = channel.refusals().await;
+    all.iter().map(|it| Refusal { by: it.by, channel: channel.name().into(), why: it.to_string() }).collect()
+}
+
+/// Who does not read what the node of this directory publishes under a name or pattern; nobody if none runs, or it does not answer.
+pub async fn refusals(dir: &Path, names: &str) -> Vec<Refusal> {
+    let asked = async {
+        let mut stream = stats::dial(dir, SOCKET).await.ok()?;
+        stream.write_all(format!("{names}{WHO_REFUSES}\n").as_bytes()).await.ok()?;
+        let mut told = String::new();
+        BufReader::new(stream).read_line(&mut told).await.ok()?;
+        serde_json::from_str::<Done>(&told).ok()
+    };
+    // The node would take what stands before an end of line for a name to publish on.
+    if names.contains('\n') {
+        return Vec::new();
+    }
+    let done = tokio::time::timeout(2 * PATIENCE, asked).await;
+    done.ok().flatten().unwrap_or_default().refusals
 }
 
 /// A node that publishes for commands.
@@ -91,6 +140,10 @@ impl Publisher {
         let mut head = String::new();
         from.read_line(&mut head).await?;
         let head = head.trim_end_matches('\n');
+        if let Some(names) = head.strip_suffix(WHO_REFUSES) {
+            done.refusals = self.refusals(names).await;
+            return Ok(());
+        }
         let (name, is_durable) = head.strip_suffix(AS_DURABLE).map_or((head, false), |name| (name, true));
         let channel = self.channel(name, is_durable).await?;
         let mut event = Vec::new();
@@ -115,12 +168,27 @@ impl Publisher {
             // However long that takes, and whoever has them by then.
             channel.stored().await?;
         }
-        match tokio::time::timeout(PATIENCE, channel.delivered()).await {
+        let delivered = tokio::time::timeout(PATIENCE, channel.delivered());
+        let (delivered, refusals) = tokio::join!(delivered, refusals_of(channel.clone()));
+        done.refusals = refusals;
+        match delivered {
             // Nobody finds it.
             Ok(Err(error)) => return Err(error.into()),
             arrived => done.arrived = arrived.is_ok(),
         }
         Ok(())
+    }
+
+    /// Who does not read the channels that have any of these names.
+    async fn refusals(&self, names: &str) -> Vec<Refusal> {
+        let mut asked = JoinSet::new();
+        let open = self.channels.lock().await.open.clone();
+        for (name, channel) in open {
+            if covers(&name, names) || covers(names, &name) {
+                asked.spawn(refusals_of(channel));
+            }
+        }
+        asked.join_all().await.into_iter().flatten().collect()
     }
 
     /// The channel for a name. All names that begin alike share one, so that few are enough for thousands; unless this node may publish

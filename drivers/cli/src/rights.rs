@@ -104,7 +104,8 @@ fn offers(mesh: &Mesh, name: &str) -> Vec<(EntityId, Right, &'static str, String
 }
 
 /// `net why` of something that is no node.
-pub async fn why(mesh: &Mesh, name: &str, output: Output) -> Result<()> {
+pub async fn why(mesh: &Mesh, args: &args::Why, config: &Config, output: Output) -> Result<()> {
+    let name = args.node.as_str();
     // Those within a pattern that is asked decide, too.
     let speaks = |on: &str| covers(on, name) || covers(name, on);
     let guards: Vec<_> = mesh.guards().into_iter().filter(|(on, _)| speaks(on)).collect();
@@ -137,6 +138,7 @@ pub async fn why(mesh: &Mesh, name: &str, output: Output) -> Result<()> {
         output.emit(&json!({"event": "may", "name": name, "right": word, "at": id.to_string(), "may": may, "why": says}));
         rows.push((format!("may {word} {} at {who}", printable(&name)), says));
     }
+    rows.extend(not_read(mesh, args, config, output).await);
     for (on, guard) in guards {
         output.emit(&json!({"event": "guard", "name": on, "says": words(&guard)}));
         rows.push((format!("on {}", printable(&on)), words(&guard)));
@@ -144,6 +146,29 @@ pub async fn why(mesh: &Mesh, name: &str, output: Output) -> Result<()> {
     let rows: Vec<_> = rows.iter().map(|(what, says)| (what.as_str(), says.clone())).collect();
     output.table(&printable(name), &rows);
     Ok(())
+}
+
+/// Tells which subscribers keep out what the node of this machine publishes; the rows for people. Only that node can ask them: to their
+/// guards this command is somebody else.
+#[cfg(unix)]
+async fn not_read(mesh: &Mesh, args: &args::Why, config: &Config, output: Output) -> Vec<(String, String)> {
+    let Ok(dir) = state::dir(args.at.dir.clone().or_else(|| config.dir.clone())) else { return Vec::new() };
+    let mut rows = Vec::new();
+    for refusal in crate::publisher::refusals(&dir, &args.node).await {
+        // That node may be in another mesh than the one that is asked about.
+        if mesh.nodes().contains(&refusal.by) {
+            refusal.emit(output);
+            let who = visit::shown(mesh, refusal.by);
+            rows.push((format!("may publish {} to {who}", refusal.channel), format!("no: {}", refusal.why)));
+        }
+    }
+    rows
+}
+
+/// No node publishes for commands there.
+#[cfg(not(unix))]
+async fn not_read(_: &Mesh, _: &args::Why, _: &Config, _: Output) -> Vec<(String, String)> {
+    Vec::new()
 }
 
 /// Whether another node lets this machine do something there, and the same for people.

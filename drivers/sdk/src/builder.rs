@@ -41,6 +41,7 @@ use crate::offers::{Offers, Sight, What};
 use crate::places::{self, IntoPlace, Need, Place};
 use crate::port::Port;
 use crate::trace::{Tracer, Watch};
+use crate::wary::Wary;
 use crate::{Error, Mesh, Resident, Result, member, revoked, rt, subnets};
 
 /// Decides whether a proven identity may connect.
@@ -504,6 +505,7 @@ impl MeshBuilder {
             refusals: Mutex::default(),
             ties: Ties::default(),
             zone,
+            wary: Wary::new(port.clone(), &sight),
             channels: Offers::new(port, What::Channels, &sight),
             lines: Lines::default(),
             sight,
@@ -532,6 +534,7 @@ impl MeshBuilder {
             shows: AtomicBool::new(false),
             first_use: async_lock::Semaphore::new(1),
             tells_rights: OnceLock::new(),
+            tells_refusals: OnceLock::new(),
             subnets,
             interests: Interests::default(),
             hosts,

@@ -46,6 +46,7 @@ pub mod rt;
 mod stream;
 mod subnets;
 mod trace;
+mod wary;
 
 pub use blob::{BlobError, FetchFile, ShareFile, SharedFile};
 pub use builder::{AcceptPolicy, IntoAddrs, IntoTicket, MeshBuilder};

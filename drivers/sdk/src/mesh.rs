@@ -39,6 +39,7 @@ use crate::offers::{Offers, Sight};
 use crate::places::{IntoPlace, Place};
 use crate::port::Port;
 use crate::trace::Watch;
+use crate::wary::Wary;
 use crate::{Error, IntoTicket, MeshBuilder, Peer, Result, Served, Stream, places, rt};
 
 /// A peer that does not answer where its ticket says is looked for elsewhere after this time. While it is dialled there, the mesh is
@@ -82,6 +83,8 @@ pub(crate) struct Inner {
     pub(crate) channels: Arc<Offers>,
     /// Channels that it reads.
     pub(crate) lines: Lines,
+    /// Names that it subscribes to, for publishers that its guards keep out.
+    pub(crate) wary: Arc<Wary>,
     /// Who hears of all that.
     pub(crate) sight: Arc<Sight>,
     /// What this node knows of its mesh.
@@ -108,6 +111,8 @@ pub(crate) struct Inner {
     pub(crate) first_use: async_lock::Semaphore,
     /// Tells others what they may here, once something is guarded.
     pub(crate) tells_rights: OnceLock<Served>,
+    /// Tells publishers why it does not read them, once it guards who may offer something.
+    pub(crate) tells_refusals: OnceLock<Served>,
     /// Tells others what it heard of revocations; in a mesh with a root.
     pub(crate) tells: OnceLock<Served>,
     /// In which subnets it takes part, by name; none: in all.

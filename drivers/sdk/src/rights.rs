@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use net_proto::authority::{Grant, Guard, No, Over, Right, covers, void_in};
+use net_proto::bus::mesh::MAX_NAME;
 use net_proto::codec::Wire;
 use net_proto::identity::{EntityId, Identity};
 use net_proto::mesh::{Ask, Command, Event, MeshPlane, SayError};
@@ -13,7 +14,7 @@ use net_proto::time::{Duration, Instant};
 
 use crate::mesh::Inner;
 use crate::port::Port;
-use crate::{Caller, Error, Mesh, Peer, Refused, Result, Revoked, member, revoked, rt};
+use crate::{Caller, Error, Mesh, Peer, Refused, Result, Revoked, member, revoked, rt, wary};
 
 /// The service of each node that guards something: whether its caller may do something there. `docs/protocol/authority.md` has the bytes.
 const NAME: &str = "net/may";
@@ -69,7 +70,7 @@ impl Mesh {
 
     /// Guards a name, or all names of a pattern such as `plant/*`, for whoever asks **this node**: calls of what it serves, events that it keeps.
     /// The last guard of a name counts, and one without rights ends it. Nobody else hears of it, and it is gone when the node is: guard
-    /// before you serve.
+    /// before you serve. Publishers that it keeps from this node's subscriptions [can ask why](crate::Channel::refusals).
     ///
     /// With [`Right::See`] only nodes that bear a name to which the guard is [open](Guard::open_to) find what this node offers
     /// there; no grant helps the others. If it is open to nobody, not even this node finds it.
@@ -92,7 +93,11 @@ impl Mesh {
         [&inner.offers, &inner.keeps, &inner.channels, &inner.replicas]
             .into_iter()
             .for_each(|offers| offers.again());
+        inner.wary.again();
         self.tell_rights().await?;
+        if !inner.sight.is_open(Right::Host, "*") {
+            self.tell_refusals().await;
+        }
         revoked::tell(self).await?;
         said(inner.ask_rights(Ask::Guard(on.into(), bytes)).await?)
     }
@@ -327,6 +332,37 @@ impl Mesh {
         }
         Ok(())
     }
+
+    /// Has this node answer [`Channel::refusals`](crate::Channel::refusals).
+    async fn tell_refusals(&self) {
+        let inner = &self.inner;
+        let _turn = inner.first_use.acquire().await;
+        if inner.tells_refusals.get().is_some() {
+            return;
+        }
+        let port = Port::<MeshPlane>::new(&inner.builtin);
+        let (wary, known, channels) = (inner.wary.clone(), inner.known.clone(), inner.channels.clone());
+        let answer = move |caller: Caller, asked: Vec<u8>| {
+            let (port, who) = (port.clone(), caller.id());
+            // What is found here is read, whatever the guards say: without a root they hide nothing of other subnets.
+            let is_found =
+                |name: &str| known.read(|known| known.index.value(&who, &channels.key(name)).is_some());
+            let name = String::from_utf8(asked).ok();
+            let missed =
+                name.filter(|name| name.len() <= MAX_NAME && wary.wants(name) && !is_found(name.as_str()));
+            async move {
+                let Some(name) = missed else { return Ok(vec![0]) };
+                let ask = Ask::Host(who, name, Vec::new());
+                let Event::May { answer, .. } = port.call(|call| Command::Rights { call, ask }).await? else {
+                    return Err(Refused::new("the node ends"));
+                };
+                Ok(vec![answer.err().map_or(0, |no| no as u8)])
+            }
+        };
+        if let Ok(served) = self.serve_bytes(wary::SERVICE, answer).own().await {
+            _ = inner.tells_refusals.set(served);
+        }
+    }
 }
 
 /// Whether all of these guards are open that decide about a name or pattern: the narrowest around it, and those within.
@@ -355,6 +391,11 @@ fn told(answer: &[u8]) -> Result<Duration, No> {
 }
 
 impl Peer {
+    /// Asks this peer why it does not read a channel of this node, though it subscribes there. `None`: it does not refuse, or not say.
+    pub(crate) async fn refuses(&self, channel: &str) -> Option<No> {
+        told(&self.call_bytes(wary::SERVICE, channel.as_bytes().to_vec()).await.ok()?).err()
+    }
+
     /// Asks this peer whether it lets this node do something with a name, or with all names of a pattern: until when, as time since 1970, or
     /// why not.
     ///

@@ -45,6 +45,10 @@ pub async fn run(args: args::Pub, config: &Config, output: Output) -> Result<()>
     if let Some(what) = done.refused {
         return Err(Failure { code: Code::Refused, what, remedy: done.remedy });
     }
+    for refusal in &done.refusals {
+        refusal.emit(output);
+        output.note(format!("{} is not read by all: {}", refusal.channel, refusal.why));
+    }
     output.emit(&json!({
         "event": "published", "name": args.name, "events": done.events, "arrived": done.arrived,
     }));

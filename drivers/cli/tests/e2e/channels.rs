@@ -3,6 +3,7 @@
 use std::io::{Seek, Write};
 use std::process::{Command, Output};
 
+use net_sdk::{Guard, Mesh, Right};
 use net_tests::lab::until;
 use serde_json::json;
 
@@ -93,4 +94,28 @@ fn what_is_published_as_durable_outlives_the_node() {
     let events = told(&read);
     let event = events.iter().find(|told| told["event"] == "event").expect("an event");
     assert_eq!((&event["name"], &event["data"]), (&json!("jobs/1"), &json!("cat.jpg")));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn pub_and_why_say_which_subscriber_keeps_this_machine_out() {
+    let reader = Mesh::builder().bind("127.0.0.1:0").start().await.expect("a node");
+    reader.guard("plant/*", Guard::new([Right::Host])).await.expect("a guard");
+    let _items = reader.subscribe("plant/7").await.expect("a name");
+    let dir = tempfile::tempdir().expect("a folder");
+    let (state, invite) = (dir.path().to_str().expect("UTF-8"), reader.invite().to_string());
+    let mut here = Running::start(&["node", "--dir", state, "--join", &invite, "--bind", "127.0.0.1:0"]);
+    here.event("ready");
+    for args in [&["pub", "plant/7", "21"][..], &["why", "plant/7"]] {
+        let (code, refusal) = until("it says so", || {
+            let ended = net(args).arg("--json").env("NET_DIR", state).output().expect("it runs");
+            Some((ended.status.code(), told(&ended).into_iter().find(|line| line["event"] == "not_read")?))
+        });
+        assert_eq!(code, Some(0), "{args:?}");
+        assert_eq!(
+            (&refusal["by"], &refusal["channel"]),
+            (&json!(reader.id().to_string()), &json!("plant/*"))
+        );
+        assert!(refusal["why"].as_str().expect("a text").contains("does not name"), "{refusal}");
+    }
+    reader.shutdown().await;
 }

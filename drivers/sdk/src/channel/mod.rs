@@ -30,6 +30,7 @@ mod error;
 mod follow;
 mod group;
 mod publish;
+mod refusals;
 mod replicated;
 mod sources;
 mod subscribe;
@@ -39,6 +40,7 @@ pub use group::{DeadLetter, DeadLetters, Job, Jobs, Joining};
 /// Why a node does not do what it is asked. `NoGrant` has the same reason as that of calls.
 pub use net_proto::bus::mesh::Why;
 pub use publish::{Channel, Opening};
+pub use refusals::Refusal;
 pub use replicated::REPLICATED;
 pub use subscribe::{Cursor, Event, Item, Subscribing, Subscription};
 

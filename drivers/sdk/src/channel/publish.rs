@@ -17,6 +17,7 @@ use net_proto::identity::EntityId;
 use net_proto::node::BuiltinEvent;
 use serde::Serialize;
 
+use super::refusals::{self, Refusal};
 use super::{ChannelError, Result};
 use crate::port::{Events, Port};
 use crate::{Guard, Mesh, ReplicatedLog, Right, rt};
@@ -608,6 +609,15 @@ impl Channel {
             Poll::Pending
         })
         .await
+    }
+
+    /// Which other nodes subscribe to names of this channel and do not read it, as their own [guards](Mesh::guard) do not let this node
+    /// [`Host`](Right::Host) it; and why. That is no error of [`Channel::flush`]: else any member could make every publisher fail.
+    ///
+    /// It asks now, and nobody unless some subscriber has such a guard: the nearest 64 of these in this node's subnet, for at most 2 s. So an
+    /// empty answer does not prove that nobody refuses. Dropping the future has no effect.
+    pub async fn refusals(&self) -> Vec<Refusal> {
+        refusals::ask(&self.open.shared.mesh, self.name()).await
     }
 
     pub(super) fn publisher(&self) -> EntityId {

@@ -20,6 +20,7 @@ use super::bell::{Bell, IndexBell};
 use super::follow::{Follower, Key, SLACK, Stands, Start, Told, Unread, channels_of};
 use super::{ChannelError, REPLICATED, Result, replicated};
 use crate::rt::{self, Instant};
+use crate::wary::Wanting;
 use crate::{Mesh, NodeWatch, offers};
 
 /// How long a program has to deal with what there is, before a task stands in for it.
@@ -46,6 +47,8 @@ struct Followed {
 pub(super) struct Sources {
     mesh: Mesh,
     names: String,
+    /// Publishers that this node's guards hide from it can learn that.
+    _wanting: Wanting,
     is_for_guest: bool,
     start: Start,
     /// How much further back than that a publisher is asked that is found now.
@@ -100,6 +103,7 @@ impl Sources {
         let bell = Bell::new();
         let index = IndexBell::new(bell.clone());
         let mut all = Self {
+            _wanting: mesh.inner.wary.want(&names),
             mesh,
             names,
             is_for_guest,

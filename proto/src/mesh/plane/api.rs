@@ -176,7 +176,7 @@ pub enum Ask {
     /// Go by a [`Grant::void`](crate::authority::Grant::void) of somebody whom this node's own guards name, and tell nobody: its bytes. Answered by
     /// [`Event::May`], with a no if they do not name him.
     End(Vec<u8>),
-    /// Whether a node may host a name, or all names of a pattern, as this one has it now; also if it is not connected any more. The bytes are
+    /// Whether this node takes now what another one offers under a name, or under all names of a pattern; also if it is not connected any more. The bytes are
     /// the grant in its `node` statement. Answered by [`Event::May`].
     Host(EntityId, String, Vec<u8>),
     /// All that a node has shown, and what was told of it. Answered by [`Event::Joins`], whatever they give.

@@ -429,9 +429,17 @@ impl Authority {
         Asker { authority: self, now, who, shown: &self.all(who, shown) }.may(right, name)
     }
 
-    /// Whether somebody may do that without any grant: an answer that no revocation or expiry changes in a mesh without a root.
-    pub(crate) fn needs_no_grant(&self, now: Micros, who: &EntityId, right: Right, name: &str) -> bool {
-        Asker { authority: self, now, who, shown: &[] }.may(right, name).is_ok()
+    /// Whether this node takes what somebody offers under a name, who `joined` by this grant. Without a root no grant counts: nobody looked
+    /// at who signed that one, and nobody would look at the offers again when one ends.
+    pub(crate) fn takes_offer(
+        &self,
+        now: Micros,
+        who: &EntityId,
+        name: &str,
+        joined: Option<&Grant>,
+    ) -> Result<Micros, No> {
+        let shown = if self.is_rooted() { self.all(who, joined) } else { Vec::new() };
+        Asker { authority: self, now, who, shown: &shown }.may(Right::Host, name)
     }
 
     /// What a node shows now and showed, and what was told of it.
