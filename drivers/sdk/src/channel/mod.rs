@@ -28,6 +28,7 @@ mod backlog;
 mod bell;
 mod error;
 mod follow;
+mod former;
 mod group;
 mod publish;
 mod refusals;

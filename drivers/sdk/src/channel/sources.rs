@@ -18,10 +18,10 @@ use net_shell::runtime::Runtime;
 use super::backlog::Backlog;
 use super::bell::{Bell, IndexBell};
 use super::follow::{Follower, Key, SLACK, Stands, Start, Told, Unread, channels_of};
+use super::former::{Former, Progress};
 use super::{ChannelError, REPLICATED, Result, replicated};
-use crate::rt::{self, Instant};
 use crate::wary::Wanting;
-use crate::{Mesh, NodeWatch, offers};
+use crate::{Mesh, NodeWatch, offers, rt};
 
 /// How long a program has to deal with what there is, before a task stands in for it.
 const GRACE: Duration = Duration::from_millis(50);
@@ -41,6 +41,7 @@ struct Followed {
     /// Whether it lets this node read; `None`: it has not said yet.
     lets: Option<Result<()>>,
     unread: Arc<Unread>,
+    progress: Progress,
 }
 
 /// A program that keeps up drives this itself, with no task in between. For one that does not, [`stand_in`] does.
@@ -59,10 +60,7 @@ pub(super) struct Sources {
     followers: SelectAll<BoxStream<'static, (Key, Option<Told>)>>,
     /// What they read.
     followed: BTreeMap<Key, Followed>,
-    /// Since when it has known channels that have not admitted it yet, also those that the mesh does not know any more.
-    met: BTreeMap<Key, Instant>,
-    /// Where it stands behind all that came, the backlog included.
-    reached: BTreeMap<Key, Stands>,
+    former: Former,
     backlog: Backlog,
     /// The backlog was full: nothing is done until it is empty.
     is_overrun: bool,
@@ -98,7 +96,7 @@ impl Sources {
         watch: NodeWatch,
         (names, is_for_guest): (String, bool),
         start: Start,
-        reached: BTreeMap<Key, Stands>,
+        places: BTreeMap<Key, Stands>,
     ) -> Self {
         let bell = Bell::new();
         let index = IndexBell::new(bell.clone());
@@ -113,8 +111,7 @@ impl Sources {
             watch,
             followers: SelectAll::new(),
             followed: BTreeMap::new(),
-            met: BTreeMap::new(),
-            reached,
+            former: Former::new(places),
             backlog: Backlog::default(),
             is_overrun: false,
             is_over: false,
@@ -163,6 +160,13 @@ impl Sources {
 
     pub fn missing(&self) -> Vec<String> {
         self.watch.missing()
+    }
+
+    /// Removes the places of channels that are forgotten here, once there are more places than channels.
+    pub fn prune(&self, places: &mut BTreeMap<Key, Stands>) {
+        if places.len() > self.followed.len() + self.former.count() {
+            places.retain(|key, _| self.followed.contains_key(key) || self.former.has(key));
+        }
     }
 
     /// Whether all that it knows have answered.
@@ -239,35 +243,27 @@ impl Sources {
     }
 
     fn note(&mut self, key: &Key, told: Option<&Told>) {
-        let lets = match told {
-            None => {
-                self.followed.remove(key);
-                // It may be back by now, and that was told before.
-                return self.meet(key.0);
+        let Some(told) = told else {
+            if let Some(followed) = self.followed.remove(key) {
+                self.former.put(key.clone(), followed.progress);
             }
-            Some(Told::Lent(_)) => return,
-            Some(Told::Part(_, stands)) => {
-                // It has joined before.
-                if let Some(reached) = self.reached.get_mut(key) {
-                    *reached = *stands;
-                }
-                return;
-            }
-            Some(Told::Joined(_, stands)) => {
-                self.met.remove(key);
-                self.reached.insert(key.clone(), *stands);
-                Some(Ok(()))
-            }
-            Some(Told::Left(_)) => None,
-            Some(Told::Unreachable) => Some(Err(silent(key))),
-            Some(Told::Refused(why)) => Some(Err(ChannelError::Refused {
-                publisher: key.0,
-                channel: String::from(&*key.1),
-                why: *why,
-            })),
+            // It may be back by now, and that was told before.
+            return self.meet(key.0);
         };
-        if let Some(followed) = self.followed.get_mut(key) {
-            followed.lets = lets;
+        let Some(followed) = self.followed.get_mut(key) else { return };
+        match told {
+            Told::Lent(_) => {}
+            Told::Part(_, stands) => followed.progress.stands = *stands,
+            Told::Joined(_, stands) => {
+                followed.progress = Progress { met: None, stands: *stands };
+                followed.lets = Some(Ok(()));
+            }
+            Told::Left(_) => followed.lets = None,
+            Told::Unreachable => followed.lets = Some(Err(silent(key))),
+            Told::Refused(why) => {
+                let (publisher, channel) = (key.0, String::from(&*key.1));
+                followed.lets = Some(Err(ChannelError::Refused { publisher, channel, why: *why }));
+            }
         }
     }
 
@@ -295,11 +291,13 @@ impl Sources {
             }
             let mut names = if all { Vec::new() } else { vec![self.names.clone()] };
             names.extend(self.is_for_guest.then(|| String::from(FOR_GUEST)));
-            let stands = self.reached.get(&key).copied().unwrap_or_default();
-            let begins = (self.start, self.slack, stands);
+            let mut progress = self.former.take(&key);
+            progress.met = progress.met.or(Some(self.mesh.inner.runtime.now()));
+            let begins = (self.start, self.slack, progress.stands);
             let (tells, news) = async_channel::bounded(1);
             let unread = self.backlog.unread(&key).unwrap_or_default();
-            self.followed.insert(key.clone(), Followed { news: tells, lets: None, unread: unread.clone() });
+            self.followed
+                .insert(key.clone(), Followed { news: tells, lets: None, unread: unread.clone(), progress });
             if is_replicated {
                 // Gateways get no other question than that of the subscription.
                 let watch = self.mesh.watch_with(offers::publishers(), || Want::Channels(self.names.clone()));
@@ -314,10 +312,9 @@ impl Sources {
                 ));
                 continue;
             }
-            let met = *self.met.entry(key.clone()).or_insert(self.mesh.inner.runtime.now());
             let mut follower =
                 Follower::new(&self.mesh, key, names, begins, news, self.stood.clone(), unread);
-            follower.met = Some(met);
+            follower.met = progress.met;
             self.follow(follower);
         }
     }

@@ -274,7 +274,7 @@ impl Subscription {
         self.leases.get(key).cloned()
     }
 
-    /// Its position: after everything that [`Subscription::next`] returned.
+    /// Its position: after everything that [`Subscription::next`] returned. Of channels that have left it has the latest 4,096.
     pub fn cursor(&self) -> Cursor {
         let mut all = self.places.clone();
         if let Some((key, stands)) = &self.turn {
@@ -370,7 +370,10 @@ impl Subscription {
     fn told(&mut self, key: Key, told: Option<Told>) {
         let (publisher, channel) = key.clone();
         match told {
-            None => _ = self.leases.remove(&key),
+            None => {
+                self.leases.remove(&key);
+                lock(&self.sources).prune(&mut self.places);
+            }
             Some(Told::Lent(lease)) => _ = self.leases.insert(key, lease),
             Some(Told::Joined(part, stands)) => {
                 self.items.push_back(Item::Joined { publisher, channel });
