@@ -152,7 +152,9 @@ pub async fn why(mesh: &Mesh, args: &args::Why, config: &Config, output: Output)
 /// guards this command is somebody else.
 #[cfg(unix)]
 async fn not_read(mesh: &Mesh, args: &args::Why, config: &Config, output: Output) -> Vec<(String, String)> {
-    let Ok(dir) = state::dir(args.at.dir.clone().or_else(|| config.dir.clone())) else { return Vec::new() };
+    let Ok(dir) = state::dir(args.at.state.dir.clone().or_else(|| config.dir.clone())) else {
+        return Vec::new();
+    };
     let mut rows = Vec::new();
     for refusal in crate::publisher::refusals(&dir, &args.node).await {
         // That node may be in another mesh than the one that is asked about.
