@@ -108,3 +108,28 @@ fn who_was_refused_hears_that_an_earlier_life_of_its_publisher_is_lost() {
         Ok(())
     });
 }
+
+#[test]
+fn a_cursor_does_not_grow_with_the_channels_that_came_and_went() {
+    check::once_each("a_cursor_does_not_grow_with_the_channels_that_came_and_went", 1, |s: Sim| {
+        let world = &mut World::new(s.config().link(LinkConfig::default()));
+        let (here, mesh) = node(world, Mesh::builder())?;
+        let cursor = on(world, here, "channels come and go", async move {
+            let mut items = mesh.subscribe("*").await.unwrap();
+            for round in 0..42 {
+                let mut open = Vec::new();
+                for n in 0..100 {
+                    open.push(mesh.channel(format!("run/{round}/{n}")).open().await.unwrap());
+                }
+                for _ in 0..100 {
+                    assert!(matches!(items.next().await, Some(Item::Joined { .. })));
+                }
+                drop(open);
+                while rt::timeout(secs(2), items.next()).await.is_ok() {}
+            }
+            format!("{:?}", items.cursor())
+        })?;
+        let places = cursor.matches("run/").count();
+        ensure(world, places == 4096 && !cursor.contains("run/0/"), || format!("{places} places"))
+    });
+}
