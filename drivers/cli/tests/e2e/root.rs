@@ -105,6 +105,43 @@ fn a_service_is_guarded_and_granted_in_a_terminal() {
     all.done("first", &["guard", "echo", "--off", "--root", &key]);
 }
 
+#[test]
+fn files_are_taken_only_from_who_may_call_the_inbox() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let all = Machines(dir.path());
+    let (key, inbox, file) = (all.path("root.key"), all.path("inbox"), all.path("file"));
+    std::fs::write(&file, b"content").expect("a file");
+    let (_first, invite, _) = start(&all, "first", &["node"], &["--root", &key]);
+    let join = |name: &str, command: &[&str]| {
+        let id = all.done(name, &["id"])[0]["id"].clone();
+        start(&all, name, command, &["--join", &invite, "--grant", &all.grant(text(&id)), "--name", name])
+    };
+    let (_nas, _, _) = join("nas", &["recv", &inbox]);
+    let (_desk, _, desk) = join("desk", &["node"]);
+    all.done("first", &["guard", "inbox", "--call", "--root", &key]);
+    let receiver_says = || {
+        let (_, told) = all.run("desk", &["why", "inbox"], &[]);
+        told.into_iter().find(|line| line["right"] == "call" && line["at"].is_string())
+    };
+    until("the receiver goes by the guard", || {
+        receiver_says().filter(|says| text(&says["why"]).contains("does not give this right"))
+    });
+
+    let send = || all.run("desk", &["send", &file, "--to", "nas"], &[]);
+    let (code, told) = send();
+    let error = told.last().expect("it says why");
+    assert!(
+        code == Some(4) && text(&error["error"]).contains("does not give this right"),
+        "{code:?}: {told:?}"
+    );
+    let arrived = dir.path().join("inbox/file");
+    assert!(!arrived.exists());
+
+    all.done("first", &["grant", &desk, "--call", "inbox", "--root", &key, "--to", &invite]);
+    until("it may", || (send().0 == Some(0)).then_some(()));
+    assert_eq!(std::fs::read(arrived).expect("it arrived"), b"content");
+}
+
 #[cfg(unix)]
 #[test]
 fn a_channel_is_guarded_and_granted_in_a_terminal() {
