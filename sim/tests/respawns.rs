@@ -453,3 +453,58 @@ fn an_update_that_publishes_under_a_new_name_loses_no_event() {
         assert_eq!(count, Ok(500), "by a spare: {is_by_spare}");
     }
 }
+
+/// Counts what it is told. The first of that sets a timer, at which it emits under `more`.
+#[derive(Default, Serialize, Deserialize)]
+struct Tardy {
+    told: u64,
+    rang: u64,
+}
+
+impl Daemon for Tardy {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        match event {
+            Event::Told(_) => {
+                if self.told == 0 {
+                    cx.ring("more", secs(0));
+                }
+                self.told += 1;
+            }
+            Event::Called { .. } => cx.answer(&(self.told, self.rang)),
+            _ => {
+                self.rang += 1;
+                cx.emit("more", &self.rang);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_held_daemon_deals_with_what_it_was_told_and_moves() {
+    let mut all = Machines::new(&[""; 2]);
+    let [spare, _home] = [0, 1].map(|at| {
+        let hosting = all.node(at).hosts::<Tardy>();
+        all.on(at, async { hosting.await.unwrap() })
+    });
+    all.run_for(secs(3));
+    let like = all.node(1).host::<Tardy>("tardy").serves().durable();
+    let old = like.clone();
+    let daemon = all.on(1, async { old.spawn_on(id(0)).await.unwrap() });
+    let told = all.on(0, async move {
+        let (tardy, mut told) = (spare.arrival().await, 0);
+        // The last one waits for room.
+        let refused = loop {
+            match tardy.tell_bytes(vec![0; 512 << 10]).await {
+                Ok(()) => told += 1,
+                Err(why) => break why,
+            }
+        };
+        assert_eq!((refused, tardy.move_to(id(1)).await), (DaemonError::Held, Ok(())));
+        told
+    });
+    let counts = all.on(1, async move {
+        let _renewed = like.publishes("more").spawn().await.unwrap();
+        daemon.call::<(u64, u64)>(&()).await
+    });
+    assert_eq!(counts, Ok((told, 1)));
+}

@@ -124,9 +124,9 @@ pub enum DaemonError {
         host: EntityId,
     },
     /// A durable daemon that has moved since it was spawned emitted under a name that its settings do not cover, at a published event or a timer.
-    /// It stands still before that event until it is spawned with new ones. It can be moved, unless something waits that it was told.
+    /// It stands still before that event until it is spawned with new ones. It still deals with what it was told before, and can be moved.
     #[error(
-        "the daemon is held, as it emits under a name that `publishes` does not cover (see its lines): spawn it with that name; if it was told something that waits, stop it first"
+        "the daemon is held, as it emits under a name that `publishes` does not cover (see its lines): spawn it with that name"
     )]
     Held,
     /// It takes nothing in and does not move, for want of a right.

@@ -97,7 +97,7 @@ impl Hosted {
     /// [call](super::Spawning::serves) it instead. After [`DaemonError::Moved`] it was not told. Dropping the future before tells nothing.
     ///
     /// Nor was it after [`DaemonError::Hangs`] or [`DaemonError::Halted`]: it stands still. What it was told before that is lost if it is stopped then,
-    /// or moved after [`Self::allow_loss`].
+    /// or moved after [`Self::allow_loss`]. Nor after [`DaemonError::Held`]; but what it was told before that, it still deals with.
     pub async fn tell(&self, value: &(impl Serialize + ?Sized)) -> Result<()> {
         let mut json = Draft::new();
         serde_json::to_writer(&mut json, value).map_err(|why| DaemonError::Json(why.to_string()))?;

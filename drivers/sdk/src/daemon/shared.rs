@@ -199,8 +199,6 @@ pub(super) struct State {
     pub(super) is_stopped: bool,
     /// Its code gets no thread, as too many of its kind hang. It keeps its image and the events that wait, and takes no calls.
     pub(super) is_stalled: bool,
-    /// It stands still likewise, until it gets other settings: see [`DaemonError::Held`].
-    pub(super) is_held: bool,
     /// It may move without the events that wait.
     pub(super) may_lose: bool,
     /// See [`About`].
@@ -226,13 +224,13 @@ impl State {
         self.halt.as_deref().map_or(Ok(()), |halt| Err(DaemonError::Halted(halt.clone())))
     }
 
-    /// Whether it is stalled or held: its code deals with nothing that waits.
+    /// Whether it is stalled, or [held](DaemonError::Held) and through with what it was told: its code deals with nothing that waits.
     pub(super) fn stands_still(&self) -> bool {
-        self.is_stalled || self.is_held
+        self.is_stalled || (self.cell.is_held() && self.cell.phase() == Phase::Frozen)
     }
 
     pub(super) fn why_still(&self) -> DaemonError {
-        if self.is_held { DaemonError::Held } else { DaemonError::Hangs }
+        if self.is_stalled { DaemonError::Hangs } else { DaemonError::Held }
     }
 
     /// Whether it was told something that is not committed. Calls do not count: their callers hear what came of them.
@@ -314,7 +312,6 @@ impl Shared {
             is_over: false,
             is_stopped: false,
             is_stalled: false,
-            is_held: false,
             may_lose: false,
             events: 0,
             steps: 0,
@@ -431,7 +428,7 @@ impl Shared {
                 return Poll::Ready(Err(why));
             }
             // It makes no room. In the pause of a move, who waits may be sent on.
-            if state.stands_still() && state.gate == Gate::Open {
+            if (state.is_stalled || state.cell.is_held()) && state.gate == Gate::Open {
                 return Poll::Ready(Err(state.why_still()));
             }
             // Room for an event of a channel always stays: those come from the task alone.

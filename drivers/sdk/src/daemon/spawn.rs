@@ -181,7 +181,7 @@ impl<D: Daemon> Spawning<D> {
     /// One that has come here and runs already, as [`Mesh::hosts`] has gone on with it, ends and goes on **with what is said now**, if that or its
     /// [patron](super::Halt::patron) is new. Its earlier handles end, and it [arrives](super::Host::arrival) again. If it cannot begin so, or the
     /// future is dropped, it may stay ended until it is spawned again. If it is halted and has not dealt with all that it was told, nothing
-    /// changes, and this fails with [`DaemonError::Halted`]; likewise with [`DaemonError::Held`].
+    /// changes, and this fails with [`DaemonError::Halted`].
     ///
     /// New settings cannot reach one that is elsewhere: this fails with [`DaemonError::OldSettings`], which has its id. Host its kind,
     /// [move](DaemonRef::move_to) it here, and spawn it again.
@@ -364,9 +364,6 @@ fn is_renewed(seat: &Hosted, said: &Terms, me: EntityId) -> Result<bool> {
     let state = seat.handle.shared.state();
     if state.has_told() {
         state.halted()?;
-        if state.is_held {
-            return Err(DaemonError::Held);
-        }
     }
     Ok(true)
 }

@@ -364,7 +364,6 @@ impl<D: Daemon> Task<D> {
             Ok(Ok(done)) => {
                 (self.value, self.pace.answers) = (Some(done.value), done.answers);
                 let mut state = self.shared.state();
-                state.is_held = false;
                 state.steps += 1;
                 state.events += done.heard;
                 state.cell.handle_ran(now, ticket, done.ran);
@@ -382,7 +381,6 @@ impl<D: Daemon> Task<D> {
         tracing::warn!(daemon = %self.shared.name, %why, "the code of a daemon failed at an event");
         self.write(|all| all.write(self.shared.wall(), &format!("a step failed: {why}")));
         let mut state = self.shared.state();
-        state.is_held = false;
         state.errors += 1;
         if has_hung {
             state.cell.handle_hung(now, ticket, seen.at(), &why);
@@ -400,20 +398,17 @@ impl<D: Daemon> Task<D> {
         comes_again && self.store.is_some() && state.title.get().terms.patron().is_some()
     }
 
-    /// Nothing of the step counts, and no event is blamed: all wait until the daemon is spawned again, or moves.
+    /// Nothing of the step counts, and no event is blamed: but for what the daemon was told, all wait until it is spawned again, or moves.
     fn hold(&self, ticket: Ticket, why: &str) {
-        let was_held = {
+        {
             let mut state = self.shared.state();
-            state.cell.handle_stalled(ticket);
+            state.cell.handle_held(self.shared.now(), ticket);
             state.errors += 1;
-            mem::replace(&mut state.is_held, true)
-        };
-        self.shared.wake();
-        if !was_held {
-            tracing::error!(daemon = %self.shared.name, %why, "a daemon is held until it is spawned with new settings");
-            let line = format!("it is held until it is spawned with new settings: {why}");
-            self.write(|all| all.write(self.shared.wall(), &line));
         }
+        self.shared.wake();
+        tracing::error!(daemon = %self.shared.name, %why, "a daemon is held until it is spawned with new settings");
+        let line = format!("it is held until it is spawned with new settings: {why}");
+        self.write(|all| all.write(self.shared.wall(), &line));
     }
 
     /// Adds to its lines.

@@ -130,6 +130,8 @@ pub struct Cell<E> {
     phase: Phase,
     /// It freezes as soon as it can.
     is_to_freeze: bool,
+    /// See [`Self::handle_held`].
+    is_held: bool,
     /// What was in its outbox when it began has not left again.
     is_new: bool,
     /// Of the last effect that has one.
@@ -175,6 +177,7 @@ impl<E: Clone> Cell<E> {
             epoch,
             phase: Phase::Restoring,
             is_to_freeze: false,
+            is_held: false,
             is_new: true,
             ticket: Ticket(0),
             inbox: Lazy::default(),
@@ -325,6 +328,22 @@ impl<E: Clone> Cell<E> {
         }
     }
 
+    /// The code cannot deal with a timer or an event of a source before the daemon has other terms. No event is to blame, and the value has
+    /// to be made again as after [`Self::handle_stalled`]. From now on all of those wait for the next cell. What was told would not
+    /// reach that, so it goes ahead of them; whenever none of it is left, the cell freezes.
+    pub fn handle_held(&mut self, now: u64, ticket: Ticket) {
+        if self.awaits(ticket, Phase::Running) {
+            self.is_held = true;
+            self.handle_stalled(ticket);
+            self.thaw(now);
+        }
+    }
+
+    /// Whether it has had [`Self::handle_held`].
+    pub const fn is_held(&self) -> bool {
+        self.is_held
+    }
+
     /// An image is durable.
     pub fn handle_committed(&mut self, now: u64, ticket: Ticket) {
         if !self.awaits(ticket, Phase::Committing) {
@@ -450,7 +469,8 @@ impl<E: Clone> Cell<E> {
 
     /// Freezes, or begins the next step, if it is time for that.
     fn go(&mut self, now: u64) {
-        if self.is_to_freeze && self.turn(Turn::Freezes) {
+        let is_done = self.is_held && self.phase == Phase::Idle && self.told().next().is_none();
+        if (self.is_to_freeze || is_done) && self.turn(Turn::Freezes) {
             self.is_to_freeze = false;
         }
         if self.phase == Phase::Idle && core::mem::take(&mut self.is_new) {
@@ -480,7 +500,7 @@ impl<E: Clone> Cell<E> {
     fn next_step(&mut self, now: u64) -> Vec<Event<E>> {
         let due = self.image.timers.iter().filter(|(_, due)| **due <= now).min_by_key(|(_, due)| **due);
         // If the code never gets further than the first event, timers and others take turns.
-        let due = due.filter(|_| !self.was_timer || self.inbox.is_empty());
+        let due = due.filter(|_| !self.is_held && (!self.was_timer || self.inbox.is_empty()));
         let timer = |(name, due): (&String, &u64)| Event {
             from: Origin::Timer(name.clone(), *due),
             what: None,
@@ -489,7 +509,11 @@ impl<E: Clone> Cell<E> {
         };
         let timer = due.map(timer);
         self.was_timer = timer.is_some();
-        let mut step = self.inbox.take();
+        let mut step = if self.is_held {
+            self.inbox.take_those(|event| matches!(event.from, Origin::Told(_)))
+        } else {
+            self.inbox.take()
+        };
         if let Some(timer) = timer {
             step.insert(0, timer);
         }

@@ -53,6 +53,19 @@ impl<T> Inbox<T> {
         step
     }
 
+    /// The oldest ones of which something is so, [`MAX_STEP`] at most. The others keep their order.
+    pub(super) fn take_those(&mut self, is: impl Fn(&T) -> bool) -> Vec<T> {
+        let mut step = Vec::new();
+        for event in core::mem::take(&mut self.batches).into_iter().flatten() {
+            if step.len() < MAX_STEP && is(&event) {
+                step.push(event);
+            } else {
+                self.push(event);
+            }
+        }
+        step
+    }
+
     /// Some that were taken together are the oldest again.
     pub(super) fn put_back(&mut self, events: Vec<T>) {
         if !events.is_empty() {
@@ -81,6 +94,15 @@ mod tests {
         (0..=MAX_STEP).for_each(|n| inbox.push(n));
         assert_eq!(inbox.take().len(), MAX_STEP);
         assert!(inbox.take().capacity() >= MAX_STEP);
+    }
+
+    #[test]
+    fn those_that_go_first_keep_their_order_and_so_do_the_others() {
+        let mut inbox = Inbox::default();
+        (0..2 * MAX_STEP + 2).for_each(|n| inbox.push(n));
+        assert!(inbox.take_those(|n| n & 1 == 0).into_iter().eq((0..2 * MAX_STEP).step_by(2)));
+        assert_eq!(inbox.take_those(|n| n & 1 == 0), [2 * MAX_STEP]);
+        assert!(inbox.iter().copied().eq((1..2 * MAX_STEP + 2).step_by(2)));
     }
 
     #[test]

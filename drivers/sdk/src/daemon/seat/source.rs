@@ -128,7 +128,7 @@ impl<D: Daemon> Seat<D> {
         let would_lose = {
             let state = shared.state();
             // One that is held has to get to its new settings, with which it reads again what is published anyway.
-            let would_stay = if state.is_held { state.has_told() } else { state.undone() > 0 };
+            let would_stay = if state.cell.is_held() { state.has_told() } else { state.undone() > 0 };
             would_stay && !state.may_lose
         };
         if would_lose {
@@ -177,7 +177,7 @@ impl<D: Daemon> Seat<D> {
         {
             let mut state = self.task.shared.state();
             (state.cell, state.cuts, state.is_stalled) = (no_cell(), None, false);
-            (state.is_held, state.may_lose) = (false, false);
+            state.may_lose = false;
         }
         self.task.shared.set_gate(Gate::Moved(owner));
         self.task.sources.clear();
