@@ -1,12 +1,14 @@
 //! Second copies of a daemon that turn up late: on a host that was overruled, and from a directory that was restored.
 
-use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Failure, Host, Hosted, Spawning};
+use net_proto::codec::Wire;
+use net_proto::handover::{Answer, Deed, Request, SERVICE};
+use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Failure, Host, Hosted, Progress, Spawning};
 use net_sdk::log::{Entry, Start};
 use net_sdk::{Log, Mesh};
 use serde::{Deserialize, Serialize};
 
-use crate::common::machines::{Machines, id};
-use crate::common::secs;
+use crate::common::machines::{Machines, id, identity};
+use crate::common::{MS, secs};
 
 /// Where a machine has its durable daemons.
 const DAEMONS: &str = "node/net-daemons";
@@ -56,6 +58,54 @@ fn an_overruled_copy_ends_though_the_forced_daemon_was_stopped() {
         all.world.partition(&[2], &[0, 1], false);
         all.world.eventually(secs(120), "the old copy ends", |_| overruled.daemons().is_empty()).unwrap();
     }
+}
+
+/// Machine 0 asks another one as a host does.
+fn ask(all: &mut Machines, to: u32, request: &Request) -> Answer {
+    let (mesh, request) = (all.node(0), request.to_vec());
+    let answer =
+        all.on(0, async move { mesh.connect(id(to)).await.unwrap().call_bytes(SERVICE, request).await });
+    Answer::decode_exact(&answer.unwrap()).unwrap()
+}
+
+#[test]
+fn a_force_that_was_never_used_does_not_end_a_later_one_of_its_operator() {
+    let mut all = Machines::new(&[""; 4]);
+    let [source, _target] = [2, 3].map(|place| host(&mut all, place));
+    all.run_for(secs(2));
+    let sum = like(&all.node(1), true);
+    let daemon = all.on(1, async { sum.spawn_on(id(2)).await.unwrap().id() });
+    let guest = source.daemons().remove(0);
+    let given = all.begin(2, async move {
+        let mut moving = guest.move_to(id(3));
+        while moving.next().await.unwrap() != Progress::Cutover {}
+    });
+    let until = all.world.now() + secs(10);
+    while given.lock().unwrap().is_none() && all.world.now() < until {
+        all.run_for(MS / 2);
+    }
+    all.crash(3);
+    let Answer::Kept { chain, memory } = ask(&mut all, 2, &Request::Where(daemon)) else { panic!() };
+
+    // The source is lost after it has answered, while the operator still waits for the target.
+    let reference = all.node(1).daemon(daemon);
+    let first = all.begin(1, async move { reference.force().await });
+    all.run_for(secs(1) / 2);
+    all.crash(2);
+    assert_eq!(all.end(&first), Err(DaemonError::Move { to: id(2), why: Failure::Unreachable }));
+    let unused = Deed::forced(chain.deed().epoch, id(2), memory, chain.deed().root).unwrap();
+
+    all.crash(1);
+    all.start(1);
+    all.run_for(secs(5));
+    let (sum, reference) = (like(&all.node(1), true), all.node(1).daemon(daemon));
+    let forced = all.on(1, async move { sum.force(&reference).await.unwrap() });
+    let late = Request::Force(chain.force(&all.node(1).mesh_id(), &identity(1), 0, unused));
+    assert_eq!(ask(&mut all, 1, &late), Answer::Live);
+    assert!(forced.is_here());
+    // Not only by the luck of its lot.
+    let Answer::Owned { chain, .. } = ask(&mut all, 1, &Request::Where(daemon)) else { panic!() };
+    assert!(chain.deed().epoch >> 48 > unused.epoch >> 48);
 }
 
 /// Machine 1 spawns the daemon, is backed up, gives it to machine 2, and starts again from its backup. Answers the host on machine 2.

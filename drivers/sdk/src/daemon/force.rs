@@ -36,13 +36,24 @@ fn newest(words: &[Word], known: impl IntoIterator<Item = Chain>) -> Option<Chai
     words.iter().map(|word| word.chain.clone()).chain(known).max_by_key(|chain| chain.deed().epoch)
 }
 
-/// Signs, as an operator, that a node with this memory goes on with this image, whoever owns the daemon by this chain.
-fn sign(mesh: &Mesh, over: &Chain, to: EntityId, memory: u64, root: BlobId) -> Result<Chain> {
+/// Signs, as an operator, that a node with this memory goes on with this image, whoever owns the daemon by this chain, and whatever became
+/// of the forces that this node has signed before.
+async fn sign(mesh: &Mesh, over: &Chain, to: EntityId, memory: u64, root: BlobId) -> Result<Chain> {
     if !over.may_force(&mesh.id()) {
         return Err(DaemonError::NotOperator);
     }
-    let deed = Deed::forced(over.deed().epoch, to, memory, root);
+    let (id, epoch, store) = (over.id(), over.deed().epoch, mesh.inner.hosts.store().await?);
+    let mut forces = mesh.inner.daemons.forces.lock().await;
+    let deed = match store.as_ref().map_or_else(|| forces.get(&id).copied(), |store| store.last_force(id)) {
+        Some(last) => Deed::forced_after(last, epoch, to, memory, root),
+        None => Deed::forced(epoch, to, memory, root),
+    };
     let deed = deed.ok_or(DaemonError::Move { to, why: Failure::Worn })?;
+    match store {
+        Some(store) => store.note_force(id, deed).await?,
+        None => _ = forces.insert(id, deed),
+    }
+    drop(forces);
     let now = mesh.inner.runtime.wall().unix.as_micros() as u64;
     Ok(over.force(&mesh.mesh_id(), &mesh.inner.daemons.identity, now, deed))
 }
@@ -60,7 +71,8 @@ impl DaemonRef {
     /// # Errors
     ///
     /// [`DaemonError::NotFound`]: no node that answers has its image, and only [`Spawning::force`] is left. [`DaemonError::NotOperator`].
-    /// After [`DaemonError::Move`] it may be forced or not: call this again.
+    /// After [`DaemonError::Move`] it may be forced or not: call this again. [`DaemonError::Log`]: this node has a directory, and cannot
+    /// note the force there; nothing was signed.
     pub async fn force(&self) -> Result<EntityId> {
         let (mesh, id) = (self.mesh(), self.id());
         let words = survey(mesh, id, self.last_host()).await;
@@ -71,7 +83,7 @@ impl DaemonRef {
         }
         let kept = words.iter().filter_map(|word| Some((word.chain.deed(), word.node, word.keeps?))).max();
         let (given, to, memory) = kept.ok_or(DaemonError::NotFound(id))?;
-        let force = sign(mesh, &over, to, memory, given.root)?;
+        let force = rt::enter(mesh.rt(), Box::pin(sign(mesh, &over, to, memory, given.root))).await?;
         let (epoch, request) = (force.deed().epoch, Request::Force(force));
         let failed = move |why: Failure| DaemonError::Move { to, why };
         if let Answer::Refused(why) = courier::ask(mesh, to, &request, PATIENCE).await.map_err(failed)? {
@@ -124,7 +136,7 @@ impl<D: Daemon> Spawning<D> {
         }
         let roster = &mesh.inner.daemons;
         let memory = store.as_ref().map_or_else(|| roster.memory(), |store| store.memory);
-        let chain = sign(&mesh, &over, mesh.id(), memory, root)?;
+        let chain = sign(&mesh, &over, mesh.id(), memory, root).await?;
         let claim = roster.claim(&name, None).await.map_err(|_| DaemonError::InUse { name: name.clone() })?;
         // Only now nobody changes what is stored under this name.
         let is_in_the_way = |it: &Title| it.chain.name() == name && it.standing != Standing::Gone;

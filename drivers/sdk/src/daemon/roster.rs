@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use net_proto::codec::Wire;
-use net_proto::handover::{Chain, DaemonId, Standing, Title};
+use net_proto::handover::{Chain, DaemonId, Deed, Standing, Title};
 use net_proto::identity::Identity;
 
 use super::herald::Herald;
@@ -61,6 +61,8 @@ pub(crate) struct Roster {
     lists: Mutex<Lists>,
     /// Answers other nodes, from the first daemon or kind on.
     pub(super) served: async_lock::Mutex<Option<[Served; 2]>>,
+    /// The last force that this node has signed for each daemon. It is locked while the next one is chosen and noted.
+    pub(super) forces: async_lock::Mutex<BTreeMap<DaemonId, Deed>>,
     pub(super) herald: Herald,
     pub(super) doubts: Doubts,
     is_closed: AtomicBool,
@@ -70,7 +72,16 @@ impl Roster {
     pub(crate) fn new(identity: Identity, memory: u64) -> Self {
         let (served, is_closed) = (async_lock::Mutex::new(None), AtomicBool::new(false));
         let lists = Mutex::new(Lists { memory, ..Lists::default() });
-        Self { identity, lists, served, herald: Herald::default(), doubts: Doubts::default(), is_closed }
+        let forces = async_lock::Mutex::new(BTreeMap::new());
+        Self {
+            identity,
+            lists,
+            served,
+            forces,
+            herald: Herald::default(),
+            doubts: Doubts::default(),
+            is_closed,
+        }
     }
 
     /// That of volatile daemons. A seat keeps the one with which it began.

@@ -12,8 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use net_proto::codec::Wire;
 use net_proto::daemon::{Cuts, Encoded, Image};
-use net_proto::exchange::List;
-use net_proto::handover::{DaemonId, Standing, Title};
+use net_proto::exchange::{BlobId, List};
+use net_proto::handover::{DaemonId, Deed, Standing, Title};
+use net_proto::identity::EntityId;
 
 use crate::log::{Entry, Log, LogError, Receipt, Refused, Start, Tail};
 use crate::rt;
@@ -30,8 +31,10 @@ const MEMORY: u8 = 4;
 const LINES: u8 = 5;
 /// a daemon with a standby for which this node was recruited, behind its id;
 const POSTING: u8 = 6;
-/// or that the channels of a daemon that is gone are closed for good.
+/// that the channels of a daemon that is gone are closed for good;
 const CLOSED: u8 = 7;
+/// or the last force that this node has signed for a daemon.
+const FORCE: u8 = 8;
 /// Under which name the log keeps what is needed.
 const HOLD: &str = "daemons";
 /// Bytes that are kept though nobody needs them, beside twice as many as are needed.
@@ -92,6 +95,7 @@ enum Key {
     Lines(DaemonId, u64),
     Posting(DaemonId),
     Closed(DaemonId),
+    Force(DaemonId),
 }
 
 /// What the log has, and what of it counts.
@@ -150,6 +154,7 @@ impl Index {
             }
             (&POSTING, rest) => Key::Posting(DaemonId(*rest.first_chunk()?)),
             (&CLOSED, rest) => Key::Closed(DaemonId(*rest.first_chunk()?)),
+            (&FORCE, rest) => Key::Force(DaemonId(*rest.first_chunk()?)),
             _ => return None,
         };
         self.newest.insert(key, (record.into(), place));
@@ -371,6 +376,25 @@ impl Store {
         if index.lingers(title) {
             _ = self.note(&mut index, Key::Closed(title.chain.id()), &closed(title));
         }
+    }
+
+    /// Keeps a force that this node is about to sign, instead of its last one for this daemon. `Ok`: that is durable.
+    pub(crate) async fn note_force(&self, id: DaemonId, force: Deed) -> Result<(), LogError> {
+        let (epoch, memory) = (force.epoch.to_le_bytes(), force.memory.to_le_bytes());
+        let record = [&[FORCE][..], &id.0, &epoch, &force.owner.0, &memory, &force.root.0].concat();
+        self.write(|index| self.note(index, Key::Force(id), &record)).await?.await?;
+        Ok(())
+    }
+
+    /// The last such one.
+    pub(crate) fn last_force(&self, id: DaemonId) -> Option<Deed> {
+        let index = self.index();
+        let (record, _) = index.newest.get(&Key::Force(id))?;
+        let (epoch, rest) = record.get(1 + id.0.len()..)?.split_first_chunk()?;
+        let (owner, rest) = rest.split_first_chunk()?;
+        let (memory, root) = rest.split_first_chunk()?;
+        let (epoch, memory) = (u64::from_le_bytes(*epoch), u64::from_le_bytes(*memory));
+        Some(Deed { epoch, owner: EntityId(*owner), memory, root: BlobId(*root.first_chunk()?) })
     }
 
     /// Keeps some lines of a daemon, up to the one with the number `last`, and none before `oldest` any more. They are durable with its next

@@ -82,6 +82,15 @@ impl Deed {
         Some(Self { epoch: (u64::from(forces) << 48) | (u64::from(lot) << 32) | 1, owner, memory, root })
     }
 
+    /// The same for an operator that has signed the force `last` before. That may still turn up, however late, so this one overrules it, too.
+    /// Only if it says the same and still overrules this epoch, it is that one again: so attempts that fail do not use up the forces.
+    pub fn forced_after(last: Self, over: u64, owner: EntityId, memory: u64, root: BlobId) -> Option<Self> {
+        if reign(last.epoch) > reign(over) && (last.owner, last.memory, last.root) == (owner, memory, root) {
+            return Some(last);
+        }
+        Self::forced(over.max(last.epoch), owner, memory, root)
+    }
+
     /// How often the daemon has moved since its birth, or since the last force.
     pub const fn moves(&self) -> u32 {
         (self.epoch as u32).saturating_sub(1)

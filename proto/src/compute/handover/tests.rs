@@ -329,3 +329,16 @@ fn an_owner_believes_only_itself_and_operators_that_the_daemon_has_gone_on() {
     let ends = [Effect::Yield(later), Effect::Cancel(to, 1), Effect::Failed(to, Failure::Overruled)];
     assert!(effects(&mut machine) == ends && machine.is_away());
 }
+
+#[test]
+fn a_force_overrules_the_last_one_of_its_operator_unless_it_is_that_one_again() {
+    let (high, low, root) = (EntityId([0xff; 32]), EntityId([0; 32]), BlobId([1; 32]));
+    let first = Deed::forced(5, high, 0, root).unwrap();
+    assert!(Deed::forced(5, low, 0, root).unwrap().epoch < first.epoch);
+    let second = Deed::forced_after(first, 5, low, 0, root).unwrap();
+    assert!(reign(second.epoch) > reign(first.epoch));
+    assert_eq!(Deed::forced_after(second, 5, low, 0, root), Some(second));
+    // It was used.
+    let third = Deed::forced_after(second, second.epoch, low, 0, root).unwrap();
+    assert!(reign(third.epoch) > reign(second.epoch));
+}
