@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 
 use net_sdk::channel::{Cursor, Item};
-use net_sdk::daemon::{Cx, Daemon, DaemonError, DaemonId, Event, Host, Hosted, Spawning, attend};
+use net_sdk::daemon::{Cx, Daemon, DaemonError, DaemonId, Event, Host, Hosted, Refusal, Spawning, attend};
 use net_sdk::rt;
 use serde::{Deserialize, Serialize};
 
@@ -507,4 +507,32 @@ fn a_held_daemon_deals_with_what_it_was_told_and_moves() {
         daemon.call::<(u64, u64)>(&()).await
     });
     assert_eq!(counts, Ok((told, 1)));
+}
+
+#[test]
+fn two_daemons_of_one_name_share_nothing_and_neither_takes_the_place_of_the_other() {
+    let mut all = Machines::new(&[""; 3]);
+    let _hosts = [1, 2].map(|at| hosts(&mut all, at));
+    let one = spawn(&mut all, 1, |it| it.reads("plant/*"));
+    let other = spawn(&mut all, 2, |it| it);
+    let (heard, mesh) = (listen(&mut all), all.node(0));
+    let [to_one, to_other] = [&one, &other].map(|it| mesh.daemon(it.id()));
+    let same = to_one.clone();
+    let counts = all.on(0, async move {
+        let plant = mesh.channel("plant/*").open().await.unwrap();
+        plant.publish("plant/7", &1).unwrap();
+        rt::sleep(secs(5)).await;
+        (same.call::<u64>(&1).await, to_other.call::<u64>(&2).await)
+    });
+    assert_eq!(counts, (Ok(1), Ok(0)));
+    let moved = all.on(1, async move {
+        let moved = one.move_to(id(2)).await;
+        one.stop().await.unwrap();
+        moved
+    });
+    assert_eq!(moved, Err(DaemonError::Move { to: id(2), why: Refusal::NameTaken.into() }));
+    assert!(all.on(0, async move { to_one.call::<u64>(&3).await }).is_err());
+    let mut heard = heard.lock().unwrap().clone();
+    heard.sort_unstable();
+    assert_eq!((heard, other.is_here()), (vec![Some(1), Some(2)], true));
 }
