@@ -382,6 +382,27 @@ fn a_daemon_of_another_kind_does_not_end_one_that_has_come_back() {
 }
 
 #[test]
+fn a_daemon_of_another_kind_does_not_go_on_with_one_that_is_stopped_or_elsewhere() {
+    let mut all = Machines::new(&[""; 2]);
+    let refused = |all: &mut Machines| {
+        let like = all.node(1).host::<Mute>("echo").durable();
+        let why = all.on(1, async { like.spawn().await.err() });
+        assert_eq!(why, Some(DaemonError::OtherKind { name: "echo".into(), kind: "Echo".into() }));
+    };
+    let (_heir, first) = (hosts(&mut all, 0), spawn(&mut all, 1, |it| it));
+    let daemon = first.id();
+    all.on(1, async move { first.stop().await.unwrap() });
+    refused(&mut all);
+    let again = spawn(&mut all, 1, |it| it);
+    assert_eq!(again.id(), daemon);
+    let _left = all.on(1, async move { again.move_to(id(0)).await.map(|()| again).unwrap() });
+    // With a seat, and without.
+    refused(&mut all);
+    restart(&mut all, 1);
+    refused(&mut all);
+}
+
+#[test]
 fn a_daemon_that_was_stopped_elsewhere_is_not_said_to_run() {
     let mut all = Machines::new(&[""; 3]);
     let (heir, daemon) = sent_away(&mut all);

@@ -424,6 +424,10 @@ struct Sum(u64);
 impl Daemon for Sum {
     const VERSION: u8 = 2;
 
+    fn kind() -> &'static str {
+        Total::kind()
+    }
+
     fn handle(&mut self, cx: &mut Cx, _: Event) {
         cx.answer(&self.0);
     }

@@ -113,6 +113,16 @@ pub enum DaemonError {
         /// and its id, for [`Mesh::daemon`](crate::Mesh::daemon).
         id: DaemonId,
     },
+    /// This node knows a durable daemon of that name which is of another [kind](super::Daemon::kind). Nothing has changed.
+    #[error(
+        "`{name}` is a durable daemon of the kind `{kind}`: take another name; or, if its type was only renamed, let `Daemon::kind` answer `{kind}`"
+    )]
+    OtherKind {
+        /// The daemon,
+        name: String,
+        /// and the kind that it has.
+        kind: String,
+    },
     /// A durable daemon that has left this node was spawned again, and no node that answers runs it. No second one was started.
     #[error(
         "`{name}` belongs to {host} and does not answer: let that node host its kind; if it was stopped, spawn it there, and name its creator with `operator`"

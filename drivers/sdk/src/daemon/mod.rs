@@ -110,7 +110,7 @@ pub trait Daemon: Default + Serialize + DeserializeOwned + Send + 'static {
     const THREADS: usize = 4;
 
     /// Names this code among nodes, in up to 32 bytes: a daemon moves to those that [host](crate::Mesh::hosts) its kind. It is the name of the
-    /// type, without its path and its parameters, unless you write this.
+    /// type, without its path and its parameters, unless you write this. Do so when you rename the type: a durable daemon keeps its kind.
     fn kind() -> &'static str {
         let path = std::any::type_name::<Self>().split('<').next().unwrap_or_default();
         path.rsplit("::").next().unwrap_or(path)

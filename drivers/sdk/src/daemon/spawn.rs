@@ -124,7 +124,7 @@ impl<D: Daemon> Spawning<D> {
     }
 
     /// Keeps its state in the directory of its node ([`MeshBuilder::dir`](crate::MeshBuilder::dir)). Whoever spawns a durable daemon of the same
-    /// name there again goes on with it. Without this the state ends with the daemon.
+    /// name and [kind](Daemon::kind) there again goes on with it; another kind gets [`DaemonError::OtherKind`]. Without this the state ends with the daemon.
     pub fn durable(mut self) -> Self {
         self.terms.is_durable = true;
         self
@@ -290,7 +290,9 @@ impl<D: Daemon> Spawning<D> {
         };
         let mut is_as_said = Ok(());
         // Only now nobody changes it.
-        let (title, past) = match known()? {
+        let stored = known()?;
+        stored.as_deref().map_or(Ok(()), |title| check_kind(title, &terms))?;
+        let (title, past) = match stored {
             Some(title) if title.standing.owns() => {
                 let terms = terms_again(&title, terms, mesh.id())?;
                 (Arc::new(Title { chain: title.chain.clone(), terms, standing: Standing::Here }), Past::Known)
@@ -352,6 +354,7 @@ fn terms_again(title: &Title, said: Terms, me: EntityId) -> Result<Terms> {
 fn is_renewed(seat: &Hosted, said: &Terms, me: EntityId) -> Result<bool> {
     let title = seat.handle.shared.title();
     if !title.standing.owns() {
+        check_kind(&title, said)?;
         return check_elsewhere(&title, said, me).map(|()| false);
     }
     if title.terms.kind != said.kind {
@@ -366,6 +369,14 @@ fn is_renewed(seat: &Hosted, said: &Terms, me: EntityId) -> Result<bool> {
         state.halted()?;
     }
     Ok(true)
+}
+
+/// Fails if other code is to go on with a daemon: that it can read the state does not make that its own.
+fn check_kind(Title { chain, terms, .. }: &Title, said: &Terms) -> Result<()> {
+    if terms.kind == said.kind {
+        return Ok(());
+    }
+    Err(DaemonError::OtherKind { name: chain.name().into(), kind: terms.kind.clone() })
 }
 
 /// Fails if something else is said of a daemon that has left than it had here.
