@@ -36,12 +36,13 @@ fn newest(words: &[Word], known: impl IntoIterator<Item = Chain>) -> Option<Chai
     words.iter().map(|word| word.chain.clone()).chain(known).max_by_key(|chain| chain.deed().epoch)
 }
 
+fn check_operator(mesh: &Mesh, of: &Chain) -> Result<()> {
+    if of.may_force(&mesh.id()) { Ok(()) } else { Err(DaemonError::NotOperator) }
+}
+
 /// Signs, as an operator, that a node with this memory goes on with this image, whoever owns the daemon by this chain, and whatever became
 /// of the forces that this node has signed before.
 async fn sign(mesh: &Mesh, over: &Chain, to: EntityId, memory: u64, root: BlobId) -> Result<Chain> {
-    if !over.may_force(&mesh.id()) {
-        return Err(DaemonError::NotOperator);
-    }
     let (id, epoch, store) = (over.id(), over.deed().epoch, mesh.inner.hosts.store().await?);
     let mut forces = mesh.inner.daemons.forces.lock().await;
     let deed = match store.as_ref().map_or_else(|| forces.get(&id).copied(), |store| store.last_force(id)) {
@@ -83,6 +84,7 @@ impl DaemonRef {
         }
         let kept = words.iter().filter_map(|word| Some((word.chain.deed(), word.node, word.keeps?))).max();
         let (given, to, memory) = kept.ok_or(DaemonError::NotFound(id))?;
+        check_operator(mesh, &over)?;
         let force = rt::enter(mesh.rt(), Box::pin(sign(mesh, &over, to, memory, given.root))).await?;
         let (epoch, request) = (force.deed().epoch, Request::Force(force));
         let failed = move |why: Failure| DaemonError::Move { to, why };
@@ -136,7 +138,7 @@ impl<D: Daemon> Spawning<D> {
         }
         let roster = &mesh.inner.daemons;
         let memory = store.as_ref().map_or_else(|| roster.memory(), |store| store.memory);
-        let chain = sign(&mesh, &over, mesh.id(), memory, root).await?;
+        check_operator(&mesh, &over)?;
         let claim = roster.claim(&name, None).await.map_err(|_| DaemonError::InUse { name: name.clone() })?;
         // Only now nobody changes what is stored under this name.
         let is_in_the_way = |it: &Title| it.chain.name() == name && it.standing != Standing::Gone;
@@ -144,6 +146,7 @@ impl<D: Daemon> Spawning<D> {
         if is_taken || titles::title(&mesh, id).await != own {
             return Err(DaemonError::InUse { name });
         }
+        let chain = sign(&mesh, &over, mesh.id(), memory, root).await?;
         let (title, is_kept) = (Arc::new(Title { chain, terms, standing: Standing::Here }), store.is_some());
         let plan = Plan { title: title.clone(), past: Past::Born(Box::new(image)), store, is_passing: false };
         let hosted = seat::start::<D>(&mesh, claim, plan);
