@@ -215,3 +215,59 @@ fn old_programs_keep_what_they_skip_for_an_updated_member_whose_snapshot_they_la
     let log = all.log(2);
     assert_eq!(all.on(2, count::<2, false>(log)), Ok(127));
 }
+
+/// The first version, by a program that has learnt to read [`NEW`].
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Unraised(u64);
+
+impl Fold for Unraised {
+    type Record = u64;
+    const NAME: &'static str = "count";
+    const VERSION: u8 = 1;
+    fn apply(&mut self, _: u64, _: Duration, more: u64) -> Result<(), String> {
+        self.0 += more;
+        Ok(())
+    }
+    fn decode(_: &[u8]) -> Result<u64, String> {
+        Ok(1)
+    }
+}
+
+#[test]
+fn an_update_that_did_not_raise_the_version_applies_what_the_old_program_could_not_read() {
+    let mut all = three(Machines::new(&[""; 3]));
+    let log = all.log(0);
+    all.on(0, async move { log.append(NEW).expect("room").await.expect("it is committed") });
+    let log = all.log(1);
+    assert_eq!(all.on(1, count::<1, false>(log)), Ok(3));
+    let new = fold::<Unraised>(&mut all, 1);
+    let found = all.on(1, async move {
+        let state = new.read().await.expect("there is a state");
+        (state.0, state.skipped().count())
+    });
+    assert_eq!(found, (4, 0));
+}
+
+#[test]
+fn a_state_names_the_records_that_old_programs_could_not_read_and_have_removed() {
+    let mut all = three(Machines::new(&[""; 4]));
+    let old = [0, 1, 2].map(|host| fold::<Count<1, false>>(&mut all, host));
+    let log = all.log(0);
+    let position = all.on(0, async move { log.append(NEW).expect("room").await.expect("it is committed") });
+    write(&mut all, 0, 100);
+    for (host, old) in (0..).zip(old) {
+        all.on(host, async move { old.close().await });
+    }
+    open(&mut all, 3..4);
+    // An updated member, and then a new one.
+    for host in [0, 3] {
+        let new = fold::<Count<2, false>>(&mut all, host);
+        let found = all.on(host, async move {
+            let state = new.read().await.expect("there is a state");
+            let unreadable = state.skipped().filter(|skipped| skipped.is_unreadable());
+            unreadable.map(|skipped| (skipped.positions.start, skipped.positions.end)).collect::<Vec<_>>()
+        });
+        assert_eq!(found, [(position, position + 1)], "member {host}");
+        all.run_for(secs(2));
+    }
+}

@@ -89,6 +89,7 @@ pub const RECORD: u8 = 1;
 /// snapshots, its log keeps every record, and [`Folded::save`] fails.
 pub trait Fold: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static {
     /// What the log has, usually an `enum` of all changes. The log keeps them for a long time: only add variants, and only at the end.
+    /// Raise [`Self::VERSION`] with them if an older program may see the log, as on another member of a replicated one.
     type Record: Serialize + DeserializeOwned;
 
     /// Tells the folds of one log apart: 1 to 64 letters, digits, `-` and `_`.
@@ -107,7 +108,7 @@ pub trait Fold: Clone + Default + Serialize + DeserializeOwned + Send + Sync + '
     fn apply(&mut self, position: u64, time: Duration, record: Self::Record) -> Result<(), String>;
 
     /// Reads a record. Write your own for records that were not appended by [`Folded::append`] or [`Log::typed`] with version 1. An error
-    /// says why it cannot be read; it is then skipped.
+    /// says why it cannot be read; it is then skipped as [unreadable](Skipped::is_unreadable).
     fn decode(record: &[u8]) -> Result<Self::Record, String> {
         record_value(RECORD, 0, record).map_err(|error| match error {
             LogError::Value { why, .. } => why,

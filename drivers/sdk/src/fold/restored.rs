@@ -12,6 +12,8 @@ use crate::rt;
 
 /// How long the other members of a replicated log are waited for. Whether a voter that is away has the records, nobody can say.
 const PATIENCE: Duration = Duration::from_secs(3);
+/// So many ranges of unreadable records are tried again, each at the cost of a read. Those of a newer program are the newest.
+const RETRIED: usize = 16;
 
 /// Whether an older program made this snapshot.
 pub(super) fn is_older<F: Fold>(snapshot: &Snapshot) -> bool {
@@ -47,9 +49,9 @@ pub(super) async fn pass_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
         let Snapshot { progress, state, .. } = snapshot;
         *lacks = if log.shelf().is_some() {
             may_lack::<F>(snapshot)
-                || rt::timeout(PATIENCE, is_restored(log, progress)).await.unwrap_or(Ok(false))?
+                || rt::timeout(PATIENCE, is_restored::<F>(log, progress)).await.unwrap_or(Ok(false))?
         } else {
-            is_restored(log, progress).await?
+            is_restored::<F>(log, progress).await?
         };
         if *lacks && newest.is_none_or(|other| other.through() < progress.through()) {
             newest = Some(progress);
@@ -62,8 +64,7 @@ pub(super) async fn pass_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
         Entry::Lost { positions, .. } => !newest.has_skipped(positions),
         // An earlier version may have read it, and its state was migrated.
         Entry::Record(record) => {
-            !catch_unwind(AssertUnwindSafe(|| F::decode(&record.value).is_ok())).unwrap_or(false)
-                && !newest.has_skipped(&(record.position..record.position + 1))
+            !reads::<F>(&record.value) && !newest.has_skipped(&(record.position..record.position + 1))
         }
     };
     if finds(log, from..newest.next(), is_missed).await? {
@@ -78,12 +79,24 @@ pub(super) async fn pass_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
     Ok(())
 }
 
-/// Whether the log has a record that was skipped as damaged.
-async fn is_restored(log: &Log, progress: &Progress) -> Result<bool, LogError> {
+fn reads<F: Fold>(record: &[u8]) -> bool {
+    catch_unwind(AssertUnwindSafe(|| F::decode(record).is_ok())).unwrap_or(false)
+}
+
+/// Whether the log has a record that was skipped as damaged; or as unreadable, and this program reads it, though its version may be the same.
+async fn is_restored<F: Fold>(log: &Log, progress: &Progress) -> Result<bool, LogError> {
     let why = Gone::Damaged.to_string();
     let damaged: Vec<_> = progress.skipped().filter(|skipped| skipped.why == why).collect();
     for skipped in damaged {
         if finds(log, skipped.positions.clone(), |entry| matches!(entry, Entry::Record(_))).await? {
+            return Ok(true);
+        }
+    }
+    let unreadable: Vec<_> = progress.skipped().filter(|skipped| skipped.is_unreadable()).collect();
+    for skipped in unreadable.into_iter().rev().take(RETRIED) {
+        let first = skipped.positions.start;
+        let is_read = |entry: &Entry| matches!(entry, Entry::Record(record) if reads::<F>(&record.value));
+        if finds(log, first..first + 1, is_read).await? {
             return Ok(true);
         }
     }

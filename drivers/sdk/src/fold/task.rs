@@ -14,7 +14,8 @@ use std::time::Duration;
 use async_channel::{Receiver, Sender};
 use async_lock::{RwLock, RwLockWriteGuardArc};
 use futures_util::FutureExt;
-use net_proto::fold::{Pace, Progress, Slots};
+use net_proto::bus::mesh::Entry as Events;
+use net_proto::fold::{Pace, Progress, Skipped, Slots};
 use net_shell::runtime::Runtime;
 
 use super::{Fold, FoldError, Held, Lock, Shared, files, last_words};
@@ -96,6 +97,8 @@ pub(super) struct Task<F: Fold> {
     pace: Pace,
     /// The other members are to get a snapshot of this version soon. Else theirs stand in for records that only this one can read.
     is_updated: bool,
+    /// It was told that the state lacks records which could not be read.
+    has_warned: bool,
     now: Lock<F>,
     /// Records at which the code that applies them panicked, and why.
     panics: BTreeMap<u64, String>,
@@ -144,6 +147,7 @@ impl<F: Fold> Task<F> {
             pause: PAUSES.0,
             pace: Pace::default(),
             is_updated: false,
+            has_warned: false,
             panics: BTreeMap::new(),
             end: FoldError::Log(LogError::Closed),
             _running: running,
@@ -309,7 +313,23 @@ impl<F: Fold> Task<F> {
         self.hold(Some(if self.folder.is_some() { self.slots.hold() } else { progress.next() }));
         // The snapshot tells of the others.
         self.panics = self.panics.split_off(&progress.next());
+        self.warn_of_unreadable(&progress);
         Ok(progress)
+    }
+
+    /// Says once that the state may differ from those of other members, whichever program it was that could not read a record.
+    fn warn_of_unreadable(&mut self, progress: &Progress) {
+        if self.has_warned || self.shared.log.shelf().is_none() {
+            return;
+        }
+        let Some(Skipped { positions, why }) = progress.skipped().find(|it| it.is_unreadable()) else {
+            return;
+        };
+        self.has_warned = true;
+        tracing::warn!(
+            fold = F::NAME, ?positions, %why,
+            "the state lacks records that could not be read, and differs from that of a member which can: update this program if it is older. `skipped()` names them"
+        );
     }
 
     /// From where on the log has to keep its records.
@@ -347,6 +367,7 @@ impl<F: Fold> Task<F> {
         let position = record.position;
         self.pace.hidden(position.saturating_sub(held.progress.through() + 1));
         self.pace.record(record.value.len() + if self.folder.is_none() { AROUND } else { 0 });
+        let mut is_unreadable = false;
         let applied = match self.panics.get(&position) {
             Some(why) => {
                 // Should there be another one, the state goes on from here.
@@ -356,7 +377,11 @@ impl<F: Fold> Task<F> {
             None => {
                 let state = &mut held.state;
                 let apply = AssertUnwindSafe(|| {
-                    let value = F::decode(&record.value)?;
+                    let value = F::decode(&record.value).map_err(|why| {
+                        // The events of channels and of the bus are for no fold.
+                        is_unreadable = !record.value.starts_with(Events::PREFIX);
+                        if is_unreadable { format!("{}{why}", Skipped::UNREADABLE) } else { why }
+                    })?;
                     state.apply(position, record.time, value)
                 });
                 catch_unwind(apply).map_err(|panic| {
@@ -372,6 +397,9 @@ impl<F: Fold> Task<F> {
                 tracing::debug!(fold = F::NAME, position, %why, "a record was skipped");
                 held.progress.skip(position..position + 1, &why);
             }
+        }
+        if is_unreadable {
+            self.warn_of_unreadable(&held.progress);
         }
         Ok(())
     }

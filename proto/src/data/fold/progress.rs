@@ -22,6 +22,17 @@ pub struct Skipped {
     pub why: String,
 }
 
+impl Skipped {
+    /// How the reason begins if the program could not decode the records.
+    pub const UNREADABLE: &'static str = "it cannot be read: ";
+
+    /// Whether the program that skipped them could not decode them, as when a newer one has appended them. A state that was computed
+    /// by that one has them.
+    pub fn is_unreadable(&self) -> bool {
+        self.why.starts_with(Self::UNREADABLE)
+    }
+}
+
 /// What became of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
