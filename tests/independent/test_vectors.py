@@ -215,6 +215,36 @@ class Vectors(unittest.TestCase):
         }
         self.same("Catalogue", made)
 
+    def test_reads(self):
+        def read(wait: int, stands: list[bytes], names: list[bytes]) -> bytes:
+            frame = b"\4" + little(7, 8) + little(500, 4) + little(1 << 20, 4) + bytes([wait])
+            frame += varint(len(stands)) + b"".join(little(shard, 2) + it for shard, it in enumerate(stands))
+            return frame + varint(len(names)) + b"".join(map(lengthy, names))
+
+        at, age, names = little(4, 8) + little(17, 8), varint(1_500_000), [b"plant/*"]
+        made = {
+            "oldest, at": read(0, [b"\0", b"\1" + at], []),
+            "the last": read(1, [b"\2" + varint(2) + age], names),
+            "since": read(2, [b"\3" + age], names),
+            "amid the last": read(2, [b"\4" + varint(2) + at + varint(70)], names),
+            "waited": read(2, [b"\5" + varint(2) + age + varint(300)], names),
+            "waited, always": read(2, [b"\5" + varint(0) + varint(2**62 - 1) + varint(300)], names),
+            "for a guest": read(2, [b"\0"], [*names, b"**"]),
+        }
+        self.same("Reads", made)
+
+    def test_submissions(self):
+        def submit(condition: bytes, producer: int) -> bytes:
+            records = logs.run(producer, 9, 1, [(10**9, b"one"), (10**9 + 5, b"two")])
+            return bytes([10]) + little(5, 8) + condition + records
+
+        made = {
+            "always": submit(b"\0", 0xA7),
+            "latest": submit(b"\1" + little(2**64 - 1, 8), 0xA7),
+            "named": submit(b"\2" + little(9, 8), 2**63 + 0x33),
+        }
+        self.same("Submissions", made)
+
     def test_groups_of_readers(self):
         def head(kind: int, number: int) -> bytes:
             return bytes([kind]) + little(number, 8)

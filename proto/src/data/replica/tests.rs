@@ -419,6 +419,25 @@ fn frames_are_as_their_page_says() {
     }
 }
 
+#[test]
+fn submissions_are_as_their_page_says() {
+    let run = crate::log::samples().into_iter().flat_map(|content| content.runs).next().expect("a run");
+    let submit = |producer, last, is_named| {
+        let mut run = run.clone();
+        run.producer.0 = producer;
+        let message = Message::Submit(5, Submission { run, last, is_named });
+        let bytes = message.to_vec();
+        assert_eq!(Message::decode_exact(&bytes), Ok(message));
+        hex(&bytes)
+    };
+    let values = [
+        ("always", submit(0xa7, None, false)),
+        ("latest", submit(0xa7, Some(u64::MAX), false)),
+        ("named", submit(NAMED | 0x33, Some(9), true)),
+    ];
+    check("Submissions", &values);
+}
+
 /// A log as a list of terms, and its outline.
 fn outline(terms: &[u64], gone: usize) -> Outline {
     let mut outline = Outline::default();

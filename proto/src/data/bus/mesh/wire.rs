@@ -708,6 +708,29 @@ mod tests {
     }
 
     #[test]
+    fn reads_are_as_their_page_says() {
+        let (at, age, plant) = (Position::new(4, 17), 1_500_000, &["plant/*"][..]);
+        let read = |until, stands: &[Stand], names: &[&str]| {
+            let from = (0..).zip(stands.iter().copied()).collect();
+            let names = names.iter().copied().map(String::from).collect();
+            let frame = Frame::Read { call: 7, events: 500, bytes: 1 << 20, until, from, names };
+            let bytes = frame.to_vec();
+            assert_eq!(Frame::decode_exact(&bytes), Ok(frame));
+            hex(&bytes)
+        };
+        let values = [
+            ("oldest, at", read(Until::Now, &[Stand::Oldest, Stand::At(at)], &[])),
+            ("the last", read(Until::Some, &[Stand::Last(2, age)], plant)),
+            ("since", read(Until::Cancelled, &[Stand::Since(age)], plant)),
+            ("amid the last", read(Until::Cancelled, &[Stand::Rest(2, at, 70)], plant)),
+            ("waited", read(Until::Cancelled, &[Stand::Waited(2, age, 300)], plant)),
+            ("waited, always", read(Until::Cancelled, &[Stand::Waited(0, Stand::ALWAYS, 300)], plant)),
+            ("for a guest", read(Until::Cancelled, &[Stand::Oldest], &["plant/*", FOR_GUEST])),
+        ];
+        check("Reads", &values);
+    }
+
+    #[test]
     fn frames_of_groups_are_as_their_page_says() {
         let names = ["TAKE", "LENT", "LENT, lost", "TOOK, done", "TOOK, later", "TOOK, goes on"];
         let frames = samples().split_off(14);
