@@ -138,9 +138,10 @@ fn show(mesh: &Mesh, name: &str, answers: &Answers, output: Output) -> Result<()
         };
         let (lag, time) = member.map_or((None, None), |member| (member.lag, member.lag_time));
         let is_full = own.is_some_and(|own| own.is_full);
+        let aside = own.map(|own| own.aside);
         members.push(json!({
             "id": node.to_string(), "name": visit::name(mesh, node), "role": role, "answers": own.is_some(),
-            "committed": own.map(|own| own.committed), "full": is_full,
+            "committed": own.map(|own| own.committed), "full": is_full, "aside": aside,
             "lag_records": lag, "lag_seconds": time.map(|time| time.as_secs_f64()),
         }));
         let mut says = vec![match (lag, time, own) {
@@ -153,6 +154,7 @@ fn show(mesh: &Mesh, name: &str, answers: &Answers, output: Output) -> Result<()
         }];
         says.extend(own.is_none().then(|| "does not answer".into()));
         says.extend(is_full.then(|| "its disk is full".into()));
+        says.extend(aside.filter(|n| *n > 0).map(|n| format!("{} set aside", several(n, "record"))));
         says.extend((status.preferred == Some(node)).then(|| "preferred".into()));
         rows.push((visit::shown(mesh, node), format!("{role:8}  {}", says.join(", "))));
     }
