@@ -258,9 +258,12 @@ fn a_state_names_the_records_that_old_programs_could_not_read_and_have_removed()
     for (host, old) in (0..).zip(old) {
         all.on(host, async move { old.close().await });
     }
+    all.crash(1);
+    all.start(1);
+    open(&mut all, 1..2);
     open(&mut all, 3..4);
     // An updated member, and then a new one.
-    for host in [0, 3] {
+    for host in [1, 3] {
         let new = fold::<Count<2, false>>(&mut all, host);
         let found = all.on(host, async move {
             let state = new.read().await.expect("there is a state");
