@@ -254,6 +254,25 @@ fn a_leader_that_hears_nobody_is_replaced_though_its_lanes_are_full() {
 }
 
 #[test]
+fn a_hand_over_that_fails_holds_up_records_for_as_long_as_the_limits_say() {
+    for (least, gaps) in [(200 * MS, 100 * MS..400 * MS), (900 * MS, 800 * MS..1_100 * MS)] {
+        let mut all = Machines::new(&[""; 3]);
+        all.open(0..3, |log| log.voters([0, 1, 2].map(id)).timeouts(least, secs(60)));
+        (0..3).for_each(|host| _ = all.append(host));
+        let before = all.status(0);
+        let leader = (0..3).find(|host| before.leader == Some(id(*host))).expect("somebody leads");
+        let (next, log) = ((leader + 1) % 3, all.log(leader));
+        all.world.partition(&[next], &[leader, (leader + 2) % 3], true);
+        let asked = all.world.now();
+        all.begin(leader, async move { _ = rt::timeout(10 * MS, log.elect(id(next))).await });
+        all.run_for(10 * MS);
+        all.append(leader);
+        let gap = all.world.now() - asked;
+        assert!(gaps.contains(&gap), "{gap:?} with at least {least:?}");
+    }
+}
+
+#[test]
 fn a_leader_is_elected_where_every_disk_takes_seconds() {
     let mut all = Machines::new(&[""; 3]);
     all.open(0..3, |log| log.replicas(3));
