@@ -149,7 +149,12 @@ mod tests {
         }
         // Neither by a grant of his own making does he get further, nor by lending that of the root.
         let lent = named(&liar).void(&made, now, Over::Everything).unwrap();
-        assert_eq!([deep, lent].map(|said| book.offer(now, said)), [Offer::Full; 2]);
+        assert_eq!([deep.clone(), lent].map(|said| book.offer(now, said)), [Offer::Full; 2]);
+        // A key that a guard names has room, whoever let it in.
+        book.name(made.id());
+        let Offer::Check { number: check, .. } = book.offer(now, deep.clone()) else { panic!("no room") };
+        book.checked(check, true);
+        assert_eq!(book.get(&deep.slot()), Some(&deep));
         let deputy = Identity::from_seed(&[7; 32]);
         let passed_on = honest.grant(deputy.id()).join().hops(1).under(&named(&honest)).issue(unix).unwrap();
         for (by, held) in [(&honest, named(&honest)), (&deputy, passed_on)] {

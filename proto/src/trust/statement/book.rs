@@ -15,7 +15,7 @@ pub const MAX_ISSUER: usize = MAX_MESH + (64 << 10);
 pub const MAX_ROOT: usize = 4 << 20;
 /// Most bytes that are kept in all, with what each takes beside them; the root of a mesh has [`MAX_ROOTED`] beside that.
 pub const MAX_BOOK: usize = 64 << 20;
-/// In a mesh with a root so much of that is for the voids of those whom the root named. Each of them takes 562 KiB at most.
+/// So much of that is for the voids of those whom the root or a guard named. Each of them takes 562 KiB at most.
 const FOR_VOIDS: usize = 8 << 20;
 /// All below one of those may use so much of that together.
 const FOR_DEEPER: usize = 256 << 10;
@@ -178,10 +178,10 @@ impl Book {
         self.guards.insert(key)
     }
 
-    /// Whether it is a void of a key that a guard [names](Self::name), or one that brings what the root gave its issuer, and nothing else.
-    /// Members can make any number of issuers, but not of these.
+    /// Whether it is a void of a key that a guard [names](Self::name), whatever it brings, or one that brings what the root gave its issuer,
+    /// and nothing else. Members can make any number of issuers, but not of these.
     pub fn is_named(&self, said: &Statement) -> bool {
-        self.is_bare(said) && self.guards.contains(&said.issuer)
+        (self.is_bare(said) || self.stands_alone(said)) && self.guards.contains(&said.issuer)
             || self.top(said).is_some_and(|(_, depth)| depth == 1)
     }
 
@@ -449,8 +449,8 @@ impl Book {
     }
 
     /// Whoever is known may always say the same again. The root may say anything, within a limit of its own: otherwise somebody who fills the
-    /// book would keep others from hearing that he was revoked. For the same reason he cannot take the room of those whom the root named,
-    /// nor the share of those below another one of them.
+    /// book would keep others from hearing that he was revoked. For the same reason he cannot take the room of those whom the root or a
+    /// guard named, nor the share of those below another one whom the root named.
     fn has_room(&self, statement: &Statement) -> bool {
         if self.rooted && statement.issuer.0 == self.mesh.0 {
             return true;
@@ -463,7 +463,7 @@ impl Book {
         let before = self.slots.get(&statement.slot()).map_or(0, |entry| entry.bytes + EACH);
         let has_share = |top: EntityId| self.deeper.get(&top).unwrap_or(&0) + bytes + EACH <= FOR_DEEPER;
         let has_own = self.is_named(statement) || self.above(statement).is_some_and(has_share);
-        let most = if self.rooted && !has_own { MAX_BOOK - FOR_VOIDS } else { MAX_BOOK };
+        let most = if has_own { MAX_BOOK } else { MAX_BOOK - FOR_VOIDS };
         bytes + EACH <= before || self.bytes + self.slots.len() * EACH + bytes + EACH - before <= most
     }
 

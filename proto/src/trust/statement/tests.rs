@@ -370,3 +370,25 @@ fn made_up_keys_push_out_no_void_and_keep_out_none_of_a_member_or_a_guard() {
     }
     book.invariants();
 }
+
+#[test]
+fn without_a_root_a_full_book_has_room_for_the_voids_of_a_key_in_a_guard() {
+    let mesh = (0..=u8::MAX).map(|n| MeshId([n; 32])).find(|mesh| mesh.root().is_none()).unwrap();
+    let (mut book, mut number) = (Book::new(mesh), 0_u32);
+    let void = Issuer::new(mesh, who(2)).issue(NOW, VOID, b"", 60, b"").unwrap();
+    for len in [MAX_BODY, 0] {
+        loop {
+            number += 1;
+            let mut said = Statement { kind: NODE, body: alloc::vec![0; len], ..void.clone() };
+            said.issuer.0[..4].copy_from_slice(&number.to_le_bytes());
+            let Offer::Check { number: check, .. } = book.offer(NOW, said) else { break };
+            book.checked(check, true);
+        }
+    }
+    assert_eq!(book.offer(NOW, void.clone()), Offer::Full);
+    book.name(void.issuer);
+    let Offer::Check { number: check, .. } = book.offer(NOW, void.clone()) else { panic!("no room") };
+    book.checked(check, true);
+    assert_eq!(book.get(&void.slot()), Some(&void));
+    book.invariants();
+}
