@@ -282,6 +282,9 @@ fn without_a_root_no_grant_makes_an_offer_count() {
         rt::sleep(secs(2)).await;
         let plant = b.channel("plant/*").open().await.unwrap();
         rt::sleep(secs(2)).await;
+        let here = a.may(b.id(), Right::Host, "plant/*").await.unwrap();
+        let asked = b.connect(a.id()).await.unwrap().may(Right::Host, "plant/*").await.unwrap();
+        assert_eq!([here, asked], [Err(No::NoRoot); 2]);
         let diary = a.subscribe("plant/*").await.map(listen).unwrap_or_default();
         plant.publish("plant/7", &1).unwrap();
         rt::sleep(secs(2)).await;

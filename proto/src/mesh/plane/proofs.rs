@@ -7,7 +7,7 @@ mod tests;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
-use crate::authority::{Grant, Guard, MAX_SHOWN, No, SHOWABLE};
+use crate::authority::{Grant, Guard, MAX_SHOWN, No, Right, SHOWABLE};
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
 use crate::identity::EntityId;
 use crate::lane::{Effects, Job, Lane, LaneSpec, Verdict};
@@ -351,7 +351,9 @@ impl Proofs {
                 Ask::Host(who, name, joined) => {
                     let joined = Grant::decode_exact(&joined).ok();
                     let answer = fx.authority().map_or(Ok(Micros::MAX), |authority| {
-                        authority.takes_offer(wall, &who, &name, joined.as_ref())
+                        // Without a root nobody looked at who signed it.
+                        let joined = joined.as_ref().filter(|_| authority.is_rooted());
+                        authority.may(wall, &who, Right::Host, &name, joined)
                     });
                     events.push_back(Event::May { call, answer });
                 }

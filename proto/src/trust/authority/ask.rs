@@ -76,7 +76,12 @@ impl Asker<'_> {
             return Ok(Micros::MAX);
         }
         let bears = if right == Right::Bear { None } else { self.bears(&guard.open_to) };
-        match (bears, self.granted(right, part, counts)) {
+        let mut granted = self.granted(right, part, counts);
+        if right == Right::Host && self.authority.root.is_none() {
+            // Nobody would look at its offers again when the grant ends.
+            granted = granted.and(Err(No::NoRoot));
+        }
+        match (bears, granted) {
             (Some(bears), granted) => Ok(granted.map_or(bears, |granted| granted.max(bears))),
             (None, granted) => granted,
         }

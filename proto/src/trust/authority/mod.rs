@@ -110,11 +110,14 @@ pub enum No {
     /// Too many grants of that node were worth nothing of late.
     #[error("too many invalid grants were shown: try again in a minute")]
     Throttled,
+    /// The grant would do, but it is to host, and the mesh has no root.
+    #[error("without a root no grant gives the right to host: the guard has to name the node itself")]
+    NoRoot,
 }
 
 impl No {
     /// In the order in which grants are tested: of several reasons the last one says what to do.
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Missing,
         Self::Stranger,
         Self::Untrusted,
@@ -125,6 +128,7 @@ impl No {
         Self::Early,
         Self::Expired,
         Self::Throttled,
+        Self::NoRoot,
     ];
 
     /// The one with this number.
@@ -427,19 +431,6 @@ impl Authority {
         shown: Option<&Grant>,
     ) -> Result<Micros, No> {
         Asker { authority: self, now, who, shown: &self.all(who, shown) }.may(right, name)
-    }
-
-    /// Whether this node takes what somebody offers under a name, who `joined` by this grant. Without a root no grant counts: nobody looked
-    /// at who signed that one, and nobody would look at the offers again when one ends.
-    pub(crate) fn takes_offer(
-        &self,
-        now: Micros,
-        who: &EntityId,
-        name: &str,
-        joined: Option<&Grant>,
-    ) -> Result<Micros, No> {
-        let shown = if self.is_rooted() { self.all(who, joined) } else { Vec::new() };
-        Asker { authority: self, now, who, shown: &shown }.may(Right::Host, name)
     }
 
     /// What a node shows now and showed, and what was told of it.

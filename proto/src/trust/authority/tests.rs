@@ -464,10 +464,10 @@ fn what_cannot_be_granted_says_why() {
     assert_eq!(long.to_string(), "the name has 65 bytes, and at most 64 are allowed");
     let many = (0..7).fold(granting().join(), |granting, _| granting.bear(&"a".repeat(64))).issue(at(NOW));
     assert_eq!(many, Err(GrantError::TooLong(626, 512)));
-    for number in 1..=10 {
+    for number in 1..=11 {
         assert_eq!(No::from_number(number).map(|no| no as u16), Some(number));
     }
-    assert_eq!((No::from_number(0), No::from_number(11)), (None, None));
+    assert_eq!((No::from_number(0), No::from_number(12)), (None, None));
 }
 
 #[test]
