@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use net_proto::codec::Wire;
 use net_proto::statement::{Slot, VOID};
 use net_sdk::channel::{Item, Subscription};
-use net_sdk::{Grant, Guard, Identity, Mesh, No, Right, rt};
+use net_sdk::{Error, Grant, Guard, Identity, Mesh, No, Right, rt};
 use net_sim::{LinkConfig, World, WorldConfig, check, ensure};
 
 use crate::common::secs;
@@ -401,29 +401,67 @@ fn the_revoked_does_not_choose_the_grant_that_a_void_brings() {
 }
 
 /// A deputy (3) below 7 revokes a member (5) by its id. That one shows the deputy's statement below a grant of its friend (4).
+async fn rechained(deputy_runs: bool) -> Verdict {
+    let office = office().await;
+    let first = id(1).grant(id(7).id()).join().hops(2).issue(rt::unix()).unwrap();
+    let held = id(7).grant(id(3).id()).join().hops(1).under(&first).issue(rt::unix()).unwrap();
+    let at = if deputy_runs { member(&office, 3, &held).await } else { office.clone() };
+    rt::sleep(secs(1)).await;
+    let top = id(1).grant(id(4).id()).join().hops(2).issue(rt::unix()).unwrap();
+    let a = member(&office, 4, &top).await;
+    let honest = id(3).grant(id(5).id()).join().under(&held).issue(rt::unix()).unwrap();
+    let lent = lends(&top, &id(3));
+    let node = member(&office, 5, &put_below(&honest, &held, &lent)).await;
+    rt::sleep(secs(3)).await;
+    let unproven = Err(Error::Unproven { by: id(3).id() });
+    assert_eq!(at.revoke(&id(3), node.id()).await.map(drop), unproven);
+    assert_eq!(at.revoke_under(&id(3), &first, node.id()).await.map(drop), unproven, "it is another's");
+    assert!(at.may(node.id(), Right::Join, "").await.unwrap().is_ok(), "nothing was said");
+    let mut revoked = at.revoke_under(&id(3), &held, node.id()).await.unwrap();
+    while revoked.next().await.is_some() {}
+    assert!(revoked.out().contains(&id(5).id()));
+    _ = node.shutdown().await;
+    crowd(&a, &top, &lent, Slot::of(&id(3).id(), VOID, &id(5).id().0)).await;
+    let _back = Mesh::builder().identity(id(5)).join(&office.invite()).grant(&honest).start().await;
+    rt::sleep(secs(10)).await;
+    let may = office.may(id(5).id(), Right::Join, "").await.unwrap();
+    holds(may.is_err(), format!("a member again: {may:?}"))
+}
+
+/// The first statement of a grant that was made under `held`, below another grant. Both have two statements.
+fn put_below(grant: &Grant, held: &Grant, other: &Grant) -> Grant {
+    let bytes = grant.to_vec();
+    let first = &bytes[..bytes.len() - (held.to_vec().len() - 1)];
+    Grant::decode_exact(&[first, &other.to_vec()[1..]].concat()).unwrap()
+}
+
 #[test]
 fn a_deputy_that_runs_revokes_by_the_grant_by_which_it_joined() {
-    run("rechained", || async {
+    run("rechained", || rechained(true));
+}
+
+#[test]
+fn a_deputy_that_is_no_node_revokes_by_its_own_grant() {
+    run("rechained_without_a_node", || rechained(false));
+}
+
+/// The deputy (3) is a member by a grant of 4 that is as short as its own, and newer: a node takes such a one when its own has ended.
+#[test]
+fn a_void_brings_the_grant_that_was_handed_in_and_not_the_one_that_its_issuer_shows() {
+    run("handed_in", || async {
         let office = office().await;
         let first = id(1).grant(id(7).id()).join().hops(2).issue(rt::unix()).unwrap();
         let held = id(7).grant(id(3).id()).join().hops(1).under(&first).issue(rt::unix()).unwrap();
-        let deputy = member(&office, 3, &held).await;
+        let honest = id(3).grant(id(5).id()).join().under(&held).issue(rt::unix()).unwrap();
         rt::sleep(secs(1)).await;
         let top = id(1).grant(id(4).id()).join().hops(2).issue(rt::unix()).unwrap();
-        let a = member(&office, 4, &top).await;
-        let honest = id(3).grant(id(5).id()).join().under(&held).issue(rt::unix()).unwrap();
-        let lent = lends(&top, &id(3));
-        let bytes = honest.to_vec();
-        let leaf = &bytes[..bytes.len() - (held.to_vec().len() - 1)];
-        let bent = Grant::decode_exact(&[leaf, &lent.to_vec()[1..]].concat()).unwrap();
-        let node = member(&office, 5, &bent).await;
+        let (a, lent) = (member(&office, 4, &top).await, lends(&top, &id(3)));
+        let deputy = member(&office, 3, &lent).await;
         rt::sleep(secs(3)).await;
-        assert_eq!(deputy.grant_of(deputy.id()), Some(held));
-        let mut revoked = deputy.revoke(&id(3), id(5).id()).await.unwrap();
+        let mut revoked = office.revoke_grant(&id(3), &honest).await.unwrap();
         while revoked.next().await.is_some() {}
-        assert!(revoked.out().contains(&id(5).id()));
-        _ = node.shutdown().await;
-        crowd(&a, &top, &lent, Slot::of(&id(3).id(), VOID, &id(5).id().0)).await;
+        _ = deputy.shutdown().await;
+        crowd(&a, &top, &lent, Slot::of(&id(3).id(), VOID, &honest.name())).await;
         let _back = Mesh::builder().identity(id(5)).join(&office.invite()).grant(&honest).start().await;
         rt::sleep(secs(10)).await;
         let may = office.may(id(5).id(), Right::Join, "").await.unwrap();

@@ -84,6 +84,10 @@ impl From<Error> for Failure {
                 Self::new(Code::Unreachable, &error).remedy("is the name right, and does this machine reach a name server?")
             }
             Error::NotTheirs { .. } => Self::new(Code::Refused, &error),
+            Error::Unproven { by } => {
+                Self::new(Code::Refused, format_args!("{by} is no longer a member by the grant that it was started with"))
+                    .remedy("start it with --grant and a new one that may be passed on, or revoke with --root FILE")
+            }
             Error::NoGrant { why: No::Early | No::NoClock, .. } => Self::new(Code::Refused, &error),
             Error::NoGrant { id, name, .. } => {
                 let bear = if name.is_empty() { String::new() } else { format!(" --bear {name}") };

@@ -220,8 +220,8 @@ pub async fn revoke(args: args::Revoke, config: &Config, output: Output) -> Resu
     let dir = state::dir(args.dir.or_else(|| config.dir.clone()))?;
     let door = door(root.as_ref(), args.to.as_deref(), &dir, output).await?;
     // As somebody of its own: two with one identity would end each other's associations, and this may take a while.
-    let (by, visitor) = match root {
-        Some(root) => (root.clone(), Mesh::builder().root(&root)),
+    let (by, held, visitor) = match root {
+        Some(root) => (root.clone(), None, Mesh::builder().root(&root)),
         None => {
             let host = Resident::of(&dir).await?;
             if door.mesh.id.root().is_some() && !host.lets_in(&door.mesh.id, rt::unix()) {
@@ -230,10 +230,11 @@ pub async fn revoke(args: args::Revoke, config: &Config, output: Output) -> Resu
                 return Err(Failure::new(Code::Refused, what)
                     .remedy("who has the key of the root does, with --root FILE"));
             }
-            (host.identity().clone(), Mesh::builder().beside(&host))
+            let held = host.revokes_under(&door.mesh.id, rt::unix()).cloned();
+            (host.identity().clone(), held, Mesh::builder().beside(&host))
         }
     };
-    let (by, is_root, through) = (&by, args.root.is_some(), door.ticket.entity);
+    let (by, held, is_root, through) = (&by, held.as_ref(), args.root.is_some(), door.ticket.entity);
     say(visitor, &door, config, |mesh| async move {
         let (node, mut revoked) = if args.older {
             older(&mesh, by, &args.node, through, output).await?
@@ -250,7 +251,10 @@ pub async fn revoke(args: args::Revoke, config: &Config, output: Output) -> Resu
             // What they say of themselves is forgotten with them.
             let names: BTreeMap<_, _> =
                 mesh.nodes().into_iter().map(|id| (id, visit::shown(&mesh, id))).collect();
-            let revoked = mesh.revoke(by, node).await?;
+            let revoked = match held {
+                Some(held) => mesh.revoke_under(by, held, node).await?,
+                None => mesh.revoke(by, node).await?,
+            };
             let out = revoked.out();
             let others = out.iter().filter(|id| **id != node).filter_map(|id| names.get(id));
             let others: Vec<_> = others.map(String::as_str).collect();

@@ -69,14 +69,22 @@ pub enum Error {
         why: No,
     },
     /// Whoever revokes may not end that a node is in the mesh.
-    #[error("{by} cannot revoke {node}: {}", whose(.granted))]
+    #[error("{by} cannot revoke {node}: {granted} let it in, and can, as the root of the mesh can")]
     NotTheirs {
         /// Who revokes.
         by: EntityId,
         /// Whom.
         node: EntityId,
-        /// Who let that one in, who can. `None`: that is not known here, nor any grant that `by` may have passed on.
-        granted: Option<EntityId>,
+        /// Who let that one in, who can.
+        granted: EntityId,
+    },
+    /// Whoever revokes a node is not the root, and has not shown by which grant it lets others in.
+    #[error(
+        "{by} has not shown that it may let nodes in: call `revoke_under` with the grant that it was given for that, or have the root of the mesh revoke"
+    )]
+    Unproven {
+        /// Who revokes.
+        by: EntityId,
     },
     /// The configuration contradicts itself.
     #[error("configuration: {0}")]
@@ -151,13 +159,6 @@ fn wish(name: &str) -> String {
 }
 
 /// Who can revoke somebody.
-fn whose(granted: &Option<EntityId>) -> String {
-    match granted {
-        Some(who) => format!("{who} let it in, and can, as the root of the mesh can"),
-        None => "only the root of the mesh can, and who let it in by a grant that may be passed on".into(),
-    }
-}
-
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)

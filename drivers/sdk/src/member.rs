@@ -9,6 +9,7 @@ use net_proto::codec::Wire;
 use net_proto::identity::{EntityId, Identity, MeshId};
 use net_proto::mesh::says::{MAX_SUBNETS, subnet};
 use net_proto::mesh::{Ask, Command, Event, MeshPlane, held as held_in};
+use net_proto::statement::Statement;
 use net_proto::storage::Storage;
 use net_shell::storage::state::{Files, StateError};
 
@@ -190,15 +191,20 @@ impl Mesh {
         }
     }
 
+    /// The grant that a node itself says it joined by; not what a gateway tells of it.
+    pub(crate) fn joined_by(&self, node: EntityId) -> Option<Grant> {
+        self.inner.known.read(|known| self.read_grant(&known.node(&node)?.proof))
+    }
+
     /// What counts of a grant by which somebody joined. By the rest he could make a revocation that rests on it one of another mesh.
     fn read_grant(&self, shown: &[u8]) -> Option<Grant> {
         Some(Grant::decode_exact(shown).ok()?.up_to(&EntityId(self.mesh_id().0)))
     }
 
     /// Ends the membership of a node, and all else that was granted to it or by it until now: whoever hears of it disconnects it, and
-    /// does not let it in any more. `by` is the root of the mesh, or whoever let that node in by a grant that [may be passed
-    /// on](crate::Granting::hops). A grant that is made later holds. If `by` is the root, the node counts in none of its
-    /// [guards](Mesh::guard_all) any more, also not in later ones.
+    /// does not let it in any more. `by` is the root of the mesh, or whoever let that node in by a grant of the root that [may be passed
+    /// on](crate::Granting::hops); a deputy further down calls [`Mesh::revoke_under`]. A grant that is made later holds.
+    /// If `by` is the root, the node counts in none of its [guards](Mesh::guard_all) any more, also not in later ones.
     ///
     /// `Ok`: this node acts on it, and its neighbours are being told. All nodes of a mesh know after moments, and [`Revoked`] says which of
     /// them do; who was away is told when it comes back. In a mesh with [subnets](crate::MeshBuilder::subnet) it then asks the gateways who
@@ -206,9 +212,24 @@ impl Mesh {
     ///
     /// # Errors
     ///
-    /// [`Error::NotTheirs`] if somebody else let the node in, [`Error::Say`] if this node takes no part in the mesh, [`Error::Config`] if
-    /// that has no root.
+    /// [`Error::NotTheirs`] if somebody else let the node in, [`Error::Unproven`] if no such grant of the root for `by` is known here,
+    /// [`Error::Say`] if this node takes no part in the mesh, [`Error::Config`] if that has no root.
     pub async fn revoke(&self, by: &Identity, node: EntityId) -> Result<Revoked> {
+        self.revoke_node(by, None, node).await
+    }
+
+    /// As [`Mesh::revoke`], for any deputy: `held` is the grant [under](crate::Granting::under) which `by` lets others in. Pass the copy that
+    /// `by` was given, never one that another node shows: whoever stands above `by` in it has a say in how long the
+    /// revocation is remembered.
+    ///
+    /// # Errors
+    ///
+    /// As [`Mesh::revoke`]; [`Error::Unproven`] if `held` is not for `by` in this mesh, may not be passed on, or ended over a year ago.
+    pub async fn revoke_under(&self, by: &Identity, held: &Grant, node: EntityId) -> Result<Revoked> {
+        self.revoke_node(by, Some(held), node).await
+    }
+
+    async fn revoke_node(&self, by: &Identity, held: Option<&Grant>, node: EntityId) -> Result<Revoked> {
         let root = self.mesh_id().root().ok_or_else(|| {
             Error::Config(
                 "where the mesh has no root, whoever has its key is a member: give the others a new one"
@@ -224,33 +245,39 @@ impl Mesh {
         let given = below.filter(|held| by.id() == root && held.to() == node && held.by() == root);
         let granted = given.map(|held| held.since()).fold(granted, u64::max);
         let now = micros(self.inner.runtime.wall().unix).max(granted);
-        let held = if by.id() == root { None } else { Some(self.passed_on(by.id(), node, &grants)?) };
-        // The node chooses what it shows above the deputy's statement: a friend of it may have made that, and can revoke it. So unless
-        // that is the root's own word, the void brings it only if the deputy joined by nothing that will do.
-        let straight = held.clone().filter(|held| held.by() == root);
-        let mut said = self.void(by, now, Over::Node(node), straight)?;
-        if said.body.is_empty() && held.is_some() {
-            said = self.void(by, now, Over::Node(node), held)?;
-        }
+        let said = if by.id() == root {
+            self.void(by, now, Over::Node(node), None)?
+        } else {
+            self.void_of_deputy(by, held, now, node, &grants)?
+        };
         let rests = |id: &EntityId| self.grant_of(*id).is_some_and(|grant| grant.rests_on(&node, &by.id()));
         let joined = self.nodes().into_iter().filter(|id| *id == node || rests(id)).collect();
         self.end(&said, joined).await
     }
 
-    /// The grant by which `by` admitted a node that is a member by these grants. Without any, as the node may be away, the one by
-    /// which `by` could have done it.
-    fn passed_on(&self, by: EntityId, node: EntityId, grants: &[Grant]) -> Result<Grant> {
-        let own = || {
-            let own = self.inner.grant.as_ref()?;
-            if own.to() == by { Some(own.clone()) } else { own.passed_on_by(&by) }
-        };
-        let may = |grant: &Grant| grant.says().next().is_some_and(|says| says.hops > 0);
-        let grant = if grants.is_empty() {
-            self.grant_of(by).or_else(own).filter(may)
-        } else {
-            grants.iter().find_map(|grant| grant.passed_on_by(&by))
-        };
-        grant.ok_or_else(|| Error::NotTheirs { by, node, granted: grants.first().map(Grant::by) })
+    /// What a deputy says to revoke a node that is a member by these grants: none if it is away.
+    fn void_of_deputy(
+        &self,
+        by: &Identity,
+        held: Option<&Grant>,
+        now: u64,
+        node: EntityId,
+        grants: &[Grant],
+    ) -> Result<Statement> {
+        let id = by.id();
+        let above = |grant: &Grant| grant.passed_on_by(&id);
+        if let Some(other) = grants.first()
+            && !grants.iter().any(|grant| above(grant).is_some())
+        {
+            return Err(Error::NotTheirs { by: id, node, granted: other.by() });
+        }
+        // The node chooses what it shows above the deputy's statement: a friend of it may have made that, and can revoke it. Only what
+        // the root signed for the deputy itself is the same whoever shows it.
+        let own = self.inner.grant.as_ref();
+        let seen = grants.iter().chain(own).filter_map(above).chain(own.cloned()).chain(self.grant_of(id));
+        let straight = seen.filter(|grant| grant.by().0 == self.mesh_id().0);
+        let said = self.void(by, now, Over::Node(node), straight.chain(held.cloned()))?;
+        if said.body.is_empty() { Err(Error::Unproven { by: id }) } else { Ok(said) }
     }
 
     /// Has the plane of the mesh say something.

@@ -113,6 +113,15 @@ impl Resident {
         self.passes_on(mesh, unix).is_some()
     }
 
+    /// The grant [under which it revokes](crate::Mesh::revoke_under) those that it let in, at this time since 1970: one that may be passed
+    /// on, from the root itself or through the same deputies as the one that it was started with. Any deputy can hand another one to a
+    /// running node whose own has ended.
+    pub fn revokes_under(&self, mesh: &MeshId, unix: Duration) -> Option<&Grant> {
+        let first = self.grants.first()?;
+        let is_own = |grant: &Grant| grant.by().0 == mesh.0 || grant.deputies().eq(first.deputies());
+        self.best(mesh, unix, |grant| grant.hops() > 0 && is_own(grant))
+    }
+
     fn passes_on(&self, mesh: &MeshId, unix: Duration) -> Option<&Grant> {
         self.best(mesh, unix, |grant| grant.says().next().is_some_and(|says| says.hops > 0))
     }

@@ -152,6 +152,9 @@ impl Mesh {
     /// A key that a [guard](Guard::by) names can revoke what it granted. So can whoever passed that on. It need not be the key of a node: the
     /// whole mesh learns of it, and tells those who come later. If this node takes no part in the mesh, and its own guard names the key, only
     /// this node knows, and only until it restarts.
+    ///
+    /// Who passed on a grant revokes its own copy: in one that the holder hands back, it may stand below somebody who can have the
+    /// revocation forgotten.
     pub async fn revoke_grant(&self, by: &Identity, grant: &Grant) -> Result<Revoked> {
         if !grant.was_given_in(&self.mesh_id()) {
             return Err(Error::Config("the grant is not of this mesh".into()));
@@ -188,7 +191,7 @@ impl Mesh {
             return Err(Error::Config("the grant is not of this mesh".into()));
         }
         if than.by() != by.id() {
-            return Err(Error::NotTheirs { by: by.id(), node: than.to(), granted: Some(than.by()) });
+            return Err(Error::NotTheirs { by: by.id(), node: than.to(), granted: than.by() });
         }
         let mut own = self.grants_of(self.id()).await?;
         if own.is_empty() {
@@ -215,12 +218,12 @@ impl Mesh {
     ) -> Result<Revoked> {
         let id = by.id();
         if id.0 != self.mesh_id().0 && grant.signed_by(&id) == 0 {
-            return Err(Error::NotTheirs { by: id, node: grant.to(), granted: Some(grant.by()) });
+            return Err(Error::NotTheirs { by: id, node: grant.to(), granted: grant.by() });
         }
         // A void that brought what the holder has put behind a guard's part would stay only as long as he likes.
         let held = grant.clone().up_to_guard().passed_on_by(&id);
         let is_last = held.is_none();
-        let said = self.void(by, now, over, held)?;
+        let said = self.void(by, now, over, held.into_iter().chain(self.joined_by(id)))?;
         // What it granted rests on nobody else, whatever its holder has put behind it.
         let is_guard = id.0 != self.mesh_id().0 && (is_last || said.body.is_empty());
         let is_ended = is_guard && self.ends_here(&said).await?;
@@ -230,9 +233,14 @@ impl Mesh {
         }
     }
 
-    /// What `by` says to revoke something. It is kept best if it brings a grant of the root: `held`, or that by which it joined.
-    pub(crate) fn void(&self, by: &Identity, now: u64, over: Over, held: Option<Grant>) -> Result<Statement> {
-        let held = held.into_iter().chain(self.grant_of(by.id()));
+    /// What `by` says to revoke something. It is kept best if it brings a grant of the root: [`void_in`] says which of these.
+    pub(crate) fn void(
+        &self,
+        by: &Identity,
+        now: u64,
+        over: Over,
+        held: impl IntoIterator<Item = Grant>,
+    ) -> Result<Statement> {
         void_in(self.mesh_id(), by, now, over, held).map_err(|why| Error::Say(why.into()))
     }
 

@@ -34,7 +34,7 @@ async fn a_mesh_with_a_root_lets_in_who_has_a_grant(_: &str) -> Result<()> {
     let a = joins().grant(&grant).bear("acme").start().await?;
     soon("connect", a.connect(b.ticket())).await?;
     until("both are found by their name", || b.find_nodes(pred!(bears("acme"))).len() == 2).await;
-    let refused = Error::NotTheirs { by: node.id(), node: a.id(), granted: Some(root.id()) };
+    let refused = Error::NotTheirs { by: node.id(), node: a.id(), granted: root.id() };
     assert_eq!(b.revoke(&node, a.id()).await.unwrap_err(), refused);
     b.revoke(&root, a.id()).await?;
     until("it is gone", || a.peers().is_empty() && b.peers().is_empty() && b.nodes() == [b.id()]).await;
@@ -188,13 +188,13 @@ async fn who_let_others_in_revokes_them_and_nobody_else(_: &str) -> Result<()> {
     let not = |by: &Identity, node: &Identity, granted: &Identity| Error::NotTheirs {
         by: by.id(),
         node: node.id(),
-        granted: Some(granted.id()),
+        granted: granted.id(),
     };
     assert_eq!(a.revoke(deputy, other.id()).await.unwrap_err(), not(deputy, other, &root));
     assert_eq!(a.revoke(last, below.id()).await.unwrap_err(), not(last, below, deputy));
     let stranger = identity(9);
     let refused = a.revoke(other, stranger.id()).await.unwrap_err();
-    assert_eq!(refused, Error::NotTheirs { by: other.id(), node: stranger.id(), granted: None });
+    assert_eq!(refused, Error::Unproven { by: other.id() });
 
     // Whoever came by that one goes, too, and the others say that they know.
     let mut revoked = a.revoke(deputy, below.id()).await?;

@@ -418,7 +418,7 @@ async fn who_passed_a_grant_on_revokes_that_one(_: &str) -> Result<()> {
     assert_eq!(outcome(soon("answer", peer.call::<u8>("deploy", &1)).await), Ok(2));
 
     let no = b.revoke_grant(&identity(6), &passed_on).await.map(drop);
-    assert!(matches!(no, Err(Error::NotTheirs { granted: Some(by), .. }) if by == deputy.id()), "{no:?}");
+    assert!(matches!(no, Err(Error::NotTheirs { granted: by, .. }) if by == deputy.id()), "{no:?}");
     b.revoke_grant(&deputy, &passed_on).await?;
     let refused = Err((Cause::NoGrant(No::Revoked, Ran::No), Ran::No));
     assert_eq!(outcome(soon("no", peer.call::<u8>("deploy", &1)).await), refused);

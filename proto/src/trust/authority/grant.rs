@@ -488,6 +488,14 @@ mod tests {
         let worthless =
             [own, bent, held(&node, 1, now), held(&deputy, 0, now), held(&deputy, 1, now - day * 800)];
         assert_eq!(brings(&worthless), None);
-        assert_eq!(brings(&[old, padded]), Some(new));
+        assert_eq!(brings(&[old.clone(), padded]), Some(new));
+        // Nobody wins by a grant that he made later.
+        let below = |seed, at| {
+            let above = Identity::from_seed(&[seed; 32]);
+            above.grant(deputy.id()).join().hops(1).under(&held(&above, 2, at)).issue(at).unwrap()
+        };
+        let (given, lent) = (below(4, now - day), below(5, now));
+        assert_eq!(brings(&[given.clone(), lent.clone()]), Some(given));
+        assert_eq!(brings(&[lent, old.clone()]), Some(old));
     }
 }

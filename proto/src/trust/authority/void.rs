@@ -61,9 +61,11 @@ pub fn void(root: &Identity, now: Micros, over: impl Into<Over>) -> Result<State
     say(root, MeshId(root.id().0), now, over.into(), &[])
 }
 
-/// What anybody says to revoke something in a mesh. Of the grants in `held` it brings the shortest by which others believe it, and of those
-/// the newest; none if there is no such one. They may come from whom it revokes: nothing in them can spoil it. Takes 70 µs for each of
-/// their statements.
+/// What anybody says to revoke something in a mesh. Of the grants in `held` by which others believe it, it brings the newest that is straight
+/// from the root, else the first; none if there is no such one. Takes 70 µs for each of their statements.
+///
+/// One that is straight from the root may come from anybody. Any other has to be one that `by` got itself: whoever stands above it in that
+/// grant has a say in how long the void stays.
 pub fn void_in(
     mesh: MeshId,
     by: &Identity,
@@ -78,7 +80,7 @@ pub fn void_in(
         lasts && by.id() != root && grant.to_vec().len() <= SHOWABLE && grant.is_signed(&mesh)
     };
     let held = held.into_iter().map(|grant| grant.up_to(&root)).filter(is_believed);
-    let best = held.min_by_key(|grant| (grant.says().count(), Reverse(grant.signed_by(&root))));
+    let best = held.min_by_key(|grant| Reverse((grant.by() == root).then_some(grant.since())));
     say(by, mesh, now, over.into(), &best.map(|grant| grant.to_vec()).unwrap_or_default())
 }
 
