@@ -557,3 +557,27 @@ fn two_daemons_of_one_name_share_nothing_and_neither_takes_the_place_of_the_othe
     heard.sort_unstable();
     assert_eq!((heard, other.is_here()), (vec![Some(1), Some(2)], true));
 }
+
+#[test]
+fn subscribers_get_nothing_again_when_a_daemon_is_to_publish_under_another_pattern() {
+    for (old, new) in [("said/a", "said/*"), ("said/*", "said/a")] {
+        let mut all = Machines::new(&[""; 2]);
+        let heard = listen(&mut all);
+        let mut life = |patterns: &[&str], number: u64| {
+            let like = all.node(1).host::<Echo>("echo").serves().durable();
+            let like = patterns.iter().fold(like, |like, names| like.publishes(*names));
+            let mesh = all.node(1);
+            all.on(1, async move {
+                let hosted = like.spawn().await?;
+                mesh.daemon(hosted.id()).call::<u64>(&number).await.unwrap();
+                rt::sleep(secs(5)).await;
+                hosted.stop().await
+            })
+        };
+        let ends = [life(&[old], 1), life(&[new], 2), life(&[new, old], 3), life(&[old, new], 4)];
+        assert_eq!(*heard.lock().unwrap(), [Some(1), Some(4)]);
+        let refused =
+            || Err(DaemonError::Republishes { name: "echo".into(), old: old.into(), new: new.into() });
+        assert_eq!(ends, [Ok(()), refused(), refused(), Ok(())]);
+    }
+}

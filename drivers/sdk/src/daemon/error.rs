@@ -62,6 +62,19 @@ pub enum DaemonError {
         /// The name.
         to: String,
     },
+    /// A durable daemon is to publish some of its names on another channel than before. Subscribers would get its last events again there.
+    /// Nothing has changed.
+    #[error(
+        "`{name}` publishes under `{old}`, and subscribers would get events twice if `{new}` took names of that over: keep `publishes(\"{old}\")`, and say it before `{new}`"
+    )]
+    Republishes {
+        /// The daemon.
+        name: String,
+        /// The name or pattern of the channel that has these names,
+        old: String,
+        /// and of the one that would get them.
+        new: String,
+    },
     /// Its state cannot be read.
     #[error("cannot read the state of `{name}`: {why}")]
     State {

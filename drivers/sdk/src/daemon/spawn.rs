@@ -19,6 +19,7 @@ use net_proto::rpc::services::OWN;
 use super::hosted::verdicts;
 use super::plan::{Past, Plan};
 use super::shared::Gate;
+use super::task::channel_of;
 use super::{Daemon, DaemonError, DaemonRef, Hosted, Result, Verdicts, seat, service};
 use crate::hosts::{Blob, Store};
 use crate::{Mesh, rt};
@@ -111,7 +112,10 @@ impl<D: Daemon> Spawning<D> {
     }
 
     /// It publishes under a name, or under all names of a pattern, with [`Cx::emit`](super::Cx::emit). This opens a [channel](Mesh::channel),
-    /// which is durable if the daemon is.
+    /// which is durable if the daemon is. Call it again for other names: an event goes to the first one that covers its name.
+    ///
+    /// A durable daemon keeps each name on its channel, or [`Self::spawn`] fails with [`DaemonError::Republishes`]. So to widen a pattern, say
+    /// the wider one behind it.
     pub fn publishes(mut self, names: impl Into<String>) -> Self {
         self.terms.publishes.push(names.into());
         self
@@ -341,13 +345,33 @@ fn is_foreign(chain: &Chain, terms: &Terms, me: EntityId) -> bool {
 /// The terms with which a stored daemon goes on when a program says these. Other hosts would take new ones only from who may force it.
 fn terms_again(title: &Title, said: Terms, me: EntityId) -> Result<Terms> {
     let Title { chain, terms, .. } = title;
-    let Some(patron) = terms.patron().filter(|_| !chain.may_force(&me)) else { return Ok(said) };
+    let Some(patron) = terms.patron().filter(|_| !chain.may_force(&me)) else {
+        return check_channels(title, &said).map(|()| said);
+    };
     let same = Terms { operators: terms.operators.clone(), ..said.fixed() };
     if same != terms.fixed() {
         let name = chain.name();
         return Err(DaemonError::Settings(format!("say of `{name}` what {patron} said when it spawned it")));
     }
     Ok(Terms { version: said.version, ..terms.clone() })
+}
+
+/// Fails if a name would go to another channel than before. The image has the last outputs still, and only the channel that had them drops them.
+fn check_channels(Title { chain, terms, .. }: &Title, said: &Terms) -> Result<()> {
+    let (before, now) = (&terms.publishes, &said.publishes);
+    // A name goes where the narrowest pattern goes that covers it.
+    for names in before.iter().chain(now) {
+        if let (Some(old), Some(new)) = (channel_of(before, names), channel_of(now, names))
+            && old != new
+        {
+            return Err(DaemonError::Republishes {
+                name: chain.name().into(),
+                old: old.into(),
+                new: new.into(),
+            });
+        }
+    }
+    Ok(())
 }
 
 /// Whether a daemon that has a seat has to end, so that it goes on as is said now. `Err`: that is impossible.

@@ -46,6 +46,11 @@ const DRAIN: Duration = Duration::from_secs(10);
 /// So often a daemon that is stalled looks whether a thread is back.
 const LOOKS: Duration = Duration::from_millis(500);
 
+/// The channel that has a name, or all of a pattern, among those on which a daemon publishes: the first one that covers it.
+pub(super) fn channel_of<'a>(publishes: &'a [String], names: &str) -> Option<&'a str> {
+    publishes.iter().map(String::as_str).find(|channel| covers(channel, names))
+}
+
 /// Makes the value of a daemon from its state.
 pub(super) fn revive<D: Daemon>(name: &str, state: &[u8]) -> Result<D, DaemonError> {
     let wrong = |why: String| DaemonError::State { name: name.into(), why };
@@ -472,7 +477,9 @@ impl<D: Daemon> Task<D> {
             self.shared.state().cell.handle_delivered(self.shared.now(), output.sequence);
             return Ok(());
         }
-        let at = self.channels.iter().position(|channel| covers(channel.name(), &output.to));
+        // By the order of its terms: channels that are open from an earlier stay may have another one.
+        let name = channel_of(&self.publishes, &output.to);
+        let at = self.channels.iter().position(|channel| Some(channel.name()) == name);
         let Some((at, channel)) = at.and_then(|at| Some((at, self.channels.get(at)?))) else {
             // Both the step and the start of the daemon look for that.
             return Err(DaemonError::Unsent { name: String::from(&*self.shared.name), to: output.to });
