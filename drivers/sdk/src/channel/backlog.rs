@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use net_proto::bus::Position;
+
 use super::follow::{AHEAD, Key, Told, Unread};
 
 /// Bytes that may wait beyond what the reads under way can bring: those of reads that are over.
@@ -33,7 +35,24 @@ fn cost(told: Option<&Told>) -> (usize, usize) {
     }
 }
 
+/// Where the reader stands behind a part that waits, and whether that has events or tells of a loss.
+fn reach(told: Option<&Told>) -> Option<(Position, bool)> {
+    let (Told::Part(part, stands) | Told::Joined(part, stands)) = told? else { return None };
+    let is_news = !part.runs.is_empty() || part.lost.is_some_and(|(from, to)| from != to);
+    Some((stands.at?, is_news))
+}
+
 impl Backlog {
+    /// See [`Subscription::waiting`](super::Subscription::waiting).
+    pub fn waiting(&self) -> Vec<(Key, Position, bool)> {
+        let mut all = Vec::new();
+        for (key, queue) in &self.queues {
+            let parts = queue.told.iter().filter_map(|told| reach(told.as_ref()));
+            all.extend(parts.map(|(at, is_news)| (key.clone(), at, is_news)));
+        }
+        all
+    }
+
     pub fn is_empty(&self) -> bool {
         self.turns.is_empty()
     }

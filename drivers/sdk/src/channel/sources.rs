@@ -10,6 +10,7 @@ use async_channel::Sender;
 use futures_core::Stream;
 use futures_util::stream::{BoxStream, SelectAll, unfold};
 use net_proto::authority::covers;
+use net_proto::bus::Position;
 use net_proto::bus::mesh::FOR_GUEST;
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::{Change, Want};
@@ -204,6 +205,16 @@ impl Sources {
             Poll::Pending => self.bell.0.answer(),
         }
         news
+    }
+
+    /// See [`Subscription::waiting`](super::Subscription::waiting).
+    pub fn waiting(&mut self) -> Vec<(Key, Position, bool)> {
+        self.catch_up();
+        let mut all = self.backlog.waiting();
+        if self.is_overrun {
+            all.push(((self.mesh.id(), self.names.as_str().into()), Position::START, true));
+        }
+        all
     }
 
     /// Does all that can be done now, and puts what is learnt into the backlog.

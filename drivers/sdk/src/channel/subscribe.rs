@@ -292,6 +292,14 @@ impl Subscription {
         self.given_of(*stands).at.filter(|at| *at != Position::START)
     }
 
+    /// What has come to this node and was not given out, in order for each channel: up to which position it goes, and whether it has events or
+    /// a loss. It takes nothing.
+    pub(crate) fn waiting(&self) -> Vec<(Key, Position, bool)> {
+        let is_news = self.items.iter().any(|item| matches!(item, Item::Event(_) | Item::Lost { .. }));
+        let turn = self.turn.as_ref().and_then(|(key, stands)| Some((key.clone(), stands.at?, is_news)));
+        turn.into_iter().chain(lock(&self.sources).waiting()).collect()
+    }
+
     /// Where it stands before the first item that was not given out, of a part behind which it stands so.
     fn given_of(&self, stands: Stands) -> Stands {
         let next = self.items.iter().find_map(|item| match item {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use net_proto::authority::covers;
 use net_proto::bus::Position;
-use net_proto::daemon::{Change, Cursors, Source};
+use net_proto::daemon::{Cell, Change, Cursors, Image, Origin, Source};
 use net_proto::identity::EntityId;
 
 use super::Event;
@@ -103,6 +103,29 @@ impl News {
     }
 }
 
+/// The image with which a daemon leaves this host, or ends: it notes the sources of which something waits, in the cell or as
+/// [`Subscription::waiting`] says. Their publishers may have flushed that, and closed their channels. `None`: nothing waits.
+pub(super) fn put_off(cell: &Cell<Event>, unread: &[(Source, Position, bool)]) -> Option<Image> {
+    let taken = cell.waiting().filter_map(|event| match &event.from {
+        Origin::Source(source, at) => Some((source, *at, event.what.is_some())),
+        _ => None,
+    });
+    let unread = unread
+        .iter()
+        .map(|(source, at, is_news)| (source, *at, *is_news && !cell.cursors().has(source, *at)));
+    let all: Vec<_> = taken.chain(unread).collect();
+    let behind: BTreeSet<_> =
+        all.iter().filter(|(.., is_news)| *is_news).map(|(source, ..)| *source).collect();
+    if behind.is_empty() {
+        return None;
+    }
+    let mut image = Image::clone(cell.image());
+    for (source, at, _) in all.into_iter().filter(|(source, ..)| behind.contains(*source)) {
+        image.cursors.put_off(source, at);
+    }
+    Some(image)
+}
+
 /// Finds the sources that went while the daemon was not reading: a new subscription knows nothing of them.
 pub(super) struct RollCall {
     until: Option<Instant>,
@@ -112,13 +135,15 @@ pub(super) struct RollCall {
     /// Other lives that the daemon was reading when it went on, as it did so with a later image, and that no subscription has shown yet.
     /// `None` before the first item.
     unseen: Option<BTreeMap<Source, u64>>,
+    /// The sources that were put off then.
+    put_off: BTreeSet<Source>,
 }
 
 impl RollCall {
     /// For subscriptions that begin behind these positions.
     pub(super) fn new(behind: &Cursors) -> Self {
         let began = behind.positions().map(|(source, at)| (source.clone(), at.major)).collect();
-        Self { until: None, present: BTreeSet::new(), began, unseen: None }
+        Self { until: None, present: BTreeSet::new(), began, unseen: None, put_off: BTreeSet::new() }
     }
 
     /// When it ends. Its time runs from the first question: until then the daemon takes no items.
@@ -134,6 +159,9 @@ impl RollCall {
         item: &Item,
         life: Option<(EntityId, &str, u64)>,
     ) {
+        if self.unseen.is_none() {
+            self.put_off = had.open().filter(|source| had.is_put_off(source)).cloned().collect();
+        }
         let unseen = self.unseen.get_or_insert_with(|| {
             let open = had.positions().filter(|(source, _)| had.is_open(source));
             let other = open.filter(|(source, at)| self.began.get(*source) != Some(&at.major));
@@ -173,7 +201,17 @@ impl RollCall {
             let what = Event::Left { publisher: source.by, channel: source.name.as_str().into() };
             News::beside(had, source.clone(), what)
         };
-        absent.map(left).chain(unseen.map(ended)).collect()
+        let mut all = Vec::new();
+        for news in absent.map(left).chain(unseen.map(ended)) {
+            let source = &news.from.0;
+            // What an earlier host had of it does not come again.
+            if news.what.is_some() && (had.is_put_off(source) || self.put_off.contains(source)) {
+                let lost = Event::Lost { publisher: source.by, channel: source.name.as_str().into() };
+                all.push(News::beside(had, source.clone(), lost));
+            }
+            all.push(news);
+        }
+        all
     }
 }
 

@@ -13,13 +13,13 @@ use futures_core::Stream;
 use futures_util::FutureExt;
 use net_proto::authority::covers;
 use net_proto::bus::{MAX_EVENT, ProducerId};
-use net_proto::daemon::{Aside, Change, Effect, Image, Lazy, Origin, Output, Phase};
+use net_proto::daemon::{Aside, Change, Effect, Image, Lazy, Origin, Output, Phase, Source};
 use net_proto::handover::Terms;
 use net_proto::storage::Ticket;
 use net_shell::log::record_value;
 
 use super::book::Pen;
-use super::intake::{News, RollCall};
+use super::intake::{self, News, RollCall};
 use super::life::Life;
 use super::lines::Lines;
 use super::shared::Shared;
@@ -305,6 +305,18 @@ impl<D: Daemon> Task<D> {
             let line = format!("it moves without the last {events} events, unless a publisher keeps them");
             self.write(|all| all.write(self.shared.wall(), &line));
         }
+    }
+
+    /// See [`intake::put_off`]. Nothing changes here: a move may still fail.
+    pub(super) fn put_off(&self) -> Option<Arc<Image>> {
+        let mut unread = Vec::new();
+        for (part, subscription) in &self.sources {
+            for ((by, name), at, is_news) in subscription.waiting() {
+                unread.push((Source { by, name: String::from(&*name), part: part.clone() }, at, is_news));
+            }
+        }
+        let state = self.shared.state();
+        intake::put_off(&state.cell, &unread).map(Arc::new)
     }
 
     /// Whether the cell is frozen, and its channels keep all that it said. Ask when there is no work.

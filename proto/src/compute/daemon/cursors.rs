@@ -43,6 +43,8 @@ pub enum Change {
 struct Place {
     /// It has not left.
     is_open: bool,
+    /// A host had more of it than the daemon dealt with there, and nothing of it has come since. Only one that is open.
+    is_put_off: bool,
     /// The highest stamp of its events.
     stamp: u64,
     /// Events up to this stamp may have come, and been forgotten: the horizon when it came, or its stamp when it last forgot a life.
@@ -106,6 +108,23 @@ impl Cursors {
         self.places.get(source).is_some_and(|place| place.is_open)
     }
 
+    /// Whether something of a source was [put off](Self::put_off), and nothing of it has come since.
+    pub fn is_put_off(&self, source: &Source) -> bool {
+        self.places.get(source).is_some_and(|place| place.is_put_off)
+    }
+
+    /// The daemon leaves its host, or ends, without having dealt with what came there of a source, at this position; (0, 0) if it has none.
+    /// The source is open from now on. Without a position it gets the beginning of that life, so that a later life does not hide the loss.
+    /// Nothing happens if there is [no room](Self::has_room) for it.
+    pub fn put_off(&mut self, source: &Source, at: Position) {
+        self.note(source, at, Change::Joined);
+        let Some(place) = self.places.get_mut(source) else { return };
+        place.is_put_off = true;
+        if place.lives.is_empty() && at != Position::START {
+            place.lives.push(Position::new(at.major, 0));
+        }
+    }
+
     /// Whether a source was read up to there.
     pub fn has(&self, source: &Source, position: Position) -> bool {
         self.places.get(source).is_some_and(|place| place.has(position))
@@ -151,6 +170,7 @@ impl Cursors {
         }
         let Some(place) = self.places.get_mut(source) else { return };
         place.is_open = change != Change::Left;
+        place.is_put_off &= change == Change::Joined;
         if let Change::Reached(stamp) = change {
             // In this order: the event that pushes a life out does not count for the floor, as the next one may have its stamp.
             place.reach(position);
@@ -178,9 +198,10 @@ impl Cursors {
             if all.places.last_key_value().is_some_and(|(last, _)| *last >= source) {
                 return Err(DecodeError::NotCanonical("sources"));
             }
-            let is_open = match r.u8("open")? {
-                0 => false,
-                1 => true,
+            let (is_open, is_put_off) = match r.u8("open")? {
+                0 => (false, false),
+                1 => (true, false),
+                2 => (true, true),
                 _ => return Err(DecodeError::Invalid("open")),
             };
             let (stamp, floor, mut lives) = (r.u64("stamp")?, r.u64("floor")?, Vec::<Position>::new());
@@ -191,7 +212,7 @@ impl Cursors {
                 }
                 lives.push(position);
             }
-            all.places.insert(source, Place { is_open, stamp, floor, lives });
+            all.places.insert(source, Place { is_open, is_put_off, stamp, floor, lives });
         }
         Ok(all)
     }
@@ -199,9 +220,9 @@ impl Cursors {
     pub(super) fn write(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
         w.u64(self.horizon)?;
         w.varint(self.places.len() as u64)?;
-        for (source, Place { is_open, stamp, floor, lives }) in &self.places {
+        for (source, Place { is_open, is_put_off, stamp, floor, lives }) in &self.places {
             source.write(w)?;
-            w.u8(u8::from(*is_open))?;
+            w.u8(u8::from(*is_open) + u8::from(*is_put_off))?;
             w.u64(*stamp)?;
             w.u64(*floor)?;
             w.varint(lives.len() as u64)?;
@@ -279,6 +300,22 @@ mod tests {
             all.note(&it, at, Change::Reached(stamp));
         }
         assert!(!all.may_have_had(&it, "a/1", 1001));
+    }
+
+    #[test]
+    fn a_source_is_put_off_until_something_of_it_comes_and_keeps_its_position() {
+        let (known, new, at) = (source(1, "*"), source(2, "*"), Position::new);
+        let mut all: Cursors = [(known.clone(), at(3, 2))].into_iter().collect();
+        all.note(&known, Position::START, Change::Left);
+        for (it, life) in [(&known, 4), (&new, 5), (&new, 6)] {
+            all.put_off(it, at(life, 7));
+        }
+        assert_eq!([all.get(&known), all.get(&new)], [Some(&at(3, 2)), Some(&at(5, 0))]);
+        all.note(&new, Position::START, Change::Joined);
+        assert!([&known, &new].iter().all(|it| all.is_open(it) && all.is_put_off(it)));
+        all.note(&known, Position::START, Change::Left);
+        all.note(&new, at(5, 1), Change::Reached(0));
+        assert!(!all.is_put_off(&known) && !all.is_put_off(&new));
     }
 
     #[test]

@@ -159,7 +159,8 @@ impl<D: Daemon> Seat<D> {
             Ok(())
             | Err(DaemonError::Log(LogError::Closed) | DaemonError::Channel(ChannelError::Shutdown)) => {}
             Err(DaemonError::Ended) => {
-                if let Err(why) = self.note_stop().await {
+                let noted = if has_begun { Box::pin(self.note_rest()).await } else { Ok(()) };
+                if let Err(why) = noted.and(self.note_stop().await) {
                     self.task.shared.state().end = Some(Box::new(why));
                 }
                 self.task.flush().await;
@@ -172,6 +173,22 @@ impl<D: Daemon> Seat<D> {
             }
         }
         None
+    }
+
+    /// A durable daemon that ends while events wait hears of them when it goes on, also if they do not come again.
+    async fn note_rest(&mut self) -> Result<()> {
+        let (shared, store) = (self.task.shared.clone(), self.task.store.clone());
+        let Some(store) = store.filter(|_| self.stay.is_some()) else { return Ok(()) };
+        let Some(image) = self.task.put_off() else { return Ok(()) };
+        let stored = async {
+            let blob = shared.blob(shared.dated(image)).await?;
+            store.commit(shared.id, &blob).await
+        };
+        match stored.await {
+            // The mesh has ended.
+            Ok(()) | Err(LogError::Closed) => Ok(()),
+            Err(why) => Err(why.into()),
+        }
     }
 
     /// A daemon that came from elsewhere and was told to stop does not begin again with its node.

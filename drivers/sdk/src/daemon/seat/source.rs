@@ -58,6 +58,9 @@ impl<D: Daemon> Seat<D> {
             let state = shared.state();
             (Arc::unwrap_or_clone(state.title.get()), state.frozen.clone(), state.cell.image().clone())
         };
+        // The target subscribes behind the first image. So it hears at once of a channel that has begun anew since events of it came here.
+        let is_early = question == Question::Image && frozen.is_none();
+        let image = is_early.then(|| self.task.put_off()).flatten().unwrap_or(image);
         terms.version = terms.version.max(D::VERSION);
         if question != Question::Image {
             terms.sign(&mesh.mesh_id(), shared.id, &mesh.inner.daemons.identity);
@@ -127,7 +130,7 @@ impl<D: Daemon> Seat<D> {
         let shared = &self.task.shared;
         let would_lose = {
             let state = shared.state();
-            // One that is held has to get to its new settings, with which it reads again what is published anyway.
+            // One that is held has to get to its new settings, with which it reads again what publishers keep, and hears of the rest.
             let would_stay = if state.cell.is_held() { state.has_told() } else { state.undone() > 0 };
             would_stay && !state.may_lose
         };
@@ -135,8 +138,8 @@ impl<D: Daemon> Seat<D> {
             self.handover.handle_stalled();
             return Ok(());
         }
-        let image = portable(shared.state().cell.image());
-        let blob = shared.blob(shared.dated(image)).await?;
+        let image = self.task.put_off().unwrap_or_else(|| shared.state().cell.image().clone());
+        let blob = shared.blob(shared.dated(portable(&image))).await?;
         self.is_freezing = false;
         self.handover.handle_frozen(shared.runtime.now(), blob.list.id());
         shared.state().frozen = Some(Arc::new(blob));

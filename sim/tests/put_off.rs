@@ -1,0 +1,165 @@
+//! A daemon moves or ends while events wait for it, of a channel that is closed by then: it hears that they are lost.
+
+use net_sdk::Channel;
+use net_sdk::daemon::{Cx, Daemon, Event, Host, Hosted, Spawning};
+use net_sim::plan::DiskFault;
+use serde::{Deserialize, Serialize};
+
+use crate::common::machines::{Machines, id};
+use crate::common::{MS, secs};
+
+/// The event at which it emits under the name `more`.
+const HOLDS: u64 = 0;
+
+/// Counts what it gets, and notes of which channels something is lost.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Notes {
+    got: u64,
+    lost: Vec<String>,
+    /// Takes room on the disk, from when it is told something until it is called.
+    ballast: Vec<u64>,
+}
+
+impl Daemon for Notes {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        match &event {
+            Event::Published(_) => {
+                self.got += 1;
+                if event.json::<u64>().is_ok_and(|number| number == HOLDS) {
+                    cx.emit("more", &());
+                }
+            }
+            Event::Lost { channel, .. } => self.lost.push(channel.to_string()),
+            Event::Told(_) => self.ballast = (0..200_000u64).map(|n| n.wrapping_mul(u64::MAX / 7)).collect(),
+            Event::Called { .. } => {
+                self.ballast.clear();
+                cx.answer(&*self);
+            }
+            _ => {}
+        }
+    }
+}
+
+fn like(all: &Machines) -> Spawning<Notes> {
+    all.node(1).host::<Notes>("notes").serves().reads("plant/*").durable()
+}
+
+/// Machine 0 publishes, 1 has spawned the daemon, and both 1 and 2 host its kind.
+fn begin() -> (Machines, Hosted, [Host; 2]) {
+    let mut all = Machines::new(&[""; 3]);
+    let hosts = [1, 2].map(|at| {
+        let hosting = all.node(at).hosts::<Notes>();
+        all.on(at, async { hosting.await.unwrap() })
+    });
+    let it = like(&all);
+    let daemon = all.on(1, async { it.spawn().await.unwrap() });
+    all.run_for(secs(3));
+    (all, daemon, hosts)
+}
+
+/// Opens a channel, and flushes a number so many times.
+fn flushed(all: &mut Machines, name: &'static str, number: u64, times: usize) -> Channel {
+    let opening = all.node(0).channel(name);
+    all.on(0, async move {
+        let it = opening.open().await.unwrap();
+        it.publish_many(name, vec![number; times]).unwrap();
+        it.flush().await.unwrap();
+        it
+    })
+}
+
+/// The same, and closes it.
+fn brief(all: &mut Machines, name: &'static str, times: usize) {
+    let channel = flushed(all, name, 1, times);
+    all.on(0, async move { drop(channel) });
+    all.run_for(secs(3));
+}
+
+fn go(all: &mut Machines, daemon: &Hosted, to: u32) {
+    let it = all.node(1).daemon(daemon.id());
+    all.on(1, async move { it.move_to(id(to)).await.unwrap() });
+}
+
+/// What it has noted when all sources have had their time to come.
+fn notes(all: &mut Machines, daemon: &Hosted) -> Notes {
+    all.run_for(secs(15));
+    let it = all.node(0).daemon(daemon.id());
+    all.on(0, async move { it.call(&()).await.unwrap() })
+}
+
+/// The daemon is held, on its creator or until it is moved there, and is then spawned with the name that it lacks.
+fn held(moves: bool, reopens: bool) {
+    let (mut all, daemon, _hosts) = begin();
+    go(&mut all, &daemon, 2);
+    if !moves {
+        go(&mut all, &daemon, 1);
+    }
+    brief(&mut all, "plant/known", 1);
+    let _stays = flushed(&mut all, "plant/stays", HOLDS, 1);
+    brief(&mut all, "plant/known", 1);
+    brief(&mut all, "plant/new", 1);
+    brief(&mut all, "plant/empty", 0);
+    let _again = reopens.then(|| ["plant/known", "plant/new"].map(|name| flushed(&mut all, name, 1, 1)));
+    go(&mut all, &daemon, 1);
+    let it = like(&all).publishes("more");
+    let daemon = all.on(1, async { it.spawn().await.unwrap() });
+    let mut notes = notes(&mut all, &daemon);
+    notes.lost.sort_unstable();
+    assert_eq!(notes.lost, ["plant/known", "plant/new"], "it is opened again: {reopens}");
+    assert_eq!(notes.got, if reopens { 4 } else { 2 });
+}
+
+#[test]
+fn a_held_daemon_that_is_spawned_again_hears_what_it_has_lost() {
+    held(false, false);
+    held(false, true);
+}
+
+#[test]
+fn a_held_daemon_that_moves_hears_what_it_has_lost() {
+    held(true, false);
+    held(true, true);
+}
+
+/// The daemon waits for its disk while more comes than it takes in at once.
+fn busy(all: &mut Machines, daemon: &Hosted) {
+    all.world.disk(1, "node/net-daemons").resize(0);
+    let told = daemon.clone();
+    all.begin(1, async move { told.tell(&1).await });
+    brief(all, "plant/many", MANY);
+}
+
+const MANY: usize = 30_000;
+
+fn assert_told(all: &mut Machines, daemon: &Hosted) {
+    let notes = notes(all, daemon);
+    let is_whole = notes.got == MANY as u64;
+    assert!(notes.lost == if is_whole { vec![] } else { vec!["plant/many"] }, "{notes:?}");
+}
+
+#[test]
+fn a_busy_daemon_that_moves_gets_what_was_flushed_or_hears_that_it_is_lost() {
+    let (mut all, daemon, _hosts) = begin();
+    busy(&mut all, &daemon);
+    // It deals with a few thousand events for each commit.
+    all.world.disk(1, "node/net-daemons").worsen(0, &DiskFault::Slow(200 * MS));
+    let moves = daemon.clone();
+    let moved = all.begin(1, async move { moves.move_to(id(2)).await.unwrap() });
+    all.run_for(secs(1));
+    all.world.disk(1, "node/net-daemons").resize(u64::MAX);
+    all.end(&moved);
+    assert_told(&mut all, &daemon);
+}
+
+#[test]
+fn a_busy_daemon_that_is_stopped_gets_what_was_flushed_or_hears_that_it_is_lost() {
+    let (mut all, daemon, _hosts) = begin();
+    busy(&mut all, &daemon);
+    let stopped = all.begin(1, async move { daemon.stop().await.unwrap() });
+    all.run_for(secs(1));
+    all.world.disk(1, "node/net-daemons").resize(u64::MAX);
+    all.end(&stopped);
+    let it = like(&all);
+    let daemon = all.on(1, async { it.spawn().await.unwrap() });
+    assert_told(&mut all, &daemon);
+}
