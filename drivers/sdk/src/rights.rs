@@ -155,6 +155,8 @@ impl Mesh {
     ///
     /// Who passed on a grant revokes its own copy: in one that the holder hands back, it may stand below somebody who can have the
     /// revocation forgotten.
+    ///
+    /// A hostile member can keep it from those who come later, unless a [guard of the root](Self::guard_all) names the key, on any name.
     pub async fn revoke_grant(&self, by: &Identity, grant: &Grant) -> Result<Revoked> {
         if !grant.was_given_in(&self.mesh_id()) {
             return Err(Error::Config("the grant is not of this mesh".into()));

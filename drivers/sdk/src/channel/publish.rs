@@ -131,6 +131,9 @@ impl Opening {
     /// It is short for [`Mesh::guard`] with [`Right::Read`] before `open`: the guard stays when the channel is closed, or cannot be opened.
     /// If this node has another guard on the same name or pattern, `open` fails with [`ChannelError::Guarded`].
     ///
+    /// A hostile member can keep what `by` revokes from a publisher that starts later, unless a [guard of the root](Mesh::guard_all) names
+    /// `by`, too, on any name.
+    ///
     /// Whoever may [`Host`](Right::Host) a [replicated log](Self::on) can read all of it. So each of its members has to guard the channel and
     /// that right, unless the root does; `open` fails with [`ChannelError::Unguarded`] if this node leaves it to everybody.
     pub fn guarded_by(mut self, by: EntityId) -> Self {
