@@ -112,6 +112,29 @@ fn latest_asks_again_if_its_answer_may_be_among_what_was_trimmed() {
     assert_eq!(all.status(0).unsure, 0, "no record was in doubt");
 }
 
+/// Each change is a list of members in the log. One batch has more of them than fit into the marks of a copy.
+#[test]
+fn members_catch_up_with_hundreds_of_changes_of_the_members() {
+    let mut all = Machines::new(&[""; 5]);
+    all.open(0..4, |log| log.voters([0, 1, 2].map(id)));
+    (0..4).for_each(|host| _ = all.append(host));
+    all.crash(2);
+    let log = all.log(0);
+    all.on(0, async move {
+        log.elect(id(0)).await.expect("it leads");
+        for node in [Some(id(0)), None].repeat(125) {
+            log.prefer(node).await.expect("it votes");
+        }
+    });
+    let last = all.append(0);
+    all.start(2);
+    // One that was away, and one that is new.
+    for host in [2, 4] {
+        let builder = all.node(host).log("orders").voters([0, 1, 2].map(id));
+        assert_eq!(all.on(host, async move { builder.open().await?.latest().await }), Ok(last));
+    }
+}
+
 /// Each snapshot is replaced after less than two round trips, and a fetch takes three.
 #[test]
 fn a_member_catches_up_while_snapshots_are_made_faster_than_it_fetches_them() {

@@ -314,6 +314,15 @@ impl Kept {
         self.replica
     }
 
+    /// The log has another list at this position. So the one before it is committed: no leader writes a list earlier. Else a batch with many
+    /// of them would make this too large for a mark.
+    pub(super) fn list(&mut self, position: u64, members: Members) {
+        if let Some(before) = self.later.pop() {
+            self.settled = before;
+        }
+        self.later = [(position, members)].into();
+    }
+
     /// Forgets the records behind this position.
     pub(super) fn take_back(&mut self, position: u64) {
         self.outline.take_back(position);

@@ -518,7 +518,7 @@ impl Replica {
             if let Ok(Some(members)) = wire::members_in(run)
                 && at >= self.kept.newest().0
             {
-                self.kept.later.push((at + 1, members));
+                self.kept.list(at + 1, members);
                 self.is_changed = true;
             }
             at += u64::from(run.len());
