@@ -162,6 +162,29 @@ fn a_member_catches_up_while_snapshots_are_made_faster_than_it_fetches_them() {
     assert_eq!(all.on(1, count(log)), appended);
 }
 
+/// The oldest file is removed sooner than the member can answer where it begins.
+#[test]
+fn a_member_of_a_log_without_folds_catches_up_under_load() {
+    let mut all = Machines::apart(&[""; 2], |_, _| 100 * MS);
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    fill(&mut all, 0);
+    let log = all.log(0);
+    all.begin(0, async move {
+        let mut beat = rt::interval(20 * MS);
+        while log.append(RECORD).expect("room").await.is_ok() {
+            beat.tick().await;
+        }
+    });
+    all.open([1], |log| log.voters([id(0)]).keep(KEEP));
+    let log = all.log(1);
+    all.on(
+        1,
+        async move { rt::timeout(secs(20), log.latest()).await.expect("it catches up").expect("a leader") },
+    );
+    let disk = all.world.disk(0, "node/net-logs/orders");
+    all.world.eventually(secs(20), "the leader trims again", |_| files(&disk) <= 8).unwrap();
+}
+
 #[test]
 fn a_fold_that_is_closed_while_it_waits_for_a_snapshot_skips_nothing() {
     let mut all = Machines::new(&[""; 2]);

@@ -77,6 +77,16 @@ impl Trimming {
     }
 }
 
+/// What a leader keeps for members that catch up.
+#[derive(Clone, Copy)]
+enum Lent {
+    Nothing,
+    /// Those that it has, and so the records behind them.
+    Snapshots,
+    /// It has no snapshot that would keep the records behind this position.
+    RecordsBehind(u64),
+}
+
 /// A BASE that waits: the records before it may still be there, and else snapshots have to stand in for them.
 #[derive(Debug)]
 struct Base {
@@ -201,6 +211,8 @@ impl Replicated {
             .snapshots
             .away
             .retain(|node, _| replica.members().list.iter().any(|it| it.node == *node));
+        let lent = self.lend(now);
+        let unneeded = if let Lent::RecordsBehind(had) = lent { unneeded.min(had) } else { unneeded };
         self.disk.files.protect(unneeded.min(self.disk.settled) + 1);
         self.make_room(now);
         self.say_what_it_holds();
@@ -213,7 +225,7 @@ impl Replicated {
         self.send_base_to_full(now);
         let has_begun = self.approach_base(now);
         // Who lends to a member behind a base takes only snapshots without which it could not go on.
-        let applied = if self.lend(now) { 0 } else { self.disk.summary.applied };
+        let applied = if matches!(lent, Lent::Snapshots) { 0 } else { self.disk.summary.applied };
         let base = self.trimming.base.as_ref();
         let base = base.filter(|base| base.search.is_over() || self.cannot_search(now, base));
         let lacks = base.map_or(gone, |base| base.at.position);
@@ -231,22 +243,28 @@ impl Replicated {
     }
 
     /// While a member catches up, its leader stays with the snapshots that it has, and so with the records behind them. Else they could
-    /// be replaced faster than they are fetched, for ever. Whether it does.
+    /// be replaced faster than they are fetched, for ever. Without snapshots it keeps the records that the member lacks: else the next
+    /// ones could be gone whenever that has answered a BASE.
     ///
     /// For a member that has the records and keeps missing snapshots, any copy passes on no new ones. It still takes those of others:
     /// else two copies could wait for each other.
-    fn lend(&mut self, now: Instant) -> bool {
-        let Phase::Keeping(replica, _) = &self.phase else { return false };
+    fn lend(&mut self, now: Instant) -> Lent {
+        let Phase::Keeping(replica, _) = &self.phase else { return Lent::Nothing };
+        let gone = self.gone();
         let (files, trimming) = (&self.disk.files, &mut self.trimming);
         let has_caught_up = |matched: u64| {
             matched >= replica.kept.outline.base.position
                 && trimming.keep.is_none_or(|keep| files.bytes_behind(matched + 1) <= keep / 2)
         };
-        let mut is_needed = false;
+        // Behind which position those members need the records.
+        let mut needed: Option<u64> = None;
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.feed.is_behind) {
             other.feed.is_behind = !replica.lead.matched(node).is_some_and(has_caught_up);
             let can_catch_up = replica.hears(node) && other.room == Room::Enough;
-            is_needed |= other.feed.is_behind && replica.is_leader() && can_catch_up;
+            if other.feed.is_behind && replica.is_leader() && can_catch_up {
+                let had = replica.lead.matched(node).unwrap_or(0).max(gone);
+                needed = Some(had.min(needed.unwrap_or(u64::MAX)));
+            }
         }
         let can_fetch = |node: &EntityId| {
             replica.hears(node) && self.others.get(node).is_some_and(|it| it.room == Room::Enough)
@@ -265,14 +283,17 @@ impl Replicated {
         let most =
             trimming.keep.unwrap_or(0).saturating_mul(2).saturating_add(HEAD_START + 4 * trimming.bytes);
         let held = trimming.snapshots.own.iter().flatten().map(Saved::covers).filter(|through| *through > 0);
-        let lends = (is_needed || is_missed)
-            && !files.is_full()
-            && !is_voter_full
-            && held.min().is_some_and(|oldest| files.bytes_behind(oldest) <= most);
+        let oldest = held.min();
+        let can_keep = |from: u64| !files.is_full() && !is_voter_full && files.bytes_behind(from) <= most;
+        let lends = (needed.is_some() || is_missed) && oldest.is_some_and(can_keep);
         if core::mem::replace(&mut trimming.lends, lends) != lends {
             self.told.push_back(Told::Lends(lends));
         }
-        lends && is_needed
+        match needed {
+            Some(_) if lends => Lent::Snapshots,
+            Some(had) if oldest.is_none() && can_keep(had) => Lent::RecordsBehind(had),
+            _ => Lent::Nothing,
+        }
     }
 
     fn say_what_it_holds(&mut self) {
