@@ -809,3 +809,24 @@ fn a_daemon_tells_of_a_later_guard_that_its_log_undoes() {
         assert!(mesh.daemons_of(id(0)).await.expect("it answers")[0].unguarded.is_some());
     });
 }
+
+/// Without a spare it stays in the list of voters.
+#[test]
+fn a_voter_that_may_host_it_no_longer_can_neither_stop_it_nor_read_its_lines() {
+    let mut all = Machines::new(&[""; 3]);
+    let [count, _second, _third] = spawn(&mut all, [0, 1, 2], |it| it);
+    let moved = count.clone();
+    all.on(0, async move { moved.move_to(id(0)).await.expect("it votes") });
+    for place in [0, 1] {
+        let (mesh, guard) = (all.node(place), net_sdk::Guard::new([net_sdk::Right::Host]));
+        all.on(place, async move { mesh.guard("count", guard.by(id(0)).by(id(1))).await.expect("a name") });
+    }
+    all.run_for(secs(10));
+    let [stays, barred] = [1, 2].map(|place| all.node(place).daemon(count.id()));
+    all.on(1, async move { assert_eq!(stays.lines().await.err(), None) });
+    all.on(2, async move {
+        assert_eq!(barred.lines().await.err(), Some(DaemonError::NotOperator));
+        assert_eq!(barred.stop().await, Err(DaemonError::NotOperator));
+    });
+    all.on(0, async move { count.tell(&()).await.expect("it runs on") });
+}

@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use net_proto::authority::Right;
 use net_proto::handover::{DaemonId, Failure, Refusal, Terms};
 use net_proto::identity::EntityId;
 use net_proto::standby::{Call, Input, MAX_INPUT, Record};
@@ -77,9 +78,14 @@ impl Member {
         goes_on.then(|| self.voters.saturating_sub(heard))
     }
 
-    /// Whether a node may move it. Members could do so by the log.
-    pub(super) fn is_operator(&self, node: EntityId) -> bool {
-        self.terms.operators.contains(&node) || self.log.status().members.iter().any(|it| it.node == node)
+    /// Whether a node may move it. Members could do so by the log, for as long as they may host it: its list keeps a voter that has lost
+    /// that right.
+    pub(super) async fn is_operator(&self, node: EntityId) -> bool {
+        if node == self.mesh.id() || self.terms.operators.contains(&node) {
+            return true;
+        }
+        let is_listed = self.log.status().members.iter().any(|it| it.node == node);
+        is_listed && matches!(self.mesh.may(node, Right::Host, &self.name).await, Ok(Ok(_)))
     }
 
     /// Waits until something is so of the members of the log.

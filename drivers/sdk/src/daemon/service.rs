@@ -259,7 +259,7 @@ async fn obey(node: Weak<Inner>, from: EntityId, order: Order) -> Result<Outcome
 }
 
 async fn shows(member: &Member, to: EntityId) -> bool {
-    member.is_operator(to) || matches!(member.mesh.may(to, Right::See, &member.name).await, Ok(Ok(_)))
+    member.is_operator(to).await || matches!(member.mesh.may(to, Right::See, &member.name).await, Ok(Ok(_)))
 }
 
 /// The same for a daemon with a standby.
@@ -268,7 +268,7 @@ async fn obey_as(member: &Member, from: EntityId, order: Order) -> Result<Outcom
         return Ok(Outcome::Elsewhere);
     }
     let only_looks = matches!(order, Order::Why(_) | Order::Find(_));
-    if !(member.is_operator(from) || only_looks && shows(member, from).await) {
+    if !(member.is_operator(from).await || only_looks && shows(member, from).await) {
         return Ok(Outcome::NotOperator);
     }
     outcome(match order {
