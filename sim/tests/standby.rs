@@ -830,3 +830,25 @@ fn a_voter_that_may_host_it_no_longer_can_neither_stop_it_nor_read_its_lines() {
     });
     all.on(0, async move { count.tell(&()).await.expect("it runs on") });
 }
+
+#[test]
+fn after_a_recovery_spares_and_hosts_get_the_votes_that_lack() {
+    let mut all = Machines::new(&[""; 5]);
+    let [count, _second, _third] = spawn(&mut all, [0, 1, 2], |it| it);
+    let told = count.clone();
+    all.on(0, async move { told.tell(&()).await.expect("it is committed") });
+    [1, 2].into_iter().for_each(|place| all.crash(place));
+    all.run_for(secs(20));
+    let mesh = all.node(0);
+    all.on(0, async move {
+        count.stop().await.expect("it was a member");
+        mesh.log("count").recover().await.expect("it has a copy").close().await;
+    });
+    let [count] = spawn(&mut all, [0], |it| it);
+    let (_spare, _host) = (spawn(&mut all, [3], |it| it), hosting(&mut all, 4));
+    until_voting(&mut all, &count, [id(3), id(4)]);
+    all.run_for(secs(2));
+    all.crash(0);
+    let daemon = all.node(3).daemon(count.id());
+    assert_eq!(all.on(3, async move { daemon.call::<u64>(&()).await }), Ok(1));
+}

@@ -215,10 +215,15 @@ impl Ledger {
         channel.map_or_else(Vec::new, |channel| channel.runs(had, producer))
     }
 
-    /// Who is to vote when one of the voters is lost: the others, and that one of the spares which is furthest from them. `None`: no spare
-    /// has joined and stays, and the lost one keeps its vote, as it may come back.
-    pub fn replace(&self, voters: &[EntityId], lost: EntityId, spares: &[EntityId]) -> Option<Vec<EntityId>> {
-        let left: Vec<EntityId> = voters.iter().copied().filter(|voter| *voter != lost).collect();
+    /// Who is to vote when one of the voters is lost, or they are too few: the others, and that one of the spares which is furthest from
+    /// them. `None`: no spare has joined and stays, and the lost one keeps its vote, as it may come back.
+    pub fn replace(
+        &self,
+        voters: &[EntityId],
+        lost: Option<EntityId>,
+        spares: &[EntityId],
+    ) -> Option<Vec<EntityId>> {
+        let left: Vec<EntityId> = voters.iter().copied().filter(|voter| Some(*voter) != lost).collect();
         let site = |node: &EntityId| Site {
             zone: self.zones.get(node).cloned().unwrap_or_default(),
             ..Site::default()

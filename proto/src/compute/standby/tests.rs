@@ -208,7 +208,7 @@ fn a_lost_voter_gives_way_only_to_a_member_and_to_that_in_the_furthest_zone() {
     }
     assert_eq!(log.add(joined(5, "@moon", "Other")), Err(Refused::Kind("Total".into())));
     let voters = [0, 1, 2].map(node);
-    let with = |spares: &[EntityId]| log.0.replace(&voters, node(2), spares);
+    let with = |spares: &[EntityId]| log.0.replace(&voters, Some(node(2)), spares);
     assert_eq!(with(&[3, 4, 5].map(node)), Some([0, 1, 4].map(node).to_vec()));
     assert_eq!(with(&[node(3)]), Some([0, 1, 3].map(node).to_vec()));
     assert_eq!(with(&[node(5)]), None, "of two that are left neither could take over");
@@ -222,7 +222,7 @@ fn members_leave_in_an_order_and_get_no_vote_until_they_join_again() {
         assert_eq!(log.add(Record::Leaves { node: node(n) }), Ok(()));
     }
     let before = |log: &Log| [0, 1, 3].map(|n| log.0.leaving_before(&node(n)));
-    let voters = |log: &Log| log.0.replace(&[0, 1, 2].map(node), node(1), &[node(3)]);
+    let voters = |log: &Log| log.0.replace(&[0, 1, 2].map(node), Some(node(1)), &[node(3)]);
     assert_eq!((before(&log), voters(&log)), ([None, Some(vec![node(3)]), Some(vec![])], None));
     let heirs = |voters: &[EntityId]| [3, 1].map(|n| log.0.heir(&node(n), voters));
     assert_eq!(heirs(&[3, 1, 0].map(node)), [Some(node(0)); 2]);

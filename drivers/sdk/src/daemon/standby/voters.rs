@@ -32,16 +32,20 @@ const LOOKS: Duration = Duration::from_millis(100);
 /// A recruit that is not needed for so long is dismissed.
 const NEEDLESS: Duration = Duration::from_secs(60);
 
-/// Gives the votes of those that are lost to spares. Every member keeps count of who is silent, so a new leader does not begin again. It ends
-/// only with an error.
+/// Gives the votes of those that are lost to spares, and those that nobody has, as after a recovery. Every member keeps count of who is
+/// silent, so a new leader does not begin again. It ends only with an error.
 pub(super) async fn keep_voters(member: &Member) -> Result<()> {
     let (mut silent, mut asks, mut promises) = (BTreeMap::new(), rt::now(), Promises::new());
     loop {
         let ledger = member.book.read().await?;
         let (status, now) = (member.log.status(), rt::now());
         let lost = note_silence(&mut silent, &status, &ledger, now);
+        let is_stopped = ledger.is_stopped();
         drop(ledger);
-        if let Some(lost) = lost.filter(|_| status.leader == Some(member.mesh.id())) {
+        let leads = status.leader == Some(member.mesh.id());
+        let is_short = leads && status.members.iter().filter(|it| it.is_to_vote).count() < member.voters;
+        // Behind a stop those that have spawned it are about to leave.
+        if leads && lost.is_some() || is_short && !is_stopped {
             // One that was recruited has as long to join as a voter has to come back.
             if !replace(member, &status, lost).await?
                 && asks <= now
@@ -50,7 +54,8 @@ pub(super) async fn keep_voters(member: &Member) -> Result<()> {
                 asks = rt::now() + LOST;
             }
         }
-        let due = silent.values().min().map(|due| (*due).max(now + AGAIN));
+        let due = silent.values().copied().chain(is_short.then_some(now)).min();
+        let due = due.map(|due| due.max(now + AGAIN));
         let time = async {
             let Some(due) = due else { return pending::<()>().await };
             rt::sleep_until(&*member.mesh.inner.runtime, due).await;
@@ -76,22 +81,22 @@ fn note_silence(
     silent.iter().find(|(_, due)| **due <= now).map(|(node, _)| *node)
 }
 
-/// Asks a host of the daemon's kind to become a spare. Whether one does.
-async fn seek(member: &Member, status: &Status, lost: EntityId, promises: &mut Promises) -> bool {
+/// Asks a host of the daemon's kind to become a spare, for a voter that is lost or for one more. Whether one does.
+async fn seek(member: &Member, status: &Status, lost: Option<EntityId>, promises: &mut Promises) -> bool {
     let Ok(ledger) = member.book.read().await else { return false };
-    let is_me = lost == member.mesh.id();
+    let is_me = lost == Some(member.mesh.id());
     // Those that have spawned a daemon are away while it is stopped, and come back to start it.
     let is_missed = is_me || !ledger.is_stopped();
     // A host does not have the image that it starts from, so that has to be committed.
     let can_begin = member.is_blank || ledger.head().is_some();
     // One that was dismissed just as it was named may be the only host.
-    let may_return = !is_me && ledger.leaves(&lost);
+    let may_return = !is_me && lost.is_some_and(|lost| ledger.leaves(&lost));
     drop(ledger);
     if !is_missed || !can_begin {
         return false;
     }
-    let (mut left, mut out) = (Vec::new(), if may_return { Vec::new() } else { vec![lost] });
-    for other in status.members.iter().filter(|other| other.node != lost) {
+    let (mut left, mut out) = (Vec::new(), Vec::from_iter(lost.filter(|_| !may_return)));
+    for other in status.members.iter().filter(|other| Some(other.node) != lost) {
         if other.is_to_vote {
             left.push(other.node);
         } else if other.is_heard {
@@ -106,8 +111,8 @@ async fn seek(member: &Member, status: &Status, lost: EntityId, promises: &mut P
     recruit::seek(&joining, &left, &out, promises).await.is_some()
 }
 
-/// `false`: there is no spare.
-async fn replace(member: &Member, status: &Status, lost: EntityId) -> Result<bool> {
+/// Gives a spare the vote of one that is lost, or one more vote. `false`: there is no spare.
+async fn replace(member: &Member, status: &Status, lost: Option<EntityId>) -> Result<bool> {
     let (mut voters, mut spares) = (Vec::new(), Vec::new());
     for other in &status.members {
         if other.is_to_vote {
@@ -118,7 +123,7 @@ async fn replace(member: &Member, status: &Status, lost: EntityId) -> Result<boo
     }
     let next = member.book.read().await?.replace(&voters, lost, &spares);
     let Some(next) = next else { return Ok(false) };
-    tracing::info!(daemon = %member.name, %lost, "a spare takes the place of a voter that is lost, or leaves");
+    tracing::info!(daemon = %member.name, ?lost, "a spare takes the place of a voter that lacks, or leaves");
     // The next look shows what came of it: a spare that dies meanwhile is lost in its turn.
     _ = rt::timeout(AGAIN, member.log.members(next)).await;
     Ok(true)
@@ -214,9 +219,9 @@ async fn pass_on(member: &Member) -> Result<()> {
             return member.log.latest().await.map(drop).map_err(of_log);
         } else if is_to_vote
             && !waits
-            && !replace(member, &status, me).await?
+            && !replace(member, &status, Some(me)).await?
             && promises.is_empty()
-            && !seek(member, &status, me, &mut promises).await
+            && !seek(member, &status, Some(me), &mut promises).await
         {
             return Ok(());
         }
