@@ -852,3 +852,21 @@ fn after_a_recovery_spares_and_hosts_get_the_votes_that_lack() {
     let daemon = all.node(3).daemon(count.id());
     assert_eq!(all.on(3, async move { daemon.call::<u64>(&()).await }), Ok(1));
 }
+
+#[test]
+fn spares_take_the_votes_of_those_whose_disks_are_full() {
+    let mut all = Machines::new(&[""; 5]);
+    let [count, _second, _third] = spawn(&mut all, [0, 1, 2], |it| it);
+    let _spares = spawn(&mut all, [3, 4], |it| it);
+    for place in [1, 2] {
+        all.world.disk(place, "node/net-logs/count").resize(1);
+        let told = count.clone();
+        all.on(0, async move {
+            for _ in 0..8 {
+                told.tell_bytes(vec![7_u8; 200_000]).await.expect("a majority has room");
+            }
+        });
+        all.run_for(secs(20));
+    }
+    until_voting(&mut all, &count, [id(3), id(4)]);
+}

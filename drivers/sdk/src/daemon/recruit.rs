@@ -24,7 +24,7 @@ use super::orders::{ORDERS, Order, Outcome, Posting};
 use super::plan::Joining;
 use crate::call::Callee;
 use crate::hosts::Store;
-use crate::log::LogError;
+use crate::log::{LogError, WhenFull};
 use crate::replicated::open_copy;
 use crate::rt::{self, Instant};
 use crate::{Mesh, ReplicatedLog, offers};
@@ -140,7 +140,7 @@ fn absent_keeper(joining: &Joining) -> Option<EntityId> {
 /// Opens the log of a daemon. Without named voters it founds none while the mesh knows of a copy, though nobody can reach that.
 pub(super) async fn open(joining: &Joining) -> Result<ReplicatedLog, LogError> {
     let Joining { mesh, name, voters, founders, dead, keep, .. } = joining;
-    let opening = mesh.log(name).keep(*keep).without(dead.iter().copied());
+    let opening = mesh.log(name).keep(*keep).when_full(WhenFull::StepAside).without(dead.iter().copied());
     if let Some(nodes) = founders {
         return opening.voters(nodes.clone()).open().await;
     }
