@@ -870,3 +870,21 @@ fn spares_take_the_votes_of_those_whose_disks_are_full() {
     }
     until_voting(&mut all, &count, [id(3), id(4)]);
 }
+
+#[test]
+fn a_host_that_trusts_only_who_has_spawned_it_is_recruited_by_a_recruit() {
+    fn trusting(all: &mut Machines, place: u32) -> Host {
+        let hosting = all.node(place).hosts::<Count>();
+        let hosting = hosting.rule(|it| if it.creator == id(0) { Ok(()) } else { Err("a stranger".into()) });
+        all.on(place, async { hosting.await.expect("it hosts") })
+    }
+    let mut all = Machines::new(&[""; 4]);
+    let _hosts = [1, 2].map(|place| trusting(&mut all, place));
+    let [count] = spawn(&mut all, [0], |it| it);
+    until_voting(&mut all, &count, [id(1), id(2)]);
+    let moved = count.clone();
+    all.on(0, async move { moved.move_to(id(1)).await.expect("it votes") });
+    let _spare = trusting(&mut all, 3);
+    all.crash(2);
+    until_voting(&mut all, &count, [id(1), id(3)]);
+}

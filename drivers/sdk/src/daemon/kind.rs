@@ -36,7 +36,8 @@ pub struct Arrival<'a> {
     pub name: &'a str,
     /// The node that brings it,
     pub from: EntityId,
-    /// and the one that spawned it: both proven. For a daemon with a standby, both are the member that asks.
+    /// and the one that spawned it: both proven. For a daemon with a standby, these are the member that asks and the one that has
+    /// spawned it with these terms.
     pub creator: EntityId,
     /// What it would read, publish, announce and need here.
     pub terms: &'a Terms,

@@ -223,7 +223,8 @@ pub(super) async fn enlist(mesh: &Mesh, from: EntityId, posting: &Posting) -> Re
     if !terms.is_signed(&mesh.mesh_id(), id) {
         return Err(Refusal::Cannot(UNSIGNED.into()));
     }
-    kind.admits(Arrival { id, name, from, creator: from, terms }).await?;
+    let creator = terms.patron().unwrap_or(from);
+    kind.admits(Arrival { id, name, from, creator, terms }).await?;
     if kind.recruit(&id).is_some() {
         return Ok(());
     }
