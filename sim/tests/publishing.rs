@@ -83,7 +83,9 @@ fn a_publisher_learns_which_subscribers_keep_it_out_and_why() {
         let mesh = publisher.clone();
         let (plant, dock) = on(world, there, "it opens", async move {
             // Without a root that does not help, and must not hide the refusal either.
-            let grant = ops.grant(id).in_mesh(mesh.mesh_id()).host("*").issue(rt::unix()).unwrap();
+            let grant = ops.grant(id).in_mesh(mesh.mesh_id()).host("*").ttl(secs(30 * 86_400));
+            // Clocks differ: it has to have begun at the subscriber.
+            let grant = grant.issue(rt::unix() - secs(86_400)).unwrap();
             mesh.show(&grant).await.unwrap();
             (mesh.channel("plant/*").open().await.unwrap(), mesh.channel("dock").open().await.unwrap())
         })?;
@@ -106,7 +108,7 @@ fn a_publisher_learns_which_subscribers_keep_it_out_and_why() {
             let reader = reader.clone();
             on(world, here, "it subscribes", async move { reader.subscribe("plant/7").await.unwrap() })
         };
-        let refused = [(reader_id, No::Missing)];
+        let refused = [(reader_id, No::NoRoot)];
         let first = subscribe(world)?;
         set(world, guard.clone())?;
         hears(world, 1, &refused[..])?;
