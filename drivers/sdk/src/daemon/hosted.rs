@@ -1,5 +1,6 @@
 //! The handle of a daemon on the node where it runs.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::future::{Future, IntoFuture, poll_fn};
 use std::pin::Pin;
@@ -24,8 +25,8 @@ use super::{Aside, DaemonError, Event, Line, Result};
 use crate::Mesh;
 use crate::mesh::{Inner, News};
 
-/// Most nodes that are offered a daemon, one after the other.
-const OFFERS: usize = 16;
+/// A daemon is offered to no more nodes when so many have not answered: each of them costs a wait, which a refusal does not.
+const SILENT: usize = 16;
 /// How long a node that has just started waits to hear of hosts.
 const HEARS: Duration = Duration::from_secs(10);
 
@@ -180,28 +181,35 @@ impl Hosted {
     pub(super) async fn move_apart(&self, siblings: &[EntityId]) -> Result<EntityId> {
         let (mesh, title) = (self.mesh()?, self.handle.shared.title());
         let (mut news, until) = (News::of(&mesh.inner), mesh.inner.runtime.now() + HEARS);
-        let mut out: Vec<(EntityId, Failure)> = Vec::new();
+        let (mut out, mut tried, mut silent) = (Vec::new(), BTreeSet::from([mesh.id()]), 0);
         loop {
             let mut nodes = self.why().await?;
-            nodes.retain(|(node, _)| *node != mesh.id() && !out.iter().any(|(tried, _)| tried == node));
+            nodes.retain(|(node, _)| !tried.contains(node));
             spread(&mut nodes, siblings, |node| {
                 zone(&title.terms.kind, &mesh.caps_of(*node).unwrap_or_default())
             });
-            match nodes.first() {
-                Some((node, Ok(_))) if out.len() < OFFERS => match self.move_to(*node).await {
+            let before = out.len();
+            for (node, verdict) in &nodes {
+                if verdict.is_err() || silent == SILENT {
+                    break;
+                }
+                match self.move_to(*node).await {
                     Err(DaemonError::Move {
                         to,
                         why: why @ (Failure::Refused(_) | Failure::Unreachable | Failure::Barred),
                     }) => {
+                        silent += usize::from(why == Failure::Unreachable);
+                        tried.insert(*node);
                         out.push((to, why));
                     }
                     moved => return moved.map(|()| *node),
-                },
-                _ if out.is_empty() && news.wait(&mesh.inner, until).await => {}
-                _ => {
-                    out.extend(nodes.into_iter().filter_map(|(node, verdict)| Some((node, verdict.err()?))));
-                    return Err(DaemonError::Unplaced(out));
                 }
+            }
+            // Others may have come meanwhile.
+            let looks_again = out.len() > before || out.is_empty() && news.wait(&mesh.inner, until).await;
+            if !looks_again {
+                out.extend(nodes.into_iter().filter_map(|(node, verdict)| Some((node, verdict.err()?))));
+                return Err(DaemonError::Unplaced(out));
             }
         }
     }
