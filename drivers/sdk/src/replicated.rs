@@ -398,11 +398,12 @@ fn is_like(one: &Status, other: &Status) -> bool {
     let members = |status: &Status| -> Vec<_> {
         status.members.iter().map(|it| (it.node, it.votes, it.is_to_vote, it.is_heard)).collect()
     };
-    let rest = |status: &Status| (status.leader, status.term, status.is_current, status.is_full);
+    let rest = |status: &Status| (status.leader, status.term, status.is_current);
     let policy = |status: &Status| (status.log, status.preferred, status.is_placed);
     policy(one) == policy(other)
         && rest(one) == rest(other)
         && one.strangers == other.strangers
+        && one.full == other.full
         && members(one) == members(other)
 }
 

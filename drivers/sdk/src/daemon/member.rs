@@ -7,6 +7,7 @@ use bytes::Bytes;
 use net_proto::authority::Right;
 use net_proto::handover::{DaemonId, Failure, Refusal, Terms};
 use net_proto::identity::EntityId;
+use net_proto::replica::MemberStatus;
 use net_proto::standby::{Call, Input, MAX_INPUT, Record};
 
 use super::book::{Book, of_log};
@@ -60,7 +61,7 @@ impl Member {
     /// `None`: it does not run here.
     pub(super) fn about(&self) -> Option<About> {
         let (shared, moves) = self.running.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
-        let voters = Some((heard(&self.log.status()), self.voters));
+        let voters = Some((voting(&self.log.status()), self.voters));
         let unguarded = unguarded(&self.mesh, &self.name, &self.terms);
         Some(About { id: self.id, moves, voters, unguarded, ..shared.about()? })
     }
@@ -73,9 +74,9 @@ impl Member {
 
     /// How many voters lack. `None`: no majority is left, as far as this node can hear.
     pub(super) fn lacking(&self, status: &Status) -> Option<usize> {
-        let heard = heard(status);
-        let goes_on = self.end.get().is_none() && 2 * heard > status.voters().count();
-        goes_on.then(|| self.voters.saturating_sub(heard))
+        let voting = voting(status);
+        let goes_on = self.end.get().is_none() && 2 * voting > status.voters().count();
+        goes_on.then(|| self.voters.saturating_sub(voting))
     }
 
     /// Whether a node may move it. Members could do so by the log, for as long as they may host it: its list keeps a voter that has lost
@@ -126,9 +127,12 @@ impl Member {
 
     /// Whether each member could take over now.
     pub(super) fn why(&self) -> Verdicts {
-        let mut all = Verdicts::new();
-        for member in self.log.status().members {
+        let (mut all, status) = (Verdicts::new(), self.log.status());
+        for member in &status.members {
             let verdict = match (member.votes, member.is_heard) {
+                (true, true) if status.full.contains(&member.node) => {
+                    Err(Refusal::Cannot("its disk is full".into()).into())
+                }
                 (true, true) => Ok(1000),
                 (true, false) => Err(Failure::Unreachable),
                 (false, _) => Err(no_vote()),
@@ -187,9 +191,14 @@ impl Member {
     }
 }
 
-/// How many voters a member hears, itself included.
-fn heard(status: &Status) -> usize {
-    status.members.iter().filter(|member| member.votes && member.is_heard).count()
+/// Whether a member is heard, and has room on its disk: one that has none confirms no record.
+pub(super) fn takes_part(status: &Status, member: &MemberStatus) -> bool {
+    member.is_heard && !status.full.contains(&member.node)
+}
+
+/// Of how many voters that is so, this node included.
+fn voting(status: &Status) -> usize {
+    status.members.iter().filter(|member| member.votes && takes_part(status, member)).count()
 }
 
 fn no_vote() -> Failure {

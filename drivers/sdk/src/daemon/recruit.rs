@@ -84,11 +84,13 @@ pub(super) fn hosts(mesh: &Mesh, kind: &str) -> Vec<EntityId> {
     mesh.find_nodes(pred!(host({ kind }))).iter().map(|it| it.id).collect()
 }
 
-/// Asks hosts until one joins so, first those that are farthest from the `siblings`, and none of `out`. Which one that is.
+/// Asks hosts until one joins so, first those that are farthest from the `siblings`, and none of `out`. Voters that are `lost` come
+/// behind the others: they may have lost their directory, but may as well be members that cannot take part. Which one joins.
 pub(super) async fn seek(
     joining: &Joining,
     siblings: &[EntityId],
     out: &[EntityId],
+    lost: &[EntityId],
     promises: &mut Promises,
 ) -> Option<EntityId> {
     let Joining { mesh, name, terms, .. } = joining;
@@ -100,7 +102,7 @@ pub(super) async fn seek(
     spread(&mut nodes, siblings, |node| zone(kind, &mesh.caps_of(*node).unwrap_or_default()));
     let now = rt::now();
     let is_overdue = move |since: &Instant| *since + JOINS <= now;
-    nodes.sort_by_key(|(node, _)| promises.get(node).copied().filter(is_overdue));
+    nodes.sort_by_key(|(node, _)| (promises.get(node).copied().filter(is_overdue), lost.contains(node)));
     for (node, verdict) in nodes {
         if verdict.is_ok() && !out.contains(&node) && ask(joining, node).await {
             if promises.get(&node).is_none_or(is_overdue) {
@@ -202,7 +204,7 @@ pub(super) async fn found(joining: &Joining) {
             continue;
         }
         while there.len() < *voters && keepers(joining).is_empty() {
-            let Some(node) = seek(joining, &there, &[], &mut promises).await else { break };
+            let Some(node) = seek(joining, &there, &[], &[], &mut promises).await else { break };
             there.push(node);
         }
     }

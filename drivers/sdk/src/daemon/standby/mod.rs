@@ -344,7 +344,7 @@ impl Standby {
         self.member.log.status()
     }
 
-    /// How many of its voters this node hears: all; a majority, so that it goes on; or not even that.
+    /// How many of its voters this node hears, without those whose disks are full: all; a majority, so that it goes on; or not even that.
     pub fn health(&self) -> Health {
         health(&self.member, &self.status())
     }

@@ -14,14 +14,14 @@ use net_proto::identity::EntityId;
 use net_proto::standby::{Ledger, Record};
 
 use crate::daemon::book::of_log;
-use crate::daemon::member::Member;
+use crate::daemon::member::{Member, takes_part};
 use crate::daemon::plan::Joining;
 use crate::daemon::recruit::{self, Promises};
 use crate::daemon::{DaemonError, Result};
 use crate::log::{LogError, Status};
 use crate::rt::{self, Instant};
 
-/// A voter that is not heard for so long is lost, unless it has said that it leaves: then it is at once,
+/// A voter that is not heard, or has a full disk, for so long is lost, unless it has said that it leaves: then it is at once,
 const LOST: Duration = Duration::from_secs(30);
 /// and from then on a spare is looked for so often.
 const AGAIN: Duration = Duration::from_secs(2);
@@ -39,7 +39,8 @@ pub(super) async fn keep_voters(member: &Member) -> Result<()> {
     loop {
         let ledger = member.book.read().await?;
         let (status, now) = (member.log.status(), rt::now());
-        let lost = note_silence(&mut silent, &status, &ledger, now);
+        let all_lost = note_silence(&mut silent, &status, &ledger, now);
+        let lost = all_lost.first().copied();
         let is_stopped = ledger.is_stopped();
         drop(ledger);
         let leads = status.leader == Some(member.mesh.id());
@@ -49,7 +50,7 @@ pub(super) async fn keep_voters(member: &Member) -> Result<()> {
             // One that was recruited has as long to join as a voter has to come back.
             if !replace(member, &status, lost).await?
                 && asks <= now
-                && seek(member, &status, lost, &mut promises).await
+                && seek(member, &status, &all_lost, &mut promises).await
             {
                 asks = rt::now() + LOST;
             }
@@ -66,38 +67,36 @@ pub(super) async fn keep_voters(member: &Member) -> Result<()> {
     }
 }
 
-/// Notes from when on each voter that is silent is lost. One that is by now.
+/// Notes from when on each voter that is silent or full is lost. Those that are by now.
 fn note_silence(
     silent: &mut BTreeMap<EntityId, Instant>,
     status: &Status,
     ledger: &Ledger,
     now: Instant,
-) -> Option<EntityId> {
+) -> Vec<EntityId> {
     let due = |node: EntityId| {
         if ledger.leaves(&node) { now } else { silent.get(&node).copied().unwrap_or(now + LOST) }
     };
-    let unheard = status.members.iter().filter(|member| member.is_to_vote && !member.is_heard);
-    *silent = unheard.map(|member| (member.node, due(member.node))).collect();
-    silent.iter().find(|(_, due)| **due <= now).map(|(node, _)| *node)
+    let lacking = status.members.iter().filter(|member| member.is_to_vote && !takes_part(status, member));
+    *silent = lacking.map(|member| (member.node, due(member.node))).collect();
+    silent.iter().filter(|(_, due)| **due <= now).map(|(node, _)| *node).collect()
 }
 
 /// Asks a host of the daemon's kind to become a spare, for a voter that is lost or for one more. Whether one does.
-async fn seek(member: &Member, status: &Status, lost: Option<EntityId>, promises: &mut Promises) -> bool {
+async fn seek(member: &Member, status: &Status, lost: &[EntityId], promises: &mut Promises) -> bool {
     let Ok(ledger) = member.book.read().await else { return false };
-    let is_me = lost == Some(member.mesh.id());
+    let is_me = lost.contains(&member.mesh.id());
     // Those that have spawned a daemon are away while it is stopped, and come back to start it.
     let is_missed = is_me || !ledger.is_stopped();
     // A host does not have the image that it starts from, so that has to be committed.
     let can_begin = member.is_blank || ledger.head().is_some();
-    // One that was dismissed just as it was named may be the only host.
-    let may_return = !is_me && lost.is_some_and(|lost| ledger.leaves(&lost));
     drop(ledger);
     if !is_missed || !can_begin {
         return false;
     }
-    let (mut left, mut out) = (Vec::new(), Vec::from_iter(lost.filter(|_| !may_return)));
-    for other in status.members.iter().filter(|other| Some(other.node) != lost) {
-        if other.is_to_vote {
+    let (mut left, mut out) = (Vec::new(), Vec::new());
+    for other in &status.members {
+        if other.is_to_vote && !lost.contains(&other.node) {
             left.push(other.node);
         } else if other.is_heard {
             out.push(other.node);
@@ -108,7 +107,7 @@ async fn seek(member: &Member, status: &Status, lost: Option<EntityId>, promises
     let founders = Some(vec![mesh.id()]);
     let joining =
         Joining { mesh, name, terms, voters: member.voters, founders, dead: Vec::new(), keep: member.keep };
-    recruit::seek(&joining, &left, &out, promises).await.is_some()
+    recruit::seek(&joining, &left, &out, lost, promises).await.is_some()
 }
 
 /// Gives a spare the vote of one that is lost, or one more vote. `false`: there is no spare.
@@ -117,7 +116,7 @@ async fn replace(member: &Member, status: &Status, lost: Option<EntityId>) -> Re
     for other in &status.members {
         if other.is_to_vote {
             voters.push(other.node);
-        } else if other.is_heard && !status.full.contains(&other.node) {
+        } else if takes_part(status, other) {
             spares.push(other.node);
         }
     }
@@ -221,7 +220,7 @@ async fn pass_on(member: &Member) -> Result<()> {
             && !waits
             && !replace(member, &status, Some(me)).await?
             && promises.is_empty()
-            && !seek(member, &status, Some(me), &mut promises).await
+            && !seek(member, &status, &[me], &mut promises).await
         {
             return Ok(());
         }
@@ -231,8 +230,8 @@ async fn pass_on(member: &Member) -> Result<()> {
 
 /// The voters that are heard, and have room on their disks.
 pub(super) fn fit_to_lead(status: &Status) -> Vec<EntityId> {
-    let voters = status.members.iter().filter(|it| it.votes && it.is_to_vote && it.is_heard);
-    voters.map(|it| it.node).filter(|node| !status.full.contains(node)).collect()
+    let voters = status.members.iter().filter(|it| it.votes && it.is_to_vote && takes_part(status, it));
+    voters.map(|it| it.node).collect()
 }
 
 /// Keeps true what the log says of this node, and dismisses a recruit that is not needed. It ends only with an error.
