@@ -29,7 +29,8 @@ use crate::replicated::open_copy;
 use crate::rt::{self, Instant};
 use crate::{Mesh, ReplicatedLog, offers};
 
-/// How long others have to spawn a new daemon themselves before hosts are asked, and between two attempts at that.
+/// How long others have to spawn a new daemon themselves before hosts are asked, and between two attempts at that. So often, too, a
+/// recruit that has left looks for room.
 const WAITS: Duration = Duration::from_secs(2);
 /// A host that has said yes and still lacks after so long may be unable to join, and is asked last.
 const JOINS: Duration = Duration::from_secs(10);
@@ -263,17 +264,30 @@ pub(super) async fn resume(kind: &Kind, store: &Store) {
     }
 }
 
-/// The same for one that this node has left for want of a right, as soon as its patron has that: without a majority nobody would ask.
+/// The same for one that this node has left for want of a right, as soon as its patron has that and there is room, which others may
+/// have taken meanwhile: without a majority nobody would ask.
 /// `last` is the life of that member, which is closed when the kind does not want it any more.
 pub(super) async fn await_right(mut joining: Joining, last: Arc<Life>) {
     let Some(loan) = joining.loan() else { return };
     let Err(Ok(grants)) = rt::first(last.closed(), loan.regained()).await else { return };
     joining.terms.grants = grants;
-    let Some(kind) = joining.mesh.inner.daemons.kind(&joining.terms.kind) else { return };
-    // A handle of the program keeps a life open.
-    let is_wanted = kind.guests().recruits.get(&joining.id()).is_some_and(|it| Arc::ptr_eq(&it.0, &last));
-    if is_wanted {
-        join_again(&kind, joining).await;
+    let (mesh, id) = (joining.mesh.clone(), joining.id());
+    while let Some(kind) = mesh.inner.daemons.kind(&joining.terms.kind) {
+        // A handle of the program keeps a life open.
+        let is_wanted = kind.guests().recruits.get(&id).is_some_and(|it| Arc::ptr_eq(&it.0, &last));
+        if !is_wanted {
+            return;
+        }
+        let Ok(claim) = mesh.inner.daemons.claim(&joining.name, None).await else { return };
+        let said = mesh.caps_of(mesh.id()).unwrap_or_default();
+        if kind.change(|guests| guests.room.take(id, &joining.terms, said)).is_ok() {
+            want(&kind, id, &claim);
+            return (kind.serve)(joining, claim);
+        }
+        drop((claim, kind));
+        if rt::first(last.closed(), rt::sleep(WAITS)).await.is_ok() {
+            return;
+        }
     }
 }
 
