@@ -229,6 +229,16 @@ impl Log {
         Ok(())
     }
 
+    /// Waits until the states that nobody wants any more have written their last snapshots.
+    pub(crate) async fn dropped_folds_ended(&self) {
+        let followers = self.followers.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        for follower in followers.into_values() {
+            if follower.wanted.is_closed() {
+                _ = follower.running.recv().await;
+            }
+        }
+    }
+
     /// Writes what was appended, and closes the log for all of its clones. When this returns it can be opened again. If the disk is
     /// full, the receipts of what waits for room fail, and those records may or may not be there later. Dropping the future leaves the log closing.
     pub async fn close(&self) {

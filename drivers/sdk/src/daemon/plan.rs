@@ -21,6 +21,7 @@ pub(super) type Start = fn(&Mesh, Claim, Plan) -> Hosted;
 pub(super) type Serve = fn(Joining, Claim);
 
 /// How a node becomes a member of a daemon with a standby.
+#[derive(Clone)]
 pub(super) struct Joining {
     pub(super) mesh: Mesh,
     pub(super) name: String,

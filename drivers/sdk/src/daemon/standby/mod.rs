@@ -96,7 +96,8 @@ impl<D: Daemon> StandbySpawning<D> {
 
     /// Joins it, and founds it if the mesh has none of this name. `Ok`: this node is a member, has all that was committed, takes calls and
     /// serves its channels. It waits until all first voters have come, and later for a majority: set a [limit](rt::timeout) if you need one.
-    /// If the future is dropped, the node may stay a voter until it is replaced, and hosts that it has recruited stay.
+    /// If the future is dropped, the node may stay a voter until it is replaced, and hosts that it has recruited stay. The next `spawn`
+    /// waits until it has closed the log.
     ///
     /// A node that was recruited gets a handle to the member that it is. That stays one while its kind is hosted, until [`Standby::stop`].
     ///
@@ -154,10 +155,22 @@ async fn own<D: Daemon>(joining: &Joining, first: Image) -> Result<(Arc<Member>,
     let Ok(claim) = roster.claim(&joining.name, None).await else {
         return Err(DaemonError::InUse { name: joining.name.clone() });
     };
-    let (member, front) = enter(joining, &claim, Some(&first)).await?;
     let wanted = Arc::new(Wanted(claim.life.clone()));
-    let same = member.clone();
-    drop(rt::spawn(Box::pin(async move { run::<D>(same, first, front, &claim).await })));
+    let (joining, (tells, told)) = (joining.clone(), async_channel::bounded(1));
+    // In a task: if this future is dropped, the name stays taken until the log is closed, and the next `spawn` waits for that.
+    drop(rt::spawn(Box::pin(async move {
+        match enter(&joining, &claim, Some(&first)).await {
+            Ok((member, front)) => {
+                _ = tells.try_send(Ok(member.clone()));
+                run::<D>(member, first, front, &claim).await;
+            }
+            Err(why) => {
+                drop(claim);
+                _ = tells.try_send(Err(why));
+            }
+        }
+    })));
+    let member = told.recv().await.unwrap_or(Err(DaemonError::Ended))?;
     Ok((member, wanted))
 }
 
@@ -165,11 +178,10 @@ async fn own<D: Daemon>(joining: &Joining, first: Image) -> Result<(Arc<Member>,
 pub(super) fn serve<D: Daemon>(joining: Joining, claim: Claim) {
     let runtime = joining.mesh.rt();
     let life = async move {
-        let over = rt::first(claim.life.closed(), recruit::until_in_vain(&joining));
-        let entered = rt::first(over, enter(&joining, &claim, None)).await;
+        let entered = rt::first(recruit::until_in_vain(&joining), enter(&joining, &claim, None)).await;
         let is_halted = match entered {
-            Ok(Ok(())) | Err(Err(DaemonError::Ended)) => false,
-            Ok(Err(())) => {
+            Err(Err(DaemonError::Ended)) => false,
+            Ok(()) => {
                 // An order that stays on the disk is given up again after the next start.
                 _ = recruit::dismiss(&joining.mesh, &joining.terms.kind, joining.id()).await;
                 false
@@ -196,14 +208,21 @@ pub(super) fn serve<D: Daemon>(joining: Joining, claim: Claim) {
 }
 
 /// Opens the daemon's log, and joins. `Ok`: this node is a member, and the mesh is being told. `first` is the image that its program
-/// starts the daemon from; a recruit has none.
+/// starts the daemon from; a recruit has none. It gives up when the life of the claim is closed. After an error the log can be opened again.
 async fn enter(joining: &Joining, claim: &Claim, first: Option<&Image>) -> Result<(Arc<Member>, Front)> {
     let Joining { mesh, name, terms, voters, keep, .. } = joining;
     if let Some(mut loan) = joining.loan() {
-        loan.ask().await?;
+        while_wanted(claim, loan.ask()).await?;
     }
-    let log = recruit::open(joining).await.map_err(of_log)?;
-    let book = Book::open(&log, name, mesh.rt()).await?;
+    let log = while_wanted(claim, async { recruit::open(joining).await.map_err(of_log) }).await?;
+    let book = match while_wanted(claim, Book::open(&log, name, mesh.rt())).await {
+        Ok(book) => book,
+        Err(why) => {
+            log.dropped_folds_ended().await;
+            log.close().await;
+            return Err(why);
+        }
+    };
     let member = Arc::new(Member {
         mesh: mesh.clone(),
         id: joining.id(),
@@ -220,7 +239,7 @@ async fn enter(joining: &Joining, claim: &Claim, first: Option<&Image>) -> Resul
         end: OnceLock::new(),
         leaving: async_lock::Mutex::new(()),
     });
-    let front = match join(&member).await {
+    let front = match while_wanted(claim, join(&member)).await {
         Ok(front) => front,
         Err(why) => {
             member.close().await;
@@ -231,6 +250,11 @@ async fn enter(joining: &Joining, claim: &Claim, first: Option<&Image>) -> Resul
     announce(mesh, &part(member.id), &sighting::tags(member.id));
     claim.life.begin();
     Ok((member, front))
+}
+
+/// Does a step of joining, unless the life of the claim is closed first.
+async fn while_wanted<T>(claim: &Claim, step: impl Future<Output = Result<T>>) -> Result<T> {
+    rt::first(claim.life.closed(), Box::pin(step)).await.err().unwrap_or(Err(DaemonError::Ended))
 }
 
 /// The part of the node that says that it is a member.
