@@ -1,0 +1,174 @@
+//! Hosts that are asked for a daemon or for a vote: those that refuse, come back, have no room, or give up as they join.
+
+use net_sdk::daemon::{Cx, Daemon, Event, Health, Host, Hosting, Spawning, Standby};
+use net_sdk::{Guard, Mesh, Right, rt};
+use serde::{Deserialize, Serialize};
+
+use crate::common::machines::{Machines, id, identity};
+use crate::common::{MS, secs};
+
+#[derive(Default, Serialize, Deserialize)]
+struct Count(u64);
+
+impl Daemon for Count {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        if let Event::Told(_) = event {
+            self.0 += 1;
+        }
+        cx.answer(&self.0);
+    }
+}
+
+fn count(all: &Machines, place: u32) -> Spawning<Count> {
+    all.node(place).host::<Count>("count").reads("plant/*").publishes("count").serves()
+}
+
+/// Spawns it on these machines together.
+fn spawn<const N: usize>(all: &mut Machines, places: [u32; N], voters: usize) -> [Standby; N] {
+    let begun = places.map(|place| {
+        let like = count(all, place).standby(voters);
+        all.begin(place, async { like.spawn().await.expect("it is a member") })
+    });
+    begun.map(|later| all.end(&later))
+}
+
+fn hosting(all: &mut Machines, place: u32, how: fn(Hosting) -> Hosting) -> Host {
+    let hosting = how(all.node(place).hosts::<Count>());
+    all.on(place, async { hosting.await.expect("it hosts") })
+}
+
+/// Waits on the first machine until the daemon is doing so.
+#[track_caller]
+fn until(all: &mut Machines, count: &Standby, wanted: Health) {
+    let count = count.clone();
+    all.on(0, async move {
+        let mut now = count.health();
+        while now != wanted {
+            now = count.changed(now).await.expect("it is a member");
+        }
+    });
+}
+
+#[test]
+fn a_group_finds_the_one_host_that_agrees_behind_sixteen_freer_ones() {
+    let mut all = Machines::new(&[""; 18]);
+    let _refusing: Vec<_> =
+        (2..18).map(|place| hosting(&mut all, place, |it| it.rule(|_| Err("no".into())))).collect();
+    let host = hosting(&mut all, 1, |it| it.room(4));
+    all.run_for(secs(5));
+    let like = all.node(0).host::<Count>("pool");
+    let group = all.on(0, async move { like.replicas(1).await.expect("it is kept") });
+    assert_eq!((group.health(), host.daemons().len()), (Health::Healthy, 1));
+}
+
+/// Starts a machine again with its identity and an empty directory, and lets it host the kind.
+fn host_with_new_disk(all: &mut Machines, place: u32) -> Host {
+    let node = Mesh::builder().dir("other").identity(identity(place)).join(&all.node(0).invite());
+    all.on(place, async { node.start().await.expect("it starts").hosts::<Count>().await.expect("it hosts") })
+}
+
+#[test]
+fn a_recruit_that_comes_back_with_a_new_disk_is_asked_again() {
+    let mut all = Machines::new(&[""; 3]);
+    let _hosts = [1, 2].map(|place| hosting(&mut all, place, |it| it));
+    let [count] = spawn(&mut all, [0], 3);
+    all.run_for(secs(5));
+    all.crash(2);
+    until(&mut all, &count, Health::Degraded(1));
+    let _host = host_with_new_disk(&mut all, 2);
+    until(&mut all, &count, Health::Healthy);
+}
+
+#[test]
+fn it_is_also_asked_while_another_voter_stays_away() {
+    for back in [3, 4] {
+        let mut all = Machines::new(&[""; 5]);
+        let _hosts = [1, 2, 3, 4].map(|place| hosting(&mut all, place, |it| it));
+        let [count] = spawn(&mut all, [0], 5);
+        all.run_for(secs(5));
+        all.crash(3);
+        all.crash(4);
+        until(&mut all, &count, Health::Degraded(2));
+        let _host = host_with_new_disk(&mut all, back);
+        until(&mut all, &count, Health::Degraded(1));
+    }
+}
+
+#[test]
+fn a_recruit_that_was_halted_joins_again_only_when_there_is_room() {
+    let mut all = Machines::new(&[""; 3]);
+    let _hosts = [1, 2].map(|place| hosting(&mut all, place, |it| it.room(1)));
+    let [count] = spawn(&mut all, [0], 3);
+    let guard = |all: &mut Machines, guard: Guard| {
+        let mesh = all.node(1);
+        all.on(1, async move { mesh.guard("plant/*", guard).await.expect("it is guarded") });
+    };
+    guard(&mut all, Guard::new([Right::Read]));
+    all.run_for(secs(5));
+    let like = all.node(0).host::<Count>("other");
+    let other = all.on(0, async move { like.spawn_on(id(1)).await.expect("the room is free") });
+
+    guard(&mut all, Guard::new([Right::Read]).by(id(0)));
+    // Without a majority nobody asks it.
+    all.crash(2);
+    all.run_for(secs(20));
+    let seen = count.clone();
+    assert_eq!(all.on(0, async move { seen.health() }), Health::Dead, "two daemons have the room of one");
+    all.on(0, async move { other.stop().await.expect("it ends") });
+    until(&mut all, &count, Health::Degraded(1));
+}
+
+/// Lets the disk of a voter run full.
+fn fill(all: &mut Machines, count: &Standby, place: u32) {
+    all.world.disk(place, "node/net-logs/count").resize(1);
+    let count = count.clone();
+    all.begin(0, async move {
+        for _ in 0..8 {
+            _ = count.tell_bytes(vec![7_u8; 200_000]).await;
+        }
+    });
+}
+
+#[test]
+fn voters_whose_disks_are_full_count_as_lacking() {
+    let mut all = Machines::new(&[""; 3]);
+    let [count, _second, _third] = spawn(&mut all, [0, 1, 2], 3);
+    until(&mut all, &count, Health::Healthy);
+    fill(&mut all, &count, 1);
+    until(&mut all, &count, Health::Degraded(1));
+    fill(&mut all, &count, 2);
+    until(&mut all, &count, Health::Dead);
+    for place in [1, 2] {
+        all.world.disk(place, "node/net-logs/count").resize(1 << 30);
+    }
+    until(&mut all, &count, Health::Healthy);
+}
+
+#[test]
+fn a_host_is_recruited_for_a_voter_whose_disk_is_full() {
+    let mut all = Machines::new(&[""; 4]);
+    let _hosts = [1, 2].map(|place| hosting(&mut all, place, |it| it));
+    let [count] = spawn(&mut all, [0], 3);
+    let _host = hosting(&mut all, 3, |it| it);
+    fill(&mut all, &count, 1);
+    all.on(0, async move {
+        let votes = |place| count.status().voters().any(|voter| voter == id(place));
+        while votes(1) || !votes(3) {
+            rt::sleep(100 * MS).await;
+        }
+    });
+}
+
+#[test]
+fn a_spawn_that_is_dropped_as_it_joins_is_not_in_the_way_of_the_next() {
+    for limit in [1, 5, 12, 25, 40, 60, 80, 100] {
+        let mut all = Machines::new(&[""; 4]);
+        let _members = spawn(&mut all, [0, 1, 2], 3);
+        let like = count(&all, 3);
+        let again = all.on(3, async move {
+            drop(rt::timeout(limit * MS, like.clone().standby(3).spawn()).await);
+            like.standby(3).spawn().await.map(drop)
+        });
+        assert_eq!(again, Ok(()), "after {limit} ms");
+    }
+}
