@@ -38,6 +38,11 @@ fn no_random_order_breaks_a_promise() {
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
+fn any_three_of_four_find_a_leader_while_the_voters_change() {
+    orders::changes(0..40, Limits { wipes: 0, ..SOME });
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
 fn two_of_five_voters_that_lose_their_files_come_back() {
     (0..30).for_each(storm::wipe_two);
 }

@@ -129,9 +129,9 @@ impl State {
     }
 
     /// What can happen next. What nodes do by themselves stands there three times: it is more likely.
-    fn steps(&self) -> Vec<Step> {
+    fn steps(&self, members: usize) -> Vec<Step> {
         let mut steps = Vec::new();
-        for (node, here) in self.nodes.iter().enumerate().take(VOTERS) {
+        for (node, here) in self.nodes.iter().enumerate().take(members) {
             for other in others(node).filter(|other| !self.links[node][*other].is_empty()) {
                 steps.extend([Step::Frame(node, other); 3]);
             }
@@ -195,22 +195,45 @@ impl State {
         }
     }
 
+    /// The leader is told who is to be a member, and to vote.
+    pub fn aim(&mut self, aim: &[(usize, bool)]) {
+        let leader = self.nodes.iter().position(|node| node.replica.is_leader()).expect("somebody leads");
+        let aim = aim.iter().map(|(node, votes)| (id(*node), *votes)).collect();
+        self.act(leader, |replica, out| replica.set_members(Instant::ZERO, aim, out).expect("it leads"));
+    }
+
+    /// A node is away for good, and what is under way is lost: the others have to agree.
+    pub fn agree_without(&mut self, away: usize) {
+        for node in 0..NODES {
+            (0..node).for_each(|other| self.cut(node, other));
+        }
+        for node in others(away) {
+            others(node).filter(|other| *other != away).for_each(|other| self.feed(node, In::Up(id(other))));
+        }
+        self.agree();
+    }
+
     /// Whether everything that the nodes did by themselves is done.
     fn is_quiet(&self) -> bool {
         self.links.iter().flatten().all(VecDeque::is_empty)
             && self.nodes.iter().all(|node| node.writes.is_empty())
     }
 
+    /// Node by node, its writes become durable and its frames arrive.
+    pub fn round(&mut self) {
+        for node in 0..NODES {
+            (0..self.nodes[node].writes.len()).for_each(|_| self.step(Step::Synced(node)));
+            for other in others(node) {
+                (0..self.links[node][other].len()).for_each(|_| self.step(Step::Frame(node, other)));
+            }
+        }
+    }
+
     /// Nothing else goes wrong: somebody has to lead, and to commit all that it has.
     pub fn agree(&mut self) {
         for _ in 0..100 {
             while !self.is_quiet() {
-                for node in 0..NODES {
-                    (0..self.nodes[node].writes.len()).for_each(|_| self.step(Step::Synced(node)));
-                    for other in others(node) {
-                        (0..self.links[node][other].len()).for_each(|_| self.step(Step::Frame(node, other)));
-                    }
-                }
+                self.round();
             }
             let is_done = |node: &Node| {
                 node.replica.is_leader() && node.replica.committed() == node.replica.last().position
@@ -238,19 +261,55 @@ fn others(node: usize) -> impl Iterator<Item = usize> {
     (0..NODES).filter(move |other| *other != node)
 }
 
+/// Takes random steps of so many members until none is left, and shows the state behind each.
+fn walk(mut state: State, members: usize, seed: u64, mut look: impl FnMut(&State)) {
+    let mut key = [0; 32];
+    key[..8].copy_from_slice(&seed.to_le_bytes());
+    let mut random = Entropy::new(&key, "orders");
+    loop {
+        let steps = state.steps(members);
+        if steps.is_empty() {
+            break state.agree();
+        }
+        state.step(steps[random.below(steps.len() as u64) as usize]);
+        look(&state);
+    }
+}
+
 /// Random orders of events, one for each seed.
 pub fn walks(seeds: Range<u64>, limits: Limits) {
     let start = State::new(limits);
-    for seed in seeds {
-        let mut key = [0; 32];
-        key[..8].copy_from_slice(&seed.to_le_bytes());
-        let (mut random, mut state) = (Entropy::new(&key, "orders"), start.clone());
-        loop {
-            let steps = state.steps();
-            if steps.is_empty() {
-                break state.agree();
-            }
-            state.step(steps[random.below(steps.len() as u64) as usize]);
+    seeds.for_each(|seed| walk(start.clone(), VOTERS, seed, |_| {}));
+}
+
+/// The same for four members, of which one gets its vote, loses it, or goes. The leader has written that list, and has started again before
+/// anybody else got it. Whenever a log has changed, any three have to find a leader: they are a majority by both lists.
+pub fn changes(seeds: Range<u64>, limits: Limits) {
+    let all = [0, 1, 2, 3].map(|node| (node, true));
+    let but = |learner| all.map(|(node, _)| (node, node != learner));
+    let aims: [(&[_], &[_]); 5] =
+        [(&but(3), &all), (&all, &but(3)), (&all, &but(0)), (&all, &all[..3]), (&all, &all[1..])];
+    for (before, after) in aims {
+        let mut start = State::new(limits);
+        start.agree();
+        start.aim(before);
+        start.agree();
+        let list = start.nodes[0].replica.members().list.clone();
+        start.aim(after);
+        while start.nodes[0].replica.members().list == list {
+            start.round();
+        }
+        (0..start.nodes[0].writes.len()).for_each(|_| start.step(Step::Synced(0)));
+        start.crash(0, false);
+        assert!(others(0).all(|node| start.nodes[node].replica.members().list == list));
+        for seed in seeds.clone() {
+            let ends = |state: &State| state.nodes.iter().map(|node| node.replica.last()).collect::<Vec<_>>();
+            let mut last = Vec::new();
+            walk(start.clone(), NODES, seed, |state| {
+                if std::mem::replace(&mut last, ends(state)) != last {
+                    (0..NODES).for_each(|away| state.clone().agree_without(away));
+                }
+            });
         }
     }
 }

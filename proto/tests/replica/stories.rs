@@ -129,8 +129,7 @@ pub fn who_lost_its_files_does_not_vote() {
 /// A record is on two disks, but one of them only learns.
 pub fn who_learns_does_not_count() {
     let mut state = at_rest();
-    let aim = (0..4).map(|node| (id(node), node < 3)).collect();
-    state.act(0, |replica, out| replica.set_members(Instant::ZERO, aim, out).expect("it leads"));
+    state.aim(&[0, 1, 2, 3].map(|node| (node, node < 3)));
     state.agree();
     assert_eq!(state.nodes[3].replica.members().list.len(), 4);
     state.record(0);
@@ -138,6 +137,26 @@ pub fn who_learns_does_not_count() {
     state.crash(0, false);
     assert!(elect(&mut state, 1, 2, &[1, 2]));
     state.agree();
+}
+
+/// Only one node has the list in which a learner votes, and only that learner has the first record of the next leader.
+pub fn who_is_to_vote_stands() {
+    let mut state = at_rest();
+    state.aim(&[0, 1, 2, 3].map(|node| (node, node < 3)));
+    state.agree();
+    state.aim(&[0, 1, 2, 3].map(|node| (node, true)));
+    let all_vote =
+        |state: &State, node: usize| state.nodes[node].replica.members().list.iter().all(|it| it.votes);
+    while !all_vote(&state, 0) {
+        state.round();
+    }
+    sync(&mut state, 0);
+    state.crash(0, false);
+    assert_eq!([0, 1, 2, 3].map(|node| all_vote(&state, node)), [true, false, false, false]);
+    assert!(elect(&mut state, 1, 2, &[1, 2]));
+    talk(&mut state, [1, 3], &[1, 3], |_| false);
+    state.agree_without(1);
+    assert!(leads(&state, 3) && all_vote(&state, 3), "it has given itself the vote");
 }
 
 /// Whoever is to lead does not come.
@@ -150,11 +169,12 @@ pub fn a_hand_over_ends() {
 }
 
 /// All of them.
-pub const ALL: [fn(); 6] = [
+pub const ALL: [fn(); 7] = [
     what_an_earlier_term_left_may_be_replaced,
     a_vote_that_was_not_synced_was_not_given,
     a_record_that_was_not_synced_does_not_count,
     who_lost_its_files_does_not_vote,
     who_learns_does_not_count,
+    who_is_to_vote_stands,
     a_hand_over_ends,
 ];

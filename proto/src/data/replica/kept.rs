@@ -209,6 +209,12 @@ impl Members {
         self.policy.was_founded || self.has_all_voters()
     }
 
+    /// Whether this copy votes, or is a learner that should.
+    pub(super) fn may_lead(&self, replica: u64) -> bool {
+        let member = self.list.iter().find(|member| member.replica == replica);
+        member.is_some_and(|member| member.votes || self.aim.contains(&(member.node, true)))
+    }
+
     pub(super) fn voters(&self) -> impl Iterator<Item = &Member> {
         self.list.iter().filter(|member| member.votes)
     }

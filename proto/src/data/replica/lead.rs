@@ -143,7 +143,7 @@ impl Replica {
 
     pub(super) fn go_on_leading(&mut self, now: Instant, out: &mut Vec<Out>) {
         self.count(out);
-        let has_left = !self.is_voter(self.kept.replica) && self.committed >= self.kept.newest().0;
+        let has_left = !self.members().may_lead(self.kept.replica) && self.committed >= self.kept.newest().0;
         if has_left || !self.hears_majority() || self.is_stranded() {
             return self.stop(out);
         }
@@ -341,7 +341,7 @@ impl Replica {
         let is_ready = |member: &Member| {
             !member.votes
                 && wanted(&member.node) == Some(true)
-                && progress(&member.node).is_some_and(|now| now.matched >= listed)
+                && (member.node == self.me || progress(&member.node).is_some_and(|now| now.matched >= listed))
         };
         // Others go when all that are to vote do; learners also before the list gets too long to be read.
         let is_complete = self.members().has_all_voters();

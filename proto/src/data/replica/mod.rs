@@ -307,10 +307,10 @@ impl Replica {
     }
 
     /// Who is losing its vote may until that is committed: it may be the only one with that list, and then votes for nobody else.
+    /// Who is to get one may already: others may have a list in which it votes, and need its vote though their logs are behind its own.
     fn may_stand(&self) -> bool {
         let mut lists = self.kept.later.iter().chain([&self.kept.settled]);
-        !self.is_unfit
-            && lists.any(|(_, members)| members.voters().any(|voter| voter.replica == self.kept.replica))
+        !self.is_unfit && lists.any(|(_, members)| members.may_lead(self.kept.replica))
     }
 
     fn hears(&self, node: &EntityId) -> bool {
