@@ -238,10 +238,13 @@ impl ReplicatedLogBuilder {
         operator::answer(&mesh).await;
         let is_near = near.is_some_and(|near| operator::open(&mesh, &near).is_some());
         let site = Site { is_learner, is_near, zone: node.zone.clone() };
+        let is_recovery = opening == Opening::Recover;
+        let found = |number, end| snapshots::set_aside(mesh.rt(), folder.clone(), number, end, is_recovery);
         let how =
             Replicating { me: mesh.id(), name: name.clone(), opening, keeping, silence, timeouts, site };
         let (inner, group) =
-            net_shell::log::Log::open_replicated(mesh.rt(), node.builtin.clone(), &folder, how).await?;
+            net_shell::log::Log::open_replicated(mesh.rt(), node.builtin.clone(), &folder, how, found)
+                .await?;
         drop(rt::spawn_on(mesh.rt(), tend(mesh.clone(), name, named, dead, is_learner, group.clone())));
         let weak = WeakLog::new(&folder, snapshots::start(&mesh, &group, &folder, inner.number(), keeping));
         let log = weak.with(inner);

@@ -108,6 +108,37 @@ async fn read(storage: &mut dyn Storage) -> Result<[Vec<u8>; 2], StateError> {
     Ok(found)
 }
 
+/// Renames the snapshots of a fold that go beyond the `end` of the log in this folder, which has the number `log`: they may be all that is
+/// left of those records. `Ok`: that is durable.
+pub(crate) async fn set_aside(
+    runtime: &dyn Runtime,
+    folder: &Path,
+    name: &str,
+    log: u64,
+    end: u64,
+) -> Result<(), StateError> {
+    let folder = beside(folder, name);
+    let place = folder.display().to_string();
+    let mut storage =
+        runtime.storage(&folder).map_err(|why| StateError::Open(place.clone(), why.to_string()))?;
+    let mut files = Files::new(&mut *storage);
+    let Stored::Names(names) = files.run(&place, StoreOp::List).await? else { return Ok(()) };
+    for file in names {
+        if file != "0" && file != "1" {
+            continue;
+        }
+        files.run(&place, open(&file, false)).await?;
+        let op = StoreOp::Read { file: file.clone(), offset: 0, len: Snapshot::HEAD };
+        let Stored::Data(head) = files.run(&place, op).await? else { continue };
+        if let Some(through) = Snapshot::through_in(&head, log).filter(|through| *through > end) {
+            let to = format!("ahead-{through}");
+            tracing::warn!(folder = %place, file = %to, end, "a snapshot has records that this copy has lost, and is set aside");
+            files.run(&place, StoreOp::Rename { from: file, to }).await?;
+        }
+    }
+    Ok(())
+}
+
 /// Whether a folder has a log that never had a fold of this name. Changes no file.
 pub(crate) async fn is_foreign(runtime: &dyn Runtime, folder: &Path, name: &str) -> Result<bool, LogError> {
     let mut inspector = Inspector::new(None, false);

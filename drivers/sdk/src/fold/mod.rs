@@ -75,7 +75,7 @@ use crate::log::{Follower, Gone, Log, LogError, Receipt};
 use crate::rt;
 
 pub use each::Each;
-pub(crate) use files::is_foreign;
+pub(crate) use files::{is_foreign, set_aside};
 pub use table::{Row, Table};
 use task::Task;
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::mem;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -15,7 +15,8 @@ use net_proto::exchange::{BlobId, Command, Exchange, List, Readers};
 use net_proto::fold::Snapshot;
 use net_proto::identity::EntityId;
 use net_proto::replica::{Form, Keeping, MAX_FOLDS, Offers, Saved};
-use net_shell::log::Group;
+use net_shell::log::{Group, LogError};
+use net_shell::runtime::Runtime;
 use net_shell::storage::state::StateError;
 
 use super::store::{Store, list_of};
@@ -23,7 +24,7 @@ use super::versions::{Origin, Rival};
 use crate::blob::{EVENTS, On};
 use crate::log::shelf::{Ask, Shelf};
 use crate::port::Port;
-use crate::{Mesh, rt};
+use crate::{Mesh, fold, rt};
 
 /// After so long what the disk or the exchange refused is tried again.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -68,6 +69,35 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         while asked.try_recv().is_ok() {}
     }));
     shelf
+}
+
+/// Sets aside what folds have computed of records behind the `end` of the copy in this folder, whose files have the number `log`. That has
+/// lost them, and may get others at their positions: it may be the only voter, or be recovered, now or while it is open. If the disk does not
+/// let it, only a recovery fails.
+pub(super) async fn set_aside(
+    runtime: Arc<dyn Runtime>,
+    folder: PathBuf,
+    log: u64,
+    end: u64,
+    is_recovery: bool,
+) -> Result<(), LogError> {
+    let all = async {
+        let mut folds = Store::new(runtime.clone(), &folder, log).list().await?;
+        folds.dedup_by(|one, other| one.name == other.name);
+        for saved in folds {
+            fold::set_aside(&*runtime, &folder, &saved.name, log, end).await?;
+        }
+        Ok::<_, StateError>(())
+    };
+    let Err(why) = all.await else { return Ok(()) };
+    let folder = folder.display().to_string();
+    let why =
+        format!("the snapshots of its folds may be ahead of its records, and cannot be set aside: {why}");
+    if is_recovery {
+        return Err(LogError::Open { folder, why });
+    }
+    tracing::warn!(%folder, %why, "open this copy again before it is recovered");
+    Ok(())
 }
 
 /// A blob that is given or fetched, until this is dropped.

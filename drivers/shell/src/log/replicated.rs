@@ -348,11 +348,15 @@ impl Group {
 impl Log {
     /// Opens this node's copy of a replicated log, and makes the folder if there is none. `Ok`: it is locked, and takes part as soon as
     /// the [`Group`] is told with whom. Dropping the future opens nothing.
-    pub async fn open_replicated(
+    ///
+    /// If there are files already, `found` gets their number and the position of their last record. The copy adds nothing to them before
+    /// that is done, and is not opened if it fails.
+    pub async fn open_replicated<F: Future<Output = Result<(), LogError>>>(
         runtime: Arc<dyn Runtime>,
         planes: Arc<Planes<Builtin>>,
         folder: &Path,
         how: Replicating,
+        found: impl Fn(u64, u64) -> F,
     ) -> Result<(Self, Group), LogError> {
         let name = folder.display().to_string();
         let mut storage = runtime
@@ -363,6 +367,9 @@ impl Log {
             .when_full(how.keeping.when_full);
         copy = copy.at(how.site.clone(), how.timeouts);
         let number = loop {
+            if let Some((number, end)) = copy.found() {
+                found(number, end).await?;
+            }
             while let Some((ticket, op)) = copy.poll_store() {
                 storage.submit(ticket, op);
             }

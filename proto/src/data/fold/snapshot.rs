@@ -21,6 +21,15 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
+    /// So many of its first bytes are enough for [`Self::through_in`].
+    pub const HEAD: u64 = 20;
+
+    /// How far a snapshot goes that begins with these bytes, if it is of the log with this number. Nothing says that it is whole.
+    pub fn through_in(head: &[u8], log: u64) -> Option<u64> {
+        let rest = head.strip_prefix(&MAGIC)?.strip_prefix(&log.to_le_bytes())?;
+        rest.first_chunk().copied().map(u64::from_le_bytes)
+    }
+
     /// Whether it was computed from the log with this number, whose last record is at `last`. A log that ends earlier was put back to
     /// an older copy, and has other records at the same positions now.
     pub const fn belongs(&self, log: u64, last: u64) -> bool {

@@ -253,6 +253,11 @@ impl Replicated {
         self.disk.summary.visible
     }
 
+    /// The [number](Self::copy) of its files, and the position of their last record, committed or not. `None` if they are new, or not read yet.
+    pub fn found(&self) -> Option<(u64, u64)> {
+        self.copy().filter(|number| *number != self.random.max(1)).zip(Some(self.disk.summary.end))
+    }
+
     /// Whether another submission would leave at once.
     pub fn has_room(&self) -> bool {
         self.outbox.len() < SUBMISSIONS

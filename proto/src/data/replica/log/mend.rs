@@ -209,7 +209,7 @@ impl Replicated {
                 if let Some(damage) = self.mending.damaged.get_mut(&at) {
                     damage.is_reading = false;
                 }
-                self.found(first, runs);
+                self.give_fetched(first, runs);
             }
         }
         Ok(())
@@ -225,11 +225,11 @@ impl Replicated {
         }
         let count: u64 = runs.iter().map(|run| u64::from(run.len())).sum();
         self.beside.patch(from..from + count, runs.clone());
-        self.found(from, runs);
+        self.give_fetched(from, runs);
     }
 
     /// Whoever waits for one of these records goes on.
-    fn found(&mut self, first: u64, runs: Vec<Run>) {
+    fn give_fetched(&mut self, first: u64, runs: Vec<Run>) {
         let (runs, end) = placed(first, runs);
         let end = end.min(self.disk.summary.applied + 1).max(first);
         for at in self.mending.damaged.range(first..end).map(|(at, _)| *at).collect::<Vec<_>>() {

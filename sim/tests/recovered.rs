@@ -1,0 +1,108 @@
+//! A replicated log goes on from a copy that has lost its end, and a fold there has a snapshot with the lost records.
+
+use std::time::Duration;
+
+use net_proto::storage::{StoreOp, Stored};
+use net_sdk::ReplicatedLog;
+use net_sdk::fold::Fold;
+use net_sim::disk::Disk;
+use net_sim::plan::DiskFault;
+
+use crate::common::machines::{Machines, id};
+use crate::common::secs;
+
+const FOLD: &str = "node/net-logs/orders/fold-all";
+
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct All(Vec<u64>);
+
+impl Fold for All {
+    type Record = u64;
+    const NAME: &'static str = "all";
+    const VERSION: u8 = 1;
+
+    fn apply(&mut self, _: u64, _: Duration, record: u64) -> Result<(), String> {
+        self.0.push(record);
+        Ok(())
+    }
+}
+
+fn names(disk: &Disk) -> Vec<String> {
+    let Ok(Stored::Names(names)) = disk.hold().run(StoreOp::List) else { panic!("it has names") };
+    names
+}
+
+/// Opens the fold, appends these records and closes it, which makes a snapshot. The state then.
+async fn add(log: ReplicatedLog, records: impl Iterator<Item = u64>) -> Vec<u64> {
+    let fold = log.fold::<All>().await.expect("there is a state");
+    for record in records {
+        fold.append(&record).expect("room").await.expect("it is committed");
+    }
+    let last = log.latest().await.expect("a majority");
+    let state = All::clone(&fold.through(last).await.expect("there is a state")).0;
+    fold.close().await;
+    state
+}
+
+/// Of these voters only machine 0 has started again. Of the records 1 to 5 its copy has only the first; its fold has snapshots of both states.
+fn cut_short(voters: &[u32]) -> Machines {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(voters.iter().copied(), |log| log.voters(voters.iter().copied().map(id)));
+    let (log, disk) = (all.log(0), all.world.disk(0, "node/net-logs/orders"));
+    all.on(0, add(log.clone(), 1..2));
+    all.run_for(secs(2));
+    let file = names(&disk).into_iter().filter(|it| it.starts_with('0')).max().expect("a file with records");
+    let before = disk.content(&file).expect("it is there");
+    all.on(0, add(log, 2..6));
+    all.run_for(secs(2));
+    voters.iter().for_each(|host| all.crash(*host));
+    disk.put(&file, &before);
+    all.start(0);
+    all
+}
+
+/// The log grows past that snapshot before the fold is opened on machine 0.
+fn go_on(mut all: Machines, recovered: ReplicatedLog) {
+    all.open([1], |log| log.voters([id(0)]));
+    let other = all.log(1);
+    assert_eq!(all.on(1, add(other, 11..17)), [1, 11, 12, 13, 14, 15, 16]);
+    assert_eq!(all.on(0, add(recovered, 17..18)), [1, 11, 12, 13, 14, 15, 16, 17]);
+    let aside = names(&all.world.disk(0, FOLD)).into_iter().filter(|it| it.starts_with("ahead-"));
+    assert_eq!(aside.count(), 1, "the snapshot with the lost records is kept");
+}
+
+#[test]
+fn a_fold_has_the_records_of_the_recovered_log() {
+    let mut all = cut_short(&[0]);
+    let mesh = all.node(0);
+    let log = all.on(0, async move { mesh.log("orders").recover().await.expect("it has a copy") });
+    go_on(all, log);
+}
+
+#[test]
+fn a_fold_has_the_records_of_a_log_that_was_recovered_while_it_was_open() {
+    let mut all = cut_short(&[0, 2]);
+    // As a new copy it has no vote, and waits for a leader.
+    all.open([0], |log| log);
+    all.run_for(secs(2));
+    let mesh = all.node(1);
+    all.on(1, async move {
+        mesh.connect(id(0)).await.expect("it is there").log("orders").recover().await.expect("no leader");
+    });
+    let log = all.log(0);
+    go_on(all, log);
+}
+
+#[test]
+fn a_log_is_not_recovered_before_that_snapshot_is_set_aside() {
+    let mut all = cut_short(&[0]);
+    let disk = all.world.disk(0, FOLD);
+    disk.worsen(0, &DiskFault::Errors(1_000_000));
+    let mesh = all.node(0);
+    let why = all.on(0, async move { mesh.log("orders").recover().await.map(drop) }).expect_err("it cannot");
+    assert!(why.to_string().contains("cannot be set aside"), "{why}");
+    disk.mend(0);
+    let mesh = all.node(0);
+    let why = all.on(0, async move { mesh.log("orders").voters([id(0)]).open().await.map(drop) });
+    assert!(why.expect_err("nothing has changed").to_string().contains("recover the log"));
+}
