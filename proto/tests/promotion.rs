@@ -12,7 +12,7 @@ use net_proto::bus::{Position, ProducerId};
 use net_proto::codec::Wire;
 use net_proto::daemon::{Cell, Effect, Image, Ran, Source};
 use net_proto::identity::EntityId;
-use net_proto::standby::{Call, Chunks, Input, Ledger, Record, Scribe, origin};
+use net_proto::standby::{Call, Chunks, Draft, Input, Ledger, Record, Scribe, origin};
 
 const CHANNEL: &str = "total";
 /// The one call. In a history it is event 0, and those that were published count from 1.
@@ -246,8 +246,10 @@ fn explore(left: Budget) -> Result<usize, &'static str> {
         faults: Vec::new(),
         wrong: None,
     };
-    let (zone, kind, publishes) = (String::new(), "Total".into(), vec![CHANNEL.into()]);
-    assert!(first.append(Record::Joined { node: node(1), zone, kind, publishes }));
+    let (publishes, title) = (vec![CHANNEL.into()], Bytes::new());
+    let draft = Draft { patron: node(1), digest: [0; 32], publishes, title, is_spawned: true };
+    assert!(first.append(Record::Joined { node: node(1), zone: String::new(), kind: "Total".into() }));
+    assert!(first.append(Record::Terms(draft)));
     let mut seen = BTreeMap::from([(first.key(), 0)]);
     let (mut open, mut good) = (vec![(first, 0)], Vec::<usize>::new());
     let mut before: Vec<Vec<usize>> = vec![Vec::new()];

@@ -126,7 +126,7 @@ fn a_spare_that_would_publish_under_a_wider_pattern_is_refused() {
     let _members = begun.map(|later| all.end(&later));
     let wider = member(&mut all, 3, "said/*");
     let refused = all.on(3, async { wider.spawn().await.err() });
-    assert!(matches!(&refused, Some(DaemonError::Settings(why)) if why.contains("`said/a`")), "{refused:?}");
+    assert!(matches!(&refused, Some(DaemonError::Republishes { old, .. }) if old == "said/a"), "{refused:?}");
 }
 
 #[test]

@@ -319,7 +319,7 @@ fn its_log_is_trimmed_and_a_new_member_serves_and_moves_it() {
         assert!(oldest(&log).await > 100, "the first records are gone");
         log.close().await;
         let other = mesh.host::<Total>("count").standby(3).spawn().await;
-        assert!(matches!(other, Err(DaemonError::Settings(_))), "{other:?}");
+        assert!(matches!(other, Err(DaemonError::OtherKind { .. })), "{other:?}");
     });
 }
 

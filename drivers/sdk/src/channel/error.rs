@@ -137,7 +137,7 @@ impl ChannelError {
 }
 
 /// Refuses what is no name and no pattern.
-pub(super) fn check(names: &str) -> Result<(), ChannelError> {
+pub(crate) fn check(names: &str) -> Result<(), ChannelError> {
     let star = names.find('*');
     let ends = star.is_none_or(|at| at + 1 == names.len() && (at == 0 || names[..at].ends_with('/')));
     // Else the mesh could not be told.

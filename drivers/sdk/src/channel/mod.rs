@@ -37,6 +37,7 @@ mod sources;
 mod subscribe;
 
 pub use error::ChannelError;
+pub(crate) use error::check as check_names;
 pub use group::{DeadLetter, DeadLetters, Job, Jobs, Joining};
 /// Why a node does not do what it is asked. `NoGrant` has the same reason as that of calls.
 pub use net_proto::bus::mesh::Why;

@@ -279,7 +279,7 @@ impl Host {
         let mut seats = mesh.inner.daemons.all();
         seats.retain(|seat| seat.handle.shared.title().terms.kind == kind);
         let mut members = mesh.inner.daemons.members();
-        members.retain(|member| member.terms.kind == kind);
+        members.retain(|member| member.kind == kind);
         // Those that are only joining give up.
         self.kind.guests().recruits.retain(|id, _| members.iter().any(|member| member.id == *id));
         let handed = stream::iter(members).map(standby::leave).buffer_unordered(LEAVING).collect::<Vec<_>>();

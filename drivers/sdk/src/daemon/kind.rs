@@ -37,7 +37,7 @@ pub struct Arrival<'a> {
     /// The node that brings it,
     pub from: EntityId,
     /// and the one that spawned it: both proven. For a daemon with a standby, these are the member that asks and the one that has
-    /// spawned it with these terms.
+    /// spawned it with these terms; when its terms change, the latter is both.
     pub creator: EntityId,
     /// What it would read, publish, announce and need here.
     pub terms: &'a Terms,
@@ -140,8 +140,13 @@ impl Kind {
         if terms.is_durable && self.mesh.inner.hosts.dir().is_none() {
             return judge(terms, &self.guests().room.tags()).and(Err(Refusal::NoDirectory));
         }
+        self.agrees(&arrival)
+    }
+
+    /// What the host's own rule says.
+    pub(super) fn agrees(&self, arrival: &Arrival<'_>) -> Result<(), Refusal> {
         let Some(rule) = &self.rule else { return Ok(()) };
-        let said = catch_unwind(AssertUnwindSafe(|| rule(&arrival)));
+        let said = catch_unwind(AssertUnwindSafe(|| rule(arrival)));
         said.unwrap_or_else(|_| Err("it panicked".into())).map_err(Refusal::Rule)
     }
 

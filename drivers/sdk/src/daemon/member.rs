@@ -26,7 +26,11 @@ pub(super) struct Member {
     pub(super) mesh: Mesh,
     pub(super) id: DaemonId,
     pub(super) name: String,
-    pub(super) terms: Terms,
+    pub(super) kind: String,
+    /// The terms that it has adopted last; at first those with which it joins.
+    pub(super) adopted: Mutex<Arc<Terms>>,
+    /// Those that the program of this node has said last, if it has spawned the daemon.
+    pub(super) said: Mutex<Option<Terms>>,
     /// How many are to vote.
     pub(super) voters: usize,
     /// Bytes of the log that it keeps.
@@ -52,17 +56,34 @@ impl Member {
         *self.running.lock().unwrap_or_else(PoisonError::into_inner) = now;
     }
 
+    pub(super) fn terms(&self) -> Arc<Terms> {
+        self.adopted.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn set_terms(&self, terms: Terms) {
+        *self.adopted.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(terms);
+    }
+
+    /// What the program of this node has said, if that has this digest.
+    pub(super) fn said(&self, digest: [u8; 32]) -> Option<Terms> {
+        self.said.lock().unwrap_or_else(PoisonError::into_inner).clone().filter(|it| it.digest() == digest)
+    }
+
+    pub(super) fn set_said(&self, terms: Terms) {
+        *self.said.lock().unwrap_or_else(PoisonError::into_inner) = Some(terms);
+    }
+
     /// The record which says that this node is a member, and stays one.
     pub(super) fn joined(&self) -> Record {
         let (node, zone) = (self.mesh.id(), self.mesh.inner.zone.clone());
-        Record::Joined { node, zone, kind: self.terms.kind.clone(), publishes: self.terms.publishes.clone() }
+        Record::Joined { node, zone, kind: self.kind.clone() }
     }
 
     /// `None`: it does not run here.
     pub(super) fn about(&self) -> Option<About> {
         let (shared, moves) = self.running.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
         let voters = Some((voting(&self.log.status()), self.voters));
-        let unguarded = unguarded(&self.mesh, &self.name, &self.terms);
+        let unguarded = unguarded(&self.mesh, &self.name, &self.terms());
         Some(About { id: self.id, moves, voters, unguarded, ..shared.about()? })
     }
 
@@ -82,7 +103,7 @@ impl Member {
     /// Whether a node may move it. Members could do so by the log, for as long as they may host it: its list keeps a voter that has lost
     /// that right.
     pub(super) async fn is_operator(&self, node: EntityId) -> bool {
-        if node == self.mesh.id() || self.terms.operators.contains(&node) {
+        if node == self.mesh.id() || self.terms().operators.contains(&node) {
             return true;
         }
         let is_listed = self.log.status().members.iter().any(|it| it.node == node);

@@ -44,10 +44,8 @@ pub(super) type Promises = BTreeMap<EntityId, Instant>;
 
 impl Posting {
     fn of(Joining { mesh, name, terms, voters, founders, dead, keep }: &Joining) -> Self {
-        let (id, mut title) = (mesh.mesh_id(), title(mesh, name, terms));
-        title.terms.sign(&id, standby::id(&id, name), &mesh.inner.daemons.identity);
         Self {
-            title: title.to_vec(),
+            title: signed(mesh, name, terms).to_vec(),
             voters: *voters,
             founders: founders.clone(),
             dead: dead.clone(),
@@ -78,6 +76,13 @@ pub(super) fn title(mesh: &Mesh, name: &str, terms: &Terms) -> Title {
     let (id, now) = (mesh.mesh_id(), rt::unix().as_micros() as u64);
     let chain = Chain::born(&id, &mesh.inner.daemons.identity, now, name, 0, standby::id(&id, name).0);
     Title { chain, terms: terms.clone(), standing: Standing::Here }
+}
+
+/// The same for other nodes: this one signs the terms, unless somebody has.
+pub(super) fn signed(mesh: &Mesh, name: &str, terms: &Terms) -> Title {
+    let (id, mut title) = (mesh.mesh_id(), title(mesh, name, terms));
+    title.terms.sign(&id, standby::id(&id, name), &mesh.inner.daemons.identity);
+    title
 }
 
 /// The nodes that host a kind.
@@ -291,26 +296,32 @@ pub(super) async fn await_right(mut joining: Joining, last: Arc<Life>) {
     }
 }
 
-/// Asks for the rights of a recruit's patron whenever that is due, and keeps its newest grants with the order: it may be away at the next
-/// start. It ends only with an error.
+/// Asks for the rights of the patron of a member's terms whenever that is due. A recruit keeps its newest grants with the order: it may be away
+/// at the next start. It ends only with an error.
 pub(super) async fn keep_right(member: &Member) -> Result<(), DaemonError> {
-    let Some(mut loan) = Loan::new(&member.mesh, &member.name, &member.terms) else { return pending().await };
-    let store = member.mesh.inner.hosts.open_store().await;
+    let terms = member.terms();
+    let Some(mut loan) = Loan::new(&member.mesh, &member.name, &terms) else { return pending().await };
     loop {
         loan.ask().await?;
-        if let Some(store) = &store {
-            store.amend_posting(member.id, |json| with_grants(json, loan.known()));
-        }
+        renew(member, Terms { grants: loan.known().to_vec(), ..Terms::clone(&terms) }).await;
         loan.doubted().await;
     }
 }
 
-/// A stored order with these grants. `None`: it has them, or was withdrawn.
-fn with_grants(json: &[u8], grants: &[Vec<u8>]) -> Option<Vec<u8>> {
+/// Writes signed terms into the order of a member, if it is a recruit.
+pub(super) async fn renew(member: &Member, terms: Terms) {
+    if member.is_recruit
+        && let Some(store) = member.mesh.inner.hosts.open_store().await
+    {
+        store.amend_posting(member.id, |json| with_terms(json, terms));
+    }
+}
+
+/// A stored order with these terms. `None`: it has them, or was withdrawn.
+fn with_terms(json: &[u8], terms: Terms) -> Option<Vec<u8>> {
     let posting: Posting = serde_json::from_slice(json).ok()?;
-    let mut title = Title::decode_exact(&posting.title).ok().filter(|it| it.terms.grants != grants)?;
-    title.terms.grants = grants.to_vec();
-    serde_json::to_vec(&Posting { title: title.to_vec(), ..posting }).ok()
+    let title = Title::decode_exact(&posting.title).ok().filter(|it| it.terms != terms)?;
+    serde_json::to_vec(&Posting { title: Title { terms, ..title }.to_vec(), ..posting }).ok()
 }
 
 async fn join_again(kind: &Kind, joining: Joining) {

@@ -10,7 +10,7 @@ use net_proto::bus::mesh::MAX_NAME;
 use net_proto::codec::Wire;
 use net_proto::daemon::Image;
 use net_proto::exchange::BlobId;
-use net_proto::handover::{Birth, Chain, DaemonId, Standing, Terms, Title};
+use net_proto::handover::{Birth, Chain, DaemonId, Standing, Terms, Title, republished};
 use net_proto::hash;
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::{Capabilities, Predicate};
@@ -19,7 +19,6 @@ use net_proto::rpc::services::OWN;
 use super::hosted::verdicts;
 use super::plan::{Past, Plan};
 use super::shared::Gate;
-use super::task::channel_of;
 use super::{Daemon, DaemonError, DaemonRef, Hosted, Result, Verdicts, seat, service};
 use crate::hosts::{Blob, Store};
 use crate::{Mesh, rt};
@@ -358,20 +357,8 @@ fn terms_again(title: &Title, said: Terms, me: EntityId) -> Result<Terms> {
 
 /// Fails if a name would go to another channel than before. The image has the last outputs still, and only the channel that had them drops them.
 fn check_channels(Title { chain, terms, .. }: &Title, said: &Terms) -> Result<()> {
-    let (before, now) = (&terms.publishes, &said.publishes);
-    // A name goes where the narrowest pattern goes that covers it.
-    for names in before.iter().chain(now) {
-        if let (Some(old), Some(new)) = (channel_of(before, names), channel_of(now, names))
-            && old != new
-        {
-            return Err(DaemonError::Republishes {
-                name: chain.name().into(),
-                old: old.into(),
-                new: new.into(),
-            });
-        }
-    }
-    Ok(())
+    let Some((old, new)) = republished(&terms.publishes, &said.publishes) else { return Ok(()) };
+    Err(DaemonError::Republishes { name: chain.name().into(), old: old.into(), new: new.into() })
 }
 
 /// Whether a daemon that has a seat has to end, so that it goes on as is said now. `Err`: that is impossible.

@@ -74,7 +74,7 @@ impl Cx {
 
     /// Publishes a value as JSON, under a name that [`Spawning::publishes`](super::Spawning::publishes) covers. Subscribers get it once.
     /// Under any other name the step fails as if it had panicked, and in the end the event is [set aside](super::Hosted::aside). A durable daemon
-    /// that has moved since it was spawned may be [held](super::DaemonError::Held) instead: its code may be newer than its settings.
+    /// that has moved since it was spawned, or has a standby, may be [held](super::DaemonError::Held) instead: its code may be newer than its settings.
     pub fn emit(&mut self, name: &str, value: &(impl Serialize + ?Sized)) {
         match serde_json::to_vec(value) {
             Ok(json) => self.emit_bytes(name, json),

@@ -11,10 +11,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_core::Stream;
 use futures_util::FutureExt;
-use net_proto::authority::covers;
 use net_proto::bus::{MAX_EVENT, ProducerId};
 use net_proto::daemon::{Aside, Change, Effect, Image, Lazy, Origin, Output, Phase, Source};
-use net_proto::handover::Terms;
+use net_proto::handover::{Terms, channel_of};
 use net_proto::storage::Ticket;
 use net_shell::log::record_value;
 
@@ -45,11 +44,6 @@ const GATHER: usize = 4096;
 const DRAIN: Duration = Duration::from_secs(10);
 /// So often a daemon that is stalled looks whether a thread is back.
 const LOOKS: Duration = Duration::from_millis(500);
-
-/// The channel that has a name, or all of a pattern, among those on which a daemon publishes: the first one that covers it.
-pub(super) fn channel_of<'a>(publishes: &'a [String], names: &str) -> Option<&'a str> {
-    publishes.iter().map(String::as_str).find(|channel| covers(channel, names))
-}
 
 /// Makes the value of a daemon from its state.
 pub(super) fn revive<D: Daemon>(name: &str, state: &[u8]) -> Result<D, DaemonError> {
@@ -104,6 +98,8 @@ pub(super) struct Task<D: Daemon> {
     pub(super) is_paused: bool,
     /// It is somebody else's, and gets nothing there that its publishers guard by themselves, unless its host lends that.
     pub(super) is_guest: bool,
+    /// It has a standby, and the program of this node has not said its terms.
+    pub(super) is_unsaid: bool,
     /// Its lines say that it takes no more sources.
     is_crowded: bool,
     /// Where it says something.
@@ -145,6 +141,7 @@ impl<D: Daemon> Task<D> {
             roll: None,
             is_paused: false,
             is_guest: false,
+            is_unsaid: false,
             is_crowded: false,
             channels: Vec::new(),
             served: None,
@@ -408,11 +405,13 @@ impl<D: Daemon> Task<D> {
     }
 
     /// Whether this event of the step can wait for other settings. Only a durable daemon gets any, and only those that were signed for a move
-    /// can be older than its code. What it is told or asked would not outlast the change.
+    /// can be older than its code. What it is told or asked would not outlast the change, unless it has a standby; and no caller is to wait.
     fn may_hold(&self, at: usize) -> bool {
         let state = self.shared.state();
-        let comes_again = state.cell.waiting().nth(at).is_some_and(|it| !matches!(it.from, Origin::Told(_)));
-        comes_again && self.store.is_some() && state.title.get().terms.patron().is_some()
+        let can_wait = state.cell.waiting().nth(at).is_some_and(|it| {
+            !matches!(it.from, Origin::Told(_)) && !matches!(it.what, Some(Event::Called { .. }))
+        });
+        can_wait && (self.is_unsaid || (self.store.is_some() && state.title.get().terms.patron().is_some()))
     }
 
     /// Nothing of the step counts, and no event is blamed: but for what the daemon was told, all wait until it is spawned again, or moves.

@@ -192,6 +192,13 @@ impl ReplicatedLog {
         Ok(Outlet(keeper))
     }
 
+    /// Whether another node keeps a name in another log: users would read only one of the two. What this node said itself may be over, and else
+    /// the plane refuses.
+    pub(crate) fn is_taken(&self, mesh: &Mesh, offers: &Arc<Offers>, name: &str) -> bool {
+        let mark = crc32c(self.group.name().as_bytes()).to_string();
+        mesh.marks(offers, name).iter().any(|(id, other)| *id != mesh.id() && *other != mark)
+    }
+
     /// Has the plane keep a name for this log.
     async fn keeper(
         &self,
@@ -201,8 +208,7 @@ impl ReplicatedLog {
         hosting: Hosting,
     ) -> Result<Keeper, Option<Why>> {
         let mark = crc32c(self.group.name().as_bytes());
-        // Users would read only one of the two. What this node said itself may be over, and else the plane refuses.
-        if mesh.marks(offers, name).iter().any(|(id, other)| *id != mesh.id() && *other != mark.to_string()) {
+        if self.is_taken(mesh, offers, name) {
             return Err(Some(Why::Exists));
         }
         let ports = Port::<BusPlane>::new(&mesh.inner.builtin);

@@ -38,19 +38,23 @@ impl Terms {
         Self { version: 0, grants: Vec::new(), signed: None, ..self.clone() }
     }
 
-    /// Its body is too short for a statement of a chain.
-    fn statement(&self, daemon: DaemonId, issuer: EntityId) -> Statement {
+    /// The hash of the [fixed](Self::fixed) terms, which is what their patron signs.
+    pub fn digest(&self) -> [u8; 32] {
         let (fixed, mut room) = (self.fixed(), 256);
-        let hash = loop {
+        loop {
             let mut bytes = vec![0; room];
             let mut w = Writer::new(&mut bytes);
             if fixed.write(&mut w).is_ok() {
                 let used = w.used();
-                break blake3::hash(&bytes[..used]);
+                return *blake3::hash(&bytes[..used]).as_bytes();
             }
             room *= 2;
-        };
-        let (key, body) = (Vec::from(daemon.0), Vec::from(*hash.as_bytes()));
+        }
+    }
+
+    /// Its body is too short for a statement of a chain.
+    fn statement(&self, daemon: DaemonId, issuer: EntityId) -> Statement {
+        let (key, body) = (Vec::from(daemon.0), Vec::from(self.digest()));
         Statement { kind: OWNER, issuer, serial: 0, ttl: 0, key, body, signature: [0; 64] }
     }
 }

@@ -5,7 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::chain::{Chain, MAX_OPERATORS};
-use crate::authority::SHOWABLE;
+use crate::authority::{SHOWABLE, covers};
 use crate::bus::mesh::MAX_NAME;
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
 use crate::daemon::{count, text};
@@ -52,6 +52,18 @@ pub struct Terms {
 pub struct Signed {
     pub(super) by: EntityId,
     pub(super) signature: [u8; 64],
+}
+
+/// The channel that has a name, or all of a pattern, among those on which a daemon publishes: the first one that covers it.
+pub fn channel_of<'a>(publishes: &'a [String], names: &str) -> Option<&'a str> {
+    publishes.iter().map(String::as_str).find(|channel| covers(channel, names))
+}
+
+/// If a daemon would publish a name on another channel than before: the one that had it, and the one that would get it.
+pub fn republished<'a>(before: &'a [String], now: &'a [String]) -> Option<(&'a str, &'a str)> {
+    // A name goes where the narrowest pattern goes that covers it.
+    let both = |names: &String| channel_of(before, names).zip(channel_of(now, names));
+    before.iter().chain(now).filter_map(both).find(|(old, new)| old != new)
 }
 
 fn read_names(r: &mut Reader<'_>) -> Result<Vec<String>, DecodeError> {

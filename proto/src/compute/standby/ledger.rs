@@ -10,11 +10,11 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::outputs::Channel;
-use super::record::{Answer, Call, Input, Record, origin};
-use crate::authority::covers;
+use super::record::{Answer, Call, Draft, Input, Record, origin};
 use crate::bus::ProducerId;
 use crate::codec::{DecodeError, Wire};
 use crate::daemon::{Image, MAX_INBOX, MAX_STEP};
+use crate::handover::{channel_of, republished};
 use crate::identity::EntityId;
 use crate::log::Run;
 use crate::replica::{Site, cost};
@@ -23,6 +23,11 @@ use crate::replica::{Site, cost};
 pub(super) const ANSWERS: (usize, usize) = (2 * MAX_STEP, 8 << 20);
 /// What an input counts beside its bytes.
 const AROUND: usize = 64;
+
+/// So many signatures of the present terms are kept,
+const PATRONS: usize = 16;
+/// and so many digests of earlier ones.
+const REPLACED: usize = 256;
 
 /// The caller, and its token.
 type Key = (EntityId, [u8; 16]);
@@ -34,9 +39,12 @@ pub enum Refused {
     /// The node has other code than the first member, whose kind this is.
     #[error("the other members run it as a `{0}`: take that type, or another name")]
     Kind(String),
-    /// The node would publish under a pattern that has names in common with this channel, and is not the same. An output goes to one channel.
-    #[error("other members publish under `{0}`: say just that, or names that it does not have")]
-    Overlap(String),
+    /// Later terms have taken the place of these.
+    #[error("the daemon has newer settings: spawn it with those")]
+    Replaced,
+    /// Names of the first channel would go to the second one.
+    #[error("it publishes under `{0}`: keep that, and say it before `{1}`")]
+    Republishes(String, String),
     /// A later leader has taken over.
     #[error("another node has taken over")]
     Deposed,
@@ -62,7 +70,7 @@ pub enum Refused {
 /// Whether the daemon is to run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 enum Phase {
-    /// It is, as soon as a leader takes over. So no step counts that lacks records because of a stop.
+    /// It is, as soon as a leader takes over. So no step counts that lacks records because of a stop, or was made by earlier terms.
     #[default]
     Due,
     Led,
@@ -74,6 +82,12 @@ enum Phase {
 pub struct Ledger {
     /// That of the first member.
     kind: Option<String>,
+    /// The present terms, as each of their patrons has signed them; the newest first.
+    drafts: VecDeque<Draft>,
+    /// The digests of earlier ones, in the same order,
+    replaced: VecDeque<[u8; 32]>,
+    /// and how many there have been with the present ones.
+    edition: u64,
     /// Of all who have ever joined.
     zones: BTreeMap<EntityId, String>,
     /// Those that have said since that they leave, in this order.
@@ -107,6 +121,7 @@ pub struct Ledger {
     forgotten: u64,
     /// Number of the last output.
     sequence: u64,
+    /// All that any terms have had: one that comes back goes on with its numbers.
     channels: Vec<Channel>,
 }
 
@@ -121,7 +136,8 @@ impl Ledger {
             return Err(Refused::Version(version));
         }
         match record {
-            Record::Joined { node, zone, kind, publishes } => self.join(node, zone, kind, publishes)?,
+            Record::Joined { node, zone, kind } => self.join(node, zone, kind)?,
+            Record::Terms(draft) => self.amend(draft)?,
             Record::Leaves { node } if self.stays(&node) => self.leaving.push(node),
             Record::Leaves { .. } => {}
             Record::Stop => self.phase = Phase::Stopped,
@@ -145,6 +161,34 @@ impl Ledger {
             }
         }
         Ok(())
+    }
+
+    /// The kind of the first member.
+    pub fn kind(&self) -> Option<&str> {
+        self.kind.as_deref()
+    }
+
+    /// Grows with each change of the terms; 0 before the first ones.
+    pub const fn edition(&self) -> u64 {
+        self.edition
+    }
+
+    /// The present terms, once for each node that has signed them; the newest first.
+    pub fn drafts(&self) -> impl Iterator<Item = &Draft> {
+        self.drafts.iter()
+    }
+
+    /// Whether these terms would count now.
+    pub fn judge(&self, draft: &Draft) -> Result<(), Refused> {
+        let Some(present) = self.drafts.front() else { return Ok(()) };
+        let has_signed = self.drafts.iter().any(|it| it.patron == draft.patron);
+        if !draft.is_spawned || (self.replaced.contains(&draft.digest) && !has_signed) {
+            return Err(Refused::Replaced);
+        }
+        match republished(&present.publishes, &draft.publishes) {
+            Some((old, new)) => Err(Refused::Republishes(old.into(), new.into())),
+            None => Ok(()),
+        }
     }
 
     /// The epoch of the last take-over, and who made it.
@@ -264,30 +308,39 @@ impl Ledger {
         self.head.iter().chain(&self.state).copied().collect()
     }
 
-    fn join(
-        &mut self,
-        node: EntityId,
-        zone: String,
-        kind: String,
-        publishes: Vec<String>,
-    ) -> Result<(), Refused> {
+    fn join(&mut self, node: EntityId, zone: String, kind: String) -> Result<(), Refused> {
         let first = self.kind.get_or_insert_with(|| kind.clone());
         if *first != kind {
             return Err(Refused::Kind(first.clone()));
         }
-        let known = || self.channels.iter().map(|channel| &channel.names);
-        for new in publishes.iter().filter(|names| !known().any(|old| old == *names)) {
-            if let Some(old) = known().find(|old| covers(old, new) || covers(new, old)) {
-                return Err(Refused::Overlap(old.clone()));
-            }
-        }
         self.zones.insert(node, zone);
         self.leaving.retain(|other| *other != node);
-        for names in publishes {
-            if !self.channels.iter().any(|channel| channel.names == names) {
-                self.channels.push(Channel::new(names));
+        Ok(())
+    }
+
+    fn amend(&mut self, draft: Draft) -> Result<(), Refused> {
+        self.judge(&draft)?;
+        let present = self.drafts.front().map(|it| it.digest);
+        if present != Some(draft.digest) {
+            self.replaced.retain(|digest| *digest != draft.digest);
+            if let Some(digest) = present {
+                self.replaced.push_front(digest);
+            }
+            self.replaced.truncate(REPLACED);
+            self.drafts.clear();
+            self.edition += 1;
+            if self.phase == Phase::Led {
+                self.phase = Phase::Due;
             }
         }
+        for names in &draft.publishes {
+            if !self.channels.iter().any(|channel| channel.names == *names) {
+                self.channels.push(Channel::new(names.clone()));
+            }
+        }
+        self.drafts.retain(|it| it.patron != draft.patron);
+        self.drafts.push_front(draft);
+        self.drafts.truncate(PATRONS);
         Ok(())
     }
 
@@ -347,7 +400,8 @@ impl Ledger {
             // An outbox may still have what the one before had.
             if output.sequence > self.sequence {
                 self.sequence = output.sequence;
-                let channel = self.channels.iter_mut().rfind(|channel| covers(&channel.names, &output.to));
+                let names = self.drafts.front().and_then(|terms| channel_of(&terms.publishes, &output.to));
+                let channel = self.channels.iter_mut().find(|channel| Some(channel.names.as_str()) == names);
                 if let Some(channel) = channel {
                     channel.push(stamp, output);
                 }

@@ -20,7 +20,7 @@ mod scribe;
 mod tests;
 
 pub use ledger::{Ledger, Refused};
-pub use record::{Answer, Call, Input, MAX_INPUT, Record, origin, position};
+pub use record::{Answer, Call, Draft, Input, MAX_INPUT, Record, origin, position};
 pub use scribe::{Chunks, Scribe};
 
 use crate::handover::DaemonId;

@@ -27,8 +27,6 @@ pub enum Record {
         zone: String,
         /// Names the code that it has for the daemon.
         kind: String,
-        /// The channels of the daemon.
-        publishes: Vec<String>,
     },
     /// Something for the daemon, from any member.
     Input(Input),
@@ -75,6 +73,23 @@ pub enum Record {
         /// Which.
         node: EntityId,
     },
+    /// How the daemon is to be run.
+    Terms(Draft),
+}
+
+/// Terms that a member proposes. The ledger believes what is said of them here: each member checks the title before it goes by that.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Draft {
+    /// Who has signed them.
+    pub patron: EntityId,
+    /// Their [digest](crate::handover::Terms::digest).
+    pub digest: [u8; 32],
+    /// The channels of the daemon.
+    pub publishes: Vec<String>,
+    /// A [title](crate::handover::Title), of which only the terms count.
+    pub title: Bytes,
+    /// A program says them now. Else a recruit has brought them, and they count only if there are none.
+    pub is_spawned: bool,
 }
 
 /// What a daemon is told, or asked.

@@ -36,7 +36,13 @@ fn input(call: Call) -> Record {
 }
 
 fn joined(n: usize, zone: &str, kind: &str) -> Record {
-    Record::Joined { node: node(n), zone: zone.into(), kind: kind.into(), publishes: vec!["total".into()] }
+    Record::Joined { node: node(n), zone: zone.into(), kind: kind.into() }
+}
+
+/// Terms of this number, as a program on a node says them.
+fn draft(n: usize, number: u8, publishes: &[&str]) -> Draft {
+    let publishes = publishes.iter().map(|names| (*names).into()).collect();
+    Draft { patron: node(n), digest: [number; 32], publishes, title: Bytes::new(), is_spawned: true }
 }
 
 /// A ledger, and the position of its last record.
@@ -52,6 +58,7 @@ impl Log {
     /// With one member, which has taken over.
     fn led() -> (Self, Scribe) {
         let (mut log, scribe) = (Self::default(), Scribe::new(1));
+        assert_eq!(log.add(Record::Terms(draft(0, 0, &["total"]))), Ok(()));
         assert_eq!((log.add(joined(0, "", "Total")), log.add(scribe.lead(node(0)))), (Ok(()), Ok(())));
         (log, scribe)
     }
@@ -153,6 +160,7 @@ fn storm(seed: u64) {
     let mut random = Entropy::new(&[seed as u8; 32], "standby");
     let (mut log, mut members) = (Log::default(), <[Member; 3]>::default());
     assert_eq!(log.add(joined(0, "", "Total")), Ok(()));
+    assert_eq!(log.add(Record::Terms(draft(0, 0, &["total"]))), Ok(()));
     let (mut term, mut newest, mut published, mut calls) = (0, 0, 0, 0);
     for _ in 0..400 {
         let n = random.below(3) as usize;
@@ -300,6 +308,40 @@ fn behind_a_stop_no_step_counts_until_it_is_started_and_taken_over() {
     assert!(log.0.waits(&call(0, 0)));
 }
 
+#[cfg_attr(not(feature = "planted"), test)]
+fn replaced_terms_come_back_only_by_a_node_that_has_said_the_present_ones() {
+    let (mut log, _) = Log::led();
+    let mut say = |n, number| (log.add(Record::Terms(draft(n, number, &["total"]))), log.0.edition());
+    assert_eq!(say(1, 0), (Ok(()), 1));
+    assert_eq!(say(0, 1), (Ok(()), 2));
+    assert_eq!([say(1, 0), say(7, 0)], [(Err(Refused::Replaced), 2), (Err(Refused::Replaced), 2)]);
+    assert_eq!(say(2, 1), (Ok(()), 2));
+    assert_eq!(say(0, 0), (Ok(()), 3), "the update is undone");
+    assert_eq!([say(2, 1), say(1, 0)], [(Err(Refused::Replaced), 3), (Ok(()), 3)]);
+    let brought = Draft { is_spawned: false, ..draft(0, 2, &["total"]) };
+    assert_eq!(log.add(Record::Terms(brought.clone())), Err(Refused::Replaced));
+    assert_eq!(Log::default().add(Record::Terms(brought)), Ok(()));
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn behind_new_terms_a_step_counts_only_after_a_take_over_and_each_name_keeps_its_channel() {
+    let (mut log, mut scribe) = Log::led();
+    let refused = log.add(Record::Terms(draft(1, 1, &["*", "total"])));
+    assert_eq!(refused, Err(Refused::Republishes("total".into(), "*".into())));
+    assert_eq!(log.add(Record::Terms(draft(1, 0, &["total"]))), Ok(()));
+    log.commit(&mut scribe, Image::default());
+
+    assert_eq!(log.add(Record::Terms(draft(1, 1, &["total", "*"]))), Ok(()));
+    for record in scribe.commit(Chunks::of(&Image::default()), []) {
+        assert_eq!(log.add(record), Err(Refused::Deposed));
+    }
+    assert_eq!(log.add(scribe.lead(node(0))), Ok(()));
+    let said = |sequence, to: &str| Output { sequence, to: to.into(), body: Bytes::new() };
+    let outbox = [said(1, "total"), said(2, "other")].into();
+    log.commit(&mut scribe, Image { sequence: 2, outbox, ..Image::default() });
+    assert_eq!(["total", "*"].map(|names| log.0.outputs(names, 0, ProducerId(7)).len()), [1, 1]);
+}
+
 /// `cargo test -p net-proto --features planted --lib standby`
 #[cfg(feature = "planted")]
 #[test]
@@ -331,7 +373,7 @@ fn nobody_goes_on_behind_an_image_of_another_version() {
     for (position, record) in (1..).zip(old) {
         assert_eq!(ledger.handle_record(position, 0, record), Ok(()));
     }
-    let joined = Record::Joined { node: node(1), zone: "a".into(), kind: "b".into(), publishes: Vec::new() };
+    let joined = Record::Joined { node: node(1), zone: "a".into(), kind: "b".into() };
     for (position, record) in (4..).zip([joined, Record::Lead { epoch: 2, node: node(1) }]) {
         assert_eq!(ledger.handle_record(position, 0, record), Err(Refused::Version(1)));
     }

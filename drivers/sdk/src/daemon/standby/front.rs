@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use net_proto::bus::ProducerId;
+use net_proto::handover::Terms;
 
 use crate::channel::{ChannelError, Why};
 use crate::daemon::book::of_log;
@@ -17,35 +18,39 @@ use crate::replicated::Outlet;
 use crate::{Caller, Error, Refused, Served, rt};
 
 /// The service and the channels of the daemon on this member. They are closed when this is dropped.
+#[derive(Default)]
 pub(super) struct Front {
     served: Option<Served>,
     feeds: Vec<Feed>,
 }
 
 impl Front {
-    /// `Ok`: the mesh is being told of them.
-    pub(super) async fn open(member: &Arc<Member>) -> Result<Self> {
-        let mut front = Self { served: None, feeds: Vec::new() };
-        for names in &member.terms.publishes {
-            front.feeds.push(Feed::open(member, names).await?);
+    /// Opens what these terms have, and closes the rest. What was open goes on. `Ok`: the mesh is being told of them.
+    pub(super) async fn fit(&mut self, member: &Arc<Member>, terms: &Terms) -> Result<()> {
+        self.feeds.retain(|feed| terms.publishes.contains(&feed.names));
+        for names in &terms.publishes {
+            if !self.feeds.iter().any(|feed| feed.names == *names) {
+                self.feeds.push(Feed::open(member, names).await?);
+            }
         }
-        if member.terms.serves {
+        if !terms.serves {
+            self.served = None;
+        } else if self.served.is_none() {
             let to = Arc::downgrade(member);
             let served =
                 member.mesh.serve_bytes(&member.name, move |caller, body| ask(to.clone(), caller, body));
-            front.served = Some(served.await.map_err(|why| match why {
+            self.served = Some(served.await.map_err(|why| match why {
                 Error::Shutdown => DaemonError::Ended,
                 why => DaemonError::Service(why.to_string()),
             })?);
         }
-        Ok(front)
+        Ok(())
     }
 
-    /// Gives subscribers what is committed from now on. It ends only with an error.
-    pub(super) async fn run(self, member: &Member) -> Result<()> {
-        let Self { served: _served, feeds } = self;
+    /// Gives subscribers what is committed from now on. It ends only with an error. Dropping the future loses nothing.
+    pub(super) async fn run(&mut self, member: &Member) -> Result<()> {
         let mut all = FuturesUnordered::new();
-        for feed in feeds {
+        for feed in &mut self.feeds {
             all.push(Box::pin(feed.run(member)));
         }
         match all.next().await {
@@ -53,6 +58,25 @@ impl Front {
             None => pending().await,
         }
     }
+}
+
+/// Fails if this node could not serve one of these channels, as far as that is known without opening it.
+pub(super) async fn check(member: &Member, publishes: &[String]) -> Result<()> {
+    let Member { mesh, log, .. } = member;
+    for names in publishes {
+        mesh.channel(names).hosting().await?;
+        if log.is_taken(mesh, &mesh.inner.channels, names) {
+            return Err(taken(member, names));
+        }
+    }
+    Ok(())
+}
+
+fn taken(member: &Member, names: &str) -> DaemonError {
+    DaemonError::Settings(format!(
+        "`{}` cannot publish on `{names}`: another daemon with a standby or another replicated log has that channel, or it is open on this node. Give each one a channel of its own",
+        member.name
+    ))
 }
 
 async fn ask(to: Weak<Member>, caller: Caller, body: Vec<u8>) -> Answer {
@@ -79,7 +103,7 @@ async fn ask(to: Weak<Member>, caller: Caller, body: Vec<u8>) -> Answer {
 struct Feed {
     names: String,
     outlet: Outlet,
-    /// How far the outlet had its events when it was opened.
+    /// How far the outlet has its events.
     had: u64,
 }
 
@@ -91,41 +115,39 @@ impl Feed {
         };
         let hosting = mesh.channel(names).hosting().await?;
         let outlet = log.outlet(mesh, names, hosting).await.map_err(|why| match why {
-            Some(Why::Exists) => DaemonError::Settings(format!(
-                "`{}` cannot publish on `{names}`: another daemon with a standby or another replicated log has that channel, or it is open on this node. Give each one a channel of its own",
-                member.name
-            )),
+            Some(Why::Exists) => taken(member, names),
             why => refused(why).into(),
         })?;
         let mut feed = Self { names: names.into(), outlet, had: 0 };
-        feed.had = feed.pass_on(member, 0, true).await?;
+        pass_on(member, names, &feed.outlet, &mut feed.had, true).await?;
         if !feed.outlet.serve().await.map_err(of_log)? {
             return Err(refused(Some(Why::Full)).into());
         }
         Ok(feed)
     }
 
-    async fn run(self, member: &Member) -> Result<()> {
-        let ended = rt::first(self.follow(member), self.outlet.watch()).await;
+    async fn run(&mut self, member: &Member) -> Result<()> {
+        let Self { names, outlet, had } = self;
+        let ended = rt::first(follow(member, names, outlet, had), outlet.watch()).await;
         ended.unwrap_or_else(|watched| watched.map_err(of_log))
     }
+}
 
-    async fn follow(&self, member: &Member) -> Result<()> {
-        let (mut had, mut seen) = (self.had, 0);
-        loop {
-            seen =
-                member.book.until(move |ledger| Some(ledger.sequence()).filter(|last| *last > seen)).await?;
-            had = self.pass_on(member, had, false).await?;
-        }
+async fn follow(member: &Member, names: &str, outlet: &Outlet, had: &mut u64) -> Result<()> {
+    let mut seen = 0;
+    loop {
+        seen = member.book.until(move |ledger| Some(ledger.sequence()).filter(|last| *last > seen)).await?;
+        pass_on(member, names, outlet, had, false).await?;
     }
+}
 
-    /// Gives the outlet what the ledger has behind so many events. How many it has then.
-    async fn pass_on(&self, member: &Member, mut had: u64, is_old: bool) -> Result<u64> {
-        let runs = member.book.read().await?.outputs(&self.names, had, ProducerId(member.id.number()));
-        for (first, run) in runs {
-            had = first + u64::from(run.len()) - 1;
-            self.outlet.put(first, run, is_old).await.map_err(of_log)?;
-        }
-        Ok(had)
+/// Gives an outlet what the ledger has behind the events that it has had, and counts them.
+async fn pass_on(member: &Member, names: &str, outlet: &Outlet, had: &mut u64, is_old: bool) -> Result<()> {
+    let runs = member.book.read().await?.outputs(names, *had, ProducerId(member.id.number()));
+    for (first, run) in runs {
+        let last = first + u64::from(run.len()) - 1;
+        outlet.put(first, run, is_old).await.map_err(of_log)?;
+        *had = last;
     }
+    Ok(())
 }

@@ -1,4 +1,4 @@
-//! What a member does while it leads the log: it runs the daemon.
+//! What a member does by the terms of the daemon: it serves that, and runs it while it leads the log.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -11,6 +11,8 @@ use net_proto::daemon::{Cell, Image};
 use net_proto::mesh::index::{Capabilities, caps};
 use net_proto::standby::{self, Ledger};
 
+use super::front::Front;
+use super::terms::{Edition, is_refusal};
 use super::voters::fit_to_lead;
 use crate::daemon::book::{Pen, of_log};
 use crate::daemon::clock::{self, Clock};
@@ -31,18 +33,65 @@ const IDLE: Duration = Duration::from_secs(10);
 const YIELDS: Duration = Duration::from_secs(2);
 /// A leader whose kind hangs waits so long before it passes the lead on, at first and at most: it may hang on all members.
 const PASSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(64));
+/// A member that cannot adopt the terms tries again after so long.
+const ASIDE: Duration = Duration::from_secs(2);
 /// What an input counts in a cell beside its bytes.
 const AROUND: usize = 64;
 
-/// Runs the daemon whenever this node leads. It ends only with an error.
-pub(super) async fn run<D: Daemon>(member: &Member, first: &Image, claim: &Claim) -> Result<()> {
+/// Serves the daemon by its newest terms, and runs it whenever this node leads. It ends only with an error.
+pub(super) async fn run<D: Daemon>(
+    member: &Arc<Member>,
+    front: Front,
+    first: &Image,
+    claim: &Claim,
+) -> Result<()> {
     let last = member.book.read().await?.head().map_or(first.time, |head| head.time);
     let heard = Heard { time: last.into(), clock: Clock::default() };
     // How old that image is, only the time of day can tell.
     heard.clock.set(rt::now(), clock::wall(&*member.mesh.inner.runtime).max(last));
     let (Ok(ended) | Err(ended)) =
-        rt::first(heard.follow(member), lead::<D>(member, first, claim, &heard)).await;
+        rt::first(heard.follow(member), serve::<D>(member, front, first, claim, &heard)).await;
     ended
+}
+
+async fn serve<D: Daemon>(
+    member: &Arc<Member>,
+    mut front: Front,
+    first: &Image,
+    claim: &Claim,
+    heard: &Heard,
+) -> Result<()> {
+    let mut refused = None;
+    loop {
+        let edition = Edition::of(member).await?;
+        let (number, adopted) = (edition.number, Box::pin(edition.adopt(member, &mut front)).await);
+        let renewed = || member.book.until(move |ledger| (ledger.edition() != number).then_some(()));
+        let why = match adopted {
+            Ok(()) => {
+                refused = None;
+                let serves = rt::first(recruit::keep_right(member), front.run(member));
+                let leads = Box::pin(lead::<D>(member, number, first, claim, heard));
+                let ended = rt::first(renewed(), rt::first(Box::pin(serves), leads)).await;
+                let (Ok(ended) | Err(Ok(Ok(ended) | Err(ended)) | Err(ended))) = ended;
+                match ended {
+                    Ok(()) => continue,
+                    // A recruit that only stood still would go on serving what the other members write into the log.
+                    Err(why @ DaemonError::Halted(_)) if !member.is_recruit => why,
+                    Err(why) => return Err(why),
+                }
+            }
+            Err(why) if is_refusal(&why) => why,
+            Err(why) => return Err(why),
+        };
+        front = Front::default();
+        if refused.replace(number) != Some(number) {
+            tracing::error!(daemon = %member.name, %why, "this node cannot go by the settings of a daemon, and only keeps its vote");
+        }
+        match rt::timeout(ASIDE, renewed()).await {
+            Ok(renewed) => renewed?,
+            Err(rt::Elapsed) => hand_over(member, "it cannot go by its settings").await,
+        }
+    }
 }
 
 /// The daemon's clock, as a member follows it: so one that takes over knows how long its timers have to go, whatever its own clock says.
@@ -71,7 +120,14 @@ impl Heard {
     }
 }
 
-async fn lead<D: Daemon>(member: &Member, first: &Image, claim: &Claim, heard: &Heard) -> Result<()> {
+/// Runs the daemon whenever this node leads, by the terms of this edition. It ends only with an error.
+async fn lead<D: Daemon>(
+    member: &Member,
+    edition: u64,
+    first: &Image,
+    claim: &Claim,
+    heard: &Heard,
+) -> Result<()> {
     let (me, mut passes) = (Some(member.mesh.id()), Passes::default());
     loop {
         member.book.until(|ledger| (!ledger.is_stopped()).then_some(())).await?;
@@ -84,9 +140,11 @@ async fn lead<D: Daemon>(member: &Member, first: &Image, claim: &Claim, heard: &
         let stopped = member.book.until(|ledger| ledger.is_stopped().then_some(()));
         let deposed = member.until(move |status| (status.leader, status.term) != (me, term));
         // A step that is given up half-way counts, or does not, as the log decides.
-        let ended =
-            rt::first(rt::first(deposed, stopped), Box::pin(reign::<D>(member, term, first, claim, heard)))
-                .await;
+        let ended = rt::first(
+            rt::first(deposed, stopped),
+            Box::pin(reign::<D>(member, term, edition, first, claim, heard)),
+        )
+        .await;
         match ended {
             Ok(Ok(deposed)) => _ = deposed?,
             Ok(Err(stopped)) => stopped?,
@@ -117,15 +175,20 @@ async fn pass_the_lead(member: &Member, pause: Duration) {
     let (me, until) = (member.mesh.id(), rt::now() + pause);
     while rt::now() < until {
         rt::sleep(PASSES.0).await;
-        if !member.mesh.inner.hosts.hangs(&member.terms.kind) || member.log.status().leader != Some(me) {
+        if !member.mesh.inner.hosts.hangs(&member.kind) || member.log.status().leader != Some(me) {
             return;
         }
     }
-    let status = member.log.status();
+    hand_over(member, "four threads of its kind hang").await;
+}
+
+/// The same at once, if this node leads.
+async fn hand_over(member: &Member, why: &str) {
+    let (me, status) = (member.mesh.id(), member.log.status());
     let others = fit_to_lead(&status).into_iter().filter(|node| *node != me);
     let next = others.min_by_key(|node| (*node < me, *node));
     if let Some(next) = next.filter(|_| status.leader == Some(me)) {
-        tracing::warn!(daemon = %member.name, %next, "four threads of its kind hang: this node hands a daemon over");
+        tracing::warn!(daemon = %member.name, %next, "{why}: this node hands a daemon over");
         // The next look shows what came of it.
         _ = rt::timeout(YIELDS, member.log.elect(next)).await;
     }
@@ -157,7 +220,7 @@ async fn relieve_in(member: &Member, term: u64) -> Result<()> {
     // This copy may only be behind.
     let Ok(last) = log.latest().await else { return Ok(()) };
     let is_vacant = book.through(last).await?.is_vacant(term);
-    if is_vacant && !mesh.inner.hosts.hangs(&member.terms.kind) {
+    if is_vacant && !mesh.inner.hosts.hangs(&member.kind) {
         tracing::warn!(daemon = %member.name, "the leader of its log does not run a daemon: this node asks for the lead");
         _ = rt::timeout(YIELDS, log.elect(mesh.id())).await;
     }
@@ -165,26 +228,29 @@ async fn relieve_in(member: &Member, term: u64) -> Result<()> {
 }
 
 /// For as long as this is there, the node shows that it runs the daemon.
-struct Shown<'a>(&'a Member);
+struct Shown<'a> {
+    member: &'a Member,
+    has_tags: bool,
+}
 
 impl<'a> Shown<'a> {
-    fn new(member: &'a Member, shared: Arc<Shared>, moves: u64) -> Self {
+    fn new(member: &'a Member, shared: Arc<Shared>, moves: u64, tags: &Capabilities) -> Self {
         member.runs(Some((shared, moves)));
-        let shown = Self(member);
-        shown.say(&member.terms.tags);
+        let shown = Self { member, has_tags: !tags.is_empty() };
+        shown.say(tags);
         shown
     }
 
     fn say(&self, tags: &Capabilities) {
-        if !self.0.terms.tags.is_empty() {
-            announce(&self.0.mesh, &format!("tenant {}", self.0.id), tags);
+        if self.has_tags {
+            announce(&self.member.mesh, &format!("tenant {}", self.member.id), tags);
         }
     }
 }
 
 impl Drop for Shown<'_> {
     fn drop(&mut self) {
-        self.0.runs(None);
+        self.member.runs(None);
         self.say(&caps());
     }
 }
@@ -193,28 +259,41 @@ impl Drop for Shown<'_> {
 async fn reign<D: Daemon>(
     member: &Member,
     term: u64,
+    edition: u64,
     first: &Image,
     claim: &Claim,
     heard: &Heard,
 ) -> Result<()> {
-    let Member { mesh, book, terms, .. } = member;
+    let (Member { mesh, book, .. }, adopted) = (member, member.terms());
+    let terms = &*adopted;
     let (pen, image) = Pen::take_over(book, mesh.id(), term, first).await?;
-    let moves = book.read().await?.moves();
+    let ledger = book.read().await?;
+    let (moves, is_outdated) = (ledger.moves(), ledger.edition() != edition);
+    drop(ledger);
+    // Terms that come behind the take-over end it. Those that came before it do not.
+    if is_outdated {
+        return Err(DaemonError::Moved { to: mesh.id() });
+    }
     let shared = Shared::new(mesh.rt(), Arc::new(recruit::title(mesh, &member.name, terms)), claim);
     let mut task = Task::<D>::new(mesh.clone(), shared.clone(), claim.life.clone(), None);
     task.write_with(pen, terms);
     // Also with terms that this node has signed: who brought them back has chosen the other members, and they get all that it reads.
-    task.is_guest = member.is_recruit;
+    task.is_unsaid = member.said(terms.digest()).is_none();
+    task.is_guest = member.is_recruit || task.is_unsaid;
     task.subscribe(terms, &image).await?;
     shared.set_clock(&image, Some(heard.time_of(&image)));
     shared.state().cell = Cell::new(term, image);
     task.begin().await?;
-    let _shown = Shown::new(member, shared.clone(), moves);
+    let _shown = Shown::new(member, shared.clone(), moves, &terms.tags);
     tracing::info!(daemon = %member.name, epoch = term, "this node has taken a daemon over");
     let mut fed = Fed::default();
     loop {
         if shared.state().is_stalled {
             return Err(DaemonError::Hangs);
+        }
+        // All that waits comes again, with other terms or another leader.
+        if shared.state().cell.is_held() {
+            return pending().await;
         }
         let ledger = book.read().await?;
         let is_full = fed.feed(&ledger, &mut shared.state().cell, shared.now())?;

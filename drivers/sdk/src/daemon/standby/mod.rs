@@ -1,8 +1,9 @@
 //! Daemons with a standby: several nodes keep one in a replicated log, and whichever leads that runs it. `lead` has what the leader does,
-//! `front` what all members do, and `voters` how votes are passed on.
+//! `front` what all members do, `terms` by which settings, and `voters` how votes are passed on.
 
 mod front;
 mod lead;
+mod terms;
 mod voters;
 
 use std::fmt;
@@ -16,6 +17,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use net_proto::codec::Wire;
 use net_proto::daemon::Image;
+use net_proto::handover::Terms;
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::caps;
 use net_proto::replica::MAX_VOTERS;
@@ -37,6 +39,7 @@ use crate::channel::ChannelError;
 use crate::log::Status;
 use crate::rt;
 use front::Front;
+use terms::Edition;
 pub(super) use voters::leave;
 
 /// Bytes of its log that a member keeps, unless it says otherwise.
@@ -101,9 +104,12 @@ impl<D: Daemon> StandbySpawning<D> {
     ///
     /// A node that was recruited gets a handle to the member that it is. That stays one while its kind is hosted, until [`Standby::stop`].
     ///
+    /// **What is said here holds on all members**: from `Ok` on no step counts that was made by earlier settings. But settings that were replaced
+    /// come back only by a node that has spawned the present ones. Any other one joins by the present ones, with a warning: see [`Standby::terms`].
+    ///
     /// # Errors
     ///
-    /// [`DaemonError::Settings`] for a wrong number of voters, if the other members have another [kind](Daemon::kind) under this name, if
+    /// [`DaemonError::OtherKind`] and [`DaemonError::Republishes`] as for any durable daemon. [`DaemonError::Settings`] for a wrong number of voters, if
     /// another daemon with a standby has one of its channels (members that leave for that may leave the others waiting for a majority), or if
     /// what it reads, publishes or serves is guarded while every member may [`Host`](crate::Right::Host) its name;
     /// [`DaemonError::NoDirectory`]; [`DaemonError::InUse`]; [`DaemonError::Log`].
@@ -130,6 +136,7 @@ impl<D: Daemon> StandbySpawning<D> {
         service::begin(&mesh).await?;
         let joining = Joining { mesh, name, terms, voters, founders, dead, keep };
         joining.check_guards().map_err(DaemonError::Settings)?;
+        terms::check_reads(&joining).await?;
         // A host would begin with the default state.
         let may_recruit = first == Image::default();
         let recruits = async { if may_recruit { recruit::found(&joining).await } else { pending().await } };
@@ -147,6 +154,7 @@ async fn own<D: Daemon>(joining: &Joining, first: Image) -> Result<(Arc<Member>,
         wanted.0.begun().await;
         let member = roster.members().into_iter().find(|member| member.id == id);
         if let Some(member) = member {
+            terms::say(&member, &joining.terms).await?;
             member.start().await?;
             return Ok((member, wanted));
         }
@@ -175,7 +183,7 @@ async fn own<D: Daemon>(joining: &Joining, first: Image) -> Result<(Arc<Member>,
 }
 
 /// Makes this node a member because it was recruited, until the life of the claim is closed.
-pub(super) fn serve<D: Daemon>(joining: Joining, claim: Claim) {
+pub(super) fn serve<D: Daemon>(mut joining: Joining, claim: Claim) {
     let runtime = joining.mesh.rt();
     let life = async move {
         let entered = rt::first(recruit::until_in_vain(&joining), enter(&joining, &claim, None)).await;
@@ -188,6 +196,7 @@ pub(super) fn serve<D: Daemon>(joining: Joining, claim: Claim) {
             }
             Err(Ok((member, front))) => {
                 run::<D>(member.clone(), Image::default(), front, &claim).await;
+                joining.terms = Terms::clone(&member.terms());
                 matches!(member.end.get(), Some(DaemonError::Halted(_)))
             }
             Err(Err(why)) => {
@@ -227,7 +236,9 @@ async fn enter(joining: &Joining, claim: &Claim, first: Option<&Image>) -> Resul
         mesh: mesh.clone(),
         id: joining.id(),
         name: name.clone(),
-        terms: terms.clone(),
+        kind: terms.kind.clone(),
+        adopted: Mutex::new(Arc::new(terms.clone())),
+        said: Mutex::new(None),
         voters: *voters,
         keep: *keep,
         is_recruit: first.is_none(),
@@ -264,14 +275,27 @@ fn part(id: DaemonId) -> String {
 
 /// Tells the other members of this one. Behind that record its ledger has all that was committed before.
 async fn join(member: &Arc<Member>) -> Result<Front> {
-    match member.book.enter(&member.joined()).await? {
-        Some(why) => Err(DaemonError::Settings(format!("cannot join `{}`: {why}", member.name))),
-        None => {
-            if !member.is_recruit {
-                member.start().await?;
-            }
-            Front::open(member).await
-        }
+    let (name, own) = (&member.name, member.terms());
+    if let Some(why) = member.book.enter(&member.joined()).await? {
+        let kind = member.book.read().await?.kind().map(String::from);
+        return Err(match kind.filter(|kind| *kind != member.kind) {
+            Some(kind) => DaemonError::OtherKind { name: name.clone(), kind },
+            None => DaemonError::Settings(format!("cannot join `{name}`: {why}")),
+        });
+    }
+    if member.is_recruit {
+        terms::bring(member).await?;
+    } else {
+        terms::say(member, &own).await?;
+        member.start().await?;
+    }
+    let (edition, mut front) = (Edition::of(member).await?, Front::default());
+    let adopted = edition.adopt(member, &mut front).await;
+    match adopted {
+        Ok(()) => Ok(front),
+        // Its vote may be needed to change them.
+        Err(why) if terms::is_refusal(&why) && edition.digest != Some(own.digest()) => Ok(Front::default()),
+        Err(why) => Err(why),
     }
 }
 
@@ -304,16 +328,13 @@ type Duty<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
 async fn run<D: Daemon>(member: Arc<Member>, first: Image, front: Front, claim: &Claim) {
     // Nobody would ask a recruit again when the daemon is to go on.
     let stopped = async { if member.is_recruit { pending().await } else { retire(&member).await } };
-    let duties: [Duty<'_>; 8] = [
-        // A recruit that only stood still would go on serving what the other members write into the log.
-        Box::pin(recruit::keep_right(&member)),
+    let duties: [Duty<'_>; 6] = [
         Box::pin(report(&member)),
         Box::pin(stopped),
-        Box::pin(front.run(&member)),
         Box::pin(voters::keep_voters(&member)),
         Box::pin(voters::serve_out(&member)),
         Box::pin(lead::relieve(&member)),
-        Box::pin(lead::run::<D>(&member, &first, claim)),
+        Box::pin(lead::run::<D>(&member, front, &first, claim)),
     ];
     let mut duties = FuturesUnordered::from_iter(duties);
     let ended = rt::first(claim.life.closed(), duties.next()).await;
@@ -355,6 +376,12 @@ impl Standby {
     /// Its id, which follows from its name and its mesh: [`Mesh::daemon`](crate::Mesh::daemon) finds it by that.
     pub fn id(&self) -> DaemonId {
         self.member.id
+    }
+
+    /// The settings by which this member goes, or went last. They are not those of its `spawn` if a later one has changed them, on whichever
+    /// member. It takes a moment to adopt new ones, and a member that may not do so keeps only its vote.
+    pub fn terms(&self) -> Terms {
+        Terms::clone(&self.member.terms())
     }
 
     /// Whether it runs on this node now. A leader that is cut off, or stood still, takes a moment to notice; nothing that it does meanwhile

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_lock::MutexGuard;
-use net_proto::handover::{Failure, Refusal};
+use net_proto::handover::{Failure, Refusal, Terms};
 use net_proto::identity::EntityId;
 use net_proto::standby::{Ledger, Record};
 
@@ -102,7 +102,7 @@ async fn seek(member: &Member, status: &Status, lost: &[EntityId], promises: &mu
             out.push(other.node);
         }
     }
-    let (mesh, name, terms) = (member.mesh.clone(), member.name.clone(), member.terms.clone());
+    let (mesh, name, terms) = (member.mesh.clone(), member.name.clone(), Terms::clone(&member.terms()));
     // A node that is not named never founds a log.
     let founders = Some(vec![mesh.id()]);
     let joining =
@@ -164,7 +164,7 @@ async fn pass_on_in_time(member: &Member) -> Result<Option<MutexGuard<'_, ()>>> 
 /// The same behind a stop, if a host has no vote yet. Spares that a program has spawned do not count: they leave, too.
 pub(super) async fn offer_vote(member: &Member) -> Option<MutexGuard<'_, ()>> {
     let (me, status) = (member.mesh.id(), member.log.status());
-    let hosts = recruit::hosts(&member.mesh, &member.terms.kind);
+    let hosts = recruit::hosts(&member.mesh, &member.kind);
     if hosts.into_iter().all(|node| node == me || has_say(&status, node)) {
         return None;
     }
@@ -264,7 +264,7 @@ async fn serve_as_recruit(member: &Member) -> Result<()> {
             Ok(word) => word?,
             Err(ended) => return ended,
         };
-        recruit::dismiss(&member.mesh, &member.terms.kind, member.id).await?;
+        recruit::dismiss(&member.mesh, &member.kind, member.id).await?;
     }
     pending().await
 }
@@ -300,13 +300,13 @@ async fn until_needless(member: &Member) -> Result<()> {
 
 /// A recruit keeps its vote behind a stop, but needs no room for that. It ends only with an error.
 async fn count_room(member: &Member) -> Result<()> {
-    let Member { mesh, id, terms, book, .. } = member;
+    let Member { mesh, id, kind, book, .. } = member;
     loop {
         book.until(|ledger| ledger.is_stopped().then_some(())).await?;
-        recruit::vacate(mesh, &terms.kind, id);
+        recruit::vacate(mesh, kind, id);
         book.until(|ledger| (!ledger.is_stopped()).then_some(())).await?;
-        if let Some(kind) = mesh.inner.daemons.kind(&terms.kind) {
-            kind.change(|guests| guests.room.keep(*id, terms));
+        if let Some(kind) = mesh.inner.daemons.kind(kind) {
+            kind.change(|guests| guests.room.keep(*id, &member.terms()));
         }
     }
 }

@@ -1,0 +1,198 @@
+//! The settings of a daemon with a standby are changed, and all of its members go by the same ones.
+
+use net_sdk::channel::{Cursor, Item};
+use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Health, Host, Spawning, Standby};
+use net_sdk::{Guard, Right, rt};
+use serde::{Deserialize, Serialize};
+
+use crate::common::machines::{Machines, id};
+use crate::common::secs;
+
+/// Counts what it is told and reads. If that is a name, it publishes the count there.
+#[derive(Default, Serialize, Deserialize)]
+struct Count(u64);
+
+impl Daemon for Count {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        self.0 += u64::from(matches!(event, Event::Told(_) | Event::Published(_)));
+        if let Ok(name) = event.json::<String>() {
+            cx.emit(&name, &self.0);
+        }
+        cx.answer(&self.0);
+    }
+}
+
+type How = fn(Spawning<Count>) -> Spawning<Count>;
+
+/// Spawns it on these machines together.
+fn spawn<const N: usize>(all: &mut Machines, hosts: [u32; N], how: How) -> [Standby; N] {
+    let begun = hosts.map(|host| {
+        let count = how(all.node(host).host::<Count>("count").serves()).standby(3);
+        all.begin(host, async { count.spawn().await.expect("it is a member") })
+    });
+    begun.map(|later| all.end(&later))
+}
+
+/// The program of a machine ends, and begins again.
+fn respawn(all: &mut Machines, host: u32, member: Standby, how: How) -> Standby {
+    all.on(host, async move { member.stop().await.expect("it was well") });
+    let [member] = spawn(all, [host], how);
+    all.run_for(secs(2));
+    member
+}
+
+fn hosting(all: &mut Machines, place: u32) -> Host {
+    let hosting = all.node(place).hosts::<Count>();
+    all.on(place, async { hosting.await.expect("it hosts") })
+}
+
+/// Has a voter run it, by the member on the first machine.
+fn lead(all: &mut Machines, count: &Standby, host: u32) {
+    let count = count.clone();
+    all.on(0, async move { count.move_to(id(host)).await.expect("it votes") });
+    all.run_for(secs(1));
+}
+
+/// Tells it a name there, and asks for its count.
+fn tell(all: &mut Machines, count: &Standby, name: &'static str) -> Result<u64, DaemonError> {
+    let count = count.clone();
+    all.on(0, async move {
+        count.tell(name).await?;
+        count.call::<u64>(&()).await
+    })
+}
+
+/// The first event under a name.
+fn first_heard(all: &mut Machines, host: u32, name: &'static str) -> u64 {
+    let mesh = all.node(host);
+    all.on(host, async move {
+        let mut items = mesh.subscribe(name).after(Cursor::default()).await.expect("it subscribes");
+        loop {
+            if let Item::Event(event) = items.next().await.expect("the mesh goes on") {
+                break event.json::<u64>().expect("a number");
+            }
+        }
+    })
+}
+
+#[test]
+fn recruits_publish_read_and_obey_by_the_settings_of_a_later_spawn() {
+    let mut all = Machines::new(&[""; 4]);
+    let _hosts = [1, 2].map(|place| hosting(&mut all, place));
+    let [count] = spawn(&mut all, [0], |it| it.operator(id(3)));
+    lead(&mut all, &count, 1);
+    let count = respawn(&mut all, 0, count, |it| it.reads("plant/*").publishes("new"));
+    lead(&mut all, &count, 1);
+    assert_eq!(tell(&mut all, &count, "new"), Ok(1));
+
+    // Only recruits are left to serve the new channel.
+    let (mesh, daemon) = (all.node(3), all.node(3).daemon(count.id()));
+    all.on(0, async move { count.stop().await.expect("it was well") });
+    assert_eq!(first_heard(&mut all, 3, "new"), 1);
+    all.on(3, async move {
+        let plant = mesh.channel("plant/*").open().await.expect("it opens");
+        plant.publish("plant/7", &1).expect("there is room");
+        rt::sleep(secs(5)).await;
+        assert_eq!(daemon.call::<u64>(&()).await, Ok(2));
+        assert_eq!(daemon.stop().await, Err(DaemonError::NotOperator));
+    });
+}
+
+#[test]
+fn a_spawn_on_a_recruit_changes_the_settings() {
+    let mut all = Machines::new(&[""; 3]);
+    let _hosts = [1, 2].map(|place| hosting(&mut all, place));
+    let [count] = spawn(&mut all, [0], |it| it);
+    lead(&mut all, &count, 0);
+    let _recruit = spawn(&mut all, [1], |it| it.publishes("new"));
+    assert_eq!(tell(&mut all, &count, "new"), Ok(1));
+}
+
+#[test]
+fn an_old_member_that_restarts_does_not_undo_an_update_and_a_new_one_can() {
+    let mut all = Machines::new(&[""; 4]);
+    let (old, new): (How, How) = (|it| it.operator(id(3)), |it| it.publishes("new"));
+    let [first, second, _third] = spawn(&mut all, [0, 1, 2], old);
+    let first = respawn(&mut all, 0, first, new);
+    let second = respawn(&mut all, 1, second, old);
+    lead(&mut all, &first, 1);
+    assert_eq!(tell(&mut all, &first, "new"), Ok(1));
+    assert_eq!(second.terms().publishes, ["new"]);
+    let obeys = |all: &mut Machines| {
+        let daemon = all.node(3).daemon(second.id());
+        all.on(3, async move { daemon.lines().await.err() })
+    };
+    assert_eq!(obeys(&mut all), Some(DaemonError::NotOperator));
+    let _first = respawn(&mut all, 0, first, old);
+    assert_eq!(obeys(&mut all), None);
+}
+
+#[test]
+fn a_recruit_whose_code_needs_a_new_name_is_held_until_that_is_said() {
+    let mut all = Machines::new(&[""; 3]);
+    let _hosts = [1, 2].map(|place| hosting(&mut all, place));
+    let [count] = spawn(&mut all, [0], |it| it);
+    lead(&mut all, &count, 1);
+    let same = count.clone();
+    all.on(0, async move {
+        assert!(same.call::<u64>("new").await.is_err(), "a call fails, and holds nothing up");
+        assert_eq!(same.call::<u64>(&()).await, Ok(0));
+        same.tell("new").await.expect("it is committed");
+    });
+    all.run_for(secs(5));
+    let count = respawn(&mut all, 0, count, |it| it.publishes("new"));
+    assert_eq!(tell(&mut all, &count, "new"), Ok(2));
+    assert_eq!(first_heard(&mut all, 0, "new"), 1);
+}
+
+#[test]
+fn members_lend_no_right_to_settings_whose_patron_lacks_it_and_keep_their_votes() {
+    let mut all = Machines::new(&[""; 3]);
+    let [count, _second, third] = spawn(&mut all, [0, 1, 2], |it| it);
+    for place in [0, 1] {
+        let (mesh, guard) = (all.node(place), Guard::new([Right::Host]));
+        all.on(place, async move {
+            mesh.guard("count", guard.by(id(0)).by(id(1)).by(id(2))).await.expect("a name");
+            mesh.guard("vault", Guard::new([Right::Read]).by(id(0)).by(id(1))).await.expect("a name");
+        });
+    }
+    let mesh = all.node(0);
+    let _vault = all.on(0, async move {
+        let vault = mesh.channel("vault").open().await.expect("it opens");
+        vault.publish("vault", &1).expect("there is room");
+        vault
+    });
+    let mesh = all.node(2);
+    all.on(2, async move {
+        let guard = Guard::new([Right::Host]).by(id(0)).by(id(1)).by(id(2));
+        mesh.guard("count", guard).await.expect("a name");
+    });
+    let third = respawn(&mut all, 2, third, |it| it.reads("vault"));
+    all.run_for(secs(10));
+    let same = count.clone();
+    all.on(0, async move { assert!(same.move_to(id(0)).await.is_err(), "it has taken over") });
+    all.run_for(secs(10));
+    let same = third.clone();
+    all.on(2, async move {
+        assert_eq!((same.is_here(), same.health()), (true, Health::Healthy));
+        assert_eq!(same.call::<u64>(&()).await, Ok(0));
+    });
+    let _third = respawn(&mut all, 2, third, |it| it);
+    lead(&mut all, &count, 0);
+    all.on(0, async move { assert!(count.is_here()) });
+}
+
+#[test]
+fn it_is_not_spawned_to_read_what_a_publisher_guards_while_everybody_may_keep_its_log() {
+    let mut all = Machines::new(&[""; 2]);
+    let mesh = all.node(1);
+    let _plant = all.on(1, async move {
+        mesh.guard("plant/*", Guard::new([Right::Read]).by(id(0))).await.expect("a name");
+        mesh.channel("plant/*").open().await.expect("it opens")
+    });
+    all.run_for(secs(2));
+    let like = all.node(0).host::<Count>("count").reads("plant/*").standby(3);
+    let spawned = all.on(0, async { rt::timeout(secs(5), like.spawn()).await });
+    let is_refused = matches!(&spawned, Ok(Err(DaemonError::Settings(why))) if why.contains("`Right::Host`"));
+    assert!(is_refused, "{spawned:?}");
+}
