@@ -170,6 +170,45 @@ fn a_daemon_is_halted_while_its_creator_is_revoked_also_after_a_restart() {
     });
 }
 
+/// The host sees the foreman's key only in the grant that it keeps with the daemon.
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_daemon_is_halted_when_a_grant_is_revoked_that_was_passed_on_to_its_absent_creator() {
+    check("a_daemon_is_halted_when_a_passed_on_grant_is_revoked", 1, |s: Sim| {
+        let mut all = Plant::new(s)?;
+        let _host = all.host()?;
+        let (ops, foreman, mesh) = (identity(7), identity(8), all.publisher.clone());
+        let by = foreman.clone();
+        let reads = all.on(PUBLISHER, async move {
+            mesh.guard_all(&root(), "plant/*", Guard::new([Right::Read]).by(ops.id())).await.unwrap();
+            let upper = ops.grant(by.id()).in_mesh(mesh.mesh_id()).read("plant/*").hops(1);
+            let upper = upper.issue(rt::unix()).unwrap();
+            by.grant(id(CREATOR)).read("plant/*").under(&upper).issue(rt::unix()).unwrap()
+        })?;
+        let builder = Mesh::builder().identity(identity(CREATOR)).join(&all.publisher.invite()).show(&reads);
+        all.on(CREATOR, async move {
+            let joins = root().grant(id(CREATOR)).join().issue(rt::unix()).unwrap();
+            let mesh = builder.grant(&joins).start().await.unwrap();
+            rt::sleep(secs(5)).await;
+            let _host = mesh.connect(id(HOST)).await.unwrap();
+            rt::sleep(secs(5)).await;
+            _ = mesh.host::<Count>("count").reads("plant/*").spawn_on(id(HOST)).await.unwrap();
+            _ = mesh.shutdown().await;
+        })?;
+        all.world.run_for(secs(150))?;
+        let before = all.publish(HOST)?;
+        ensure(&all.world, before.halt.is_none() && before.events == 1, || format!("{before:?}"))?;
+
+        let mesh = all.publisher.clone();
+        all.on(PUBLISHER, async move {
+            let mut revoked = mesh.revoke_grant(&foreman, &reads).await.unwrap();
+            while revoked.next().await.is_some() {}
+            rt::sleep(secs(3)).await;
+        })?;
+        let about = all.publish(HOST)?;
+        ensure(&all.world, is_halted(&about, No::Revoked) && about.events == 1, || format!("{about:?}"))
+    });
+}
+
 #[cfg_attr(not(feature = "planted"), test)]
 fn a_daemon_is_halted_on_a_later_host_when_the_grant_of_its_creator_is_over() {
     check("a_daemon_is_halted_on_a_later_host_when_the_grant_of_its_creator_is_over", 1, |s: Sim| {

@@ -404,6 +404,7 @@ impl MeshPlane {
         if stands {
             self.hear_guard(&said);
             self.hear_life(&said);
+            self.proofs.hear(&said);
         }
         // As it was said, also what does not count.
         let mine = self.flood.book().get(&slot).filter(|_| stands && said.issuer == self.me).cloned();

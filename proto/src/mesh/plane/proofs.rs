@@ -12,7 +12,7 @@ use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
 use crate::identity::EntityId;
 use crate::lane::{Effects, Job, Lane, LaneSpec, Verdict};
 use crate::session::Peer;
-use crate::statement::{Micros, SKEW, Statement};
+use crate::statement::{Micros, SKEW, Statement, VOID};
 use crate::storage::Ticket;
 use crate::stream::Mode;
 use crate::time::{Duration, Instant};
@@ -138,8 +138,8 @@ pub(super) struct Proofs {
     closing: Vec<(Lane, u16)>,
     /// Who waits until a peer has answered all.
     waits: Vec<(u64, EntityId)>,
-    /// Who waits until rights have changed, and what [`Effects::rights`] was when it began to.
-    doubts: Vec<(u64, u64)>,
+    /// Who waits until rights have changed, and what [`Effects::rights`] was when it began to; `None`: a void has come since.
+    doubts: Vec<(u64, Option<u64>)>,
     asks: VecDeque<(u64, Ask)>,
     /// They wait until it is known what was revoked and guarded before this life.
     pub(super) early: bool,
@@ -280,6 +280,14 @@ impl Proofs {
         self.asks.push_back((call, ask));
     }
 
+    /// A statement counts. Any void may end a grant that is [kept](Ask::MayBy) for an absent node: the authority does not know those, so its
+    /// turn does not tell.
+    pub(super) fn hear(&mut self, said: &Statement) {
+        if said.kind == VOID {
+            self.doubts.iter_mut().for_each(|(_, rights)| *rights = None);
+        }
+    }
+
     /// Time has passed.
     fn show_again(&mut self, now: Instant) {
         while let Some((at, peer)) = self.late.front().copied()
@@ -375,7 +383,7 @@ impl Proofs {
                     });
                     events.push_back(Event::May { call, answer });
                 }
-                Ask::Doubt => self.doubts.push((call, fx.rights())),
+                Ask::Doubt => self.doubts.push((call, Some(fx.rights()))),
             }
         }
         while let Some((peer, grant)) = self.came.pop_front() {
@@ -407,7 +415,7 @@ impl Proofs {
             fx.close(lane, why);
         }
         self.doubts.retain(|(call, rights)| {
-            let waits = *rights == fx.rights();
+            let waits = *rights == Some(fx.rights());
             if !waits {
                 events.push_back(Event::Said { call: *call, result: Ok(()) });
             }
