@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use net_proto::codec::Wire;
 use net_proto::statement::{Slot, VOID};
 use net_sdk::channel::{Item, Subscription};
-use net_sdk::{Error, Grant, Guard, Identity, Mesh, No, Right, rt};
+use net_sdk::{Error, Grant, Guard, Identity, Mesh, No, Right, pred, rt};
 use net_sim::{LinkConfig, World, WorldConfig, check, ensure};
 
 use crate::common::secs;
@@ -294,6 +294,37 @@ fn without_a_root_no_grant_makes_an_offer_count() {
         rt::sleep(secs(5)).await;
         holds(diary.all().is_empty(), format!("{:?}", diary.all()))
     });
+}
+
+/// The node (4) stays a member by another grant, which gives no name.
+async fn bearer(ends: Ends) -> Verdict {
+    let office = office().await;
+    let ttl = if ends == Ends::Expires { secs(30) } else { secs(86_400) };
+    let named = id(1).grant(id(4).id()).join().bear("acme").ttl(ttl).issue(rt::unix()).unwrap();
+    let a = Mesh::builder().identity(id(4)).join(&office.invite()).grant(&named).bear("acme");
+    let a = a.start().await.unwrap();
+    office.grant(&joins(4)).await.unwrap();
+    rt::sleep(secs(3)).await;
+    assert_eq!(office.find_nodes(pred!(bears("acme"))).len(), 1);
+    match ends {
+        Ends::JoinRevoked => _ = office.revoke_grant(&id(1), &named).await.unwrap(),
+        Ends::Expires => rt::sleep(secs(150)).await,
+    }
+    rt::sleep(secs(3)).await;
+    assert!(office.may(a.id(), Right::Bear, "acme").await.unwrap().is_err());
+    assert!(office.nodes().contains(&a.id()));
+    let found = office.find_nodes(pred!(bears("acme")));
+    holds(found.is_empty(), format!("{found:?}"))
+}
+
+#[test]
+fn a_member_is_not_found_by_a_name_whose_grant_was_revoked() {
+    run("name_revoked", || bearer(Ends::JoinRevoked));
+}
+
+#[test]
+fn a_member_is_not_found_by_a_name_whose_grant_has_expired() {
+    run("name_expired", || bearer(Ends::Expires));
 }
 
 /// A key that nobody knows.

@@ -16,7 +16,7 @@ use crate::mesh::flood::Check;
 use crate::mesh::index::{Capabilities, TAGS};
 use crate::mesh::says::{NODE, NodeSays};
 use crate::session::Peer;
-use crate::statement::{Book, GIVEN, GUARD, Micros, SKEW, Slot, Statement, VOID};
+use crate::statement::{Book, Change, GIVEN, GUARD, Micros, SKEW, Slot, Statement, VOID};
 use crate::time::Duration;
 
 use super::clock::Clock;
@@ -160,11 +160,18 @@ pub(super) fn times(wall: Micros, clock: &Clock) -> impl Iterator<Item = Micros>
     once(wall).chain((clock.lead() > 0).then(|| wall.saturating_add(clock.lead())))
 }
 
-/// Who says that it is here, and may not be any more.
-fn lost(authority: &Authority, wall: Micros, clock: &Clock, book: &Book, me: &EntityId) -> Vec<EntityId> {
+/// All who say that they are here, each with its `node` as it counts now. `None`: it may not be here any more.
+fn admitted(
+    authority: &Authority,
+    wall: Micros,
+    clock: &Clock,
+    book: &Book,
+    me: &EntityId,
+) -> Vec<(EntityId, Option<Vec<u8>>)> {
     let nodes = book.iter().map(|(_, said)| said).filter(|said| is_node(said));
-    let is_out = |said, wall| admit(authority, wall, book, me, said, true).is_none();
-    nodes.filter(|said| times(wall, clock).all(|wall| is_out(*said, wall))).map(|said| said.issuer).collect()
+    let body =
+        |said: &Statement| times(wall, clock).find_map(|wall| admit(authority, wall, book, me, said, true));
+    nodes.map(|said| (said.issuer, body(said))).collect()
 }
 
 /// Voids that count no more by the grant that they bring.
@@ -418,8 +425,19 @@ impl MeshPlane {
         self.view.with(&mut |known| tags.iter().for_each(|said| known.hear(said, true)));
     }
 
-    /// Forgets who may not be here any more: soon after somebody was revoked, and after a grant is over. Answers whether it looked at
-    /// all members.
+    /// This counts now of the `node` of a member. It is read again if that is shown with other names: the grant for one may end before
+    /// the membership does.
+    fn bear_again(&mut self, fx: &mut dyn Effects, who: &EntityId, body: &[u8]) {
+        let Ok(node) = NodeSays::decode_exact(body) else { return };
+        let mut differs = false;
+        self.view.with(&mut |known| differs = known.node(who).is_some_and(|shown| shown.names != node.names));
+        if differs {
+            self.read(fx, Change { slot: Slot::of(who, NODE, b""), old: None, stands: true });
+        }
+    }
+
+    /// Forgets who may not be here any more, and names that may not be borne: soon after somebody was revoked, and after a grant is over.
+    /// Answers whether it looked at all members.
     pub(super) fn review(&mut self, fx: &mut dyn Effects, wall: Micros) -> bool {
         let Some(authority) = judge(self.rooted, GIVEN, fx) else { return false };
         authority.lapse(wall);
@@ -436,10 +454,14 @@ impl MeshPlane {
         }
         (self.turn, self.reviewed, self.choose, self.unkept) = (authority.turn(), self.now, true, true);
         let book = self.flood.book();
-        let (lost, idle) = (lost(authority, wall, &self.clock, book, &self.me), idle(authority, book));
-        for who in &lost {
-            self.kept.forget(who);
-            self.flood.forget(who);
+        let (all, idle) = (admitted(authority, wall, &self.clock, book, &self.me), idle(authority, book));
+        for (who, body) in all {
+            if let Some(body) = body {
+                self.bear_again(fx, &who, &body);
+            } else {
+                self.kept.forget(&who);
+                self.flood.forget(&who);
+            }
         }
         idle.iter().for_each(|slot| self.flood.refuse(slot));
         self.offer_again(fx, wall, None);
