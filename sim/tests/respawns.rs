@@ -475,6 +475,33 @@ fn an_update_that_publishes_under_a_new_name_loses_no_event() {
     }
 }
 
+#[test]
+fn an_update_loses_no_event_of_a_daemon_that_has_come_back_and_was_spawned_here_since() {
+    let mut all = Machines::new(&[""; 3]);
+    let ((_heir, daemon), _home) = (sent_away(&mut all), hosts(&mut all, 1));
+    bring_home(&mut all, daemon);
+    let _own = spawn(&mut all, 1, |it| it.reads("plant/*"));
+    restart(&mut all, 1);
+    let mesh = all.node(2);
+    let _plant = all.on(2, async move {
+        let plant = mesh.channel("plant/*").open().await.unwrap();
+        plant.publish_many("plant/7", vec![1; 5]).unwrap();
+        plant
+    });
+    all.run_for(secs(3));
+    let mesh = all.node(1);
+    let count = all.on(1, async move {
+        let _host = mesh.hosts::<Newer>().await.unwrap();
+        // The program begins other things first.
+        rt::sleep(secs(1)).await;
+        let like = mesh.host::<Newer>("echo").serves().publishes("said/a").publishes("more");
+        let _own = like.reads("plant/*").durable().spawn().await.unwrap();
+        rt::sleep(secs(5)).await;
+        mesh.daemon(daemon).call::<u64>(&()).await
+    });
+    assert_eq!(count, Ok(5));
+}
+
 /// Counts what it is told. The first of that sets a timer, at which it emits under `more`.
 #[derive(Default, Serialize, Deserialize)]
 struct Tardy {

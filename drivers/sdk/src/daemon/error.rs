@@ -146,8 +146,9 @@ pub enum DaemonError {
         /// and its newest owner that is known.
         host: EntityId,
     },
-    /// A durable daemon that has moved since it was spawned emitted under a name that its settings do not cover, at a published event or a timer.
-    /// It stands still before that event until it is spawned with new ones. It still deals with what it was told before, and can be moved.
+    /// A durable daemon that has moved since it was spawned, or that `hosts` went on with, emitted under a name that its settings do not cover,
+    /// at a published event or a timer. It stands still before that event until it is spawned with new ones. It still deals with what it was told
+    /// before, and can be moved.
     #[error(
         "the daemon is held, as it emits under a name that `publishes` does not cover (see its lines): spawn it with that name"
     )]

@@ -148,7 +148,8 @@ impl<D: Daemon> Spawning<D> {
         }
         let chain = sign(&mesh, &over, mesh.id(), memory, root).await?;
         let (title, is_kept) = (Arc::new(Title { chain, terms, standing: Standing::Here }), store.is_some());
-        let plan = Plan { title: title.clone(), past: Past::Born(Box::new(image)), store, is_passing: false };
+        let past = Past::Born(Box::new(image));
+        let plan = Plan { title: title.clone(), past, store, is_passing: false, is_said: true };
         let hosted = seat::start::<D>(&mesh, claim, plan);
         hosted.begun().await?;
         if !is_kept {

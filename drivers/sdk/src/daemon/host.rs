@@ -167,11 +167,8 @@ impl Hosting {
             let chain = &title.chain;
             let seat = match mesh.inner.daemons.claim(chain.name(), Some(chain.id())).await {
                 Ok(claim) => store.as_ref().and_then(|store| store.title(&chain.id())).map(|title| {
-                    start(
-                        &mesh,
-                        claim,
-                        Plan { title, past: Past::Known, store: store.clone(), is_passing: false },
-                    )
+                    let (past, store) = (Past::Known, store.clone());
+                    start(&mesh, claim, Plan { title, past, store, is_passing: false, is_said: false })
                 }),
                 Err(other) => other.filter(|other| other.id() == chain.id()),
             };

@@ -72,6 +72,8 @@ pub(super) struct Plan {
     pub(super) store: Option<Arc<Store>>,
     /// The daemon is to begin on another node.
     pub(super) is_passing: bool,
+    /// The program has just said its terms, so they are as new as its code.
+    pub(super) is_said: bool,
 }
 
 /// What the node knows of a daemon.

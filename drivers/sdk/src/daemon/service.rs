@@ -181,7 +181,7 @@ async fn seat_for(mesh: &Mesh, from: EntityId, offer: &Offer) -> Result<Hosted, 
             return Err(Refusal::NoRoom("titles".into()));
         }
     }
-    Ok((kind.start)(mesh, claim, Plan { title, past, store, is_passing: false }))
+    Ok((kind.start)(mesh, claim, Plan { title, past, store, is_passing: false, is_said: false }))
 }
 
 fn operates(mesh: &Mesh, who: EntityId, Title { chain, terms, .. }: &Title) -> bool {

@@ -314,7 +314,7 @@ impl<D: Daemon> Spawning<D> {
             }
         };
         let is_passing = is_passing && title.chain.deed().epoch == 1;
-        let hosted = seat::start::<D>(&mesh, claim, Plan { title, past, store, is_passing });
+        let hosted = seat::start::<D>(&mesh, claim, Plan { title, past, store, is_passing, is_said: true });
         hosted.begun().await?;
         if let Some(kind) = roster.kind(D::kind()).filter(|_| was_guest) {
             kind.keep(&hosted);

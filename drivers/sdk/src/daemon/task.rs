@@ -98,7 +98,7 @@ pub(super) struct Task<D: Daemon> {
     pub(super) is_paused: bool,
     /// It is somebody else's, and gets nothing there that its publishers guard by themselves, unless its host lends that.
     pub(super) is_guest: bool,
-    /// It has a standby, and the program of this node has not said its terms.
+    /// It is durable or has a standby, and this run of the node's program has not said its terms.
     pub(super) is_unsaid: bool,
     /// Its lines say that it takes no more sources.
     is_crowded: bool,
@@ -404,8 +404,9 @@ impl<D: Daemon> Task<D> {
         Ok(())
     }
 
-    /// Whether this event of the step can wait for other settings. Only a durable daemon gets any, and only those that were signed for a move
-    /// can be older than its code. What it is told or asked would not outlast the change, unless it has a standby; and no caller is to wait.
+    /// Whether this event of the step can wait for other settings. Only a durable daemon gets any, and only those that were signed for a move,
+    /// or that its program has not said, can be older than its code. What it is told or asked would not outlast the change, unless it has a
+    /// standby; and no caller is to wait.
     fn may_hold(&self, at: usize) -> bool {
         let state = self.shared.state();
         let can_wait = state.cell.waiting().nth(at).is_some_and(|it| {

@@ -45,7 +45,7 @@ const OWES: Duration = Duration::from_secs(60);
 /// Starts the seat of a daemon. [`Hosted::begun`] says how that went.
 pub(super) fn start<D: Daemon>(mesh: &Mesh, claim: Claim, plan: Plan) -> Hosted {
     let (life, runtime) = (claim.life.clone(), mesh.rt());
-    let Plan { title, past, store, is_passing } = plan;
+    let Plan { title, past, store, is_passing, is_said } = plan;
     let memory = store.as_ref().map_or(mesh.inner.daemons.memory(), |store| store.memory);
     let stored = (!matches!(past, Past::Offered)).then(|| (title.chain.deed(), title.standing));
     let shared = Shared::new(runtime.clone(), title, &claim);
@@ -53,8 +53,10 @@ pub(super) fn start<D: Daemon>(mesh: &Mesh, claim: Claim, plan: Plan) -> Hosted 
     let handle = Handle { mesh: Arc::downgrade(&mesh.inner), shared: shared.clone(), life: life.clone() };
     let hosted = Hosted { handle: Arc::new(handle) };
     mesh.inner.daemons.enter(&hosted);
+    let mut task = Task::new(mesh.clone(), shared, life, store);
+    task.is_unsaid = !is_said && task.store.is_some();
     let seat = Box::new(Seat::<D> {
-        task: Task::new(mesh.clone(), shared, life, store),
+        task,
         handover: Lazy::from(Handover::new(memory, stored)),
         is_passing,
         is_freezing: false,
