@@ -608,3 +608,29 @@ fn subscribers_get_nothing_again_when_a_daemon_is_to_publish_under_another_patte
         assert_eq!(ends, [Ok(()), refused(), refused(), Ok(())]);
     }
 }
+
+/// Emits under the name that it is told.
+#[derive(Default, Serialize, Deserialize)]
+struct Router;
+
+impl Daemon for Router {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        cx.emit(&event.json::<String>().unwrap(), &1);
+    }
+}
+
+#[test]
+fn an_output_without_a_name_does_not_keep_a_daemon_from_ever_running_again() {
+    let mut all = Machines::new(&[""; 2]);
+    let (heard, like) = (listen(&mut all), all.node(1).host::<Router>("router").publishes("*").durable());
+    let aside = all.on(1, async move {
+        let first = like.clone().spawn().await?;
+        first.tell("").await?;
+        first.stop().await?;
+        let again = like.spawn().await?;
+        again.tell("said/a").await?;
+        rt::sleep(secs(5)).await;
+        Ok::<_, DaemonError>(again.aside().len())
+    });
+    assert_eq!((aside, heard.lock().unwrap().clone()), (Ok(1), vec![Some(1)]));
+}

@@ -84,8 +84,13 @@ impl Cx {
 
     /// The same with bytes as they are, up to 1 MiB.
     pub fn emit_bytes(&mut self, name: &str, bytes: impl Into<Bytes>) {
-        if name.ends_with('*') || !self.publishes.iter().any(|names| covers(names, name)) {
-            self.progress.lacks_name.fetch_or(!name.ends_with('*'), Ordering::Relaxed);
+        // No channel would take it, and once it is committed the daemon cannot get past it.
+        if name.is_empty() || name.ends_with('*') {
+            return self
+                .fails(format!("it emits under `{name}`: give a name that is neither empty nor a pattern"));
+        }
+        if !self.publishes.iter().any(|names| covers(names, name)) {
+            self.progress.lacks_name.store(true, Ordering::Relaxed);
             return self.fails(format!("it does not publish under `{name}`: say so with `publishes`"));
         }
         let bytes = bytes.into();
