@@ -634,3 +634,29 @@ fn an_output_without_a_name_does_not_keep_a_daemon_from_ever_running_again() {
     });
     assert_eq!((aside, heard.lock().unwrap().clone()), (Ok(1), vec![Some(1)]));
 }
+
+#[test]
+fn a_host_of_the_kind_keeps_the_channels_of_a_daemon_that_it_has_spawned_and_that_has_left() {
+    for is_by_spawn_on in [false, true] {
+        let mut all = Machines::new(&[""; 3]);
+        let _hosts = [1, 2].map(|at| hosts(&mut all, at));
+        let (own, like) = (spawn(&mut all, 1, |it| it), echo(&mut all, 1));
+        let daemon = all.node(1).daemon(own.id());
+        all.on(1, async move {
+            daemon.call::<u64>(&1).await.unwrap();
+            rt::sleep(secs(1)).await;
+            // The image of this step has no output any more.
+            daemon.call::<u64>(&()).await.unwrap();
+            if is_by_spawn_on {
+                own.stop().await.unwrap();
+                like.spawn_on(id(2)).await.unwrap();
+            } else {
+                own.move_to(id(2)).await.unwrap();
+            }
+        });
+        all.run_for(secs(20));
+        let late = listen(&mut all);
+        all.run_for(secs(15));
+        assert_eq!(*late.lock().unwrap(), [Some(1)], "by `spawn_on`: {is_by_spawn_on}");
+    }
+}

@@ -218,6 +218,11 @@ impl<D: Daemon> Task<D> {
         Ok(())
     }
 
+    /// Whether channels of the daemon are open here.
+    pub(super) const fn has_channels(&self) -> bool {
+        !self.channels.is_empty()
+    }
+
     /// Waits a while for subscribers to get what the daemon said.
     pub(super) async fn flush(&mut self) {
         for channel in &self.channels {

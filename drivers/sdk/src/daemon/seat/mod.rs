@@ -226,8 +226,8 @@ impl<D: Daemon> Seat<D> {
         if let Some(output) = image.outbox.iter().find(|output| !has_way(&output.to)) {
             return Err(DaemonError::Unsent { name: title.chain.name().into(), to: output.to.clone() });
         }
-        // What it has said here leaves from here.
-        self.is_passing &= image.outbox.is_empty();
+        // What it has said here leaves from here, and is read here.
+        self.is_passing &= image.sequence == 0;
         if !self.is_passing {
             self.task.patron(&title.terms);
             self.task.open(&title.terms).await?;

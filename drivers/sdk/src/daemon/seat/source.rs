@@ -202,6 +202,14 @@ impl<D: Daemon> Seat<D> {
         self.proclaim();
         self.left = Some(self.task.shared.runtime.now());
         self.vacate();
+        // Its channels stay open without a handle, also if it was spawned here.
+        let (roster, id) = (&self.task.mesh.inner.daemons, self.task.shared.id);
+        if self.task.has_channels()
+            && let Some(kind) = roster.kind(D::kind())
+            && let Some(seat) = roster.find(id)
+        {
+            kind.guests().seats.insert(id, seat);
+        }
         let mut state = self.task.shared.state();
         (state.frozen, state.is_away) = (None, self.handover.is_away());
     }
