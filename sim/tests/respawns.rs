@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use net_sdk::channel::{Cursor, Item};
 use net_sdk::daemon::{Cx, Daemon, DaemonError, DaemonId, Event, Host, Hosted, Refusal, Spawning, attend};
 use net_sdk::rt;
+use net_sim::plan::DiskFault;
 use serde::{Deserialize, Serialize};
 
 use crate::common::machines::{Machines, id};
@@ -659,4 +660,17 @@ fn a_host_of_the_kind_keeps_the_channels_of_a_daemon_that_it_has_spawned_and_tha
         all.run_for(secs(15));
         assert_eq!(*late.lock().unwrap(), [Some(1)], "by `spawn_on`: {is_by_spawn_on}");
     }
+}
+
+#[test]
+fn a_daemon_that_is_being_stopped_does_not_go_on_when_its_kind_is_hosted_anew() {
+    let mut all = Machines::new(&[""; 3]);
+    let (heir, _) = sent_away(&mut all);
+    all.world.disk(0, "node/net-daemons").worsen(0, &DiskFault::Slow(secs(1)));
+    let guest = heir.daemons().remove(0);
+    let stopped = all.begin(0, async move { guest.stop().await });
+    all.run_for(secs(1) / 10);
+    all.on(0, async move { drop(heir) });
+    let again = hosts(&mut all, 0);
+    assert_eq!((all.end(&stopped), again.daemons().len()), (Ok(()), 0));
 }

@@ -165,8 +165,15 @@ impl Hosting {
         let mut seats = Vec::new();
         for title in &due {
             let chain = &title.chain;
-            let seat = match mesh.inner.daemons.claim(chain.name(), Some(chain.id())).await {
-                Ok(claim) => store.as_ref().and_then(|store| store.title(&chain.id())).map(|title| {
+            let claimed = mesh.inner.daemons.claim(chain.name(), Some(chain.id())).await;
+            let stored = store.as_ref().and_then(|store| store.title(&chain.id()));
+            // It was ending, and its name was waited for.
+            if stored.as_ref().is_some_and(|title| title.standing == Standing::Stopped) {
+                kind.give_back(&chain.id());
+                continue;
+            }
+            let seat = match claimed {
+                Ok(claim) => stored.map(|title| {
                     let (past, store) = (Past::Known, store.clone());
                     start(&mesh, claim, Plan { title, past, store, is_passing: false, is_said: false })
                 }),
