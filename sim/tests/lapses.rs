@@ -499,3 +499,25 @@ fn a_void_brings_the_grant_that_was_handed_in_and_not_the_one_that_its_issuer_sh
         holds(may.is_err(), format!("a member again: {may:?}"))
     });
 }
+
+/// A friend (4) tells a grant for the node (5) while that is away. It comes back with what the deputy (3) gave it.
+#[test]
+fn a_friend_cannot_keep_a_deputy_from_revoking_a_node() {
+    run("told_by_a_friend", || async {
+        let office = office().await;
+        office.guard_all(&id(1), "deploy", Guard::new([Right::Call])).await.unwrap();
+        let held = id(1).grant(id(3).id()).join().call("deploy").hops(1).issue(rt::unix()).unwrap();
+        let top = id(1).grant(id(4).id()).join().hops(1).issue(rt::unix()).unwrap();
+        let (deputy, friend) = (member(&office, 3, &held).await, member(&office, 4, &top).await);
+        let honest = id(3).grant(id(5).id()).join().call("deploy").under(&held).issue(rt::unix()).unwrap();
+        friend.grant(&id(4).grant(id(5).id()).join().under(&top).issue(rt::unix()).unwrap()).await.unwrap();
+        rt::sleep(secs(3)).await;
+        let revoked = deputy.revoke_under(&id(3), &held, id(5).id()).await.map_err(|why| why.to_string())?;
+        assert_eq!(revoked.stays_by(), Some(id(4).id()));
+        rt::sleep(secs(3)).await;
+        let _back = member(&office, 5, &honest).await;
+        rt::sleep(secs(3)).await;
+        let may = office.may(id(5).id(), Right::Call, "deploy").await.unwrap();
+        holds(may == Err(No::Revoked), format!("{may:?}"))
+    });
+}

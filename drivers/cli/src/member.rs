@@ -258,7 +258,7 @@ pub async fn revoke(args: args::Revoke, config: &Config, output: Output) -> Resu
             let out = revoked.out();
             let others = out.iter().filter(|id| **id != node).filter_map(|id| names.get(id));
             let others: Vec<_> = others.map(String::as_str).collect();
-            if is_root || out.contains(&node) {
+            if revoked.stays_by().is_none() && (is_root || out.contains(&node)) {
                 output.say(format!("{node} is no member any more."));
             } else {
                 output.say(format!("What {} granted to {node} is over.", by.id()));
@@ -302,7 +302,10 @@ pub async fn revoke(args: args::Revoke, config: &Config, output: Output) -> Resu
         }
         if missing.is_empty() {
             output.say(format!("All know it: {}.", several(all as u64, "node")));
-            return Ok(());
+            let Some(other) = revoked.stays_by() else { return Ok(()) };
+            let what = format!("what {} granted to {node} is revoked, but it stays a member: {other} let it in", by.id());
+            return Err(Failure::new(Code::Refused, what)
+                .remedy("that one can revoke it, and so can whoever has the key of the root, with --root FILE"));
         }
         let names: Vec<_> = missing.iter().take(NAMED).map(|id| visit::shown(&mesh, *id)).collect();
         let more = if missing.len() > NAMED { ", and others: --json has all of them" } else { "" };

@@ -210,9 +210,12 @@ impl Mesh {
     /// them do; who was away is told when it comes back. In a mesh with [subnets](crate::MeshBuilder::subnet) it then asks the gateways who
     /// else has to know, which takes up to 11 s if they are silent. If the future is dropped, the node may be revoked all the same.
     ///
+    /// A deputy ends only what rests on its own grants, and does so whatever the node shows. So `Ok` does not prove that the node is out:
+    /// [`Revoked::stays_by`] says who else has let it in.
+    ///
     /// # Errors
     ///
-    /// [`Error::NotTheirs`] if somebody else let the node in, [`Error::Unproven`] if no such grant of the root for `by` is known here,
+    /// [`Error::NotTheirs`] if a deputy names itself, [`Error::Unproven`] if no such grant of the root for `by` is known here,
     /// [`Error::Say`] if this node takes no part in the mesh, [`Error::Config`] if that has no root.
     pub async fn revoke(&self, by: &Identity, node: EntityId) -> Result<Revoked> {
         self.revoke_node(by, None, node).await
@@ -252,10 +255,12 @@ impl Mesh {
         };
         let rests = |id: &EntityId| self.grant_of(*id).is_some_and(|grant| grant.rests_on(&node, &by.id()));
         let joined = self.nodes().into_iter().filter(|id| *id == node || rests(id)).collect();
-        self.end(&said, joined).await
+        let revoked = self.end(&said, joined).await?;
+        Ok(revoked.but_for(self.grants_of(node).await?.first().map(Grant::by)))
     }
 
-    /// What a deputy says to revoke a node that is a member by these grants: none if it is away.
+    /// What a deputy says to revoke a node that is a member by these grants: none if it is away. They do not tell whether there is anything
+    /// to revoke: the node chooses what it shows, and any friend of it can tell others.
     fn void_of_deputy(
         &self,
         by: &Identity,
@@ -266,10 +271,9 @@ impl Mesh {
     ) -> Result<Statement> {
         let id = by.id();
         let above = |grant: &Grant| grant.passed_on_by(&id);
-        if let Some(other) = grants.first()
-            && !grants.iter().any(|grant| above(grant).is_some())
-        {
-            return Err(Error::NotTheirs { by: id, node, granted: other.by() });
+        // It would stay a member, and all would be out whom it let in.
+        if let Some(own) = grants.first().filter(|_| node == id) {
+            return Err(Error::NotTheirs { by: id, node, granted: own.by() });
         }
         // The node chooses what it shows above the deputy's statement: a friend of it may have made that, and can revoke it. Only what
         // the root signed for the deputy itself is the same whoever shows it.

@@ -49,6 +49,7 @@ pub struct Revoked {
     /// What they are asked.
     said: Vec<u8>,
     out: BTreeSet<EntityId>,
+    stays_by: Option<EntityId>,
     missing: BTreeSet<EntityId>,
     /// Who is to be asked.
     next: VecDeque<EntityId>,
@@ -120,7 +121,18 @@ impl Revoked {
 
     fn of(mesh: &Mesh, out: BTreeSet<EntityId>, missing: BTreeSet<EntityId>, said: Vec<u8>) -> Self {
         let (mesh, next, asked) = (mesh.clone(), missing.iter().copied().collect(), FuturesUnordered::new());
-        Self { mesh, said, out, missing, next, asked, subnets: Vec::new(), _abroad: None }
+        Self { mesh, said, out, stays_by: None, missing, next, asked, subnets: Vec::new(), _abroad: None }
+    }
+
+    /// The node is still a member by a grant of this one.
+    pub(crate) fn but_for(self, stays_by: Option<EntityId>) -> Self {
+        Self { stays_by, ..self }
+    }
+
+    /// After [`Mesh::revoke`] or [`Mesh::revoke_under`]: by whose grant the node is still a member, as far as that is known here. That one can
+    /// end it, and so can the root. What it had from whoever revoked is over all the same.
+    pub const fn stays_by(&self) -> Option<EntityId> {
+        self.stays_by
     }
 
     /// Who is no member any more: the node, and those whom it let in, as far as they were known.
@@ -128,7 +140,8 @@ impl Revoked {
         &self.out
     }
 
-    /// Waits for the next node that says that it has it: from then on it does not let the revoked one in, and has disconnected it.
+    /// Waits for the next node that says that it has it: from then on it does not let the revoked one in, and has disconnected it, unless that
+    /// [stays](Revoked::stays_by).
     /// `None`: all have it that were known when it was revoked, or this node has [ended](Mesh::shutdown). In a divided mesh
     /// [`Revoked::missing_subnets`] says whether those were all.
     ///

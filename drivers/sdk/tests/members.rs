@@ -190,8 +190,10 @@ async fn who_let_others_in_revokes_them_and_nobody_else(_: &str) -> Result<()> {
         node: node.id(),
         granted: granted.id(),
     };
-    assert_eq!(a.revoke(deputy, other.id()).await.unwrap_err(), not(deputy, other, &root));
-    assert_eq!(a.revoke(last, below.id()).await.unwrap_err(), not(last, below, deputy));
+    let stays = a.revoke(deputy, other.id()).await?;
+    assert_eq!((stays.stays_by(), stays.out().len()), (Some(root.id()), 0));
+    assert_eq!(a.revoke(deputy, deputy.id()).await.unwrap_err(), not(deputy, deputy, &root));
+    assert_eq!(a.revoke(last, below.id()).await.unwrap_err(), Error::Unproven { by: last.id() });
     let stranger = identity(9);
     let refused = a.revoke(other, stranger.id()).await.unwrap_err();
     assert_eq!(refused, Error::Unproven { by: other.id() });
@@ -201,6 +203,7 @@ async fn who_let_others_in_revokes_them_and_nobody_else(_: &str) -> Result<()> {
     let mut out = [below.id(), last.id()];
     out.sort();
     assert!(revoked.out().iter().eq(&out), "{:?}", revoked.out());
+    assert_eq!(revoked.stays_by(), None);
     while soon("answer", revoked.next()).await.is_some() {}
     until("they are gone", || b.nodes().len() == 3).await;
     let answer = soon("answer", nodes[2].connect(b.ticket())).await.unwrap_err();

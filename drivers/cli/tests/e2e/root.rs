@@ -220,7 +220,8 @@ fn a_mesh_with_a_root_is_operated_like_one_without() {
         start("guest", &["node"], &["--join", &invite, "--grant", &passed_on, "--name", "guest"]);
     until("it is known", || (all.done("nas", &["nodes"]).len() == 6).then_some(()));
     let (refused, why) = all.run("nas", &["revoke", "echo"], &[]);
-    assert!(refused == Some(4) && text(&why[0]["error"]).contains("let it in, and can"), "{why:?}");
+    assert!(refused == Some(4) && text(&why[1]["error"]).contains("it stays a member"), "{why:?}");
+    assert_eq!(why[0]["out"], Value::Array(Vec::new()), "{why:?}");
     let revoked = all.done("nas", &["revoke", "guest"]);
     assert_eq!((&revoked[0]["id"], &revoked[0]["out"][0]), (&guest.clone().into(), &guest.into()));
     // Nor where one ran that was let in.
