@@ -6,8 +6,9 @@ use std::io::{ErrorKind, Write};
 use std::path::Path;
 use std::time::Duration;
 
+use net_proto::authority::{GrantSays, covers};
 use net_proto::identity::{base32, unbase32};
-use net_sdk::{EntityId, Grant, Granting, Identity, Invite, Mesh, MeshBuilder, Resident, Revoked, rt};
+use net_sdk::{EntityId, Grant, Granting, Identity, Invite, Mesh, MeshBuilder, Resident, Revoked, Right, rt};
 use serde_json::json;
 use tokio::task::JoinSet;
 
@@ -22,6 +23,10 @@ use crate::{args, state, visit};
 const ARRIVES: Duration = Duration::from_secs(10);
 /// Nodes that are named which do not know of a revocation; programs are told all.
 const NAMED: usize = 16;
+
+/// Of a grant that is for a node alone, though the operator has not just said so.
+const ALONE: &str = "for the node alone, as some of its rights were: to give them all to the commands on its machine, too, use `net grant ID \
+                     --pass-on --to INVITE`";
 
 /// The key in a file: one line of base 32.
 pub fn root(path: &Path) -> Result<Identity> {
@@ -82,6 +87,18 @@ pub async fn say<F: Future<Output = Result<()>>>(
     said
 }
 
+/// The most hops that one grant of the root may have in place of these: by it nothing can be passed on more often than before. Nor does
+/// the node get more of them from the root than it had from it, whatever others have told.
+fn hops(root: EntityId, had: &[&Grant]) -> u8 {
+    let most = |(right, name): (Right, &str)| {
+        let gives = |says: &GrantSays| says.all().any(|(its, on)| its == right && covers(on, name));
+        had.iter().filter(|grant| grant.says().all(gives)).map(|grant| grant.hops()).max()
+    };
+    let own = had.iter().filter(|grant| grant.by() == root).map(|grant| grant.hops()).max();
+    let rights = had.iter().filter_map(|grant| grant.says().next()).flat_map(GrantSays::all);
+    rights.filter_map(most).chain(own).min().unwrap_or(0)
+}
+
 /// `net grant`.
 pub async fn grant(args: args::Grant, config: &Config, output: Output) -> Result<()> {
     let root = root(&args.root)?;
@@ -109,7 +126,7 @@ pub async fn grant(args: args::Grant, config: &Config, output: Output) -> Result
     // Only members tell of a grant. The root needs none.
     let visitor = Mesh::builder().identity(root.clone());
     if let Some((node, granting)) = granted {
-        let issue = &issue;
+        let (by, issue) = (root.id(), &issue);
         return say(visitor, &door, config, |mesh| async move {
             // It takes the place of the one that was told before, and the node shows one of its grants: this has to give what it had, too,
             // for as long.
@@ -120,8 +137,18 @@ pub async fn grant(args: args::Grant, config: &Config, output: Output) -> Result
                 let what = "the node was given something else that ends later, and this grant would take its place";
                 return Err(Failure::usage(what).remedy(format_args!("give it for as long, with --days {left}")));
             }
+            let is_said = args.alone || args.pass_on;
+            if had.is_empty() && !is_said {
+                let what = "no valid grant of that node is known, so it is not known whether it may pass on its rights";
+                return Err(Failure::usage(what).remedy("say so, with --pass-on or --alone"));
+            }
+            let stays_alone = !is_said && hops(by, &had.iter().collect::<Vec<_>>()) == 0;
+            let granting = if stays_alone { granting.hops(0) } else { granting };
             let grant = issue(had.iter().fold(granting, |all, old| all.like(old)))?;
             output.say(grant.to_string());
+            if stays_alone {
+                output.note(format!("it is {ALONE}"));
+            }
             if shown.is_some_and(|shown| shown.ends() > grant.ends()) {
                 output.note(
                     "the node still shows its own grant, which ends later: the new rights are for the node alone. To give them to commands \
@@ -150,6 +177,7 @@ pub async fn grant(args: args::Grant, config: &Config, output: Output) -> Result
                 rows.push((format!("{id:?}"), "was let in by somebody else, who has to do it".to_string()));
                 continue;
             };
+            let again = again.hops(hops(by.id(), &own));
             let again = match issue(own.iter().fold(again, |all, old| all.like(old))) {
                 Ok(again) => again,
                 // The others are renewed all the same.
@@ -160,8 +188,10 @@ pub async fn grant(args: args::Grant, config: &Config, output: Output) -> Result
                 }
             };
             mesh.grant(&again).await?;
+            let loses_hop = again.hops() == 0 && most.is_some_and(|old| old.hops() > 0);
+            let alone = if loses_hop { format!(", {ALONE}") } else { String::new() };
             told.push(again);
-            rows.push((format!("{id:?}"), format!("for {days} days from now on")));
+            rows.push((format!("{id:?}"), format!("for {days} days from now on{alone}")));
         }
         let rows: Vec<_> = rows.iter().map(|(id, said)| (id.as_str(), said.clone())).collect();
         arrive(&mesh, told).await?;
@@ -320,4 +350,23 @@ pub async fn revoke(args: args::Revoke, config: &Config, output: Output) -> Resu
             .remedy(format_args!("{told}. The same command says it again, and asks")))
     })
     .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_grant_in_place_of_several_lets_nothing_more_be_passed_on() {
+        let [root, friend, node] = [1, 2, 3].map(|seed| Identity::from_seed(&[seed; 32]));
+        let now = Duration::from_secs(1_800_000_000);
+        let reads = |on, hops| root.grant(node.id()).join().read(on).hops(hops).issue(now).unwrap();
+        let (wide, narrow) =
+            ([reads("plant/*", 0), reads("plant/*", 2)], [reads("plant/7", 0), reads("plant/7", 1)]);
+        assert_eq!(hops(root.id(), &[&wide[0], &narrow[1]]), 0);
+        assert_eq!(hops(root.id(), &[&wide[1], &narrow[0]]), 2, "it could pass on all of that before");
+        let held = root.grant(friend.id()).join().read("*").hops(2).issue(now).unwrap();
+        let told = friend.grant(node.id()).join().read("*").hops(1).under(&held).issue(now).unwrap();
+        assert_eq!([hops(root.id(), &[&told]), hops(root.id(), &[&told, &wide[0]])], [1, 0]);
+    }
 }

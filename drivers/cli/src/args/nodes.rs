@@ -163,6 +163,9 @@ pub struct Grant {
     /// Only admit the node itself, and not the commands on its machine
     #[arg(long)]
     pub alone: bool,
+    /// With --to: let the node pass on all that it has, to the commands on its machine and to others, also what was for it alone until now
+    #[arg(long, requires = "to", conflicts_with_all = ["alone", "renew"])]
+    pub pass_on: bool,
     /// How long the grant is valid, in days
     #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=366))]
     pub days: u32,

@@ -106,6 +106,35 @@ fn a_service_is_guarded_and_granted_in_a_terminal() {
 }
 
 #[test]
+fn what_is_for_a_node_alone_stays_so_until_the_operator_says_otherwise() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let all = Machines(dir.path());
+    let key = all.path("root.key");
+    let (_first, invite, _) = start(&all, "first", &["node"], &["--root", &key]);
+    let join = |name: &str, more: &[&str]| {
+        let id = all.done(name, &["id"])[0]["id"].clone();
+        let granted = all.done("operator", &[&["grant", text(&id), "--root", &key], more].concat());
+        start(&all, name, &["node"], &["--join", &invite, "--grant", text(&granted[0]["grant"])])
+    };
+    let ((_lab, _, lab), (_desk, _, desk)) = (join("lab", &["--alone"]), join("desk", &[]));
+    until("all are known", || (all.done("first", &["nodes"]).len() == 3).then_some(()));
+    let hops = |of: &str, args: &[&str]| {
+        let told = all.done("first", &[&["grant", "--root", &key, "--to", &invite], args].concat());
+        let line = told.iter().find(|line| line["id"] == of).expect("it has a new grant");
+        text(&line["grant"]).parse::<Grant>().expect("a grant").hops()
+    };
+    assert_eq!(hops(&lab, &[&lab, "--call", "one"]), 0);
+    assert_eq!(hops(&desk, &[&desk, "--call", "one"]), 1);
+    assert_eq!(hops(&desk, &[&desk, "--call", "two", "--alone"]), 0);
+    assert_eq!(hops(&desk, &["--renew", "400"]), 0);
+    assert_eq!(hops(&lab, &[&lab, "--pass-on"]), 1);
+
+    let unknown = all.done("laptop", &["id"])[0]["id"].clone();
+    let (code, why) = all.run("first", &["grant", text(&unknown), "--root", &key, "--to", &invite], &[]);
+    assert!(code == Some(2) && text(&why[0]["remedy"]).contains("--pass-on"), "{why:?}");
+}
+
+#[test]
 fn files_are_taken_only_from_who_may_call_the_inbox() {
     let dir = tempfile::tempdir().expect("a folder");
     let all = Machines(dir.path());
