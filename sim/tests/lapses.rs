@@ -11,9 +11,9 @@ use net_sim::{LinkConfig, World, WorldConfig, check, ensure};
 
 use crate::common::secs;
 
-type Verdict = Result<(), String>;
+pub type Verdict = Result<(), String>;
 
-fn run<F: Future<Output = Verdict> + Send + 'static>(name: &str, story: fn() -> F) {
+pub fn run<F: Future<Output = Verdict> + Send + 'static>(name: &str, story: fn() -> F) {
     check(name, 1, move |s| {
         let mut world =
             World::new(WorldConfig { right_clocks: true, ..s.config().link(LinkConfig::default()) });
@@ -32,9 +32,9 @@ fn run<F: Future<Output = Verdict> + Send + 'static>(name: &str, story: fn() -> 
 }
 
 #[derive(Clone, Default)]
-struct Diary(Arc<Mutex<Vec<String>>>);
+pub struct Diary(Arc<Mutex<Vec<String>>>);
 impl Diary {
-    fn all(&self) -> Vec<String> {
+    pub fn all(&self) -> Vec<String> {
         self.0.lock().unwrap().clone()
     }
     fn has(&self, what: &str) -> bool {
@@ -43,7 +43,7 @@ impl Diary {
 }
 
 /// Notes the events that come.
-fn listen(mut items: Subscription) -> Diary {
+pub fn listen(mut items: Subscription) -> Diary {
     let diary = Diary::default();
     let put = diary.clone();
     std::mem::forget(rt::spawn(async move {
@@ -56,11 +56,11 @@ fn listen(mut items: Subscription) -> Diary {
     diary
 }
 
-fn id(n: u8) -> Identity {
+pub fn id(n: u8) -> Identity {
     Identity::from_seed(&[n; 32])
 }
 
-fn joins(n: u8) -> Grant {
+pub fn joins(n: u8) -> Grant {
     id(1).grant(id(n).id()).join().issue(rt::unix()).unwrap()
 }
 
@@ -68,11 +68,11 @@ async fn office() -> Mesh {
     Mesh::builder().root(&id(1)).start().await.unwrap()
 }
 
-async fn member(office: &Mesh, n: u8, grant: &Grant) -> Mesh {
+pub async fn member(office: &Mesh, n: u8, grant: &Grant) -> Mesh {
     Mesh::builder().identity(id(n)).join(&office.invite()).grant(grant).start().await.unwrap()
 }
 
-fn holds(ok: bool, why: String) -> Verdict {
+pub fn holds(ok: bool, why: String) -> Verdict {
     if ok { Ok(()) } else { Err(why) }
 }
 

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use net_proto::identity::EntityId;
 use net_proto::rpc::{Command, Failure, Ran, Request, Rpc};
 use net_proto::stream::Mode;
-use net_proto::time::Instant;
+use net_proto::time::{Duration, Instant};
 use net_shell::expected::OWN;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -30,6 +30,8 @@ use crate::{Error, Mesh, Peer, Result, Stream};
 
 /// The code of a reset by a caller who gives up before he sent all of his items.
 const GIVEN_UP: u16 = 0;
+/// It is looked at so often whether a server that the mesh named may still host the service.
+const LOOK: Duration = Duration::from_secs(1);
 
 fn label(number: u64) -> String {
     format!("{OWN}call {number:016x}")
@@ -107,6 +109,35 @@ enum Outcome {
     Known(Result<Vec<u8>, Cause>),
 }
 
+/// Ends the items of a call when its server may no longer host the service: they may flow for days.
+struct HostCheck {
+    has_failed: Arc<AtomicBool>,
+    /// The task ends when this is dropped.
+    _runs: async_channel::Sender<()>,
+}
+
+impl HostCheck {
+    fn begin(mesh: &Mesh, service: &str, stream: &Stream) -> Self {
+        let (has_failed, (runs, ends)) = (Arc::<AtomicBool>::default(), async_channel::bounded::<()>(1));
+        let (node, service, stream) = (mesh.clone(), service.to_owned(), stream.clone());
+        let fails = has_failed.clone();
+        drop(rt::spawn_on(mesh.rt(), async move {
+            // One no may be of a server that has just left, and its grants with it. What it sent is read all the same.
+            let mut noes = 0;
+            while noes < 2 {
+                if first(first(ends.recv(), stream.lost()), rt::sleep(LOOK)).await.is_ok() {
+                    return;
+                }
+                noes = if node.lets_host(stream.peer(), &service).await { 0 } else { noes + 1 };
+            }
+            fails.store(true, Ordering::Release);
+            stream.reset(GIVEN_UP);
+            stream.stop(GIVEN_UP);
+        }));
+        Self { has_failed, _runs: runs }
+    }
+}
+
 /// A call with items that has begun: values of type `T` come from its handler, any can be sent to it, and `A` is its answer.
 /// Clones share it.
 ///
@@ -122,6 +153,8 @@ struct Shared<T, A> {
     outcome: Mutex<(Outcome, Seen)>,
     call: Call<A>,
     server: Option<EntityId>,
+    /// Only where the mesh has a root, and has named the server.
+    check: Option<HostCheck>,
 }
 
 impl<T, A> Drop for Shared<T, A> {
@@ -223,6 +256,9 @@ impl<T, A> ItemsCall<T, A> {
 
     /// Why there are no more items, or none can be sent. If the server's side ended them, the handler may have said why.
     async fn broken(&self, error: Error) -> CallError {
+        if self.shared.check.as_ref().is_some_and(|check| check.has_failed.load(Ordering::Acquire)) {
+            return self.error(Cause::NoHost);
+        }
         let by_server = matches!(error, Error::Reset(_) | Error::Stopped(_));
         match if by_server { self.outcome(|_| ()).await } else { Ok(()) } {
             Err(why) => why,
@@ -332,6 +368,8 @@ impl<A> Call<A> {
     /// `Ok`: the server begins with it. Until then the limit of [`Call::within`] holds, and [`Mesh::call`] tries the next
     /// server after one who did not begin; it asks other nodes only. From then on a call takes as long as it takes, and is
     /// never made again by itself, also if it is said to be [repeatable](Call::repeatable). Dropping the future gives the call up.
+    ///
+    /// If the mesh named the server, the items end within 2 s when the root no longer lets that host the service: [`Cause::NoHost`].
     pub async fn items<T>(mut self) -> Result<ItemsCall<T, A>, CallError> {
         let inner = self.mesh.inner.clone();
         let mut seen = Seen::asks(&inner.watch, &self.service, self.trace);
@@ -339,9 +377,11 @@ impl<A> Call<A> {
         let ask = |to, until, request| begin(inner.clone(), to, until, request);
         let begun = self.ask(false, &seen.span, ask).await;
         let (server, (stream, outcome)) = begun.inspect_err(|error| seen.ended(error.cause().name()))?;
+        let is_named = self.to.is_none() && self.mesh.mesh_id().root().is_some();
+        let check = is_named.then(|| HostCheck::begin(&self.mesh, &self.service, &stream));
         let (items, ended, outcome) =
             (Items::new(stream), AtomicBool::new(false), Mutex::new((outcome, seen)));
-        Ok(ItemsCall { shared: Arc::new(Shared { items, ended, outcome, call: self, server }) })
+        Ok(ItemsCall { shared: Arc::new(Shared { items, ended, outcome, call: self, server, check }) })
     }
 }
 

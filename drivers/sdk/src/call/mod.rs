@@ -102,6 +102,9 @@ pub enum Cause {
     /// This node lacks the right to call it, or lost it meanwhile: [`No`] says what to do. [`Mesh::show`] shows a grant.
     #[error("this node may not call it: {0}")]
     NoGrant(No, Ran),
+    /// The server of a call with items lost the right to [host](crate::Right::Host) the service meanwhile. Another call goes to another one.
+    #[error("its server may no longer host it: call again, to reach another one")]
+    NoHost,
     /// The service does not let this node call it.
     #[error("this node may not call it")]
     NotAllowed,
@@ -141,7 +144,7 @@ impl Cause {
             Self::Server(status) => Status(*status).ran(),
             Self::Failed(failure) => failure.ran(),
             Self::NoGrant(_, ran) => *ran,
-            Self::Items(_) | Self::Shutdown => Ran::Maybe,
+            Self::Items(_) | Self::NoHost | Self::Shutdown => Ran::Maybe,
         }
     }
 

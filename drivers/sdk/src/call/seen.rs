@@ -95,7 +95,7 @@ impl Cause {
             Self::Failed(Failure::TimedOut(_)) => "timed_out",
             Self::Request(_) => "not_sent",
             Self::Failed(Failure::TooLarge { .. } | Failure::Full | Failure::Limit) => "not_sent",
-            Self::Failed(_) | Self::Items(_) | Self::Shutdown => "gone",
+            Self::Failed(_) | Self::Items(_) | Self::NoHost | Self::Shutdown => "gone",
             Self::Answer(_) => "bad_answer",
         }
     }

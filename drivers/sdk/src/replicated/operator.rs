@@ -166,10 +166,16 @@ pub(super) async fn answer(mesh: &Mesh) {
         async move { obey(mesh?, caller.id(), name, order).await }
     };
     let data = move |caller: Caller, (name, asked): (String, Asked)| {
-        let mesh = still_running();
+        let mesh = still_running.clone();
         async move {
-            let log = admit(mesh?, caller.id(), &name, Some(asked.right())).await?;
-            records::answer(log, asked, caller.until()).await
+            let right = asked.right();
+            let log = admit(mesh()?, caller.id(), &name, Some(right)).await?;
+            let answer = records::answer(log, asked, caller.until()).await?;
+            // A reader waits for records, and may lose the right before they come.
+            if right == Right::Read {
+                allow(&mesh()?, caller.id(), &name, Some(right)).await?;
+            }
+            Ok::<_, Refused>(answer)
         }
     };
     // Repeatable, so that a handler ends when nobody waits for it.
@@ -179,14 +185,20 @@ pub(super) async fn answer(mesh: &Mesh) {
     }
 }
 
-/// The log, for somebody who may host it, and has this right, too.
-async fn admit(mesh: Mesh, by: EntityId, name: &str, right: Option<Right>) -> Result<ReplicatedLog, Refused> {
+/// Refuses whoever may not host the log, or lacks this right.
+async fn allow(mesh: &Mesh, by: EntityId, name: &str, right: Option<Right>) -> Result<(), Refused> {
     for right in [Some(Right::Host), right] {
         let Some(right) = right else { continue };
         if name.len() > MAX_NAME || by != mesh.id() && mesh.may(by, right, name).await?.is_err() {
             return Err(Refused::not_allowed());
         }
     }
+    Ok(())
+}
+
+/// The log, for somebody who is [allowed](allow).
+async fn admit(mesh: Mesh, by: EntityId, name: &str, right: Option<Right>) -> Result<ReplicatedLog, Refused> {
+    allow(&mesh, by, name, right).await?;
     open(&mesh, name).ok_or_else(|| Refused::new("this node does not have that log open"))
 }
 
