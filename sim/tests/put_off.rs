@@ -1,7 +1,9 @@
 //! A daemon moves or ends while events wait for it, of a channel that is closed by then: it hears that they are lost.
 
-use net_sdk::Channel;
+use std::time::Duration;
+
 use net_sdk::daemon::{Cx, Daemon, Event, Host, Hosted, Spawning};
+use net_sdk::{Channel, rt};
 use net_sim::plan::DiskFault;
 use serde::{Deserialize, Serialize};
 
@@ -162,4 +164,56 @@ fn a_busy_daemon_that_is_stopped_gets_what_was_flushed_or_hears_that_it_is_lost(
     let it = like(&all);
     let daemon = all.on(1, async { it.spawn().await.unwrap() });
     assert_told(&mut all, &daemon);
+}
+
+/// Its disk is full for the first second of the shutdown, which this begins.
+fn shut_down(all: &mut Machines, at: u32) {
+    let mesh = all.node(at);
+    let ended = all.begin(at, async move { mesh.shutdown().await });
+    all.run_for(secs(1));
+    all.world.disk(at, "node/net-daemons").resize(u64::MAX);
+    all.end(&ended);
+    all.crash(at);
+    all.start(at);
+}
+
+#[test]
+fn a_busy_daemon_whose_node_is_shut_down_gets_what_was_flushed_or_hears_that_it_is_lost() {
+    for has_handle in [true, false] {
+        let (mut all, daemon, _hosts) = begin();
+        busy(&mut all, &daemon);
+        let _handle = all.on(1, async move { has_handle.then_some(daemon) });
+        shut_down(&mut all, 1);
+        let it = like(&all);
+        let daemon = all.on(1, async { it.spawn().await.unwrap() });
+        assert_told(&mut all, &daemon);
+    }
+}
+
+#[test]
+fn a_busy_guest_goes_on_after_a_shutdown_and_hears_what_it_has_lost() {
+    let (mut all, daemon, [_home, host]) = begin();
+    go(&mut all, &daemon, 2);
+    all.world.disk(2, "node/net-daemons").resize(0);
+    let guest = host.daemons().pop().unwrap();
+    all.begin(2, async move { guest.tell(&1).await });
+    brief(&mut all, "plant/many", MANY);
+    shut_down(&mut all, 2);
+    let hosting = all.node(2).hosts::<Notes>();
+    let _host = all.on(2, async { hosting.await.unwrap() });
+    assert_told(&mut all, &daemon);
+}
+
+#[test]
+fn a_daemon_that_cannot_end_holds_a_shutdown_up_only_for_its_limit_also_if_nobody_waits() {
+    let (mut all, daemon, _hosts) = begin();
+    busy(&mut all, &daemon);
+    let mesh = all.node(1);
+    let took: Duration = all.on(1, async move {
+        let begin = rt::now();
+        assert!(rt::timeout(MS, mesh.shutdown_within(secs(3))).await.is_err());
+        while mesh.accept_peer().await.is_ok() {}
+        rt::now().since(begin)
+    });
+    assert!((secs(3)..secs(4)).contains(&took), "{took:?}");
 }

@@ -45,7 +45,7 @@ use crate::{Error, IntoTicket, MeshBuilder, Peer, Result, Served, Stream, places
 /// A peer that does not answer where its ticket says is looked for elsewhere after this time. While it is dialled there, the mesh is
 /// asked so often whether it is at another place by now.
 const ELSEWHERE: Duration = Duration::from_secs(1);
-/// How long [`Mesh::shutdown`] waits for acknowledgements.
+/// How long [`Mesh::shutdown`] waits for durable daemons and for acknowledgements.
 const DRAIN: Duration = Duration::from_secs(10);
 
 pub(crate) struct Inner {
@@ -501,11 +501,25 @@ impl Mesh {
     /// peers and ends. From the call on, nothing is admitted, opened or accepted; afterwards sockets and
     /// directory are free.
     ///
+    /// If [durable daemons](crate::daemon::Spawning::durable) run here, all that begins when they have ended, and their time counts toward
+    /// `limit`. They deal with what they were told, and note which events still wait for them, so that they get those at the next start, or
+    /// hear that they are lost. For one that is not done within `limit`, this is as a crash.
+    ///
     /// The ledger balances: messages admitted over the life of the mesh = `flushed` + `lost`.
     /// Dropping the future does not stop the shutdown. A second call after the end returns zeros.
     pub async fn shutdown_within(&self, limit: Duration) -> Drained {
         let (answer, wait) = reply();
-        self.inner.hub.inbox.control(Control::Shutdown(limit, Some(answer)));
+        if let Some(stored) = self.inner.daemons.close_durable() {
+            let (hub, runtime) = (self.inner.hub.clone(), self.rt());
+            let until = runtime.now() + limit;
+            // In a task, as this future may be dropped.
+            drop(rt::spawn_on(self.rt(), async move {
+                _ = rt::first(stored, rt::sleep_until(&*runtime, until)).await;
+                hub.inbox.control(Control::Shutdown(until.since(runtime.now()), Some(answer)));
+            }));
+        } else {
+            self.inner.hub.inbox.control(Control::Shutdown(limit, Some(answer)));
+        }
         let drained = wait.recv().await.unwrap_or_default();
         self.inner.daemons.close();
         self.inner.hosts.close().await;

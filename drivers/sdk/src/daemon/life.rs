@@ -18,6 +18,8 @@ pub(super) struct Life {
 #[derive(Default)]
 struct Now {
     has_begun: bool,
+    /// It has ended, and writes nothing more.
+    is_stored: bool,
     is_gone: bool,
     /// Its task may have something to do,
     has_rung: bool,
@@ -103,6 +105,16 @@ impl Life {
     /// Waits until it has begun, or never will.
     pub(super) async fn begun(&self) {
         self.until(|now| now.has_begun || now.is_gone).await;
+    }
+
+    /// It has ended, and writes nothing more. Its channels may still be open.
+    pub(super) fn note_stored(&self) {
+        self.change(|now| now.is_stored = true);
+    }
+
+    /// Waits for that, unless it has not begun.
+    pub(super) async fn stored(&self) {
+        self.until(|now| !now.has_begun || now.is_stored || now.is_gone).await;
     }
 
     /// The daemon is here until what is answered is dropped.

@@ -15,7 +15,7 @@ use crate::{Invite, Mesh, rt};
 
 /// How long its daemons have to leave. Kubernetes kills a program 30 s after it has asked it to end.
 const LEAVES: Duration = Duration::from_secs(20);
-/// How long peers have after that to hear that it ends.
+/// How long durable ones that are still here have after that to end, and peers to hear that the program does.
 const GOODBYE: Duration = Duration::from_secs(2);
 /// It ends when its kind hangs at so many looks in a row, a second apart.
 const HANGS: u32 = 5;

@@ -24,6 +24,8 @@ const TITLES: usize = 16 << 20;
 struct Tenant {
     handle: Weak<Handle>,
     life: Arc<Life>,
+    /// It is the seat of a durable daemon, also when that has no handle any more.
+    is_durable: bool,
 }
 
 impl Tenant {
@@ -115,9 +117,8 @@ impl Roster {
                 }
                 let Some(earlier) = lists.tenants.get(name).filter(|it| !it.life.is_gone()).cloned() else {
                     let claim = Claim { name: name.into(), life: Arc::default() };
-                    lists
-                        .tenants
-                        .insert(claim.name.clone(), Tenant { handle: Weak::new(), life: claim.life.clone() });
+                    let tenant = Tenant { handle: Weak::new(), life: claim.life.clone(), is_durable: false };
+                    lists.tenants.insert(claim.name.clone(), tenant);
                     return Ok(claim);
                 };
                 earlier
@@ -138,8 +139,9 @@ impl Roster {
 
     /// Notes who has claimed a name.
     pub(super) fn enter(&self, hosted: &Hosted) {
+        let is_durable = hosted.handle.shared.title().terms.is_durable;
         if let Some(tenant) = self.lists().tenants.get_mut(hosted.name()) {
-            tenant.handle = Arc::downgrade(&hosted.handle);
+            (tenant.handle, tenant.is_durable) = (Arc::downgrade(&hosted.handle), is_durable);
         }
         if self.is_closed() {
             hosted.handle.life.close();
@@ -212,6 +214,23 @@ impl Roster {
 
     pub(super) fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Acquire)
+    }
+
+    /// The node is about to end: no daemon begins any more, and durable ones end, to go on at its next start. The future waits until they
+    /// have written their last images. `None`: there are none.
+    pub(crate) fn close_durable(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
+        self.is_closed.store(true, Ordering::Release);
+        let is_open = |it: &&Tenant| it.is_durable && !it.life.is_gone();
+        let lives: Vec<_> = self.lists().tenants.values().filter(is_open).map(|it| it.life.clone()).collect();
+        if lives.is_empty() {
+            return None;
+        }
+        lives.iter().for_each(|life| life.close());
+        Some(async move {
+            for life in lives {
+                life.stored().await;
+            }
+        })
     }
 
     /// The node has ended: no daemon goes on.

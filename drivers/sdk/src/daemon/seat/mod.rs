@@ -165,6 +165,7 @@ impl<D: Daemon> Seat<D> {
                 if let Err(why) = noted.and(self.note_stop().await) {
                     self.task.shared.state().end = Some(Box::new(why));
                 }
+                self.task.wanted.note_stored();
                 self.task.flush().await;
             }
             Err(why) => {
