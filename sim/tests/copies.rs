@@ -1,10 +1,14 @@
 //! Second copies of a daemon that turn up late: on a host that was overruled, and from a directory that was restored.
 
+use std::future::poll_fn;
+use std::task::Poll;
+
 use net_proto::codec::Wire;
 use net_proto::handover::{Answer, Deed, Request, SERVICE};
 use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Failure, Host, Hosted, Progress, Spawning};
 use net_sdk::log::{Entry, Start};
-use net_sdk::{Log, Mesh};
+use net_sdk::{Log, Mesh, rt};
+use net_sim::plan::DiskFault;
 use serde::{Deserialize, Serialize};
 
 use crate::common::machines::{Machines, id, identity};
@@ -175,4 +179,72 @@ fn a_restored_directory_does_not_give_a_daemon_away_again() {
         matches!(moved, Err(DaemonError::Move { why: Failure::Overruled, .. } | DaemonError::Moved { .. }));
     assert!(is_refused, "{moved:?}");
     assert_eq!((other.daemons().len(), heir.daemons().len()), (0, 1));
+}
+
+/// Answers the number with which it is called.
+#[derive(Default, Serialize, Deserialize)]
+struct Echo;
+
+impl Daemon for Echo {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        cx.answer(&event.json::<u64>().unwrap_or(0));
+    }
+}
+
+/// Lets other tasks run so often, in no time.
+async fn give_way(mut turns: u32) {
+    poll_fn(|cx| {
+        let Some(left) = turns.checked_sub(1) else { return Poll::Ready(()) };
+        turns = left;
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+/// A step takes no time here, so the force has to come in the same instant as the call: some turns before it, or behind it.
+#[test]
+fn the_answer_of_a_step_that_was_overruled_goes_to_no_caller_of_a_later_stay() {
+    let mut answered = Vec::new();
+    for turns in 0..16 {
+        let mut all = Machines::new(&[""; 3]);
+        let hosting = all.node(2).hosts::<Echo>();
+        let _host = all.on(2, async { hosting.await.unwrap() });
+        all.run_for(secs(2));
+        let like = all.node(1).host::<Echo>("echo").reads("plant").publishes("said").serves().durable();
+        let first = like.clone();
+        let daemon = all.on(1, async { first.spawn_on(id(2)).await.unwrap() });
+        let it = daemon.id();
+        all.run_for(secs(2));
+
+        all.world.partition(&[2], &[0, 1], true);
+        let forced = all.on(1, async move { like.force(&daemon).await.unwrap() });
+        let Answer::Owned { chain, .. } = ask(&mut all, 1, &Request::Where(it)) else { panic!("it owns it") };
+        let (mesh, caller) = (all.node(2), all.node(2));
+        answered.push(all.on(2, async move {
+            let call = rt::spawn(async move {
+                give_way(6).await;
+                caller.call::<u64>("echo", &1).await
+            });
+            give_way(turns).await;
+            mesh.call_bytes(SERVICE, Request::Force(chain).to_vec()).await.unwrap();
+            call.await.unwrap().is_ok()
+        }));
+        all.world.partition(&[2], &[0, 1], false);
+        all.run_for(secs(10));
+        let _left = all.on(1, async move { forced.move_to(id(2)).await.map(|()| forced).unwrap() });
+
+        // That a publisher has come is committed without a step, and the next caller comes meanwhile.
+        all.world.disk(2, DAEMONS).worsen(0, &DiskFault::Slow(secs(1)));
+        let opening = all.node(0).channel("plant");
+        let _plant = all.on(0, async { opening.open().await.unwrap() });
+        all.run_for(500 * MS);
+        let mesh = all.node(2);
+        let answer = all.on(2, async move { mesh.call::<u64>("echo", &2).await.unwrap() });
+        assert_eq!(answer, 2, "{turns} turns");
+    }
+    assert!(
+        answered.contains(&false) && answered.contains(&true),
+        "the force never meets the step: {answered:?}"
+    );
 }

@@ -309,6 +309,12 @@ impl<D: Daemon> Task<D> {
         }
     }
 
+    /// The daemon has left. Nothing of this stay holds for the next one, whose cell numbers its calls anew.
+    pub(super) fn end_stay(&mut self) {
+        self.sources.clear();
+        (self.value, self.pace) = (None, Lazy::default());
+    }
+
     /// See [`intake::put_off`]. Nothing changes here: a move may still fail.
     pub(super) fn put_off(&self) -> Option<Arc<Image>> {
         let mut unread = Vec::new();

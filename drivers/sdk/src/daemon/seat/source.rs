@@ -183,9 +183,8 @@ impl<D: Daemon> Seat<D> {
             state.may_lose = false;
         }
         self.task.shared.set_gate(Gate::Moved(owner));
-        self.task.sources.clear();
-        self.watch = None;
-        (self.task.value, self.stay, self.is_passing) = (None, None, false);
+        self.task.end_stay();
+        (self.watch, self.stay, self.is_passing) = (None, None, false);
     }
 
     /// The new owner has run it.
