@@ -404,6 +404,17 @@ fn a_daemon_of_another_kind_does_not_go_on_with_one_that_is_stopped_or_elsewhere
 }
 
 #[test]
+fn a_daemon_is_not_forced_to_go_on_as_another_kind() {
+    let mut all = Machines::new(&[""; 3]);
+    let (heir, daemon) = sent_away(&mut all);
+    let (like, daemon) = (all.node(1).host::<Mute>("echo").durable(), all.node(1).daemon(daemon));
+    let why = all.on(1, async move { like.force(&daemon).await.err() });
+    assert_eq!(why, Some(DaemonError::OtherKind { name: "echo".into(), kind: "Echo".into() }));
+    all.run_for(secs(3));
+    assert_eq!(heir.daemons().len(), 1);
+}
+
+#[test]
 fn a_daemon_that_was_stopped_elsewhere_is_not_said_to_run() {
     let mut all = Machines::new(&[""; 3]);
     let (heir, daemon) = sent_away(&mut all);

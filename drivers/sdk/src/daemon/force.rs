@@ -11,7 +11,7 @@ use super::courier::{self, PATIENCE, SOON};
 use super::orders::{ORDERS, Order, Outcome};
 use super::plan::{Past, Plan};
 use super::service;
-use super::spawn::first_image;
+use super::spawn::{check_kind, first_image};
 use super::survey::{Word, survey, word};
 use super::{Daemon, DaemonError, DaemonRef, Hosted, Result, Spawning, herald, seat, titles};
 use crate::call::{Callee, Cause};
@@ -110,7 +110,8 @@ impl<D: Daemon> Spawning<D> {
     ///
     /// [`DaemonError::NotFound`] if neither this node nor one that answers knows the daemon; [`DaemonError::NotOperator`];
     /// [`DaemonError::Settings`] if it has another name; [`DaemonError::InUse`] if this node has a daemon of this name, or keeps this one for
-    /// [`DaemonRef::force`]; those of [`Self::spawn`].
+    /// [`DaemonRef::force`]; those of [`Self::spawn`]. A node that has had the daemon refuses another [kind](Daemon::kind), with
+    /// [`DaemonError::OtherKind`] if it is durable and else with [`DaemonError::Settings`]. One that has not had it cannot know its kind.
     pub async fn force(self, daemon: &DaemonRef) -> Result<Hosted> {
         rt::enter(self.mesh.rt(), Box::pin(self.overrule(daemon.clone()))).await
     }
@@ -129,8 +130,9 @@ impl<D: Daemon> Spawning<D> {
         let own = titles::title(&mesh, id).await;
         let known = daemon.last_chain().into_iter().chain(own.as_ref().map(|title| title.chain.clone()));
         let over = newest(&words, known).ok_or(DaemonError::NotFound(id))?;
-        if over.name() != name || own.as_ref().is_some_and(|title| title.terms.is_durable != terms.is_durable)
-        {
+        own.as_deref().filter(|it| it.terms.is_durable).map_or(Ok(()), |title| check_kind(title, &terms))?;
+        let differs = |it: &Title| it.terms.is_durable != terms.is_durable || it.terms.kind != terms.kind;
+        if over.name() != name || own.as_deref().is_some_and(differs) {
             return Err(DaemonError::Settings(format!(
                 "say what was said when `{}` was spawned",
                 over.name()

@@ -383,7 +383,7 @@ fn is_renewed(seat: &Hosted, said: &Terms, me: EntityId) -> Result<bool> {
 }
 
 /// Fails if other code is to go on with a daemon: that it can read the state does not make that its own.
-fn check_kind(Title { chain, terms, .. }: &Title, said: &Terms) -> Result<()> {
+pub(super) fn check_kind(Title { chain, terms, .. }: &Title, said: &Terms) -> Result<()> {
     if terms.kind == said.kind {
         return Ok(());
     }
