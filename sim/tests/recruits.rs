@@ -172,3 +172,19 @@ fn a_spawn_that_is_dropped_as_it_joins_is_not_in_the_way_of_the_next() {
         assert_eq!(again, Ok(()), "after {limit} ms");
     }
 }
+
+#[test]
+fn calls_by_name_go_past_a_member_whose_disk_is_full() {
+    let mut all = Machines::new(&[""; 4]);
+    let [count, _second, _third] = spawn(&mut all, [0, 1, 2], 3);
+    until(&mut all, &count, Health::Healthy);
+    fill(&mut all, &count, 1);
+    until(&mut all, &count, Health::Degraded(1));
+    let mesh = all.node(3);
+    all.on(3, async move {
+        for _ in 0..12 {
+            mesh.call::<u64>("count", &()).within(secs(5)).await.expect("a majority is well");
+            rt::sleep(secs(1)).await;
+        }
+    });
+}

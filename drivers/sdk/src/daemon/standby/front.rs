@@ -85,8 +85,9 @@ async fn ask(to: Weak<Member>, caller: Caller, body: Vec<u8>) -> Answer {
         return Err(Refused::moved());
     }
     let is_stopped = member.book.read().await.is_ok_and(|ledger| ledger.is_stopped());
-    if is_stopped || member.lacking(&member.log.status()).is_none() {
-        // Another member may have a majority.
+    let status = member.log.status();
+    if is_stopped || status.is_full || member.lacking(&status).is_none() {
+        // Another member may have a majority, and room for the answer in its copy.
         return Err(Refused::busy());
     }
     let call = member.call(sighting::call_of(&member.mesh, &caller), body.into());
