@@ -196,3 +196,21 @@ fn it_is_not_spawned_to_read_what_a_publisher_guards_while_everybody_may_keep_it
     let is_refused = matches!(&spawned, Ok(Err(DaemonError::Settings(why))) if why.contains("`Right::Host`"));
     assert!(is_refused, "{spawned:?}");
 }
+
+#[test]
+fn recruits_stay_when_their_patron_loses_a_right_and_another_node_has_spawned_the_same() {
+    let mut all = Machines::new(&[""; 3]);
+    let _hosts = [1, 2].map(|place| hosting(&mut all, place));
+    let _first = spawn(&mut all, [0], |it| it);
+    let [second] = spawn(&mut all, [1], |it| it);
+    all.run_for(secs(2));
+    for place in [1, 2] {
+        let (mesh, guard) = (all.node(place), Guard::new([Right::Host]).by(id(1)).by(id(2)));
+        all.on(place, async move { mesh.guard("count", guard).await.expect("a name") });
+    }
+    all.run_for(secs(20));
+    all.on(1, async move {
+        assert_eq!(second.call::<u64>(&()).await, Ok(0));
+        assert_eq!(second.terms().patron(), Some(id(1)));
+    });
+}

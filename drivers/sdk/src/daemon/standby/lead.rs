@@ -12,7 +12,7 @@ use net_proto::mesh::index::{Capabilities, caps};
 use net_proto::standby::{self, Ledger};
 
 use super::front::Front;
-use super::terms::{Edition, is_refusal};
+use super::terms::{Edition, change_patron, is_refusal};
 use super::voters::fit_to_lead;
 use crate::daemon::book::{Pen, of_log};
 use crate::daemon::clock::{self, Clock};
@@ -75,8 +75,14 @@ async fn serve<D: Daemon>(
                 let (Ok(ended) | Err(Ok(Ok(ended) | Err(ended)) | Err(ended))) = ended;
                 match ended {
                     Ok(()) => continue,
-                    // A recruit that only stood still would go on serving what the other members write into the log.
                     Err(why @ DaemonError::Halted(_)) if !member.is_recruit => why,
+                    Err(why @ DaemonError::Halted(_)) => {
+                        if Box::pin(change_patron(member)).await? {
+                            continue;
+                        }
+                        // A recruit that only stood still would go on serving what the other members write into the log.
+                        return Err(why);
+                    }
                     Err(why) => return Err(why),
                 }
             }

@@ -128,6 +128,11 @@ impl Edition {
         if member.is_recruit && Some(last.digest()) == self.digest {
             return Ok(Terms::clone(&last));
         }
+        self.find(member).await
+    }
+
+    /// The same, whatever the order of a recruit says.
+    async fn find(&self, member: &Member) -> Result<Terms> {
         match self.digest.and_then(|digest| member.said(digest)) {
             Some(said) if member.is_recruit => {
                 return Ok(recruit::signed(&member.mesh, &member.name, &said).terms);
@@ -143,6 +148,24 @@ impl Edition {
             }
         }
         Err(refusal)
+    }
+}
+
+/// The patron of a recruit lacks a right. `true`: it need not leave for that, as it goes by another signature of its terms now, or as
+/// they were replaced.
+pub(super) async fn change_patron(member: &Member) -> Result<bool> {
+    let edition = Edition::of(member).await?;
+    if edition.digest != Some(member.terms().digest()) {
+        return Ok(true);
+    }
+    match edition.find(member).await {
+        Ok(terms) => {
+            member.set_terms(terms.clone());
+            recruit::renew(member, terms).await;
+            Ok(true)
+        }
+        Err(why) if is_refusal(&why) => Ok(false),
+        Err(why) => Err(why),
     }
 }
 
