@@ -214,3 +214,17 @@ fn recruits_stay_when_their_patron_loses_a_right_and_another_node_has_spawned_th
         assert_eq!(second.terms().patron(), Some(id(1)));
     });
 }
+
+#[test]
+fn a_spawn_that_cannot_open_its_channel_leaves_the_settings_as_they_were() {
+    let mut all = Machines::new(&[""; 4]);
+    let [count, _second, _third] = spawn(&mut all, [0, 1, 2], |it| it.publishes("old"));
+    let mesh = all.node(3);
+    let spawned = all.on(3, async move {
+        let _open = mesh.channel("new").open().await.expect("it opens");
+        mesh.host::<Count>("count").publishes("new").standby(3).spawn().await.map(drop)
+    });
+    assert!(matches!(spawned, Err(DaemonError::Settings(_))), "{spawned:?}");
+    all.run_for(secs(2));
+    assert_eq!(count.terms().publishes, ["old"]);
+}

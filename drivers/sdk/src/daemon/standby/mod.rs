@@ -154,7 +154,7 @@ async fn own<D: Daemon>(joining: &Joining, first: Image) -> Result<(Arc<Member>,
         wanted.0.begun().await;
         let member = roster.members().into_iter().find(|member| member.id == id);
         if let Some(member) = member {
-            terms::say(&member, &joining.terms).await?;
+            terms::say(&member, &joining.terms, None).await?;
             member.start().await?;
             return Ok((member, wanted));
         }
@@ -283,13 +283,14 @@ async fn join(member: &Arc<Member>) -> Result<Front> {
             None => DaemonError::Settings(format!("cannot join `{name}`: {why}")),
         });
     }
+    let mut front = Front::default();
     if member.is_recruit {
         terms::bring(member).await?;
     } else {
-        terms::say(member, &own).await?;
+        terms::say(member, &own, Some(&mut front)).await?;
         member.start().await?;
     }
-    let (edition, mut front) = (Edition::of(member).await?, Front::default());
+    let edition = Edition::of(member).await?;
     let adopted = edition.adopt(member, &mut front).await;
     match adopted {
         Ok(()) => Ok(front),

@@ -54,7 +54,8 @@ fn draft(member: &Member, terms: &Terms, is_spawned: bool) -> Draft {
 }
 
 /// The program of this node spawns the daemon with these terms. `Ok`: they count, or later ones have replaced them.
-pub(super) async fn say(member: &Member, terms: &Terms) -> Result<()> {
+/// A member that is joining gives its `front`: it opens all that they say first, so a spawn that fails for that has changed nothing.
+pub(super) async fn say(member: &Arc<Member>, terms: &Terms, front: Option<&mut Front>) -> Result<()> {
     let (name, draft) = (&member.name, draft(member, terms, true));
     // Else all members would go by terms that none can read or serve.
     Title::decode_exact(&draft.title).map_err(|why| {
@@ -62,7 +63,10 @@ pub(super) async fn say(member: &Member, terms: &Terms) -> Result<()> {
     })?;
     let would_count = member.book.read().await?.judge(&draft).is_ok();
     if would_count {
-        front::check(member, &terms.publishes).await?;
+        match front {
+            Some(front) => front.fit(member, terms).await?,
+            None => front::check(member, &terms.publishes).await?,
+        }
     }
     member.set_said(terms.clone());
     let Some(why) = member.book.enter(&Record::Terms(draft.clone())).await? else { return Ok(()) };
