@@ -9,8 +9,9 @@ use net_sim::disk::Disk;
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
-use crate::common::secs;
+use crate::common::{MS, secs};
 
+const LOG: &str = "node/net-logs/orders";
 const FOLD: &str = "node/net-logs/orders/fold-all";
 
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
@@ -32,6 +33,10 @@ fn names(disk: &Disk) -> Vec<String> {
     names
 }
 
+fn newest(disk: &Disk) -> String {
+    names(disk).into_iter().filter(|it| it.starts_with('0')).max().expect("a file with records")
+}
+
 /// Opens the fold, appends these records and closes it, which makes a snapshot. The state then.
 async fn add(log: ReplicatedLog, records: impl Iterator<Item = u64>) -> Vec<u64> {
     let fold = log.fold::<All>().await.expect("there is a state");
@@ -45,13 +50,13 @@ async fn add(log: ReplicatedLog, records: impl Iterator<Item = u64>) -> Vec<u64>
 }
 
 /// Of these voters only machine 0 has started again. Of the records 1 to 5 its copy has only the first; its fold has snapshots of both states.
-fn cut_short(voters: &[u32]) -> Machines {
+fn cut_short(voters: &[u32], keep: u64) -> Machines {
     let mut all = Machines::new(&[""; 3]);
-    all.open(voters.iter().copied(), |log| log.voters(voters.iter().copied().map(id)));
-    let (log, disk) = (all.log(0), all.world.disk(0, "node/net-logs/orders"));
+    all.open(voters.iter().copied(), |log| log.voters(voters.iter().copied().map(id)).keep(keep));
+    let (log, disk) = (all.log(0), all.world.disk(0, LOG));
     all.on(0, add(log.clone(), 1..2));
     all.run_for(secs(2));
-    let file = names(&disk).into_iter().filter(|it| it.starts_with('0')).max().expect("a file with records");
+    let file = newest(&disk);
     let before = disk.content(&file).expect("it is there");
     all.on(0, add(log, 2..6));
     all.run_for(secs(2));
@@ -73,7 +78,7 @@ fn go_on(mut all: Machines, recovered: ReplicatedLog) {
 
 #[test]
 fn a_fold_has_the_records_of_the_recovered_log() {
-    let mut all = cut_short(&[0]);
+    let mut all = cut_short(&[0], u64::MAX);
     let mesh = all.node(0);
     let log = all.on(0, async move { mesh.log("orders").recover().await.expect("it has a copy") });
     go_on(all, log);
@@ -81,7 +86,7 @@ fn a_fold_has_the_records_of_the_recovered_log() {
 
 #[test]
 fn a_fold_has_the_records_of_a_log_that_was_recovered_while_it_was_open() {
-    let mut all = cut_short(&[0, 2]);
+    let mut all = cut_short(&[0, 2], u64::MAX);
     // As a new copy it has no vote, and waits for a leader.
     all.open([0], |log| log);
     all.run_for(secs(2));
@@ -95,7 +100,7 @@ fn a_fold_has_the_records_of_a_log_that_was_recovered_while_it_was_open() {
 
 #[test]
 fn a_log_is_not_recovered_before_that_snapshot_is_set_aside() {
-    let mut all = cut_short(&[0]);
+    let mut all = cut_short(&[0], u64::MAX);
     let disk = all.world.disk(0, FOLD);
     disk.worsen(0, &DiskFault::Errors(1_000_000));
     let mesh = all.node(0);
@@ -105,4 +110,27 @@ fn a_log_is_not_recovered_before_that_snapshot_is_set_aside() {
     let mesh = all.node(0);
     let why = all.on(0, async move { mesh.log("orders").voters([id(0)]).open().await.map(drop) });
     assert!(why.expect_err("nothing has changed").to_string().contains("recover the log"));
+}
+
+/// Else the snapshot that the members pass on would stand in for the new records at its positions.
+#[test]
+fn a_recovery_that_was_interrupted_goes_on_behind_the_snapshots_at_the_next_opening() {
+    const KEEP: u64 = 256 << 10;
+    let mut all = cut_short(&[0], KEEP);
+    let (disk, snapshots) = (all.world.disk(0, LOG), all.world.disk(0, "node/net-logs/orders/snapshots"));
+    snapshots.worsen(0, &DiskFault::Slow(secs(1)));
+    let (mesh, before) = (all.node(0), disk.content("reached"));
+    let recovered = all.begin(0, async move { mesh.log("orders").keep(KEEP).recover().await.map(drop) });
+    all.world.eventually(secs(20), "it is a new log", |_| disk.content("reached") != before).unwrap();
+    all.run_for(200 * MS);
+    assert!(recovered.lock().unwrap().is_none(), "it still reads its snapshots");
+    // That note is not synced. Without it the copy would ask to be recovered again.
+    let note = disk.content("reached").expect("it is there");
+    all.crash(0);
+    disk.put("reached", &note);
+    snapshots.mend(0);
+    all.start(0);
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    let log = all.log(0);
+    assert_eq!(all.on(0, add(log, 11..13)), [1, 2, 3, 4, 5, 11, 12]);
 }

@@ -347,6 +347,13 @@ impl Kept {
         (self.settled, self.later) = ((position, members), Vec::new());
     }
 
+    /// Whether nothing was appended since it was made [alone](Self::alone).
+    pub(super) fn is_just_alone(&self, me: EntityId) -> bool {
+        let mut alone = self.clone();
+        alone.alone(me, self.outline.last().position);
+        alone == *self
+    }
+
     /// The newest list of members, committed or not: it counts from the moment when it is in the log.
     pub(super) fn newest(&self) -> &(u64, Members) {
         self.later.last().unwrap_or(&self.settled)

@@ -522,6 +522,10 @@ impl Replicated {
         let is_changed = is_new || !summary.is_of(&kept);
         let mut replica = Replica::open(summary.log, self.me, kept, summary.gone, summary.end)
             .map_err(|_| Failure::Damaged)?;
+        // A recovery may have ended before the copy knew its snapshots, behind which it has to go on.
+        if replica.kept.is_just_alone(self.me) {
+            self.opening = Opening::Recover;
+        }
         replica.commit(summary.applied, &mut self.out);
         self.jam.opened_at = summary.end;
         replica.is_changed |= is_changed;
