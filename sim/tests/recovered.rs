@@ -134,3 +134,40 @@ fn a_recovery_that_was_interrupted_goes_on_behind_the_snapshots_at_the_next_open
     let log = all.log(0);
     assert_eq!(all.on(0, add(log, 11..13)), [1, 2, 3, 4, 5, 11, 12]);
 }
+
+#[test]
+fn records_that_were_replaced_do_not_come_back_when_the_file_with_the_new_ones_is_lost() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    let log = all.log(0);
+    all.on(0, async move {
+        log.elect(id(0)).await.expect("it leads");
+        add(log, 1..2).await
+    });
+    all.run_for(secs(2));
+    // Only its own disk gets these. They go further than the snapshot will.
+    all.world.partition(&[0], &[1, 2, 3], true);
+    let log = all.log(0);
+    all.on(0, async move { (100..120u64).for_each(|it| drop(log.typed(1).append(&it).expect("room"))) });
+    all.run_for(secs(1));
+    all.crash(0);
+    let log = all.log(1);
+    all.on(1, add(log, 2..3));
+    all.world.partition(&[0], &[1, 2, 3], false);
+    all.start(0);
+    all.open([0], |log| log);
+    let log = all.log(0);
+    assert_eq!(all.on(0, add(log, 3..4)), [1, 2, 3]);
+    all.run_for(secs(2));
+
+    (0..3).for_each(|host| all.crash(host));
+    let disk = all.world.disk(0, LOG);
+    let file = newest(&disk);
+    disk.hold().run(StoreOp::Remove { file }).expect("it is there");
+    all.start(0);
+    let mesh = all.node(0);
+    let log = all.on(0, async move { mesh.log("orders").recover().await.expect("it has a copy") });
+    all.open([3], |log| log.voters([id(0)]));
+    let other = all.log(3);
+    assert_eq!([all.on(3, add(other, 11..12)), all.on(0, add(log, 12..13))], [vec![1, 11], vec![1, 11, 12]]);
+}

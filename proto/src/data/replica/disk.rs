@@ -204,6 +204,8 @@ impl Disk {
         };
         // A new file hides the marks of a commit with its records, also if a crash leaves it empty. The vote has to outlive that.
         if first.after + 1 < self.files.next() && !mem::replace(&mut self.is_marked, true) {
+            // Should that file be lost, the records that it has replaced must not count again: snapshots may have the new ones.
+            self.summary.end = self.summary.end.min(first.after);
             let kept = self.files.marked(REPLICA).unwrap_or_default().to_vec();
             self.files.mark(REPLICA, &kept).then_some(()).ok_or(Unsound)?;
             self.mark_summary()?;
