@@ -274,3 +274,30 @@ fn a_state_names_the_records_that_old_programs_could_not_read_and_have_removed()
         all.run_for(secs(2));
     }
 }
+
+#[test]
+fn an_updated_member_applies_what_its_old_program_has_kept_for_one_that_is_away() {
+    let mut all = three(Machines::new(&[""; 3]));
+    let [old, _other] = [0, 1].map(|host| fold::<Count<1, false>>(&mut all, host));
+    // The first records are removed. The others never take the snapshot of member 2, as theirs go further.
+    write(&mut all, 0, 62);
+    all.world.partition(&[2], &[0, 1], true);
+    let new = fold::<Count<2, false>>(&mut all, 2);
+    all.on(2, async move { new.close().await });
+    write(&mut all, 0, 20);
+    all.world.partition(&[2], &[0, 1], false);
+    all.run_for(secs(5));
+    all.append(2);
+    all.run_for(secs(2));
+    all.crash(2);
+    let log = all.log(0);
+    all.on(0, async move { log.append(NEW).expect("room").await.expect("it is committed") });
+    write(&mut all, 0, 30);
+    all.on(0, async move { old.close().await });
+    // Else it would find the removed records in its memory.
+    all.crash(0);
+    all.start(0);
+    open(&mut all, 0..1);
+    let log = all.log(0);
+    assert_eq!(all.on(0, count::<2, false>(log)), Ok(117));
+}

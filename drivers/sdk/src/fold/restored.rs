@@ -25,12 +25,19 @@ pub(super) fn may_lack<F: Fold>(snapshot: &Snapshot) -> bool {
     is_older::<F>(snapshot) && snapshot.progress.skipped().next().is_some()
 }
 
-/// Puts the snapshot that the members of a replicated log pass on, if it has this version, in the place of those that may lack their records.
-pub(super) async fn take_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &Log) {
-    let Some(shelf) = log.shelf().filter(|_| found.iter().flatten().any(may_lack::<F>)) else { return };
-    let Some(theirs) = shelf.load(F::NAME, None).await else { return };
-    if Old(&theirs.state).version() != F::VERSION || theirs.progress.through() > log.inner().reached() {
-        return;
+/// Puts the snapshot that the members of a replicated log pass on in the place of those that may lack their records: if it has this
+/// version, or if the older program has skipped records only behind it, which the log has kept for this one.
+pub(super) async fn take_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &Log) -> Result<(), LogError> {
+    let own = found.iter().flatten().filter(|it| may_lack::<F>(it)).max_by_key(|it| it.progress.through());
+    let (Some(shelf), Some(own)) = (log.shelf(), own) else { return Ok(()) };
+    let Some(theirs) = shelf.load(F::NAME, None).await else { return Ok(()) };
+    let (version, next) = (Old(&theirs.state).version(), theirs.progress.next());
+    let is_earlier = version == Old(&own.state).version()
+        && own.progress.skipped().any(|skipped| skipped.positions.end > next)
+        && theirs.progress.skipped().all(|skipped| own.progress.has_skipped(&skipped.positions));
+    let is_better = version == F::VERSION || is_earlier && !would_miss::<F>(log, next, &own.progress).await?;
+    if !is_better || theirs.progress.through() > log.inner().reached() {
+        return Ok(());
     }
     let mut theirs = Some(Snapshot { log: log.inner().number(), ..theirs });
     for snapshot in found {
@@ -38,6 +45,7 @@ pub(super) async fn take_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
             *snapshot = theirs.take();
         }
     }
+    Ok(())
 }
 
 /// Takes away the snapshots that lack records which can be read again, if the state can be computed without them and loses nothing by that.
@@ -60,14 +68,7 @@ pub(super) async fn pass_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
         }
     }
     let Some(newest) = newest else { return Ok(()) };
-    let is_missed = |entry: &Entry| match entry {
-        Entry::Lost { positions, .. } => !newest.has_skipped(positions),
-        // An earlier version may have read it, and its state was migrated.
-        Entry::Record(record) => {
-            !reads::<F>(&record.value) && !newest.has_skipped(&(record.position..record.position + 1))
-        }
-    };
-    if finds(log, from..newest.next(), is_missed).await? {
+    if would_miss::<F>(log, from, newest).await? {
         tracing::warn!(
             fold = F::NAME,
             "skipped records may be readable now, but the state stays without them: it has others that are lost, or cannot be read any more"
@@ -77,6 +78,18 @@ pub(super) async fn pass_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
     tracing::info!(fold = F::NAME, from, "skipped records may be readable now: the state is computed again");
     found.iter_mut().zip(lacking).filter(|(_, lacks)| *lacks).for_each(|(snapshot, _)| *snapshot = None);
     Ok(())
+}
+
+/// Whether a state that is computed with the records `from` this position on would lack one that is in the state with this `progress`.
+async fn would_miss<F: Fold>(log: &Log, from: u64, progress: &Progress) -> Result<bool, LogError> {
+    let is_missed = |entry: &Entry| match entry {
+        Entry::Lost { positions, .. } => !progress.has_skipped(positions),
+        // An earlier version may have read it, and its state was migrated.
+        Entry::Record(record) => {
+            !reads::<F>(&record.value) && !progress.has_skipped(&(record.position..record.position + 1))
+        }
+    };
+    finds(log, from..progress.next(), is_missed).await
 }
 
 fn reads<F: Fold>(record: &[u8]) -> bool {
