@@ -27,7 +27,8 @@ impl<const V: u8, const MISS: bool> Fold for Count<V, MISS> {
         Ok(())
     }
     fn decode(record: &[u8]) -> Result<u64, String> {
-        if V < 2 && record == NEW { Err("it is unknown".into()) } else { Ok(1) }
+        let is_unknown = V < 2 && record == NEW || record.starts_with(b"\0events");
+        if is_unknown { Err("it is unknown".into()) } else { Ok(1) }
     }
     fn migrate(old: Old<'_>) -> Option<Self> {
         old.read()
@@ -300,4 +301,25 @@ fn an_updated_member_applies_what_its_old_program_has_kept_for_one_that_is_away(
     open(&mut all, 0..1);
     let log = all.log(0);
     assert_eq!(all.on(0, count::<2, false>(log)), Ok(117));
+}
+
+#[test]
+fn an_updated_member_computes_anew_though_the_log_has_more_events_than_it_remembers() {
+    let mut all = Machines::new(&[""; 2]);
+    all.open(0..2, |log| log.voters([id(0)]));
+    let old = fold::<Count<1, false>>(&mut all, 1);
+    let (log, mesh) = (all.log(0), all.node(0));
+    all.on(0, async move {
+        let plant = mesh.channel("plant").on(&log).open().await.expect("it opens");
+        for _ in 0..1_100 {
+            drop(log.append("one").expect("room"));
+            plant.publish("plant", &1).expect("room");
+            plant.stored().await.expect("it is committed");
+        }
+        log.append(NEW).expect("room").await.expect("it is committed");
+    });
+    all.run_for(secs(1));
+    all.on(1, async move { old.close().await });
+    let log = all.log(1);
+    assert_eq!(all.on(1, count::<2, false>(log)), Ok(1_101));
 }

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
+use net_proto::bus::mesh::Entry as Events;
 use net_proto::fold::{Progress, Snapshot};
 
 use super::{Fold, Old};
@@ -84,6 +85,8 @@ pub(super) async fn pass_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
 async fn would_miss<F: Fold>(log: &Log, from: u64, progress: &Progress) -> Result<bool, LogError> {
     let is_missed = |entry: &Entry| match entry {
         Entry::Lost { positions, .. } => !progress.has_skipped(positions),
+        // The events of channels and of the bus are in no state, though only the newest are remembered as skipped.
+        Entry::Record(record) if record.value.starts_with(Events::PREFIX) => false,
         // An earlier version may have read it, and its state was migrated.
         Entry::Record(record) => {
             !reads::<F>(&record.value) && !progress.has_skipped(&(record.position..record.position + 1))
