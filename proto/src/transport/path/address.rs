@@ -35,6 +35,11 @@ impl Path {
         Self { socket: 0, local: None, remote: Remote::Via(way) }
     }
 
+    /// Whether it leads over other nodes.
+    pub(crate) const fn is_relayed(&self) -> bool {
+        matches!(self.remote, Remote::Via(_))
+    }
+
     /// The UDP address, if it is a UDP path.
     pub const fn udp_addr(&self) -> Option<SocketAddr> {
         match self.remote {

@@ -496,8 +496,9 @@ impl Paths {
             return;
         }
         let trying = self.round.is_some() || in_use && !self.active.confirmed;
-        let wished = in_use && self.wish_open;
-        if wished {
+        // Where dials cross, no wish may say that the peer sends directly; and the way would go on answering for ever.
+        let shorter = self.active.path.is_relayed() && self.get(id).is_some_and(|p| !p.path.is_relayed());
+        if in_use && (self.wish_open || shorter) {
             self.switch(now, id, false);
         } else if trying && let Some(slot) = self.slot(id) {
             slot.answered = true;

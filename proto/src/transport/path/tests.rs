@@ -320,6 +320,20 @@ fn a_wish_is_followed_to_the_path_that_the_peer_confirms() {
 }
 
 #[test]
+fn a_way_is_left_for_a_direct_path_that_the_peer_uses_and_never_the_reverse() {
+    for (first, other) in [(via(), addr(1, 1)), (addr(1, 1), via())] {
+        let mut p = Paths::new(&Config::default(), at(0), first, true, Entropy::new(&[1; 32], "paths"));
+        let new = p.on_authenticated(at(10), other, 1200, true).unwrap();
+        let asked = frames(&mut p);
+        p.on_response(at(20), PathId(0), challenge(&asked, PathId(0)), PTO);
+        p.on_response(at(30), new, challenge(&asked, new), PTO);
+        assert_eq!(p.active_path(), first, "a copier can answer as much");
+        p.on_confirm(at(40), challenge(&asked, new), PTO);
+        assert_eq!(p.active_path(), addr(1, 1));
+    }
+}
+
+#[test]
 fn a_wish_that_a_copy_carries_does_not_lead_to_the_copier() {
     let mut p = paths(true);
     // The copy of the packet with the wish is first; then the packet itself, over the new path.

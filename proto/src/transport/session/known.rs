@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::Session;
 use crate::bounded::Empty;
 use crate::handshake::MAX_PATHS;
-use crate::path::{Path, PathId, Remote};
+use crate::path::{Path, PathId};
 use crate::time::{Duration, Instant};
 
 /// While a peer is reached through others, its addresses are dialled after this time,
@@ -32,11 +32,6 @@ impl Empty for Known {
     const EMPTY: &'static Self = &Self { paths: Vec::new(), search: Instant::ZERO, pause: FIRST_SEARCH };
 }
 
-/// Whether a path leads over others.
-const fn is_over(path: &Path) -> bool {
-    matches!(path.remote, Remote::Via(_))
-}
-
 impl Known {
     /// Bytes of its paths.
     pub(super) fn room(&self) -> u64 {
@@ -59,7 +54,7 @@ impl Session {
         if known != self.known.paths && known.iter().any(|path| !path.leads_as(&here)) {
             let is_new = |path: &&Path| !self.known.paths.iter().any(|other| other.leads_as(path));
             // Ways come and go, and with them the order: that is no reason to dial the same addresses again.
-            let found = known.iter().filter(is_new).any(|path| !is_over(path));
+            let found = known.iter().filter(is_new).any(|path| !path.is_relayed());
             self.known.paths = known;
             if found {
                 self.seek(now);
@@ -76,7 +71,7 @@ impl Session {
     /// direct one dies.
     pub(super) fn left(&mut self, now: Instant, from: PathId) {
         let before = self.paths.get(from).map(|path| path.path);
-        if let Some(before) = before.filter(|before| is_over(before) != self.way().is_some()) {
+        if let Some(before) = before.filter(|before| before.is_relayed() != self.way().is_some()) {
             self.know(now, alloc::vec![before]);
             self.seek(now);
         }
@@ -97,7 +92,7 @@ impl Session {
     }
 
     fn addresses(&self) -> impl Iterator<Item = Path> + '_ {
-        self.known.paths.iter().filter(|path| !is_over(path)).copied()
+        self.known.paths.iter().filter(|path| !path.is_relayed()).copied()
     }
 
     /// When the addresses of a peer that is reached through others are dialled again.
