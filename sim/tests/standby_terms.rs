@@ -228,3 +228,26 @@ fn a_spawn_that_cannot_open_its_channel_leaves_the_settings_as_they_were() {
     all.run_for(secs(2));
     assert_eq!(count.terms().publishes, ["old"]);
 }
+
+/// On these machines only those nodes have a right.
+fn guard(all: &mut Machines, places: &[u32], name: &'static str, right: Right, by: &[u32]) {
+    for &place in places {
+        let (mesh, guard) = (all.node(place), by.iter().fold(Guard::new([right]), |it, by| it.by(id(*by))));
+        all.on(place, async move { mesh.guard(name, guard).await.expect("a name") });
+    }
+}
+
+#[test]
+fn recruits_that_do_not_fit_new_settings_come_back_with_the_right_of_their_patron() {
+    let mut all = Machines::new(&[""; 3]);
+    let _hosts = [1, 2].map(|place| hosting(&mut all, place));
+    let [count] = spawn(&mut all, [0], |it| it.reads("plant/*"));
+    let count = respawn(&mut all, 0, count, |it| it.reads("plant/*").needs("memory", 1));
+    guard(&mut all, &[1, 2], "plant/*", Right::Read, &[1, 2]);
+    all.run_for(secs(10));
+    let same = count.clone();
+    assert_eq!(all.on(0, async move { same.health() }), Health::Dead);
+    guard(&mut all, &[1, 2], "plant/*", Right::Read, &[0, 1, 2]);
+    all.run_for(secs(20));
+    assert_eq!(all.on(0, async move { count.call::<u64>(&()).await }), Ok(0));
+}

@@ -284,8 +284,15 @@ pub(super) async fn await_right(mut joining: Joining, last: Arc<Life>) {
             return;
         }
         let Ok(claim) = mesh.inner.daemons.claim(&joining.name, None).await else { return };
-        let said = mesh.caps_of(mesh.id()).unwrap_or_default();
-        if kind.change(|guests| guests.room.take(id, &joining.terms, said)).is_ok() {
+        // It is not judged again: it may have adopted terms that this node does not fit.
+        let has_room = kind.change(|guests| {
+            let is_free = !guests.room.is_in_use(&id, &joining.terms);
+            if is_free {
+                guests.room.keep(id, &joining.terms);
+            }
+            is_free
+        });
+        if has_room {
             want(&kind, id, &claim);
             return (kind.serve)(joining, claim);
         }

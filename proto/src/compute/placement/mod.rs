@@ -114,6 +114,16 @@ impl Room {
         self.taken.insert(daemon, needs(terms));
     }
 
+    /// Whether other daemons have what this one needs. What the node would lack even without them does not count.
+    pub fn is_in_use(&self, daemon: &DaemonId, terms: &Terms) -> bool {
+        needs(terms).iter().any(|(what, amount)| {
+            let all = self.all.get(what).copied().unwrap_or(0);
+            let others = self.taken.iter().filter(|(other, _)| *other != daemon);
+            let taken = others.filter_map(|(_, needs)| needs.get(what));
+            *amount <= all && taken.fold(all, |free, part| free.saturating_sub(*part)) < *amount
+        })
+    }
+
     /// A daemon needs nothing here any more.
     pub fn give_back(&mut self, daemon: &DaemonId) {
         self.taken.remove(daemon);
