@@ -251,3 +251,22 @@ fn recruits_that_do_not_fit_new_settings_come_back_with_the_right_of_their_patro
     all.run_for(secs(20));
     assert_eq!(all.on(0, async move { count.call::<u64>(&()).await }), Ok(0));
 }
+
+#[test]
+fn a_host_does_not_leave_if_all_other_members_stand_aside() {
+    let mut all = Machines::new(&[""; 3]);
+    let _others = [1, 2].map(|place| {
+        let hosting = all.node(place).hosts::<Count>();
+        let hosting =
+            hosting.rule(|it| if it.terms.publishes.is_empty() { Ok(()) } else { Err("no".into()) });
+        all.on(place, async { hosting.await.expect("it hosts") })
+    });
+    let [count] = spawn(&mut all, [0], |it| it);
+    let count = respawn(&mut all, 0, count, |it| it.publishes("new"));
+    let host = hosting(&mut all, 0);
+    all.run_for(secs(10));
+    let left = all.on(0, async move { host.leave().await });
+    assert!(matches!(left, Err(DaemonError::Unplaced(_))), "{left:?}");
+    all.run_for(secs(10));
+    assert_eq!(tell(&mut all, &count, "new"), Ok(1));
+}

@@ -265,7 +265,8 @@ impl Host {
     /// this node has spawned. `Ok`: they run elsewhere, and subscribers had 10 s to get what they said here. Their handles are of no more use.
     /// Of those with a [standby](super::Spawning::standby) this node hands over the lead, if it has that, gives its vote to a spare or to a
     /// host that it recruits, and is a member no longer. If none takes the vote within 10 s it leaves all the same, unless the other voters that it
-    /// hears are no majority without those that began to leave before it. While the daemon is stopped it always leaves: a
+    /// hears are no majority without those that began to leave before it, or it has run the daemon last and none has taken over.
+    /// While the daemon is stopped it always leaves: a
     /// vote that no host takes stays in its directory, and the next `spawn` may need it.
     ///
     /// A [halted](super::Halt) daemon cannot move. A durable one ends here, with a warning in the log, and goes on when the kind is hosted again.

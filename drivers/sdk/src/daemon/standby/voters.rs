@@ -133,7 +133,7 @@ fn has_say(status: &Status, node: EntityId) -> bool {
     status.members.iter().any(|it| it.node == node && (it.votes || it.is_to_vote))
 }
 
-/// Hands over the lead and the vote of this node, and leaves. `Err`: nobody took the lead, or nobody the vote and the others are no majority.
+/// Hands over the lead and the vote of this node, and leaves. `Err`: nobody took over, or nobody the vote and the others are no majority.
 /// Then, and if the future is dropped, this node stays. Of a daemon that is stopped it always goes, as nothing runs that needs it: a vote that
 /// nobody takes stays in its directory.
 pub(in crate::daemon) async fn leave(member: Arc<Member>) -> Result<()> {
@@ -174,13 +174,17 @@ pub(super) async fn offer_vote(member: &Member) -> Option<MutexGuard<'_, ()>> {
 /// `Ok`: the daemon can do without this node, and without all that leave before it. Those that leave later see to the same.
 async fn may_go(member: &Member, has_word: bool) -> Result<()> {
     let me = member.mesh.id();
-    let before = member.book.read().await?.leaving_before(&me).filter(|_| has_word);
+    let ledger = member.book.read().await?;
+    let before = ledger.leaving_before(&me).filter(|_| has_word);
+    // To have the lead is not enough: a member that stands aside only passes it on.
+    let has_run_last = ledger.leader().is_some_and(|(_, node)| node == me);
+    drop(ledger);
     let (status, mut out) = (member.log.status(), member.why());
     for (node, verdict) in out.iter_mut().filter(|(node, verdict)| *node != me && verdict.is_ok()) {
         if before.as_ref().is_some_and(|before| before.contains(&*node)) {
             *verdict = Err(Failure::Refused(Refusal::Cannot("it leaves, too".into())));
-        } else if status.leader == Some(me) {
-            *verdict = Err(Failure::Refused(Refusal::Cannot("it has not taken the lead".into())));
+        } else if status.leader == Some(me) || has_run_last {
+            *verdict = Err(Failure::Refused(Refusal::Cannot("it has not taken the daemon over".into())));
         }
     }
     let others = out.iter().filter(|(node, verdict)| *node != me && verdict.is_ok()).count();
