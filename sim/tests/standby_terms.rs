@@ -270,3 +270,22 @@ fn a_host_does_not_leave_if_all_other_members_stand_aside() {
     all.run_for(secs(10));
     assert_eq!(tell(&mut all, &count, "new"), Ok(1));
 }
+
+/// The fourth machine changes the settings, goes, and may host the daemon no longer.
+fn update_and_revoke(all: &mut Machines) {
+    let [updater] = spawn(all, [3], |it| it.publishes("new"));
+    all.run_for(secs(2));
+    all.on(3, async move { updater.stop().await.expect("it was well") });
+    guard(all, &[0, 1, 2], "count", Right::Host, &[0, 1, 2]);
+    all.run_for(secs(5));
+}
+
+#[test]
+fn a_spawn_asks_recruits_back_that_have_left_as_the_patron_of_the_settings_lost_a_right() {
+    let mut all = Machines::new(&[""; 4]);
+    let _hosts = [1, 2].map(|place| hosting(&mut all, place));
+    let [count] = spawn(&mut all, [0], |it| it);
+    update_and_revoke(&mut all);
+    let count = respawn(&mut all, 0, count, |it| it.publishes("new").publishes("newer"));
+    assert_eq!(tell(&mut all, &count, "newer"), Ok(1));
+}

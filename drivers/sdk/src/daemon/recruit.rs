@@ -178,7 +178,7 @@ pub(super) async fn open(joining: &Joining) -> Result<ReplicatedLog, LogError> {
     }
 }
 
-/// While this node waits for the log of a new daemon, asks hosts for the first voters that lack. It never ends.
+/// While this node waits for the log of a daemon, asks hosts for the voters that lack. It never ends.
 pub(super) async fn found(joining: &Joining) {
     let Joining { mesh, name, voters, founders, .. } = joining;
     let has_copy = |node: EntityId| mesh.is_marked(node, &mesh.inner.replicas, name);
@@ -189,12 +189,7 @@ pub(super) async fn found(joining: &Joining) {
             mesh.find_nodes(offers::replicas(name)).iter().map(|it| it.id).collect();
         if there.iter().any(|node| has_copy(*node) == Some(true)) {
             // It exists. Those who join it later cannot found another one.
-            for node in first_voters(mesh, name) {
-                // It may have given up just as the log was founded, and nobody appends before all of them vote.
-                if !there.contains(&node) {
-                    ask(joining, node).await;
-                }
-            }
+            ask_back(joining, &there).await;
             continue;
         }
         if !there.contains(&mesh.id()) {
@@ -216,10 +211,22 @@ pub(super) async fn found(joining: &Joining) {
     }
 }
 
-/// Those that vote in the daemon's log, if this node's copy is open and has no record yet.
-fn first_voters(mesh: &Mesh, name: &str) -> Vec<EntityId> {
-    let log = open_copy(mesh, name).filter(|log| log.last() == 0);
-    log.map_or_else(Vec::new, |log| log.status().voters().collect())
+/// Asks the voters of this node's copy that are not `there`, while there is no leader that could. One may have left for want of a right
+/// that this node has, or have given up just as the log was founded: nobody appends before all first voters vote.
+async fn ask_back(joining: &Joining, there: &[EntityId]) {
+    let Joining { mesh, name, .. } = joining;
+    let copy = open_copy(mesh, name).map(|log| (log.last() == 0, log.status()));
+    let Some((is_blank, status)) = copy else { return };
+    if !is_blank && status.leader.is_some() {
+        return;
+    }
+    // A node that is not named never founds a log.
+    let founders = if is_blank { joining.founders.clone() } else { Some(vec![mesh.id()]) };
+    let joining = Joining { founders, ..joining.clone() };
+    let lacking: Vec<EntityId> = status.voters().filter(|node| !there.contains(node)).collect();
+    for node in lacking {
+        ask(&joining, node).await;
+    }
 }
 
 /// A member asks this node to be one, too. `Ok`: it is joining, and will again whenever it hosts the kind.
