@@ -289,3 +289,24 @@ fn a_spawn_asks_recruits_back_that_have_left_as_the_patron_of_the_settings_lost_
     let count = respawn(&mut all, 0, count, |it| it.publishes("new").publishes("newer"));
     assert_eq!(tell(&mut all, &count, "newer"), Ok(1));
 }
+
+#[test]
+fn settings_whose_patron_has_lost_a_right_do_not_hold_back_earlier_ones() {
+    let mut all = Machines::new(&[""; 4]);
+    let [count, _second, _third] = spawn(&mut all, [0, 1, 2], |it| it.publishes("old"));
+    update_and_revoke(&mut all);
+    let count = respawn(&mut all, 0, count, |it| it.publishes("old"));
+    assert_eq!(tell(&mut all, &count, "old"), Ok(1));
+}
+
+#[test]
+fn an_old_member_that_alone_denies_the_patron_a_right_does_not_undo_an_update() {
+    let mut all = Machines::new(&[""; 3]);
+    let [count, second, _third] = spawn(&mut all, [0, 1, 2], |it| it);
+    let second = respawn(&mut all, 1, second, |it| it.reads("plant/*"));
+    guard(&mut all, &[0, 1, 2], "count", Right::Host, &[0, 1, 2]);
+    guard(&mut all, &[0], "plant/*", Right::Read, &[0]);
+    let _count = respawn(&mut all, 0, count, |it| it);
+    all.run_for(secs(20));
+    assert_eq!(second.terms().reads, ["plant/*"]);
+}

@@ -138,6 +138,10 @@ impl Ledger {
         match record {
             Record::Joined { node, zone, kind } => self.join(node, zone, kind)?,
             Record::Terms(draft) => self.amend(draft)?,
+            Record::Revives { digest, edition } if edition == self.edition => {
+                self.replaced.retain(|other| *other != digest);
+            }
+            Record::Revives { .. } => return Err(Refused::Replaced),
             Record::Leaves { node } if self.stays(&node) => self.leaving.push(node),
             Record::Leaves { .. } => {}
             Record::Stop => self.phase = Phase::Stopped,

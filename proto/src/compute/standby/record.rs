@@ -75,6 +75,13 @@ pub enum Record {
     },
     /// How the daemon is to be run.
     Terms(Draft),
+    /// Nobody runs the daemon, as the patrons of its terms lack a right. Terms that were replaced are to count as new ones.
+    Revives {
+        /// Their digest,
+        digest: [u8; 32],
+        /// and the [edition](super::Ledger::edition) of which that was found. Behind a later one this changes nothing.
+        edition: u64,
+    },
 }
 
 /// Terms that a member proposes. The ledger believes what is said of them here: each member checks the title before it goes by that.

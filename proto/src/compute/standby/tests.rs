@@ -324,6 +324,17 @@ fn replaced_terms_come_back_only_by_a_node_that_has_said_the_present_ones() {
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
+fn replaced_terms_are_revived_only_over_the_edition_that_was_meant() {
+    let (mut log, _) = Log::led();
+    let terms = |n, number| Record::Terms(draft(n, number, &["total"]));
+    let revives = |edition| Record::Revives { digest: [0; 32], edition };
+    assert_eq!([log.add(terms(1, 1)), log.add(terms(1, 2))], [Ok(()), Ok(())]);
+    assert_eq!([log.add(revives(2)), log.add(terms(0, 0))], [Err(Refused::Replaced), Err(Refused::Replaced)]);
+    assert_eq!([log.add(revives(3)), log.add(terms(0, 1))], [Ok(()), Err(Refused::Replaced)]);
+    assert_eq!((log.add(terms(0, 0)), log.0.edition()), (Ok(()), 4));
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
 fn behind_new_terms_a_step_counts_only_after_a_take_over_and_each_name_keeps_its_channel() {
     let (mut log, mut scribe) = Log::led();
     let refused = log.add(Record::Terms(draft(1, 1, &["*", "total"])));

@@ -106,6 +106,7 @@ impl<D: Daemon> StandbySpawning<D> {
     ///
     /// **What is said here holds on all members**: from `Ok` on no step counts that was made by earlier settings. But settings that were replaced
     /// come back only by a node that has spawned the present ones. Any other one joins by the present ones, with a warning: see [`Standby::terms`].
+    /// Only if the patrons of those lack a right, and nobody runs the daemon for 16 s, they do not hold it back.
     ///
     /// # Errors
     ///
@@ -154,8 +155,7 @@ async fn own<D: Daemon>(joining: &Joining, first: Image) -> Result<(Arc<Member>,
         wanted.0.begun().await;
         let member = roster.members().into_iter().find(|member| member.id == id);
         if let Some(member) = member {
-            terms::say(&member, &joining.terms, None).await?;
-            member.start().await?;
+            terms::spawn(&member, &joining.terms, None).await?;
             return Ok((member, wanted));
         }
         wanted.0.gone().await;
@@ -287,8 +287,7 @@ async fn join(member: &Arc<Member>) -> Result<Front> {
     if member.is_recruit {
         terms::bring(member).await?;
     } else {
-        terms::say(member, &own, Some(&mut front)).await?;
-        member.start().await?;
+        terms::spawn(member, &own, Some(&mut front)).await?;
     }
     let edition = Edition::of(member).await?;
     let adopted = edition.adopt(member, &mut front).await;

@@ -19,6 +19,8 @@ use crate::rt;
 
 /// How long a spawn waits for publishers to say whether they guard what it reads.
 const ASKS: Duration = Duration::from_secs(2);
+/// A spawn looks so often, and with such pauses, whether a member runs the daemon: those that stand aside have passed the lead round by then.
+const ROUND: (u32, Duration) = (4, Duration::from_secs(4));
 
 /// Fails if the daemon is to read what is no name, or what its publishers guard by themselves while every member may keep the log.
 pub(super) async fn check_reads(Joining { mesh, name, terms, .. }: &Joining) -> Result<()> {
@@ -53,9 +55,46 @@ fn draft(member: &Member, terms: &Terms, is_spawned: bool) -> Draft {
     }
 }
 
-/// The program of this node spawns the daemon with these terms. `Ok`: they count, or later ones have replaced them.
+/// The program of this node spawns the daemon with these terms. `Ok`: it is not stopped, and they count, or later ones have replaced them.
 /// A member that is joining gives its `front`: it opens all that they say first, so a spawn that fails for that has changed nothing.
-pub(super) async fn say(member: &Arc<Member>, terms: &Terms, front: Option<&mut Front>) -> Result<()> {
+pub(super) async fn spawn(member: &Arc<Member>, terms: &Terms, mut front: Option<&mut Front>) -> Result<()> {
+    say(member, terms, front.as_deref_mut()).await?;
+    member.start().await?;
+    let (edition, digest) = (Edition::of(member).await?, terms.digest());
+    if edition.digest == Some(digest) || !Box::pin(has_lapsed(member, &edition)).await? {
+        return Ok(());
+    }
+    tracing::warn!(
+        daemon = %member.name,
+        "a daemon goes back to earlier settings: nobody runs it, as all who have spawned the newer ones lack a right"
+    );
+    member.book.enter(&Record::Revives { digest, edition: edition.number }).await?;
+    say(member, terms, front).await
+}
+
+/// Whether all patrons of these terms lack a right, and nobody runs the daemon by them. The first alone may be so only to this node.
+async fn has_lapsed(member: &Member, edition: &Edition) -> Result<bool> {
+    for look in 0..=ROUND.0 {
+        if look > 0 {
+            rt::sleep(ROUND.1).await;
+            let term = member.log.status().term;
+            let ledger = member.book.read().await?;
+            if ledger.edition() != edition.number || !ledger.is_vacant(term) {
+                return Ok(false);
+            }
+        }
+        for draft in &edition.drafts {
+            let is_halted = matches!(check(member, draft).await, Err(DaemonError::Halted(_)));
+            if !is_halted {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
+}
+
+/// Appends the terms of a spawn. `Ok`: they count, or later ones have replaced them.
+async fn say(member: &Arc<Member>, terms: &Terms, front: Option<&mut Front>) -> Result<()> {
     let (name, draft) = (&member.name, draft(member, terms, true));
     // Else all members would go by terms that none can read or serve.
     Title::decode_exact(&draft.title).map_err(|why| {
