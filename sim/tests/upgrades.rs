@@ -14,6 +14,9 @@ const KEEP: u64 = 256 << 10;
 const RECORD: [u8; 8 << 10] = [7; 8 << 10];
 /// A record that the first version cannot read.
 const NEW: &[u8] = b"new";
+/// One that no version can read, and one that all refuse.
+const OTHER: &[u8] = b"other";
+const REFUSED: &[u8] = b"no";
 
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 struct Count<const V: u8, const MISS: bool>(u64);
@@ -24,11 +27,11 @@ impl<const V: u8, const MISS: bool> Fold for Count<V, MISS> {
     const VERSION: u8 = V;
     fn apply(&mut self, _: u64, _: Duration, more: u64) -> Result<(), String> {
         self.0 += more;
-        Ok(())
+        if more == 0 { Err("it is refused".into()) } else { Ok(()) }
     }
     fn decode(record: &[u8]) -> Result<u64, String> {
-        let is_unknown = V < 2 && record == NEW || record.starts_with(b"\0events");
-        if is_unknown { Err("it is unknown".into()) } else { Ok(1) }
+        let is_unknown = V < 2 && record == NEW || record == OTHER || record.starts_with(b"\0events");
+        if is_unknown { Err("it is unknown".into()) } else { Ok(u64::from(record != REFUSED)) }
     }
     fn migrate(old: Old<'_>) -> Option<Self> {
         old.read()
@@ -322,4 +325,33 @@ fn an_updated_member_computes_anew_though_the_log_has_more_events_than_it_rememb
     all.on(1, async move { old.close().await });
     let log = all.log(1);
     assert_eq!(all.on(1, count::<2, false>(log)), Ok(1_101));
+}
+
+#[test]
+fn a_new_member_is_told_of_an_unreadable_record_however_many_were_skipped_since() {
+    for skipped in [REFUSED, OTHER] {
+        let mut all = Machines::new(&[""; 2]);
+        all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+        let _old = fold::<Count<1, false>>(&mut all, 0);
+        let log = all.log(0);
+        let missing = all.on(0, async move {
+            let missing = log.append(NEW).expect("room").await.expect("it is committed");
+            for _ in 0..1_100 {
+                drop(log.append("one").expect("room"));
+                drop(log.append(skipped).expect("room"));
+            }
+            missing
+        });
+        write(&mut all, 0, 80);
+        all.open([1], |log| log.voters([id(0)]).keep(KEEP));
+        let log = all.log(1);
+        let (count, named) = all.on(1, async move {
+            let fold = log.fold::<Count<2, false>>().await.expect("there is a state");
+            let last = log.latest().await.expect("a majority");
+            let state = fold.through(last).await.expect("there is a state");
+            let named = state.skipped().find(|it| it.is_unreadable()).map(|it| it.positions.start);
+            (state.0, named)
+        });
+        assert_eq!((count, named), (1_180, Some(missing)));
+    }
 }

@@ -172,7 +172,7 @@ pub enum FoldError {
     },
     /// The record had its turn, but it is no longer known whether it was applied or skipped.
     #[error(
-        "nobody knows any more whether record {position} was skipped, as 1,024 later ones were: look at the state with `read`"
+        "nobody knows any more whether record {position} was skipped, as over 1,000 later ones were: look at the state with `read`"
     )]
     Forgotten {
         /// Its position.
@@ -389,7 +389,7 @@ impl<F: Fold> Folded<F> {
     }
 
     /// The state once it has the record at this position: your own, if you wait for its receipt first. Fails with [`FoldError::Skipped`] if
-    /// the record cannot be applied, and with [`FoldError::Forgotten`] if it is older than all of 1,024 [skipped](State::skipped) ranges.
+    /// the record cannot be applied, and with [`FoldError::Forgotten`] if it is older than the [skipped](State::skipped) ranges that are remembered.
     /// Dropping the future has no effect.
     pub async fn after(&self, position: u64) -> Result<State<F>, FoldError> {
         let shared = &self.handle.shared;
@@ -506,7 +506,8 @@ impl<F, T> State<F, T> {
         self.held.progress.through()
     }
 
-    /// The newest records that are not in the state, and why: at most 1,024 ranges.
+    /// The newest records that are not in the state, and why: at most 1,024 ranges. If older ones were
+    /// [unreadable](Skipped::is_unreadable), the first range reaches from the first of those to the last.
     pub fn skipped(&self) -> impl Iterator<Item = &Skipped> {
         self.held.progress.skipped()
     }

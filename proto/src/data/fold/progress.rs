@@ -4,7 +4,7 @@ use alloc::collections::VecDeque;
 use alloc::string::String;
 use core::ops::Range;
 
-/// Skipped ranges that are remembered; the oldest are forgotten first.
+/// Skipped ranges that are remembered; the oldest are forgotten first, but never that records were [unreadable](Skipped::is_unreadable).
 pub const MAX_SKIPPED: usize = 1024;
 /// Longest reason that is remembered, in bytes.
 pub const MAX_WHY: usize = 256;
@@ -12,11 +12,14 @@ pub const MAX_WHY: usize = 256;
 const BETWEEN: u64 = 64 << 20;
 /// About what a record takes on disk that a replicated log has for itself, with its share of a commit.
 const HIDDEN: u64 = 128;
+/// The reason of a range that stands for several unreadable ones, and so has records between them that may be in the state.
+const MERGED: &str = "it cannot be read: the first and the last of these, and perhaps others between them";
 
 /// Records that are not in the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Skipped {
-    /// Their positions.
+    /// Their positions. Beyond 1,024 ranges the oldest unreadable ones are merged into one, whose reason says so: records between its first
+    /// and its last may be in the state.
     pub positions: Range<u64>,
     /// Why, for people: at most 256 bytes.
     pub why: String,
@@ -30,6 +33,11 @@ impl Skipped {
     /// by that one has them.
     pub fn is_unreadable(&self) -> bool {
         self.why.starts_with(Self::UNREADABLE)
+    }
+
+    /// Whether all of them were skipped.
+    fn is_exact(&self) -> bool {
+        self.why != MERGED
     }
 }
 
@@ -85,11 +93,26 @@ impl Progress {
             _ => self.skipped.push_back(Skipped { positions, why: why.into() }),
         }
         if self.skipped.len() > MAX_SKIPPED {
-            self.skipped.pop_front();
+            self.forget_one();
         }
     }
 
-    /// The newest records that were skipped, in order.
+    /// The oldest range goes. If it is unreadable it stays, as it says that states differ: then the next goes, or becomes part of it.
+    fn forget_one(&mut self) {
+        let Some(mut oldest) = self.skipped.pop_front().filter(Skipped::is_unreadable) else { return };
+        if let Some(next) = self.skipped.pop_front().filter(Skipped::is_unreadable) {
+            oldest = Skipped { positions: oldest.positions.start..next.positions.end, why: MERGED.into() };
+        }
+        self.skipped.push_front(oldest);
+    }
+
+    /// Whether ranges may have been forgotten right before the one with this index.
+    fn has_forgotten_before(&self, index: usize) -> bool {
+        let stays = self.skipped.front().is_some_and(Skipped::is_unreadable);
+        self.skipped.len() == MAX_SKIPPED && index <= usize::from(stays)
+    }
+
+    /// The newest records that were skipped, in order; before them one range for all older ones that were unreadable.
     pub fn skipped(&self) -> impl Iterator<Item = &Skipped> {
         self.skipped.iter()
     }
@@ -98,7 +121,7 @@ impl Progress {
     pub fn has_skipped(&self, positions: &Range<u64>) -> bool {
         let mut next = positions.start;
         for skipped in &self.skipped {
-            if skipped.positions.contains(&next) {
+            if skipped.positions.contains(&next) && skipped.is_exact() {
                 next = skipped.positions.end;
             }
         }
@@ -113,8 +136,10 @@ impl Progress {
         let index = self.skipped.partition_point(|skipped| skipped.positions.end <= position);
         match self.skipped.get(index) {
             None if planted!(FoldSkipBlocks) && index > 0 => Outcome::Coming,
-            Some(skipped) if skipped.positions.start <= position => Outcome::Skipped(skipped.why.clone()),
-            _ if index == 0 && position > 0 && self.skipped.len() == MAX_SKIPPED => Outcome::Forgotten,
+            Some(skipped) if skipped.positions.start <= position && skipped.is_exact() => {
+                Outcome::Skipped(skipped.why.clone())
+            }
+            _ if position > 0 && self.has_forgotten_before(index) => Outcome::Forgotten,
             _ => Outcome::Applied,
         }
     }

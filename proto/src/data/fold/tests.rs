@@ -54,6 +54,34 @@ fn a_million_bad_records_are_no_burden() {
 }
 
 #[test]
+fn that_records_were_unreadable_is_never_forgotten() {
+    let unreadable = Skipped::UNREADABLE.to_string() + "it is unknown";
+    let refuse_many = |progress: &mut Progress| {
+        for _ in 0..MAX_SKIPPED {
+            let position = progress.next() + 1;
+            progress.skip(position..position + 1, "bad");
+        }
+        assert_eq!(progress.skipped().count(), MAX_SKIPPED);
+        let unreadable = progress.skipped().filter(|it| it.is_unreadable());
+        unreadable.map(|it| (it.positions.start, it.positions.end)).collect::<Vec<_>>()
+    };
+    let mut progress = Progress::default();
+    progress.skip(2..3, &unreadable);
+    assert_eq!(refuse_many(&mut progress), [(2, 3)]);
+    assert_eq!(progress.outcome(2), Outcome::Skipped(unreadable.clone()));
+    assert_eq!([4, 7].map(|position| progress.outcome(position)), [Outcome::Forgotten, Outcome::Applied]);
+    assert!(progress.has_skipped(&(2..3)));
+
+    // Record 3 was applied, and is in the range that stands for both.
+    progress.skip(5_000..5_001, &unreadable);
+    assert_eq!(refuse_many(&mut progress), [(2, 5_001)]);
+    assert_eq!([3, 5_002].map(|position| progress.outcome(position)), [const { Outcome::Forgotten }; 2]);
+    assert!(!progress.has_skipped(&(3..4)));
+    let snapshot = Snapshot { log: LOG, progress, state: Vec::new() };
+    assert_eq!(Snapshot::decode_exact(&snapshot.to_vec()), Ok(snapshot));
+}
+
+#[test]
 fn snapshots_take_no_more_writing_than_records() {
     let mut pace = Pace::default();
     assert!(!pace.is_behind() && !pace.is_due());
