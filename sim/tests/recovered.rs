@@ -171,3 +171,67 @@ fn records_that_were_replaced_do_not_come_back_when_the_file_with_the_new_ones_i
     let other = all.log(3);
     assert_eq!([all.on(3, add(other, 11..12)), all.on(0, add(log, 12..13))], [vec![1, 11], vec![1, 11, 12]]);
 }
+
+/// Counts the records.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Second(u64);
+
+impl Fold for Second {
+    type Record = u64;
+    const NAME: &'static str = "second";
+    const VERSION: u8 = 1;
+
+    fn apply(&mut self, _: u64, _: Duration, _: u64) -> Result<(), String> {
+        self.0 += 1;
+        Ok(())
+    }
+}
+
+async fn second(log: ReplicatedLog) -> u64 {
+    let fold = log.fold::<Second>().await.expect("there is a state");
+    let last = log.latest().await.expect("a majority");
+    let count = fold.through(last).await.expect("there is a state").0;
+    fold.close().await;
+    count
+}
+
+#[test]
+fn a_recovery_does_not_give_up_records_that_another_fold_needs() {
+    const KEEP: u64 = 256 << 10;
+    let mut all = Machines::new(&[""; 3]);
+    all.open([0, 2], |log| log.voters([id(0), id(2)]).keep(KEEP));
+    let (log, disk) = (all.log(0), all.world.disk(0, LOG));
+    all.on(0, add(log.clone(), 1..2));
+    assert_eq!(all.on(0, second(log.clone())), 1);
+    all.on(0, add(log.clone(), 2..4));
+    all.run_for(secs(2));
+    let file = newest(&disk);
+    let before = disk.content(&file).expect("it is there");
+    all.on(0, add(log, 4..8));
+    all.run_for(secs(2));
+    [0, 2].into_iter().for_each(|host| all.crash(host));
+    disk.put(&file, &before);
+    all.start(0);
+
+    let snapshots = all.world.disk(0, "node/net-logs/orders/snapshots");
+    let ahead = names(&snapshots).into_iter().find(|it| it.contains(".all.")).expect("it has a snapshot");
+    let mesh = all.node(0);
+    let refused = all.on(0, async move { mesh.log("orders").keep(KEEP).recover().await.map(drop) });
+    assert!(refused.expect_err("`second` needs records").to_string().contains(&ahead));
+    // The same while it is open.
+    all.open([0], |log| log.keep(KEEP));
+    all.run_for(secs(2));
+    let mesh = all.node(1);
+    let refused = all.on(1, async move {
+        mesh.connect(id(0)).await.expect("it is there").log("orders").recover().await.map(drop)
+    });
+    assert!(refused.expect_err("`second` needs records").to_string().contains(&ahead));
+
+    all.crash(0);
+    snapshots.hold().run(StoreOp::Remove { file: ahead }).expect("it is there");
+    all.start(0);
+    let mesh = all.node(0);
+    let log = all.on(0, async move { mesh.log("orders").keep(KEEP).recover().await.expect("it has a copy") });
+    assert_eq!(all.on(0, add(log.clone(), 11..12)), [1, 2, 3, 11]);
+    assert_eq!(all.on(0, second(log)), 4);
+}

@@ -33,7 +33,8 @@ pub(crate) enum Ask {
     /// These bytes of the snapshot that this copy holds, as far as it has them, and its position. The channel is closed if there is none to read.
     Piece(String, Range<u64>, Sender<(u64, Vec<u8>)>),
     /// As [`Group::recover`], of the log with this number. The channel is closed when that was tried; if it is closed before, it is not.
-    Recover(u64, Sender<()>),
+    /// A message says why it is refused.
+    Recover(u64, Sender<String>),
 }
 
 /// The snapshots of a replicated log.
@@ -141,11 +142,11 @@ impl Shelf {
         answered.recv().await.ok()
     }
 
-    /// Tries to recover the log at a moment at which the copy knows of all snapshots, and no more can come.
-    pub async fn recover(&self, log: u64) {
+    /// Tries to recover the log at a moment at which the copy knows of all snapshots, and no more can come. `Err`: why it is refused.
+    pub async fn recover(&self, log: u64) -> Result<(), String> {
         let (done, is_done) = async_channel::bounded(1);
         self.ask(Ask::Recover(log, done));
-        _ = is_done.recv().await;
+        is_done.recv().await.map_or(Ok(()), Err)
     }
 
     /// See [`Ask::Load`]. Waits while it is fetched.

@@ -229,10 +229,13 @@ async fn recover(ReplicatedLog { log, group, mesh }: &ReplicatedLog, by: EntityI
         let committed = group.status().committed;
         tracing::warn!(log = %group.name(), %by, committed, "a replicated log is to go on from this copy alone");
         let attempt = move || async move {
-            shelf.recover(old).await;
+            shelf.recover(old).await?;
             pause(mesh, AGAIN).await;
+            Ok::<_, String>(())
         };
-        while rt::first(led(), attempt()).await.is_err() {}
+        while let Err(tried) = rt::first(led(), attempt()).await {
+            tried.map_err(Refused::new)?;
+        }
     }
     if group.status().log == Some(old) {
         return Err(Refused::new("the log has a leader, so a majority is there: change its members instead"));

@@ -73,7 +73,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
 
 /// Sets aside what folds have computed of records behind the `end` of the copy in this folder, whose files have the number `log`. That has
 /// lost them, and may get others at their positions: it may be the only voter, or be recovered, now or while it is open. If the disk does not
-/// let it, only a recovery fails.
+/// let it, only a recovery fails; as it does if it would [cost a fold its records](check_recovery).
 pub(super) async fn set_aside(
     runtime: Arc<dyn Runtime>,
     folder: PathBuf,
@@ -81,16 +81,26 @@ pub(super) async fn set_aside(
     end: u64,
     is_recovery: bool,
 ) -> Result<(), LogError> {
+    let store = Store::new(runtime.clone(), &folder, log);
     let all = async {
-        let mut folds = Store::new(runtime.clone(), &folder, log).list().await?;
+        let mut folds = store.list().await?;
+        // The newest of each counts.
+        folds.reverse();
         folds.dedup_by(|one, other| one.name == other.name);
-        for saved in folds {
+        for saved in &folds {
             fold::set_aside(&*runtime, &folder, &saved.name, log, end).await?;
         }
-        Ok::<_, StateError>(())
+        Ok::<_, StateError>(folds)
     };
-    let Err(why) = all.await else { return Ok(()) };
+    let all = all.await;
     let folder = folder.display().to_string();
+    let why = match all {
+        Ok(folds) if is_recovery => {
+            return check_recovery(&store, &folds, end).map_err(|why| LogError::Open { folder, why });
+        }
+        Ok(_) => return Ok(()),
+        Err(why) => why,
+    };
     let why =
         format!("the snapshots of its folds may be ahead of its records, and cannot be set aside: {why}");
     if is_recovery {
@@ -98,6 +108,31 @@ pub(super) async fn set_aside(
     }
     tracing::warn!(%folder, %why, "open this copy again before it is recovered");
     Ok(())
+}
+
+/// A copy that is recovered goes on behind a snapshot that is ahead of its `end`, and gives up all its records for that. `Err`: another of
+/// these `folds` still needs some, and what to do.
+fn check_recovery(store: &Store, folds: &[Saved], end: u64) -> Result<(), String> {
+    let Some(ahead) = folds.iter().filter(|it| it.covers() > end).max_by_key(|it| it.covers()) else {
+        return Ok(());
+    };
+    let Some(behind) = folds.iter().find(|it| it.form != Form::Forgotten && it.covers() < end) else {
+        tracing::warn!(
+            fold = %ahead.name, through = ahead.through, end,
+            "a snapshot is ahead of this copy's records: the recovery gives them all up, and goes on behind it"
+        );
+        return Ok(());
+    };
+    let (newer, older) = (store.file(ahead), store.file(behind));
+    Err(format!(
+        "the snapshot of `{}` goes through {}, and this copy only through {end}: to go on behind it would remove all records, which `{}` needs from {} on. \
+         Recover a copy that has more. Or stop the program, move one file out of the log's folder `snapshots`, and recover again: \
+         `{newer}` to do without that snapshot, or `{older}` to do without the records and the fold that needs them",
+        ahead.name,
+        ahead.through,
+        behind.name,
+        behind.covers() + 1
+    ))
 }
 
 /// A blob that is given or fetched, until this is dropped.
@@ -367,7 +402,12 @@ impl Keeper {
             Ask::Forget(..) => {}
             Ask::Recover(_, done) if done.is_closed() => {}
             // Only this task gives snapshots their names, so the copy has been told of all. Fetches end with their offers.
-            Ask::Recover(log, _done) => {
+            Ask::Recover(log, done) => {
+                let folds: Vec<Saved> = self.held.values().map(|(saved, _)| saved.clone()).collect();
+                if let Err(why) = check_recovery(&self.store, &folds, self.group.end()) {
+                    _ = done.try_send(why);
+                    return;
+                }
                 self.group.recover(log);
                 self.offers = self.group.offers_now().await.unwrap_or_default().0;
             }

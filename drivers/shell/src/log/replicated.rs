@@ -84,6 +84,8 @@ pub(super) struct Desk {
     newer: Vec<Saved>,
     /// Of how many voters these offers know, and how many there are.
     voters_heard: (usize, usize),
+    /// Position of the last record in the files, committed or not.
+    end: u64,
     /// How the log stands, and since when.
     status: Status,
     since: Instant,
@@ -200,6 +202,11 @@ impl Group {
     /// It has to know all snapshots in its folder, and none may be put there before [`Self::offers_now`] has answered.
     pub fn recover(&self, log: u64) {
         self.tell(|desk| desk.recovery = Some(log));
+    }
+
+    /// Position of the last record in the copy's files, committed or not.
+    pub fn end(&self) -> u64 {
+        lock(&self.0.state).desk.as_ref().map_or(0, |desk| desk.end)
     }
 
     /// The log itself, unless all have dropped it.
@@ -398,6 +405,7 @@ impl Log {
             open_elsewhere: Vec::new(),
             newer: Vec::new(),
             voters_heard: (0, 0),
+            end: copy.end(),
             name: how.name.clone(),
             status: copy.status(),
             since: runtime.now(),
@@ -660,6 +668,7 @@ impl Task {
             tracing::warn!(log = %self.how.name, ?positions, "records are damaged, and are taken from other members");
         }
         (desk.status, desk.last, desk.voters_heard) = (status, self.copy.last(), self.copy.voters_heard());
+        desk.end = self.copy.end();
         if !self.copy.open_elsewhere().eq(&desk.open_elsewhere) {
             desk.open_elsewhere = self.copy.open_elsewhere().cloned().collect();
         }

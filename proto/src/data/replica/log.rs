@@ -253,9 +253,14 @@ impl Replicated {
         self.disk.summary.visible
     }
 
+    /// Position of the last record in its files, committed or not.
+    pub const fn end(&self) -> u64 {
+        self.disk.summary.end
+    }
+
     /// The [number](Self::copy) of its files, and the position of their last record, committed or not. `None` if they are new, or not read yet.
     pub fn found(&self) -> Option<(u64, u64)> {
-        self.copy().filter(|number| *number != self.random.max(1)).zip(Some(self.disk.summary.end))
+        self.copy().filter(|number| *number != self.random.max(1)).zip(Some(self.end()))
     }
 
     /// Whether another submission would leave at once.
