@@ -162,3 +162,51 @@ async fn events_end(loss: Loss) -> Verdict {
 fn events_end_when_their_subscriber_may_not_read() {
     run("subscriber", || each(events_end));
 }
+
+/// A call by name asks connected nodes also if the mesh does not name them.
+async fn guarded_by_the_caller(is_rooted: bool) -> Verdict {
+    let caller = if is_rooted { Mesh::builder().root(&id(1)) } else { Mesh::builder() };
+    let caller = caller.start().await.unwrap();
+    let server = Mesh::builder().identity(id(4)).join(&caller.invite());
+    let server = if is_rooted { server.grant(&joins(4)) } else { server };
+    let server = server.start().await.unwrap();
+    let _on = server.serve(NAME, |_, secret: u32| async move { Ok(secret) }).await.unwrap();
+    caller.guard(NAME, Guard::new([Right::Host]).by(server.id())).await.unwrap();
+    rt::sleep(secs(2)).await;
+    assert_eq!(caller.call::<u32>(NAME, &1).await.unwrap(), 1);
+    caller.guard(NAME, Guard::new([Right::Host]).by(id(9).id())).await.unwrap();
+    rt::sleep(secs(2)).await;
+    let answer = caller.call::<u32>(NAME, &2).within(secs(5)).await;
+    holds(answer.is_err(), format!("{answer:?}"))
+}
+
+#[test]
+fn a_call_by_name_goes_to_no_server_that_its_own_node_does_not_let_host() {
+    run("own_guard", || guarded_by_the_caller(true));
+}
+
+#[test]
+fn nor_does_it_without_a_root() {
+    run("own_guard_without_a_root", || guarded_by_the_caller(false));
+}
+
+#[test]
+fn items_end_when_the_key_in_a_guard_of_their_caller_revokes_the_right_to_host() {
+    run("own_guard_of_items", || async {
+        let office = Mesh::builder().root(&id(1)).start().await.unwrap();
+        office.guard(NAME, Guard::new([Right::Host]).by(id(9).id())).await.unwrap();
+        let server = member(&office, 4, &joins(4)).await;
+        let grant = id(9).grant(server.id()).in_mesh(office.mesh_id()).host(NAME).issue(rt::unix()).unwrap();
+        server.show(&grant).await.unwrap();
+        let _on = server.serve_items(NAME, |_, (): (), items| echo(items)).await.unwrap();
+        rt::sleep(secs(2)).await;
+        let call = office.call::<()>(NAME, &()).items::<u32>().await.unwrap();
+        rt::sleep(secs(4)).await;
+        call.send(&1).await.unwrap();
+        assert_eq!(call.next().await.unwrap(), Some(1));
+        drop(office.revoke_grant(&id(9), &grant).await.unwrap());
+        rt::sleep(secs(3)).await;
+        let (sent, came) = (call.send(&2).await, call.next().await);
+        holds(sent.is_err() && came.is_err(), format!("{sent:?}, {came:?}"))
+    });
+}

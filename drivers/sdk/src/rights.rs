@@ -298,12 +298,14 @@ impl Mesh {
         }
     }
 
-    /// Whether the mesh's root lets a connected node offer something under a name. The mesh names no others, but one could claim to, or have
-    /// lost the right since it was named, and would learn what is meant for that name.
+    /// Whether the guards of the root and of this node let a connected node offer something under a name. The mesh names no others, but one
+    /// could claim to, or have lost the right since it was named, and would learn what is meant for that name.
     pub(crate) async fn lets_host(&self, id: EntityId, name: &str) -> bool {
         let (root, known) = (EntityId(self.mesh_id().0), &self.inner.known);
-        let is_guarded =
-            || known.read(|known| known.guards_of(root).any(|guard| guard.speaks_for(Right::Host)));
+        let is_guarded = || {
+            known.read(|known| known.guards_of(root).any(|guard| guard.speaks_for(Right::Host)))
+                || !self.inner.sight.is_open(Right::Host, name)
+        };
         id == self.id() || !is_guarded() || !matches!(self.may(id, Right::Host, name).await, Ok(Err(_)))
     }
 

@@ -369,7 +369,7 @@ impl<A> Call<A> {
     /// server after one who did not begin; it asks other nodes only. From then on a call takes as long as it takes, and is
     /// never made again by itself, also if it is said to be [repeatable](Call::repeatable). Dropping the future gives the call up.
     ///
-    /// If the mesh named the server, the items end within 2 s when the root no longer lets that host the service: [`Cause::NoHost`].
+    /// If a mesh with a root named the server, the items end within 2 s when that may no longer host the service: [`Cause::NoHost`].
     pub async fn items<T>(mut self) -> Result<ItemsCall<T, A>, CallError> {
         let inner = self.mesh.inner.clone();
         let mut seen = Seen::asks(&inner.watch, &self.service, self.trace);
