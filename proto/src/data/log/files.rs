@@ -18,6 +18,9 @@ const LOCK: &str = "lock";
 const GROW: (u64, u64) = (64 << 10, 1 << 20);
 /// Keys of marks that keep files from being removed.
 const HOLD: &[u8] = b"hold:";
+/// The key of the mark that names the files which have replaced records, and how many of them it does: the newest.
+const HIDING: &[u8] = b"hiding";
+const MAX_HIDING: usize = 256;
 
 /// How large a log gets on disk, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -213,6 +216,8 @@ pub struct Files {
     used: u64,
     /// It begins a new file instead.
     begins: bool,
+    /// That one replaces records.
+    hides: bool,
     commit: Option<Commit>,
     /// Operations of the commit that are not answered, and the first error of them.
     writing: u32,
@@ -247,6 +252,7 @@ impl Files {
             protected: u64::MAX,
             used: 0,
             begins: true,
+            hides: false,
             commit: None,
             writing: 0,
             trouble: None,
@@ -434,9 +440,34 @@ impl Files {
             return self.recover(older);
         }
         self.marks.retain(|_, value| !value.is_empty());
+        self.hide_again();
         // A program that was killed may have left what no disk has.
         if let Some(file) = self.files.last().map(|file| file.name.to_string()) {
             self.ask(What::Settle, StoreOp::Sync { file });
+        }
+    }
+
+    /// The files that have replaced records, the newest last.
+    fn hiding(&self) -> Vec<Name> {
+        let (entries, _) = self.marked(HIDING).unwrap_or_default().as_chunks::<12>();
+        let name = |&[a, b, c, d, first @ ..]: &[u8; 12]| Name {
+            number: u32::from_le_bytes([a, b, c, d]),
+            first: u64::from_le_bytes(first),
+            log: self.log,
+        };
+        entries.iter().map(name).collect()
+    }
+
+    /// Makes those of them again that were lost between others. They are empty, so their records count as damaged; without their names
+    /// readers would get the replaced ones instead.
+    fn hide_again(&mut self) {
+        for name in self.hiding() {
+            if let Err(index) = self.files.binary_search_by_key(&name.number, |file| file.name.number)
+                && (1..self.files.len()).contains(&index)
+            {
+                self.files.insert(index, File { name, size: 0, is_open: true, has_head: false });
+                self.ask(What::Again, StoreOp::Open { file: name.to_string(), exclusive: false });
+            }
         }
     }
 
@@ -469,6 +500,7 @@ impl Files {
     /// The next record gets this position, in a new file that hides what others have from there on. Only while it [is free](Self::is_free).
     pub fn go_on_at(&mut self, next: u64) {
         if self.is_free() && next != self.next {
+            self.hides |= next < self.next;
             (self.next, self.begins) = (next, true);
         }
     }
@@ -534,6 +566,9 @@ impl Files {
             let name = Name { number, first: self.next, log: self.log };
             self.files.push(File { name, size: 0, is_open: false, has_head: false });
             (self.used, self.begins) = (0, false);
+            if mem::take(&mut self.hides) {
+                self.mark_hiding(name);
+            }
         }
         let (Some(file), Some(commit)) = (self.files.last(), &mut self.commit) else { return };
         let (name, offset) = (file.name.to_string(), self.used);
@@ -558,6 +593,20 @@ impl Files {
         ops.push(StoreOp::Sync { file: if planted!(LogUnsynced) { LOCK.into() } else { name } });
         self.writing = ops.len() as u32;
         ops.into_iter().for_each(|op| self.ask(What::Commit, op));
+    }
+
+    /// Notes that this new file replaces records.
+    fn mark_hiding(&mut self, new: Name) {
+        let names = self.hiding();
+        let mut value = Vec::new();
+        for name in names.iter().skip(names.len().saturating_sub(MAX_HIDING - 1)).chain([&new]) {
+            value.extend(name.number.to_le_bytes());
+            value.extend(name.first.to_le_bytes());
+        }
+        if self.mark(HIDING, &value) {
+            // Its first commit has all marks.
+            self.changed.remove(HIDING);
+        }
     }
 
     /// An operation of the commit was answered.

@@ -1,0 +1,87 @@
+//! Records that a leader has replaced are still in the older files of a copy, and must stay hidden.
+
+use net_proto::storage::{StoreOp, Stored};
+use net_sdk::log::{Entry, Start};
+use net_sim::disk::Disk;
+
+use crate::common::machines::{Machines, id};
+use crate::common::secs;
+
+const LOG: &str = "node/net-logs/orders";
+
+fn files(disk: &Disk) -> Vec<String> {
+    let Ok(Stored::Names(mut names)) = disk.hold().run(StoreOp::List) else { panic!("it has names") };
+    names.retain(|it| it.starts_with('0'));
+    names.sort();
+    names
+}
+
+fn put(all: &mut Machines, host: u32, text: &'static str) {
+    let log = all.log(host);
+    all.on(host, async move { log.append(text).expect("room").await.expect("it is committed") });
+}
+
+fn lead(all: &mut Machines, host: u32) {
+    let log = all.log(host);
+    all.on(host, async move { log.elect(id(host)).await.expect("it leads") });
+}
+
+fn read(all: &mut Machines, host: u32) -> Vec<String> {
+    let log = all.log(host);
+    all.on(host, async move {
+        let (last, mut tail, mut all) =
+            (log.latest().await.expect("a majority"), log.tail(Start::Oldest), Vec::new());
+        loop {
+            match tail.next().await.expect("it is open") {
+                Entry::Record(it) => {
+                    all.push(format!("{}:{}", it.position, String::from_utf8_lossy(&it.value)));
+                    if it.position >= last {
+                        return all;
+                    }
+                }
+                Entry::Lost { positions, .. } => all.push(format!("lost {positions:?}")),
+            }
+        }
+    })
+}
+
+/// Machine 0 leads, is cut off, writes records that nobody confirms, and dies. The others confirm one, and it comes back.
+fn replace(all: &mut Machines, confirmed: &'static str) {
+    lead(all, 0);
+    all.run_for(secs(2));
+    all.world.partition(&[0], &[1, 2, 3], true);
+    let log = all.log(0);
+    all.on(0, async move { (0..3).for_each(|_| drop(log.append("never confirmed").expect("room"))) });
+    all.run_for(secs(1));
+    all.crash(0);
+    put(all, 1, confirmed);
+    all.world.partition(&[0], &[1, 2, 3], false);
+    all.start(0);
+    all.open([0], |log| log);
+    all.log(0);
+    all.run_for(secs(2));
+}
+
+#[test]
+fn replaced_records_do_not_come_back_when_a_file_in_the_middle_is_lost() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    put(&mut all, 0, "a");
+    replace(&mut all, "b");
+    replace(&mut all, "c");
+    let whole = read(&mut all, 1);
+    assert_eq!(read(&mut all, 0), whole);
+    all.run_for(secs(2));
+    all.crash(0);
+    let disk = all.world.disk(0, LOG);
+    let mut names = files(&disk);
+    assert_eq!(names.len(), 3, "each replacement has begun a file");
+    disk.hold().run(StoreOp::Remove { file: names.remove(1) }).expect("it is there");
+    all.start(0);
+    all.open([0], |log| log);
+    let own = read(&mut all, 0);
+    lead(&mut all, 0);
+    all.open([3], |log| log);
+    let new = read(&mut all, 3);
+    assert_eq!([own, new], [whole.clone(), whole]);
+}
