@@ -15,6 +15,7 @@ mod doctor;
 mod eavesdrop;
 mod end;
 mod failure;
+mod held;
 mod id;
 mod invite;
 mod log;

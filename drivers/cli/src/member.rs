@@ -6,15 +6,16 @@ use std::io::{ErrorKind, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use net_proto::authority::{GrantSays, covers};
+use net_proto::authority::GrantSays;
 use net_proto::identity::{base32, unbase32};
 use net_sdk::{EntityId, Grant, Granting, Identity, Invite, Mesh, MeshBuilder, Resident, Revoked, Right, rt};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use crate::config::Config;
 use crate::end::End;
 use crate::failure::{Code, Failure, Result};
+use crate::held::{Held, check, gives, kept, lengthened, list};
 use crate::invite::Way;
 use crate::output::{Output, several};
 use crate::{args, state, visit};
@@ -91,8 +92,7 @@ pub async fn say<F: Future<Output = Result<()>>>(
 /// the node get more of them from the root than it had from it, whatever others have told.
 fn hops(root: EntityId, had: &[&Grant]) -> u8 {
     let most = |(right, name): (Right, &str)| {
-        let gives = |says: &GrantSays| says.all().any(|(its, on)| its == right && covers(on, name));
-        had.iter().filter(|grant| grant.says().all(gives)).map(|grant| grant.hops()).max()
+        had.iter().filter(|grant| gives(grant, right, name)).map(|grant| grant.hops()).max()
     };
     let own = had.iter().filter(|grant| grant.by() == root).map(|grant| grant.hops()).max();
     let rights = had.iter().filter_map(|grant| grant.says().next()).flat_map(GrantSays::all);
@@ -103,29 +103,31 @@ fn hops(root: EntityId, had: &[&Grant]) -> u8 {
 pub async fn grant(args: args::Grant, config: &Config, output: Output) -> Result<()> {
     let root = root(&args.root)?;
     let day = |days: u32| Duration::from_secs(86_400) * days;
-    let issue = |granting: Granting<'_>| -> Result<Grant> {
+    let issue = |granting: Granting<'_>, longer: &[Held<'_>]| -> Result<Grant> {
         let grant = granting.ttl(day(args.days)).issue(rt::unix()).map_err(Failure::usage)?;
         output.emit(&json!({
             "event": "grant", "id": grant.to().to_string(), "days": args.days, "grant": grant.to_string(),
+            "lengthened": longer.iter().map(Held::object).collect::<Vec<_>>(),
         }));
         Ok(grant)
     };
     let mut granted = None;
     if let Some(node) = args.node {
         let granting = root.grant(node).join().hops(u8::from(!args.alone));
-        let granting = args.bear.iter().fold(granting, |all, name| all.bear(name));
-        let granting = args.rights.all().fold(granting, |all, (right, name)| all.right(right, name));
+        let borne = args.bear.iter().map(|name| (Right::Bear, name.as_str()));
+        let asked: Vec<_> = borne.chain(args.rights.all()).collect();
+        let granting = asked.iter().fold(granting, |all, (right, name)| all.right(*right, name));
         if args.to.is_none() {
-            output.say(issue(granting)?.to_string());
+            output.say(issue(granting, &[])?.to_string());
             return Ok(());
         }
-        granted = Some((node, granting));
+        granted = Some((node, granting, asked));
     }
     let dir = state::dir(args.dir.or_else(|| config.dir.clone()))?;
     let door = door(Some(&root), args.to.as_deref(), &dir, output).await?;
     // Only members tell of a grant. The root needs none.
     let visitor = Mesh::builder().identity(root.clone());
-    if let Some((node, granting)) = granted {
+    if let Some((node, granting, asked)) = granted {
         let (by, issue) = (root.id(), &issue);
         return say(visitor, &door, config, |mesh| async move {
             // It takes the place of the one that was told before, and the node shows one of its grants: this has to give what it had, too,
@@ -144,8 +146,17 @@ pub async fn grant(args: args::Grant, config: &Config, output: Output) -> Result
             }
             let stays_alone = !is_said && hops(by, &had.iter().collect::<Vec<_>>()) == 0;
             let granting = if stays_alone { granting.hops(0) } else { granting };
-            let grant = issue(had.iter().fold(granting, |all, old| all.like(old)))?;
+            // What a deputy has told stays in a grant of its own.
+            let replaced: Vec<_> = had.iter().filter(|old| old.by() == by || Some(*old) == shown.as_ref()).collect();
+            if !args.reissue {
+                check(by, &replaced, &asked, now, args.days)?;
+            }
+            let longer = lengthened(&replaced, now + day(args.days));
+            let grant = issue(replaced.iter().fold(granting, |all, old| all.like(old)), &longer)?;
             output.say(grant.to_string());
+            if !longer.is_empty() {
+                output.note(format!("it lengthens {}", list(&longer, now)));
+            }
             if stays_alone {
                 output.note(format!("it is {ALONE}"));
             }
@@ -178,7 +189,9 @@ pub async fn grant(args: args::Grant, config: &Config, output: Output) -> Result
                 continue;
             };
             let again = again.hops(hops(by.id(), &own));
-            let again = match issue(own.iter().fold(again, |all, old| all.like(old))) {
+            let now = rt::unix();
+            let longer = lengthened(&own, now + day(days));
+            let again = match issue(own.iter().fold(again, |all, old| all.like(old)), &longer) {
                 Ok(again) => again,
                 // The others are renewed all the same.
                 Err(why) => {
@@ -191,7 +204,9 @@ pub async fn grant(args: args::Grant, config: &Config, output: Output) -> Result
             let loses_hop = again.hops() == 0 && most.is_some_and(|old| old.hops() > 0);
             let alone = if loses_hop { format!(", {ALONE}") } else { String::new() };
             told.push(again);
-            rows.push((format!("{id:?}"), format!("for {days} days from now on{alone}")));
+            let longer =
+                if longer.is_empty() { String::new() } else { format!("\nlengthens {}", list(&longer, now)) };
+            rows.push((format!("{id:?}"), format!("for {days} days from now on{alone}{longer}")));
         }
         let rows: Vec<_> = rows.iter().map(|(id, said)| (id.as_str(), said.clone())).collect();
         arrive(&mesh, told).await?;
@@ -244,6 +259,23 @@ async fn older(
     Ok((than.to(), revoked))
 }
 
+/// `net revoke GRANT`: who knows it, and for programs the rights that the node keeps by other grants.
+async fn one(mesh: &Mesh, by: &Identity, grant: &Grant, output: Output) -> Result<(Revoked, Vec<Value>)> {
+    let has = mesh.grants_of(grant.to()).await?;
+    let revoked = mesh.revoke_grant(by, grant).await?;
+    output.say(format!("That grant of {} is over.", grant.to()));
+    if revoked.out().contains(&grant.to()) {
+        output.say("It joined by that, and is no member any more.");
+        return Ok((revoked, Vec::new()));
+    }
+    let kept = kept(&has, grant);
+    for same in kept.chunk_by(|a, b| a.by == b.by) {
+        let Some(first) = same.first() else { continue };
+        output.say(format!("It still has {} by another grant: {}", list(same, rt::unix()), first.by));
+    }
+    Ok((revoked, kept.iter().map(Held::object).collect()))
+}
+
 /// `net revoke`: it is over when every node says that it has it, or when time is.
 pub async fn revoke(args: args::Revoke, config: &Config, output: Output) -> Result<()> {
     let root = args.root.as_deref().map(root).transpose()?;
@@ -266,14 +298,12 @@ pub async fn revoke(args: args::Revoke, config: &Config, output: Output) -> Resu
     };
     let (by, held, is_root, through) = (&by, held.as_ref(), args.root.is_some(), door.ticket.entity);
     say(visitor, &door, config, |mesh| async move {
+        let mut keeps = Vec::new();
         let (node, mut revoked) = if args.older {
             older(&mesh, by, &args.node, through, output).await?
         } else if let Ok(grant) = args.node.parse::<Grant>() {
-            let revoked = mesh.revoke_grant(by, &grant).await?;
-            output.say(format!("That grant of {} is over.", grant.to()));
-            if revoked.out().contains(&grant.to()) {
-                output.say("It joined by that, and is no member any more.");
-            }
+            let (revoked, rights) = one(&mesh, by, &grant, output).await?;
+            keeps = rights;
             (grant.to(), revoked)
         } else {
             // Who has left, or was away for hours, is known to nobody by its name.
@@ -319,13 +349,15 @@ pub async fn revoke(args: args::Revoke, config: &Config, output: Output) -> Resu
         let subnets = revoked.missing_subnets();
         output.emit(&json!({
             "event": "revoked", "id": node.to_string(), "out": out, "known": known, "missing": told,
-            "subnets": subnets,
+            "subnets": subnets, "stays_by": revoked.stays_by().map(|id| id.to_string()), "keeps": keeps,
         }));
+        let stays = revoked.stays_by().map(|other| format!("; {node} stays a member: {other} let it in"));
+        let stays = stays.unwrap_or_default();
         if !subnets.is_empty() {
             // Any member can name a subnet.
             let subnets: Vec<_> = subnets.iter().take(NAMED).map(|name| format!("{name:?}")).collect();
             let subnets = subnets.join(", ");
-            let what = format!("{known} of {all} nodes say that they know it, and not all of {subnets} were asked");
+            let what = format!("{known} of {all} nodes say that they know it, and not all of {subnets} were asked{stays}");
             let remedy = "they hear of it as soon as a gateway leads there. To ask them, say it again with --to and the \
                           invite of one of them";
             return Err(Failure::new(Code::Partial, what).remedy(remedy));
@@ -340,7 +372,7 @@ pub async fn revoke(args: args::Revoke, config: &Config, output: Output) -> Resu
         let names: Vec<_> = missing.iter().take(NAMED).map(|id| visit::shown(&mesh, *id)).collect();
         let more = if missing.len() > NAMED { ", and others: --json has all of them" } else { "" };
         let what =
-            format!("{known} of {all} nodes say that they know it, and not {}{more}", names.join(", "));
+            format!("{known} of {all} nodes say that they know it, and not {}{more}{stays}", names.join(", "));
         let told = if known == 0 {
             "it may have reached nobody"
         } else {

@@ -166,6 +166,10 @@ pub struct Grant {
     /// With --to: let the node pass on all that it has, to the commands on its machine and to others, also what was for it alone until now
     #[arg(long, requires = "to", conflicts_with_all = ["alone", "renew"])]
     pub pass_on: bool,
+    /// With --to: give the rights that the node has anew, from the root and for --days, also those that would end earlier or that a
+    /// deputy could revoke
+    #[arg(long, requires = "to", conflicts_with = "renew")]
+    pub reissue: bool,
     /// How long the grant is valid, in days
     #[arg(long, value_name = "N", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=366))]
     pub days: u32,

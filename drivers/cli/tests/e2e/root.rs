@@ -135,6 +135,36 @@ fn what_is_for_a_node_alone_stays_so_until_the_operator_says_otherwise() {
 }
 
 #[test]
+fn a_right_for_a_day_stays_so_until_the_operator_says_otherwise() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let all = Machines(dir.path());
+    let key = all.path("root.key");
+    let (_first, invite, _) = start(&all, "first", &["node"], &["--root", &key]);
+    let grant = all.grant(text(&all.done("desk", &["id"])[0]["id"]));
+    let (_desk, _, desk) = start(&all, "desk", &["node"], &["--join", &invite, "--grant", &grant]);
+    until("all are known", || (all.done("first", &["nodes"]).len() == 2).then_some(()));
+    let add = |args: &[&str]| {
+        all.run("first", &[&["grant", &desk, "--root", &key, "--to", &invite], args].concat(), &[])
+    };
+    let deploy = |rights: &Value| rights.as_array()?.iter().find(|it| it["name"] == "deploy").cloned();
+    let (code, short) = add(&["--call", "deploy", "--days", "1"]);
+    assert_eq!(code, Some(0), "{short:?}");
+
+    let (code, why) = add(&["--read", "news"]);
+    assert!(code == Some(2) && text(&why[0]["error"]).contains("call \"deploy\""), "{why:?}");
+    assert!(text(&why[0]["remedy"]).contains("--reissue"), "{why:?}");
+    let (code, long) = add(&["--read", "news", "--reissue"]);
+    assert_eq!(code, Some(0), "{long:?}");
+    assert_eq!(deploy(&long[0]["lengthened"]).expect("it says so")["grant"], short[0]["grant"]);
+
+    let revoked = all.done("first", &["revoke", text(&short[0]["grant"]), "--root", &key]);
+    assert_eq!(deploy(&revoked[0]["keeps"]).expect("it says so")["grant"], long[0]["grant"]);
+    let renewed = all.done("first", &["grant", "--renew", "400", "--days", "366", "--root", &key]);
+    let line = renewed.iter().find(|line| line["id"] == desk.as_str()).expect("it has a new grant");
+    assert!(deploy(&line["lengthened"]).is_some(), "{line}");
+}
+
+#[test]
 fn files_are_taken_only_from_who_may_call_the_inbox() {
     let dir = tempfile::tempdir().expect("a folder");
     let all = Machines(dir.path());
@@ -251,6 +281,7 @@ fn a_mesh_with_a_root_is_operated_like_one_without() {
     let (refused, why) = all.run("nas", &["revoke", "echo"], &[]);
     assert!(refused == Some(4) && text(&why[1]["error"]).contains("it stays a member"), "{why:?}");
     assert_eq!(why[0]["out"], Value::Array(Vec::new()), "{why:?}");
+    assert!(text(&why[1]["error"]).contains(text(&why[0]["stays_by"])), "{why:?}");
     let revoked = all.done("nas", &["revoke", "guest"]);
     assert_eq!((&revoked[0]["id"], &revoked[0]["out"][0]), (&guest.clone().into(), &guest.into()));
     // Nor where one ran that was let in.
