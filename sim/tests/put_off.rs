@@ -217,3 +217,35 @@ fn a_daemon_that_cannot_end_holds_a_shutdown_up_only_for_its_limit_also_if_nobod
     });
     assert!((secs(3)..secs(4)).contains(&took), "{took:?}");
 }
+
+#[test]
+fn a_node_that_shuts_down_takes_no_daemon_whose_channels_it_keeps() {
+    let mut all = Machines::new(&[""; 2]);
+    let _hosts = [0, 1].map(|at| {
+        let hosting = all.node(at).hosts::<Notes>();
+        all.on(at, async { hosting.await.unwrap() })
+    });
+    all.run_for(secs(2));
+    let volatile = all.node(1).host::<Notes>("notes").serves().publishes("more");
+    let slow = all.node(1).host::<Notes>("slow").durable();
+    let (daemon, slow) = all.on(1, async {
+        let own = volatile.spawn().await.unwrap();
+        own.move_to(id(0)).await.unwrap();
+        (own.id(), slow.spawn().await.unwrap())
+    });
+    all.run_for(secs(2));
+    all.world.disk(1, "node/net-daemons").worsen(0, &DiskFault::Slow(secs(1)));
+    let mesh = all.node(1);
+    let ended = all.begin(1, async move {
+        slow.tell(&1).await.unwrap();
+        mesh.shutdown().await
+    });
+    all.run_for(200 * MS);
+    let daemon = all.node(0).daemon(daemon);
+    let same = daemon.clone();
+    let moved = all.on(0, async move { same.move_to(id(1)).await });
+    all.end(&ended);
+    all.run_for(secs(2));
+    let notes = all.on(0, async move { daemon.call::<Notes>(&()).await });
+    assert!(moved.is_err() && notes.is_ok(), "the move: {moved:?}; a call: {notes:?}");
+}

@@ -57,6 +57,10 @@ impl<D: Daemon> Seat<D> {
         };
         let (offer, answer) = match request {
             _ if !is_wanted => return Ok(Answer::Refused(Refusal::Busy)),
+            // The node is shutting down, and only waits for its durable daemons: this one would end with it.
+            Request::Offer(_) if self.task.mesh.inner.daemons.is_closed() => {
+                return Ok(Answer::Refused(Refusal::Busy));
+            }
             Request::Offer(offer) => {
                 let answer = self.handover.handle_offer(now, from, offer.attempt, offer.chain.deed().epoch);
                 // The daemon has read on since an earlier attempt, and may have forgotten lives of which events wait here. It would
