@@ -181,7 +181,7 @@ fn summary_of(known: &Known, subnet: &str) -> Vec<u8> {
     summary(&marks.copied().filter(|mark| *mark != own).collect())
 }
 
-/// Somebody for whom nodes are looked at, and who decides about rights in a mesh with a root.
+/// Somebody for whom nodes are looked at, and who decides about rights: without a root only whose offers it takes.
 pub(super) struct Viewer<'a> {
     pub(super) authority: Option<&'a Authority>,
     pub(super) wall: Micros,
@@ -189,8 +189,12 @@ pub(super) struct Viewer<'a> {
 }
 
 impl Viewer<'_> {
+    fn rooted(&self) -> Option<&Authority> {
+        self.authority.filter(|authority| authority.is_rooted())
+    }
+
     fn may(&self, who: &EntityId, right: Right, name: &str, grant: Option<&Grant>) -> bool {
-        self.authority.is_none_or(|authority| authority.may(self.wall, who, right, name, grant).is_ok())
+        self.rooted().is_none_or(|authority| authority.may(self.wall, who, right, name, grant).is_ok())
     }
 
     /// Those of the names that it claims that it may bear.
@@ -210,7 +214,7 @@ impl Viewer<'_> {
     ) -> Option<Told> {
         let (node, rtt) = (known.node(&id)?, known.near(&id)?);
         let mut said = Index::shown(parts(book, &id), &node.names, names);
-        if let Some(authority) = self.authority.filter(|authority| authority.hides()) {
+        if let Some(authority) = self.rooted().filter(|authority| authority.hides()) {
             let grant = Grant::decode_exact(&node.proof).ok();
             let hosts = |name: &str| authority.offers(self.wall, &id, name, grant.as_ref()).is_ok();
             said.retain(|key| key.strip_prefix(COPY).is_none_or(hosts));
@@ -233,7 +237,7 @@ impl Viewer<'_> {
 
     /// What counts of that which a gateway told it: no more than if the node had said it itself. `None`: that is no member.
     pub(super) fn believe(&self, told: &Told) -> Option<Told> {
-        let grant = self.authority.and_then(|_| Grant::decode_exact(&told.grant).ok());
+        let grant = self.rooted().and_then(|_| Grant::decode_exact(&told.grant).ok());
         let may = |right, name: &str| self.may(&told.id, right, name, grant.as_ref());
         if told.id == self.id || !may(Right::Join, "") {
             return None;
@@ -269,7 +273,7 @@ impl MeshPlane {
         if self.bridge.due.take_if(|at| *at <= self.now).is_some() {
             self.summarize(wall);
         }
-        let authority = judge(self.rooted, GIVEN, fx).map(|authority| &*authority);
+        let authority = judge(self.judges_offers, TAGS, fx).map(|authority| &*authority);
         let mut anew = BTreeSet::new();
         if take(&mut self.bridge.doubts) {
             anew.extend(self.bridge.told.keys().map(|(id, _)| *id));
