@@ -700,7 +700,7 @@ mod tests {
             assert_eq!((usize::from(why.code()), Why::from_code(n as u16)), (n, why));
         }
         for code in 0..=u16::from(u8::MAX) {
-            let (why, is_one) = (Why::from_code(code), (0..12).contains(&code) || (33..43).contains(&code));
+            let (why, is_one) = (Why::from_code(code), (0..12).contains(&code) || (33..44).contains(&code));
             assert_eq!(why.code() == code, is_one, "{why:?}");
             let refused = [&[REFUSED][..], &[7; 8], &[code as u8]].concat();
             assert_eq!(Frame::decode_exact(&refused).is_ok(), is_one, "{code}");
