@@ -269,7 +269,8 @@ impl Mesh {
         }
         let (mut out, mut behind) = (BTreeSet::new(), BTreeSet::new());
         for (id, subnets) in joined {
-            if self.may(id, Right::Join, "").await?.is_err() {
+            // `may` knows what a node shows only while that is connected.
+            if self.may(id, Right::Join, "").await?.is_err() && self.grants_of(id).await?.is_empty() {
                 out.insert(id);
                 if subnets.len() > 1 {
                     behind.extend(subnets);
