@@ -354,7 +354,7 @@ impl<D: Daemon> Seat<D> {
             match mail {
                 Mail::Move(to, mover) => self.begin_move(to, mover),
                 Mail::Answered(from, attempt, answer) => match *answer {
-                    Ok(answer) => self.answered(now, from, attempt, answer),
+                    Ok(answer) => Box::pin(self.answered(from, attempt, answer)).await?,
                     Err(why) => self.handover.handle_silence(now, attempt, why),
                 },
                 Mail::Asked { from, request, is_allowed, back } => {

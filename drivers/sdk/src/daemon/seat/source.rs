@@ -1,6 +1,7 @@
 //! What a seat does to pass its daemon on.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use net_proto::daemon::Image;
 use net_proto::handover::{
@@ -13,7 +14,10 @@ use crate::daemon::courier::{self, Courier, SOON};
 use crate::daemon::shared::{Gate, Mail, Mover, no_cell};
 use crate::daemon::survey::{has_gone_on, heir, survey};
 use crate::daemon::{Daemon, DaemonError, Result};
-use crate::rt::{self, Instant};
+use crate::rt;
+
+/// For so long a move looks for a moment at which nothing waits for the daemon, to begin its pause then.
+const LULL: Duration = Duration::from_millis(5);
 
 impl<D: Daemon> Seat<D> {
     pub(super) fn begin_move(&mut self, to: EntityId, mover: Mover) {
@@ -99,14 +103,31 @@ impl<D: Daemon> Seat<D> {
         self.errand.replace(rt::spawn(Box::pin(errand))).iter().for_each(rt::Task::abort);
     }
 
-    pub(super) fn answered(&mut self, now: Instant, from: EntityId, attempt: u64, answer: Answer) {
+    /// The target has answered. `Err`: the seat is over.
+    pub(super) async fn answered(&mut self, from: EntityId, attempt: u64, answer: Answer) -> Result<()> {
+        if matches!(answer, Answer::Ready(_)) && self.handover.may_run() {
+            self.catch_up().await?;
+        }
         if let Answer::Refused(why) = &answer
             && self.handover.is_given()
             && !matches!(why, Refusal::Busy | Refusal::Overruled)
         {
             tracing::warn!(daemon = %self.task.shared.name, owner = %from, %why, "a daemon waits for its new owner");
         }
-        self.handover.handle_answer(now, from, attempt, answer);
+        self.handover.handle_answer(self.task.shared.runtime.now(), from, attempt, answer);
+        Ok(())
+    }
+
+    /// Has the daemon deal with what waits while it still lets events in: else that step and its commit are part of the pause. To the
+    /// hand-over this is an answer that comes a little later.
+    async fn catch_up(&mut self) -> Result<()> {
+        let until = self.task.shared.runtime.now() + LULL;
+        while self.task.shared.runtime.now() < until && !self.is_halted() && !self.task.wanted.is_closed() {
+            if !self.task.work().await? {
+                break;
+            }
+        }
+        Ok(())
     }
 
     pub(super) fn cancel(&mut self, to: EntityId, attempt: u64) {
