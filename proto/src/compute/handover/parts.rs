@@ -67,6 +67,11 @@ impl Parts {
             .collect())
     }
 
+    /// A chunk of that image, without a copy. `None`: it is missing, or there is no such chunk.
+    pub fn chunk(&self, list: &List, item: u32) -> Option<Bytes> {
+        self.chunks.get(list.hash(item)?).cloned()
+    }
+
     /// The bytes of the image, once nothing of it is missing. They take the place of what is in `room`: memory that was used before is
     /// much faster to fill than new one.
     pub fn whole(&self, list: &List, mut room: Vec<u8>) -> Vec<u8> {

@@ -188,6 +188,8 @@ fn carry(parts: &mut Parts, state: &[u8]) -> usize {
     loop {
         let lacks = parts.take(&list, chunks).unwrap();
         if lacks.is_empty() {
+            let is_same = |item| parts.chunk(&list, item) == list.place(item).and_then(|at| bytes.chunk(at));
+            assert!((0..=list.count() + 1).all(is_same));
             assert!(parts.whole(&list, alloc::vec![7]) == bytes.into_bytes());
             return sent;
         }

@@ -164,12 +164,12 @@ impl<D: Daemon> Seat<D> {
             if !lacks.is_empty() {
                 return Ok((parts, Err(lacks)));
             }
+            // The disk works while the image is put together, and the daemon's code reads it.
+            if let Some(store) = store {
+                store.write_ahead(&list, |item| parts.chunk(&list, item));
+            }
             let bytes = Bytes::from(parts.whole(&list, earlier.map(Vec::from).unwrap_or_default()));
             let blob = Blob { list, bytes: bytes.into() };
-            // The disk works while the daemon's code reads.
-            if let Some(store) = store {
-                store.write_ahead(&blob);
-            }
             make_ready::<D>(name, blob).map(|ready| (parts, Ok(ready)))
         });
         let (parts, ready) = read.await.map_err(cannot)??;
