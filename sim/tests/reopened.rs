@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use net_sdk::channel::{Item, Subscription};
-use net_sdk::rt;
+use net_sdk::channel::{Item, REPLICATED, Subscription};
+use net_sdk::{EntityId, rt};
 use net_sim::LinkConfig;
 
-use crate::common::machines::Machines;
+use crate::common::machines::{Machines, id};
 use crate::common::{MS, secs};
 
 /// Two machines, and a subscription at the first one.
@@ -98,4 +98,61 @@ fn who_had_all_of_its_names_loses_nothing_when_a_channel_is_opened_again() {
     let heard = all.end(&heard);
     let lost = heard.iter().find(|item| matches!(item, Item::Lost { .. }));
     assert_eq!((heard.len(), lost), (8, None));
+}
+
+/// The events among these, each with its publisher.
+fn events(heard: &[Item]) -> Vec<(EntityId, u32)> {
+    let event = |item: &Item| match item {
+        Item::Event(event) => Some((event.publisher, event.json().unwrap())),
+        _ => None,
+    };
+    heard.iter().filter_map(event).collect()
+}
+
+/// The subscriber asks again before the mesh has told it of the change.
+#[test]
+fn a_channel_that_changes_its_kind_is_read_once() {
+    for (into_log, gap) in [(true, 10), (false, 10), (true, 300), (false, 3_000)] {
+        let (mut all, items) = subscribed("plant");
+        all.open([1], |log| log.voters([id(1)]));
+        let (mesh, log) = (all.node(1), all.log(1));
+        let heard = all.begin(0, read(items, secs(20)));
+        let mut kinds = [(id(1), mesh.channel("plant")), (REPLICATED, mesh.channel("plant").on(&log))];
+        if !into_log {
+            kinds.reverse();
+        }
+        let expected = [(kinds[0].0, 1), (kinds[1].0, 2)];
+        all.on(1, async move {
+            for (number, (_, opening)) in (1..).zip(kinds) {
+                let plant = opening.open().await.unwrap();
+                rt::sleep(secs(5)).await;
+                plant.publish("plant", &number).unwrap();
+                plant.flush().await.unwrap();
+                drop(plant);
+                rt::sleep(MS * gap).await;
+            }
+        });
+        assert_eq!(events(&all.end(&heard)), expected, "into a log: {into_log}, after {gap} ms");
+    }
+}
+
+#[test]
+fn so_it_is_if_its_node_restarts_in_between() {
+    let (mut all, items) = subscribed("plant");
+    let heard = all.begin(0, read(items, secs(90)));
+    let opening = all.node(1).channel("plant");
+    let _first = all.on(1, async { opening.open().await.unwrap() });
+    all.run_for(secs(4));
+    all.crash(1);
+    all.run_for(secs(1));
+    all.start(1);
+    all.open([1], |log| log.voters([id(1)]));
+    let opening = all.node(1).channel("plant").on(&all.log(1));
+    let _second = all.on(1, async move {
+        let plant = opening.open().await.unwrap();
+        rt::sleep(secs(60)).await;
+        plant.publish("plant", &2).unwrap();
+        plant
+    });
+    assert_eq!(events(&all.end(&heard)), [(REPLICATED, 2)]);
 }

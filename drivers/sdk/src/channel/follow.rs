@@ -12,7 +12,9 @@ use async_channel::Receiver;
 use futures_util::StreamExt;
 use futures_util::task::AtomicWaker;
 use net_proto::authority::Grant;
-use net_proto::bus::mesh::{BusPlane, Command, EACH, Event, MAX_NAME, Part, Run, Stand, Until, Why};
+use net_proto::bus::mesh::{
+    BusPlane, Command, EACH, Event, IN_LOG, IN_NO_LOG, MAX_NAME, Part, Run, Stand, Until, Why,
+};
 use net_proto::bus::{MAX_EVENT, Position};
 use net_proto::codec::Wire;
 use net_proto::identity::EntityId;
@@ -260,6 +262,8 @@ pub(super) struct Follower {
     unread: Arc<Unread>,
     /// Since when its subscription has known the channel, if that may begin anew.
     pub met: Option<Instant>,
+    /// Whether it reads a member of a replicated log. If its node opens the name as the other kind, that is another reader's channel.
+    pub is_replicated: bool,
     /// The mesh may not know the channel any more. As a stream it goes on listening from one part to the next.
     news: Pin<Box<Receiver<()>>>,
     /// By which its publisher joined, as was known last.
@@ -331,6 +335,7 @@ impl Follower {
             stands,
             unread,
             met: None,
+            is_replicated: false,
             news: Box::pin(news),
             grant: None,
             reading: None,
@@ -491,8 +496,10 @@ impl Follower {
             (None, Start::Group(_)) => Stand::Oldest,
         };
         let stand = if is_new { waited(stand, now.since(self.met.unwrap_or(now))) } else { stand };
-        let (call, to, name, names) =
+        let (call, to, name, mut names) =
             (feed.number(), self.to, String::from(&*self.channel), self.names.clone());
+        // What the mesh says of its kind may be out of date.
+        names.push(String::from(if self.is_replicated { IN_LOG } else { IN_NO_LOG }));
         self.ports.tell(match &self.start {
             Start::Group(member) => {
                 let (group, events) = (member.group().into(), member.prefetch);
@@ -537,13 +544,12 @@ impl Follower {
 
     /// Whether its publisher still says that it has the channel, also if there is no way to it now.
     fn is_announced(&self) -> bool {
-        let said = self.mesh.caps_of(self.to).unwrap_or_default();
-        said.iter().any(|(tag, _)| offers::channel(tag) == Some(&*self.channel))
+        self.mesh.is_marked(self.to, &self.mesh.inner.channels, &self.channel) == Some(self.is_replicated)
     }
 
     /// Whether the mesh knows the channel, and a way to its publisher.
     fn is_open(&self) -> bool {
-        channels_of(&self.mesh, &self.to).iter().any(|channel| **channel == *self.channel)
+        self.is_announced() && self.mesh.trace_node(self.to, offers::publishers()).fits
     }
 
     /// Whether its publisher lost the right to offer it: then nothing more is wanted of it. One that closed it says so itself, behind its

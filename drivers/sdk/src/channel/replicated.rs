@@ -179,7 +179,9 @@ impl Reader {
         let (tells, news) = async_channel::bounded(1);
         let (key, names) = ((to, self.channel.clone()), self.names.clone());
         let (stood, unread) = (self.stood.clone(), self.unread.clone());
-        self.reading = Some((Follower::new(&self.mesh, key, names, self.begins, news, stood, unread), tells));
+        let mut follower = Follower::new(&self.mesh, key, names, self.begins, news, stood, unread);
+        follower.is_replicated = true;
+        self.reading = Some((follower, tells));
         true
     }
 }

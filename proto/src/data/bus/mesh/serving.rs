@@ -20,7 +20,7 @@ pub use replicated::{Entry, Image, Keeping, MAX_REPLICATED};
 use super::disk::Writer;
 use super::group::Groups;
 use super::store::{Counts, Past, Place, Store};
-use super::wire::{self, FOR_GUEST, Frame, Stand, Until, Why, cost, may_get_lost};
+use super::wire::{self, FOR_GUEST, Frame, IN_LOG, IN_NO_LOG, Stand, Until, Why, cost, may_get_lost};
 use super::{Hosting, Role, Way};
 use crate::authority::{Pass, Right, covers};
 use crate::bus::{Position, Shard, route};
@@ -775,8 +775,10 @@ impl Serving {
                 }
             }
             (Frame::Read { call, events, bytes, until, from, mut names }, Role::Read) => {
-                let is_for_guest = names.last().is_some_and(|last| last == FOR_GUEST);
-                names.truncate(names.len() - usize::from(is_for_guest));
+                let (kind, other) =
+                    if self.logs.has(&served.topic) { (IN_LOG, IN_NO_LOG) } else { (IN_NO_LOG, IN_LOG) };
+                let wants_other = !wire::take_mark(&mut names, kind) && wire::take_mark(&mut names, other);
+                let is_for_guest = wire::take_mark(&mut names, FOR_GUEST);
                 let (number, events) = (served.came, events.max(1));
                 let (first, all) = (route::first(number as u32, from.len()) as u32, from.len() as u32);
                 let mut asked = Asked {
@@ -799,7 +801,9 @@ impl Serving {
                 // What this node asks itself is its own affair.
                 let mut own = 0;
                 let reading = served.peer.map_or(&mut own, |peer| self.reading.entry(peer).or_default());
-                if served.reads.len() >= MAX_READS || *reading + asked.cost() > MAX_READING {
+                if wants_other {
+                    answer = Some(Frame::Refused { call, why: Why::NoTopic });
+                } else if served.reads.len() >= MAX_READS || *reading + asked.cost() > MAX_READING {
                     answer = Some(Frame::Refused { call, why: Why::Full });
                 } else {
                     *reading += asked.cost();

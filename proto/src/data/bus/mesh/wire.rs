@@ -24,6 +24,15 @@ pub const MAX_NAMES: usize = 64;
 /// No name and no pattern. As the last of the names of a read it says that the reader asks for somebody else, who is to get nothing that the
 /// keeper guards by itself.
 pub const FOR_GUEST: &str = "**";
+/// No name either. At the very end, also behind [`FOR_GUEST`], it says that the reader wants the events only if they are in a replicated log.
+pub const IN_LOG: &str = "**log";
+/// In its place: only if they are not.
+pub const IN_NO_LOG: &str = "**node";
+
+/// Removes the last of the names of a read if it is this mark. Whether it was.
+pub(super) fn take_mark(names: &mut Vec<String>, mark: &str) -> bool {
+    names.pop_if(|last| last.as_str() == mark).is_some()
+}
 
 /// Where a reader stands in a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
