@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use net_sdk::channel::{Item, REPLICATED, Subscription};
-use net_sdk::{EntityId, rt};
+use net_sdk::{EntityId, Guard, Right, rt};
 use net_sim::LinkConfig;
 
 use crate::common::machines::{Machines, id};
@@ -155,4 +155,49 @@ fn so_it_is_if_its_node_restarts_in_between() {
         plant
     });
     assert_eq!(events(&all.end(&heard)), [(REPLICATED, 2)]);
+}
+
+#[test]
+fn the_refusal_of_a_replicated_channel_ends_with_it_and_the_next_one_is_told() {
+    let (mut all, mut items) = subscribed("plant");
+    all.open([1], |log| log.voters([id(1)]));
+    let (mesh, log) = (all.node(1), all.log(1));
+    all.on(1, async move {
+        mesh.guard("orders", Guard::new([Right::Host])).await.unwrap();
+        mesh.guard("plant", Guard::new([Right::Read])).await.unwrap();
+    });
+    for round in 0..2 {
+        let opening = all.node(1).channel("plant").on(&log);
+        let plant = all.on(1, async { opening.open().await.unwrap() });
+        items = all.on(0, async move {
+            let item = rt::timeout(secs(10), items.next()).await;
+            assert!(matches!(item, Ok(Some(Item::Refused { .. }))), "{item:?} in round {round}");
+            items
+        });
+        all.on(1, async move { drop(plant) });
+        items = all.on(0, async move {
+            while rt::timeout(secs(10), items.next()).await.is_ok() {}
+            assert_eq!(items.admitted(), Ok(()), "nobody publishes");
+            items
+        });
+    }
+}
+
+#[test]
+fn a_replicated_channel_that_nobody_served_for_a_while_goes_on_where_it_was() {
+    let (mut all, items) = subscribed("plant");
+    all.open([1], |log| log.voters([id(1)]));
+    let (mesh, log) = (all.node(1), all.log(1));
+    let heard = all.begin(0, read(items, secs(30)));
+    all.on(1, async move {
+        for (number, pause) in [(1, 10), (2, 1_000), (3, 10_000), (4, 0)] {
+            let plant = mesh.channel("plant").on(&log).open().await.unwrap();
+            plant.publish("plant", &number).unwrap();
+            rt::sleep(secs(5)).await;
+            drop(plant);
+            rt::sleep(MS * pause).await;
+        }
+    });
+    let heard = all.end(&heard);
+    assert_eq!((events(&heard), heard.len()), ([1, 2, 3, 4].map(|it| (REPLICATED, it)).to_vec(), 4));
 }

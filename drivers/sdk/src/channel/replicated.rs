@@ -43,7 +43,7 @@ struct Reader {
     hindered: Option<Why>,
 }
 
-/// What a reader learns, as of one publisher. It ends with the mesh. `watch` tells of those who publish.
+/// What a reader learns, as of one publisher. The last is `None`: no member serves the channel any more. `watch` tells of those who publish.
 pub(super) fn follow(
     mesh: &Mesh,
     watch: NodeWatch,
@@ -68,14 +68,16 @@ pub(super) fn follow(
         is_stuck: false,
         hindered: None,
     };
-    Box::pin(unfold(reader, |mut reader| async move {
-        let told = reader.next().await?;
-        Some((((REPLICATED, reader.channel.clone()), Some(told)), reader))
+    Box::pin(unfold(Some(reader), |reader| async move {
+        let mut reader = reader?;
+        let told = reader.next().await;
+        let (key, goes_on) = ((REPLICATED, reader.channel.clone()), told.is_some());
+        Some(((key, told), goes_on.then_some(reader)))
     }))
 }
 
 /// The members that serve a channel now, the nearest first.
-fn members(mesh: &Mesh, channel: &str) -> Vec<EntityId> {
+pub(super) fn members(mesh: &Mesh, channel: &str) -> Vec<EntityId> {
     if mesh.has_several_logs(&mesh.inner.channels, channel) {
         tracing::warn!(channel, "several replicated logs serve this channel, and only one is read");
     }
@@ -89,11 +91,7 @@ impl Reader {
                 if self.choose() {
                     continue;
                 }
-                if std::mem::take(&mut self.joined) {
-                    return Some(Told::Left(false));
-                }
-                self.watch.next().await?;
-                continue;
+                return std::mem::take(&mut self.joined).then_some(Told::Left(false));
             };
             let to = follower.to;
             let replaced = async {

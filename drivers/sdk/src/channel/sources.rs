@@ -259,7 +259,12 @@ impl Sources {
                 self.former.put(key.clone(), followed.progress);
             }
             // It may be back by now, and that was told before.
-            return self.meet(key.0);
+            let publishers =
+                if key.0 == REPLICATED { replicated::members(&self.mesh, &key.1) } else { vec![key.0] };
+            for publisher in publishers {
+                self.meet(publisher);
+            }
+            return;
         };
         let Some(followed) = self.followed.get_mut(key) else { return };
         match told {
