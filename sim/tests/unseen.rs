@@ -67,6 +67,31 @@ fn a_cursor_knows_a_channel_as_soon_as_it_has_joined() {
 }
 
 #[test]
+fn so_it_does_if_a_loss_comes_next() {
+    check("so_it_does_if_a_loss_comes_next", 1, |s: Sim| {
+        let world = &mut World::new(s.config().link(LinkConfig::default()));
+        let (here, mesh) = node(world, Mesh::builder())?;
+        let heard = on(world, here, "it is opened twice", async move {
+            let plant = mesh.channel("plant").keep(1, 1 << 20).open().await.unwrap();
+            plant.publish_many("plant", 1..=2).unwrap();
+            plant.stored().await.unwrap();
+            let mut items = mesh.subscribe("plant").after(Cursor::default()).await.unwrap();
+            assert!(matches!(items.next().await, Some(Item::Joined { .. })));
+            let cursor = items.cursor();
+            drop(items);
+            let resume = || mesh.subscribe("plant").after(cursor.clone());
+            let before = read(resume().await.unwrap()).await;
+            drop(plant);
+            let plant = mesh.channel("plant").open().await.unwrap();
+            plant.publish("plant", &3).unwrap();
+            rt::sleep(secs(2)).await;
+            [before, read(resume().await.unwrap()).await]
+        })?;
+        ensure(world, heard == [["lost", "2"], ["lost", "3"]], || format!("{heard:?}"))
+    });
+}
+
+#[test]
 fn who_was_refused_hears_that_an_earlier_life_of_its_publisher_is_lost() {
     check("who_was_refused_hears_that_an_earlier_life_of_its_publisher_is_lost", 1, |s: Sim| {
         let world = &mut World::new(s.config().link(LinkConfig::default()));

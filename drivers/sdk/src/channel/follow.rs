@@ -122,7 +122,12 @@ impl Stands {
     fn stand(&self) -> Option<Stand> {
         let at = self.at?;
         let seen = self.seen.unwrap_or(Position::new(at.major, 0));
-        Some(if self.last > 0 { Stand::Rest(self.last, seen, at.minor) } else { Stand::At(at) })
+        Some(match self.last {
+            // A cursor that was taken before the loss with which the channel began: whatever time that was, it is still to be told.
+            0 if at == Position::START => Stand::Waited(0, Stand::ALWAYS, Stand::ALWAYS),
+            0 => Stand::At(at),
+            last => Stand::Rest(last, seen, at.minor),
+        })
     }
 
     /// The same for somebody who has only what lies up to there.
