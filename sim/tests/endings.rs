@@ -1,9 +1,10 @@
 //! How a channel ends for its readers, and a connection for a worker.
 
 use net_sdk::channel::{Item, Opening};
-use net_sdk::{Mesh, rt};
+use net_sdk::{Guard, Mesh, Right, rt};
 use net_sim::{LinkConfig, Sim, World, check, ensure};
 
+use crate::common::machines::{Machines, id};
 use crate::common::script::{node, on};
 use crate::common::secs;
 
@@ -77,6 +78,44 @@ fn a_reader_hears_whether_a_channel_that_ends_was_told_to_its_end() {
         }
         Ok(())
     });
+}
+
+#[test]
+fn a_reader_hears_the_end_of_a_channel_that_never_let_it_read() {
+    for is_cut_off in [false, true] {
+        let mut all = Machines::new(&["", ""]);
+        let (reader, publisher) = (all.node(0), all.node(1));
+        let plant = all.on(1, async move {
+            if !is_cut_off {
+                publisher.guard("plant/1", Guard::new([Right::Read])).await.unwrap();
+            }
+            publisher.channel("plant/1").open().await.unwrap()
+        });
+        all.run_for(secs(5));
+        all.world.partition(&[0], &[1], is_cut_off);
+        let (mut items, _own) = all.on(0, async move {
+            // So `subscribe` does not wait for the other one.
+            let own = reader.channel("plant/0").open().await.unwrap();
+            while reader.channels_of(id(0)).is_empty() {
+                rt::sleep(secs(1) / 100).await;
+            }
+            (reader.subscribe("plant/*").await.unwrap(), own)
+        });
+        all.run_for(secs(1));
+        all.on(1, async move { plant.publish("plant/1", &1).unwrap() });
+        all.run_for(secs(1));
+        all.world.partition(&[0], &[1], false);
+        let heard = all.on(0, async move {
+            let mut heard = Vec::new();
+            while let Ok(Some(item)) = rt::timeout(secs(30), items.next()).await {
+                heard.push(item);
+            }
+            heard
+        });
+        let left = Item::Left { publisher: id(1), channel: "plant/1".into(), complete: false };
+        assert_eq!(heard.last(), Some(&left), "cut off: {is_cut_off}, {heard:?}");
+        assert_eq!(heard.iter().filter(|item| **item == left).count(), 1, "{heard:?}");
+    }
 }
 
 #[test]

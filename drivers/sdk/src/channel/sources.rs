@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use async_channel::Sender;
 use futures_core::Stream;
-use futures_util::stream::{BoxStream, SelectAll, unfold};
+use futures_util::stream::{BoxStream, SelectAll, iter, unfold};
 use net_proto::authority::covers;
 use net_proto::bus::Position;
 use net_proto::bus::mesh::FOR_GUEST;
@@ -41,6 +41,8 @@ struct Followed {
     news: Sender<()>,
     /// Whether it lets this node read; `None`: it has not said yet.
     lets: Option<Result<()>>,
+    /// The last that was told of it is `Left`.
+    has_left: bool,
     unread: Arc<Unread>,
     progress: Progress,
 }
@@ -248,9 +250,22 @@ impl Sources {
         }
         let next = Pin::new(&mut self.followers).poll_next(&mut Context::from_waker(&self.bell.1));
         // Or there is nobody to read.
-        let Poll::Ready(Some((key, told))) = next else { return Poll::Pending };
+        let Poll::Ready(Some((key, mut told))) = next else { return Poll::Pending };
+        if told.is_none() && self.was_missed(&key) {
+            self.followers.push(Box::pin(iter([(key.clone(), None)])));
+            told = Some(Told::Left(false));
+        }
         self.note(&key, told.as_ref());
         Poll::Ready(Some((key, told)))
+    }
+
+    /// Whether the program has yet to hear that a channel went without letting this node read. Not of one that went without a word before
+    /// the subscription stood: nothing was promised of it.
+    fn was_missed(&self, key: &Key) -> bool {
+        let stands = self.stood.get().is_some();
+        self.followed
+            .get(key)
+            .is_some_and(|it| it.lets.as_ref().map_or(stands && !it.has_left, Result::is_err))
     }
 
     fn note(&mut self, key: &Key, told: Option<&Told>) {
@@ -267,6 +282,7 @@ impl Sources {
             return;
         };
         let Some(followed) = self.followed.get_mut(key) else { return };
+        followed.has_left = matches!(told, Told::Left(_));
         match told {
             Told::Lent(_) => {}
             Told::Part(_, stands) => followed.progress.stands = *stands,
@@ -312,8 +328,9 @@ impl Sources {
             let begins = (self.start, self.slack, progress.stands);
             let (tells, news) = async_channel::bounded(1);
             let unread = self.backlog.unread(&key).unwrap_or_default();
-            self.followed
-                .insert(key.clone(), Followed { news: tells, lets: None, unread: unread.clone(), progress });
+            let followed =
+                Followed { news: tells, lets: None, has_left: false, unread: unread.clone(), progress };
+            self.followed.insert(key.clone(), followed);
             if is_replicated {
                 // Gateways get no other question than that of the subscription.
                 let watch = self.mesh.watch_with(offers::publishers(), || Want::Channels(self.names.clone()));

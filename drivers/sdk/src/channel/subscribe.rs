@@ -145,7 +145,8 @@ pub enum Item {
         /// A name, or a pattern that covers names which are wanted.
         channel: Arc<str>,
     },
-    /// Its publisher closed it, lost the right to publish there, or is gone. If it comes back, reading resumes.
+    /// Its publisher closed it, lost the right to publish there, or is gone. If it comes back, reading resumes. This comes without an
+    /// [`Item::Joined`], too, for a channel that was found and went before it let this node read.
     Left {
         /// Who published there.
         publisher: EntityId,
@@ -153,7 +154,7 @@ pub enum Item {
         channel: Arc<str>,
         /// `true`: its publisher closed it, and each event came before this, or its [`Item::Lost`] did. `false`: **there may be events behind
         /// the last one that came**, and nobody can say how many. Its publisher died or was cut off, lost the right, or its node ended with the
-        /// channel open; the channel is lossy, or in a replicated log; or it is durable, and the rest comes when it is opened again.
+        /// channel open; this node was not admitted; the channel is lossy, or in a replicated log; or it is durable, and the rest comes when it is opened again.
         complete: bool,
     },
     /// Its publisher has not answered for 10 s, although the mesh knows it. It is asked again until it does; what it published

@@ -178,6 +178,13 @@ impl RollCall {
         }
     }
 
+    /// Whether an item only says that a source went which has not come. That is left to [`Self::absent`], which knows what was put off.
+    pub(super) fn will_tell(&self, had: &Cursors, part: &str, item: &Item) -> bool {
+        let Item::Left { publisher, channel, complete: false } = item else { return false };
+        let source = Source { by: *publisher, name: String::from(&**channel), part: part.into() };
+        had.is_open(&source) && !self.present.contains(&source)
+    }
+
     /// Those that have not come, for a daemon that reads these names by now.
     pub(super) fn absent(&self, had: &Cursors, reads: &[&str]) -> Vec<News> {
         let overlap = |one: &str, other: &str| covers(one, other) || covers(other, one);
@@ -235,6 +242,15 @@ mod tests {
         }
         let news = roll.absent(&had, &["plant"]);
         news.iter().filter(|news| matches!(news.what, Some(Event::Left { .. }))).count()
+    }
+
+    #[test]
+    fn a_source_that_goes_before_it_has_come_is_left_to_the_roll_call() {
+        let (mut roll, had) = (RollCall::new(&in_life(1)), in_life(1));
+        let left = Item::Left { publisher: BY, channel: "plant".into(), complete: false };
+        assert!(roll.will_tell(&had, "plant", &left) && !roll.will_tell(&had, "*", &left));
+        roll.hear(&had, "plant", &Item::Joined { publisher: BY, channel: "plant".into() }, None);
+        assert!(!roll.will_tell(&had, "plant", &left));
     }
 
     #[test]

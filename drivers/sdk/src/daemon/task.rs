@@ -650,7 +650,11 @@ impl<D: Daemon> Task<D> {
             self.note_refusal();
         }
         if let Some(roll) = &mut self.roll {
-            roll.hear(self.shared.state().cell.cursors(), part, &item, source.life());
+            let state = self.shared.state();
+            roll.hear(state.cell.cursors(), part, &item, source.life());
+            if roll.will_tell(state.cell.cursors(), part, &item) {
+                return Ok(());
+            }
         }
         let wall = self.shared.runtime.wall().unix;
         let news = News::of(self.shared.state().cell.cursors(), part, (item, source), wall);
