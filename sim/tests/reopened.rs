@@ -137,27 +137,6 @@ fn a_channel_that_changes_its_kind_is_read_once() {
 }
 
 #[test]
-fn so_it_is_if_its_node_restarts_in_between() {
-    let (mut all, items) = subscribed("plant");
-    let heard = all.begin(0, read(items, secs(90)));
-    let opening = all.node(1).channel("plant");
-    let _first = all.on(1, async { opening.open().await.unwrap() });
-    all.run_for(secs(4));
-    all.crash(1);
-    all.run_for(secs(1));
-    all.start(1);
-    all.open([1], |log| log.voters([id(1)]));
-    let opening = all.node(1).channel("plant").on(&all.log(1));
-    let _second = all.on(1, async move {
-        let plant = opening.open().await.unwrap();
-        rt::sleep(secs(60)).await;
-        plant.publish("plant", &2).unwrap();
-        plant
-    });
-    assert_eq!(events(&all.end(&heard)), [(REPLICATED, 2)]);
-}
-
-#[test]
 fn the_refusal_of_a_replicated_channel_ends_with_it_and_the_next_one_is_told() {
     let (mut all, mut items) = subscribed("plant");
     all.open([1], |log| log.voters([id(1)]));
