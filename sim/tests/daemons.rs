@@ -1,14 +1,16 @@
-//! A daemon on a machine that loses its power again and again, while another one publishes and listens.
+//! Daemons that stay on one machine: when it loses its power again and again, what they cost, and what their host counts.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use net_sdk::channel::{Cursor, Item};
-use net_sdk::daemon::{Cx, Daemon, Event};
+use net_sdk::daemon::{Cx, Daemon, Event, Hosted};
 use net_sdk::{Invite, Mesh, rt};
+use net_sim::plan::DiskFault;
 use net_sim::{Sim, World, check, ensure};
 use serde::{Deserialize, Serialize};
 
+use crate::common::machines::{Machines, id};
 use crate::common::secs;
 
 /// Numbers that are published.
@@ -100,4 +102,97 @@ fn a_daemon_counts_each_event_once_whatever_its_machine_does() {
         let heard = heard.lock().unwrap();
         ensure(&world, *heard == whole, || format!("{} totals, not {GOAL} in a row", heard.len()))
     });
+}
+
+/// Adds what it is told, and answers calls with the sum. It panics at 0.
+#[derive(Default, Serialize, Deserialize)]
+struct Sum(u64);
+
+impl Daemon for Sum {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        if matches!(event, Event::Called { .. }) {
+            return cx.answer(&self.0);
+        }
+        let more = event.json::<u64>().expect("a number");
+        assert!(more > 0, "as planned");
+        self.0 += more;
+    }
+}
+
+/// So many of them on machine 0, `sum/0` first. Each has dealt with one event.
+fn sums(all: &mut Machines, count: usize, is_durable: bool) -> Vec<Hosted> {
+    let mesh = all.node(0);
+    all.on(0, async move {
+        let mut sums = Vec::new();
+        for number in 0..count {
+            let sum = mesh.host::<Sum>(format!("sum/{number}")).serves();
+            let sum = if is_durable { sum.durable() } else { sum }.spawn().await.unwrap();
+            sum.tell(&1).await.unwrap();
+            assert_eq!(mesh.call::<u64>(sum.name(), &()).await, Ok(1));
+            sums.push(sum);
+        }
+        sums
+    })
+}
+
+#[test]
+fn idle_daemons_are_never_woken() {
+    let polls = [(1, false), (100, false), (1, true), (100, true)].map(|(count, is_durable)| {
+        let mut all = Machines::new(&[""]);
+        let _sums = sums(&mut all, count, is_durable);
+        all.run_for(secs(120));
+        let before = all.world.stats().polls;
+        assert!(before > 0, "polls are counted");
+        all.run_for(secs(600));
+        all.world.stats().polls - before
+    });
+    assert!(polls[1] <= polls[0] && polls[3] <= polls[2], "polls in ten minutes: {polls:?}");
+}
+
+#[test]
+fn durable_daemons_share_their_syncs() {
+    let [one, many] = [1, 64].map(|count| {
+        let mut all = Machines::new(&[""]);
+        let sums = sums(&mut all, count, true);
+        all.run_for(secs(10));
+        all.world.disk(0, "node/net-daemons").worsen(0, &DiskFault::Slow(millis(100)));
+        let mesh = all.node(0);
+        all.on(0, async move {
+            let begin = rt::now();
+            let tell = |sum: &Hosted| {
+                let (mesh, sum) = (mesh.clone(), sum.clone());
+                rt::spawn(async move {
+                    sum.tell(&1).await.unwrap();
+                    mesh.call::<u64>(sum.name(), &()).await
+                })
+            };
+            for answer in sums.iter().map(tell).collect::<Vec<_>>() {
+                assert_eq!(answer.await.unwrap(), Ok(2));
+            }
+            rt::now().since(begin)
+        })
+    });
+    assert!(one >= millis(100) && many < 4 * one, "one is committed in {one:?}, and 64 in {many:?}");
+}
+
+#[test]
+fn a_host_counts_events_steps_and_errors() {
+    let mut all = Machines::new(&[""; 2]);
+    let sum = sums(&mut all, 1, false).remove(0);
+    let counted = |all: &mut Machines| {
+        all.run_for(secs(2));
+        let mesh = all.node(1);
+        let about = all.on(1, async move { mesh.daemons_of(id(0)).await.unwrap() }).remove(0);
+        (about.events, about.steps, about.errors)
+    };
+    let tell = |all: &mut Machines, number: u64| {
+        let sum = sum.clone();
+        all.on(0, async move { sum.tell(&number).await.unwrap() });
+    };
+    let (events, steps, errors) = counted(&mut all);
+    assert!(events == 2 && (1..=2).contains(&steps) && errors == 0, "{events}, {steps}, {errors}");
+    tell(&mut all, 5);
+    assert_eq!(counted(&mut all), (3, steps + 1, 0));
+    tell(&mut all, 0);
+    assert_eq!(counted(&mut all), (3, steps + 1, 3), "it has failed three times");
 }
