@@ -44,6 +44,7 @@ fn an_operator_moves_the_lead_changes_the_voters_and_recovers_the_log() {
     let status = log(&["elect", "orders", "two"], 0);
     assert_eq!((&status["leader"], &member(&status, "one")["role"]), (&second["id"], &json!("voter")));
     assert!(member(&status, "two")["lag_seconds"].is_number(), "{status}");
+    assert!(member(&status, "two")["lag_records"].is_u64() && status["term"].as_u64() > Some(0), "{status}");
     assert!(member(&status, "two")["aside"].is_u64(), "{status}");
     log(&["recover", "orders", "--from", "one"], 4);
     let status = log(&["members", "orders", "one", "two"], 0);
