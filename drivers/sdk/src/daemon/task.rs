@@ -98,8 +98,8 @@ pub(super) struct Task<D: Daemon> {
     pub(super) is_paused: bool,
     /// It is somebody else's, and gets nothing there that its publishers guard by themselves, unless its host lends that.
     pub(super) is_guest: bool,
-    /// It is durable or has a standby, and this run of the node's program has not said its terms.
-    pub(super) is_unsaid: bool,
+    /// This run of the node's program has said its terms, so they are as new as its code.
+    pub(super) is_said: bool,
     /// Its lines say that it takes no more sources.
     is_crowded: bool,
     /// Where it says something.
@@ -141,7 +141,7 @@ impl<D: Daemon> Task<D> {
             roll: None,
             is_paused: false,
             is_guest: false,
-            is_unsaid: false,
+            is_said: false,
             is_crowded: false,
             channels: Vec::new(),
             served: None,
@@ -423,7 +423,9 @@ impl<D: Daemon> Task<D> {
         let can_wait = state.cell.waiting().nth(at).is_some_and(|it| {
             !matches!(it.from, Origin::Told(_)) && !matches!(it.what, Some(Event::Called { .. }))
         });
-        can_wait && (self.is_unsaid || (self.store.is_some() && state.title.get().terms.patron().is_some()))
+        let is_durable = self.store.is_some() || self.pen.is_some();
+        let has_moved = self.store.is_some() && state.title.get().terms.patron().is_some();
+        can_wait && is_durable && (has_moved || !self.is_said)
     }
 
     /// Nothing of the step counts, and no event is blamed: but for what the daemon was told, all wait until it is spawned again, or moves.

@@ -54,7 +54,7 @@ pub(super) fn start<D: Daemon>(mesh: &Mesh, claim: Claim, plan: Plan) -> Hosted 
     let hosted = Hosted { handle: Arc::new(handle) };
     mesh.inner.daemons.enter(&hosted);
     let mut task = Task::new(mesh.clone(), shared, life, store);
-    task.is_unsaid = !is_said && task.store.is_some();
+    task.is_said = is_said;
     let seat = Box::new(Seat::<D> {
         task,
         handover: Lazy::from(Handover::new(memory, stored)),

@@ -284,8 +284,8 @@ async fn reign<D: Daemon>(
     let mut task = Task::<D>::new(mesh.clone(), shared.clone(), claim.life.clone(), None);
     task.write_with(pen, terms);
     // Also with terms that this node has signed: who brought them back has chosen the other members, and they get all that it reads.
-    task.is_unsaid = member.said(terms.digest()).is_none();
-    task.is_guest = member.is_recruit || task.is_unsaid;
+    task.is_said = member.said(terms.digest()).is_some();
+    task.is_guest = member.is_recruit || !task.is_said;
     task.subscribe(terms, &image).await?;
     shared.set_clock(&image, Some(heard.time_of(&image)));
     shared.state().cell = Cell::new(term, image);
