@@ -155,6 +155,13 @@ impl Kind {
         self.lent.iter().any(|lent| covers(lent, names))
     }
 
+    /// Whether a daemon would get its room now. It takes none.
+    pub(super) fn check_room(&self, id: DaemonId, terms: &Terms) -> Result<(), Refusal> {
+        let said = self.mesh.caps_of(self.mesh.id()).unwrap_or_default();
+        let mut room = self.guests().room.clone();
+        room.take(id, terms, said)
+    }
+
     /// Keeps room and seat for a daemon. What is answered counts it as on its way.
     pub(super) fn reserve(&self, seat: Hosted, terms: &Terms) -> Result<Arc<()>, Refusal> {
         let said = self.mesh.caps_of(self.mesh.id()).unwrap_or_default();

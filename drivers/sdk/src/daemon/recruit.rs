@@ -249,6 +249,9 @@ pub(super) async fn enlist(mesh: &Mesh, from: EntityId, posting: &Posting) -> Re
     let Joining { name, terms, .. } = &joining;
     let store = mesh.inner.hosts.open_store().await.ok_or(Refusal::NoDirectory)?;
     let json = serde_json::to_vec(&Posting::of(&joining)).map_err(|why| Refusal::Cannot(why.to_string()))?;
+    if mesh.inner.daemons.lingers(name) {
+        kind.check_room(id, terms)?;
+    }
     let claim = mesh.inner.daemons.claim(name, None).await.map_err(|_| Refusal::NameTaken)?;
     // One that does not run just now could never go on.
     if !store.titles(|it| it.chain.name() == name.as_str() && it.standing.owns()).is_empty() {

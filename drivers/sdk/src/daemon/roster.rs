@@ -137,6 +137,13 @@ impl Roster {
         }
     }
 
+    /// Whether a daemon that has moved away has this name: a claim for another one would close its channels.
+    pub(super) fn lingers(&self, name: &str) -> bool {
+        let earlier = self.lists().tenants.get(name).cloned();
+        let seat = earlier.filter(Tenant::is_wanted).and_then(|it| it.hosted());
+        seat.is_some_and(|seat| seat.handle.shared.state().is_away)
+    }
+
     /// Notes who has claimed a name.
     pub(super) fn enter(&self, hosted: &Hosted) {
         let is_durable = hosted.handle.shared.title().terms.is_durable;

@@ -10,6 +10,7 @@ use net_proto::handover::{
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::caps;
 
+use super::loan::Loan;
 use super::member::Member;
 use super::orders::{MAX_COMPARED, ORDERS, Order, Outcome};
 use super::plan::{Past, Plan};
@@ -153,6 +154,21 @@ async fn seat_for(mesh: &Mesh, from: EntityId, offer: &Offer) -> Result<Hosted, 
     let (Offer { chain, terms, .. }, roster) = (offer, &mesh.inner.daemons);
     let kind = roster.kind(&terms.kind).ok_or(Refusal::NoKind)?;
     kind.allows(from, offer).await?;
+    if terms.is_durable
+        && let Some(store) = mesh.inner.hosts.open_store().await
+        && title(mesh, chain.id()).await.is_none()
+    {
+        let of_kind = |it: &Title| it.terms.kind == terms.kind && it.chain.creator() != mesh.id();
+        let own = store.burden(|it| of_kind(it) && it.chain.creator() == chain.creator());
+        if own >= kind.remembers || store.burden(of_kind) / 4 >= kind.remembers {
+            return Err(Refusal::NoRoom("titles".into()));
+        }
+    }
+    // The seat asks both again, but by then the channels of the one that has left are closed.
+    if roster.lingers(chain.name()) {
+        Loan::grants(mesh, chain.name(), terms).await.map_err(|why| Refusal::Cannot(why.to_string()))?;
+        kind.check_room(chain.id(), terms)?;
+    }
     let claim = match roster.claim(chain.name(), Some(chain.id())).await {
         Ok(claim) => claim,
         Err(Some(same)) if same.id() == chain.id() => return Ok(same),
@@ -174,13 +190,6 @@ async fn seat_for(mesh: &Mesh, from: EntityId, offer: &Offer) -> Result<Hosted, 
         ),
     };
     let store = store.filter(|_| terms.is_durable);
-    if let (Past::Offered, Some(store)) = (&past, &store) {
-        let of_kind = |it: &Title| it.terms.kind == terms.kind && it.chain.creator() != mesh.id();
-        let own = store.burden(|it| of_kind(it) && it.chain.creator() == chain.creator());
-        if own >= kind.remembers || store.burden(of_kind) / 4 >= kind.remembers {
-            return Err(Refusal::NoRoom("titles".into()));
-        }
-    }
     Ok((kind.start)(mesh, claim, Plan { title, past, store, is_passing: false, is_said: false }))
 }
 

@@ -1,0 +1,84 @@
+//! What a daemon has published stays there for subscribers, and none gets it twice.
+
+use std::sync::{Arc, Mutex};
+
+use net_sdk::channel::{Cursor, Item};
+use net_sdk::daemon::{Cx, Daemon, Event, Spawning};
+use net_sdk::rt;
+use serde::{Deserialize, Serialize};
+
+use crate::common::machines::{Machines, id};
+use crate::common::secs;
+
+/// Publishes the numbers that it is told.
+#[derive(Default, Serialize, Deserialize)]
+struct Says;
+
+impl Daemon for Says {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        if let Ok(number) = event.json::<u64>() {
+            cx.emit("said", &number);
+        }
+    }
+}
+
+fn like(all: &Machines, at: u32) -> Spawning<Says> {
+    all.node(at).host::<Says>("says")
+}
+
+/// What a subscriber on this machine gets, from the oldest event on. `None` is a loss.
+fn listen(all: &mut Machines, at: u32) -> Arc<Mutex<Vec<Option<u64>>>> {
+    let heard = Arc::<Mutex<Vec<Option<u64>>>>::default();
+    let (put, subscribing) = (heard.clone(), all.node(at).subscribe("said").after(Cursor::default()));
+    all.begin(at, async move {
+        let mut said = subscribing.await.unwrap();
+        while let Some(item) = said.next().await {
+            match item {
+                Item::Event(event) => put.lock().unwrap().push(Some(event.json().unwrap())),
+                Item::Lost { .. } => put.lock().unwrap().push(None),
+                _ => {}
+            }
+        }
+    });
+    heard
+}
+
+/// A daemon has left machine 1, which has no room for the one of the same name that `comes`.
+fn a_late_subscriber_reads_what_was_said(comes: impl FnOnce(&mut Machines)) {
+    let mut all = Machines::new(&[""; 3]);
+    let _hosts = [(1, 0), (2, 1)].map(|(at, room)| {
+        let hosting = all.node(at).hosts::<Says>().room(room);
+        all.on(at, async { hosting.await.unwrap() })
+    });
+    all.run_for(secs(2));
+    let it = like(&all, 1).publishes("said").durable();
+    let _own = all.on(1, async {
+        let own = it.spawn().await.unwrap();
+        own.tell(&7).await.unwrap();
+        own.move_to(id(2)).await.unwrap();
+        own
+    });
+    all.run_for(secs(8));
+    comes(&mut all);
+    all.run_for(secs(3));
+    let heard = listen(&mut all, 0);
+    all.run_for(secs(20));
+    assert_eq!(*heard.lock().unwrap(), [Some(7)]);
+}
+
+#[test]
+fn an_offer_that_is_refused_does_not_close_the_channels_of_a_daemon_that_has_left() {
+    a_late_subscriber_reads_what_was_said(|all| {
+        let other = like(all, 0);
+        assert!(all.on(0, async { other.spawn().await.unwrap().move_to(id(1)).await }).is_err());
+    });
+}
+
+#[test]
+fn a_host_that_cannot_be_recruited_does_not_close_them_either() {
+    a_late_subscriber_reads_what_was_said(|all| {
+        // Named voters are asked whatever room they announce.
+        let other = like(all, 0).standby(3).voters([0, 1, 2].map(id));
+        assert!(all.on(0, async { rt::timeout(secs(10), other.spawn()).await.is_err() }));
+    });
+}
