@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use net_sdk::channel::{Cursor, Item};
-use net_sdk::daemon::{Cx, Daemon, Event, Spawning};
+use net_sdk::daemon::{Cx, Daemon, Event, Spawning, Standby};
 use net_sdk::rt;
 use serde::{Deserialize, Serialize};
 
@@ -81,4 +81,39 @@ fn a_host_that_cannot_be_recruited_does_not_close_them_either() {
         let other = like(all, 0).standby(3).voters([0, 1, 2].map(id));
         assert!(all.on(0, async { rt::timeout(secs(10), other.spawn()).await.is_err() }));
     });
+}
+
+fn members<const N: usize>(all: &mut Machines, hosts: [u32; N]) -> [Standby; N] {
+    let begun = hosts.map(|at| {
+        let it = like(all, at).publishes("said").standby(3);
+        all.begin(at, async { it.spawn().await.unwrap() })
+    });
+    begun.map(|later| all.end(&later))
+}
+
+fn tell(all: &mut Machines, member: &Standby, number: u64) {
+    let member = member.clone();
+    all.on(0, async move { member.tell(&number).await.unwrap() });
+    all.run_for(secs(20));
+}
+
+#[test]
+fn a_standby_that_is_recovered_publishes_nothing_again() {
+    let mut all = Machines::new(&[""; 5]);
+    let [first, _second, _third] = members(&mut all, [0, 1, 2]);
+    let heard = listen(&mut all, 3);
+    tell(&mut all, &first, 1);
+    [1, 2].into_iter().for_each(|at| all.crash(at));
+    all.run_for(secs(20));
+    let mesh = all.node(0);
+    all.on(0, async move {
+        first.stop().await.unwrap();
+        mesh.log("says").recover().await.unwrap().close().await;
+    });
+    let [again] = members(&mut all, [0]);
+    tell(&mut all, &again, 2);
+    // A member that comes later makes the channel begin no second time.
+    let _new = members(&mut all, [4]);
+    tell(&mut all, &again, 3);
+    assert_eq!(*heard.lock().unwrap(), [Some(1), None, Some(2), Some(3)]);
 }

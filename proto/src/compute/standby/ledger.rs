@@ -123,6 +123,8 @@ pub struct Ledger {
     sequence: u64,
     /// All that any terms have had: one that comes back goes on with its numbers.
     channels: Vec<Channel>,
+    /// The number of the log under which those are served.
+    log: Option<u64>,
 }
 
 fn size(answer: &Answer) -> usize {
@@ -142,6 +144,8 @@ impl Ledger {
                 self.replaced.retain(|other| *other != digest);
             }
             Record::Revives { .. } => return Err(Refused::Replaced),
+            Record::Number { from, to } if from == self.log => self.renumber(to),
+            Record::Number { .. } => {}
             Record::Leaves { node } if self.stays(&node) => self.leaving.push(node),
             Record::Leaves { .. } => {}
             Record::Stop => self.phase = Phase::Stopped,
@@ -257,6 +261,11 @@ impl Ledger {
         self.sequence
     }
 
+    /// The number of the log under which its outputs are served, by the last [`Record::Number`] that counted.
+    pub const fn log(&self) -> Option<u64> {
+        self.log
+    }
+
     /// What is kept of a channel behind its first `had` events, each run with the number that its first event has there.
     pub fn outputs(&self, names: &str, had: u64, producer: ProducerId) -> Vec<(u64, Run)> {
         let channel = self.channels.iter().find(|channel| channel.names == names);
@@ -346,6 +355,14 @@ impl Ledger {
         self.drafts.push_front(draft);
         self.drafts.truncate(PATRONS);
         Ok(())
+    }
+
+    fn renumber(&mut self, log: u64) {
+        if self.log.replace(log).is_some_and(|last| last != log) {
+            for channel in &mut self.channels {
+                *channel = Channel::new(mem::take(&mut channel.names));
+            }
+        }
     }
 
     fn take(&mut self, position: u64, input: Input) -> Result<(), Refused> {

@@ -35,7 +35,7 @@ impl Said {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Channel {
     pub names: String,
-    /// How many events it has ever had.
+    /// How many events it has had since the log was founded, or recovered.
     count: u64,
     /// The newest of them,
     kept: VecDeque<Said>,

@@ -82,6 +82,14 @@ pub enum Record {
         /// and the [edition](super::Ledger::edition) of which that was found. Behind a later one this changes nothing.
         edition: u64,
     },
+    /// The log has a number that the ledger does not know. After a recovery the channels begin anew: positions have another major part
+    /// then, so subscribers would take the outputs that are kept for new ones.
+    Number {
+        /// The one that the ledger [had](super::Ledger::log). If it has another one by now, this changes nothing.
+        from: Option<u64>,
+        /// The present one.
+        to: u64,
+    },
 }
 
 /// Terms that a member proposes. The ledger believes what is said of them here: each member checks the title before it goes by that.

@@ -273,6 +273,24 @@ fn inputs_and_outputs_have_their_bounds() {
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
+fn channels_begin_anew_once_for_each_new_number_of_the_log() {
+    let (mut log, mut scribe) = Log::led();
+    let mut sequence = 0;
+    let mut kept_behind = |from, to| {
+        assert_eq!(log.add(Record::Number { from, to }), Ok(()));
+        sequence += 1;
+        let outbox = [Output { sequence, to: "total".into(), body: Bytes::new() }].into();
+        log.commit(&mut scribe, Image { sequence, outbox, ..Image::default() });
+        let runs = log.0.outputs("total", 0, ProducerId(7));
+        assert_eq!(runs[0].0, 1);
+        runs.iter().map(|(_, run)| u64::from(run.len())).sum::<u64>()
+    };
+    assert_eq!([kept_behind(None, 4), kept_behind(None, 4)], [1, 2]);
+    assert_eq!([kept_behind(Some(4), 8), kept_behind(Some(4), 8)], [1, 2]);
+    assert_eq!(kept_behind(None, 4), 3, "that one comes late");
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
 fn only_chunks_that_changed_are_written_and_an_image_counts_with_all_of_them() {
     let (mut log, mut scribe) = Log::led();
     let mut state = vec![0; 3 << 20];

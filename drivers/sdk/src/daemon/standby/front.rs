@@ -7,6 +7,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use net_proto::bus::ProducerId;
 use net_proto::handover::Terms;
+use net_proto::standby::Record;
 
 use crate::channel::{ChannelError, Why};
 use crate::daemon::book::of_log;
@@ -115,6 +116,7 @@ impl Feed {
             why.map_or(ChannelError::Shutdown, |why| ChannelError::Open { name: names.into(), why })
         };
         let hosting = mesh.channel(names).hosting().await?;
+        note_number(member).await?;
         let outlet = log.outlet(mesh, names, hosting).await.map_err(|why| match why {
             Some(Why::Exists) => taken(member, names),
             why => refused(why).into(),
@@ -131,6 +133,17 @@ impl Feed {
         let Self { names, outlet, had } = self;
         let ended = rt::first(follow(member, names, outlet, had), outlet.watch()).await;
         ended.unwrap_or_else(|watched| watched.map_err(of_log))
+    }
+}
+
+/// `Ok`: the ledger knows the number that the log has now, and keeps no output that was served under another one.
+async fn note_number(member: &Member) -> Result<()> {
+    loop {
+        let from = member.book.read().await?.log();
+        let Some(to) = member.log.status().log.filter(|to| Some(*to) != from) else { return Ok(()) };
+        if let Some(why) = member.book.enter(&Record::Number { from, to }).await? {
+            return Err(DaemonError::State { name: member.name.clone(), why });
+        }
     }
 }
 
