@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use net_sdk::daemon::{Cx, Daemon, Event, Host, Hosted, Spawning};
+use net_sdk::daemon::{Cx, Daemon, Event, Host, Hosted, Spawning, Standby};
 use net_sdk::{Channel, rt};
 use net_sim::plan::DiskFault;
 use serde::{Deserialize, Serialize};
@@ -248,4 +248,72 @@ fn a_node_that_shuts_down_takes_no_daemon_whose_channels_it_keeps() {
     all.run_for(secs(2));
     let notes = all.on(0, async move { daemon.call::<Notes>(&()).await });
     assert!(moved.is_err() && notes.is_ok(), "the move: {moved:?}; a call: {notes:?}");
+}
+
+fn member(all: &Machines, at: u32) -> Spawning<Notes> {
+    all.node(at).host::<Notes>("notes").serves().reads("plant/*")
+}
+
+/// Machine 0 publishes, and has spawned the daemon with a standby. 1 and 2 are recruits, and 1 leads.
+fn standby() -> (Machines, Standby, [Host; 2]) {
+    let mut all = Machines::new(&[""; 3]);
+    let hosts = [1, 2].map(|at| {
+        let hosting = all.node(at).hosts::<Notes>();
+        all.on(at, async { hosting.await.unwrap() })
+    });
+    let it = member(&all, 0).standby(3);
+    let first = all.on(0, async {
+        let it = it.spawn().await.unwrap();
+        it.move_to(id(1)).await.unwrap();
+        it
+    });
+    all.run_for(secs(2));
+    (all, first, hosts)
+}
+
+/// Spawns it with the name `more`, perhaps behind a stop. What it has noted when all sources have had their time to come.
+fn renew(all: &mut Machines, first: &Standby, stops: bool) -> Notes {
+    if stops {
+        let daemon = all.node(0).daemon(first.id());
+        all.on(0, async move { daemon.stop().await.unwrap() });
+    }
+    let it = member(all, 2).publishes("more").standby(3);
+    let second = all.on(2, async { it.spawn().await.unwrap() });
+    all.run_for(secs(30));
+    all.on(2, async move { second.call(&()).await.unwrap() })
+}
+
+#[test]
+fn a_held_standby_that_gets_new_settings_or_is_stopped_hears_what_it_has_lost() {
+    for stops in [false, true] {
+        let (mut all, first, _hosts) = standby();
+        brief(&mut all, "plant/known", 1);
+        let _stays = flushed(&mut all, "plant/stays", HOLDS, 1);
+        brief(&mut all, "plant/known", 1);
+        brief(&mut all, "plant/new", 1);
+        brief(&mut all, "plant/empty", 0);
+        let mut notes = renew(&mut all, &first, stops);
+        notes.lost.sort_unstable();
+        assert_eq!(notes.got, 2, "it is stopped: {stops}");
+        assert_eq!(notes.lost, ["plant/known", "plant/new"], "it is stopped: {stops}");
+    }
+}
+
+#[test]
+fn a_busy_standby_that_gets_new_settings_or_is_stopped_hears_what_it_has_lost() {
+    for stops in [false, true] {
+        let (mut all, first, _hosts) = standby();
+        let channel = flushed(&mut all, "plant/many", 1, 0);
+        // It deals with a few thousand events for each commit.
+        for at in 0..3 {
+            all.world.disk(at, "node/net-logs/notes").worsen(0, &DiskFault::Slow(100 * MS));
+        }
+        all.on(0, async move {
+            channel.publish_many("plant/many", vec![1; MANY]).unwrap();
+            channel.flush().await.unwrap();
+        });
+        let notes = renew(&mut all, &first, stops);
+        assert!(notes.got < MANY as u64, "it was not busy");
+        assert_eq!(notes.lost, ["plant/many"], "it is stopped: {stops}; {notes:?}");
+    }
 }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use net_proto::daemon::Image;
+use net_proto::bus::Position;
+use net_proto::daemon::{Image, Source};
 use net_proto::identity::EntityId;
 use net_proto::standby::{Chunks, Ledger, Record, Scribe};
 use net_shell::runtime::Runtime;
@@ -157,6 +158,16 @@ impl Pen {
             drop(self.book.submit(part).await?);
         }
         self.write(commit).await
+    }
+
+    /// Tells whoever takes over next of the sources whose events wait here. The log has that before any later record of this node.
+    pub(super) fn put_off(&self, waiting: Vec<(Source, Position)>) {
+        // It waits for nothing: a leader whose log takes no record has to give way all the same.
+        if let Some(record) = self.scribe.put_off(waiting)
+            && let Err(why) = self.book.ledger.append(&record)
+        {
+            tracing::warn!(daemon = %self.book.name, %why, "a daemon may not hear of events that waited for it");
+        }
     }
 
     async fn write(&self, record: &Record) -> Result<()> {

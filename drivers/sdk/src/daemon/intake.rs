@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use net_proto::authority::covers;
 use net_proto::bus::Position;
-use net_proto::daemon::{Cell, Change, Cursors, Image, Origin, Source};
+use net_proto::daemon::{Cell, Change, Cursors, Origin, Source};
 use net_proto::identity::EntityId;
 
 use super::Event;
@@ -103,9 +103,9 @@ impl News {
     }
 }
 
-/// The image with which a daemon leaves this host, or ends: it notes the sources of which something waits, in the cell or as
-/// [`Subscription::waiting`] says. Their publishers may have flushed that, and closed their channels. `None`: nothing waits.
-pub(super) fn put_off(cell: &Cell<Event>, unread: &[(Source, Position, bool)]) -> Option<Image> {
+/// The sources of which something waits, in the cell or as [`Subscription::waiting`] says, each with the first position of that, if it
+/// has one. Their publishers may have flushed it, and closed their channels.
+pub(super) fn waiting(cell: &Cell<Event>, unread: &[(Source, Position, bool)]) -> Vec<(Source, Position)> {
     let taken = cell.waiting().filter_map(|event| match &event.from {
         Origin::Source(source, at) => Some((source, *at, event.what.is_some())),
         _ => None,
@@ -116,14 +116,14 @@ pub(super) fn put_off(cell: &Cell<Event>, unread: &[(Source, Position, bool)]) -
     let all: Vec<_> = taken.chain(unread).collect();
     let behind: BTreeSet<_> =
         all.iter().filter(|(.., is_news)| *is_news).map(|(source, ..)| *source).collect();
-    if behind.is_empty() {
-        return None;
-    }
-    let mut image = Image::clone(cell.image());
+    let mut firsts = BTreeMap::<&Source, Position>::new();
     for (source, at, _) in all.into_iter().filter(|(source, ..)| behind.contains(*source)) {
-        image.cursors.put_off(source, at);
+        let first = firsts.entry(source).or_insert(at);
+        if *first == Position::START {
+            *first = at;
+        }
     }
-    Some(image)
+    firsts.into_iter().map(|(source, at)| (source.clone(), at)).collect()
 }
 
 /// Finds the sources that went while the daemon was not reading: a new subscription knows nothing of them.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_core::Stream;
 use futures_util::FutureExt;
-use net_proto::bus::{MAX_EVENT, ProducerId};
+use net_proto::bus::{MAX_EVENT, Position, ProducerId};
 use net_proto::daemon::{Aside, Change, Effect, Image, Lazy, Origin, Output, Phase, Source};
 use net_proto::handover::{Terms, channel_of};
 use net_proto::storage::Ticket;
@@ -315,8 +315,29 @@ impl<D: Daemon> Task<D> {
         (self.value, self.pace) = (None, Lazy::default());
     }
 
-    /// See [`intake::put_off`]. Nothing changes here: a move may still fail.
+    /// The image with which the daemon leaves this host, or ends: it notes the sources of which something waits. `None`: nothing does.
+    /// Nothing changes here: a move may still fail.
     pub(super) fn put_off(&self) -> Option<Arc<Image>> {
+        let waiting = self.waiting();
+        if waiting.is_empty() {
+            return None;
+        }
+        let mut image = Image::clone(self.shared.state().cell.image());
+        for (source, at) in &waiting {
+            image.cursors.put_off(source, *at);
+        }
+        Some(Arc::new(image))
+    }
+
+    /// Ends the task of a daemon with a standby. Its log gets those sources without an image, which would not count any more.
+    pub(super) fn resign(self) {
+        if let Some(pen) = &self.pen {
+            pen.put_off(self.waiting());
+        }
+    }
+
+    /// See [`intake::waiting`].
+    fn waiting(&self) -> Vec<(Source, Position)> {
         let mut unread = Vec::new();
         for (part, subscription) in &self.sources {
             for ((by, name), at, is_news) in subscription.waiting() {
@@ -324,7 +345,7 @@ impl<D: Daemon> Task<D> {
             }
         }
         let state = self.shared.state();
-        intake::put_off(&state.cell, &unread).map(Arc::new)
+        intake::waiting(&state.cell, &unread)
     }
 
     /// Whether the cell is frozen, and its channels keep all that it said. Ask when there is no work.

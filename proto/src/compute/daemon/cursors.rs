@@ -4,6 +4,8 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use serde::{Deserialize, Serialize};
+
 use super::fields::{count, read_position, text, write_position};
 use crate::authority::covers;
 use crate::bus::Position;
@@ -17,7 +19,7 @@ pub const MAX_SOURCES: usize = 1024;
 pub const MAX_LIVES: usize = 8;
 
 /// What a daemon gets events from.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Source {
     /// The node that keeps them.
     pub by: EntityId,

@@ -11,9 +11,10 @@ use thiserror::Error;
 
 use super::outputs::Channel;
 use super::record::{Answer, Call, Draft, Input, Record, origin};
-use crate::bus::ProducerId;
+use crate::bus::mesh::MAX_NAME;
+use crate::bus::{Position, ProducerId};
 use crate::codec::{DecodeError, Wire};
-use crate::daemon::{Image, MAX_INBOX, MAX_STEP};
+use crate::daemon::{Image, MAX_INBOX, MAX_SOURCES, MAX_STEP, Source};
 use crate::handover::{channel_of, republished};
 use crate::identity::EntityId;
 use crate::log::Run;
@@ -106,7 +107,9 @@ pub struct Ledger {
     unreadable: Option<u8>,
     /// Its chunks, and those that wait for the next commit.
     chunks: BTreeMap<[u8; 32], Bytes>,
-    /// Answers that wait for it, by the position of their call.
+    /// The sources that were put off behind it, with their lives.
+    put_off: BTreeMap<Source, u64>,
+    /// Answers that wait for that commit, by the position of their call.
     staged: BTreeMap<u64, Answer>,
     /// Inputs that the last image does not have, by position,
     inbox: BTreeMap<u64, Input>,
@@ -167,6 +170,7 @@ impl Ledger {
                 self.hears(epoch)?;
                 self.commit(stamp, head, state)?;
             }
+            Record::PutOff { epoch, sources } => self.put_off(epoch, sources)?,
         }
         Ok(())
     }
@@ -321,6 +325,13 @@ impl Ledger {
         self.head.iter().chain(&self.state).copied().collect()
     }
 
+    /// Notes in the image with which a leader goes on which sources were put off.
+    pub(super) fn note_put_off(&self, image: &mut Image) {
+        for (source, life) in &self.put_off {
+            image.cursors.put_off(source, Position::new(*life, 0));
+        }
+    }
+
     fn join(&mut self, node: EntityId, zone: String, kind: String) -> Result<(), Refused> {
         let first = self.kind.get_or_insert_with(|| kind.clone());
         if *first != kind {
@@ -400,6 +411,21 @@ impl Ledger {
         if is_leader || planted!(OldHeard) { Ok(()) } else { Err(Refused::Deposed) }
     }
 
+    fn put_off(&mut self, epoch: u64, sources: Vec<(Source, u64)>) -> Result<(), Refused> {
+        // A later leader has read its image already.
+        if self.leader.is_none_or(|(last, _)| last != epoch) {
+            return Err(Refused::Deposed);
+        }
+        for (source, life) in sources {
+            // Inputs have no name, and wait here.
+            let is_channel = (1..=MAX_NAME).contains(&source.name.len()) && source.part.len() <= MAX_NAME;
+            if is_channel && self.put_off.len() < MAX_SOURCES {
+                self.put_off.entry(source).or_insert(life);
+            }
+        }
+        Ok(())
+    }
+
     fn commit(&mut self, stamp: u64, head: Vec<[u8; 32]>, state: Vec<[u8; 32]>) -> Result<(), Refused> {
         let image = self.joined(&head).map(|bytes| Image::decode_exact(&bytes));
         if let Some(Err(DecodeError::Version { found, .. })) = image {
@@ -409,6 +435,7 @@ impl Ledger {
         let is_whole = state.iter().all(|hash| self.chunks.contains_key(hash));
         let image = image.and_then(Result::ok).filter(|_| is_whole).ok_or(Refused::Torn)?;
         (self.head, self.state, self.time) = (head, state, image.time);
+        self.put_off.clear();
         let through = image.cursors.get(&origin(0).0).map_or(0, |at| at.minor);
         let rest = self.inbox.split_off(&through.saturating_add(1));
         for (position, input) in mem::replace(&mut self.inbox, rest) {

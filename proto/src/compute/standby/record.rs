@@ -90,6 +90,13 @@ pub enum Record {
         /// The present one.
         to: u64,
     },
+    /// A leader runs the daemon no longer, and events waited for it there. This counts also behind a stop or new terms, as no step does.
+    PutOff {
+        /// That of this leader.
+        epoch: u64,
+        /// Their sources, each with the life in which they begin: the major part of a position, or 0.
+        sources: Vec<(Source, u64)>,
+    },
 }
 
 /// Terms that a member proposes. The ledger believes what is said of them here: each member checks the title before it goes by that.

@@ -7,8 +7,9 @@ use bytes::Bytes;
 
 use super::ledger::Ledger;
 use super::record::{Answer, MAX_INPUT, Record, origin};
+use crate::bus::Position;
 use crate::codec::Wire;
-use crate::daemon::{CHUNK, Image};
+use crate::daemon::{CHUNK, Image, MAX_SOURCES, Source};
 use crate::exchange::cut;
 use crate::fold::shorten;
 use crate::identity::EntityId;
@@ -66,10 +67,18 @@ impl Scribe {
             image.cursors.remove(&origin(0).0);
             image
         });
+        ledger.note_put_off(&mut image);
         if planted!(LifeReused) {
             image.sequence = 0;
         }
         image
+    }
+
+    /// Its last record, if events of these channels wait, from these positions on. `None`: none do.
+    pub fn put_off(&self, waiting: Vec<(Source, Position)>) -> Option<Record> {
+        let channels = waiting.into_iter().filter(|(source, _)| !source.name.is_empty());
+        let sources: Vec<_> = channels.take(MAX_SOURCES).map(|(source, at)| (source, at.major)).collect();
+        (!sources.is_empty()).then_some(Record::PutOff { epoch: self.epoch, sources })
     }
 
     /// The records of a step, with its answers by the positions of their calls. It counts if the last one does.

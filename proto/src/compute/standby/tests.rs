@@ -291,6 +291,24 @@ fn channels_begin_anew_once_for_each_new_number_of_the_log() {
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
+fn what_a_leader_puts_off_counts_behind_a_stop_and_until_the_next_commit() {
+    let (mut log, first) = Log::led();
+    let source = |name: &str| Source { by: node(5), name: name.into(), part: "*".into() };
+    let put_off = |name| first.put_off(vec![(source(name), Position::new(3, 9))]).unwrap();
+    assert_eq!(first.put_off(vec![origin(1)]), None, "inputs wait in the ledger");
+    let mut second = Scribe::new(2);
+    for record in [Record::Stop, put_off("early"), Record::Start, second.lead(node(1))] {
+        assert_eq!(log.add(record), Ok(()));
+    }
+    assert_eq!(log.add(put_off("late")), Err(Refused::Deposed));
+    let cursors = second.resume(&log.0, &Image::default()).cursors;
+    assert!(cursors.is_put_off(&source("early")) && cursors.len() == 1);
+    assert_eq!(cursors.get(&source("early")), Some(&Position::new(3, 0)));
+    log.commit(&mut second, Image::default());
+    assert!(!second.resume(&log.0, &Image::default()).cursors.is_put_off(&source("early")));
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
 fn only_chunks_that_changed_are_written_and_an_image_counts_with_all_of_them() {
     let (mut log, mut scribe) = Log::led();
     let mut state = vec![0; 3 << 20];

@@ -70,8 +70,10 @@ async fn serve<D: Daemon>(
             Ok(()) => {
                 refused = None;
                 let serves = rt::first(recruit::keep_right(member), front.run(member));
-                let leads = Box::pin(lead::<D>(member, number, first, claim, heard));
+                let mut task = None;
+                let leads = Box::pin(lead::<D>(member, number, first, claim, heard, &mut task));
                 let ended = rt::first(renewed(), rt::first(Box::pin(serves), leads)).await;
+                resign(&mut task);
                 let (Ok(ended) | Err(Ok(Ok(ended) | Err(ended)) | Err(ended))) = ended;
                 match ended {
                     Ok(()) => continue,
@@ -126,13 +128,22 @@ impl Heard {
     }
 }
 
-/// Runs the daemon whenever this node leads, by the terms of this edition. It ends only with an error.
+/// Ends the task of a reign that is over, if there is one.
+fn resign<D: Daemon>(task: &mut Option<Task<D>>) {
+    if let Some(task) = task.take() {
+        task.resign();
+    }
+}
+
+/// Runs the daemon whenever this node leads, by the terms of this edition. It ends only with an error. Who drops the future has to
+/// [`resign`] with the `task`.
 async fn lead<D: Daemon>(
     member: &Member,
     edition: u64,
     first: &Image,
     claim: &Claim,
     heard: &Heard,
+    task: &mut Option<Task<D>>,
 ) -> Result<()> {
     let (me, mut passes) = (Some(member.mesh.id()), Passes::default());
     loop {
@@ -148,9 +159,10 @@ async fn lead<D: Daemon>(
         // A step that is given up half-way counts, or does not, as the log decides.
         let ended = rt::first(
             rt::first(deposed, stopped),
-            Box::pin(reign::<D>(member, term, edition, first, claim, heard)),
+            Box::pin(reign::<D>(member, term, edition, first, claim, heard, task)),
         )
         .await;
+        resign(task);
         match ended {
             Ok(Ok(deposed)) => _ = deposed?,
             Ok(Err(stopped)) => stopped?,
@@ -261,7 +273,7 @@ impl Drop for Shown<'_> {
     }
 }
 
-/// Takes the daemon over in this term, and runs it until something fails.
+/// Takes the daemon over in this term, and runs it until something fails. Its `task` outlasts the future, with all that waits in it.
 async fn reign<D: Daemon>(
     member: &Member,
     term: u64,
@@ -269,6 +281,7 @@ async fn reign<D: Daemon>(
     first: &Image,
     claim: &Claim,
     heard: &Heard,
+    task: &mut Option<Task<D>>,
 ) -> Result<()> {
     let (Member { mesh, book, .. }, adopted) = (member, member.terms());
     let terms = &*adopted;
@@ -281,7 +294,7 @@ async fn reign<D: Daemon>(
         return Err(DaemonError::Moved { to: mesh.id() });
     }
     let shared = Shared::new(mesh.rt(), Arc::new(recruit::title(mesh, &member.name, terms)), claim);
-    let mut task = Task::<D>::new(mesh.clone(), shared.clone(), claim.life.clone(), None);
+    let task = task.insert(Task::new(mesh.clone(), shared.clone(), claim.life.clone(), None));
     task.write_with(pen, terms);
     // Also with terms that this node has signed: who brought them back has chosen the other members, and they get all that it reads.
     task.is_said = member.said(terms.digest()).is_some();
@@ -297,7 +310,7 @@ async fn reign<D: Daemon>(
         if shared.state().is_stalled {
             return Err(DaemonError::Hangs);
         }
-        // All that waits comes again, with other terms or another leader.
+        // All waits for other terms, or another leader.
         if shared.state().cell.is_held() {
             return pending().await;
         }
