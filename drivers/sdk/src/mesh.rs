@@ -405,7 +405,7 @@ impl Mesh {
 
     /// The same, but a node that the mesh does not show yet is not waited for.
     pub(crate) async fn connect_now(&self, to: &Ticket) -> Result<Peer> {
-        if !self.inner.subnets.is_empty()
+        if self.inner.is_divided()
             && let Some(peer) = Box::pin(self.connect_across(to)).await
         {
             return peer;

@@ -214,15 +214,12 @@ pub(crate) async fn answer(mesh: &Mesh) -> Result<[Served; 3]> {
 }
 
 impl Inner {
-    /// Subnets in which this node takes no part, as far as it hears of them, and their gateways that can be reached, the best first.
+    /// Subnets that this node does not hear itself, as far as it knows of them, and their gateways that can be reached, the best first.
     fn gateways(&self) -> BTreeMap<String, Vec<Found>> {
         let mut all = BTreeMap::<String, Vec<Found>>::new();
-        if self.subnets.is_empty() {
-            return all;
-        }
         self.known.read(|known| {
             let others = known.nodes().flat_map(|(_, node)| node.subnets());
-            let others = others.filter(|subnet| !self.subnets.contains(*subnet));
+            let others = others.filter(|subnet| !known.hears(&self.subnets, subnet));
             all.extend(others.map(|subnet| (subnet.into(), Vec::new())));
             if all.is_empty() {
                 return;
@@ -265,7 +262,7 @@ impl Mesh {
         let (mut nodes, want) = (self.find_nodes(query), Want::from(query));
         let names = self.inner.known.read(|known| known.index.names().to_vec());
         let gateways = self.inner.gateways();
-        let mut heard: BTreeSet<String> = gateways.keys().chain(&self.inner.subnets).cloned().collect();
+        let mut named: BTreeSet<String> = gateways.keys().cloned().collect();
         let asked = gateways.into_iter().map(|(subnet, gateways)| {
             let question = Question::new(&subnet, &want, &names);
             async move { (subnet, self.ask_once(&gateways, &question).await) }
@@ -277,9 +274,10 @@ impl Mesh {
                 continue;
             };
             // No gateway leads from here to those of which only this one hears.
-            silent.extend(
-                answer.subnets.into_iter().take(MOST).filter(|farther| heard.insert(farther.clone())),
-            );
+            let hears =
+                |subnet: &str| self.inner.known.read(|known| known.hears(&self.inner.subnets, subnet));
+            let farther = answer.subnets.into_iter().take(MOST).filter(|subnet| !hears(subnet));
+            silent.extend(farther.filter(|subnet| named.insert(subnet.clone())));
             cut.extend((!answer.whole).then_some(subnet));
             nodes.extend(answer.came.iter().filter_map(|told| told.found(gateway.rtt, query)));
         }

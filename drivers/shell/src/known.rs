@@ -22,6 +22,8 @@ struct Inside {
     waiting: Waiters,
     /// Who waits only for one under a key, and how many watches have that key.
     by_key: BTreeMap<String, (Waiters, usize)>,
+    /// Who waits only for the first gateway.
+    undivided: Waiters,
     /// The driver is gone: nothing changes any more.
     over: bool,
 }
@@ -37,13 +39,16 @@ impl Inside {
     /// Calls all whom the last change may concern.
     fn call(&mut self) -> (Wakers, Vec<Wakers>) {
         let keys = if self.by_key.is_empty() || self.over { None } else { self.known.index.take_changed() };
-        let by_key = match keys {
+        let mut others: Vec<Wakers> = match keys {
             Some(keys) => {
                 keys.iter().filter_map(|key| Some(self.by_key.get_mut(key)?.0.call_all())).collect()
             }
             None => self.by_key.values_mut().map(|(waiters, _)| waiters.call_all()).collect(),
         };
-        (self.waiting.call_all(), by_key)
+        if self.over || self.known.has_gateways() {
+            others.push(self.undivided.call_all());
+        }
+        (self.waiting.call_all(), others)
     }
 }
 
@@ -54,6 +59,7 @@ impl Shared {
             known: Known::new(me),
             waiting: Waiters::default(),
             by_key: BTreeMap::new(),
+            undivided: Waiters::default(),
             over: false,
         };
         let shared = Arc::new(Self(Mutex::new(inside)));
@@ -89,6 +95,21 @@ impl Shared {
         Turns { shared: self.clone(), seen: self.read(Known::turn), ticket: None }
     }
 
+    /// Waits until a [gateway is heard of](Known::has_gateways), or the node has ended. No other change wakes it. Dropping the future has no
+    /// effect.
+    pub async fn divided(&self) {
+        let mut waits = Undivided { shared: self, ticket: None };
+        poll_fn(|cx| {
+            let mut inside = lock(&self.0);
+            if inside.over || inside.known.has_gateways() {
+                return Poll::Ready(());
+            }
+            inside.undivided.enter(&mut waits.ticket, cx);
+            Poll::Pending
+        })
+        .await;
+    }
+
     /// Changes it, and wakes who waits for that.
     fn change(&self, what: impl FnOnce(&mut Inside)) {
         let mut inside = lock(&self.0);
@@ -97,9 +118,9 @@ impl Shared {
         let changed = before != (inside.known.turn(), inside.over);
         let woken = changed.then(|| inside.call());
         drop(inside);
-        if let Some((all, by_key)) = woken {
+        if let Some((all, others)) = woken {
             all.wake();
-            by_key.into_iter().for_each(Wakers::wake);
+            others.into_iter().for_each(Wakers::wake);
         }
     }
 }
@@ -107,6 +128,20 @@ impl Shared {
 impl fmt::Debug for Shared {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Shared").finish_non_exhaustive()
+    }
+}
+
+/// Who waits in [`Shared::divided`].
+struct Undivided<'a> {
+    shared: &'a Shared,
+    ticket: Option<u64>,
+}
+
+impl Drop for Undivided<'_> {
+    fn drop(&mut self) {
+        if let Some(ticket) = self.ticket {
+            lock(&self.shared.0).undivided.leave(ticket);
+        }
     }
 }
 

@@ -326,9 +326,9 @@ impl Search<'_> {
         let silent =
             peers.iter().filter(|peer| now.since(peer.last_heard()) > SILENCE).map(|peer| peer.entity);
         // Of one in another subnet nothing is known once its gateway has lost it.
-        let is_far = |known: &Known, id: &EntityId| {
-            !inner.subnets.is_empty() && known.node(id).is_none() && known.told(id).is_none()
-        };
+        let is_divided = inner.is_divided();
+        let is_far =
+            |known: &Known, id: &EntityId| is_divided && known.node(id).is_none() && known.told(id).is_none();
         let lost: BTreeSet<_> = silent
             .filter(|id| inner.known.read(|known| known.index.has_lost(id) || is_far(known, id)))
             .collect();

@@ -12,7 +12,7 @@ use futures_util::stream::FuturesUnordered;
 use net_proto::identity::{EntityId, MeshId};
 use net_proto::mesh::index::{Sieve, Want};
 use net_proto::mesh::inquiry::{Answer, GATEWAYS, Inquiry, PATIENCE, Question};
-use net_proto::mesh::{Across, Command, MeshPlane, UNASKED};
+use net_proto::mesh::{Across, Command, Known, MeshPlane, UNASKED};
 use net_proto::rpc::{self, Request, Rpc, Status};
 use net_proto::time::{Duration, Instant};
 use net_shell::known::Shared;
@@ -76,12 +76,13 @@ struct State {
 }
 
 impl Inner {
-    /// Has the index show who fits in other subnets, too. `None`: this node hears all subnets, or nothing.
+    /// Whether there may be nodes of which only gateways tell. Who names no subnets hears only those that its neighbours do.
+    pub(crate) fn is_divided(&self) -> bool {
+        !self.subnets.is_empty() || self.known.read(Known::has_gateways)
+    }
+
+    /// Has the index show who fits in other subnets, too. `None`: no gateway would take that question.
     pub(crate) fn look_abroad(self: &Arc<Self>, want: impl FnOnce() -> Want) -> Option<Arc<Interest>> {
-        // Who is hidden hears what its neighbour does.
-        if self.subnets.is_empty() && !self.hidden {
-            return None;
-        }
         let want = want();
         let mut all = self.interests.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(interest) = all.get(&want).and_then(Weak::upgrade) {
@@ -108,7 +109,7 @@ impl Inner {
 
     /// The same for who needs it for a moment only: `None`, too, if no summary has anything of the kind. It stays open for the next one.
     pub(crate) fn glance_abroad(self: &Arc<Self>, want: impl FnOnce() -> Want) -> Option<Arc<Interest>> {
-        if self.subnets.is_empty() && !self.hidden {
+        if !self.is_divided() {
             return None;
         }
         let (want, root) = (want(), EntityId(self.secret.id.0));
@@ -235,6 +236,8 @@ impl Asking {
 
     /// Asks about each subnet whenever that is worth it.
     async fn run(self: Arc<Self>) {
+        // Most meshes never have one, and a node may have thousands of these.
+        self.known.divided().await;
         let (this, mut turns) = (&*self, self.known.turns());
         let (mut asked, mut all) = (BTreeSet::new(), FuturesUnordered::new());
         loop {

@@ -26,6 +26,8 @@ pub(super) struct Abroad {
     /// By subnet and gateway.
     summaries: BTreeMap<(String, EntityId), Vec<u8>>,
     nodes: BTreeMap<EntityId, Far>,
+    /// At a node that names no subnets: those whose statements come to it.
+    heard: BTreeSet<String>,
     /// At a gateway: of the nodes that it tells others of.
     pub(super) marks: BTreeMap<EntityId, Marks>,
     /// Rises when questions may have other answers, or other gateways, although the index is the same.
@@ -58,10 +60,38 @@ impl Abroad {
     }
 }
 
+fn is_in_all(node: &NodeSays) -> bool {
+    node.subnets().next().is_none()
+}
+
 impl Known {
     /// Another number whenever something changed that is found here, or that questions to gateways depend on.
     pub const fn turn(&self) -> u64 {
         self.index.turn() + self.abroad.turn
+    }
+
+    /// Whether a gateway is heard of that leads to somebody. It is cheap, and a change is one of the [turn](Self::turn).
+    pub fn has_gateways(&self) -> bool {
+        !self.abroad.summaries.is_empty()
+    }
+
+    /// Whether this node, which names the subnets `mine`, hears the nodes of a subnet itself. If not, only gateways tell of them.
+    pub fn hears(&self, mine: &BTreeSet<String>, subnet: &str) -> bool {
+        mine.contains(subnet) || self.abroad.heard.contains(subnet)
+    }
+
+    /// There are new routes at a node that names no subnets. It hears one if all on the way to a node there take part in it: any other
+    /// relay passes on nothing of what is said there.
+    pub(super) fn survey(&mut self) {
+        let mut heard = BTreeSet::<String>::new();
+        for (id, subnet) in self.nodes().flat_map(|(id, node)| node.subnets().map(move |at| (id, at))) {
+            let passes = |on: &EntityId| self.node(on).is_some_and(is_in_all) || self.names(on, subnet);
+            if !heard.contains(subnet) && self.routes.path(id).is_some_and(|way| way.iter().all(passes)) {
+                heard.insert(subnet.into());
+            }
+        }
+        self.abroad.turn += u64::from(heard != self.abroad.heard);
+        self.abroad.heard = heard;
     }
 
     /// What a gateway told of a node, while somebody here looks for such nodes.
@@ -133,19 +163,18 @@ impl Known {
         all.filter(move |(_, (_, guard))| hides(guard)).map(|((_, on), _)| on.as_str())
     }
 
-    /// Gateways that can be reached, with a subnet other than `mine` and its summary.
+    /// Gateways that can be reached, with a subnet that this node does not [hear](Self::hears), and its summary.
     fn summaries<'a>(
         &'a self,
         mine: &'a BTreeSet<String>,
     ) -> impl Iterator<Item = (&'a str, EntityId, &'a [u8])> {
         let all = self.abroad.summaries.iter().map(|((subnet, id), summary)| (&**subnet, *id, &summary[..]));
         all.filter(move |(subnet, id, _)| {
-            let is_there = |node: &NodeSays| node.subnets().any(|at| at == *subnet);
-            !mine.contains(*subnet) && self.near(id).is_some() && self.node(id).is_some_and(is_there)
+            !self.hears(mine, subnet) && self.near(id).is_some() && self.names(id, subnet)
         })
     }
 
-    /// Subnets other than `mine` in which this node may find somebody, each with the gateways that say so, the best first.
+    /// Subnets that this node does not [hear](Self::hears) and in which it may find somebody, each with the gateways that say so, the best first.
     pub fn leads(
         &self,
         root: &EntityId,
@@ -172,8 +201,8 @@ impl Known {
         leads
     }
 
-    /// Subnets other than `mine` of which this node hears, and may lack nodes that fit: no gateway to them can be reached, or one is
-    /// worth asking and the answer is not whole. It costs a look at all members.
+    /// Subnets that this node knows of but does not [hear](Self::hears), and of which it may lack nodes that fit: no gateway to them can be
+    /// reached, or one is worth asking and the answer is not whole. It costs a look at all members.
     pub fn missing(
         &self,
         root: &EntityId,
@@ -181,17 +210,12 @@ impl Known {
         sieve: &Sieve,
         is_whole: impl Fn(&str) -> bool,
     ) -> Vec<String> {
-        let (mut all, mut here) = (BTreeSet::new(), BTreeSet::new());
-        for (_, node) in self.nodes() {
-            let subnets: Vec<_> = node.subnets().collect();
-            // Who names none hears the subnets of its neighbours.
-            here.extend(subnets.first().copied().filter(|_| mine.is_empty() && subnets.len() == 1));
-            all.extend(subnets);
-        }
+        let all: BTreeSet<_> = self.nodes().flat_map(|(_, node)| node.subnets()).collect();
         let (leads, led) = (self.leads(root, mine, sieve), self.summaries(mine).map(|(subnet, ..)| subnet));
-        here.extend(led.filter(|subnet| !leads.contains_key(*subnet) || is_whole(subnet)));
+        let here: BTreeSet<_> =
+            led.filter(|subnet| !leads.contains_key(*subnet) || is_whole(subnet)).collect();
         all.difference(&here)
-            .filter(|subnet| !mine.contains(**subnet))
+            .filter(|subnet| !self.hears(mine, subnet))
             .map(|subnet| (*subnet).into())
             .collect()
     }
@@ -208,13 +232,21 @@ impl Known {
         Some(all)
     }
 
-    /// Whether a node takes part in a subnet, and this one has a way to it.
-    pub(super) fn is_in(&self, id: &EntityId, subnet: &str) -> bool {
-        self.node(id).is_some_and(|node| node.subnets().any(|at| at == subnet)) && self.near(id).is_some()
+    /// Whether a subnet is among those to which a node limits itself.
+    fn names(&self, id: &EntityId, subnet: &str) -> bool {
+        self.node(id).is_some_and(|node| node.subnets().any(|at| at == subnet))
     }
 
-    /// Whether that is so of anybody but this node, to which no time passes.
+    /// Whether this node has a way to another one, and that is in a subnet. One that names none is in those of the relays on that way: other
+    /// subnets hear of it, but not how it is reached.
+    pub(super) fn is_in(&self, id: &EntityId, subnet: &str) -> bool {
+        let is_behind = || self.routes.path(id).into_iter().flatten().any(|on| self.names(&on, subnet));
+        self.near(id).is_some()
+            && (self.names(id, subnet) || self.node(id).is_some_and(is_in_all) && is_behind())
+    }
+
+    /// Whether it has a way to anybody who names a subnet, but for itself, to which no time passes.
     pub(super) fn reaches_in(&self, subnet: &str) -> bool {
-        self.nodes().any(|(id, _)| self.is_in(id, subnet) && self.near(id) > Some(Duration::ZERO))
+        self.nodes().any(|(id, _)| self.names(id, subnet) && self.near(id) > Some(Duration::ZERO))
     }
 }

@@ -133,10 +133,9 @@ impl Bridge {
         let root = EntityId(book.mesh().0);
         let hidden: Vec<String> = known.hidden(&root).map(String::from).collect();
         let is_open = |name: &str| !hidden.iter().any(|on| covers(on, name) || covers(name, on));
-        // Whoever hears this node hears those that are in all of its subnets.
+        // Whoever hears this node hears those that name all of its subnets.
         let is_beyond = |node: &&NodeSays| {
-            (1..self.subnets.len())
-                .contains(&node.subnets().filter(|at| self.subnets.contains_key(*at)).count())
+            node.subnets().filter(|at| self.subnets.contains_key(*at)).count() < self.subnets.len()
         };
         let weight =
             |marks: &Marks| size_of::<Marks>() + size_of::<Mark>() * (marks.all.len() + marks.open.len());

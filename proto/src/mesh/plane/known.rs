@@ -8,12 +8,14 @@ use core::net::SocketAddr;
 
 use crate::authority::Guard;
 use crate::codec::Wire;
+use crate::graph::Tree;
 use crate::identity::EntityId;
 use crate::mesh::index::{ENTERED, Index, TAGS};
 use crate::mesh::route::Routes;
 use crate::mesh::says::{LINKS, LinksSay, NODE, NodeSays, part_of};
 use crate::path::{Nick, Path, Way};
 use crate::statement::{GIVEN, GUARD, MAX_BOOK, Micros, Slot, Statement, VOID};
+use crate::time::Duration;
 
 use super::abroad::Abroad;
 
@@ -82,6 +84,21 @@ impl Known {
             (addresses, ways) = (addresses.or(Some(told)), over);
         }
         (addresses.unwrap_or_default(), ways.into_iter().filter_map(way).collect())
+    }
+
+    /// There is a new tree of routes; `is_in_all`: this node names no subnets. Answers to whom the round trip is another one.
+    pub(super) fn plant(&mut self, tree: &Tree, is_in_all: bool) -> Vec<(EntityId, Option<Duration>)> {
+        let moved = self.routes.plant(tree);
+        // Who says nothing of itself is not found.
+        for (id, rtt) in &moved {
+            if self.node(id).is_some() {
+                self.reach(id, *rtt);
+            }
+        }
+        if is_in_all {
+            self.survey();
+        }
+        moved
     }
 
     /// A statement came, or does not hold any more.

@@ -348,15 +348,7 @@ impl MeshPlane {
     fn planted(&mut self, tree: &Tree) {
         (self.grows, self.planted) = (false, self.now);
         let mut moved = Vec::new();
-        self.view.with(&mut |known| {
-            moved = known.routes.plant(tree);
-            // Who says nothing of itself is not found.
-            for (id, rtt) in &moved {
-                if known.node(id).is_some() {
-                    known.reach(id, *rtt);
-                }
-            }
-        });
+        self.view.with(&mut |known| moved = known.plant(tree, self.subnets.is_all()));
         self.bridge.stir();
         moved.iter().for_each(|(id, rtt)| self.overlay.reach(self.now, id, *rtt));
         self.look_far();
