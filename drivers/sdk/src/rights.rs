@@ -269,8 +269,7 @@ impl Mesh {
         }
         let (mut out, mut behind) = (BTreeSet::new(), BTreeSet::new());
         for (id, subnets) in joined {
-            // `may` knows what a node shows only while that is connected.
-            if self.may(id, Right::Join, "").await?.is_err() && self.grants_of(id).await?.is_empty() {
+            if self.may(id, Right::Join, "").await?.is_err() {
                 out.insert(id);
                 if subnets.len() > 1 {
                     behind.extend(subnets);
@@ -281,9 +280,15 @@ impl Mesh {
     }
 
     /// Whether a node may do something with a name, or with all names of a pattern, as this node has it now: until when, as time since
-    /// 1970, or why not. Of others that are not connected it knows only what the whole mesh was told.
+    /// 1970, or why not. Of another one that is not connected it knows the grant by which that [joined](Mesh::grant_of) and those that
+    /// were [told](Mesh::grant), but none that it only [shows](Mesh::show) to its peers.
     pub async fn may(&self, who: EntityId, right: Right, name: &str) -> Result<Result<Duration, No>> {
-        match self.inner.ask_rights(Ask::May(who, right, name.into())).await? {
+        // Without a root nobody looked at who signed it.
+        let ask = match self.grant_of(who).filter(|_| self.mesh_id().root().is_some()) {
+            Some(joined) => Ask::MayBy(who, right, name.into(), vec![joined.to_vec()]),
+            None => Ask::May(who, right, name.into()),
+        };
+        match self.inner.ask_rights(ask).await? {
             Event::May { answer, .. } => Ok(answer.map(Duration::from_micros)),
             _ => Err(Error::Shutdown),
         }
