@@ -351,6 +351,7 @@ impl MeshPlane {
         self.choose |= self.shows_until <= wall;
         let judge = judge(self.rooted, GIVEN, fx);
         let Some(authority) = judge.filter(|_| core::mem::take(&mut self.choose)) else { return };
+        self.bear_hidden(authority, wall);
         let (me, node) = (self.me, self.own.node());
         // Others go by it for a moment longer.
         let skew = SKEW.as_micros() as u64;
@@ -389,14 +390,25 @@ impl MeshPlane {
         self.offer_again(fx, wall, None);
     }
 
-    /// This node bears these names. Who is hidden tells nobody, and sees what is kept to any name that its grant gives: programs beside a
-    /// node are to see what that sees.
-    pub(super) fn bear(&self, names: &[String], grant: &[u8], hidden: bool) {
-        let grant = Grant::decode_exact(grant).ok().filter(|_| hidden);
-        let rights = grant.iter().filter_map(|grant| grant.says().next()).flat_map(|says| says.all());
-        let given = rights.filter(|(right, _)| *right == Right::Bear).map(|(_, name)| String::from(name));
-        let names: BTreeSet<_> = names.iter().cloned().chain(given).collect();
-        self.view.with(&mut |known| known.index.bears(self.me, names.iter().cloned()));
+    /// Who is hidden has no `node` by which its names would count. It sees what is kept to any name that its grant gives now: programs
+    /// beside a node are to see what that sees.
+    fn bear_hidden(&self, authority: &Authority, wall: Micros) {
+        if !self.own.is_hidden() || !authority.is_rooted() {
+            return;
+        }
+        let node = self.own.node();
+        let grant = Grant::decode_exact(&node.proof).ok();
+        // What a chain gives is the narrowest of its patterns, wherever that stands.
+        let rights = grant.iter().flat_map(Grant::says).flat_map(|says| says.all());
+        let given = rights.filter(|(right, _)| *right == Right::Bear).map(|(_, name)| name);
+        let may = |wall, name: &str| authority.may(wall, &self.me, Right::Bear, name, grant.as_ref()).is_ok();
+        let mut names: BTreeSet<&str> = node.names.iter().map(String::as_str).chain(given).collect();
+        names.retain(|name| times(wall, &self.clock).any(|wall| may(wall, name)));
+        self.view.with(&mut |known| {
+            if !known.index.names().iter().map(String::as_str).eq(names.iter().copied()) {
+                known.index.bears(self.me, names.iter().copied());
+            }
+        });
     }
 
     /// There may be other rights to host something, or to see it: what nodes offer is looked at again, of one or of all.
@@ -404,6 +416,7 @@ impl MeshPlane {
         let Some(authority) = judge(self.judges_offers, TAGS, fx) else { return };
         if who.is_none_or(|who| who == self.me) {
             self.bridge.doubt();
+            self.bear_hidden(authority, wall);
         }
         let hides = authority.hides();
         if !(hides || core::mem::replace(&mut self.hides_offers, hides)) {

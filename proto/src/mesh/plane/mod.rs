@@ -832,7 +832,7 @@ impl Plane for MeshPlane {
             Command::Join { bound, addresses, relays, hidden, closed, names, apart, lasts, grant } => {
                 (self.bound, self.closed) = (Some(bound), closed);
                 self.overlay.visit(hidden);
-                self.bear(&names, &grant, hidden);
+                self.view.with(&mut |known| known.index.bears(self.me, names.iter().cloned()));
                 let node =
                     NodeSays { relays, addresses, names, apart, lasts, proof: grant, ..NodeSays::default() };
                 self.subnets = Subnets::of(&node);
