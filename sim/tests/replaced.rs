@@ -1,11 +1,14 @@
 //! Records that a leader has replaced are still in the older files of a copy, and must stay hidden.
 
+use std::ops::Range;
+
 use net_proto::storage::{StoreOp, Stored};
 use net_sdk::log::{Entry, Start};
 use net_sim::disk::Disk;
 
 use crate::common::machines::{Machines, id};
 use crate::common::secs;
+use crate::common::tally::{KEEP, RECORD};
 
 const LOG: &str = "node/net-logs/orders";
 
@@ -62,8 +65,8 @@ fn replace(all: &mut Machines, confirmed: &'static str) {
     all.run_for(secs(2));
 }
 
-#[test]
-fn replaced_records_do_not_come_back_when_a_file_in_the_middle_is_lost() {
+/// Machine 0 loses these of its three files. Its readers get all records, and so does a new member from it.
+fn lose(lost: Range<usize>) {
     let mut all = Machines::new(&[""; 4]);
     all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
     put(&mut all, 0, "a");
@@ -76,7 +79,9 @@ fn replaced_records_do_not_come_back_when_a_file_in_the_middle_is_lost() {
     let disk = all.world.disk(0, LOG);
     let mut names = files(&disk);
     assert_eq!(names.len(), 3, "each replacement has begun a file");
-    disk.hold().run(StoreOp::Remove { file: names.remove(1) }).expect("it is there");
+    for file in names.drain(lost) {
+        disk.hold().run(StoreOp::Remove { file }).expect("it is there");
+    }
     all.start(0);
     all.open([0], |log| log);
     let own = read(&mut all, 0);
@@ -84,4 +89,53 @@ fn replaced_records_do_not_come_back_when_a_file_in_the_middle_is_lost() {
     all.open([3], |log| log);
     let new = read(&mut all, 3);
     assert_eq!([own, new], [whole.clone(), whole]);
+}
+
+#[test]
+fn replaced_records_do_not_come_back_when_a_file_in_the_middle_is_lost() {
+    lose(1..2);
+}
+
+#[test]
+fn a_copy_whose_oldest_files_are_lost_gets_their_records_back() {
+    lose(0..1);
+    lose(0..2);
+}
+
+/// The only voter has written several files, and is stopped.
+fn alone() -> Machines {
+    let mut all = Machines::new(&[""; 2]);
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    let log = all.log(0);
+    all.on(0, async move {
+        for _ in 0..60 {
+            log.append(RECORD).expect("room").await.expect("it is committed");
+        }
+    });
+    all.run_for(secs(2));
+    all.crash(0);
+    all
+}
+
+#[test]
+fn files_that_were_trimmed_are_not_missed_by_a_copy_that_now_keeps_everything() {
+    let mut all = alone();
+    let disk = all.world.disk(0, LOG);
+    let before = files(&disk);
+    assert!(!before[0].starts_with("00000001"), "it has trimmed");
+    all.start(0);
+    all.open([0], |log| log);
+    all.log(0);
+    assert_eq!(files(&disk)[0], before[0]);
+}
+
+#[test]
+fn oldest_records_that_all_have_lost_keep_no_new_member_out() {
+    let mut all = alone();
+    let disk = all.world.disk(0, LOG);
+    disk.hold().run(StoreOp::Remove { file: files(&disk).remove(0) }).expect("it is there");
+    all.start(0);
+    all.open(0..2, |log| log.voters([id(0)]));
+    put(&mut all, 1, "new");
+    assert_eq!(read(&mut all, 1), read(&mut all, 0));
 }

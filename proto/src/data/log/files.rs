@@ -465,10 +465,26 @@ impl Files {
             if let Err(index) = self.files.binary_search_by_key(&name.number, |file| file.name.number)
                 && (1..self.files.len()).contains(&index)
             {
-                self.files.insert(index, File { name, size: 0, is_open: true, has_head: false });
-                self.ask(What::Again, StoreOp::Open { file: name.to_string(), exclusive: false });
+                self.make_again(index, name);
             }
         }
+    }
+
+    /// Right after [`Event::Opened`]: its owner has not seen the records from position `first` on removed. If they are not there, and the
+    /// log is too small to have removed them itself, their files were lost. An empty one takes their place, so they count as damaged.
+    pub fn expect_from(&mut self, first: u64) {
+        let size: u64 = self.files.iter().map(|file| file.size).sum();
+        if let Some(number) = self.files.first().and_then(|file| file.name.number.checked_sub(1))
+            && first < self.oldest()
+            && size < self.sizes.all
+        {
+            self.make_again(0, Name { number, first, log: self.log });
+        }
+    }
+
+    fn make_again(&mut self, index: usize, name: Name) {
+        self.files.insert(index, File { name, size: 0, is_open: true, has_head: false });
+        self.ask(What::Again, StoreOp::Open { file: name.to_string(), exclusive: false });
     }
 
     fn opened(&mut self) {
@@ -694,6 +710,13 @@ impl Files {
     pub fn release_oldest(&mut self) {
         let next = self.files.iter().skip(1).map(|file| file.name.first).min();
         next.filter(|_| self.removing.is_none()).into_iter().for_each(|next| self.release(next));
+    }
+
+    /// The same, if that file is empty: as one that stands for [lost ones](Self::expect_from).
+    pub fn release_lost(&mut self) {
+        if self.files.first().is_some_and(|file| file.size == 0) {
+            self.release_oldest();
+        }
     }
 
     /// From now on the files with records from this position on stay, as for a hold; but no disk knows it.

@@ -489,6 +489,7 @@ impl Replicated {
                 Err(Failure::Foreign)
             }
             (Some(kept), _) => {
+                self.miss_lost_files(kept.outline.base.position);
                 self.phase = Phase::Loading(kept);
                 self.told.push_back(Told::From(self.disk.start));
                 self.load(Cursor::new(self.disk.start))

@@ -312,6 +312,10 @@ impl Replicated {
         }
         let lacks = |node: EntityId| node == self.me || damage.lacking.get(&node) == Some(&true);
         let is_lost = replica.members().voters().all(|voter| lacks(voter.node));
+        if is_lost && first == next {
+            // The others may have trimmed them. A new member would wait for them for ever.
+            self.disk.files.release_lost();
+        }
         for page in mem::take(&mut damage.pages) {
             if page.reader > OWN {
                 self.mending.starved.push(page.reader - OWN);

@@ -193,6 +193,14 @@ impl Replicated {
         self.disk.summary.gone.max(self.disk.files.oldest() - 1)
     }
 
+    /// The copy is opened, and has noted that the records up to `base` are gone. It notes that only afterwards, so one that removes
+    /// whatever it has to for room cannot tell whether it has lost the next ones.
+    pub(super) fn miss_lost_files(&mut self, base: u64) {
+        if self.trimming.when_full != WhenFull::Trim {
+            self.disk.files.expect_from(base.max(self.disk.summary.gone).saturating_add(1));
+        }
+    }
+
     /// The members that have no room.
     pub(super) fn full(&self) -> Vec<EntityId> {
         let others = self.others.iter().filter(|(_, other)| other.room.is_full()).map(|(node, _)| *node);
