@@ -124,10 +124,7 @@ fn a_recovery_that_was_interrupted_goes_on_behind_the_snapshots_at_the_next_open
     all.world.eventually(secs(20), "it is a new log", |_| disk.content("reached") != before).unwrap();
     all.run_for(200 * MS);
     assert!(recovered.lock().unwrap().is_none(), "it still reads its snapshots");
-    // That note is not synced. Without it the copy would ask to be recovered again.
-    let note = disk.content("reached").expect("it is there");
     all.crash(0);
-    disk.put("reached", &note);
     snapshots.mend(0);
     all.start(0);
     all.open([0], |log| log.voters([id(0)]).keep(KEEP));

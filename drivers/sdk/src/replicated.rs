@@ -178,6 +178,7 @@ impl ReplicatedLogBuilder {
 
     /// The way out when a majority of the voters is lost for good: this node's copy becomes a new log, of which it is the only voter.
     /// Records that only the others had are lost, and some may be in it that were never confirmed. Call it once, on one node.
+    /// If the future is dropped, or the program ends before, call it again. `Ok`: the new log is durable, and is opened as any other.
     ///
     /// If the copy holds a fold's snapshot that is ahead of its records, it gives up all of them and goes on behind that, with a warning.
     /// If another fold still needs some, this fails with [`LogError::Open`] instead, which says how to choose between the two.

@@ -1,6 +1,6 @@
 //! The files of a copy beside those of its log: a note of how far those have reached, and patches with records that they have lost.
 //!
-//! Only a copy's first note is waited for until it is durable. Other writes that fail are not told: each file has a check, and one that
+//! Only a copy's first note, and that of a recovery, is waited for until it is durable. Other writes that fail are not told: each file has a check, and one that
 //! fails it is not there. But a read that fails says nothing of its file.
 
 use alloc::collections::{BTreeMap, VecDeque};
@@ -174,6 +174,11 @@ impl Beside {
                 self.make_note(reached);
             }
         }
+    }
+
+    /// The next note is made anew, and synced.
+    pub fn forget_note(&mut self) {
+        (self.has_note, self.reached) = (false, (0, 0));
     }
 
     /// Makes the note anew, whatever its file has: then [`Event::Made`] follows.

@@ -519,12 +519,16 @@ impl Replicated {
         }
         let Phase::Loading(mut kept) = mem::replace(&mut self.phase, Phase::Opening) else { return Ok(()) };
         let is_new = self.renew(&mut kept)? || self.opening == Opening::Recover;
-        let summary = &mut self.disk.summary;
         if self.opening == Opening::Recover {
             // With another number it is another log: those who were lost cannot take part with what they remember.
-            summary.log = self.random;
-            kept.alone(self.me, summary.end);
+            self.disk.summary.log = self.random;
+            kept.alone(self.me, self.disk.summary.end);
         }
+        if is_new {
+            // No crash may leave the number of a new log with the members of the old one.
+            self.disk.keep_first(&kept)?;
+        }
+        let summary = self.disk.summary;
         let is_changed = is_new || !summary.is_of(&kept);
         let mut replica = Replica::open(summary.log, self.me, kept, summary.gone, summary.end)
             .map_err(|_| Failure::Damaged)?;

@@ -34,6 +34,8 @@ pub(super) struct Mending {
     pub is_cut: bool,
     /// It has become a new copy, and does not have all that was committed before that yet.
     pub is_renewed: bool,
+    /// It is being recovered, and would not open again before its new note is durable.
+    awaits_note: bool,
 }
 
 /// Committed records that the files do not give.
@@ -190,6 +192,9 @@ impl Replicated {
             }
             beside::Event::Opened(_) => return self.opened(),
             beside::Event::Made(result) => {
+                if mem::take(&mut self.mending.awaits_note) {
+                    result.map_err(|why| Failure::Files(why.into()))?;
+                }
                 if let (Phase::Opening, Opening::Join(voters)) = (&self.phase, &self.opening) {
                     result.map_err(|why| Failure::Files(why.into()))?;
                     self.phase = Phase::Blank(Founding::new(self.me, voters.clone(), self.random));
@@ -263,7 +268,7 @@ impl Replicated {
                 self.mending.damaged.insert(first, damage);
             }
         }
-        let Mending { damaged, starved, due, is_renewed, .. } = &mut self.mending;
+        let Mending { damaged, starved, due, is_renewed, awaits_note, .. } = &mut self.mending;
         *due = due.or(Some(now + REST)).filter(|_| !damaged.is_empty() || !starved.is_empty());
         let Phase::Keeping(replica, stand) = &mut self.phase else { return false };
         let files = &self.disk.files;
@@ -275,6 +280,7 @@ impl Replicated {
         let is_listed = || members.list.iter().any(|member| member.replica == replica.copy());
         *is_renewed = *is_renewed && !(*listed <= self.disk.summary.applied && is_listed());
         let is_unfit = damaged.values().any(|damage| damage.asked.is_some())
+            || *awaits_note
             || self.opening == Opening::Recover && self.trimming.snapshots.own.is_none();
         let is_news = replica.is_unfit != is_unfit;
         if is_news {
@@ -332,8 +338,13 @@ impl Replicated {
     /// Makes the copy that is being opened a new one if it may have forgotten something. Whether it did.
     pub(super) fn renew(&mut self, kept: &mut Kept) -> Result<bool, Failure> {
         // Without the note it cannot tell.
-        let is_short =
-            self.mending.is_cut || !self.beside.has_note || self.disk.files.reached() < self.beside.reached;
+        let is_note_wrong = !self.beside.has_note || self.disk.files.reached() < self.beside.reached;
+        let is_short = self.mending.is_cut || is_note_wrong;
+        if is_note_wrong {
+            // If a loss of power brought the old note back, the copy would seem to have forgotten something again.
+            self.beside.forget_note();
+            self.mending.awaits_note = self.opening == Opening::Recover;
+        }
         kept.take_back(self.disk.summary.end);
         if !(is_short && !planted!(ForgetfulVotes) || self.opening == Opening::Restore) {
             return Ok(false);
@@ -349,7 +360,6 @@ impl Replicated {
         }
         kept.renew(self.random);
         self.disk.summary.owner = crate::hash::of(&self.me.0);
-        self.disk.keep_first(kept)?;
         Ok(true)
     }
 
