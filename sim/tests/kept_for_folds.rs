@@ -239,6 +239,33 @@ fn a_full_member_with_an_old_snapshot_goes_on_when_the_leader_has_trimmed_past_i
 }
 
 #[test]
+fn a_full_member_with_an_old_snapshot_trims_though_the_leader_keeps_everything() {
+    let mut all = Machines::new(&[""; 3]);
+    open_to_trim(&mut all, [0, 2]);
+    all.open([1], |log| log.voters([0, 1, 2].map(id)));
+    let log = all.log(1);
+    all.on(1, async move { log.prefer(id(1)).await.expect("it leads") });
+    let _first = fold(&mut all, 2);
+    write(&mut all, 50);
+    // From here on nobody computes the fold, so its snapshots grow old.
+    all.crash(2);
+    all.start(2);
+    open_to_trim(&mut all, [2]);
+    all.log(2);
+    all.world.disk(0, LOG).resize(4 * KEEP);
+    let log = all.log(1);
+    all.on(1, async move {
+        for _ in 0..18 {
+            log.append_all(&[&RECORD[..]; 8]).expect("room").await.expect("it is committed");
+        }
+    });
+    all.run_for(secs(10));
+    assert!(all.status(0).is_full);
+    let _second = fold(&mut all, 2);
+    have_recovered(&mut all, 50 + 8 * 18);
+}
+
+#[test]
 fn a_log_whose_disks_have_filled_goes_on_when_the_only_member_with_its_fold_is_back() {
     let mut all = Machines::new(&[""; 4]);
     open_to_trim(&mut all, 0..3);

@@ -93,6 +93,8 @@ pub(super) struct Disk {
     writing: usize,
     /// Until all writes are durable, a crash may leave records up to here, also those that a later write takes away.
     reach: u64,
+    /// Until then it may also leave records that were replaced.
+    pub is_replacing: bool,
     /// The last commit had both marks, and no records.
     is_marked: bool,
     /// All records that are not applied yet, and some before them.
@@ -119,6 +121,7 @@ impl Disk {
             queue,
             writing: 0,
             reach: 0,
+            is_replacing: false,
             is_marked: false,
             recent,
             start: 1,
@@ -188,6 +191,7 @@ impl Disk {
             recent.push_back((at, run.clone()));
             at += u64::from(run.len());
         }
+        self.is_replacing |= !self.ends_before(write.after + 1);
         self.reach = self.reach.max(self.summary.end).max(at - 1);
         self.queue.push_back(write);
     }
@@ -265,7 +269,7 @@ impl Disk {
         }
         self.settled = self.marked;
         if self.queue.is_empty() {
-            self.reach = 0;
+            (self.reach, self.is_replacing) = (0, false);
         }
         if self.summary.gone > 0 {
             self.files.release(self.summary.gone + 1);
@@ -381,10 +385,11 @@ mod tests {
         let (mut disk, _) = open(&mut folder);
         for (after, term) in [(0, 1), (2, 2), (1, 3)] {
             disk.write(write(&mut kept, after, term, false));
+            assert_eq!(disk.is_replacing, term == 3);
         }
         assert!(!disk.ends_before(4) && disk.ends_before(5));
         run(&mut disk, &mut folder, &mut { usize::MAX });
-        assert!(!disk.ends_before(3) && disk.ends_before(4));
+        assert!(!disk.ends_before(3) && disk.ends_before(4) && !disk.is_replacing);
     }
 
     #[test]

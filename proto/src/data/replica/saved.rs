@@ -151,6 +151,12 @@ impl Snapshots {
         offers
     }
 
+    /// The snapshots of `leader` that would let this copy remove more of its records up to `applied`, however far ahead they are.
+    pub fn for_room(&self, applied: u64, leader: EntityId) -> impl Iterator<Item = &Saved> {
+        let is_needed = move |saved: &&Saved| covered(self.own.as_ref(), &saved.name) < applied;
+        self.better().filter(move |(node, _)| *node == leader).map(|(_, saved)| saved).filter(is_needed)
+    }
+
     /// Whether this copy has all that it can get to do without the records up to this position, which `leader` does not have.
     pub fn cover(&self, position: u64, leader: &EntityId) -> bool {
         let lacks = |saved: &Saved| covered(self.own.as_ref(), &saved.name) < saved.covers().min(position);
@@ -310,6 +316,13 @@ mod tests {
         assert!(!known(&[], &[]).cover(4, &NODES[1]), "the leader has not said what it holds");
         let newer = known(&[blob(3, 2)], &[&[blob(8, 1)]]);
         assert!(newer.offers(8, 3).is_empty() && newer.cover(3, &NODES[1]));
+    }
+
+    #[test]
+    fn for_room_a_copy_takes_only_what_its_leader_holds_and_only_once() {
+        let old = known(&[blob(3, 1)], &[&[blob(8, 1)], &[blob(9, 1)]]);
+        assert!(old.for_room(4, NODES[1]).eq([&blob(8, 1)]));
+        assert_eq!(old.for_room(3, NODES[1]).count(), 0, "its own has all of its records");
     }
 
     #[test]

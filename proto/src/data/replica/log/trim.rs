@@ -238,6 +238,11 @@ impl Replicated {
         let base = base.filter(|base| base.search.is_over() || self.cannot_search(now, base));
         let lacks = base.map_or(gone, |base| base.at.position);
         let mut offers = self.trimming.snapshots.offers(applied, lacks);
+        if let Some(leader) = self.gives_room(now) {
+            for saved in self.trimming.snapshots.for_room(applied, leader) {
+                offers.entry(saved.clone()).or_insert_with(|| [leader].into());
+            }
+        }
         pass_over(&mut offers, &mut self.trimming.stalled, lacks);
         if let Some(base) = base {
             narrow(&mut offers, &base.leader, base.at.position);
@@ -353,9 +358,21 @@ impl Replicated {
     /// Whether it takes no records before a base until it has trimmed, and so needs the snapshots first. Those have to be ahead of all
     /// that its disk may hold: should it be recovered, it could not tell that they have other records.
     fn cannot_search(&self, now: Instant, base: &Base) -> bool {
+        self.cannot_trim(now) && self.disk.ends_before(base.at.position)
+    }
+
+    /// Whether it was told to trim, and stays full all the same.
+    fn cannot_trim(&self, now: Instant) -> bool {
         self.trimming.when_full == WhenFull::Trim
             && self.trimming.full_since.is_some_and(|since| since + SHORTAGE <= now)
-            && self.disk.ends_before(base.at.position)
+    }
+
+    /// The leader, if the copy needs its snapshots to trim, and may take them though they are ahead: all that its disk may hold are
+    /// records of that leader, so the snapshots have no others.
+    fn gives_room(&self, now: Instant) -> Option<EntityId> {
+        let Phase::Keeping(replica, _) = &self.phase else { return None };
+        let agrees = replica.matched >= replica.last().position && !self.disk.is_replacing;
+        replica.leader().filter(|_| agrees && self.cannot_trim(now))
     }
 
     /// The leader gives the vote of a member that steps aside to the learner that has most, among those with room.
