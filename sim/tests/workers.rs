@@ -1,8 +1,9 @@
 //! Workers of whole nodes that go on for long.
 
-use net_sdk::rt;
+use net_sdk::channel::Jobs;
+use net_sdk::{Guard, Right, rt};
 
-use crate::common::machines::{Machines, id};
+use crate::common::machines::{Machines, id, identity};
 use crate::common::secs;
 
 #[test]
@@ -50,4 +51,58 @@ fn publishers_take_turns_at_a_worker_whose_jobs_are_long() {
     let done = all.end(&done);
     let shares = [1, 2].map(|host| done.iter().filter(|publisher| **publisher == id(host)).count());
     assert!(shares.iter().all(|share| *share >= 4), "{shares:?}");
+}
+
+/// Does jobs until none comes for a while: how many, and how many its group has lost.
+async fn does_all(mut work: Jobs) -> (u64, u64) {
+    let mut done = 0;
+    while let Ok(Some(job)) = rt::timeout(secs(5), work.next()).await {
+        job.done().await.unwrap();
+        done += 1;
+    }
+    (done, work.lost())
+}
+
+#[test]
+fn workers_of_other_names_are_another_group() {
+    for channel in ["jobs/*", "jobs/a"] {
+        let mut all = Machines::new(&["", ""]);
+        let opening = all.node(1).channel(channel);
+        let _jobs = all.on(1, async {
+            let jobs = opening.open().await.unwrap();
+            jobs.publish_many("jobs/a", 0..10).unwrap();
+            jobs
+        });
+        all.run_for(secs(3));
+        let got = ["jobs/a", "jobs/*", "*"].map(|names| {
+            let joining = all.node(0).subscribe(names).group("workers");
+            all.on(0, async { does_all(joining.await.unwrap()).await })
+        });
+        assert_eq!(got, [(10, 0); 3], "{channel}");
+    }
+}
+
+/// Also to finish a job after it has left its group.
+#[test]
+fn a_worker_of_a_pattern_needs_no_right_beyond_the_channel() {
+    let mut all = Machines::new(&["", ""]);
+    let (publisher, worker) = (all.node(1), all.node(0));
+    let _jobs = all.on(1, async move {
+        publisher.guard("jobs/*", Guard::new([Right::Read]).by(id(9))).await.unwrap();
+        let jobs = publisher.channel("jobs/a").open().await.unwrap();
+        jobs.publish("jobs/a", &1).unwrap();
+        jobs
+    });
+    // The clocks of the machines differ.
+    let now = all.on(1, async { rt::unix() });
+    all.on(0, async move {
+        let ops = identity(9);
+        let grant = ops.grant(id(0)).in_mesh(worker.mesh_id()).read("jobs/a");
+        worker.show(&grant.issue(now).unwrap()).await.unwrap();
+        let mut work = worker.subscribe("jobs/*").group("workers").await.unwrap();
+        let job = work.next().await.unwrap();
+        drop(work);
+        rt::sleep(secs(1)).await;
+        job.done().await.unwrap();
+    });
 }

@@ -321,7 +321,9 @@ impl Sources {
             if !all && !covers(&key.1, &self.names) || self.followed.contains_key(&key) {
                 continue;
             }
-            let mut names = if all { Vec::new() } else { vec![self.names.clone()] };
+            // Workers that want more than the channel has say so: other names are another group.
+            let is_plain = if matches!(self.start, Start::Group(_)) { *self.names == *key.1 } else { all };
+            let mut names = if is_plain { Vec::new() } else { vec![self.names.clone()] };
             names.extend(self.is_for_guest.then(|| String::from(FOR_GUEST)));
             let mut progress = self.former.take(&key);
             progress.met = progress.met.or(Some(self.mesh.inner.runtime.now()));

@@ -665,7 +665,7 @@ impl Serving {
             };
             // What ends first counts.
             let first = |all: Result<Pass, Why>, name: &String| -> Result<Pass, Why> {
-                let (all, one) = (all?, may(name.as_str())?);
+                let (all, one) = (all?, may(rights::within(topic.as_str(), name))?);
                 Ok(if one.until < all.until { one } else { all })
             };
             // Names that are none of the log's have no events here, but where it ends says how much is written.
@@ -673,7 +673,7 @@ impl Serving {
             let of_it = asked.names.split_first().filter(|_| asked.names.iter().any(is_of_it));
             let answer = match of_it {
                 None => may(topic.as_str()),
-                Some((one, others)) => others.iter().fold(may(one.as_str()), first),
+                Some((one, others)) => others.iter().fold(may(rights::within(topic.as_str(), one)), first),
             };
             match answer {
                 Ok(pass) => asked.pass = Some(pass),

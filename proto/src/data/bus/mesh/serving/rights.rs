@@ -3,8 +3,13 @@
 use super::super::store::Place;
 use super::lending::SHARD;
 use super::{Frame, MAX_OUT, Role, Served, Serving, Way, Why};
-use crate::authority::Right;
+use crate::authority::{Right, covers};
 use crate::lane::Effects;
+
+/// What somebody must be allowed to read who asks a log for a name or pattern: no more than all of the log.
+pub(super) fn within<'a>(log: &'a str, name: &'a str) -> &'a str {
+    if covers(name, log) { log } else { name }
+}
 
 impl Serving {
     /// Somebody may have lost a right: all are [looked at](Self::check), also those to whom nothing is to be sent. What waits on their lanes
@@ -20,7 +25,7 @@ impl Serving {
             served.role == Role::Read && served.peer.is_some() && served.close.is_none()
         };
         let Some(served) = self.ways.get_mut(&way).filter(reads) else { return true };
-        let may = |name: &str| fx.may(&served.who, Right::Read, name).map(drop);
+        let may = |name: &str| fx.may(&served.who, Right::Read, within(&served.topic, name)).map(drop);
         let (call, answer) = match frame {
             // Where a log ends says how much is written there, and when.
             Frame::Ask { call } if !served.reads.values().any(|asked| asked.call == *call) => {
