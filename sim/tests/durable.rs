@@ -159,8 +159,8 @@ impl Worker {
 
     fn told(&mut self, net: &mut PlaneNet<BusPlane>, event: &Event, writer: &Writer) {
         match event {
-            Event::Lent { call, group, lent, part, .. } if *call == self.join => {
-                assert_eq!(part.lost, None, "the log has room for all");
+            Event::Lent { call, group, lent, lost, part, .. } if *call == self.join => {
+                assert_eq!(*lost, 0, "the log has room for all");
                 let events = |(at, run): &(Position, Run)| at.minor..at.minor + u64::from(run.len());
                 for event in part.runs.iter().flat_map(events) {
                     // Something that was sent since then is on the disk, and with it that this one is done.

@@ -1,10 +1,10 @@
 //! Workers of whole nodes that go on for long.
 
 use net_sdk::channel::Jobs;
-use net_sdk::{Guard, Right, rt};
+use net_sdk::{Channel, Guard, Right, rt};
 
 use crate::common::machines::{Machines, id, identity};
-use crate::common::secs;
+use crate::common::{MS, secs};
 
 #[test]
 fn a_worker_that_began_many_groups_long_ago_begins_another_one() {
@@ -105,4 +105,78 @@ fn a_worker_of_a_pattern_needs_no_right_beyond_the_channel() {
         rt::sleep(secs(1)).await;
         job.done().await.unwrap();
     });
+}
+
+/// Opens the durable channel `jobs` on the second machine. It keeps ten events.
+fn keeps_ten(all: &mut Machines) -> Channel {
+    let opening = all.node(1).channel("jobs").keep(10, 1 << 20).durable();
+    all.on(1, async { opening.open().await.unwrap() })
+}
+
+fn restarts(all: &mut Machines, jobs: Channel) -> Channel {
+    all.crash(1);
+    // Nothing runs on that machine any more.
+    std::mem::forget(jobs);
+    all.start(1);
+    keeps_ten(all)
+}
+
+/// The first worker does one job and ends, without asking for another one.
+#[test]
+fn jobs_are_done_or_counted_as_lost() {
+    let mut all = Machines::new(&["", ""]);
+    let opening = all.node(1).channel("jobs").keep(10, 1 << 20);
+    let jobs = all.on(1, async {
+        let jobs = opening.open().await.unwrap();
+        jobs.publish("jobs", &0).unwrap();
+        jobs
+    });
+    all.run_for(secs(3));
+    let [first, second] = [(); 2].map(|()| all.node(0).subscribe("jobs").group("workers"));
+    let (work, job) = all.on(0, async {
+        let mut work = first.await.unwrap();
+        let job = work.next().await.unwrap();
+        (work, job)
+    });
+    let _jobs = all.on(1, async move {
+        for n in 1..=100 {
+            jobs.publish("jobs", &n).unwrap();
+            rt::sleep(MS).await;
+        }
+        jobs
+    });
+    all.on(0, async move {
+        job.done().await.unwrap();
+        drop(work);
+    });
+    all.run_for(secs(1));
+    assert_eq!(all.on(0, async { does_all(second.await.unwrap()).await }), (10, 90));
+}
+
+#[test]
+fn a_worker_counts_lost_jobs_once_across_a_restart() {
+    let mut all = Machines::new(&["", ""]);
+    let jobs = keeps_ten(&mut all);
+    let jobs = all.on(1, async move {
+        jobs.publish_many("jobs", 0..30).unwrap();
+        jobs
+    });
+    all.run_for(secs(3));
+    let [stays, comes] = [(); 2].map(|()| all.node(0).subscribe("jobs").group("workers"));
+    let stays = all.begin(0, async {
+        let (mut work, mut done) = (stays.await.unwrap(), 0);
+        while let Ok(Some(job)) = rt::timeout(secs(60), work.next()).await {
+            job.done().await.unwrap();
+            done += 1;
+        }
+        (done, work.lost())
+    });
+    all.run_for(secs(5));
+    let jobs = restarts(&mut all, jobs);
+    let _jobs = all.on(1, async move {
+        jobs.publish("jobs", &30).unwrap();
+        jobs
+    });
+    assert_eq!(all.end(&stays), (11, 20));
+    assert_eq!(all.on(0, async { does_all(comes.await.unwrap()).await }), (0, 20));
 }

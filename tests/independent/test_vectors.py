@@ -256,11 +256,10 @@ class Vectors(unittest.TestCase):
         run = little(7, 8) + little(3, 8) + lengthy(b"plant/7") + varint(9) + little(2000, 8)
         run += varint(1) + lengthy(entries)
         take = head(12, 7) + lengthy(b"workers") + little(2, 4) + little(1 << 20, 4)
-        lost = head(13, 7) + varint(3) + varint(0) + b"\1"
-        lost += little(4, 8) + little(9, 8) + little(4, 8) + little(17, 8)
+        lost = head(13, 7) + varint(3) + varint(0) + varint(8)
         made = {
             "TAKE": take + varint(1) + lengthy(b"plant/*"),
-            "LENT": head(13, 7) + varint(3) + varint(1) + b"\0" + little(4, 8) + varint(17) + run,
+            "LENT": head(13, 7) + varint(3) + varint(1) + varint(0) + little(4, 8) + varint(17) + run,
             "LENT, lost": lost,
             "TOOK, done": took(8, b"\0"),
             "TOOK, later": took(9, b"\1" + varint(1_500_000)),

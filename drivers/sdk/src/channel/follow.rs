@@ -231,6 +231,8 @@ pub(super) struct Lease {
     pub line: Arc<Line>,
     pub group: u64,
     pub lent: u32,
+    /// How many events the group has lost there, ever.
+    pub lost: u64,
     /// When they came to this node.
     pub came: Instant,
     /// Of the read that brought them.
@@ -428,10 +430,10 @@ impl Follower {
                         self.broke(why, was_admitted);
                     }
                 }
-                Some(Event::Lent { group, lent, came, part, .. }) => {
+                Some(Event::Lent { group, lent, lost, came, part, .. }) => {
                     reading.dealt += part.cost();
                     let (line, feed) = (self.line.clone(), Arc::downgrade(&reading.feed));
-                    self.told.push_back(Told::Lent(Lease { line, group, lent, came, feed }));
+                    self.told.push_back(Told::Lent(Lease { line, group, lent, lost, came, feed }));
                     // Where it stands is the group's affair.
                     self.told.push_back(Told::Part(part, Default::default()));
                 }

@@ -72,7 +72,7 @@ impl IntoFuture for Joining {
                 return Err(ChannelError::Group(group));
             }
             let (items, came) = (subscribing.await?, VecDeque::new());
-            Ok(Jobs { items, came, owed: None, job: None, lost: 0, silent: BTreeMap::new() })
+            Ok(Jobs { items, came, owed: None, job: None, silent: BTreeMap::new() })
         })
     }
 }
@@ -90,7 +90,6 @@ pub struct Jobs {
     owed: Option<(Arc<Line>, Instant)>,
     /// The next one, until it is known that it is still this reader's.
     job: Option<Job>,
-    lost: u64,
     /// Publishers that did not answer, and when that was. Nobody waits for them again for each job that came before: those of others would
     /// have to wait, too.
     silent: BTreeMap<EntityId, Instant>,
@@ -155,20 +154,17 @@ impl Jobs {
                 self.owed = None;
                 continue;
             };
-            match item? {
-                Item::Event(event) => self.came.extend(self.items.lease().map(|lease| (event, lease))),
-                Item::Lost { from, to, .. } => {
-                    self.lost = self.lost.saturating_add(to.minor.saturating_sub(from.minor));
-                }
-                _ => {}
+            if let Item::Event(event) = item? {
+                self.came.extend(self.items.lease().map(|lease| (event, lease)));
             }
         }
     }
 
-    /// How many events were discarded, as far as this worker was told, before anybody in the group did them. Some of them may have had other
-    /// names. If it rises, the group is too slow for what its publishers keep, or began after they had discarded some.
+    /// How many events were discarded before anybody in the group did them, also before this worker joined. Each worker is told the group's
+    /// total while it awaits [`Self::next`], so do not add up those of several. Some of the events may have had other names. If it rises, the
+    /// group is too slow for what its publishers keep, or began after they had discarded some.
     pub const fn lost(&self) -> u64 {
-        self.lost
+        self.items.lost_jobs
     }
 
     /// Whether somebody gives this node jobs, or nobody publishes: as [`Subscription::admitted`].

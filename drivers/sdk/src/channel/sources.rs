@@ -165,8 +165,8 @@ impl Sources {
         self.watch.missing()
     }
 
-    /// Removes the places of channels that are forgotten here, once there are more places than channels.
-    pub fn prune(&self, places: &mut BTreeMap<Key, Stands>) {
+    /// Removes the entries of channels that are forgotten here, once there are more entries than channels.
+    pub fn prune<T>(&self, places: &mut BTreeMap<Key, T>) {
         if places.len() > self.followed.len() + self.former.count() {
             places.retain(|key, _| self.followed.contains_key(key) || self.former.has(key));
         }

@@ -91,6 +91,8 @@ impl Subscribing {
             sources: Arc::new(Mutex::new(sources)),
             stand_in: None,
             leases: BTreeMap::new(),
+            totals: BTreeMap::new(),
+            lost_jobs: 0,
             places,
             turn: None,
             items: VecDeque::new(),
@@ -226,6 +228,10 @@ pub struct Subscription {
     stand_in: Option<rt::Task<()>>,
     /// By channel, of the part that comes next or is given out.
     leases: BTreeMap<Key, Lease>,
+    /// By channel: the number of its group there, and how many jobs that has lost.
+    totals: BTreeMap<Key, (u64, u64)>,
+    /// The sum of those, and of the groups that were there before.
+    pub(super) lost_jobs: u64,
     /// Of publishers whose parts were given out: where it stands.
     places: BTreeMap<Key, Stands>,
     /// Whose part is given out, and where the reader stands behind it.
@@ -381,9 +387,19 @@ impl Subscription {
         match told {
             None => {
                 self.leases.remove(&key);
-                lock(&self.sources).prune(&mut self.places);
+                let sources = lock(&self.sources);
+                sources.prune(&mut self.places);
+                sources.prune(&mut self.totals);
             }
-            Some(Told::Lent(lease)) => _ = self.leases.insert(key, lease),
+            Some(Told::Lent(lease)) => {
+                let known = self.totals.get(&key).filter(|(group, _)| *group == lease.group);
+                let more = lease.lost.saturating_sub(known.map_or(0, |(_, lost)| *lost));
+                if more > 0 {
+                    self.lost_jobs = self.lost_jobs.saturating_add(more);
+                    self.totals.insert(key.clone(), (lease.group, lease.lost));
+                }
+                self.leases.insert(key, lease);
+            }
             Some(Told::Joined(part, stands)) => {
                 self.items.push_back(Item::Joined { publisher, channel });
                 self.told(key, Some(Told::Part(part, stands)));

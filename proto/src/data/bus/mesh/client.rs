@@ -256,8 +256,8 @@ impl Client {
                 let Some(call) = self.calls.get_mut(&number).filter(|c| ours(c)) else { return true };
                 let Some(left) = call.bytes.checked_sub(cost(&runs)) else { return false };
                 call.bytes = left;
-                let part = Part { shard: 0, lost, more: false, runs };
-                self.events.push_back(Event::Lent { call: number, group, lent, came: now, part });
+                let part = Part { shard: 0, lost: None, more: false, runs };
+                self.events.push_back(Event::Lent { call: number, group, lent, lost, came: now, part });
             }
             Some(Frame::Done { call }) => {
                 if self.calls.get(&call).is_some_and(ours)

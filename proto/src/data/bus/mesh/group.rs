@@ -134,6 +134,8 @@ struct Group {
     by: EntityId,
     /// Number of the first event that nobody had.
     next: u64,
+    /// How many before it gave way before they were done.
+    lost: u64,
     open: BTreeMap<u64, Open>,
     /// Those of them that go to whoever takes next.
     waiting: BTreeSet<u64>,
@@ -219,8 +221,6 @@ fn mark(name: &str, names: &[String]) -> [u8; 16] {
 /// What a reader gets next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Turn {
-    /// Nothing: these gave way before they were done, behind the first and up to the second.
-    Lost(u64, u64),
     /// This one, at which another one failed.
     Again(u64),
     /// New ones from here on, at most so many.
@@ -325,14 +325,13 @@ impl Groups {
         }
         self.came += 1;
         let place = self.places.get(topic).and_then(|places| places.get(&of)).cloned();
-        let anew = Progress { next, group: self.came, name: name.into(), open: Vec::new() };
+        let anew = Progress { next, group: self.came, name: name.into(), lost: 0, open: Vec::new() };
         Ok(self.begin(topic, of, place.unwrap_or(anew)))
     }
 
-    /// Begins a group, or goes on with it: whoever works on an event has his time again. What gave way meanwhile is lost, and the next reader
-    /// hears that.
+    /// Begins a group, or goes on with it: whoever works on an event has his time again. What gave way meanwhile is lost.
     fn begin(&mut self, topic: &str, of: [u8; 16], progress: Progress) -> u64 {
-        let Progress { next, group: mut id, name, open: left } = progress;
+        let Progress { next, group: mut id, name, lost, open: left } = progress;
         // Where the clock is behind, a life begins right after the last one, among the numbers of that.
         while self.all.contains_key(&id) {
             self.came += 1;
@@ -360,7 +359,7 @@ impl Groups {
         }
         let (topic, names, idle) = (topic.into(), Vec::new(), self.now);
         let readers = BTreeMap::new();
-        let group = Group { topic, of, name, names, by: SOMEBODY, next, open, waiting, readers, idle };
+        let group = Group { topic, of, name, names, by: SOMEBODY, next, lost, open, waiting, readers, idle };
         self.all.insert(id, group);
         id
     }
@@ -405,30 +404,35 @@ impl Groups {
         }
     }
 
-    /// What a reader with room gets. If an event is `gone`, that answers the next one that is not.
+    /// What a reader with room gets. If an event is `gone`, that answers the next one that is not; those between count as [lost](Self::lost).
     pub fn turn(&mut self, id: u64, gone: impl Fn(u64) -> Option<u64>) -> Turn {
         let Some(group) = self.all.get_mut(&id) else { return Turn::New(1, 0) };
-        if let Some(first) = group.waiting.first().copied() {
-            let Some(upto) = gone(first) else { return Turn::Again(first) };
-            let (mut end, was_full) = (first, group.open.len() >= MAX_OPEN);
-            while end < upto && group.waiting.remove(&end) {
-                group.open.remove(&end);
-                end += 1;
-            }
-            if was_full {
-                // The others may have new ones now.
-                self.back.insert(id);
-            }
-            self.moves(id);
-            return Turn::Lost(first - 1, end - 1);
+        let mut lost = 0;
+        while let Some(first) = group.waiting.first().copied().filter(|first| gone(*first).is_some()) {
+            group.waiting.remove(&first);
+            group.open.remove(&first);
+            lost += 1;
         }
-        let next = group.next;
-        if let Some(upto) = gone(next) {
+        while let Some(upto) = gone(group.next) {
+            lost += upto - group.next;
             group.next = upto;
-            self.moves(id);
-            return Turn::Lost(next - 1, upto - 1);
         }
-        Turn::New(next, MAX_OPEN.saturating_sub(group.open.len()) as u32)
+        group.lost = group.lost.saturating_add(lost);
+        let turn = match group.waiting.first() {
+            Some(first) => Turn::Again(*first),
+            None => Turn::New(group.next, MAX_OPEN.saturating_sub(group.open.len()) as u32),
+        };
+        if lost > 0 {
+            // The others hear of it, too, and may have new ones now.
+            self.back.insert(id);
+            self.moves(id);
+        }
+        turn
+    }
+
+    /// How many events gave way before anybody in a group had done them, ever.
+    pub fn lost(&self, id: u64) -> u64 {
+        self.all.get(&id).map_or(0, |group| group.lost)
     }
 
     /// All new events before this one were lent, or nobody wants them.
@@ -651,7 +655,8 @@ impl Groups {
             open.extend(asides.into_iter().flat_map(|asides| asides.left(of)));
             open.sort_unstable_by_key(|left| left.event);
             open.dedup_by_key(|left| left.event);
-            let progress = Progress { next: group.next, group: id, name: group.name.clone(), open };
+            let progress =
+                Progress { next: group.next, group: id, name: group.name.clone(), lost: group.lost, open };
             if places.get(&of) == Some(&progress) {
                 continue;
             }
@@ -676,7 +681,7 @@ impl Groups {
         }
     }
 
-    /// Puts it aside, as it was found in the log. Who takes next hears that it is lost if it was not.
+    /// Puts it aside, as it was found in the log. If it was not, it counts as lost.
     pub fn put_aside(&mut self, id: u64, event: u64, found: Option<(Position, Run)>) {
         self.moves(id);
         let Some(group) = self.all.get_mut(&id) else { return };

@@ -331,8 +331,7 @@ pub enum Event {
         /// Events, or where it stands.
         part: Part,
     },
-    /// Events for a reader of a group, or what gave way before anybody in it had done that. They are its own for 30 s, and again from each
-    /// time that it says that it works on them.
+    /// Events for a reader of a group, if any. They are its own for 30 s, and again from each time that it says that it works on them.
     Lent {
         /// The call.
         call: u64,
@@ -340,6 +339,8 @@ pub enum Event {
         group: u64,
         /// How often they were lent, with this time.
         lent: u32,
+        /// How many events gave way before anybody in the group had done them, ever.
+        lost: u64,
         /// When they came here.
         came: Instant,
         /// The events.

@@ -196,8 +196,8 @@ pub enum Frame {
         group: u64,
         /// How often they were lent, with this time.
         lent: u32,
-        /// Events that gave way before they were done: after the first position, up to the second.
-        lost: Option<(Position, Position)>,
+        /// How many events gave way before anybody in the group had done them, ever.
+        lost: u64,
         /// The events, with the position of the first one of each run.
         runs: Vec<(Position, Run)>,
     },
@@ -515,8 +515,7 @@ impl Frame {
                 8 + varint_len(group.len() as u64) + group.len() + 4 + 4 + names_size(names)
             }
             Self::Lent { group, lent, lost, runs, .. } => {
-                let lost = if lost.is_some() { 32 } else { 0 };
-                8 + varint_len(*group) + varint_len(u64::from(*lent)) + 1 + lost + runs_size(runs)
+                8 + varint_len(*group) + varint_len(u64::from(*lent)) + varint_len(*lost) + runs_size(runs)
             }
             Self::Took { group, event, lent, work, .. } => {
                 8 + varint_len(*group) + varint_len(*event) + varint_len(u64::from(*lent)) + work.size()
@@ -568,11 +567,10 @@ impl Wire for Frame {
                 names: names(r)?,
             },
             LENT => {
-                let (group, lent, flags) = (r.varint("group")?, small(r, "lent")?, r.u8("flags")?);
-                let lost = if flags == LOST { Some((position(r)?, position(r)?)) } else { None };
+                let (group, lent, lost) = (r.varint("group")?, small(r, "lent")?, r.varint("lost")?);
                 let runs = runs(r)?;
-                if flags & !LOST != 0 || flags == 0 && runs.is_empty() {
-                    return Err(DecodeError::Invalid("flags"));
+                if lost == 0 && runs.is_empty() {
+                    return Err(DecodeError::Invalid("lost"));
                 }
                 Self::Lent { call, group, lent, lost, runs }
             }
@@ -660,11 +658,7 @@ impl Wire for Frame {
                 head(w, LENT, *call)?;
                 w.varint(*group)?;
                 w.varint((*lent).into())?;
-                w.u8(if lost.is_some() { LOST } else { 0 })?;
-                if let Some((after, upto)) = lost {
-                    put_position(w, *after)?;
-                    put_position(w, *upto)?;
-                }
+                w.varint(*lost)?;
                 put_runs(w, runs)
             }
             Self::Took { call, group, event, lent, work } => {

@@ -20,6 +20,8 @@ pub struct Progress {
     /// The keeper's number of the group, and its name.
     pub group: u64,
     pub name: String,
+    /// How many of the events before `next` gave way before they were done.
+    pub lost: u64,
     /// What is not done of the events before `next`, in order.
     pub open: Vec<Left>,
 }
@@ -41,7 +43,7 @@ impl Progress {
     /// In fewer bytes: all behind the first event that is not done count as not done, either.
     pub fn short(&self) -> Self {
         let next = self.open.first().map_or(self.next, |left| left.event);
-        Self { next, group: self.group, name: self.name.clone(), open: Vec::new() }
+        Self { next, group: self.group, name: self.name.clone(), lost: self.lost, open: Vec::new() }
     }
 
     /// Whether nobody gets this event again: it is done, or put aside.
@@ -58,6 +60,7 @@ impl Progress {
             out.extend_from_slice(text.as_bytes());
         };
         put(self.name.len() as u64, &self.name);
+        put(self.lost, "");
         let mut last = 0u64;
         for Left { event, lent, failed, begun, until } in self.open.iter().copied() {
             let begun = if begun { BEGUN } else { 0 };
@@ -73,6 +76,7 @@ impl Progress {
     pub fn read(bytes: &[u8]) -> Option<Self> {
         let mut r = Reader::new(bytes);
         let (next, group, name) = (r.u64("next").ok()?, r.u64("group").ok()?, name(&mut r, 0).ok()?);
+        let lost = r.varint("lost").ok()?;
         let (mut open, mut last) = (Vec::new(), 0u64);
         while !r.is_empty() {
             let (bits, lent) = (r.varint("event").ok()?, r.varint("lent").ok()?);
@@ -84,7 +88,7 @@ impl Progress {
             open.push(Left { event, lent, failed, begun: bits & BEGUN > 0, until });
             last = event;
         }
-        (next > 0).then(|| Self { next, group, name: name.into(), open })
+        (next > 0).then(|| Self { next, group, name: name.into(), lost, open })
     }
 }
 
@@ -95,7 +99,7 @@ mod tests {
     const ONE: Left = Left { event: 1, lent: 1, failed: 0, begun: false, until: 0 };
 
     fn progress(next: u64, open: &[Left]) -> Progress {
-        Progress { next, group: 7, name: "workers".into(), open: open.to_vec() }
+        Progress { next, group: 7, name: "workers".into(), lost: 3, open: open.to_vec() }
     }
 
     #[test]
@@ -104,7 +108,7 @@ mod tests {
         let paused = Left { event: 4_999, lent: 1, failed: 1, begun: false, until: 30_000_000 };
         let all = progress(5_000, &[ONE, begun, paused]);
         let bytes = all.bytes();
-        assert_eq!((Progress::read(&bytes), bytes.len()), (Some(all.clone()), 16 + 8 + 3 + 3 + 9));
+        assert_eq!((Progress::read(&bytes), bytes.len()), (Some(all.clone()), 16 + 8 + 1 + 3 + 3 + 9));
         assert_eq!(Progress::read(&all.short().bytes()), Some(progress(1, &[])));
         // Nothing that a damaged disk says ends the node.
         for len in 0..bytes.len() {
@@ -114,7 +118,7 @@ mod tests {
             assert_eq!(Progress::read(&wrong.bytes()), None);
         }
         let entry = [&[0xff; 8][..], &[1, 0][..]].concat();
-        let far = [&u64::MAX.to_le_bytes()[..], &[0; 9][..], &entry.repeat(80)[..]].concat();
+        let far = [&u64::MAX.to_le_bytes()[..], &[0; 10][..], &entry.repeat(80)[..]].concat();
         assert_eq!(Progress::read(&far), None, "no number is as large");
     }
 }

@@ -134,7 +134,7 @@ fn a_group_goes_on_in_the_next_life_as_it_was() {
 fn what_a_worker_had_goes_to_another_if_it_ended() {
     let mut groups = Groups::new();
     let begun = Left { event: 1, lent: 1, failed: 0, begun: true, until: 0 };
-    let progress = Progress { next: 2, group: 5, name: "workers".into(), open: vec![begun] };
+    let progress = Progress { next: 2, group: 5, name: "workers".into(), lost: 0, open: vec![begun] };
     groups.outlive("jobs/*", [(mark("workers", &[]), progress)].into());
     let id = join(&mut groups, 2);
     assert_eq!(take(&mut groups, Instant::ZERO, id, 2, 1), None);
@@ -168,10 +168,12 @@ fn what_was_put_aside_is_told_in_the_next_life_if_nobody_dealt_with_it() {
 fn what_gave_way_before_a_group_came_back_is_lost() {
     let mut groups = Groups::new();
     let left = Left { event: 2, lent: 1, failed: 0, begun: false, until: 0 };
-    let progress = Progress { next: 3, group: 5, name: "workers".into(), open: vec![left] };
+    let progress = Progress { next: 3, group: 5, name: "workers".into(), lost: 1, open: vec![left] };
     groups.outlive("jobs/*", [(mark("workers", &[]), progress)].into());
     let id = groups.join((reader(1), who(1)), ("jobs/*", "workers", &[]), 9).expect("room");
-    assert_eq!([turn(&mut groups, id, 9), turn(&mut groups, id, 9)], [Turn::Lost(1, 2), Turn::Lost(2, 8)]);
+    assert_eq!((turn(&mut groups, id, 9), groups.lost(id)), (Turn::New(9, MAX_OPEN as u32), 8));
+    let noted = groups.poll_moved().map(|(.., progress)| progress.lost);
+    assert_eq!(noted, Some(8), "the next life knows that, too");
 }
 
 /// An event, as the model has it.
@@ -305,12 +307,9 @@ fn what_gave_way_before_it_was_done_is_lost() {
     assert!(groups.said(Instant::ZERO, id, (2, 1, &who(1)), Work::Done));
     groups.closed(reader(1).0);
     // 1, 3 and 4 come again, and 5 is new; of those the log has 4 and 7.
-    assert_eq!(turn(&mut groups, id, 4), Turn::Lost(0, 1));
-    assert_eq!(turn(&mut groups, id, 4), Turn::Lost(2, 3));
-    assert_eq!(turn(&mut groups, id, 4), Turn::Again(4));
+    assert_eq!((turn(&mut groups, id, 4), groups.lost(id)), (Turn::Again(4), 2));
     groups.lend(Instant::ZERO, id, (reader(2), who(2)), 4..5);
-    assert_eq!(turn(&mut groups, id, 7), Turn::Lost(4, 6));
-    assert_eq!(turn(&mut groups, id, 7), Turn::New(7, MAX_OPEN as u32 - 1));
+    assert_eq!((turn(&mut groups, id, 7), groups.lost(id)), (Turn::New(7, MAX_OPEN as u32 - 1), 4));
     // Nobody can look at what is not there any more.
     for _ in 0..TRIES {
         groups.lend(Instant::ZERO, id, (reader(2), who(2)), 4..5);
@@ -319,7 +318,8 @@ fn what_gave_way_before_it_was_done_is_lost() {
     let failed = groups.poll_failed().map(|(id, event, ..)| (id, event));
     assert_eq!(failed, Some((id, 4)));
     groups.put_aside(id, 4, None);
-    assert_eq!((turn(&mut groups, id, 7), groups.aside("jobs/*", 0).is_none()), (Turn::Lost(3, 4), true));
+    assert_eq!((turn(&mut groups, id, 7), groups.lost(id)), (Turn::New(7, MAX_OPEN as u32), 5));
+    assert!(groups.aside("jobs/*", 0).is_none());
 }
 
 /// Who waits for new ones hears nothing else of that.
@@ -330,7 +330,8 @@ fn when_events_that_wait_give_way_all_readers_may_have_new_ones() {
     (0..last).for_each(|_| _ = take(&mut groups, Instant::ZERO, id, 1, last));
     groups.closed(reader(1).0);
     while groups.poll_back().is_some() {}
-    assert_eq!(turn(&mut groups, id, last + 1), Turn::Lost(0, last));
+    assert_eq!(turn(&mut groups, id, last + 1), Turn::New(last + 1, MAX_OPEN as u32));
+    assert_eq!(groups.lost(id), last);
     assert!(groups.poll_back().is_some());
 }
 
@@ -451,7 +452,7 @@ fn what_is_put_aside_of_one_name_does_not_push_out_that_of_another() {
 #[test]
 fn a_new_group_does_not_take_the_number_of_one_that_outlived_the_node() {
     let (mut groups, who) = (Groups::new().in_life(2), EntityId([1; 32]));
-    let progress = Progress { next: 7, group: 3, name: "old".into(), open: Vec::new() };
+    let progress = Progress { next: 7, group: 3, name: "old".into(), lost: 0, open: Vec::new() };
     groups.outlive("jobs", [(mark("old", &[]), progress)].into());
     let old = groups.join(((Way::Local(1), 0), who), ("jobs", "old", &[]), 1).expect("room");
     let new = groups.join(((Way::Local(2), 0), who), ("jobs", "new", &[]), 1).expect("room");

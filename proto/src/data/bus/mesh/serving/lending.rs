@@ -21,6 +21,8 @@ pub(super) struct Member {
     name: String,
     /// Its number, as soon as it is known that the reader may read.
     id: Option<u64>,
+    /// How many events the group has lost, as far as this reader was told.
+    lost: u64,
 }
 
 /// A call which says that an event of a group is done.
@@ -39,7 +41,10 @@ pub(super) fn as_read(frame: Frame) -> (Frame, Option<Member>) {
     match frame {
         Frame::Take { call, group, events, bytes, names } => {
             let (until, from) = (Until::Cancelled, alloc::vec![(SHARD, Stand::Oldest)]);
-            (Frame::Read { call, events, bytes, until, from, names }, Some(Member { name: group, id: None }))
+            (
+                Frame::Read { call, events, bytes, until, from, names },
+                Some(Member { name: group, id: None, lost: 0 }),
+            )
         }
         frame => (frame, None),
     }
@@ -94,14 +99,14 @@ impl Asked {
             return Next::Full;
         }
         let (next, most, is_new) = match groups.turn(id, |event| store.gone(SHARD, event)) {
-            Turn::Lost(after, upto) => {
-                self.bytes -= cost(&[]) as i64;
-                let lost = Some((store.at(after), store.at(upto)));
-                return Next::Frame(Frame::Lent { call, group: id, lent: 0, lost, runs: Vec::new() });
-            }
             Turn::Again(event) => (event, 1, false),
             Turn::New(event, most) => (event, most.min(room), true),
         };
+        let lost = groups.lost(id);
+        if core::mem::replace(&mut member.lost, lost) != lost {
+            self.bytes -= cost(&[]) as i64;
+            return Next::Frame(Frame::Lent { call, group: id, lent: 0, lost, runs: Vec::new() });
+        }
         if most > 0 {
             let bytes = usize::try_from(self.bytes).unwrap_or(0).min(part).max(1);
             let found = look(store, next, &self.names, (most, bytes), looks);
@@ -115,7 +120,7 @@ impl Asked {
             }
             if lent > 0 {
                 self.bytes -= cost(&found.runs) as i64;
-                return Next::Frame(Frame::Lent { call, group: id, lent, lost: None, runs: found.runs });
+                return Next::Frame(Frame::Lent { call, group: id, lent, lost, runs: found.runs });
             }
             if is_new && found.more {
                 return Next::Looks;

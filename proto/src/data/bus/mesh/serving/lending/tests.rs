@@ -5,7 +5,7 @@ use alloc::vec;
 use super::super::super::store::Limits;
 use super::super::super::{Hosting, PART, Role};
 use super::*;
-use crate::bus::{EventId, Position, ProducerId};
+use crate::bus::{EventId, ProducerId};
 use crate::log::RunBuilder;
 use crate::time::Duration;
 
@@ -199,13 +199,12 @@ fn who_takes_next_hears_what_gave_way() {
     let mut lost = Vec::new();
     let event = loop {
         match serving.poll(NOW, OTHER, PART) {
-            Some(Frame::Lent { lost: Some((after, upto)), .. }) => lost.push((after, upto)),
+            Some(Frame::Lent { lent: 0, lost: all, .. }) => lost.push(all),
             Some(Frame::Lent { runs, .. }) => break runs[0].0.minor,
             other => panic!("{other:?}"),
         }
     };
-    let at = |minor| Position::new(1 << 10, minor);
-    assert_eq!((lost, event), (vec![(at(0), at(1)), (at(1), at(5))], 6));
+    assert_eq!((lost, event), (vec![5], 6));
 }
 
 /// It might take nothing for as long as it works.
@@ -217,13 +216,13 @@ fn a_new_group_hears_what_gave_way_before_it_came() {
     let mut lost = Vec::new();
     let event = loop {
         match serving.poll(NOW, ONE, PART) {
-            Some(Frame::Lent { lost: Some((after, upto)), .. }) => lost.push((after.minor, upto.minor)),
+            Some(Frame::Lent { lent: 0, lost: all, .. }) => lost.push(all),
             Some(Frame::Lent { runs, .. }) => break runs[0].0.minor,
             Some(_) => {}
             None => panic!("nothing is lent"),
         }
     };
-    assert_eq!((lost, event), (vec![(0, 7)], 8));
+    assert_eq!((lost, event), (vec![7], 8));
 }
 
 #[test]

@@ -282,7 +282,7 @@ mod tests {
     fn of_two_members_that_claim_at_once_the_first_in_the_log_lends_and_only_its_notes_count() {
         let [(mut one, first), (mut other, second)] = [1, 2].map(asked);
         let noted = |claim: &Bytes, next| {
-            let progress = Progress { next, group: 3, name: "all".into(), open: Vec::new() };
+            let progress = Progress { next, group: 3, name: "all".into(), lost: 0, open: Vec::new() };
             note("jobs", read("jobs", claim).expect("a note").0, Some(([9; 16], progress)))
         };
         for record in [first.clone(), second.clone(), noted(&first, 4), noted(&second, 8)] {
