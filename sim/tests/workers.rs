@@ -180,3 +180,42 @@ fn a_worker_counts_lost_jobs_once_across_a_restart() {
     assert_eq!(all.end(&stays), (11, 20));
     assert_eq!(all.on(0, async { does_all(comes.await.unwrap()).await }), (0, 20));
 }
+
+/// Nobody can do the first two jobs. The publisher deals with the first of these letters only.
+#[test]
+fn an_unread_dead_letter_comes_again_after_each_restart() {
+    // Their events are still kept, or not.
+    for events in [4, 30] {
+        let mut all = Machines::new(&["", ""]);
+        let jobs = keeps_ten(&mut all);
+        all.run_for(secs(3));
+        let joining = all.node(0).subscribe("jobs").group("workers");
+        let lost = all.begin(0, async {
+            let mut work = joining.await.unwrap();
+            while let Ok(Some(job)) = rt::timeout(secs(60), work.next()).await {
+                if job.json::<u32>().unwrap() > 1 {
+                    job.done().await.unwrap();
+                }
+            }
+            work.lost()
+        });
+        let mut jobs = all.on(1, async move {
+            for n in 0..events {
+                jobs.publish("jobs", &n).unwrap();
+                rt::sleep(200 * MS).await;
+            }
+            let mut letters = jobs.dead_letters();
+            assert!(letters.next().await.is_some() && letters.next().await.is_some());
+            jobs
+        });
+        for _ in 0..2 {
+            all.run_for(secs(3));
+            jobs = restarts(&mut all, jobs);
+            let mut letters = jobs.dead_letters();
+            let letter = all.on(1, async move { rt::timeout(secs(10), letters.next()).await });
+            let event = letter.ok().flatten().expect("it comes again").event;
+            assert_eq!((&*event.name, event.position.minor, &event.bytes[..]), ("jobs", 2, &b"1"[..]));
+        }
+        assert_eq!(all.end(&lost), 0);
+    }
+}

@@ -300,7 +300,8 @@ impl Channel {
     /// Events that failed five times in a group: first those that are kept, up to 1,024 and 4 MiB, then new ones. It keeps the channel open.
     ///
     /// Those of a [durable](super::Opening::durable) channel come again after a restart, but for those behind which [`DeadLetters::next`] was
-    /// called. Those of a channel [in a replicated log](super::Opening::on) come at the member that hands out its jobs: ask at each one.
+    /// called. Those of a channel [in a replicated log](super::Opening::on) come at the member that hands out its jobs: ask at each one. When
+    /// another member takes over, unread ones come again if the channel still keeps their events, and else count in [`Jobs::lost`].
     pub fn dead_letters(&self) -> DeadLetters {
         DeadLetters { channel: self.clone(), after: 0 }
     }

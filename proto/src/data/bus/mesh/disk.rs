@@ -225,6 +225,17 @@ impl Disk {
         self.waiting.push_back(Taken { from, run: Some(rest), writer: Some(writer) });
     }
 
+    /// Writes a run for which nobody waits.
+    pub fn copy(&mut self, run: Run) {
+        self.make();
+        self.waiting.push_back(Taken { from: EntityId([0; 32]), run: Some(run), writer: None });
+    }
+
+    /// Whether all that it took is durable, and it takes more.
+    pub fn is_written(&self) -> bool {
+        self.is_well() && self.waiting.is_empty() && self.writing.is_empty()
+    }
+
     /// Nobody reads events before this number any more.
     pub fn release(&mut self, before: u64) {
         if let Some(files) = &mut self.files {

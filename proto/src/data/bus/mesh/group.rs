@@ -252,6 +252,8 @@ pub(super) struct Groups {
     moved: BTreeSet<u64>,
     /// By log.
     aside: BTreeMap<String, Asides>,
+    /// Logs that outlive the node's life, of which other events are [unread](Self::unread) now.
+    lettered: BTreeSet<String>,
     now: Instant,
     /// When that was zero, in nanoseconds since 1970, as far as is known.
     pub began: u64,
@@ -270,6 +272,7 @@ impl Groups {
             places: BTreeMap::new(),
             moved: BTreeSet::new(),
             aside: BTreeMap::new(),
+            lettered: BTreeSet::new(),
             now: Instant::ZERO,
             began: 0,
         }
@@ -631,6 +634,29 @@ impl Groups {
         self.places.insert(topic.into(), places);
     }
 
+    /// Puts aside again what an earlier life had copies of. The log may not have these events any more.
+    pub fn recover(&mut self, topic: &str, copy: impl Fn(u64) -> Option<(Position, Run)>) {
+        let failed: Vec<_> = self.failed.iter().copied().filter(|(id, _)| self.reads(*id, topic)).collect();
+        for (id, event) in failed {
+            if let Some(found) = copy(event) {
+                self.failed.remove(&(id, event));
+                self.put_aside(id, event, Some(found));
+            }
+        }
+    }
+
+    /// The events of a log that were put aside, and with which nobody dealt yet.
+    pub fn unread(&self, topic: &str) -> impl Iterator<Item = (Position, &Run)> + use<'_> {
+        self.aside.get(topic).into_iter().flat_map(|asides| {
+            asides.all.iter().filter(move |one| one.number > asides.dealt).map(|one| (one.at, &one.run))
+        })
+    }
+
+    /// A log of which those have changed, if it outlives the node's life.
+    pub fn poll_lettered(&mut self) -> Option<String> {
+        self.lettered.pop_first()
+    }
+
     /// There may be something else left to do in it for the next life.
     fn moves(&mut self, id: u64) {
         if !self.places.is_empty() {
@@ -678,6 +704,7 @@ impl Groups {
         if self.places.contains_key(topic) {
             let of_it = self.all.iter().filter(|(_, group)| group.topic == topic);
             self.moved.extend(of_it.map(|(id, _)| *id));
+            self.lettered.insert(topic.into());
         }
     }
 
@@ -699,6 +726,9 @@ impl Groups {
         if asides.all.iter().any(|one| (one.of, one.at) == (of, at)) {
             // It is there since before the group gave way to others for a while.
             return;
+        }
+        if self.places.contains_key(&group.topic) {
+            self.lettered.insert(group.topic.clone());
         }
         asides.came += 1;
         asides.bytes += run.bytes();
@@ -747,6 +777,7 @@ impl Groups {
         self.due.retain(|(_, id, _)| self.all.contains_key(id));
         self.rests.retain(|(_, id, _)| self.all.contains_key(id));
         self.aside.remove(topic);
+        self.lettered.remove(topic);
         self.places.remove(topic);
     }
 

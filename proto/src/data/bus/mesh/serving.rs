@@ -3,6 +3,7 @@
 mod durable;
 mod ending;
 mod lending;
+mod letters;
 mod replicated;
 mod rights;
 mod room;

@@ -13,9 +13,11 @@ use super::super::store::Store;
 use super::super::wire::{Frame, Why};
 use super::super::{Hosting, Way};
 use super::lending::SHARD;
+use super::letters::{BEHIND, Copies, LETTERS};
 use super::{Serving, Topic, wake};
-use crate::bus::{MAX_SHARDS, Shard};
+use crate::bus::{MAX_SHARDS, Position, Shard};
 use crate::lane::Lane;
+use crate::log::Run;
 use crate::storage::{StoreOp, StoreResult, Ticket};
 use crate::time::{Instant, nanos};
 
@@ -45,7 +47,9 @@ pub(super) struct Disks {
 #[derive(Debug)]
 struct Shelf {
     stage: Stage,
+    /// With [`LETTERS`].
     shards: BTreeMap<Shard, Disk>,
+    copies: Copies,
     /// Flushes that wait for the disk: for how many messages of each shard.
     flushes: Vec<(u64, BTreeMap<Shard, u64>)>,
 }
@@ -70,6 +74,8 @@ struct Opening {
     major: Option<u64>,
     /// What is left to do in groups.
     groups: Places,
+    /// Copies of what they put aside.
+    letters: BTreeMap<Position, Run>,
 }
 
 impl Disks {
@@ -172,13 +178,15 @@ impl Serving {
         let store = self.begin(&hosting);
         let random = blake3::hash(&[self.disks.secret, store.at(0).major].map(u64::to_le_bytes).concat());
         let random = random.as_bytes().first_chunk().copied().map_or(0, u64::from_le_bytes);
-        let left: BTreeSet<Shard> = (0..hosting.limits.shards.min(MAX_SHARDS)).collect();
-        let disk = |shard| Disk::new(folder(&name, hosting.apart, shard), hosting.limits.bytes, random);
+        let left: BTreeSet<Shard> = (0..hosting.limits.shards.min(MAX_SHARDS)).chain([LETTERS]).collect();
+        let bytes = |shard: Shard| if shard == LETTERS { BEHIND } else { hosting.limits.bytes };
+        let disk = |shard| Disk::new(folder(&name, hosting.apart, shard), bytes(shard), random);
         let shards = left.iter().map(|shard| (*shard, disk(*shard))).collect();
-        let groups = Places::new();
+        let (groups, letters) = (Places::new(), BTreeMap::new());
         let all = left.clone();
-        let stage = Stage::Opening(Box::new(Opening { call, hosting, store, left, major: None, groups }));
-        self.disks.all.insert(name.clone(), Shelf { stage, shards, flushes: Vec::new() });
+        let opening = Opening { call, hosting, store, left, major: None, groups, letters };
+        let (stage, copies) = (Stage::Opening(Box::new(opening)), Copies::new());
+        self.disks.all.insert(name.clone(), Shelf { stage, shards, copies, flushes: Vec::new() });
         all.into_iter().for_each(|shard| self.advance(now, &name, shard));
     }
 
@@ -248,25 +256,39 @@ impl Serving {
         self.disks.all.values().flat_map(|shelf| shelf.shards.values()).any(Disk::owes)
     }
 
-    /// Notes what is left to do in groups. Answers the names of which any got on.
-    fn note_groups(&mut self) -> BTreeSet<String> {
+    /// Notes what is left to do in groups. Answers the disks that may have something to do.
+    fn note_groups(&mut self) -> BTreeSet<(String, Shard)> {
         let mut names = BTreeSet::new();
         while let Some((name, group, progress)) = self.groups.poll_moved() {
             let name = String::from(name);
             if let Some(disk) = self.disks.of(&name, SHARD) {
                 disk.group(group, progress);
-                names.insert(name);
+                names.insert((name, SHARD));
             } else {
                 self.logs.moved(&name, group, progress);
             }
         }
+        while let Some(name) = self.groups.poll_lettered() {
+            self.copy_letters(&name);
+            names.insert((name, LETTERS));
+        }
         names
+    }
+
+    /// Copies what groups have put aside, unless earlier copies are still on their way: so nothing piles up before a full disk.
+    fn copy_letters(&mut self, name: &str) {
+        let is_open = |shelf: &&mut Shelf| matches!(shelf.stage, Stage::Open);
+        let Some(shelf) = self.disks.all.get_mut(name).filter(is_open) else { return };
+        let Some(disk) = shelf.shards.get_mut(&LETTERS).filter(|disk| disk.is_written()) else { return };
+        let (oldest, new) = shelf.copies.renew(self.groups.unread(name));
+        disk.release(oldest);
+        new.into_iter().for_each(|copy| disk.copy(copy));
     }
 
     /// Time has passed: tries full disks again, closes off logs that rest, and notes what is left to do in groups.
     pub(super) fn settle_disks(&mut self, now: Instant) {
-        for name in self.note_groups() {
-            self.advance(now, &name, SHARD);
+        for (name, shard) in self.note_groups() {
+            self.advance(now, &name, shard);
         }
         if self.disks.look.is_none_or(|at| at > now) {
             return;
@@ -311,20 +333,27 @@ impl Serving {
         let unix = self.disks.unix(now);
         let Some(shelf) = self.disks.all.get_mut(name) else { return };
         match (&mut shelf.stage, news) {
+            (Stage::Opening(opening), News::Was(first, run)) if shard == LETTERS => {
+                opening.letters.insert(shelf.copies.has(first, &run), run.newest());
+            }
             (Stage::Opening(opening), News::Was(first, run)) => {
                 opening.store.restore(now, unix, shard, (first, run));
             }
-            (Stage::Opening(opening), News::Had(from, life, high)) => {
+            (Stage::Opening(opening), News::Had(from, life, high)) if shard != LETTERS => {
                 opening.store.had(from, life, shard, high)
             }
             (Stage::Opening(opening), News::Group(group, progress)) => {
                 opening.groups.insert(group, progress);
             }
             (Stage::Opening(opening), News::Stands(next, major)) => {
-                if next > 1 {
-                    opening.store.resume(shard, next);
+                if shard == LETTERS {
+                    shelf.copies.stands(next);
+                } else {
+                    if next > 1 {
+                        opening.store.resume(shard, next);
+                    }
+                    opening.major = opening.major.max(major);
                 }
-                opening.major = opening.major.max(major);
                 opening.left.remove(&shard);
                 if opening.left.is_empty() {
                     self.restored(name);
@@ -335,6 +364,7 @@ impl Serving {
                 self.disks.hosted.push_back((call, Some(Why::Disk)));
                 self.disks.forget(name);
             }
+            (Stage::Open, News::Kept(_)) if shard == LETTERS => self.copy_letters(name),
             (Stage::Open, News::Kept(taken)) => self.kept(now, name, shard, taken),
             (_, News::Failed) => self.spoilt(name, shard),
             // Who closes a name waits for no answer, and a new shard begins with nothing.
@@ -346,7 +376,7 @@ impl Serving {
     fn restored(&mut self, name: &str) {
         let Some(shelf) = self.disks.all.get_mut(name) else { return };
         let Stage::Opening(opening) = mem::replace(&mut shelf.stage, Stage::Open) else { return };
-        let Opening { call, hosting, mut store, major, groups, .. } = *opening;
+        let Opening { call, hosting, mut store, major, groups, letters, .. } = *opening;
         store.restored();
         if let Some(major) = major {
             store.continues(major);
@@ -357,6 +387,10 @@ impl Serving {
         shelf.shards.get_mut(&SHARD).into_iter().for_each(Disk::make);
         self.disks.look_at(Instant::ZERO);
         self.groups.outlive(name, groups);
+        self.groups.recover(name, |event| {
+            let at = Position::new(major, event);
+            letters.get(&at).map(|copy| (at, copy.clone()))
+        });
         self.topics.insert(name.into(), Topic { store, hosting, waiting: BTreeSet::new() });
         self.disks.hosted.push_back((call, None));
     }
