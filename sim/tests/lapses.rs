@@ -64,7 +64,7 @@ pub fn joins(n: u8) -> Grant {
     id(1).grant(id(n).id()).join().issue(rt::unix()).unwrap()
 }
 
-async fn office() -> Mesh {
+pub async fn office() -> Mesh {
     Mesh::builder().root(&id(1)).start().await.unwrap()
 }
 
@@ -163,7 +163,7 @@ fn the_revoked_cannot_undo_its_revocation() {
 }
 
 /// A publisher starts, and guards its channel by `ops` (9) unless the root does. The reader shows a grant that was revoked before.
-async fn newcomer_refuses(b: Mesh, a: &Mesh) -> Verdict {
+pub async fn newcomer_refuses(b: Mesh, a: &Mesh) -> Verdict {
     let plant = b.channel("plant/*");
     let plant = if b.guards().is_empty() { plant.guarded_by(id(9).id()) } else { plant };
     let plant = plant.open().await.unwrap();
@@ -328,7 +328,7 @@ fn a_member_is_not_found_by_a_name_whose_grant_has_expired() {
 }
 
 /// A key that nobody knows.
-fn made_up(n: u32) -> Identity {
+pub fn made_up(n: u32) -> Identity {
     let mut seed = [200; 32];
     seed[..4].copy_from_slice(&n.to_le_bytes());
     Identity::from_seed(&seed)
@@ -361,8 +361,8 @@ fn voids_of_made_up_keys_do_not_hold_up_what_a_node_revokes() {
     });
 }
 
-/// Such voids are taken only from members, and stay when these are gone. A void is dated as late as the root's part of the grant, whose
-/// signature nobody looks at for that.
+/// Such voids are taken only from members, and stay when these are gone. A void is dated as late as the root's part of the grant: here too
+/// late for its node to carry it.
 async fn dated_ahead(each: u32) -> Verdict {
     let office = office().await;
     let far = id(1).grant(id(8).id()).read("x").hops(1).issue(rt::unix() + secs(1_000 * 86_400)).unwrap();

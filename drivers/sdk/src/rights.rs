@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
-use net_proto::authority::{Grant, Guard, No, Over, Right, covers, void_in};
+use net_proto::authority::{Grant, Guard, No, Over, Right, carry, covers, void_in};
 use net_proto::bus::mesh::MAX_NAME;
 use net_proto::codec::Wire;
 use net_proto::identity::{EntityId, Identity};
@@ -156,13 +156,14 @@ impl Mesh {
     /// Who passed on a grant revokes its own copy: in one that the holder hands back, it may stand below somebody who can have the
     /// revocation forgotten.
     ///
-    /// A hostile member can keep it from those who come later, unless a [guard of the root](Self::guard_all) names the key, on any name.
+    /// In a mesh with a root, what such a key revokes takes room of this node for a year: [`Error::Say`] if none is left, so revoke at
+    /// another node. Without a root a hostile member can keep it from those who come later.
     pub async fn revoke_grant(&self, by: &Identity, grant: &Grant) -> Result<Revoked> {
         if !grant.was_given_in(&self.mesh_id()) {
             return Err(Error::Config("the grant is not of this mesh".into()));
         }
         // The root's clock may have been ahead, and then the grant ends later, too. Nobody goes by a time ahead that others sign.
-        let given = grant.signed_by(&EntityId(self.mesh_id().0));
+        let given = grant.dated_by_root(&self.mesh_id());
         let now = member::micros(self.inner.runtime.wall().unix).max(given);
         let by_it = |id: &EntityId| self.grant_of(*id).is_some_and(|shown| shown.rests_on_grant(grant));
         let joined = self.nodes().into_iter().filter(by_it).collect();
@@ -225,9 +226,14 @@ impl Mesh {
         // A void that brought what the holder has put behind a guard's part would stay only as long as he likes.
         let held = grant.clone().up_to_guard().passed_on_by(&id);
         let is_last = held.is_none();
-        let said = self.void(by, now, over, held.into_iter().chain(self.joined_by(id)))?;
+        // Nor is it to depend on a deputy that admitted `by`.
+        let straight = self.joined_by(id).filter(|joined| joined.by().0 == self.mesh_id().0);
+        let said = self.void(by, now, over, held.into_iter().chain(straight))?;
         // What it granted rests on nobody else, whatever its holder has put behind it.
         let is_guard = id.0 != self.mesh_id().0 && (is_last || said.body.is_empty());
+        // Others cannot tell such a key from one that was made up: they keep its void because this node says so.
+        let own = self.inner.grant.clone().into_iter().chain(self.joined_by(self.id()));
+        let said = carry(self.mesh_id(), by, &said, &self.inner.daemons.identity, own).unwrap_or(said);
         let is_ended = is_guard && self.ends_here(&said).await?;
         match self.end(&said, joined).await {
             Err(Error::Say(SayError::Alone)) if is_ended => Ok(Revoked::here(self, &said)),

@@ -58,8 +58,8 @@ struct Lists {
 }
 
 pub(crate) struct Roster {
-    /// Signs that a daemon belongs to another node.
-    pub(super) identity: Identity,
+    /// This node's. It signs that a daemon belongs to another node, and for the revocations that this node carries.
+    pub(crate) identity: Identity,
     lists: Mutex<Lists>,
     /// Answers other nodes, from the first daemon or kind on.
     pub(super) served: async_lock::Mutex<Option<[Served; 2]>>,

@@ -662,7 +662,7 @@ impl Flood {
             Offer::Older => self.enough(seat, &issuer.short(), why),
             Offer::Busy => self.wanted.offer(seat, slot, version, now + PERIOD),
             Offer::Full => self.full = true,
-            Offer::Over => {}
+            Offer::Over | Offer::TooMuch => {}
         }
     }
 
@@ -882,13 +882,18 @@ impl Flood {
             at
         } else {
             let share = Share::of(said, notes);
-            let issuer = self.issuers.entry(said.issuer.short()).or_default();
+            // Made-up keys give their carrier no more to say.
+            let who = self.book.carrier(said).unwrap_or(said.issuer);
+            let issuer = self.issuers.entry(who.short()).or_default();
             let speakers = self.speakers.hear(now, &mut issuer.spoke);
             let period = PERIOD.max(Duration::from_millis(10 * u64::from(speakers)));
             let saved = if matches!(share, Share::Urgent) { SAVED_URGENT } else { SAVED };
             let full = &mut issuer.saved[share as usize];
             let from = full.unwrap_or(now).max(now);
             *full = Some(from + period);
+            if self.book.of(&who).next().is_none() {
+                self.silent(&who);
+            }
             now.max(from - period * (saved - 1))
         };
         if at > now {

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::iter::once;
 
-use crate::authority::{Authority, Grant, Guard, Right};
+use crate::authority::{Authority, Grant, Guard, Right, is_carried};
 use crate::codec::{Reader, Wire};
 use crate::handshake::MAX_GRANT;
 use crate::identity::EntityId;
@@ -84,7 +84,7 @@ pub(super) fn admit(
 ) -> Option<Vec<u8>> {
     let who = &said.issuer;
     if book.stands_alone(said) {
-        return authority.is_deputy(said).then(|| said.body.clone());
+        return is_backed(authority, said).then(|| said.body.clone());
     }
     if book.is_bare(said) {
         // It ends nothing but what its issuer signed, and the book takes only as many as it has room for.
@@ -174,20 +174,27 @@ fn admitted(
     nodes.map(|said| (said.issuer, body(said))).collect()
 }
 
+/// Whether a void counts by what it brings.
+fn is_backed(authority: &Authority, said: &Statement) -> bool {
+    is_carried(&authority.mesh(), said) || authority.is_deputy(said)
+}
+
 /// Voids that count no more by the grant that they bring.
 pub(super) fn idle(authority: &Authority, book: &Book) -> Vec<Slot> {
-    let idle = book.iter().filter(|(_, said)| book.stands_alone(said) && !authority.is_deputy(said));
+    let idle = book.iter().filter(|(_, said)| book.stands_alone(said) && !is_backed(authority, said));
     idle.map(|(slot, _)| *slot).collect()
 }
 
 /// What was revoked, and what the root guards, as the file `net-revoked` holds it: it has to outlive a time when all nodes of a mesh are
-/// down. What others revoked has the room that the root leaves, first those whom it or a guard named, last those who bring no grant.
+/// down. What others revoked has the room that the root leaves, first those whom it or a guard named, then what members carry,
+/// last those who bring no grant.
 pub(super) fn revoked(book: &Book, room: usize) -> Vec<u8> {
     let root = EntityId(book.mesh().0);
     let by_root = book.of(&root).filter(|said| [VOID, GUARD].contains(&said.kind));
     let lasting = book.iter().map(|(_, said)| said).filter(|said| book.lasts(said));
     let mut by_others: Vec<&Statement> = lasting.collect();
-    by_others.sort_by_cached_key(|said| (!book.is_named(said), book.is_bare(said)));
+    by_others
+        .sort_by_cached_key(|said| (!book.is_named(said), book.carrier(said).is_none(), book.is_bare(said)));
     let mut held = Vec::new();
     for said in by_root.chain(by_others).map(Wire::to_vec) {
         if held.len() + said.len() <= room {

@@ -135,6 +135,14 @@ impl Grant {
         his.map(|(said, _)| said.serial).max().unwrap_or(0)
     }
 
+    /// When the root of a mesh signed the newest of its parts; 0: none is the root's. Whoever shows a grant can put anything behind it, so
+    /// their signatures are checked: 70 µs for each.
+    pub fn dated_by_root(&self, mesh: &MeshId) -> Micros {
+        let all = self.chain.iter().map(|(said, _)| said);
+        let signed = all.filter(|said| said.issuer.0 == mesh.0 && said.check(mesh, true).is_ok());
+        signed.map(|said| said.serial).max().unwrap_or(0)
+    }
+
     /// How often it may be passed on.
     pub fn hops(&self) -> u8 {
         self.chain.first().map_or(0, |(_, says)| says.hops)

@@ -21,7 +21,8 @@ use thiserror::Error;
 
 pub use grant::{Grant, GrantError, GrantSays, Granting};
 pub use guard::{Guard, covers};
-pub use void::{Over, void, void_in};
+pub(crate) use void::is_carried;
+pub use void::{Over, carry, void, void_in};
 
 use ask::{Asker, Place};
 use guard::Guards;

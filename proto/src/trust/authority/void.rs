@@ -3,10 +3,10 @@
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use super::{Authority, Grant, GrantSays, LONGEST, SHOWABLE, grant};
+use super::{Authority, GRANT, Grant, GrantSays, LONGEST, SHOWABLE, grant};
 use crate::codec::Wire;
 use crate::identity::{EntityId, Identity, MeshId};
-use crate::statement::{Issuer, Micros, SKEW, Statement, StatementError, VOID};
+use crate::statement::{Carriers, Issuer, Micros, SKEW, Statement, StatementError, VOID};
 
 /// For how long a void holds that does not [stay](Over::stays), in seconds. A grant may begin a little later here than where it was made.
 const TTL: u32 = LONGEST + 2 * SKEW.as_secs() as u32;
@@ -82,6 +82,38 @@ pub fn void_in(
     let held = held.into_iter().map(|grant| grant.up_to(&root)).filter(is_believed);
     let best = held.min_by_key(|grant| Reverse((grant.by() == root).then_some(grant.since())));
     say(by, mesh, now, over.into(), &best.map(|grant| grant.to_vec()).unwrap_or_default())
+}
+
+/// A void of `by` that brings no grant, said again so that it takes the room of `node`: no other member can keep it from anybody then. Of the
+/// grants by which that node `joined` it brings the shortest, of equals the first; the root needs none. Takes 70 µs for each of their statements.
+///
+/// `None`: the void needs no carrier, the mesh has no root, or none of these grants would be believed.
+pub fn carry(
+    mesh: MeshId,
+    by: &Identity,
+    void: &Statement,
+    node: &Identity,
+    joined: impl IntoIterator<Item = Grant>,
+) -> Option<Statement> {
+    let root = mesh.root().filter(|root| *root != by.id() && void.body.is_empty())?;
+    let says = Carriers::consent(&by.id());
+    let consent = Issuer::new(mesh, node.clone()).issue(void.serial, GRANT, &void.slot().0, void.ttl, &says);
+    let consent = consent.ok()?.to_vec();
+    let under = |chain: &[(Statement, GrantSays)]| {
+        let mut body = [&[chain.len() as u8 + 1][..], &consent[..]].concat();
+        body.extend(chain.iter().flat_map(|(said, _)| said.to_vec()));
+        is_carried(&mesh, &Statement { body: body.clone(), ..void.clone() }).then_some((chain.len(), body))
+    };
+    let joined = joined.into_iter().map(|grant| grant.up_to(&root)).filter(|grant| grant.is_signed(&mesh));
+    let all = under(&[]).into_iter().chain(joined.filter_map(|grant| under(grant.chain())));
+    let (_, body) = all.min_by_key(|(parts, _)| *parts)?;
+    Some(Statement { body, ..void.clone() }.signed(&mesh, by))
+}
+
+/// Whether a void counts because a member [carries](carry) it. It does so also when that member is out: else whoever admitted it could undo
+/// the void.
+pub(crate) fn is_carried(mesh: &MeshId, said: &Statement) -> bool {
+    Carriers::of(mesh, said).is_some_and(|by| said.end() <= last_end(&by.top))
 }
 
 impl Grant {
@@ -166,5 +198,75 @@ mod tests {
             assert_eq!(book.get(&void.slot()), Some(&void));
         }
         book.invariants();
+    }
+
+    const UNIX: Duration = Duration::from_secs(1_800_000_000);
+    const NOW: Micros = UNIX.as_micros() as Micros;
+
+    fn who(n: u8) -> Identity {
+        Identity::from_seed(&[n; 32])
+    }
+
+    /// What a key revokes at a node of the mesh of 1.
+    fn carried(key: u8, node: u8, joined: &Grant) -> Option<Statement> {
+        let mesh = MeshId(who(1).id().0);
+        let bare = void_in(mesh, &who(key), NOW, Over::Everything, None).unwrap();
+        carry(mesh, &who(key), &bare, &who(node), [joined.clone()])
+    }
+
+    fn offer(book: &mut Book, said: &Statement) -> bool {
+        let Offer::Check { number, .. } = book.offer(NOW, said.clone()) else { return false };
+        !book.checked(number, true).is_empty()
+    }
+
+    #[test]
+    fn who_carries_too_much_takes_no_room_from_those_beside_or_above_it() {
+        let mut book = Book::new(MeshId(who(1).id().0));
+        let top = who(1).grant(who(2).id()).join().hops(2).issue(UNIX).unwrap();
+        let below = |n| who(2).grant(who(n).id()).join().hops(1).under(&top).issue(UNIX).unwrap();
+        let (liar, honest) = (below(3), below(4));
+        let taken = (20..200).take_while(|key| offer(&mut book, &carried(*key, 3, &liar).unwrap())).count();
+        assert!((120..130).contains(&taken), "{taken}");
+        // Nor does it get further by members of its own making.
+        let made = who(3).grant(who(5).id()).join().under(&liar).issue(UNIX).unwrap();
+        let more = carried(200, 5, &made).unwrap();
+        assert_eq!(book.offer(NOW, more.clone()), Offer::TooMuch);
+        assert!(matches!(book.keeps(&more), Err(StatementError::CarriesTooMuch { limit: 131_072, .. })));
+        let again = Statement { serial: NOW + 1, ..carried(20, 3, &liar).unwrap() };
+        assert!(offer(&mut book, &again), "it takes the place of one");
+        assert!(offer(&mut book, &carried(201, 4, &honest).unwrap()));
+        assert!(offer(&mut book, &carried(202, 2, &top).unwrap()));
+        book.invariants();
+        book.expire(NOW + 2 * LASTS);
+        assert_eq!(book.keeps(&more), Ok(()));
+        book.invariants();
+    }
+
+    #[test]
+    fn nobody_carries_what_it_did_not_sign_for_nor_without_having_been_admitted() {
+        let mesh = MeshId(who(1).id().0);
+        let top = who(1).grant(who(2).id()).join().read("*").hops(1).issue(UNIX).unwrap();
+        let said = carried(9, 2, &top).unwrap();
+        assert!(said.check(&mesh, true).is_ok() && Grant::are_signed(&mesh, &said.body));
+        assert!(is_carried(&mesh, &said) && !Authority::of(&mesh).is_deputy(&said));
+        assert!(carried(9, 1, &top).is_some(), "the root needs no grant");
+        let others = [
+            Statement { key: vec![0; 16], ..said.clone() },
+            Statement { issuer: who(8).id(), ..said.clone() },
+            Statement { ttl: u32::MAX, ..said },
+        ];
+        assert!(!others.iter().any(|said| is_carried(&mesh, said)));
+        let reads = who(2).grant(who(3).id()).read("x").under(&top).issue(UNIX).unwrap();
+        let own = who(4).grant(who(3).id()).join().issue(UNIX).unwrap();
+        assert_eq!([reads, own, top].map(|grant| carried(9, 3, &grant)), [None, None, None]);
+    }
+
+    #[test]
+    fn a_date_that_the_root_did_not_sign_does_not_count() {
+        let mesh = MeshId(who(1).id().0);
+        let grant = who(1).grant(who(2).id()).join().issue(UNIX).unwrap();
+        let forged = Statement { serial: 2 * NOW, ..grant.chain()[0].0.clone() };
+        let padded = [&[2][..], &grant.to_vec()[1..], &forged.to_vec()[..]].concat();
+        assert_eq!(Grant::decode_exact(&padded).unwrap().dated_by_root(&mesh), NOW);
     }
 }

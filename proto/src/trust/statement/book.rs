@@ -3,6 +3,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
+use super::carriers::{Carried, Carriers};
 use super::{GUARD, LINKS, Micros, NODE, SKEW, Slot, Statement, StatementError, VOID};
 use crate::codec::{Reader, Wire};
 use crate::identity::{EntityId, MeshId};
@@ -15,7 +16,7 @@ pub const MAX_ISSUER: usize = MAX_MESH + (64 << 10);
 pub const MAX_ROOT: usize = 4 << 20;
 /// Most bytes that are kept in all, with what each takes beside them; the root of a mesh has [`MAX_ROOTED`] beside that.
 pub const MAX_BOOK: usize = 64 << 20;
-/// So much of that is for the voids of those whom the root or a guard named. Each of them takes 562 KiB at most.
+/// So much of that is for the voids of those whom the root or a guard named, and for those that members carry. Each of them takes 562 KiB at most.
 const FOR_VOIDS: usize = 8 << 20;
 /// All below one of those may use so much of that together.
 const FOR_DEEPER: usize = 256 << 10;
@@ -62,6 +63,8 @@ pub enum Offer {
     Busy,
     /// There is no room until others are over.
     Full,
+    /// It is a void whose carrier has no room left. Others have.
+    TooMuch,
 }
 
 /// What became of a slot.
@@ -131,6 +134,7 @@ pub struct Book {
     lasting: usize,
     /// and what the voids take that come from below each whom the root named.
     deeper: BTreeMap<EntityId, usize>,
+    carried: Carried,
     /// How often somebody looked at a statement.
     #[cfg(test)]
     pub looks: core::cell::Cell<u64>,
@@ -151,6 +155,7 @@ impl Book {
             guards: BTreeSet::new(),
             lasting: 0,
             deeper: BTreeMap::new(),
+            carried: Carried::default(),
             #[cfg(test)]
             looks: core::cell::Cell::default(),
         }
@@ -161,7 +166,7 @@ impl Book {
         &self.mesh
     }
 
-    /// Whether a statement brings along why its issuer may say it: a void with a grant. It counts although nobody knows the issuer, and
+    /// Whether a statement brings along why its issuer may say it: a void with a grant, or a carrier. It counts although nobody knows the issuer, and
     /// when the issuer is gone.
     pub fn stands_alone(&self, said: &Statement) -> bool {
         self.rooted && said.kind == VOID && !said.body.is_empty() && said.issuer.0 != self.mesh.0
@@ -200,6 +205,28 @@ impl Book {
             who = part.issuer;
         }
         None
+    }
+
+    /// The member that carries a void, and whose room that takes.
+    pub fn carrier(&self, said: &Statement) -> Option<EntityId> {
+        self.carriers(said)?.line.last().copied()
+    }
+
+    fn carriers(&self, said: &Statement) -> Option<Carriers> {
+        if self.stands_alone(said) { Carriers::of(&self.mesh, said) } else { None }
+    }
+
+    /// Whether the carrier of a void has room for it, if it has one.
+    fn carries(&self, said: &Statement) -> Result<(), StatementError> {
+        let Some(by) = self.carriers(said) else { return Ok(()) };
+        let old = self.slots.get(&said.slot());
+        let old = old.and_then(|entry| Some((self.carriers(&entry.statement)?, entry.bytes + EACH)));
+        self.carried.fits(&by, said.to_vec().len() + EACH, old.as_ref())
+    }
+
+    /// Whether a void is refused for its carrier's sake. A key that a guard names has room of its own.
+    fn is_too_much(&self, said: &Statement) -> bool {
+        self.carries(said).is_err() && !self.is_named(said)
     }
 
     /// To whose share of [`FOR_DEEPER`] a statement counts.
@@ -301,6 +328,9 @@ impl Book {
         if let Some((number, _)) = self.checks.iter().find(|(_, (_, hash))| *hash == rank.1) {
             return Offer::Checking(*number);
         }
+        if self.is_too_much(&statement) {
+            return Offer::TooMuch;
+        }
         if !self.has_room(&statement) {
             return Offer::Full;
         }
@@ -324,7 +354,7 @@ impl Book {
         let stands = |said: &Statement| self.rank(&said.slot()).is_some_and(|(at, _)| at == said.serial);
         let good = good || planted!(HashUnchecked) && self.check(number).is_some_and(stands);
         match self.checks.remove(&number) {
-            Some((statement, _)) if good && self.has_room(&statement) => self.tell(statement),
+            Some((said, _)) if good && !self.is_too_much(&said) && self.has_room(&said) => self.tell(said),
             _ => Vec::new(),
         }
     }
@@ -333,8 +363,10 @@ impl Book {
     ///
     /// # Errors
     ///
-    /// [`StatementError::TooMuch`]: others would forget something else that it revoked.
+    /// [`StatementError::TooMuch`]: others would forget something else that it revoked. [`StatementError::CarriesTooMuch`]: they would
+    /// not take it from this carrier.
     pub fn keeps(&self, void: &Statement) -> Result<(), StatementError> {
+        self.carries(void)?;
         let Some(account) = self.issuers.get(&void.issuer) else { return Ok(()) };
         // Its `node` and its links may grow at any time, and would push out a void.
         let (own, limit) = (void.to_vec().len(), room(&self.mesh, &void.issuer) - MAX_MESH);
@@ -369,6 +401,9 @@ impl Book {
         self.lasting += if lasts { bytes + EACH } else { 0 };
         if let Some(top) = self.above(&statement) {
             *self.deeper.entry(top).or_default() += bytes + EACH;
+        }
+        if let Some(by) = self.carriers(&statement) {
+            self.carried.add(&by, bytes + EACH);
         }
         self.ends.insert((statement.end(), slot));
         let account = self.issuers.entry(issuer).or_default();
@@ -437,20 +472,25 @@ impl Book {
         }
         assert_eq!(self.bytes, self.slots.keys().map(bytes).sum::<usize>(), "the book is miscounted");
         let (mut lasting, mut deeper) = (0, BTreeMap::<EntityId, usize>::new());
+        let mut carried = Carried::default();
         for entry in self.slots.values() {
+            if let Some(by) = self.carriers(&entry.statement) {
+                carried.add(&by, entry.bytes + EACH);
+            }
             lasting += if entry.lasts { entry.bytes + EACH } else { 0 };
             if let Some(top) = self.above(&entry.statement) {
                 *deeper.entry(top).or_default() += entry.bytes + EACH;
             }
         }
         assert!(lasting == self.lasting && deeper == self.deeper, "the room for voids is miscounted");
+        assert_eq!(carried, self.carried, "what members carry is miscounted");
         let listed: usize = self.issuers.values().map(|account| account.slots.len()).sum();
         assert_eq!([listed, self.ends.len()], [self.slots.len(); 2], "what is gone has a place");
     }
 
     /// Whoever is known may always say the same again. The root may say anything, within a limit of its own: otherwise somebody who fills the
     /// book would keep others from hearing that he was revoked. For the same reason he cannot take the room of those whom the root or a
-    /// guard named, nor the share of those below another one whom the root named.
+    /// guard named, nor the share of those below another one whom the root named, nor what others carry.
     fn has_room(&self, statement: &Statement) -> bool {
         if self.rooted && statement.issuer.0 == self.mesh.0 {
             return true;
@@ -462,7 +502,9 @@ impl Book {
         let bytes = statement.to_vec().len();
         let before = self.slots.get(&statement.slot()).map_or(0, |entry| entry.bytes + EACH);
         let has_share = |top: EntityId| self.deeper.get(&top).unwrap_or(&0) + bytes + EACH <= FOR_DEEPER;
-        let has_own = self.is_named(statement) || self.above(statement).is_some_and(has_share);
+        let has_own = self.is_named(statement)
+            || self.above(statement).is_some_and(has_share)
+            || self.carriers(statement).is_some();
         let most = if has_own { MAX_BOOK } else { MAX_BOOK - FOR_VOIDS };
         bytes + EACH <= before || self.bytes + self.slots.len() * EACH + bytes + EACH - before <= most
     }
@@ -485,6 +527,9 @@ impl Book {
             if *used == 0 {
                 self.deeper.remove(&top);
             }
+        }
+        if let Some(by) = self.carriers(&entry.statement) {
+            self.carried.remove(&by, entry.bytes + EACH);
         }
         self.ends.remove(&(entry.statement.end(), *slot));
         let issuer = entry.statement.issuer;

@@ -4,11 +4,13 @@
 //! order, so nodes that heard the same statements know the same. The rules are in `docs/protocol/statements.md`.
 
 mod book;
+mod carriers;
 mod issuer;
 #[cfg(test)]
 mod tests;
 
 pub use book::{Book, Change, MAX_BOOK, MAX_ISSUER, MAX_MESH, MAX_ROOT, MAX_ROOTED, Offer};
+pub(crate) use carriers::Carriers;
 pub use issuer::{Heard, Issuer};
 
 use alloc::vec::Vec;
@@ -67,6 +69,17 @@ pub enum StatementError {
     )]
     TooMuch {
         /// All that it would say.
+        bytes: usize,
+        /// What others keep.
+        limit: usize,
+    },
+    /// Others would not keep a revocation: this node has carried too many in the last year, or those have that the same deputy admitted.
+    #[error(
+        "the revocations that were said at this node, or below the same deputy, would take {bytes} bytes, and others keep \
+         {limit}: revoke at another node, best at one that the root admitted itself"
+    )]
+    CarriesTooMuch {
+        /// What they would take.
         bytes: usize,
         /// What others keep.
         limit: usize,
