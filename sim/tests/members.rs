@@ -208,6 +208,75 @@ fn who_is_beside_a_node_stays_as_long_as_that_one() {
     });
 }
 
+/// A node is a member by a long grant, and is given short ones. Programs beside it have their rights while they hold, and stay when they end.
+#[test]
+fn who_is_beside_a_node_has_the_rights_of_its_shorter_grants() {
+    fn short(hops: u8, ttl: Duration) -> Grant {
+        let root = root();
+        let rights = root.grant(identity(1).id()).join().call("x").right(Right::Host, "x");
+        rights.hops(hops).ttl(ttl).issue(rt::unix()).unwrap()
+    }
+    async fn guest() -> Mesh {
+        Mesh::builder().beside(&Resident::of("node").await.unwrap()).accept(false).start().await.unwrap()
+    }
+    async fn may(guest: &Mesh, at: &Mesh) -> bool {
+        guest.connect(at.ticket()).await.unwrap().may(Right::Call, "x").await.unwrap().is_ok()
+    }
+    check("who_is_beside_a_node_has_the_rights_of_its_shorter_grants", 3, |s: Sim| {
+        let mut world = World::new(s.config());
+        let nodes = Nodes::default();
+        let places = nodes.found(&mut world, 2, |n, builder| match n {
+            0 => rooted(n, builder),
+            _ => {
+                let long = root().grant(identity(n).id()).join().hops(1).issue(rt::unix()).unwrap();
+                builder.identity(identity(n)).dir("node").grant(&long)
+            }
+        });
+        let seen = Arc::new(Mutex::new(Vec::new()));
+        let (first, node, sees) = (nodes.get(0), nodes.get(1), seen.clone());
+        act(&mut world, places[1], async move {
+            let see = |what: &'static str, holds: bool| sees.lock().unwrap().push((what, holds));
+            let give = async |grant: Grant| {
+                first.grant(&grant).await.unwrap();
+                rt::sleep(secs(5)).await;
+                grant
+            };
+            first.guard_all(&root(), "x", Guard::new([Right::Call, Right::Host])).await.unwrap();
+            give(short(0, MINUTE)).await;
+            see("what is for the node alone stays so", !may(&guest().await, &first).await);
+
+            give(short(1, MINUTE)).await;
+            let runs = guest().await;
+            see("it has the right", may(&runs, &first).await);
+            let to = Mesh::builder().beside(&Resident::of("node").await.unwrap()).discover(true);
+            let hosts = to.start().await.unwrap();
+            hosts.connect(first.ticket()).await.unwrap();
+            rt::sleep(secs(10)).await;
+            let told = node.grants_of(hosts.id()).await.unwrap();
+            see(
+                "all know that it may host",
+                told.len() == 2 && node.may(hosts.id(), Right::Host, "x").await.unwrap().is_ok(),
+            );
+
+            give(short(1, MINUTE * 2)).await;
+            rt::sleep(secs(100)).await;
+            see("it is renewed", may(&runs, &first).await);
+            rt::sleep(MINUTE).await;
+            see("it ends", !may(&runs, &first).await && !may(&guest().await, &first).await);
+
+            let last = give(short(1, MINUTE * 60)).await;
+            let runs = guest().await;
+            see("it has the right again", may(&runs, &first).await);
+            first.revoke_grant(&root(), &last).await.unwrap();
+            rt::sleep(secs(5)).await;
+            see("it is revoked", !may(&runs, &first).await && !may(&guest().await, &first).await);
+        });
+        world.run_for(secs(260))?;
+        let seen = seen.lock().unwrap().clone();
+        ensure(&world, seen.len() == 7 && seen.iter().all(|(_, holds)| *holds), || format!("{seen:?}"))
+    });
+}
+
 /// Whoever runs a node hears that its clock is wrong, once two others say so. That of a machine that slept is right, though nobody counted the
 /// time.
 #[test]

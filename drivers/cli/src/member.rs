@@ -160,10 +160,10 @@ pub async fn grant(args: args::Grant, config: &Config, output: Output) -> Result
             if stays_alone {
                 output.note(format!("it is {ALONE}"));
             }
-            if shown.is_some_and(|shown| shown.ends() > grant.ends()) {
+            if shown.is_some_and(|shown| shown.ends() > grant.ends() && shown.hops() == 0 && grant.hops() > 0) {
                 output.note(
-                    "the node still shows its own grant, which ends later: the new rights are for the node alone. To give them to commands \
-                     on its machine, too, use more --days",
+                    "the node still shows its own grant, which ends later and is for the node alone. To let in the commands on its \
+                     machine, use more --days",
                 );
             }
             mesh.grant(&grant).await?;

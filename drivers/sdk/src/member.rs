@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Weak;
 use std::time::Duration;
 
-use net_proto::authority::{Authority, Grant, No, Over, Right};
+use net_proto::authority::{Authority, Grant, GrantSays, No, Over, Right};
 use net_proto::codec::Wire;
 use net_proto::identity::{EntityId, Identity, MeshId};
 use net_proto::mesh::says::{MAX_SUBNETS, subnet};
-use net_proto::mesh::{Ask, Command, Event, MeshPlane, held as held_in};
+use net_proto::mesh::{Ask, Command, Event, Granted, MeshPlane, held as held_in};
 use net_proto::statement::Statement;
 use net_proto::storage::Storage;
 use net_shell::storage::state::{Files, StateError};
@@ -24,6 +24,8 @@ const LATER: &str = "net-grant";
 
 /// Who is let in by the node of a directory looks there for a new grant at most so often.
 const LOOK: Duration = Duration::from_secs(2);
+/// While it shows further grants of that node, it looks at least so often.
+const LOOK_AGAIN: Duration = Duration::from_secs(60);
 
 pub(crate) fn micros(unix: Duration) -> u64 {
     u64::try_from(unix.as_micros()).unwrap_or(u64::MAX)
@@ -90,7 +92,7 @@ impl Membership {
             if first.is_none() {
                 first = started_with(files).await?;
             }
-            later = given_later(files).await?;
+            later = given_later(files).await?.shown;
         }
         // Whether it gives this node all that it wants.
         let may = |grant: Option<&Grant>| {
@@ -129,14 +131,15 @@ async fn started_with(files: &mut Files<'_>) -> Result<Option<Grant>> {
 }
 
 /// What it got since then.
-async fn given_later(files: &mut Files<'_>) -> Result<Option<Grant>> {
+async fn given_later(files: &mut Files<'_>) -> Result<Granted> {
     let later = files.read(LATER).await?;
-    Ok(later.and_then(|file| Grant::decode_exact(held_in(&file)?).ok()))
+    Ok(later.and_then(|file| held_in(&file).map(Granted::read)).unwrap_or_default())
 }
 
-/// The grants in a directory.
-pub(crate) async fn held(files: &mut Files<'_>) -> Result<Vec<Grant>> {
-    Ok(started_with(files).await?.into_iter().chain(given_later(files).await?).collect())
+/// The grants in a directory: those that its node joins by, and those that count beside them.
+pub(crate) async fn held(files: &mut Files<'_>) -> Result<(Vec<Grant>, Vec<Grant>)> {
+    let (first, later) = (started_with(files).await?, given_later(files).await?);
+    Ok((first.into_iter().chain(later.shown).collect(), later.told))
 }
 
 impl Mesh {
@@ -312,6 +315,37 @@ pub(crate) async fn stay(host: Resident, mut ends: Duration, guest: Weak<Inner>,
             }
             drop(mesh);
             rt::sleep((left / 8).max(LOOK)).await;
+        }
+    }
+}
+
+/// Has a guest show what its host has beyond the grant by which the guest `joined`. `shown`: what it shows of that so far.
+pub(crate) async fn share(host: &Resident, guest: &Mesh, joined: &Grant, shown: &mut Vec<Grant>) {
+    for grant in host.shares(&guest.mesh_id(), guest.id(), guest.inner.runtime.wall().unix) {
+        let has = |old: &Grant| grant.replaces(old) && grant.ends() <= old.ends();
+        // If its program has taken all places, the guest does without.
+        if has(joined) || shown.iter().any(has) || guest.show(&grant).await.is_err() {
+            continue;
+        }
+        // Offers are judged also by nodes that are no peers. One that is too long to be told gives the other rights all the same.
+        if grant.says().take(1).flat_map(GrantSays::all).any(|(right, _)| right == Right::Host) {
+            _ = guest.grant(&grant).await;
+        }
+        shown.retain(|old| !grant.replaces(old));
+        shown.push(grant);
+    }
+}
+
+/// What a guest got by [`share`] is renewed when its host's is, until all of it is over.
+pub(crate) async fn share_on(host: Resident, guest: Weak<Inner>, joined: Grant, mut shown: Vec<Grant>) {
+    loop {
+        let now = rt::unix();
+        shown.retain(|grant| grant.ends() > now);
+        let Some(ends) = shown.iter().map(Grant::ends).min() else { return };
+        rt::sleep((ends.saturating_sub(now) / 2).clamp(LOOK, LOOK_AGAIN)).await;
+        let Some(inner) = guest.upgrade() else { return };
+        if let Ok(host) = host.again().await {
+            share(&host, &Mesh { inner }, &joined, &mut shown).await;
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use net_proto::authority::{Authority, Grant, No, Right};
+use net_proto::authority::{Authority, Grant, GrantError, GrantSays, Granting, No, Right};
 use net_proto::entropy::Entropy;
 use net_proto::identity::{EntityId, Identity, Mesh as MeshSecret, MeshId};
 use net_proto::time::{Duration, nanos};
@@ -28,6 +28,8 @@ pub struct Resident {
     identity: Identity,
     mesh: Option<MeshSecret>,
     grants: Vec<Grant>,
+    /// Those that count beside the one that it shows.
+    told: Vec<Grant>,
 }
 
 impl fmt::Debug for Resident {
@@ -56,8 +58,8 @@ impl Resident {
             }
         };
         let mut files = Files::new(&mut *storage);
-        let (mesh, grants) = (held_mesh(&mut files).await?, member::held(&mut files).await?);
-        Ok(Self { dir: dir.into(), identity: Identity::from_seed(&seed), mesh, grants })
+        let (mesh, (grants, told)) = (held_mesh(&mut files).await?, member::held(&mut files).await?);
+        Ok(Self { dir: dir.into(), identity: Identity::from_seed(&seed), mesh, grants, told })
     }
 
     /// Reads the directory once more.
@@ -132,11 +134,35 @@ impl Resident {
         let why = if self.grant(mesh, unix).is_some() { No::PassedOn } else { No::Missing };
         let no = || Error::NoGrant { id, name: String::new(), why };
         let grant = self.passes_on(mesh, unix).ok_or_else(no)?;
-        // Not later than its own began: the clock here may be ahead of those who look at it.
-        let begins = Duration::from_micros(grant.serial()).min(unix);
         // With all rights of this one, if the handshake has room for them.
-        let all = self.identity.grant(guest).like(grant).under(grant).issue(begins);
-        let grant = all.or_else(|_| self.identity.grant(guest).join().under(grant).issue(begins));
+        let all = narrowed(self.identity.grant(guest).like(grant), grant, unix);
+        let grant = all.or_else(|_| narrowed(self.identity.grant(guest).join(), grant, unix));
         grant.map_err(|why| Error::Config(why.to_string()))
     }
+
+    /// All its rights for another node: one grant under each of its own, which ends and is revoked with that. The one that the fewest can
+    /// revoke is the last.
+    pub(crate) fn shares(&self, mesh: &MeshId, guest: EntityId, unix: Duration) -> Vec<Grant> {
+        let told = self.told.iter().rev().filter(|own| own.mesh() == *mesh && own.ends() > unix);
+        let share = |own: &Grant| {
+            let rights =
+                own.says().take(1).flat_map(GrantSays::all).filter(|(right, _)| *right != Right::Join);
+            let rights: Vec<_> = rights.collect();
+            if rights.is_empty() {
+                return None;
+            }
+            // One that lets nobody in need not fit into a handshake.
+            let all = narrowed(self.identity.grant(guest).like(own), own, unix);
+            let rest =
+                rights.iter().fold(self.identity.grant(guest), |all, (right, on)| all.right(*right, on));
+            all.or_else(|_| narrowed(rest, own, unix)).ok()
+        };
+        self.passes_on(mesh, unix).into_iter().chain(told).filter_map(share).collect()
+    }
+}
+
+/// Signs what is passed on of a node's `own` grant.
+fn narrowed<'a>(granting: Granting<'a>, own: &'a Grant, unix: Duration) -> Result<Grant, GrantError> {
+    // Not later than its own began: the clock here may be ahead of those who look at it.
+    granting.under(own).issue(Duration::from_micros(own.serial()).min(unix))
 }

@@ -18,4 +18,6 @@ pub mod subnets;
 mod town;
 
 pub(crate) use plane::ProofFrame;
-pub use plane::{Across, Ask, Command, Event, Known, MeshPlane, SayError, UNASKED, View, held, hosted};
+pub use plane::{
+    Across, Ask, Command, Event, Granted, Known, MeshPlane, SayError, UNASKED, View, held, hosted,
+};

@@ -102,6 +102,12 @@ fn a_service_is_guarded_and_granted_in_a_terminal() {
     }
     gives.sort();
     assert_eq!(gives, ["", "echo", "one", "two"]);
+    // Commands have what they give, too.
+    all.done("first", &["guard", "two", "--call", "--root", &key]);
+    until("the short grant counts beside the node", || {
+        let told = all.done("desk", &["why", "two"]);
+        (told.iter().any(|line| line["event"] == "guard") && may(&told) == true).then_some(())
+    });
     all.done("first", &["guard", "echo", "--off", "--root", &key]);
 }
 

@@ -70,6 +70,16 @@ impl File {
         }
     }
 
+    /// What it holds, or is to hold.
+    pub(super) fn holds(&self) -> &[u8] {
+        &self.holds
+    }
+
+    /// Whether what an earlier life wrote is known.
+    pub(super) const fn is_read(&self) -> bool {
+        self.read
+    }
+
     /// Whether what it is told now to hold is the next that is written.
     pub(super) fn is_free(&self, now: Instant) -> bool {
         self.steps.is_empty() && !self.under_way && self.again <= now

@@ -210,6 +210,43 @@ pub(super) fn read(held: &[u8]) -> Vec<Statement> {
     core::iter::from_fn(|| Statement::decode(&mut r).ok()).collect()
 }
 
+/// What the file `net-grant` holds: the grants that a node got while it ran.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Granted {
+    /// The last one that it came to show.
+    pub shown: Option<Grant>,
+    /// Those that were told of it, count beside the one that it shows, and may be passed on. The one that the fewest can revoke is first.
+    pub told: Vec<Grant>,
+}
+
+impl Granted {
+    /// Reads what the file [holds](super::held), as far as that is grants.
+    pub fn read(held: &[u8]) -> Self {
+        let mut r = Reader::new(held);
+        // A count of 0 stands for none.
+        let shown = Grant::decode(&mut r).ok();
+        Self { shown, told: core::iter::from_fn(|| Grant::decode(&mut r).ok()).take(MAX_GIVEN).collect() }
+    }
+
+    fn write(&self) -> Vec<u8> {
+        let mut held = self.shown.as_ref().map_or_else(|| alloc::vec![0], Wire::to_vec);
+        held.extend(self.told.iter().flat_map(Wire::to_vec));
+        held
+    }
+}
+
+/// The grants for [`Granted::told`].
+fn told(authority: &Authority, wall: Micros, me: &EntityId) -> Vec<Grant> {
+    let root = EntityId(authority.mesh().0);
+    // What this node showed earlier counts only here.
+    let all = authority.joins(wall, me, None).into_iter().filter(|grant| !authority.has(me, grant));
+    let mut all: Vec<_> = all.map(|grant| grant.up_to(&root)).filter(|grant| grant.hops() > 0).collect();
+    all.sort_by_key(|grant| (grant.deputies().count(), Reverse(grant.serial())));
+    all.dedup();
+    all.truncate(MAX_GIVEN);
+    all
+}
+
 impl MeshPlane {
     /// In a mesh with a root it is kept what was revoked, and what this node got.
     pub(super) fn open_files(&mut self, fx: &mut dyn Effects) {
@@ -342,10 +379,26 @@ impl MeshPlane {
 
     /// What an earlier life got while it ran. What the node was started with now may be newer, also if it ends sooner: then the old
     /// one was revoked, and this node did not hear of it.
-    pub(super) fn get_later(&mut self, grant: &[u8]) {
-        let serial = |grant: &[u8]| Grant::decode_exact(grant).map(|grant| grant.serial()).ok();
-        if serial(grant) > serial(&self.own.node().proof) {
-            self.get(grant);
+    pub(super) fn get_later(&mut self, held: &[u8]) {
+        let started = Grant::decode_exact(&self.own.node().proof).map(|grant| grant.serial()).ok();
+        if let Some(grant) = Granted::read(held).shown.filter(|grant| Some(grant.serial()) > started) {
+            self.get(&grant.to_vec());
+        }
+        // What was told then may be told no more.
+        self.choose = true;
+    }
+
+    /// Keeps the grant that this node comes to show, if it does, and for programs beside it those that count beside the shown one.
+    fn keep_grants(&mut self, next: Option<&Grant>, mut told: Vec<Grant>) {
+        // Until the file is read, it may hold a renewal.
+        let Some(file) = self.granted.as_mut().filter(|file| next.is_some() || file.is_read()) else {
+            return;
+        };
+        told.retain(|grant| Some(grant) != next);
+        let old = Granted::read(file.holds());
+        let new = Granted { shown: next.or(old.shown.as_ref()).cloned(), told };
+        if new != old {
+            file.hold(new.write());
         }
     }
 
@@ -386,12 +439,12 @@ impl MeshPlane {
         all.retain(|grant| chains.insert(grant.deputies().collect::<Vec<_>>()));
         all.truncate(MAX_GIVEN);
         self.given = all;
+        self.keep_grants(next.as_ref(), told(authority, wall, &me));
         let Some(next) = next.map(|next| next.to_vec()) else { return };
         if shown.is_none() {
             // It was none for a while, and all that it said is forgotten.
             self.own.renew();
         }
-        self.granted.iter_mut().for_each(|file| file.hold(next.clone()));
         self.own.prove(next.clone());
         fx.show(next);
         self.offer_again(fx, wall, None);

@@ -51,7 +51,7 @@ pub use file::held;
 use kept::Kept;
 pub use known::{Known, View};
 use lanes::OTHERS;
-pub use members::hosted;
+pub use members::{Granted, hosted};
 use own::Own;
 pub(crate) use proofs::Frame as ProofFrame;
 use proofs::{PROOFS, Proofs};
@@ -813,7 +813,7 @@ impl Plane for MeshPlane {
             }
             In::Stored(GRANT, result) => {
                 let held = self.granted.as_mut().and_then(|file| file.stored(now, result));
-                held.into_iter().for_each(|grant| self.get_later(&grant));
+                self.get_later(&held.unwrap_or_default());
             }
             In::Stored(_, result) => {
                 let held = self.revoked.as_mut().and_then(|file| file.stored(now, result));
