@@ -18,6 +18,8 @@ use crate::{Caller, Error, Mesh, Peer, Refused, Result, Revoked, member, revoked
 
 /// The service of each node that guards something: whether its caller may do something there. `docs/protocol/authority.md` has the bytes.
 const NAME: &str = "net/may";
+/// So long a question for it waits until the peer has looked at the grants that this node shows.
+const SEEN: Duration = Duration::from_secs(2);
 
 impl Inner {
     pub(crate) async fn ask_rights(&self, ask: Ask) -> Result<Event> {
@@ -421,12 +423,17 @@ impl Peer {
     }
 
     /// Asks this peer whether it lets this node do something with a name, or with all names of a pattern: until when, as time since 1970, or
-    /// why not.
+    /// why not. It first waits up to 2 s until the peer has looked at the grants that this node [shows](Mesh::show).
     ///
     /// # Errors
     ///
     /// What becomes of [calls](Peer::call).
     pub async fn may(&self, right: Right, name: &str) -> Result<Result<Duration, No>, crate::CallError> {
+        let mesh = self.mesh();
+        if mesh.inner.shows.load(Ordering::Relaxed) {
+            let now = mesh.inner.runtime.now();
+            mesh.inner.has_seen(self.id(), now, now + SEEN).await;
+        }
         let asked = [&(right as u16).to_le_bytes()[..], name.as_bytes()].concat();
         let answer = match self.call_bytes(NAME, asked).await {
             // Nothing is guarded there.

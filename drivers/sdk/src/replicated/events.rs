@@ -1,7 +1,6 @@
 //! Events of the bus, or of a channel, in a replicated log: a task carries records between the log and the plane that serves them.
 
 use std::future::{pending, poll_fn};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -566,11 +565,6 @@ impl Keeper {
         let ReplicatedLog { group, mesh, .. } = &self.log;
         let asked = async {
             let peer = mesh.connect(voter).await.ok()?;
-            if mesh.inner.shows.load(Ordering::Relaxed) {
-                // The question must not overtake the grant: a no ends the channel.
-                let now = mesh.inner.runtime.now();
-                mesh.inner.has_seen(voter, now, now + LOOK / 2).await;
-            }
             Some(peer.may(Right::Write, &self.name).await.ok()?.map(drop))
         };
         let is_silent = |now: &Status| !now.members.iter().any(|it| it.node == voter && it.is_heard);
