@@ -4,13 +4,14 @@
 //! nobody sends twice; `b` tells `c` what it got. Then `a` calls a service of `b`, and one program of the event bus runs
 //! twice: in memory, and with `a` emitting what `b` keeps and `c` reads. `b` publishes on a channel that takes a grant to read, until that of `c`
 //! is revoked. At last `a` looks for a printer, and reaches one that nobody can dial through another node. All of it passes relays that lose
-//! and listen. Three more nodes keep a database through the loss of their leader, and another three a counter.
+//! and listen. Three more nodes keep a database through a crash of their leader, and another three a counter.
 
 mod bus;
 mod calls;
 mod channel;
 mod found;
 mod input;
+mod mortal;
 mod replicated;
 mod report;
 mod standby;

@@ -1,4 +1,4 @@
-//! A database on three nodes: its leader goes, the others write on, and it comes back and catches up.
+//! A database on three nodes: its leader crashes, the others write on, and it comes back and catches up.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use net_sdk::db::NetDb;
 use net_sdk::{EntityId, Identity, Invite, Mesh, ReplicatedLog, rt};
 
+use super::mortal::Mortal;
 use crate::failure::{Failure, Result};
 
 /// So many tasks are created while all are there, and as many while one is not.
@@ -14,7 +15,7 @@ const HALF: usize = 5;
 /// What came of it.
 #[derive(Clone, Copy)]
 pub struct Got {
-    /// From the end of the leader until the next task was confirmed.
+    /// From the crash of the leader until the next task was confirmed.
     pub gap: Duration,
     /// Tasks that it had when it was back.
     pub tasks: usize,
@@ -32,15 +33,16 @@ pub async fn program() -> Result<Got> {
     let voters = [a.id(), b.id(), c.id()];
     let first = node(dir.path(), &a, None).await?;
     let invite = first.invite();
-    let (second, third) =
-        (node(dir.path(), &b, Some(&invite)).await?, node(dir.path(), &c, Some(&invite)).await?);
-    let ((log, db), _second, _third) =
-        tokio::try_join!(open(&first, voters), open(&second, voters), open(&third, voters))?;
+    let second = node(dir.path(), &b, Some(&invite)).await?;
+    let third = node(dir.path(), &c, Some(&invite));
+    let third = Mortal::start(async move { open(&third.await?, voters).await });
+    let ((log, db), _second, (third, _held)) =
+        tokio::try_join!(open(&first, voters), open(&second, voters), third)?;
     log.elect(c.id()).await?;
     create(&db, HALF).await?;
 
     let gone = Instant::now();
-    third.shutdown_within(Duration::ZERO).await;
+    third.crash().await?;
     create(&db, 1).await?; // Ok: another one leads, and two disks have it
     let gap = gone.elapsed();
     create(&db, HALF - 1).await?;
@@ -57,10 +59,15 @@ pub async fn program() -> Result<Got> {
     Ok(Got { gap, tasks })
 }
 
-/// A node with a directory of its own in this one.
-pub async fn node(dir: &Path, who: &Identity, invite: Option<&Invite>) -> Result<Mesh> {
+/// A node with a directory of its own in this one, on the runtime where it is awaited.
+pub fn node(
+    dir: &Path,
+    who: &Identity,
+    invite: Option<&Invite>,
+) -> impl Future<Output = Result<Mesh>> + use<> {
     let node = Mesh::builder().bind("127.0.0.1:0").identity(who.clone()).dir(dir.join(who.id().to_string()));
-    Ok(invite.into_iter().fold(node, |node, invite| node.join(invite)).start().await?)
+    let node = invite.into_iter().fold(node, |node, invite| node.join(invite));
+    async move { Ok(node.start().await?) }
 }
 
 async fn open(mesh: &Mesh, voters: [EntityId; 3]) -> Result<(ReplicatedLog, NetDb)> {

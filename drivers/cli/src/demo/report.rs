@@ -143,7 +143,7 @@ fn table(told: &Told, verified: bool, output: Output) {
         (
             "database",
             format!(
-                "three more nodes keep it; their leader was shut down, and writes went on after {}\nit came back, and has {} of {} tasks",
+                "three more nodes keep it; their leader crashed, and writes went on after {}\nit came back, and has {} of {} tasks",
                 millis(told.replicated.gap),
                 told.replicated.tasks,
                 replicated::Got::ALL,
@@ -152,7 +152,7 @@ fn table(told: &Told, verified: bool, output: Output) {
         (
             "counter",
             format!(
-                "a daemon with a standby on three more; its host was shut down while events flowed\nanother took over after {}, and it \
+                "a daemon with a standby on three more; its host crashed while events flowed\nanother took over after {}, and it \
                  has counted {} of {}",
                 millis(told.standby.gap),
                 told.standby.counted,

@@ -1,12 +1,12 @@
-//! A counter with a standby on three nodes: the one that runs it goes while events flow, and each of them is counted once.
+//! A counter with a standby on three nodes: the one that runs it crashes while events flow, and each of them is counted once.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use net_sdk::daemon::{Cx, Daemon, Event, Standby};
 use net_sdk::{EntityId, Identity, Mesh, rt};
 use serde::{Deserialize, Serialize};
 
+use super::mortal::Mortal;
 use super::replicated::node;
 use crate::failure::{Failure, Result};
 
@@ -31,7 +31,7 @@ impl Daemon for Counter {
 /// What came of it.
 #[derive(Clone, Copy)]
 pub struct Got {
-    /// From the end of its host until another node ran it.
+    /// From the crash of its host until another node ran it.
     pub gap: Duration,
     pub counted: u64,
     sum: u64,
@@ -49,12 +49,16 @@ impl Got {
 /// Three nodes of a mesh of their own, with directories that go when it is over.
 pub async fn program() -> Result<Got> {
     let dir = tempfile::tempdir()?;
-    let [first, second, third] = nodes(dir.path()).await?;
-    let voters = [first.id(), second.id(), third.id()];
+    let [a, b, c] = [(); 3].map(|()| Identity::from_seed(&rt::rng()));
+    let voters = [a.id(), b.id(), c.id()];
+    let first = node(dir.path(), &a, None).await?;
+    let invite = first.invite();
+    let second = node(dir.path(), &b, Some(&invite)).await?;
+    let third = node(dir.path(), &c, Some(&invite));
+    let third = Mortal::start(async move { join(&third.await?, voters).await });
     let pieces = first.channel(PIECES).open().await?;
-    let (one, two, three) =
-        tokio::try_join!(join(&first, voters), join(&second, voters), join(&third, voters))?;
-    one.move_to(third.id()).await.map_err(Failure::failed)?;
+    let (one, two, (third, three)) = tokio::try_join!(join(&first, voters), join(&second, voters), third)?;
+    one.move_to(c.id()).await.map_err(Failure::failed)?;
     while !three.is_here() {
         rt::sleep(BEAT).await;
     }
@@ -69,7 +73,7 @@ pub async fn program() -> Result<Got> {
     let loses = async {
         count(&three, Got::ALL / 4).await?;
         let gone = Instant::now();
-        third.shutdown_within(Duration::ZERO).await;
+        third.crash().await?;
         while !one.is_here() && !two.is_here() {
             rt::sleep(BEAT).await;
         }
@@ -80,13 +84,6 @@ pub async fn program() -> Result<Got> {
     let quick = Duration::from_millis(200);
     _ = tokio::join!(first.shutdown_within(quick), second.shutdown_within(quick));
     Ok(Got { gap, counted, sum })
-}
-
-async fn nodes(dir: &Path) -> Result<[Mesh; 3]> {
-    let [a, b, c] = [(); 3].map(|()| Identity::from_seed(&rt::rng()));
-    let first = node(dir, &a, None).await?;
-    let invite = first.invite();
-    Ok([first, node(dir, &b, Some(&invite)).await?, node(dir, &c, Some(&invite)).await?])
 }
 
 async fn join(mesh: &Mesh, voters: [EntityId; 3]) -> Result<Standby> {

@@ -30,6 +30,7 @@ fn the_demo_shows_a_file_that_arrives_whole() {
     );
     assert_eq!(done["calls_answered"], done["calls"], "{done}");
     assert_eq!(done["counter"]["counted"], 200, "{done}");
+    assert_eq!(done["database"]["caught_up"], 10, "{done}");
     let channel = &done["channel"];
     assert_eq!((&channel["read"], &channel["read_after"]), (&channel["published"], &0.into()), "{done}");
     assert!(done["found_through"].as_u64() > Some(0), "{done}");
