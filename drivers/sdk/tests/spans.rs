@@ -1,4 +1,4 @@
-//! The spans of a node, its sessions, streams and calls, as a subscriber sees them.
+//! The spans of a node, its sessions, streams and calls, and its warnings, as a subscriber sees them.
 #![cfg(feature = "tokio")]
 
 mod common;
@@ -6,7 +6,7 @@ mod common;
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock, Mutex};
 
-use common::{opened, soon};
+use common::{fresh, opened, soon, until};
 use net_sdk::call::{Trace, Tracer};
 use net_sdk::{Mesh, Reliable, Result};
 use tracing::field::{Field, Visit};
@@ -212,5 +212,49 @@ async fn an_applications_own_tracer_joins_both_sides() -> Result<()> {
     let inside: Trace = inside.expect("a trace").parse().unwrap();
     assert_eq!(inside.trace_id(), [9; 16]);
     assert_ne!(inside.span_id(), adopted[0].span_id(), "the handler has a span of its own");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_recovery_of_a_replicated_log_is_a_warning_that_says_who_asked() -> Result<()> {
+    let (listener, dir) = (&*LISTENER, fresh("spans-recover"));
+    let node = || Mesh::builder().bind("127.0.0.1:0");
+    let stays = node().dir(dir.join("stays")).start().await?;
+    let goes = node().dir(dir.join("goes")).join(&stays.invite()).start().await?;
+    let operator = node().join(&stays.invite()).start().await?;
+    let open = |mesh: &Mesh| soon("open", mesh.log("orders").voters([stays.id(), goes.id()]).open());
+    let (log, _other) = tokio::try_join!(open(&stays), open(&goes))?;
+    let warnings = || -> Vec<String> {
+        let heard = listener.0.lock().unwrap();
+        let all = heard
+            .said
+            .iter()
+            .filter(|(level, said, _)| *level == Level::WARN && said.contains("from this copy alone"));
+        all.map(|(_, said, _)| said.clone()).collect()
+    };
+    soon("a record", log.append("one")?).await?;
+    soon("shutdown", goes.shutdown()).await;
+    until("nobody leads", || log.status().leader.is_none()).await;
+
+    let remote = soon("connect", operator.connect(stays.ticket())).await?.log("orders");
+    let committed = log.status().committed;
+    soon("recover", remote.recover()).await?;
+    // Now it has a leader, and nothing is recovered.
+    soon("recover", remote.recover()).await.expect_err("it has a leader");
+    let told = warnings();
+    assert_eq!(told.len(), 1, "{told:?}");
+    assert_eq!(said(&told[0], "log"), Some("orders"));
+    assert_eq!(said(&told[0], "by"), Some(&*operator.id().to_string()));
+    assert_eq!(said(&told[0], "committed"), Some(&*committed.to_string()));
+
+    // The program that has the copy asks for it itself.
+    soon("close", log.close()).await;
+    let _log = soon("recover", stays.log("orders").recover()).await?;
+    let told = warnings();
+    assert!(told.len() == 2 && said(&told[1], "log") == Some("orders"), "{told:?}");
+    for mesh in [operator, stays] {
+        soon("shutdown", mesh.shutdown()).await;
+    }
+    std::fs::remove_dir_all(&dir).unwrap();
     Ok(())
 }
