@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use net_sdk::{DialError, Error, Invite, Mesh, pred};
+use net_sdk::{DialError, DownReason, EntityId, Error, Events, IntoTicket, Invite, Mesh, MeshEvent, pred};
 use serde_json::json;
 
 use crate::failure::Failure;
@@ -18,6 +18,8 @@ const SILENCE: &str = "whoever gave the invite does not answer. Does it run, and
                        a copy of this state directory? It is tried again";
 /// Who refuses says so within this time.
 const ANSWER: Duration = Duration::from_secs(2);
+/// How a node ends an association with one whose grant has expired or was revoked.
+const NO_MEMBER: DownReason = DownReason::ClosedByPeer(65_534);
 
 /// Tells it once each time that it is so. `by`: whose invite the node has.
 pub async fn tell(mesh: Mesh, by: Option<Invite>, output: Output) {
@@ -43,10 +45,23 @@ pub async fn tell(mesh: Mesh, by: Option<Invite>, output: Output) {
     }
 }
 
-/// Why a node is not let in any more, if that is so.
+/// Why a node is not let in any more and what to do, if it hears that soon.
 async fn refused(mesh: &Mesh, by: &Invite) -> Option<String> {
-    let asked = tokio::time::timeout(ANSWER, mesh.connect(by)).await;
-    let Ok(Err(why @ Error::Dial(DialError::NotAdmitted(_)))) = asked else { return None };
-    let Failure { what, remedy, .. } = why.into();
+    let Failure { what, remedy, .. } = tokio::time::timeout(ANSWER, not_admitted(mesh, by)).await.ok()??;
     Some([Some(what), remedy].into_iter().flatten().collect::<Vec<_>>().join(": "))
+}
+
+/// The next peer that shuts this node out of the mesh; `None` after the end of the mesh. Dropping the future loses none.
+pub async fn shut_out_by(events: &mut Events) -> Option<EntityId> {
+    loop {
+        if let MeshEvent::Disconnected { peer, reason: NO_MEMBER, .. } = events.next().await? {
+            return Some(peer);
+        }
+    }
+}
+
+/// Why a node does not let this one in any more, if that is so.
+pub async fn not_admitted(mesh: &Mesh, by: impl IntoTicket) -> Option<Failure> {
+    let Err(why @ Error::Dial(DialError::NotAdmitted(_))) = mesh.connect(by).await else { return None };
+    Some(why.into())
 }

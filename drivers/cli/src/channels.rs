@@ -3,10 +3,12 @@
 #[cfg(unix)]
 mod publish;
 
+use std::collections::BTreeSet;
 use std::io::{BufWriter, ErrorKind, Stdout, Write};
+use std::sync::Arc;
 
 use net_sdk::channel::{Event, Item, Subscription};
-use net_sdk::{ChannelError, EntityId, Mesh, Right, pred};
+use net_sdk::{ChannelError, EntityId, Events, Mesh, Right, pred};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -14,7 +16,7 @@ use crate::config::Config;
 use crate::end::End;
 use crate::failure::{Code, Failure, Result};
 use crate::output::{self, Output, printable, several};
-use crate::{args, rights, visit};
+use crate::{alone, args, rights, visit};
 
 #[cfg(unix)]
 pub use publish::run as publish;
@@ -35,6 +37,7 @@ pub async fn follow(args: args::Sub, config: &Config, output: Output) -> Result<
 }
 
 async fn read(mesh: &Mesh, args: &args::Sub, output: Output) -> Result<()> {
+    let news = mesh.events();
     let mut items = mesh.subscribe(args.names.as_str()).last(args.last).await?;
     // Whoever sits here wants to know.
     items.admitted()?;
@@ -43,17 +46,21 @@ async fn read(mesh: &Mesh, args: &args::Sub, output: Output) -> Result<()> {
     output.emit(&json!({"event": "following", "names": args.names}));
     output.note(format!("following {}", args.names));
     let out = BufWriter::with_capacity(256 << 10, std::io::stdout());
-    let mut printer = Printer { mesh, output, names: &args.names, out, events: 0, gaps: 0 };
+    let mut printer =
+        Printer { mesh, output, names: &args.names, out, reads: BTreeSet::new(), events: 0, gaps: 0 };
     let ended = tokio::select! {
-        ended = printer.copy(&mut items, args.count.unwrap_or(u64::MAX)) => ended,
-        () = end.asked() => Ok(()),
+        ended = printer.copy(&mut items, args.count.unwrap_or(u64::MAX), news) => ended,
+        () = end.asked() => Ok(None),
     };
-    match ended {
+    let refused = match ended {
         // Nobody reads any more.
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => {}
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => None,
         ended => ended?,
-    }
+    };
     output.emit(&json!({"event": "end", "events": printer.events, "gaps": printer.gaps}));
+    if let Some(why) = refused {
+        return Err(why);
+    }
     if printer.gaps == 0 {
         return Ok(());
     }
@@ -68,6 +75,8 @@ struct Printer<'a> {
     /// What is followed.
     names: &'a str,
     out: BufWriter<Stdout>,
+    /// The channels that are read now, with their publishers.
+    reads: BTreeSet<(EntityId, Arc<str>)>,
     /// Events that were written.
     events: u64,
     /// Times that something was gone.
@@ -75,9 +84,14 @@ struct Printer<'a> {
 }
 
 impl Printer<'_> {
-    /// Writes what comes, until so many events were.
-    async fn copy(&mut self, items: &mut Subscription, mut left: u64) -> std::io::Result<()> {
-        let mut some = Vec::new();
+    /// Writes what comes, until so many events were; or until nothing is read and this node is shut out, which is the answer then.
+    async fn copy(
+        &mut self,
+        items: &mut Subscription,
+        mut left: u64,
+        mut news: Events,
+    ) -> std::io::Result<Option<Failure>> {
+        let (mesh, mut some, mut shut_out) = (self.mesh, Vec::new(), None::<EntityId>);
         while left > 0 || !some.is_empty() {
             tokio::select! {
                 biased;
@@ -91,9 +105,17 @@ impl Printer<'_> {
                 }
                 // Nothing more is here now.
                 () = std::future::ready(()), if !some.is_empty() => self.print(some.drain(..))?,
+                Some(peer) = alone::shut_out_by(&mut news) => shut_out = Some(peer),
+                // The word of one peer does not end what others still give.
+                why = async { alone::not_admitted(mesh, shut_out?).await }, if shut_out.is_some() && self.reads.is_empty() => {
+                    if why.is_some() {
+                        return Ok(why);
+                    }
+                    shut_out = None;
+                }
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     fn print(&mut self, items: impl Iterator<Item = Item>) -> std::io::Result<()> {
@@ -134,6 +156,11 @@ impl Printer<'_> {
             // No other item exists in this version.
             _ => return Ok(()),
         };
+        match item {
+            Item::Joined { .. } => _ = self.reads.insert((*publisher, channel.clone())),
+            Item::Lost { .. } => {}
+            _ => _ = self.reads.remove(&(*publisher, channel.clone())),
+        }
         // Where it belongs between the events, and where people look.
         self.output.note(format!("{} of {} {says}", printable(channel), visit::shown(self.mesh, *publisher)));
         if !self.output.json() {

@@ -244,6 +244,26 @@ fn a_channel_is_guarded_and_granted_in_a_terminal() {
     assert!(read.iter().any(|line| line["event"] == "event" && line["data"] == "21"), "{read:?}");
 }
 
+#[cfg(unix)]
+#[test]
+fn who_follows_a_channel_stops_and_says_why_when_its_machine_is_revoked() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let all = Machines(dir.path());
+    let key = all.path("root.key");
+    let (_first, invite, _) = start(&all, "first", &["node"], &["--root", &key]);
+    let grant = all.grant(text(&all.done("desk", &["id"])[0]["id"]));
+    let (_desk, _, desk) = start(&all, "desk", &["node"], &["--join", &invite, "--grant", &grant]);
+    all.done("first", &["pub", "plant/7", "21"]);
+    let mut sub = Running::start(&["sub", "plant/7", "--last", "1", "--dir", &all.path("desk")]);
+    assert_eq!(sub.event("event")["data"], "21");
+
+    all.done("first", &["revoke", &desk, "--root", &key]);
+    assert_eq!(sub.ended(), Some(4));
+    let why = sub.event("error");
+    assert!(text(&why["error"]).ends_with("the grant was revoked"), "{why}");
+    assert!(text(&why["remedy"]).contains("net grant"), "{why}");
+}
+
 #[test]
 fn a_mesh_with_a_root_is_operated_like_one_without() {
     let dir = tempfile::tempdir().expect("a folder");
