@@ -17,8 +17,9 @@ use crate::mesh::says::NodeSays;
 use crate::statement::{GUARD, MAX_KEY, Statement};
 use crate::time::Duration;
 
-/// The part of the index that holds what was told of a node. No statement has so long a key.
-const PART: &[u8] = &[0; MAX_KEY + 1];
+/// The part of the index that holds what was told of a node. No statement has so long a key, and it is the last: of what several
+/// parts say the first counts.
+const PART: &[u8] = &[u8::MAX; MAX_KEY + 1];
 
 /// See the module.
 #[derive(Debug, Default)]
@@ -132,15 +133,14 @@ impl Known {
         }
     }
 
-    /// Puts what was told of a node into the index. What this node hears of it itself goes first.
+    /// Puts what was told of a node into the index. What this node heard of it itself goes first, but need not be all: that stays for
+    /// hours when the node has moved to another subnet, or this one does not hear its subnet any more.
     pub(super) fn enter(&mut self, id: &EntityId) {
         let is_heard = self.node(id).is_some();
         let Some(far) = self.abroad.nodes.get_mut(id) else { return };
-        if is_heard {
-            self.index.says(*id, PART, &[]);
-        } else {
+        self.index.says(*id, PART, &far.told.tags);
+        if !is_heard {
             far.near = None;
-            self.index.says(*id, PART, &far.told.tags);
             self.index.bears(*id, far.told.names.iter().cloned());
         }
         let gateway = self.index.get(&far.gateway).map_or(Duration::ZERO, |found| found.rtt);

@@ -1,0 +1,92 @@
+//! What is found in another subnet is all that there is, or the subnet is named as missing.
+
+use std::future::pending;
+
+use net_sdk::channel::Item;
+use net_sdk::{Identity, Mesh, MeshBuilder, rt};
+use net_sim::{EPOCH, LinkConfig, Sim, World};
+
+use crate::common::script::{on, start};
+use crate::common::{MS, secs};
+
+const BOTH: &[&str] = &["@eu", "@us"];
+
+/// A machine and its node.
+type Node = (u32, Mesh);
+
+fn identity(n: u8) -> Identity {
+    Identity::from_seed(&[n; 32])
+}
+
+fn placed(n: u8, subnets: &[&str]) -> MeshBuilder {
+    let builder = Mesh::builder().identity(identity(n)).bind("0.0.0.0:777");
+    subnets.iter().fold(builder, |builder, name| builder.subnet(name))
+}
+
+fn machine(world: &mut World) -> u32 {
+    world.spawn_task(|_| pending())
+}
+
+fn joins(world: &mut World, host: u32, n: u8, subnets: &[&str], by: &Node) -> Node {
+    let grant = identity(9).grant(identity(n).id()).join().bear("@eu").bear("@us").issue(EPOCH).unwrap();
+    (host, start(world, host, placed(n, subnets).grant(&grant).join(&by.1.invite())).unwrap())
+}
+
+/// The world, and in a row: a node in `@eu`, the gateway, one in `@us`.
+fn row() -> (World, [Node; 3]) {
+    let mut world = World::new(Sim::new(1).config().link(LinkConfig::default()));
+    let [e, g, u] = [0; 3].map(|_| machine(&mut world));
+    world.partition(&[e], &[u], true);
+    let gateway = (g, start(&mut world, g, placed(1, BOTH).root(&identity(9))).unwrap());
+    let eu = joins(&mut world, e, 2, &["@eu"], &gateway);
+    let us = joins(&mut world, u, 3, &["@us"], &gateway);
+    (world, [eu, gateway, us])
+}
+
+/// Whether one gets an event of a channel that the other opens now, and the subnets that it misses then.
+fn reads(world: &mut World, (here, reader): Node, (there, publisher): Node) -> (bool, Vec<String>) {
+    world.start_task(there, move |runtime| {
+        rt::enter(runtime, async move {
+            let plant = publisher.channel("plant/*").open().await.unwrap();
+            loop {
+                plant.publish("plant/7", &()).unwrap();
+                rt::sleep(500 * MS).await;
+            }
+        })
+    });
+    let read = on(world, here, "it reads", async move {
+        let mut items = reader.subscribe("plant/7").await.unwrap();
+        let event = async { while !matches!(items.next().await.unwrap(), Item::Event(_)) {} };
+        let came = rt::timeout(secs(60), event).await.is_ok();
+        (came, items.missing())
+    });
+    read.unwrap()
+}
+
+/// Its former subnet keeps what it said there, and hears nothing of its new life.
+#[test]
+fn a_publisher_is_read_that_crashed_and_came_back_in_the_other_subnet() {
+    for before in [&["@eu"][..], BOTH] {
+        let (mut world, [eu, gateway, _us]) = row();
+        let host = machine(&mut world);
+        let _old = joins(&mut world, host, 4, before, &gateway);
+        world.run_for(secs(30)).unwrap();
+        world.crash_host(host);
+        world.run_for(secs(30)).unwrap();
+        let moved = joins(&mut world, host, 4, &["@us"], &gateway);
+        world.run_for(secs(60)).unwrap();
+        assert_eq!(reads(&mut world, eu, moved), (true, Vec::new()), "it was in {before:?}");
+    }
+}
+
+#[test]
+fn who_names_no_subnet_reads_in_one_that_it_heard_earlier() {
+    let (mut world, [eu, gateway, us]) = row();
+    let host = machine(&mut world);
+    let unplaced = joins(&mut world, host, 4, &[], &eu);
+    world.run_for(secs(60)).unwrap();
+    assert!(unplaced.1.nodes().contains(&us.1.id()));
+    world.partition(&[host], &[gateway.0, us.0], true);
+    world.run_for(secs(60)).unwrap();
+    assert_eq!(reads(&mut world, unplaced, us), (true, Vec::new()));
+}
