@@ -3,7 +3,7 @@
 use std::future::pending;
 
 use net_sdk::channel::Item;
-use net_sdk::{Identity, Mesh, MeshBuilder, rt};
+use net_sdk::{Identity, Mesh, MeshBuilder, pred, rt};
 use net_sim::{EPOCH, LinkConfig, Sim, World};
 
 use crate::common::script::{on, start};
@@ -89,4 +89,36 @@ fn who_names_no_subnet_reads_in_one_that_it_heard_earlier() {
     world.partition(&[host], &[gateway.0, us.0], true);
     world.run_for(secs(60)).unwrap();
     assert_eq!(reads(&mut world, unplaced, us), (true, Vec::new()));
+}
+
+#[test]
+fn a_subnet_is_missing_whose_two_gateways_reach_only_each_other() {
+    let (mut world, [eu, gateway, us]) = row();
+    let host = machine(&mut world);
+    let _spare = joins(&mut world, host, 4, BOTH, &gateway);
+    world.run_for(secs(30)).unwrap();
+    world.partition(&[gateway.0, host], &[us.0], true);
+    world.run_for(secs(60)).unwrap();
+    let asks = eu.1.clone();
+    let all = on(&mut world, eu.0, "it asks", async move { asks.find_everywhere(pred!()).await });
+    assert_eq!(all.unwrap().silent, ["@us"]);
+    assert_eq!(reads(&mut world, eu, us), (false, vec![String::from("@us")]));
+}
+
+/// The second gateway is the nearer one, and hears of the first only over a node of `@eu`.
+#[test]
+fn a_gateway_without_a_neighbour_in_a_subnet_does_not_answer_for_it() {
+    let (mut world, [eu, gateway, us]) = row();
+    let [host, here] = [0; 2].map(|_| machine(&mut world));
+    world.partition(&[host, here], &[gateway.0, us.0], true);
+    let second = joins(&mut world, host, 4, BOTH, &eu);
+    let (_, asks) = joins(&mut world, here, 5, &["@eu"], &second);
+    world.run_for(secs(60)).unwrap();
+    let far = us.1.id();
+    let seen = on(&mut world, here, "it asks and revokes", async move {
+        let all = asks.find_everywhere(pred!()).await;
+        let revoked = asks.revoke(&identity(9), identity(8).id()).await.unwrap();
+        (all.nodes.iter().any(|found| found.id == far), revoked.missing().contains(&far))
+    });
+    assert_eq!(seen.unwrap(), (true, true));
 }

@@ -81,12 +81,11 @@ impl Known {
         mine.contains(subnet) || self.abroad.heard.contains(subnet)
     }
 
-    /// There are new routes at a node that names no subnets. It hears one if all on the way to a node there take part in it: any other
-    /// relay passes on nothing of what is said there.
+    /// There are new routes at a node that names no subnets. It hears one if all on the way to a node there [pass it on](Self::passes).
     pub(super) fn survey(&mut self) {
         let mut heard = BTreeSet::<String>::new();
         for (id, subnet) in self.nodes().flat_map(|(id, node)| node.subnets().map(move |at| (id, at))) {
-            let passes = |on: &EntityId| self.node(on).is_some_and(is_in_all) || self.names(on, subnet);
+            let passes = |on: &EntityId| self.passes(on, subnet);
             if !heard.contains(subnet) && self.routes.path(id).is_some_and(|way| way.iter().all(passes)) {
                 heard.insert(subnet.into());
             }
@@ -220,7 +219,7 @@ impl Known {
             .collect()
     }
 
-    /// At a gateway: who may fit in one of its subnets, the best first. `None`: it reaches nobody else there.
+    /// At a gateway: who may fit in one of its subnets, the best first. `None`: it cannot speak for that subnet.
     pub fn candidates(&self, subnet: &str, sieve: &Sieve) -> Option<Vec<EntityId>> {
         if !self.reaches_in(subnet) {
             return None;
@@ -245,8 +244,23 @@ impl Known {
             && (self.names(id, subnet) || self.node(id).is_some_and(is_in_all) && is_behind())
     }
 
-    /// Whether it has a way to anybody who names a subnet, but for itself, to which no time passes.
+    /// Whether a node takes part in a subnet: any other passes on nothing of what is said there.
+    fn passes(&self, id: &EntityId, subnet: &str) -> bool {
+        self.node(id).is_some_and(is_in_all) || self.names(id, subnet)
+    }
+
+    /// Whether a gateway can speak for a subnet: it hears what is said there, and has a way to one of those of whom it tells, if it knows
+    /// any. That it reaches another gateway proves neither.
     pub(super) fn reaches_in(&self, subnet: &str) -> bool {
-        self.nodes().any(|(id, _)| self.names(id, subnet) && self.near(id) > Some(Duration::ZERO))
+        let there = || self.nodes().map(|(id, _)| *id).filter(|id| self.names(id, subnet));
+        let beyond = || there().filter(|id| self.abroad.marks.contains_key(id));
+        // To itself no time passes.
+        let is_reached = |id: EntityId| self.near(&id) > Some(Duration::ZERO);
+        let is_heard = |id: EntityId| {
+            self.routes.is_linked(&id)
+                || self.routes.path(&id).iter().flatten().all(|on| self.passes(on, subnet))
+        };
+        there().any(|id| is_reached(id) && is_heard(id))
+            && (beyond().next().is_none() || beyond().any(is_reached))
     }
 }

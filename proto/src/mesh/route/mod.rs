@@ -174,6 +174,11 @@ impl Routes {
         }
     }
 
+    /// Whether this node has a link of its own with another one, be it the cheapest way there or not.
+    pub fn is_linked(&self, id: &EntityId) -> bool {
+        self.at(id).is_some_and(|at| self.own.contains_key(&at))
+    }
+
     /// Whether this node has no association with a member.
     pub fn is_alone(&self) -> bool {
         self.own.keys().all(|at| !self.nodes[*at as usize].said)
