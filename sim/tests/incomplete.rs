@@ -2,8 +2,9 @@
 
 use std::future::pending;
 
+use net_proto::mesh::index::Predicate;
 use net_sdk::channel::Item;
-use net_sdk::{Identity, Mesh, MeshBuilder, pred, rt};
+use net_sdk::{Identity, Mesh, MeshBuilder, caps, pred, rt};
 use net_sim::{EPOCH, LinkConfig, Sim, World};
 
 use crate::common::script::{on, start};
@@ -121,4 +122,21 @@ fn a_gateway_without_a_neighbour_in_a_subnet_does_not_answer_for_it() {
         (all.nodes.iter().any(|found| found.id == far), revoked.missing().contains(&far))
     });
     assert_eq!(seen.unwrap(), (true, true));
+}
+
+#[test]
+fn a_watch_crosses_whose_query_is_too_long_for_a_gateway() {
+    let (mut world, [(here, eu), _gateway, (there, us)]) = row();
+    let (far, says) = (us.id(), us.clone());
+    let said = async move { says.announce(caps().tag("gpu")).await.unwrap() };
+    on(&mut world, there, "it says so", said).unwrap();
+    world.run_for(secs(10)).unwrap();
+    let found = on(&mut world, here, "it watches", async move {
+        let tests: Vec<_> = (0..30).map(|n| format!("model == \"{n:x>140}\"")).collect();
+        let query: Predicate = format!("{} || gpu", tests.join(" || ")).parse().unwrap();
+        let mut watch = eu.watch_nodes(&query);
+        _ = rt::timeout(secs(20), watch.next()).await;
+        eu.find_nodes(&query).iter().map(|found| found.id).collect::<Vec<_>>()
+    });
+    assert_eq!(found.unwrap(), [far]);
 }

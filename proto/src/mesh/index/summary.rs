@@ -42,9 +42,13 @@ pub enum Want {
     Channels(String),
 }
 
+/// Everybody, if a gateway could not read the text of the query: it is too long, or a value has a quote or a backslash. Who asks chooses
+/// among them.
 impl From<&Predicate> for Want {
     fn from(query: &Predicate) -> Self {
-        Self::Fits(query.to_string())
+        let text = query.to_string();
+        let can_be_read = text.len() <= MAX_WANT && text.parse::<Predicate>().is_ok();
+        Self::Fits(if can_be_read { text } else { String::new() })
     }
 }
 
