@@ -811,7 +811,7 @@ fn the_names_of_a_node_go_with_it() {
     assert_eq!(known.index.caps(&said.issuer), None);
 }
 
-/// It may be gone, and nobody may know it. What it revoked stays until the root revokes all that it gave.
+/// It may be gone, and nobody may know it. What it revoked stays until the root revokes everything.
 #[test]
 fn a_deputy_revokes_by_the_grant_that_it_shows() {
     let [root, deputy, node] = [1, 2, 3].map(|n| Identity::from_seed(&[n; 32]));
@@ -829,5 +829,7 @@ fn a_deputy_revokes_by_the_grant_that_it_shows() {
     assert_eq!(kept(file::ROOM), by_deputy.to_vec(), "it is on the disk, too");
     assert_eq!(members::idle(&authority, &book), []);
     authority.hear(wall, &void(&root, wall, Some(deputy.id())).unwrap());
+    assert_eq!(members::idle(&authority, &book), [], "it may be admitted again");
+    authority.hear(wall, &void(&root, wall, None).unwrap());
     assert_eq!(members::idle(&authority, &book), [by_deputy.slot()]);
 }

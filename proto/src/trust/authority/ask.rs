@@ -161,10 +161,10 @@ impl Asker<'_> {
 }
 
 impl Authority {
-    /// Whether the root revoked all that somebody had and gave at that time.
-    fn is_gone(&self, who: &EntityId, since: Micros) -> bool {
-        let over = |root, over| self.is_over(root, over, since);
-        self.root.is_some_and(|root| over(root, Over::Everything) || over(root, Over::Node(*who)))
+    /// Whether the root revoked all that anybody had signed at that time. Its void for one deputy does less: what those below him signed
+    /// counts again below his next grant.
+    fn is_gone(&self, since: Micros) -> bool {
+        self.root.is_some_and(|root| self.is_over(root, Over::Everything, since))
     }
 
     /// Whether somebody counts no more whom a guard of the root names since then. Its void for him asks for no date: the guard's may be ahead,
@@ -183,7 +183,7 @@ impl Authority {
         let Ok(grant) = Grant::decode_exact(&said.body) else { return false };
         let Some(chain) = self.passes_on(&said.issuer, &grant) else { return false };
         let (top, says) = &chain[chain.len() - 1];
-        if said.end() > void::last_end(top) || self.is_gone(&said.issuer, said.serial) {
+        if said.end() > void::last_end(top) || self.is_gone(said.serial) {
             return false;
         }
         let before = (says.to, 0, Slot([0; 16]))..(says.to, chain.len(), said.slot());

@@ -338,7 +338,7 @@ fn stays(world: &World, grant: &[Part], at: Micros, is_full: bool) -> bool {
     let failed = world.proves(grant, Right::Read, "other", &|id| id == ROOT).err();
     // Tests 1 to 3 are about the form of a grant, and 5 is whether it was revoked.
     let may = grant[0].hops > 0 && !matches!(failed, Some(1..=3));
-    let is_idle = at <= REVOKED && matches!(world.void, Some((ROOT, What::Everything | What::Node(ASKER))));
+    let is_idle = at <= REVOKED && matches!(world.void, Some((ROOT, What::Everything)));
     may && at <= top.at + 2 * YEAR && !is_idle && (!is_full || failed != Some(5))
 }
 
