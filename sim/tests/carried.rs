@@ -5,7 +5,7 @@ use net_sdk::{Grant, Identity, Mesh, rt};
 use crate::common::secs;
 use crate::lapses::{id, joins, made_up, member, newcomer_refuses, office, run};
 
-fn reads(by: &Identity, to: &Mesh) -> Grant {
+pub fn reads(by: &Identity, to: &Mesh) -> Grant {
     by.grant(to.id()).in_mesh(to.mesh_id()).read("plant/*").issue(rt::unix()).unwrap()
 }
 

@@ -1,9 +1,10 @@
 //! A revocation reaches all at once, and lasts as long as what it ended could count.
 
-use net_sdk::{Mesh, Right, rt};
+use net_sdk::{Guard, Mesh, Right, rt};
 
+use crate::carried::reads;
 use crate::common::secs;
-use crate::lapses::{holds, id, office, run};
+use crate::lapses::{Verdict, holds, id, joins, made_up, member, office, run};
 
 /// A deputy (3) revokes what one below it (7) gave to a node (5). The root revokes the deputy, and later admits it again.
 #[test]
@@ -28,4 +29,42 @@ fn what_a_deputy_revoked_below_another_stays_so_when_it_is_admitted_again() {
         let may = office.may(id(5).id(), Right::Join, "").await.unwrap();
         holds(may.is_err(), format!("a member again: {may:?}"))
     });
+}
+
+/// The desk (3) has carried 300 revocations, long ago. It starts again, gets them back, and `ops` (9) revokes one more there.
+async fn after_a_restart(has_directory: bool) -> Verdict {
+    let office = office().await;
+    office.guard("plant/*", Guard::new([Right::Read]).by(id(9).id())).await.unwrap();
+    let a = member(&office, 4, &joins(4)).await;
+    let start = || {
+        let desk = Mesh::builder().identity(id(3)).join(&office.invite()).grant(&joins(3));
+        if has_directory { desk.dir("desk") } else { desk }.start()
+    };
+    let desk = start().await.unwrap();
+    for key in (0..300).map(made_up) {
+        drop(desk.revoke_grant(&key, &reads(&key, &a)).await.unwrap());
+    }
+    rt::sleep(secs(400)).await;
+    _ = desk.shutdown().await;
+    drop(desk);
+    let desk = start().await.unwrap();
+    let grant = reads(&id(9), &a);
+    a.show(&grant).await.unwrap();
+    rt::sleep(secs(3)).await;
+    assert!(office.may(a.id(), Right::Read, "plant/7").await.unwrap().is_ok());
+    let began = rt::now();
+    let mut revoked = desk.revoke_grant(&id(9), &grant).await.unwrap();
+    while revoked.next().await.is_some() {}
+    let took = rt::now().since(began);
+    holds(took < secs(3), format!("all had it after {took:?}"))
+}
+
+#[test]
+fn old_revocations_on_the_disk_do_not_hold_up_a_new_one() {
+    run("old_on_the_disk", || after_a_restart(true));
+}
+
+#[test]
+fn nor_do_those_that_a_node_has_fetched() {
+    run("old_and_fetched", || after_a_restart(false));
 }

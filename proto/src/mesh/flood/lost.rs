@@ -4,6 +4,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use super::seats::Seats;
 use super::{Class, Flood};
 use crate::identity::EntityId;
 use crate::statement::{Change, Micros, Slot, Statement};
@@ -85,6 +86,15 @@ impl Flood {
         self.book.refuse(&said.slot());
         let changes = self.book.tell(said);
         self.changed(changes);
+    }
+
+    /// A statement from this node's own disk, which needs no check. It was said long ago, so it takes nothing of what its issuer may say now.
+    pub fn restore(&mut self, now: Instant, wall: Micros, said: Statement) {
+        self.look_at_clock(now, wall);
+        let changes = self.book.tell(said);
+        if let Some(slot) = self.changed(changes) {
+            self.spread(now, &slot, &Seats::default(), false);
+        }
     }
 
     /// Takes all out of the book that rests on the `node` of somebody.

@@ -124,8 +124,9 @@ impl Class {
 #[derive(Clone, Copy, Debug)]
 enum Share {
     Other,
-    /// What is urgent, and what was missed.
     Urgent,
+    /// What was missed. A node that starts misses all that was revoked in a year, and the next void must not wait for that.
+    Missed,
     /// Who it is, and its links.
     Mesh,
 }
@@ -133,7 +134,7 @@ enum Share {
 impl Share {
     fn of(statement: &Statement, missed: bool) -> Self {
         match Class::of(statement) {
-            _ if missed => Self::Urgent,
+            _ if missed => Self::Missed,
             Class::Urgent => Self::Urgent,
             Class::Node => Self::Mesh,
             Class::Other if statement.kind == LINKS => Self::Mesh,
@@ -200,7 +201,7 @@ struct Issuer {
     /// To whom this node said it.
     told: Seats,
     /// When all is saved up again that it may say, of each [`Share`].
-    saved: [Option<Instant>; 3],
+    saved: [Option<Instant>; 4],
     /// When it last spoke, as [`Speakers`] count it.
     spoke: Option<Instant>,
     /// Where it takes part.
@@ -350,7 +351,7 @@ impl Flood {
         self.pass_turn(now);
     }
 
-    /// This node says something, or has it from its own disk: a statement that needs no check.
+    /// This node says something: a statement that needs no check.
     pub fn tell(&mut self, now: Instant, wall: Micros, said: Statement) {
         self.look_at_clock(now, wall);
         let changes = self.book.tell(said);
@@ -887,7 +888,7 @@ impl Flood {
             let issuer = self.issuers.entry(who.short()).or_default();
             let speakers = self.speakers.hear(now, &mut issuer.spoke);
             let period = PERIOD.max(Duration::from_millis(10 * u64::from(speakers)));
-            let saved = if matches!(share, Share::Urgent) { SAVED_URGENT } else { SAVED };
+            let saved = if matches!(share, Share::Urgent | Share::Missed) { SAVED_URGENT } else { SAVED };
             let full = &mut issuer.saved[share as usize];
             let from = full.unwrap_or(now).max(now);
             *full = Some(from + period);

@@ -819,7 +819,7 @@ impl Plane for MeshPlane {
                 let held = self.revoked.as_mut().and_then(|file| file.stored(now, result));
                 let wall = self.wall().unwrap_or_default();
                 let said = members::read(&held.unwrap_or_default());
-                said.into_iter().for_each(|said| self.flood.tell(now, wall, said));
+                said.into_iter().for_each(|said| self.flood.restore(now, wall, said));
             }
             In::MayOpen(peer) => self.proofs.may_open(peer),
             In::Acked(..) | In::Job(_, JobDone::Hashed(_)) => {}
