@@ -1,10 +1,14 @@
 //! A revocation reaches all at once, and lasts as long as what it ended could count.
 
 use net_sdk::{Guard, Mesh, Right, rt};
+use net_sim::{EPOCH, LinkConfig, Sim, World, WorldConfig};
 
 use crate::carried::reads;
+use crate::common::script::{node, on};
 use crate::common::secs;
-use crate::lapses::{Verdict, holds, id, joins, made_up, member, office, run};
+use crate::lapses::{Verdict, holds, id, joins, made_up, member, newcomer_refuses, office, run};
+
+const DAY: u64 = 86_400;
 
 /// A deputy (3) revokes what one below it (7) gave to a node (5). The root revokes the deputy, and later admits it again.
 #[test]
@@ -67,4 +71,27 @@ fn old_revocations_on_the_disk_do_not_hold_up_a_new_one() {
 #[test]
 fn nor_do_those_that_a_node_has_fetched() {
     run("old_and_fetched", || after_a_restart(false));
+}
+
+/// The grant is for a year that begins in 100 days.
+#[test]
+fn a_grant_that_begins_later_stays_revoked_until_its_end() {
+    let config = Sim::new(1).config().link(LinkConfig::default());
+    let world = &mut World::new(WorldConfig { right_clocks: true, ..config });
+    let (host, first) = node(world, Mesh::builder()).unwrap();
+    let begins = EPOCH + secs(100 * DAY);
+    let grant = id(9).grant(id(4).id()).in_mesh(first.mesh_id()).read("plant/*").issue(begins).unwrap();
+    let (revokes, revoked) = (first.clone(), grant.clone());
+    on(world, host, "it revokes", async move { drop(revokes.revoke_grant(&id(9), &revoked).await.unwrap()) })
+        .unwrap();
+    world.set_wall(host, secs(400 * DAY).as_nanos() as i64);
+    let verdict = on(world, host, "the grant is shown", async move {
+        rt::sleep(secs(70)).await;
+        assert!(rt::unix() > EPOCH + secs(400 * DAY));
+        let joins = |n| Mesh::builder().identity(id(n)).join(&first.invite()).start();
+        let a = joins(4).await.unwrap();
+        a.show(&grant).await.unwrap();
+        newcomer_refuses(joins(2).await.unwrap(), &a).await
+    });
+    assert_eq!(verdict.unwrap(), Ok(()));
 }

@@ -164,8 +164,9 @@ impl Mesh {
         if !grant.was_given_in(&self.mesh_id()) {
             return Err(Error::Config("the grant is not of this mesh".into()));
         }
-        // The root's clock may have been ahead, and then the grant ends later, too. Nobody goes by a time ahead that others sign.
-        let given = grant.dated_by_root(&self.mesh_id());
+        // A grant that is dated ahead ends later, too. Nobody goes by such a date but the root's and his own.
+        let own = if grant.by() == by.id() { grant.since() } else { 0 };
+        let given = grant.dated_by_root(&self.mesh_id()).max(own);
         let now = member::micros(self.inner.runtime.wall().unix).max(given);
         let by_it = |id: &EntityId| self.grant_of(*id).is_some_and(|shown| shown.rests_on_grant(grant));
         let joined = self.nodes().into_iter().filter(by_it).collect();

@@ -111,12 +111,13 @@ impl Issuer {
         let slot = said.slot();
         // A withdrawal that is over stands against nothing any more.
         let mine = self.own.get(&slot).filter(|mine| !mine.body.is_empty() || !mine.is_over(now));
-        if said.is_over(now) || mine.is_some_and(|mine| mine.rank() >= said.rank()) {
+        // To withdraw a void would revoke again, and more. Its date may be that of a grant that begins later, and is none to follow.
+        if said.kind == VOID || said.is_over(now) || mine.is_some_and(|mine| mine.rank() >= said.rank()) {
             return Heard::Mine;
         }
         self.last = self.last.max(said.serial);
-        if [VOID, GUARD, GIVEN].contains(&said.kind) {
-            // To withdraw the first would revoke again, and more; and others still need the others.
+        if [GUARD, GIVEN].contains(&said.kind) {
+            // Others still need them.
             return Heard::Mine;
         }
         // What it does not say any more is withdrawn, for as long as it would be believed.

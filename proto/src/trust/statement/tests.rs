@@ -173,6 +173,14 @@ fn no_statement_is_longer_than_the_longest() {
 }
 
 #[test]
+fn a_void_that_is_dated_ahead_dates_nothing_else_of_its_issuer() {
+    let void = issuer(1).issue(2 * NOW, VOID, b"", 60, b"").unwrap();
+    let mut me = issuer(1);
+    assert_eq!(me.hear(NOW, &void), Heard::Mine);
+    assert_eq!(me.issue(NOW, 3, b"", 60, b"").unwrap().serial, NOW);
+}
+
+#[test]
 fn what_somebody_revoked_gives_way_last() {
     let mut book = Book::new(MESH);
     let void = issuer(1).issue(NOW, VOID, b"", 60, b"").unwrap();
