@@ -219,3 +219,47 @@ fn an_unread_dead_letter_comes_again_after_each_restart() {
         assert_eq!(all.end(&lost), 0);
     }
 }
+
+/// Takes two seconds for each job, until none comes any more. Answers those that it began.
+async fn begins_all(mut work: Jobs) -> Vec<u32> {
+    let mut begun = Vec::new();
+    while let Ok(Some(job)) = rt::timeout(secs(40), work.next()).await {
+        begun.push(job.json().unwrap());
+        rt::sleep(secs(2)).await;
+        _ = job.done().await;
+    }
+    begun
+}
+
+/// One worker has fetched all of them, and is at the first one. The channel goes on at once: on the disk, or at another member.
+#[test]
+fn jobs_that_were_fetched_ahead_run_once_when_their_channel_is_closed() {
+    for next in [1, 2] {
+        let mut all = Machines::new(&["", "", "", ""]);
+        let [first, second] = if next == 1 {
+            [1, 1].map(|host| all.node(host).channel("jobs").durable())
+        } else {
+            all.open([1, 2], |log| log.voters([id(1), id(2)]));
+            [1, 2].map(|host| all.node(host).channel("jobs").on(&all.log(host)))
+        };
+        let jobs = all.on(1, async {
+            let jobs = first.open().await.unwrap();
+            jobs.publish_many("jobs", 0..10).unwrap();
+            jobs
+        });
+        all.run_for(secs(3));
+        let workers = [0, 3].map(|host| {
+            let joining = all.node(host).subscribe("jobs").group("workers").prefetch(10);
+            let begun = all.begin(host, async { begins_all(joining.await.unwrap()).await });
+            all.run_for(300 * MS);
+            begun
+        });
+        all.on(1, async move { drop(jobs) });
+        let _jobs = all.on(next, async { second.open().await.unwrap() });
+        let mut begun = workers.map(|begun| all.end(&begun)).concat();
+        // A member that has closed the channel cannot note that the first one is done.
+        begun.retain(|job| *job > 0);
+        begun.sort_unstable();
+        assert_eq!(begun, (1..10).collect::<Vec<_>>(), "it goes on at machine {next}");
+    }
+}

@@ -241,7 +241,7 @@ pub(super) struct Lease {
 
 impl Lease {
     /// Whether that read broke since: then its keeper lends to others what was not begun. That is told behind all events, which may wait
-    /// for long. Of a channel that was closed nobody else gets them.
+    /// for long. Of a channel in memory that was closed nobody else gets them; any other says `Taken` first.
     pub fn is_broken(&self) -> bool {
         let broke = |last: &BuiltinEvent| match last {
             BuiltinEvent::BusPlane(Event::Refused { why, .. }) => *why != Why::NoTopic,
@@ -596,6 +596,8 @@ impl Follower {
     }
 
     fn broke(&mut self, why: Why, was_admitted: bool) {
+        // So a durable channel tells its workers that it is closed.
+        let why = if why == Why::Taken && !self.is_replicated { Why::NoTopic } else { why };
         match why {
             Why::Down | Why::NotConnected => {}
             // Closed. Its node may open it again.

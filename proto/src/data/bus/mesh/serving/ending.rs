@@ -59,6 +59,11 @@ impl Served {
             // A part may wait there for room, too.
             self.ending = !self.out.is_empty();
         }
+        // What workers have fetched ahead is lent again, by whoever keeps the name next: they must not begin it.
+        for asked in self.reads.values().filter(|asked| durable && asked.follows() && asked.group.is_some()) {
+            self.out.push_back(Frame::Refused { call: asked.call, why: Why::Taken });
+            self.ending = true;
+        }
         if !self.ending {
             self.close = Some(Why::NoTopic);
         }
