@@ -1,6 +1,6 @@
 //! A host leaves, and what it had is not lost by that.
 
-use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Group, Health, Host};
+use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Group, Health, Host, Progress};
 use net_sdk::{Guard, Right, pred, rt};
 use net_sim::plan::DiskFault;
 use serde::{Deserialize, Serialize};
@@ -83,6 +83,27 @@ fn a_replica_that_moves_slowly_outlasts_the_blank_one_that_was_spawned_for_it() 
     all.run_for(secs(30));
     let (replica, _) = group.members().remove(0);
     assert_eq!(all.on(0, async move { replica.call::<u64>(&()).await }), Ok(1));
+}
+
+#[test]
+fn a_replica_that_was_missed_in_its_move_is_stopped_with_its_group() {
+    let mut all = Machines::apart(&[""; 4], |a, b| if a == 1 || b == 1 { 300 * MS } else { MS });
+    let source = hosts(&mut all, 1);
+    let like = all.node(0).host::<Count>("count").serves();
+    let group = all.on(0, async { like.replicas(1).await.unwrap() });
+    let [target, other] = [2, 3].map(|at| hosts(&mut all, at));
+    let replica = source.daemons().remove(0);
+    let _moving = all.on(1, async move {
+        let mut moving = replica.move_to(id(2));
+        while moving.next().await.unwrap() != Progress::Cutover {}
+        moving
+    });
+    // This has the group look while the replica runs nowhere.
+    all.on(3, async move { drop(other) });
+    let is_missed = || group.health() == Health::Dead && !target.daemons().is_empty();
+    all.world.eventually(secs(10), "it has arrived unseen", |_| is_missed()).unwrap();
+    all.on(0, async move { group.stop().await.unwrap() });
+    assert!(target.daemons().is_empty(), "it runs on");
 }
 
 #[test]

@@ -115,19 +115,19 @@ impl<D: Daemon> Spawning<D> {
         };
         let (mesh, watched) =
             (self.mesh.clone(), Arc::new(Watched { wanted: count, seen: Mutex::new(seen) }));
-        let kept = watched.clone();
+        let (kept, name) = (watched.clone(), self.name.clone());
         let task = rt::spawn_on(mesh.rt(), async move {
             Box::pin(keep(self, &kept, wanted)).await;
             kept.tell(|seen| seen.is_over = true);
         });
         watched.until(|seen| seen.has_looked.then_some(())).await?;
-        Ok(Group { mesh, watched, wants, task })
+        Ok(Group { mesh, name, kind: D::kind(), watched, wants, task })
     }
 }
 
 /// The nodes that may have a replica: hosts of its kind, also those that have begun to leave.
-fn may_have<D: Daemon>() -> Predicate {
-    pred!(host({ D::kind() }).life)
+fn may_have(kind: &str) -> Predicate {
+    pred!(host({ kind }).life)
 }
 
 /// Looks after a group whenever a host of its kind comes, goes, or has more or less room. If nobody wants it any more, this ends behind
@@ -137,7 +137,7 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
     // A node that has just started would not find those of its earlier life.
     let mut news = News::of(&mesh.inner);
     while news.wait(&mesh.inner, Instant::FAR).await {}
-    let (mut hosts, mut pause) = (mesh.watch_nodes(may_have::<D>()), PAUSES.0);
+    let (mut hosts, mut pause) = (mesh.watch_nodes(may_have(D::kind())), PAUSES.0);
     let (mut told, mut rest, mut rested) = (None, CALM, rt::now());
     let mut report = || {
         let health = group.health(&group.seen());
@@ -148,7 +148,7 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
     loop {
         while let Some(Some(_)) = hosts.next().now_or_never() {}
         let began = rt::now();
-        let (mut members, halted, mut is_sure) = look(&like).await;
+        let (mut members, halted, mut is_sure) = look(mesh, &like.name, D::kind()).await;
         group.seen().halted = halted;
         let lacks = members.len() < group.wanted;
         if group.seen().has_looked {
@@ -217,9 +217,8 @@ async fn add<D: Daemon>(like: &Spawning<D>, siblings: &[EntityId]) -> Result<Dae
 
 /// Asks all hosts of its kind for the replicas of a group: those that run, the oldest first; those that stand still; and whether all have
 /// answered.
-async fn look<D: Daemon>(like: &Spawning<D>) -> (Vec<(DaemonId, EntityId)>, Vec<DaemonId>, bool) {
-    let (mesh, name) = (&like.mesh, like.name.as_str());
-    let hosts: Vec<_> = mesh.find_nodes(may_have::<D>()).iter().map(|found| found.id).collect();
+async fn look(mesh: &Mesh, name: &str, kind: &str) -> (Vec<(DaemonId, EntityId)>, Vec<DaemonId>, bool) {
+    let hosts: Vec<_> = mesh.find_nodes(may_have(kind)).iter().map(|found| found.id).collect();
     let ask = |host| async move { (host, replica(mesh, name, host).await) };
     let mut answers = stream::iter(hosts).map(ask).buffer_unordered(AT_ONCE);
     let (mut found, mut halted, mut is_sure) = (BTreeMap::new(), Vec::new(), true);
@@ -235,6 +234,16 @@ async fn look<D: Daemon>(like: &Spawning<D>) -> (Vec<(DaemonId, EntityId)>, Vec<
     // By birth: one that has just moved has more state than the one that was spawned while it could not be found.
     members.sort_by_key(|(_, (born, _))| *born);
     (members.into_iter().map(|(daemon, (_, host))| (daemon, host)).collect(), halted, is_sure)
+}
+
+/// Stops what a look has found. It fails with the first error, after all were tried.
+async fn stop_all(mesh: &Mesh, members: Vec<(DaemonId, EntityId)>, halted: Vec<DaemonId>) -> Result<()> {
+    let all: Vec<DaemonId> = members.into_iter().map(|(daemon, _)| daemon).chain(halted).collect();
+    let mut stopped = Ok(());
+    for daemon in all {
+        stopped = stopped.and(mesh.daemon(daemon).stop().await);
+    }
+    stopped
 }
 
 /// The replica that a host has, if any, and whether it stands still. Its word is not enough: it could name any daemon of this node, and have
@@ -267,6 +276,8 @@ fn proves(chain: &Chain, mesh: &MeshId, group: (EntityId, &str), host: EntityId)
 #[must_use = "no replica is replaced after this is dropped"]
 pub struct Group {
     mesh: Mesh,
+    name: String,
+    kind: &'static str,
     watched: Arc<Watched>,
     /// Closed when nobody is to look after them any more.
     wants: Sender<()>,
@@ -301,17 +312,19 @@ impl Group {
         self.watched.seen().members.iter().map(|(daemon, host)| (self.mesh.daemon(*daemon), *host)).collect()
     }
 
-    /// Stops all replicas that it knows. `Ok`: they have ended; one on a host that is cut off runs on. Dropping the future leaves the rest.
+    /// Stops all replicas that it knows, then asks the hosts once more and stops what they still have. `Ok`: they have ended. One on a host
+    /// that is cut off runs on, and so does one that is in the pause of a move at both of the last two looks. Dropping the future leaves the rest.
     pub async fn stop(mut self) -> Result<()> {
         self.wants.close();
         _ = (&mut self.task).await;
-        let mut stopped = Ok(());
-        let mut all: Vec<_> = self.members().into_iter().map(|(daemon, _)| daemon).collect();
-        all.extend(self.watched.seen().halted.iter().map(|daemon| self.mesh.daemon(*daemon)));
-        for daemon in all {
-            stopped = stopped.and(daemon.stop().await);
-        }
-        stopped
+        let (members, halted) = {
+            let seen = self.watched.seen();
+            (seen.members.clone(), seen.halted.clone())
+        };
+        let stopped = stop_all(&self.mesh, members, halted).await;
+        // A look misses a replica that moves just then.
+        let (members, halted, _) = Box::pin(look(&self.mesh, &self.name, self.kind)).await;
+        stopped.and(stop_all(&self.mesh, members, halted).await)
     }
 }
 
