@@ -117,3 +117,31 @@ fn a_standby_that_is_recovered_publishes_nothing_again() {
     tell(&mut all, &again, 3);
     assert_eq!(*heard.lock().unwrap(), [Some(1), None, Some(2), Some(3)]);
 }
+
+#[test]
+fn a_standby_that_is_recovered_while_it_runs_goes_on_with_its_state() {
+    let mut all = Machines::new(&[""; 7]);
+    let _hosts = [1, 2].map(|at| {
+        let hosting = all.node(at).hosts::<Says>();
+        all.on(at, async { hosting.await.unwrap() })
+    });
+    let [first] = members(&mut all, [0]);
+    let heard = listen(&mut all, 3);
+    tell(&mut all, &first, 1);
+    // Only a recruit is left, where no program would spawn it again.
+    [0, 1].into_iter().for_each(|at| all.crash(at));
+    all.run_for(secs(20));
+    let mesh = all.node(3);
+    let status = all.on(3, async move { mesh.connect(id(2)).await.unwrap().log("says").recover().await });
+    all.run_for(secs(10));
+    let begun = [4, 5, 6].map(|at| {
+        let it = like(&all, at).publishes("said").standby(3).without([0, 1].map(id));
+        all.begin(at, async { it.spawn().await.unwrap() })
+    });
+    let [new, _second, _third] = begun.map(|later| all.end(&later));
+    assert_eq!(new.status().log, status.unwrap().log, "it was founded a second time");
+    let same = new.clone();
+    all.on(4, async move { same.tell(&2).await.unwrap() });
+    all.run_for(secs(20));
+    assert_eq!(*heard.lock().unwrap(), [Some(1), None, Some(2)]);
+}

@@ -153,6 +153,11 @@ impl Outlet {
     pub(crate) async fn watch(&self) -> Result<(), LogError> {
         self.0.watch().await
     }
+
+    /// Whether the log was recovered since this was opened. Then [`Self::watch`] ends, and another one has to take its place.
+    pub(crate) fn is_outdated(&self) -> bool {
+        self.0.log.status().log != self.0.number
+    }
 }
 
 impl ReplicatedLog {

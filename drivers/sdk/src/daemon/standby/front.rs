@@ -26,9 +26,9 @@ pub(super) struct Front {
 }
 
 impl Front {
-    /// Opens what these terms have, and closes the rest. What was open goes on. `Ok`: the mesh is being told of them.
+    /// Opens what these terms have, and closes the rest. What was open goes on, unless the log was recovered. `Ok`: the mesh is being told of them.
     pub(super) async fn fit(&mut self, member: &Arc<Member>, terms: &Terms) -> Result<()> {
-        self.feeds.retain(|feed| terms.publishes.contains(&feed.names));
+        self.feeds.retain(|feed| terms.publishes.contains(&feed.names) && !feed.outlet.is_outdated());
         for names in &terms.publishes {
             if !self.feeds.iter().any(|feed| feed.names == *names) {
                 self.feeds.push(Feed::open(member, names).await?);
@@ -48,7 +48,8 @@ impl Front {
         Ok(())
     }
 
-    /// Gives subscribers what is committed from now on. It ends only with an error. Dropping the future loses nothing.
+    /// Gives subscribers what is committed from now on. `Ok`: the log was recovered, so [fit](Self::fit) it again.
+    /// Dropping the future loses nothing.
     pub(super) async fn run(&mut self, member: &Member) -> Result<()> {
         let mut all = FuturesUnordered::new();
         for feed in &mut self.feeds {
@@ -132,7 +133,12 @@ impl Feed {
     async fn run(&mut self, member: &Member) -> Result<()> {
         let Self { names, outlet, had } = self;
         let ended = rt::first(follow(member, names, outlet, had), outlet.watch()).await;
-        ended.unwrap_or_else(|watched| watched.map_err(of_log))
+        match ended {
+            Ok(followed) => followed,
+            // The member stays: it has the only copy, and whoever found no open one would found the daemon a second time.
+            Err(_) if outlet.is_outdated() => Ok(()),
+            Err(watched) => watched.map_err(of_log),
+        }
     }
 }
 
