@@ -224,6 +224,11 @@ impl Beside {
         true
     }
 
+    /// Where the first patch behind this position begins.
+    pub fn next_patch(&self, at: u64) -> Option<u64> {
+        self.patches.keys().copied().find(|first| *first > at)
+    }
+
     /// The records up to this position are gone.
     pub fn trim(&mut self, gone: u64) {
         while let Some((&first, _)) = self.patches.first_key_value().filter(|(_, end)| **end <= gone + 1) {

@@ -92,7 +92,8 @@ pub enum Upkeep {
     Pulled {
         /// As it was asked.
         from: u64,
-        /// The last position that the sender knows to be committed and has had on its disk; below `from` if it cannot read now.
+        /// The last position that the sender knows to be committed and has had on its disk; below `from` if it cannot read now. If it
+        /// lacks the first record for good: the last one of those that it lacks in a row.
         applied: u64,
         /// The records from there on, as many as fit. None: it does not have the first.
         runs: Vec<Run>,

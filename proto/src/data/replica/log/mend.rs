@@ -41,7 +41,7 @@ pub(super) struct Mending {
 /// Committed records that the files do not give.
 #[derive(Debug, Default)]
 struct Damage {
-    /// The position behind them.
+    /// The position behind them; or an earlier one, from which on a patch or another member may have them.
     end: u64,
     /// What the files said, to each who waits.
     pages: Vec<Page>,
@@ -97,13 +97,14 @@ impl Replicated {
                 self.disk.files.read_before(PULLS | other.link, Cursor::new(from), through.min(applied) + 1);
             }
             Upkeep::Pull { from, .. } => {
+                let applied = if from <= gone { applied.min(gone) } else { applied };
                 self.send(node, &Message::Upkeep(Upkeep::Pulled { from, applied, runs: Vec::new() }));
             }
             Upkeep::Pulled { from, applied, runs } => {
                 if let Some(runs) = self.before_base(now, node, from, applied >= from, runs)
                     && let Some(runs) = self.pulled_in_jam(now, from, runs)
                 {
-                    self.pulled(node, from, applied >= from, runs);
+                    self.pulled(node, from, applied, runs);
                 }
             }
             Upkeep::Forgot(copy) => {
@@ -148,6 +149,7 @@ impl Replicated {
             },
         };
         let Some(Range { start, end }) = positions else { return self.hand_out(page) };
+        let end = self.beside.next_patch(start).map_or(end, |first| first.min(end));
         let new = || Damage { end, is_reading: self.beside.look_for(start), ..Damage::default() };
         let damage = self.mending.damaged.entry(start).or_insert_with(new);
         if damage.is_unread {
@@ -168,7 +170,10 @@ impl Replicated {
         else {
             return;
         };
-        let applied = match &page.parts {
+        let applied = match page.parts.as_deref() {
+            Ok([Part::Lost { positions, .. }, ..]) => {
+                self.disk.summary.applied.min(positions.end.saturating_sub(1))
+            }
             Ok(_) | Err(StoreError::NotFound) => self.disk.summary.applied,
             // That may pass. It answers as one that has not come so far, and so is asked again.
             Err(_) => self.disk.summary.applied.min(page.next.at.saturating_sub(1)),
@@ -220,12 +225,16 @@ impl Replicated {
         Ok(())
     }
 
-    /// A node that was asked for damaged records answers. `is_there`: it has come so far.
-    fn pulled(&mut self, node: EntityId, from: u64, is_there: bool, runs: Vec<Run>) {
+    /// A node that was asked for damaged records answers. Without any, it lacks those up to `through` for good.
+    fn pulled(&mut self, node: EntityId, from: u64, through: u64, runs: Vec<Run>) {
         let Some(damage) = self.mending.damaged.get_mut(&from) else { return };
         damage.asked.take_if(|(asked, _)| *asked == node);
         if runs.is_empty() {
-            damage.lacking.insert(node, is_there);
+            let for_good = through >= from;
+            if for_good {
+                damage.end = damage.end.min(through + 1);
+            }
+            damage.lacking.insert(node, for_good);
             return;
         }
         let count: u64 = runs.iter().map(|run| u64::from(run.len())).sum();
@@ -295,7 +304,11 @@ impl Replicated {
             return;
         }
         let next = self.gone() + 1;
-        for page in mem::take(&mut damage.pages) {
+        for mut page in mem::take(&mut damage.pages) {
+            if let Ok([Part::Lost { positions, .. }]) = page.parts.as_deref_mut() {
+                positions.end = positions.end.min(damage.end);
+                page.next = Cursor::new(positions.end);
+            }
             if first < next {
                 let parts = Ok([Part::Lost { positions: first..next, why: Gone::Expired }].into());
                 self.hand_out(Page { reader: page.reader, parts, next: Cursor::new(next) });

@@ -1,0 +1,78 @@
+//! A copy has lost records, and not every member can give them back.
+
+use std::ops::Range;
+
+use net_proto::storage::{StoreOp, Stored};
+use net_sdk::log::{Entry, Start};
+
+use crate::common::machines::{Machines, id};
+use crate::common::secs;
+use crate::common::tally::{KEEP, RECORD};
+
+const LOG: &str = "node/net-logs/orders";
+
+/// The positions of so many new records.
+fn write(all: &mut Machines, host: u32, records: usize) -> Vec<u64> {
+    let log = all.log(host);
+    let positions = all.on(host, async move {
+        let mut positions = Vec::new();
+        for _ in 0..records {
+            positions.push(log.append(RECORD).expect("room").await.expect("it is committed"));
+        }
+        positions
+    });
+    all.run_for(secs(2));
+    positions
+}
+
+/// Which of these records a reader on this machine gets.
+fn read(all: &mut Machines, host: u32, positions: &[u64]) -> Vec<u64> {
+    let (log, first, last) = (all.log(host), positions[0], positions[positions.len() - 1]);
+    all.on(host, async move {
+        let (mut tail, mut next, mut found) = (log.tail(Start::At(first)), first, Vec::new());
+        while next <= last {
+            next = match tail.next().await.expect("it is open") {
+                Entry::Record(it) => {
+                    found.push(it.position);
+                    it.position + 1
+                }
+                Entry::Lost { positions, .. } => positions.end,
+            };
+        }
+        found
+    })
+}
+
+/// The machine starts again without these of its files.
+fn lose(all: &mut Machines, host: u32, lost: Range<usize>, keep: u64) {
+    all.crash(host);
+    let disk = all.world.disk(host, LOG);
+    let Ok(Stored::Names(mut names)) = disk.hold().run(StoreOp::List) else { panic!("it has names") };
+    names.retain(|it| it.starts_with('0'));
+    names.sort();
+    assert!(lost.end < names.len(), "the newest one stays");
+    for file in names.drain(lost) {
+        disk.hold().run(StoreOp::Remove { file }).expect("it is there");
+    }
+    all.start(host);
+    all.open([host], |log| log.keep(keep));
+    all.log(host);
+}
+
+#[test]
+fn a_reader_gets_those_of_the_damaged_records_that_the_others_have_not_trimmed() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open([0], |log| log.voters([0, 1, 2].map(id)).keep(8 * KEEP));
+    all.open(1..3, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    let written = write(&mut all, 0, 135);
+    lose(&mut all, 0, 1..2, 8 * KEEP);
+    // Else it reads from its memory.
+    lose(&mut all, 1, 0..0, KEEP);
+    let theirs = read(&mut all, 1, &written);
+    let own = read(&mut all, 0, &written);
+    assert!(own.len() < written.len(), "some are nowhere any more");
+    assert!(own.ends_with(&theirs), "{own:?} lacks some of {theirs:?}");
+    // What it has fetched stays when they trim on.
+    write(&mut all, 0, 50);
+    assert_eq!(read(&mut all, 0, &written), own);
+}
