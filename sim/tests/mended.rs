@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use net_proto::storage::{StoreOp, Stored};
 use net_sdk::log::{Entry, Start};
+use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
 use crate::common::secs;
@@ -75,4 +76,20 @@ fn a_reader_gets_those_of_the_damaged_records_that_the_others_have_not_trimmed()
     // What it has fetched stays when they trim on.
     write(&mut all, 0, 50);
     assert_eq!(read(&mut all, 0, &written), own);
+}
+
+#[test]
+fn members_whose_disks_hang_do_not_keep_a_copy_from_asking_the_others() {
+    let mut all = Machines::new(&[""; 5]);
+    // They are asked in this order.
+    let mut hosts = [0, 1, 2, 3, 4];
+    hosts.sort_by_key(|host| id(*host));
+    let [first, second, _, _, damaged] = hosts;
+    all.open(hosts, |log| log.voters(hosts.map(id)).keep(KEEP));
+    let written = write(&mut all, damaged, 20);
+    lose(&mut all, damaged, 1..2, KEEP);
+    for host in [first, second] {
+        all.world.disk(host, LOG).worsen(0, &DiskFault::Slow(secs(3_600)));
+    }
+    assert_eq!(read(&mut all, damaged, &written), written);
 }

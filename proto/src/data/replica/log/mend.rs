@@ -265,7 +265,10 @@ impl Replicated {
                 }
             }
             for damage in self.mending.damaged.values_mut() {
-                damage.lacking.retain(|_, for_good| *for_good);
+                // Only when all have had their turn: else two whose disks hang would be asked for ever, and no other.
+                if damage.asked.is_none() {
+                    damage.lacking.retain(|_, for_good| *for_good);
+                }
                 damage.waited = damage.waited.saturating_add(1);
                 let late = damage.asked.take_if(|_| damage.waited > PATIENCE);
                 damage.lacking.extend(late.map(|(node, _)| (node, false)));
