@@ -93,3 +93,23 @@ fn members_whose_disks_hang_do_not_keep_a_copy_from_asking_the_others() {
     }
     assert_eq!(read(&mut all, damaged, &written), written);
 }
+
+#[test]
+fn a_voter_that_lags_gets_past_oldest_records_that_the_leader_has_lost_and_the_others_have_trimmed() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open([0], |log| log.voters([0, 1, 2].map(id)).keep(8 * KEEP));
+    all.open(1..3, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    write(&mut all, 2, 5);
+    all.crash(2);
+    write(&mut all, 0, 100);
+    lose(&mut all, 0, 0..1, 8 * KEEP);
+    let log = all.log(0);
+    all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
+    all.start(2);
+    all.open([2], |log| log.keep(KEEP));
+    all.run_for(secs(20));
+    // The two that are left are a majority.
+    all.crash(1);
+    all.append(0);
+    all.append(2);
+}

@@ -712,9 +712,10 @@ impl Files {
         next.filter(|_| self.removing.is_none()).into_iter().for_each(|next| self.release(next));
     }
 
-    /// The same, if that file is empty: as one that stands for [lost ones](Self::expect_from).
-    pub fn release_lost(&mut self) {
-        if self.files.first().is_some_and(|file| file.size == 0) {
+    /// The same, if that file should have the record at this position, and is empty: as one that stands for [lost ones](Self::expect_from).
+    pub fn release_lost(&mut self, at: u64) {
+        let is_oldest = self.files.iter().skip(1).all(|file| at < file.name.first);
+        if is_oldest && self.files.first().is_some_and(|file| file.size == 0) {
             self.release_oldest();
         }
     }

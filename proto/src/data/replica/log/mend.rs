@@ -334,9 +334,15 @@ impl Replicated {
         }
         let lacks = |node: EntityId| node == self.me || damage.lacking.get(&node) == Some(&true);
         let is_lost = replica.members().voters().all(|voter| lacks(voter.node));
-        if is_lost && first == next {
-            // The others may have trimmed them. A new member would wait for them for ever.
-            self.disk.files.release_lost();
+        let waits = |node: &EntityId| {
+            let feed = self.others.get(node).map(|other| OWN | other.link);
+            damage.pages.iter().any(|page| Some(page.reader) == feed)
+        };
+        let is_stuck = self.others.keys().any(waits)
+            && replica.members().voters().all(|voter| lacks(voter.node) || waits(&voter.node));
+        if is_stuck {
+            // The others may have trimmed them. A follower would wait for them for ever.
+            self.disk.files.release_lost(first);
         }
         for page in mem::take(&mut damage.pages) {
             if page.reader > OWN {
