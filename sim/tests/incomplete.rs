@@ -140,3 +140,61 @@ fn a_watch_crosses_whose_query_is_too_long_for_a_gateway() {
     });
     assert_eq!(found.unwrap(), [far]);
 }
+
+/// A row, and a second gateway that can talk only to its node of `@eu`, which is the last here.
+fn row_with_a_gateway_aside() -> (World, [Node; 4]) {
+    let (mut world, [eu, gateway, us]) = row();
+    let host = machine(&mut world);
+    world.partition(&[host], &[gateway.0, us.0], true);
+    let aside = joins(&mut world, host, 4, BOTH, &eu);
+    world.run_for(secs(60)).unwrap();
+    (world, [eu, gateway, us, aside])
+}
+
+#[test]
+fn a_gateway_reads_in_a_subnet_in_which_it_has_no_neighbour() {
+    let (mut world, [_eu, _gateway, us, aside]) = row_with_a_gateway_aside();
+    assert_eq!(reads(&mut world, aside, us), (true, Vec::new()));
+}
+
+#[test]
+fn a_gateway_is_read_in_a_subnet_in_which_it_has_no_neighbour() {
+    let (mut world, [_eu, _gateway, us, aside]) = row_with_a_gateway_aside();
+    assert_eq!(reads(&mut world, us, aside), (true, Vec::new()));
+}
+
+#[test]
+fn a_gateway_names_its_own_subnet_as_missing_if_nobody_leads_there() {
+    let (mut world, [_eu, gateway, us, aside]) = row_with_a_gateway_aside();
+    world.crash_host(gateway.0);
+    world.run_for(secs(60)).unwrap();
+    let asks = aside.1.clone();
+    let named = on(&mut world, aside.0, "it asks and revokes", async move {
+        let all = asks.find_everywhere(pred!()).await;
+        let revoked = asks.revoke(&identity(9), identity(8).id()).await.unwrap();
+        [all.silent, revoked.missing_subnets().to_vec()]
+    });
+    assert_eq!(named.unwrap(), [["@us"]; 2]);
+    assert_eq!(reads(&mut world, aside, us), (false, vec![String::from("@us")]));
+}
+
+/// They are the nearest gateways of who asks, and those of one that names no subnet.
+#[test]
+fn gateways_that_are_linked_only_to_each_other_in_a_subnet_do_not_answer_for_it() {
+    let (mut world, [eu, gateway, us, aside]) = row_with_a_gateway_aside();
+    let hosts = [0; 3].map(|_| machine(&mut world));
+    world.partition(&hosts, &[gateway.0, us.0], true);
+    world.partition(&hosts[1..], &[eu.0], true);
+    let second = joins(&mut world, hosts[0], 5, BOTH, &aside);
+    let placed = joins(&mut world, hosts[1], 6, &["@eu"], &second);
+    let unplaced = joins(&mut world, hosts[2], 7, &[], &second);
+    world.run_for(secs(60)).unwrap();
+    let far = us.1.id();
+    for (here, asks) in [placed, unplaced, second] {
+        let seen = on(&mut world, here, "it asks and connects", async move {
+            let all = asks.find_everywhere(pred!()).await;
+            (all.nodes.iter().any(|found| found.id == far), all.silent, asks.connect(far).await.is_ok())
+        });
+        assert_eq!(seen.unwrap(), (true, Vec::new(), true), "machine {here}");
+    }
+}

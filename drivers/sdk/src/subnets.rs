@@ -214,7 +214,8 @@ pub(crate) async fn answer(mesh: &Mesh) -> Result<[Served; 3]> {
 }
 
 impl Inner {
-    /// Subnets that this node does not hear itself, as far as it knows of them, and their gateways that can be reached, the best first.
+    /// Subnets that this node does not hear itself, as far as it knows of them, and their other gateways that can be reached: those that
+    /// speak for them first, and then the best.
     fn gateways(&self) -> BTreeMap<String, Vec<Found>> {
         let mut all = BTreeMap::<String, Vec<Found>>::new();
         self.known.read(|known| {
@@ -224,10 +225,15 @@ impl Inner {
             if all.is_empty() {
                 return;
             }
-            for found in known.index.find(&Predicate::default()) {
+            // To itself no time passes.
+            let reached = known.index.find(&Predicate::default());
+            for found in reached.into_iter().filter(|found| found.rtt > Duration::ZERO) {
                 for subnet in known.node(&found.id).into_iter().flat_map(|node| node.subnets()) {
                     all.get_mut(subnet).into_iter().for_each(|gateways| gateways.push(found));
                 }
+            }
+            for (subnet, gateways) in &mut all {
+                gateways.sort_by_key(|gateway| !known.speaks_for(&gateway.id, subnet));
             }
         });
         all

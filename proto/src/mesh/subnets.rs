@@ -8,6 +8,10 @@ use crate::codec::Wire;
 /// Bytes of the hash of a subnet's name, by which neighbours tell it.
 const HASH: usize = 8;
 
+fn hash(name: &str) -> [u8; HASH] {
+    *blake3::hash(name.as_bytes()).as_bytes().first_chunk().unwrap_or(&[0; HASH])
+}
+
 /// In which subnets somebody is. None: in all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Subnets(Vec<[u8; HASH]>);
@@ -15,7 +19,6 @@ pub struct Subnets(Vec<[u8; HASH]>);
 impl Subnets {
     /// Those in which a node takes part that says this of itself.
     pub fn of(node: &NodeSays) -> Self {
-        let hash = |name: &str| *blake3::hash(name.as_bytes()).as_bytes().first_chunk().unwrap_or(&[0; HASH]);
         let mut all: Vec<_> = node.subnets().map(hash).collect();
         all.sort_unstable();
         Self(all)
@@ -32,6 +35,16 @@ impl Subnets {
     /// Whether it is in all.
     pub const fn is_all(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Whether it is in one only.
+    pub const fn is_one(&self) -> bool {
+        self.0.len() == 1
+    }
+
+    /// Whether it is in the subnet with this name.
+    pub fn has(&self, subnet: &str) -> bool {
+        self.is_all() || self.0.contains(&hash(subnet))
     }
 
     /// Whether both are in one of them.

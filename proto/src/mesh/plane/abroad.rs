@@ -14,6 +14,7 @@ use crate::mesh::index::summary::{CHANNEL, Mark, Marks, top};
 use crate::mesh::index::{SUMMARY, Sieve};
 use crate::mesh::inquiry::Told;
 use crate::mesh::says::NodeSays;
+use crate::mesh::subnets::Subnets;
 use crate::statement::{GUARD, MAX_KEY, Statement};
 use crate::time::Duration;
 
@@ -27,8 +28,8 @@ pub(super) struct Abroad {
     /// By subnet and gateway.
     summaries: BTreeMap<(String, EntityId), Vec<u8>>,
     nodes: BTreeMap<EntityId, Far>,
-    /// At a node that names no subnets: those whose statements come to it.
-    heard: BTreeSet<String>,
+    /// At a node that is in several subnets, or in all: those whose statements come to it.
+    pub(super) heard: BTreeSet<String>,
     /// At a gateway: of the nodes that it tells others of.
     pub(super) marks: BTreeMap<EntityId, Marks>,
     /// Rises when questions may have other answers, or other gateways, although the index is the same.
@@ -78,20 +79,30 @@ impl Known {
 
     /// Whether this node, which names the subnets `mine`, hears the nodes of a subnet itself. If not, only gateways tell of them.
     pub fn hears(&self, mine: &BTreeSet<String>, subnet: &str) -> bool {
-        mine.contains(subnet) || self.abroad.heard.contains(subnet)
+        mine.len() == 1 && mine.contains(subnet) || self.abroad.heard.contains(subnet)
     }
 
-    /// There are new routes at a node that names no subnets. It hears one if all on the way to a node there [pass it on](Self::passes).
-    pub(super) fn survey(&mut self) {
+    /// There are new routes at a node that is in several subnets. It hears one if it has a way, over nodes that [pass it on](Self::passes),
+    /// to a node with which it shares only that one. Any other may be a neighbour for the sake of another subnet, and hear nothing itself.
+    pub(super) fn survey(&mut self, mine: &Subnets) {
         let mut heard = BTreeSet::<String>::new();
-        for (id, subnet) in self.nodes().flat_map(|(id, node)| node.subnets().map(move |at| (id, at))) {
-            let passes = |on: &EntityId| self.passes(on, subnet);
-            if !heard.contains(subnet) && self.routes.path(id).is_some_and(|way| way.iter().all(passes)) {
+        for (id, node) in self.nodes() {
+            let mut shared = node.subnets().filter(|subnet| mine.has(subnet));
+            let (Some(subnet), None) = (shared.next(), shared.next()) else { continue };
+            let is_passed = |way: Vec<EntityId>| way.iter().all(|on| self.passes(on, subnet));
+            if !heard.contains(subnet)
+                && self.routes.path(id).is_some_and(|way| self.routes.is_linked(id) || is_passed(way))
+            {
                 heard.insert(subnet.into());
             }
         }
         self.abroad.turn += u64::from(heard != self.abroad.heard);
         self.abroad.heard = heard;
+    }
+
+    /// Whether a gateway says that it hears one of its subnets: it has a summary of that.
+    pub fn speaks_for(&self, gateway: &EntityId, subnet: &str) -> bool {
+        self.names(gateway, subnet) && self.abroad.summaries.contains_key(&(subnet.into(), *gateway))
     }
 
     /// What a gateway told of a node, while somebody here looks for such nodes.
@@ -162,14 +173,15 @@ impl Known {
         all.filter(move |(_, (_, guard))| hides(guard)).map(|((_, on), _)| on.as_str())
     }
 
-    /// Gateways that can be reached, with a subnet that this node does not [hear](Self::hears), and its summary.
+    /// Other gateways that can be reached, with a subnet that this node does not [hear](Self::hears), and its summary.
     fn summaries<'a>(
         &'a self,
         mine: &'a BTreeSet<String>,
     ) -> impl Iterator<Item = (&'a str, EntityId, &'a [u8])> {
         let all = self.abroad.summaries.iter().map(|((subnet, id), summary)| (&**subnet, *id, &summary[..]));
         all.filter(move |(subnet, id, _)| {
-            !self.hears(mine, subnet) && self.near(id).is_some() && self.names(id, subnet)
+            // To itself no time passes.
+            !self.hears(mine, subnet) && self.near(id) > Some(Duration::ZERO) && self.names(id, subnet)
         })
     }
 
@@ -219,9 +231,9 @@ impl Known {
             .collect()
     }
 
-    /// At a gateway: who may fit in one of its subnets, the best first. `None`: it cannot speak for that subnet.
+    /// At a gateway: who may fit in one of its subnets, the best first. `None`: it does not hear that subnet.
     pub fn candidates(&self, subnet: &str, sieve: &Sieve) -> Option<Vec<EntityId>> {
-        if !self.reaches_in(subnet) {
+        if !self.abroad.heard.contains(subnet) {
             return None;
         }
         let may = |marks: &Marks| sieve.may_fit(|mark| marks.all.binary_search(&mark).is_ok());
@@ -247,20 +259,5 @@ impl Known {
     /// Whether a node takes part in a subnet: any other passes on nothing of what is said there.
     fn passes(&self, id: &EntityId, subnet: &str) -> bool {
         self.node(id).is_some_and(is_in_all) || self.names(id, subnet)
-    }
-
-    /// Whether a gateway can speak for a subnet: it hears what is said there, and has a way to one of those of whom it tells, if it knows
-    /// any. That it reaches another gateway proves neither.
-    pub(super) fn reaches_in(&self, subnet: &str) -> bool {
-        let there = || self.nodes().map(|(id, _)| *id).filter(|id| self.names(id, subnet));
-        let beyond = || there().filter(|id| self.abroad.marks.contains_key(id));
-        // To itself no time passes.
-        let is_reached = |id: EntityId| self.near(&id) > Some(Duration::ZERO);
-        let is_heard = |id: EntityId| {
-            self.routes.is_linked(&id)
-                || self.routes.path(&id).iter().flatten().all(|on| self.passes(on, subnet))
-        };
-        there().any(|id| is_reached(id) && is_heard(id))
-            && (beyond().next().is_none() || beyond().any(is_reached))
     }
 }

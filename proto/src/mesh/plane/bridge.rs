@@ -70,7 +70,7 @@ impl Bridge {
             return;
         }
         match said.kind {
-            NODE | TAGS => _ = self.changed.insert(said.issuer),
+            NODE | TAGS | SUMMARY => _ = self.changed.insert(said.issuer),
             GUARD => self.guarded = true,
             _ => return,
         }
@@ -125,23 +125,21 @@ impl Bridge {
         if is_its(&newest) { Some(newest) } else { counts.find(is_its).or(Some(newest)) }
     }
 
-    /// Finds the marks of those that changed.
-    fn mark(&mut self, book: &Book, known: &mut Known) {
+    /// Finds the marks of those that changed, at the gateway `me`.
+    fn mark(&mut self, me: &EntityId, book: &Book, known: &mut Known) {
         if take(&mut self.guarded) {
             self.changed.extend(known.nodes().map(|(id, _)| *id));
         }
         let root = EntityId(book.mesh().0);
         let hidden: Vec<String> = known.hidden(&root).map(String::from).collect();
         let is_open = |name: &str| !hidden.iter().any(|on| covers(on, name) || covers(name, on));
-        // Whoever hears this node hears those that name all of its subnets.
-        let is_beyond = |node: &&NodeSays| {
-            node.subnets().filter(|at| self.subnets.contains_key(*at)).count() < self.subnets.len()
-        };
         let weight =
             |marks: &Marks| size_of::<Marks>() + size_of::<Mark>() * (marks.all.len() + marks.open.len());
         let (mut more, mut less) = (0, 0);
         for id in &self.changed {
-            let marks = known.node(id).filter(is_beyond).map(|node| {
+            // Whoever has a way to this node has one to those that hear all of its subnets.
+            let is_beyond = id != me && !self.subnets.keys().all(|subnet| known.speaks_for(id, subnet));
+            let marks = known.node(id).filter(|_| is_beyond).map(|node| {
                 let parts = parts(book, id);
                 Marks::of(&parts, &only(Index::shown(parts.clone(), &node.names, &[]), is_open))
             });
@@ -169,9 +167,9 @@ fn only(mut said: Capabilities, may: impl Fn(&str) -> bool) -> Capabilities {
     if published && !publishes(&said) { said.without(CHANNEL) } else { said }
 }
 
-/// What everybody may know of the nodes of a subnet; nothing if this node reaches nobody there.
+/// What everybody may know of the nodes of a subnet; nothing if this node does not hear it.
 fn summary_of(known: &Known, subnet: &str) -> Vec<u8> {
-    if !known.reaches_in(subnet) {
+    if !known.abroad.heard.contains(subnet) {
         return Vec::new();
     }
     let there = known.abroad.marks.iter().filter(|(id, _)| known.is_in(id, subnet));
@@ -264,7 +262,7 @@ impl MeshPlane {
         }
         if take(&mut self.bridge.stirred) {
             self.view.with(&mut |known| {
-                self.bridge.mark(self.flood.book(), known);
+                self.bridge.mark(&self.me, self.flood.book(), known);
                 known.abroad.turn += 1;
             });
             self.bridge.due = self.bridge.rests.max(Some(self.now));

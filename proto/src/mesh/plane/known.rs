@@ -13,6 +13,7 @@ use crate::identity::EntityId;
 use crate::mesh::index::{ENTERED, Index, TAGS};
 use crate::mesh::route::Routes;
 use crate::mesh::says::{LINKS, LinksSay, NODE, NodeSays, part_of};
+use crate::mesh::subnets::Subnets;
 use crate::path::{Nick, Path, Way};
 use crate::statement::{GIVEN, GUARD, MAX_BOOK, Micros, Slot, Statement, VOID};
 use crate::time::Duration;
@@ -86,8 +87,8 @@ impl Known {
         (addresses.unwrap_or_default(), ways.into_iter().filter_map(way).collect())
     }
 
-    /// There is a new tree of routes; `is_in_all`: this node names no subnets. Answers to whom the round trip is another one.
-    pub(super) fn plant(&mut self, tree: &Tree, is_in_all: bool) -> Vec<(EntityId, Option<Duration>)> {
+    /// There is a new tree of routes; `mine`: the subnets of this node. Answers to whom the round trip is another one.
+    pub(super) fn plant(&mut self, tree: &Tree, mine: &Subnets) -> Vec<(EntityId, Option<Duration>)> {
         let moved = self.routes.plant(tree);
         // Who says nothing of itself is not found.
         for (id, rtt) in &moved {
@@ -95,8 +96,8 @@ impl Known {
                 self.reach(id, *rtt);
             }
         }
-        if is_in_all {
-            self.survey();
+        if !mine.is_one() {
+            self.survey(mine);
         }
         moved
     }

@@ -348,7 +348,7 @@ impl MeshPlane {
     fn planted(&mut self, tree: &Tree) {
         (self.grows, self.planted) = (false, self.now);
         let mut moved = Vec::new();
-        self.view.with(&mut |known| moved = known.plant(tree, self.subnets.is_all()));
+        self.view.with(&mut |known| moved = known.plant(tree, &self.subnets));
         self.bridge.stir();
         moved.iter().for_each(|(id, rtt)| self.overlay.reach(self.now, id, *rtt));
         self.look_far();

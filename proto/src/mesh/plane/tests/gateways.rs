@@ -318,7 +318,9 @@ fn others_are_told_what_is_for_everybody_and_for_their_names() {
     known.index.bears(me, ["@us"]);
     let all = fits("").sieve().unwrap();
     assert_eq!(known.candidates("@us", &all), None, "no way leads there");
-    known.reach(&there.id(), Some(DELAY));
+    known.routes.own(there.id(), Some(0));
+    let tree = known.routes.tree();
+    known.plant(&tree, &Subnets::of(&node(&PLACES)));
     assert!(known.candidates("@us", &all).is_some() && known.candidates("@eu", &all).is_none());
     let mut authority = Authority::new(&mesh).unwrap();
     authority.show(&asks.id(), grant(&asks, "@eu/plant"));
