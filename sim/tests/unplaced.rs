@@ -90,6 +90,14 @@ fn it_finds_a_node_of_the_other_subnet_and_connects_to_it() {
 }
 
 #[test]
+fn a_node_of_the_other_subnet_connects_to_it() {
+    let (mut world, [(_, unplaced), _eu, _gateway, (there, us)]) = row();
+    let far = unplaced.id();
+    let reached = on(&mut world, there, "it connects", async move { us.connect(far).await.is_ok() });
+    assert!(reached.unwrap());
+}
+
+#[test]
 fn its_revocation_waits_for_a_node_of_the_other_subnet() {
     let (mut world, [(here, unplaced), _eu, gateway, (there, us)]) = row();
     world.partition(&[there], &[gateway.0], true);

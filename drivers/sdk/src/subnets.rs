@@ -331,21 +331,30 @@ impl Mesh {
         None
     }
 
-    /// Connects to a node that only a gateway knows. `None`: this one knows it, or nobody does.
+    /// Connects to a node to which only a gateway knows a way. `None`: this one knows as much as they do.
     pub(crate) async fn connect_across(&self, to: &Ticket) -> Option<Result<Peer>> {
         let (inner, entity) = (&self.inner, to.entity);
         // The gateway over which a silent peer was reached may be gone.
         let is_heard = |peer: &Arc<PeerShared>| inner.runtime.now().since(peer.last_heard()) < PATIENCE;
         let is_here = || inner.hub.peers().iter().any(|peer| peer.entity == entity && is_heard(peer));
-        let is_known =
-            || inner.known.read(|known| known.node(&entity).is_some() || known.told(&entity).is_some());
-        if !to.addrs.is_empty() || !to.names.is_empty() || is_known() || is_here() {
+        let (is_member, knows_best) = inner.known.read(|known| {
+            let node = known.node(&entity);
+            // Of one that is in other subnets, too, it may hear without the way there.
+            let is_near = node.is_some_and(|node| {
+                let subnets: Vec<_> = node.subnets().collect();
+                known.routes.reaches(&entity)
+                    || matches!(subnets[..], [one] if known.hears(&inner.subnets, one))
+            });
+            (node.is_some(), is_near || known.told(&entity).is_some())
+        });
+        if !to.addrs.is_empty() || !to.names.is_empty() || knows_best || is_here() {
             return None;
         }
         let asked = inner.gateways().into_values();
         let asked = asked.map(|gateways| async move {
             let (_, gateway, place) = self.ask_one::<Option<Reach>>(&gateways, WHERE, &entity).await?;
-            Some(inner.paths_over(&gateway, &place?))
+            let place = place.filter(|place| !is_member || !place.ways.is_empty())?;
+            Some(inner.paths_over(&gateway, &place))
         });
         let mut asked: FuturesUnordered<_> = asked.collect();
         let paths = loop {
@@ -353,12 +362,13 @@ impl Mesh {
                 break paths;
             }
         };
-        let dialled = call(&inner.hub, |id, reply| Control::Dial { id, entity, paths, reply }).await;
-        Some(match dialled {
-            Some(Ok(shared)) => Ok(Peer::new(inner.clone(), shared)),
-            Some(Err(why)) => Err(why.into()),
-            None => Err(Error::Shutdown),
-        })
+        let across = async {
+            let dial = |id, reply| Control::Dial { id, entity, paths, reply };
+            call(&inner.hub, dial).await.ok_or(Error::Shutdown)?.map_err(Error::from)
+        };
+        // A member is also dialled where it comes back meanwhile.
+        let shared = if is_member { places::either(across, inner.dial(to)).await } else { across.await };
+        Some(shared.map(|shared| Peer::new(inner.clone(), shared)))
     }
 }
 
