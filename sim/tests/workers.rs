@@ -1,5 +1,7 @@
 //! Workers of whole nodes that go on for long.
 
+use std::ops::Range;
+
 use net_sdk::channel::Jobs;
 use net_sdk::{Channel, Guard, Right, rt};
 
@@ -261,5 +263,58 @@ fn jobs_that_were_fetched_ahead_run_once_when_their_channel_is_closed() {
         begun.retain(|job| *job > 0);
         begun.sort_unstable();
         assert_eq!(begun, (1..10).collect::<Vec<_>>(), "it goes on at machine {next}");
+    }
+}
+
+/// Opens the durable channel `jobs` on the second machine, and stores these jobs.
+fn stores(all: &mut Machines, events: Range<u32>) -> Channel {
+    let opening = all.node(1).channel("jobs").durable();
+    all.on(1, async move {
+        let jobs = opening.open().await.unwrap();
+        jobs.publish_many("jobs", events).unwrap();
+        jobs.stored().await.unwrap();
+        jobs
+    })
+}
+
+/// A worker puts off the jobs below `paused` for most of a day, and does the others: how many those were.
+fn puts_off(all: &mut Machines, group: u32, paused: u32) -> u32 {
+    let joining = all.node(0).subscribe("jobs").group(format!("group {group}")).prefetch(64);
+    all.on(0, async move {
+        let (mut work, mut done) = (joining.await.unwrap(), 0);
+        while let Ok(Some(job)) = rt::timeout(secs(3), work.next()).await {
+            if job.json::<u32>().unwrap() < paused {
+                job.later(secs(80_000)).await.unwrap();
+            } else {
+                job.done().await.unwrap();
+                done += 1;
+            }
+        }
+        done
+    })
+}
+
+/// Several groups, or one in a channel that was opened often: each opening is a writer that the disk remembers.
+#[test]
+fn groups_with_thousands_of_paused_jobs_go_on_after_a_restart() {
+    for (groups, openings, crashes) in [(3, 0, true), (1, 650, false)] {
+        let mut all = Machines::new(&["", ""]);
+        for _ in 0..openings {
+            let jobs = stores(&mut all, 9_000..9_001);
+            all.on(1, async { drop(jobs) });
+        }
+        let jobs = stores(&mut all, 0..4_100);
+        all.run_for(secs(3));
+        (0..groups).for_each(|group| assert_eq!(puts_off(&mut all, group, 4_000), 100 + openings));
+        if crashes {
+            all.crash(1);
+            std::mem::forget(jobs);
+            all.start(1);
+        } else {
+            all.on(1, async { drop(jobs) });
+        }
+        let _jobs = stores(&mut all, 9_000..9_001);
+        all.run_for(secs(40));
+        (0..groups).for_each(|group| assert_eq!(puts_off(&mut all, group, 0), 1, "only the new one"));
     }
 }

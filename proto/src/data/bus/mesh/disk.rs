@@ -5,15 +5,19 @@
 //!          └─ there is none ─▶ None ─ first event ─▶ Opening ─ no room ─▶ Again ─ after a while ─▶ Opening
 //! ```
 //!
-//! What the keeper has to know of its writers and groups lies beside the events, as marks of the log.
+//! What the keeper has to know of its writers lies beside the events, as marks of the log. Groups have one more log, of [`Copies`].
 
-use alloc::collections::{BTreeMap, VecDeque};
+mod copies;
+
+use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
 
+pub(super) use copies::BEHIND;
+use copies::Copies;
+
 use super::Way;
-use super::group::{Places, Progress};
 use crate::data::event::ProducerId;
 use crate::identity::EntityId;
 use crate::log::{Cursor, Event, Files, FilesError, Part, Run, Sizes};
@@ -23,9 +27,8 @@ use crate::time::{Duration, Instant};
 /// Bytes of events that share a commit, and runs of them.
 const COMMIT: usize = 1 << 20;
 const RUNS: usize = 512;
-/// Lives of writers that are known after a restart, and groups.
+/// Lives of writers that are known after a restart.
 const WRITERS: usize = 700;
-const GROUPS: usize = 256;
 /// Files have a quarter of what is kept, within these bounds.
 const FILE: (u64, u64) = (1 << 20, 64 << 20);
 /// A full disk is left alone for so long.
@@ -39,10 +42,8 @@ pub(super) const ROOM: u64 = 8 << 20;
 
 /// Keys of marks: the first part of positions,
 const MAJOR: &[u8] = b"major";
-/// the event of the log with which the last one of a writer's life came, and the number of that,
+/// and the event of the log with which the last one of a writer's life came, and the number of that.
 const WRITER: &[u8] = b"writer:";
-/// and what is left to do in a group.
-const GROUP: &[u8] = b"group:";
 
 /// Who is to learn that events are durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +59,10 @@ pub(super) struct Writer {
 /// Events that were taken, and are not told to anybody before they are on the disk.
 #[derive(Debug)]
 pub(super) struct Taken {
-    pub from: EntityId,
+    /// `None`: it is a copy.
+    from: Option<EntityId>,
+    /// So many changes of groups have to be durable first.
+    after: u64,
     /// `None`: they came before. So did whatever has to be durable first.
     pub run: Option<Run>,
     /// `None`: the last part of the message is still to come.
@@ -72,8 +76,6 @@ pub(super) enum News {
     Was(u64, Run),
     /// An earlier life had this of a writer: its life, and its last event.
     Had(EntityId, (ProducerId, u64), u64),
-    /// This is left to do in a group.
-    Group([u8; 16], Progress),
     /// That was all. The next event gets this number; positions begin with the second one, if there is any.
     Stands(u64, Option<u64>),
     /// This is durable now.
@@ -102,7 +104,7 @@ pub(super) struct Disk {
     sizes: Sizes,
     random: u64,
     /// The first part of positions, for a log that does not know it yet.
-    major: u64,
+    pub major: u64,
     files: Option<Files>,
     /// How often they were opened.
     opened: u64,
@@ -110,15 +112,19 @@ pub(super) struct Disk {
     waiting: VecDeque<Taken>,
     writing: VecDeque<Taken>,
     news: VecDeque<News>,
-    /// What is left to do in groups, as far as the log does not say so. It is no matter for a sync of its own: the next commit has it.
-    groups: Places,
+    /// In the log of the groups: what it is to hold. What is left to do there is written when events wait for it, or after a while.
+    pub copies: Copies,
+    /// In the log that groups read: how many changes they have had, and how many of those nobody has to wait for. So a job that was done
+    /// before an event came is not done again where that event is found, nor counted as lost if it gave way to it.
+    pub changes: u64,
+    pub noted: u64,
     /// When a full disk is tried again, or the log closed off.
     pub due: Option<Instant>,
     /// Messages that were taken, and dealt with, ever.
     pub came: u64,
     pub dealt: u64,
-    /// Those that had come when the node began to end.
-    last: Option<u64>,
+    /// Those that had come when the node began to end, and the changes of the copies.
+    last: Option<(u64, u64)>,
 }
 
 impl Disk {
@@ -137,7 +143,9 @@ impl Disk {
             waiting: VecDeque::new(),
             writing: VecDeque::new(),
             news: VecDeque::new(),
-            groups: BTreeMap::new(),
+            copies: Copies::default(),
+            changes: 0,
+            noted: 0,
             due: None,
             came: 0,
             dealt: 0,
@@ -213,27 +221,29 @@ impl Disk {
     pub fn take(&mut self, from: EntityId, run: Option<Run>, writer: Writer) {
         self.came += 1;
         self.make();
+        let (from, after) = (Some(from), self.changes);
         let Some(mut rest) = run else {
-            return self.waiting.push_back(Taken { from, run: None, writer: Some(writer) });
+            return self.waiting.push_back(Taken { from, after, run: None, writer: Some(writer) });
         };
         // One that is longer than a commit is written in parts.
         while rest.bytes() > COMMIT && rest.len() > 1 {
             let part = rest.part(0, u32::MAX, COMMIT);
             rest = rest.part(part.len(), u32::MAX, usize::MAX);
-            self.waiting.push_back(Taken { from, run: Some(part), writer: None });
+            self.waiting.push_back(Taken { from, after, run: Some(part), writer: None });
         }
-        self.waiting.push_back(Taken { from, run: Some(rest), writer: Some(writer) });
+        self.waiting.push_back(Taken { from, after, run: Some(rest), writer: Some(writer) });
     }
 
-    /// Writes a run for which nobody waits.
-    pub fn copy(&mut self, run: Run) {
-        self.make();
-        self.waiting.push_back(Taken { from: EntityId([0; 32]), run: Some(run), writer: None });
+    /// For how many changes of groups its events wait.
+    pub fn waits_for(&self) -> u64 {
+        self.waiting.back().map_or(0, |taken| taken.after)
     }
 
-    /// Whether all that it took is durable, and it takes more.
-    pub fn is_written(&self) -> bool {
-        self.is_well() && self.waiting.is_empty() && self.writing.is_empty()
+    /// How many changes of its copies nobody has to wait for: they are durable, or never will be. What ends does not wait for room.
+    pub fn has_noted(&self, is_closing: bool) -> u64 {
+        let is_full = self.phase == Phase::Again || self.files.as_ref().is_some_and(Files::is_full);
+        let ends = is_closing || self.last.is_some();
+        if !self.is_well() || is_full && ends { self.copies.changes } else { self.copies.durable }
     }
 
     /// Nobody reads events before this number any more.
@@ -241,11 +251,6 @@ impl Disk {
         if let Some(files) = &mut self.files {
             files.release(before);
         }
-    }
-
-    /// This is left to do in a group, also after a restart.
-    pub fn group(&mut self, group: [u8; 16], progress: Progress) {
-        self.groups.insert(group, progress);
     }
 
     /// What happened.
@@ -298,9 +303,6 @@ impl Disk {
         for (key, value) in files.marks() {
             if let Some(writer) = key.strip_prefix(WRITER) {
                 self.news.extend(life(writer, value).filter(|_| !planted!(WritersForgotten)));
-            } else if let Some(group) = key.strip_prefix(GROUP) {
-                let (group, progress) = (group.try_into().ok(), Progress::read(value));
-                self.news.extend(group.zip(progress).map(|(group, progress)| News::Group(group, progress)));
             }
         }
         self.news.push_back(News::Stands(next, files.marked(MAJOR).and_then(number)));
@@ -316,14 +318,23 @@ impl Disk {
             _ = files.mark(MAJOR, &self.major.to_le_bytes());
         }
         let (mut runs, mut bytes, mut next) = (Vec::new(), 0, files.next());
-        while let Some(taken) = self.waiting.front() {
+        if self.waiting.is_empty() {
+            if let Some(oldest) = self.copies.written(next) {
+                files.release(oldest);
+            }
+            let copy = |run| Taken { from: None, after: 0, run: Some(run), writer: None };
+            self.waiting.extend(self.copies.renew(next).into_iter().map(copy));
+        }
+        while let Some(taken) = self.waiting.front().filter(|taken| taken.after <= self.noted) {
             if let Some(run) = &taken.run {
                 if runs.len() == RUNS || bytes > 0 && bytes + run.bytes() > COMMIT {
                     break;
                 }
                 bytes += run.bytes();
                 next += u64::from(run.len());
-                remember(files, &taken.from, run, next - 1);
+                if let Some(from) = &taken.from {
+                    remember(files, from, run, next - 1);
+                }
                 runs.push(run.clone());
             }
             self.writing.extend(self.waiting.pop_front());
@@ -334,7 +345,6 @@ impl Disk {
             self.tell();
             return any;
         }
-        note(files, &mut self.groups);
         // It is free, so nothing comes back.
         _ = files.commit(runs);
         self.due = None;
@@ -365,7 +375,7 @@ impl Disk {
     /// When it has to be looked at again, if it rests now or the disk is full.
     pub fn wait(&mut self, now: Instant) -> Option<Instant> {
         let files = self.files.as_ref().filter(|_| self.phase == Phase::Ready);
-        let rests = |files: &Files| files.is_open_ended() || !self.groups.is_empty();
+        let rests = |files: &Files| files.is_open_ended() || self.copies.has_news();
         let pause = match files.map(|files| (files.is_full(), rests(files))) {
             None if self.phase == Phase::Again => RETRY,
             Some((true, _)) => RETRY,
@@ -387,9 +397,11 @@ impl Disk {
         if self.phase == Phase::Again {
             self.open();
         } else if let Some(files) = &mut self.files {
-            note(files, &mut self.groups);
+            self.copies.hurry();
             files.retry();
-            files.seal();
+            if !self.copies.is_due() {
+                files.seal();
+            }
         }
     }
 
@@ -398,28 +410,30 @@ impl Disk {
     pub fn close(&mut self) -> bool {
         let Some(files) = &mut self.files else { return self.phase != Phase::Looking };
         let is_over = self.phase == Phase::Failed || files.error().is_some() || files.is_full();
-        if !is_over && (!self.waiting.is_empty() || !self.writing.is_empty() || self.phase != Phase::Ready) {
+        let is_written = self.waiting.is_empty() && self.writing.is_empty() && !self.copies.is_due();
+        if !is_over && (!is_written || self.phase != Phase::Ready) {
             return false;
         }
-        note(files, &mut self.groups);
         files.seal();
         files.is_idle()
     }
 
     /// The node ends: what rests is written now.
     pub fn leave(&mut self, now: Instant) {
-        (self.due, self.last) = (Some(now), Some(self.came));
+        self.copies.hurry();
+        (self.due, self.last) = (Some(now), Some((self.came, self.copies.changes)));
     }
 
     /// Whether something has still to be written that was there then. What finds no room was promised to nobody.
     pub fn owes(&self) -> bool {
-        let (Some(files), Some(last)) = (&self.files, self.last) else { return false };
+        let (Some(files), Some((last, changes))) = (&self.files, self.last) else { return false };
         if !self.is_well() || files.error().is_some() || files.is_full() {
             return false;
         }
-        // Later messages are behind all that was noted before.
-        let is_noted = self.phase != Phase::Ready || files.is_settled() || self.dealt > last;
-        self.dealt < last || !is_noted
+        // Later messages and changes are behind all that was noted before.
+        let is_past = self.dealt > last || self.copies.durable > changes;
+        let is_noted = self.phase != Phase::Ready || files.is_settled() || is_past;
+        self.dealt < last || self.copies.durable < changes || !is_noted
     }
 
     /// Takes out what will never be durable.
@@ -427,10 +441,10 @@ impl Disk {
         mem::take(&mut self.writing).into_iter().chain(mem::take(&mut self.waiting)).collect()
     }
 
-    /// Bytes of what waits.
+    /// Bytes of what waits, and of the copies.
     pub fn bytes(&self) -> u64 {
         let all = self.waiting.iter().chain(&self.writing).filter_map(|taken| taken.run.as_ref());
-        all.map(|run| run.bytes() as u64).sum()
+        all.map(|run| run.bytes() as u64).sum::<u64>() + self.copies.needed()
     }
 }
 
@@ -453,37 +467,24 @@ fn life(key: &[u8], value: &[u8]) -> Option<News> {
     Some(News::Had(EntityId(*from), (ProducerId(producer), incarnation), number(value.get(8..)?)?))
 }
 
-/// Has the next commit say what is left to do in groups.
-fn note(files: &mut Files, groups: &mut Places) {
-    for (group, progress) in mem::take(groups) {
-        let key = [GROUP, &group[..]].concat();
-        make_room(files, GROUP, &key, GROUPS);
-        // Where there is room for less, some of it is done again after a restart.
-        if !files.mark(&key, &progress.bytes()) {
-            _ = files.mark(&key, &progress.short().bytes());
-        }
-    }
-}
-
 /// Notes that a life of a writer has got as far as this run, whose last event is at position `at`.
 fn remember(files: &mut Files, from: &EntityId, run: &Run, at: u64) {
     let last = run.seq + u64::from(run.len()) - 1;
     let life = [run.producer.0, run.incarnation].map(u64::to_le_bytes).concat();
     let key = [WRITER, &from.0[..], &life[..]].concat();
-    make_room(files, WRITER, &key, WRITERS);
+    make_room(files, &key);
     // One that finds no place is known until the next restart.
     _ = files.mark(&key, &[at, last].map(u64::to_le_bytes).concat());
 }
 
-/// Before one more mark of a kind: if there are as many as may be, half of them are forgotten, those that are furthest behind. The value of each
-/// begins with a position.
-fn make_room(files: &mut Files, kind: &[u8], key: &[u8], most: usize) {
-    let of_kind = |(key, _): &(&Vec<u8>, &Vec<u8>)| key.starts_with(kind);
-    if files.marked(key).is_some() || files.marks().iter().filter(of_kind).count() < most {
+/// Before one more mark of a writer: if there are as many as may be, half of them are forgotten, those that wrote longest ago.
+fn make_room(files: &mut Files, key: &[u8]) {
+    let of_kind = |(key, _): &(&Vec<u8>, &Vec<u8>)| key.starts_with(WRITER);
+    if files.marked(key).is_some() || files.marks().iter().filter(of_kind).count() < WRITERS {
         return;
     }
     let all = files.marks().iter().filter(of_kind);
     let mut all: Vec<_> = all.map(|(key, value)| (number(value), key.clone())).collect();
     all.sort_unstable();
-    all.iter().take(most / 2).for_each(|(_, key)| _ = files.mark(key, &[]));
+    all.iter().take(WRITERS / 2).for_each(|(_, key)| _ = files.mark(key, &[]));
 }

@@ -3,7 +3,6 @@
 mod durable;
 mod ending;
 mod lending;
-mod letters;
 mod replicated;
 mod rights;
 mod room;

@@ -1,4 +1,4 @@
-//! What is left to do in a group, as the log has it beside its events. `docs/protocol/bus-mesh.md` has the bytes.
+//! What is left to do in a group, as a log has it. `docs/protocol/bus-mesh.md` has the bytes.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -40,10 +40,14 @@ pub struct Left {
 }
 
 impl Progress {
-    /// In fewer bytes: all behind the first event that is not done count as not done, either.
-    pub fn short(&self) -> Self {
-        let next = self.open.first().map_or(self.next, |left| left.event);
-        Self { next, group: self.group, name: self.name.clone(), lost: self.lost, open: Vec::new() }
+    /// The next event gets this number, so those from there on are none that anybody had. Whether that changes anything.
+    pub fn end_before(&mut self, next: u64) -> bool {
+        let had = self.open.len();
+        self.open.retain(|left| left.event < next);
+        self.lost = self.lost.saturating_add((had - self.open.len()) as u64);
+        let is_ahead = self.next > next;
+        self.next = self.next.min(next);
+        is_ahead
     }
 
     /// Whether nobody gets this event again: it is done, or put aside.
@@ -109,7 +113,6 @@ mod tests {
         let all = progress(5_000, &[ONE, begun, paused]);
         let bytes = all.bytes();
         assert_eq!((Progress::read(&bytes), bytes.len()), (Some(all.clone()), 16 + 8 + 1 + 3 + 3 + 9));
-        assert_eq!(Progress::read(&all.short().bytes()), Some(progress(1, &[])));
         // Nothing that a damaged disk says ends the node.
         for len in 0..bytes.len() {
             assert!(Progress::read(&bytes[..len]).is_none_or(|read| read.open.len() < 3), "{len} bytes");
@@ -120,5 +123,12 @@ mod tests {
         let entry = [&[0xff; 8][..], &[1, 0][..]].concat();
         let far = [&u64::MAX.to_le_bytes()[..], &[0; 10][..], &entry.repeat(80)[..]].concat();
         assert_eq!(Progress::read(&far), None, "no number is as large");
+    }
+
+    #[test]
+    fn events_that_take_the_numbers_of_damaged_ones_are_not_done() {
+        let mut all = progress(9, &[ONE, Left { event: 5, ..ONE }]);
+        assert!(!all.end_before(9) && all.end_before(5));
+        assert_eq!(all, Progress { lost: 4, ..progress(5, &[ONE]) });
     }
 }

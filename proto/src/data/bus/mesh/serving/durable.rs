@@ -7,19 +7,19 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
 
-use super::super::disk::{Disk, News, ROOM, Taken, Writer};
-use super::super::group::Places;
+use super::super::disk::{BEHIND, Disk, News, ROOM, Taken, Writer};
 use super::super::store::Store;
 use super::super::wire::{Frame, Why};
 use super::super::{Hosting, Way};
 use super::lending::SHARD;
-use super::letters::{BEHIND, Copies, LETTERS};
 use super::{Serving, Topic, wake};
 use crate::bus::{MAX_SHARDS, Position, Shard};
 use crate::lane::Lane;
-use crate::log::Run;
 use crate::storage::{StoreOp, StoreResult, Ticket};
 use crate::time::{Instant, nanos};
+
+/// In the place of a shard, of the log with what groups need. No name has so many.
+const GROUPS: Shard = Shard::MAX;
 
 /// All of these names.
 #[derive(Debug, Default)]
@@ -47,9 +47,8 @@ pub(super) struct Disks {
 #[derive(Debug)]
 struct Shelf {
     stage: Stage,
-    /// With [`LETTERS`].
+    /// With [`GROUPS`].
     shards: BTreeMap<Shard, Disk>,
-    copies: Copies,
     /// Flushes that wait for the disk: for how many messages of each shard.
     flushes: Vec<(u64, BTreeMap<Shard, u64>)>,
 }
@@ -72,10 +71,8 @@ struct Opening {
     left: BTreeSet<Shard>,
     /// The first part of its positions, if it had any.
     major: Option<u64>,
-    /// What is left to do in groups.
-    groups: Places,
-    /// Copies of what they put aside.
-    letters: BTreeMap<Position, Run>,
+    /// The number of the next event that groups read.
+    next: u64,
 }
 
 impl Disks {
@@ -178,15 +175,14 @@ impl Serving {
         let store = self.begin(&hosting);
         let random = blake3::hash(&[self.disks.secret, store.at(0).major].map(u64::to_le_bytes).concat());
         let random = random.as_bytes().first_chunk().copied().map_or(0, u64::from_le_bytes);
-        let left: BTreeSet<Shard> = (0..hosting.limits.shards.min(MAX_SHARDS)).chain([LETTERS]).collect();
-        let bytes = |shard: Shard| if shard == LETTERS { BEHIND } else { hosting.limits.bytes };
+        let left: BTreeSet<Shard> = (0..hosting.limits.shards.min(MAX_SHARDS)).chain([GROUPS]).collect();
+        let bytes = |shard: Shard| if shard == GROUPS { BEHIND } else { hosting.limits.bytes };
         let disk = |shard| Disk::new(folder(&name, hosting.apart, shard), bytes(shard), random);
         let shards = left.iter().map(|shard| (*shard, disk(*shard))).collect();
-        let (groups, letters) = (Places::new(), BTreeMap::new());
         let all = left.clone();
-        let opening = Opening { call, hosting, store, left, major: None, groups, letters };
-        let (stage, copies) = (Stage::Opening(Box::new(opening)), Copies::new());
-        self.disks.all.insert(name.clone(), Shelf { stage, shards, copies, flushes: Vec::new() });
+        let opening = Opening { call, hosting, store, left, major: None, next: 1 };
+        let stage = Stage::Opening(Box::new(opening));
+        self.disks.all.insert(name.clone(), Shelf { stage, shards, flushes: Vec::new() });
         all.into_iter().for_each(|shard| self.advance(now, &name, shard));
     }
 
@@ -205,7 +201,10 @@ impl Serving {
         };
         self.disks.hosted.extend(call.map(|call| (call, Some(Why::NoTopic))));
         // A full disk is tried once more.
-        shelf.shards.values_mut().for_each(|disk| disk.due = Some(Instant::ZERO));
+        for disk in shelf.shards.values_mut() {
+            disk.copies.hurry();
+            disk.due = Some(Instant::ZERO);
+        }
         self.disks.look_at(Instant::ZERO);
     }
 
@@ -256,39 +255,32 @@ impl Serving {
         self.disks.all.values().flat_map(|shelf| shelf.shards.values()).any(Disk::owes)
     }
 
-    /// Notes what is left to do in groups. Answers the disks that may have something to do.
-    fn note_groups(&mut self) -> BTreeSet<(String, Shard)> {
+    /// Notes what is left to do in groups, and what they have put aside. Answers the names whose disks may have something to do.
+    fn note_groups(&mut self) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
         while let Some((name, group, progress)) = self.groups.poll_moved() {
             let name = String::from(name);
-            if let Some(disk) = self.disks.of(&name, SHARD) {
-                disk.group(group, progress);
-                names.insert((name, SHARD));
+            if let Some(disk) = self.disks.of(&name, GROUPS) {
+                disk.make();
+                disk.copies.group(disk.major, group, &progress);
+                names.insert(name);
             } else {
                 self.logs.moved(&name, group, progress);
             }
         }
         while let Some(name) = self.groups.poll_lettered() {
-            self.copy_letters(&name);
-            names.insert((name, LETTERS));
+            if let Some(disk) = self.disks.of(&name, GROUPS) {
+                disk.copies.letters(self.groups.unread(&name));
+            }
+            names.insert(name);
         }
         names
     }
 
-    /// Copies what groups have put aside, unless earlier copies are still on their way: so nothing piles up before a full disk.
-    fn copy_letters(&mut self, name: &str) {
-        let is_open = |shelf: &&mut Shelf| matches!(shelf.stage, Stage::Open);
-        let Some(shelf) = self.disks.all.get_mut(name).filter(is_open) else { return };
-        let Some(disk) = shelf.shards.get_mut(&LETTERS).filter(|disk| disk.is_written()) else { return };
-        let (oldest, new) = shelf.copies.renew(self.groups.unread(name));
-        disk.release(oldest);
-        new.into_iter().for_each(|copy| disk.copy(copy));
-    }
-
     /// Time has passed: tries full disks again, closes off logs that rest, and notes what is left to do in groups.
     pub(super) fn settle_disks(&mut self, now: Instant) {
-        for (name, shard) in self.note_groups() {
-            self.advance(now, &name, shard);
+        for name in self.note_groups() {
+            self.advance(now, &name, GROUPS);
         }
         if self.disks.look.is_none_or(|at| at > now) {
             return;
@@ -306,13 +298,40 @@ impl Serving {
         }
     }
 
-    /// Goes on with a shard, as something happened to it.
-    pub(super) fn advance(&mut self, now: Instant, name: &str, shard: Shard) {
+    /// Takes in what a log has found out.
+    fn hear(&mut self, now: Instant, name: &str, shard: Shard) {
         while let Some(news) = self.disks.shard(name, shard).and_then(Disk::poll) {
             self.learn(now, name, shard, news);
         }
+    }
+
+    /// The same of the log of the groups, for which the events that they read wait.
+    fn hear_groups(&mut self, now: Instant, name: &str) {
+        let wanted = self.disks.shard(name, SHARD).map_or(0, |disk| disk.waits_for());
+        if let Some(disk) = self.disks.shard(name, GROUPS) {
+            disk.copies.want(wanted);
+        }
+        self.hear(now, name, GROUPS);
         let Some(shelf) = self.disks.all.get_mut(name) else { return };
-        let Stage::Closing(next) = &mut shelf.stage else { return self.disks.ask(now, name, shard) };
+        let is_closing = matches!(shelf.stage, Stage::Closing(_));
+        let counts = shelf.shards.get(&GROUPS).map(|disk| (disk.copies.changes, disk.has_noted(is_closing)));
+        if let (Some(disk), Some(counts)) = (shelf.shards.get_mut(&SHARD), counts) {
+            (disk.changes, disk.noted) = counts;
+        }
+    }
+
+    /// Goes on with a shard, as something happened to it. The log of the groups and that of their events go on together.
+    pub(super) fn advance(&mut self, now: Instant, name: &str, shard: Shard) {
+        let shard = if shard == GROUPS { SHARD } else { shard };
+        if shard == SHARD {
+            self.hear_groups(now, name);
+        }
+        self.hear(now, name, shard);
+        let Some(shelf) = self.disks.all.get_mut(name) else { return };
+        let Stage::Closing(next) = &mut shelf.stage else {
+            self.disks.ask(now, name, GROUPS);
+            return self.disks.ask(now, name, shard);
+        };
         let mut is_over = true;
         for disk in shelf.shards.values_mut() {
             is_over &= disk.close();
@@ -333,22 +352,22 @@ impl Serving {
         let unix = self.disks.unix(now);
         let Some(shelf) = self.disks.all.get_mut(name) else { return };
         match (&mut shelf.stage, news) {
-            (Stage::Opening(opening), News::Was(first, run)) if shard == LETTERS => {
-                opening.letters.insert(shelf.copies.has(first, &run), run.newest());
+            (Stage::Opening(_), News::Was(first, run)) if shard == GROUPS => {
+                if let Some(disk) = shelf.shards.get_mut(&GROUPS) {
+                    disk.copies.has(first, &run);
+                }
             }
             (Stage::Opening(opening), News::Was(first, run)) => {
                 opening.store.restore(now, unix, shard, (first, run));
             }
-            (Stage::Opening(opening), News::Had(from, life, high)) if shard != LETTERS => {
+            (Stage::Opening(opening), News::Had(from, life, high)) if shard != GROUPS => {
                 opening.store.had(from, life, shard, high)
             }
-            (Stage::Opening(opening), News::Group(group, progress)) => {
-                opening.groups.insert(group, progress);
-            }
             (Stage::Opening(opening), News::Stands(next, major)) => {
-                if shard == LETTERS {
-                    shelf.copies.stands(next);
-                } else {
+                if shard == SHARD {
+                    opening.next = next;
+                }
+                if shard != GROUPS {
                     if next > 1 {
                         opening.store.resume(shard, next);
                     }
@@ -364,8 +383,7 @@ impl Serving {
                 self.disks.hosted.push_back((call, Some(Why::Disk)));
                 self.disks.forget(name);
             }
-            (Stage::Open, News::Kept(_)) if shard == LETTERS => self.copy_letters(name),
-            (Stage::Open, News::Kept(taken)) => self.kept(now, name, shard, taken),
+            (Stage::Open, News::Kept(taken)) if shard != GROUPS => self.kept(now, name, shard, taken),
             (_, News::Failed) => self.spoilt(name, shard),
             // Who closes a name waits for no answer, and a new shard begins with nothing.
             _ => {}
@@ -376,7 +394,7 @@ impl Serving {
     fn restored(&mut self, name: &str) {
         let Some(shelf) = self.disks.all.get_mut(name) else { return };
         let Stage::Opening(opening) = mem::replace(&mut shelf.stage, Stage::Open) else { return };
-        let Opening { call, hosting, mut store, major, groups, letters, .. } = *opening;
+        let Opening { call, hosting, mut store, major, next, .. } = *opening;
         store.restored();
         if let Some(major) = major {
             store.continues(major);
@@ -385,12 +403,22 @@ impl Serving {
         shelf.shards.values_mut().for_each(|disk| disk.begins(major));
         // Where readers stand has to mean the same in the next life, also before the first event.
         shelf.shards.get_mut(&SHARD).into_iter().for_each(Disk::make);
+        if let Some(Disk { copies, .. }) = shelf.shards.get_mut(&GROUPS) {
+            let mut places = copies.places(major);
+            for (mark, progress) in &mut places {
+                // The last events were damaged, and others will get their numbers.
+                if progress.end_before(next) {
+                    copies.group(major, *mark, progress);
+                }
+            }
+            self.groups.outlive(name, places);
+            self.groups.recover(name, |event| {
+                let at = Position::new(major, event);
+                copies.letter(at).map(|copy| (at, copy))
+            });
+            copies.letters(self.groups.unread(name));
+        }
         self.disks.look_at(Instant::ZERO);
-        self.groups.outlive(name, groups);
-        self.groups.recover(name, |event| {
-            let at = Position::new(major, event);
-            letters.get(&at).map(|copy| (at, copy.clone()))
-        });
         self.topics.insert(name.into(), Topic { store, hosting, waiting: BTreeSet::new() });
         self.disks.hosted.push_back((call, None));
     }
