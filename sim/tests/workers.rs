@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use net_sdk::channel::Jobs;
+use net_sdk::channel::{ChannelError, Jobs};
 use net_sdk::{Channel, Guard, Right, rt};
 
 use crate::common::machines::{Machines, id, identity};
@@ -278,8 +278,8 @@ fn stores(all: &mut Machines, events: Range<u32>) -> Channel {
 }
 
 /// A worker puts off the jobs below `paused` for most of a day, and does the others: how many those were.
-fn puts_off(all: &mut Machines, group: u32, paused: u32) -> u32 {
-    let joining = all.node(0).subscribe("jobs").group(format!("group {group}")).prefetch(64);
+fn puts_off(all: &mut Machines, group: &str, paused: u32) -> u32 {
+    let joining = all.node(0).subscribe("jobs").group(group).prefetch(64);
     all.on(0, async move {
         let (mut work, mut done) = (joining.await.unwrap(), 0);
         while let Ok(Some(job)) = rt::timeout(secs(3), work.next()).await {
@@ -297,7 +297,7 @@ fn puts_off(all: &mut Machines, group: u32, paused: u32) -> u32 {
 /// Several groups, or one in a channel that was opened often: each opening is a writer that the disk remembers.
 #[test]
 fn groups_with_thousands_of_paused_jobs_go_on_after_a_restart() {
-    for (groups, openings, crashes) in [(3, 0, true), (1, 650, false)] {
+    for (groups, openings, crashes) in [(&["a", "b", "c"][..], 0, true), (&["a"][..], 650, false)] {
         let mut all = Machines::new(&["", ""]);
         for _ in 0..openings {
             let jobs = stores(&mut all, 9_000..9_001);
@@ -305,7 +305,7 @@ fn groups_with_thousands_of_paused_jobs_go_on_after_a_restart() {
         }
         let jobs = stores(&mut all, 0..4_100);
         all.run_for(secs(3));
-        (0..groups).for_each(|group| assert_eq!(puts_off(&mut all, group, 4_000), 100 + openings));
+        groups.iter().for_each(|group| assert_eq!(puts_off(&mut all, group, 4_000), 100 + openings));
         if crashes {
             all.crash(1);
             std::mem::forget(jobs);
@@ -315,6 +315,30 @@ fn groups_with_thousands_of_paused_jobs_go_on_after_a_restart() {
         }
         let _jobs = stores(&mut all, 9_000..9_001);
         all.run_for(secs(40));
-        (0..groups).for_each(|group| assert_eq!(puts_off(&mut all, group, 0), 1, "only the new one"));
+        groups.iter().for_each(|group| assert_eq!(puts_off(&mut all, group, 0), 1, "only the new one"));
     }
+}
+
+#[test]
+fn who_puts_off_so_many_jobs_that_the_group_stands_still_is_told() {
+    let mut all = Machines::new(&["", ""]);
+    let opening = all.node(1).channel("jobs");
+    let _jobs = all.on(1, async {
+        let jobs = opening.open().await.unwrap();
+        jobs.publish_many("jobs", 0..4_100).unwrap();
+        jobs
+    });
+    all.run_for(secs(3));
+    let joining = all.node(0).subscribe("jobs").group("workers").prefetch(64);
+    let told = all.on(0, async {
+        let (mut work, mut told) = (joining.await.unwrap(), Vec::new());
+        while let Ok(Some(job)) = rt::timeout(secs(3), work.next()).await {
+            let n = job.json::<u32>().unwrap();
+            told.extend(job.later(secs(600)).await.err().map(|error| (n, error)));
+        }
+        told
+    });
+    assert_eq!(told, [(4_095, ChannelError::Stalled { channel: "jobs".into(), limit: 4_096 })]);
+    all.run_for(secs(600));
+    assert_eq!(puts_off(&mut all, "workers", 0), 4_100, "none is lost");
 }

@@ -118,6 +118,18 @@ pub enum ChannelError {
     /// This worker no longer has the job: its time was over, and another one has it or did it.
     #[error("this worker no longer has the job: call `more_time` before its 30 s are over")]
     Late,
+    /// The job was put off as asked, and now so many are that its group gets no job from this publisher until a pause is over. From
+    /// [`Job::later`](super::Job::later).
+    #[error(
+        "the job is put off, but now {limit} jobs of this group are, which is the limit: it gets no other one of `{channel}` until a pause \
+         ends. Use shorter pauses, or publish such jobs again when they are due"
+    )]
+    Stalled {
+        /// The publisher's channel.
+        channel: String,
+        /// How many jobs of a group may be unfinished at one publisher.
+        limit: usize,
+    },
     /// The mesh was shut down.
     #[error("the mesh is shut down")]
     Shutdown,

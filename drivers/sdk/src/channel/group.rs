@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use net_proto::bus::mesh::{Command, Event as Answer, Why, Work};
+use net_proto::bus::mesh::{Command, Event as Answer, MAX_OPEN, Why, Work};
 use net_proto::identity::EntityId;
 
 use super::follow::{Lease, Member};
@@ -220,8 +220,12 @@ impl Job {
         said
     }
 
-    /// Gives it back, to be retried by any worker after `pause`, which is at most a day. This counts as a failed attempt. Errors as for
-    /// [`Self::done`].
+    /// Gives it back, to be retried by any worker after `pause`, which is at most a day. This counts as a failed attempt.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::done`], and [`ChannelError::Stalled`]: the job is put off all the same, but now 4,096 of the group are, and its publisher
+    /// hands out no other one until a pause is over.
     pub async fn later(mut self, pause: Duration) -> Result<()> {
         let micros = u64::try_from(pause.min(DAY).as_micros()).unwrap_or(u64::MAX);
         let said = self.say(Work::Later(micros)).await;
@@ -276,6 +280,10 @@ impl Job {
                     }
                     since = again;
                     continue;
+                }
+                Ok(Answer::Refused { why: Why::Limit, .. }) if matches!(work, Work::Later(_)) => {
+                    let channel = String::from(&*self.lease.line.channel);
+                    return Err(ChannelError::Stalled { channel, limit: MAX_OPEN });
                 }
                 Ok(_) => return Err(ChannelError::Late),
                 Err(_) => return Err(ChannelError::Shutdown),

@@ -12,7 +12,7 @@ use core::cmp::Reverse;
 use core::ops::Range;
 
 use super::Way;
-use super::wire::{Why, Work};
+use super::wire::{MAX_OPEN, Why, Work};
 use crate::bus::{MAX_EVENT, Position};
 use crate::identity::EntityId;
 use crate::log::Run;
@@ -37,8 +37,6 @@ const MAX_GROUPS: usize = 256;
 pub(super) const MAX_PLACES: usize = 2 * MAX_GROUPS;
 /// A group without readers keeps its place for so long.
 const IDLE: Duration = Duration::from_secs(3600);
-/// Events of a group that readers have, or had and did not do. While there are as many, new ones wait in the log.
-const MAX_OPEN: usize = 4096;
 /// Events of a log that were put aside, and their bytes; with more some [give way](Asides::next_to_go).
 const MAX_ASIDE: usize = 1024;
 const MAX_ASIDE_BYTES: usize = 4 << 20;
@@ -491,6 +489,13 @@ impl Groups {
         }
         open.who = *who;
         self.happens(now, id, event, Happens::Said(work))
+    }
+
+    /// Whether nobody in a group gets anything until a pause is over: it has as many events as it may, and all are paused.
+    pub fn is_stalled(&self, id: u64) -> bool {
+        self.all.get(&id).is_some_and(|group| {
+            group.open.len() >= MAX_OPEN && group.open.values().all(|open| open.state == State::Paused)
+        })
     }
 
     /// What a reader did not begin goes to others, as it takes no more.

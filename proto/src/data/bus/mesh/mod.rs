@@ -44,7 +44,7 @@ pub use serving::{Entry, Image, Keeping, MAX_REPLICATED};
 pub use store::{Access, Counts, Limits, MAX_LIVES};
 #[doc(hidden)]
 pub use wire::samples as frame_samples;
-pub use wire::{FOR_GUEST, Frame, From, IN_LOG, IN_NO_LOG, MAX_NAMES, Stand, Until, Why, Work};
+pub use wire::{FOR_GUEST, Frame, From, IN_LOG, IN_NO_LOG, MAX_NAMES, MAX_OPEN, Stand, Until, Why, Work};
 
 /// The plane's number on the wire. Compositions give it the same.
 pub const KIND: u8 = 1;

@@ -21,6 +21,8 @@ pub use work::Work;
 
 /// Names and patterns that a read may ask for.
 pub const MAX_NAMES: usize = 64;
+/// Events of a group that readers have, or had and did not do. While there are as many, new ones wait in the log.
+pub const MAX_OPEN: usize = 4096;
 /// No name and no pattern. As the last of the names of a read it says that the reader asks for somebody else, who is to get nothing that the
 /// keeper guards by itself.
 pub const FOR_GUEST: &str = "**";
@@ -235,7 +237,8 @@ pub enum Why {
     /// This node may not do that.
     #[error("the node that keeps the events does not allow it")]
     NotAllowed,
-    /// An event is longer than what the node takes, or a shard is above its number of shards.
+    /// An event is longer than what the node takes, or a shard is above its number of shards. Of an event that is put off: it
+    /// is, and with it [`MAX_OPEN`] of its group are.
     #[error("above the limits of the node that keeps the events")]
     Limit,
     /// Too many lanes, links, calls or writers.

@@ -163,8 +163,14 @@ impl Served {
         if call != 0 && counts && work == Work::Done && logs.lacks(&self.topic, finished) {
             self.finished.push(finished);
         } else if call != 0 {
-            let late = Frame::Refused { call, why: Why::Taken };
-            self.out.push_back(if counts { Frame::Done { call } } else { late });
+            self.out.push_back(if !counts {
+                Frame::Refused { call, why: Why::Taken }
+            } else if work != Work::Done && groups.is_stalled(group) {
+                // The pause holds: else the event would come again at once, and soon be put aside.
+                Frame::Refused { call, why: Why::Limit }
+            } else {
+                Frame::Done { call }
+            });
         }
         if self.out.len() + self.finished.len() > MAX_ASKS {
             self.close = Some(Why::Full);
