@@ -342,3 +342,43 @@ fn who_puts_off_so_many_jobs_that_the_group_stands_still_is_told() {
     all.run_for(secs(600));
     assert_eq!(puts_off(&mut all, "workers", 0), 4_100, "none is lost");
 }
+
+/// The other member waits for letters since before the first one died, or asks long afterwards.
+#[test]
+fn an_unread_dead_letter_comes_at_another_member_without_a_worker() {
+    for waits_before in [true, false] {
+        let mut all = Machines::new(&["", "", "", ""]);
+        all.open(0..3, |log| log.voters([id(0), id(1), id(2)]));
+        let open = |all: &mut Machines, host| {
+            let opening = all.node(host).channel("jobs").on(&all.log(host));
+            all.on(host, async { opening.open().await.unwrap() })
+        };
+        let jobs = open(&mut all, 1);
+        let jobs = all.on(1, async {
+            jobs.publish("jobs", &7).unwrap();
+            jobs
+        });
+        all.run_for(secs(3));
+        let joining = all.node(3).subscribe("jobs").group("workers");
+        all.on(3, async {
+            let mut work = joining.await.unwrap();
+            while let Ok(Some(job)) = rt::timeout(secs(3), work.next()).await {
+                drop(job);
+            }
+        });
+        let mut letters = open(&mut all, 2).dead_letters();
+        let letter = all.begin(2, async move {
+            if waits_before {
+                assert!(rt::timeout(secs(4), letters.next()).await.is_err(), "the first one has it");
+            } else {
+                rt::sleep(secs(60)).await;
+            }
+            rt::timeout(secs(60), letters.next()).await
+        });
+        all.run_for(secs(5));
+        all.crash(1);
+        std::mem::forget(jobs);
+        let letter = all.end(&letter).ok().flatten().expect("it comes");
+        assert_eq!((&*letter.group, &letter.event.bytes[..]), ("workers", &b"7"[..]));
+    }
+}

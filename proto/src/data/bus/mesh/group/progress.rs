@@ -56,6 +56,11 @@ impl Progress {
         event < self.next && at.and_then(|at| self.open.get(at)).is_none_or(|left| left.failed >= TRIES)
     }
 
+    /// Whether an event was put aside with which nobody has dealt yet.
+    pub fn has_unread(&self) -> bool {
+        self.open.iter().any(|left| left.failed >= TRIES)
+    }
+
     pub fn bytes(&self) -> Vec<u8> {
         let mut out = [self.next, self.group].map(u64::to_le_bytes).concat();
         let mut put = |number: u64, text: &str| {

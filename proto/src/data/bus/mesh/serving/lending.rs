@@ -226,7 +226,8 @@ impl Serving {
     /// dealt with those before.
     pub fn ask_aside(&mut self, call: u64, topic: String, after: u64) {
         self.groups.dealt(&topic, after);
-        self.asking.push((call, topic, after));
+        self.asking.push((call, topic.clone(), after));
+        self.claim_unread(&topic);
     }
 
     /// Nobody waits for it any more.

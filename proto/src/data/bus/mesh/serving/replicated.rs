@@ -320,6 +320,7 @@ impl Serving {
             return self.logs.told.push_back(Event::Hosted { call, refused });
         }
         let Some(logged) = self.logs.all.get_mut(&name).filter(|logged| logged.call == call) else { return };
+        let may_lack_lender = matches!(what, Keeping::Others(_) | Keeping::Serve(true) | Keeping::Restore(_));
         match what {
             Keeping::Begin { .. } | Keeping::Show { .. } => {}
             Keeping::Collect => logged.is_asked = true,
@@ -361,6 +362,9 @@ impl Serving {
                 }
                 self.send_away(&name);
             }
+        }
+        if may_lack_lender {
+            self.claim_unread(&name);
         }
     }
 

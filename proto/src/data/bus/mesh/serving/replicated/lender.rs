@@ -88,6 +88,17 @@ impl Lending {
         self.lender.turn > 0 && self.me == Lender { turn: 0, ..self.lender }
     }
 
+    /// Whether the mesh shows another member that lends.
+    fn is_taken(&self) -> bool {
+        self.others.contains(&EntityId(self.lender.node))
+    }
+
+    /// Its claim to the next turn, unless that is on its way.
+    fn claim(&mut self, of: &str) -> Option<Bytes> {
+        let next = Lender { turn: self.lender.turn.saturating_add(1), ..self.me };
+        (!mem::replace(&mut self.is_claiming, true)).then(|| note(of, next, None))
+    }
+
     pub fn has_news(&self) -> bool {
         !self.moved.is_empty()
     }
@@ -141,22 +152,31 @@ impl Logs {
         if lending.is_refused {
             return Some(Next::Last(Frame::Refused { call: asked.call, why: Why::NotAllowed }));
         }
-        if !logged.is_served || lending.others.contains(&EntityId(lending.lender.node)) {
+        if !logged.is_served || lending.is_taken() {
             return Some(Next::Last(Frame::Refused { call: asked.call, why: Why::Taken }));
         }
         if lending.is_lender() {
             return None;
         }
-        if !mem::replace(&mut lending.is_claiming, true) {
-            let claim = Lender { turn: lending.lender.turn.saturating_add(1), ..lending.me };
-            logged.records.push_back(note(of, claim, None));
-        }
+        logged.records.extend(lending.claim(of));
         waiting.insert((SHARD, way, asked.number, 0));
         Some(Next::Waits)
     }
 }
 
 impl Serving {
+    /// Only the lender has what was put aside. If that is gone and left some unread, a member claims its place at which somebody waits for them.
+    pub(in super::super) fn claim_unread(&mut self, of: &str) {
+        let Some(logged) = self.logs.all.get_mut(of).filter(|logged| logged.is_served) else { return };
+        let lending = &mut logged.lending;
+        if !(lending.is_lender() || lending.is_taken())
+            && self.asking.iter().any(|(_, topic, _)| topic == of)
+            && lending.places.values().any(Progress::has_unread)
+        {
+            logged.records.extend(lending.claim(of));
+        }
+    }
+
     /// A record without events came out of the log. Of two claims to the same turn the first one counts, and only the notes of the lender do.
     pub(super) fn noted(&mut self, of: &str, record: &[u8]) {
         let (Some(logged), Some((by, left))) = (self.logs.all.get_mut(of), read(of, record)) else { return };
@@ -167,8 +187,9 @@ impl Serving {
                 self.confirm(of, false);
             }
             None if by.turn.checked_sub(1) == Some(lender.turn) => self.pass_to(of, by),
-            _ => {}
+            _ => return,
         }
+        self.claim_unread(of);
     }
 
     /// Notes that are gone have come to this.
