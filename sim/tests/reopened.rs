@@ -180,3 +180,34 @@ fn a_replicated_channel_that_nobody_served_for_a_while_goes_on_where_it_was() {
     let heard = all.end(&heard);
     assert_eq!((events(&heard), heard.len()), ([1, 2, 3, 4].map(|it| (REPLICATED, it)).to_vec(), 4));
 }
+
+/// One subscriber stays, and another one resumes from the cursor that the first had while the channel was in memory.
+#[test]
+fn the_events_of_a_disk_come_once_although_the_channel_was_in_memory_in_between() {
+    let (mut all, mut items) = subscribed("plant");
+    let (mut heard, mut cursor) = (Vec::new(), None);
+    let number = |item: Item| if let Item::Event(event) = item { event.json::<u32>().ok() } else { None };
+    for (n, is_durable) in (0u32..).zip([false, true, false, false, true, false, true]) {
+        let opening = all.node(1).channel("plant");
+        let plant = all.on(1, async move {
+            let plant = if is_durable { opening.durable() } else { opening }.open().await.unwrap();
+            plant.publish("plant", &n).unwrap();
+            plant.flush().await.unwrap();
+            plant
+        });
+        (items, heard) = all.on(0, async move {
+            while let Ok(Some(item)) = rt::timeout(secs(3), items.next()).await {
+                heard.extend(number(item));
+            }
+            (items, heard)
+        });
+        assert_eq!(heard, Vec::from_iter(0..=n));
+        if let Some(before) = cursor.replace(items.cursor()) {
+            let resuming = all.node(0).subscribe("plant").after(before);
+            let resumed = all.on(0, async { read(resuming.await.unwrap(), secs(3)).await });
+            assert_eq!(Vec::from_iter(resumed.into_iter().filter_map(number)), [n]);
+        }
+        all.on(1, async { drop(plant) });
+        all.run_for(secs(1));
+    }
+}

@@ -26,6 +26,7 @@
 
 mod backlog;
 mod bell;
+mod earlier;
 mod error;
 mod follow;
 mod former;

@@ -17,6 +17,7 @@ use net_proto::mesh::index::Want;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::earlier::Earlier;
 use super::follow::{Key, Lease, Member, PATIENCE, Stands, Start, Told};
 use super::sources::{News, Sources, lock};
 use super::{ChannelError, Result};
@@ -83,7 +84,7 @@ impl Subscribing {
         if let Some(abroad) = &watch.abroad {
             abroad.answered(now + PATIENCE).await;
         }
-        let places = places.unwrap_or_default().into_map();
+        let (places, earlier) = places.unwrap_or_default().into_maps();
         let sources = Sources::new(mesh.clone(), watch, (names.clone(), is_for_guest), start, places.clone());
         let mut all = Subscription {
             mesh,
@@ -94,6 +95,7 @@ impl Subscribing {
             totals: BTreeMap::new(),
             lost_jobs: 0,
             places,
+            earlier,
             turn: None,
             items: VecDeque::new(),
         };
@@ -212,8 +214,16 @@ impl Cursor {
         Self(last.map(|(publisher, channel, at)| (publisher, channel, Stands::behind(at))).collect())
     }
 
-    fn into_map(self) -> BTreeMap<Key, Stands> {
-        self.0.into_iter().map(|(publisher, channel, stands)| ((publisher, channel.into()), stands)).collect()
+    /// The last entry of a channel says where it stands, those before are of earlier times.
+    fn into_maps(self) -> (BTreeMap<Key, Stands>, BTreeMap<Key, Earlier>) {
+        let (mut places, mut earlier) = (BTreeMap::<Key, Stands>::new(), BTreeMap::<Key, Earlier>::new());
+        for (publisher, channel, stands) in self.0 {
+            let key: Key = (publisher, channel.into());
+            if let Some(at) = places.insert(key.clone(), stands).and_then(|before| before.at) {
+                earlier.entry(key).or_default().put(at);
+            }
+        }
+        (places, earlier)
     }
 }
 
@@ -234,6 +244,8 @@ pub struct Subscription {
     pub(super) lost_jobs: u64,
     /// Of publishers whose parts were given out: where it stands.
     places: BTreeMap<Key, Stands>,
+    /// Of channels that began anew with a loss.
+    earlier: BTreeMap<Key, Earlier>,
     /// Whose part is given out, and where the reader stands behind it.
     turn: Option<(Key, Stands)>,
     /// Of that part. What is given out is gone from here.
@@ -288,9 +300,13 @@ impl Subscription {
             all.insert(key.clone(), self.given_of(*stands));
         }
         all.retain(|_, stands| stands.at.is_some());
-        let place =
-            |((publisher, channel), stands): (Key, Stands)| (publisher, String::from(&*channel), stands);
-        Cursor(all.into_iter().map(place).collect())
+        let mut entries = Vec::new();
+        for (key, stands) in all {
+            let earlier = self.earlier.get(&key).map(Earlier::positions).unwrap_or_default();
+            let times = earlier.iter().copied().map(Stands::behind).chain([stands]);
+            entries.extend(times.map(|stands| (key.0, String::from(&*key.1), stands)));
+        }
+        Cursor(entries)
     }
 
     /// Where it stands in the channel whose [`Item::Joined`] was given out last, right behind that; `None`: nowhere yet.
@@ -389,6 +405,7 @@ impl Subscription {
                 self.leases.remove(&key);
                 let sources = lock(&self.sources);
                 sources.prune(&mut self.places);
+                self.earlier.retain(|key, _| self.places.contains_key(key));
                 sources.prune(&mut self.totals);
             }
             Some(Told::Lent(lease)) => {
@@ -407,7 +424,16 @@ impl Subscription {
             Some(Told::Left(complete)) => self.items.push_back(Item::Left { publisher, channel, complete }),
             Some(Told::Unreachable) => self.items.push_back(Item::Unreachable { publisher, channel }),
             Some(Told::Refused(why)) => self.items.push_back(Item::Refused { publisher, channel, why }),
-            Some(Told::Part(Part { lost, mut runs, .. }, stands)) => {
+            Some(Told::Part(mut part, stands)) => {
+                if let Some((from, _)) =
+                    part.lost.filter(|(from, to)| from.major != to.major && from.minor > 0)
+                {
+                    self.earlier.entry(key.clone()).or_default().put(from);
+                }
+                if let Some(earlier) = self.earlier.get(&key) {
+                    earlier.leave_out(&mut part);
+                }
+                let Part { lost, mut runs, .. } = part;
                 runs.retain(|(_, run)| belongs(run.name(), &key.1, &self.names));
                 let lost = lost.filter(|(from, to)| from != to);
                 self.items.extend(lost.map(|(from, to)| Item::Lost { publisher, channel, from, to }));
