@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use net_sdk::{DialError, DownReason, EntityId, Error, Events, IntoTicket, Invite, Mesh, MeshEvent, pred};
+use net_sdk::{DialError, EntityId, Error, IntoTicket, Invite, Mesh, pred};
 use serde_json::json;
 
 use crate::failure::Failure;
@@ -18,8 +18,6 @@ const SILENCE: &str = "whoever gave the invite does not answer. Does it run, and
                        a copy of this state directory? It is tried again";
 /// Who refuses says so within this time.
 const ANSWER: Duration = Duration::from_secs(2);
-/// How a node ends an association with one whose grant has expired or was revoked.
-const NO_MEMBER: DownReason = DownReason::ClosedByPeer(65_534);
 
 /// Tells it once each time that it is so. `by`: whose invite the node has.
 pub async fn tell(mesh: Mesh, by: Option<Invite>, output: Output) {
@@ -47,21 +45,44 @@ pub async fn tell(mesh: Mesh, by: Option<Invite>, output: Output) {
 
 /// Why a node is not let in any more and what to do, if it hears that soon.
 async fn refused(mesh: &Mesh, by: &Invite) -> Option<String> {
-    let Failure { what, remedy, .. } = tokio::time::timeout(ANSWER, not_admitted(mesh, by)).await.ok()??;
+    let Failure { what, remedy, .. } = not_admitted(mesh, by).await?;
     Some([Some(what), remedy].into_iter().flatten().collect::<Vec<_>>().join(": "))
 }
 
-/// The next peer that shuts this node out of the mesh; `None` after the end of the mesh. Dropping the future loses none.
-pub async fn shut_out_by(events: &mut Events) -> Option<EntityId> {
+/// Waits until the machine whose node is `host` is shut out of its mesh, and answers why.
+///
+/// Nobody tells a visitor, and the node beside which it runs goes on talking to it. So it asks those that it cannot reach, in turn; but only
+/// while it reaches nobody else, as the word of one node does not end what others still give.
+pub async fn shut_out(mesh: &Mesh, host: EntityId) -> Failure {
+    let mut turn = 0_usize;
     loop {
-        if let MeshEvent::Disconnected { peer, reason: NO_MEMBER, .. } = events.next().await? {
-            return Some(peer);
+        tokio::time::sleep(LOOK).await;
+        let Some(node) = to_ask(mesh, host, turn) else { continue };
+        turn = turn.wrapping_add(1);
+        if let Some(why) = not_admitted(mesh, node).await {
+            return why;
         }
     }
 }
 
-/// Why a node does not let this one in any more, if that is so.
-pub async fn not_admitted(mesh: &Mesh, by: impl IntoTicket) -> Option<Failure> {
-    let Err(why @ Error::Dial(DialError::NotAdmitted(_))) = mesh.connect(by).await else { return None };
+/// A node that cannot be reached, if those that can are all members through `host`.
+fn to_ask(mesh: &Mesh, host: EntityId, turn: usize) -> Option<EntityId> {
+    let is_kin = |node: &EntityId| {
+        [mesh.id(), host].contains(node)
+            || mesh.grant_of(*node).is_some_and(|grant| grant.deputies().any(|by| by == host))
+    };
+    let there: Vec<EntityId> = mesh.find_nodes(pred!()).into_iter().map(|found| found.id).collect();
+    if !there.iter().all(is_kin) {
+        return None;
+    }
+    let mut gone = mesh.nodes();
+    gone.retain(|node| *node != mesh.id() && !there.contains(node));
+    gone.get(turn.checked_rem(gone.len())?).copied()
+}
+
+/// Why a node does not let this one in, if it says so soon.
+async fn not_admitted(mesh: &Mesh, by: impl IntoTicket) -> Option<Failure> {
+    let asked = tokio::time::timeout(ANSWER, mesh.connect(by)).await;
+    let Ok(Err(why @ Error::Dial(DialError::NotAdmitted(_)))) = asked else { return None };
     Some(why.into())
 }

@@ -3,12 +3,10 @@
 #[cfg(unix)]
 mod publish;
 
-use std::collections::BTreeSet;
 use std::io::{BufWriter, ErrorKind, Stdout, Write};
-use std::sync::Arc;
 
 use net_sdk::channel::{Event, Item, Subscription};
-use net_sdk::{ChannelError, EntityId, Events, Mesh, Right, pred};
+use net_sdk::{ChannelError, EntityId, Mesh, Right, pred};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -16,7 +14,7 @@ use crate::config::Config;
 use crate::end::End;
 use crate::failure::{Code, Failure, Result};
 use crate::output::{self, Output, printable, several};
-use crate::{alone, args, rights, visit};
+use crate::{args, rights, visit};
 
 #[cfg(unix)]
 pub use publish::run as publish;
@@ -32,12 +30,11 @@ pub async fn publish(_: args::Pub, _: &Config, _: Output) -> Result<()> {
 
 /// `net sub`.
 pub async fn follow(args: args::Sub, config: &Config, output: Output) -> Result<()> {
-    let follow = async |mesh: &Mesh| read(mesh, &args, output).await;
+    let follow = async |mesh: &Mesh| read(mesh, &args, config, output).await;
     visit::ask(&args.at, config, output, follow).await
 }
 
-async fn read(mesh: &Mesh, args: &args::Sub, output: Output) -> Result<()> {
-    let news = mesh.events();
+async fn read(mesh: &Mesh, args: &args::Sub, config: &Config, output: Output) -> Result<()> {
     let mut items = mesh.subscribe(args.names.as_str()).last(args.last).await?;
     // Whoever sits here wants to know.
     items.admitted()?;
@@ -46,10 +43,10 @@ async fn read(mesh: &Mesh, args: &args::Sub, output: Output) -> Result<()> {
     output.emit(&json!({"event": "following", "names": args.names}));
     output.note(format!("following {}", args.names));
     let out = BufWriter::with_capacity(256 << 10, std::io::stdout());
-    let mut printer =
-        Printer { mesh, output, names: &args.names, out, reads: BTreeSet::new(), events: 0, gaps: 0 };
+    let mut printer = Printer { mesh, output, names: &args.names, out, events: 0, gaps: 0 };
     let ended = tokio::select! {
-        ended = printer.copy(&mut items, args.count.unwrap_or(u64::MAX), news) => ended,
+        ended = printer.copy(&mut items, args.count.unwrap_or(u64::MAX)) => ended.map(|()| None),
+        why = visit::shut_out(mesh, &args.at.state, config) => Ok(Some(why)),
         () = end.asked() => Ok(None),
     };
     let refused = match ended {
@@ -75,8 +72,6 @@ struct Printer<'a> {
     /// What is followed.
     names: &'a str,
     out: BufWriter<Stdout>,
-    /// The channels that are read now, with their publishers.
-    reads: BTreeSet<(EntityId, Arc<str>)>,
     /// Events that were written.
     events: u64,
     /// Times that something was gone.
@@ -84,14 +79,9 @@ struct Printer<'a> {
 }
 
 impl Printer<'_> {
-    /// Writes what comes, until so many events were; or until nothing is read and this node is shut out, which is the answer then.
-    async fn copy(
-        &mut self,
-        items: &mut Subscription,
-        mut left: u64,
-        mut news: Events,
-    ) -> std::io::Result<Option<Failure>> {
-        let (mesh, mut some, mut shut_out) = (self.mesh, Vec::new(), None::<EntityId>);
+    /// Writes what comes, until so many events were.
+    async fn copy(&mut self, items: &mut Subscription, mut left: u64) -> std::io::Result<()> {
+        let mut some = Vec::new();
         while left > 0 || !some.is_empty() {
             tokio::select! {
                 biased;
@@ -105,17 +95,9 @@ impl Printer<'_> {
                 }
                 // Nothing more is here now.
                 () = std::future::ready(()), if !some.is_empty() => self.print(some.drain(..))?,
-                Some(peer) = alone::shut_out_by(&mut news) => shut_out = Some(peer),
-                // The word of one peer does not end what others still give.
-                why = async { alone::not_admitted(mesh, shut_out?).await }, if shut_out.is_some() && self.reads.is_empty() => {
-                    if why.is_some() {
-                        return Ok(why);
-                    }
-                    shut_out = None;
-                }
             }
         }
-        Ok(None)
+        Ok(())
     }
 
     fn print(&mut self, items: impl Iterator<Item = Item>) -> std::io::Result<()> {
@@ -156,11 +138,6 @@ impl Printer<'_> {
             // No other item exists in this version.
             _ => return Ok(()),
         };
-        match item {
-            Item::Joined { .. } => _ = self.reads.insert((*publisher, channel.clone())),
-            Item::Lost { .. } => {}
-            _ => _ = self.reads.remove(&(*publisher, channel.clone())),
-        }
         // Where it belongs between the events, and where people look.
         self.output.note(format!("{} of {} {says}", printable(channel), visit::shown(self.mesh, *publisher)));
         if !self.output.json() {

@@ -13,7 +13,7 @@ use crate::config::Config;
 use crate::failure::{Code, Failure, Result};
 use crate::invite::{self, Way};
 use crate::output::{Output, printable};
-use crate::{args, state, stats};
+use crate::{alone, args, state, stats};
 
 /// How long the goodbye may take.
 pub const GOODBYE: Duration = Duration::from_secs(1);
@@ -120,6 +120,17 @@ pub async fn enter(node: MeshBuilder, door: &Invite, own: &args::State, config: 
         }
         error => error.into(),
     })
+}
+
+/// For commands that follow: waits until the machine of a node that [entered](enter) is shut out, and answers why. Never without a root.
+pub async fn shut_out(mesh: &Mesh, own: &args::State, config: &Config) -> Failure {
+    if mesh.mesh_id().root().is_some()
+        && let Ok(dir) = state::of(own, config)
+        && let Ok(host) = Resident::of(&dir).await.map(|host| host.id())
+    {
+        return alone::shut_out(mesh, host).await;
+    }
+    std::future::pending().await
 }
 
 /// Has the state directory keep a grant, the mesh and the way there; unless a node runs there, or it is in another mesh.

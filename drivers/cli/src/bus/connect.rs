@@ -237,6 +237,14 @@ pub async fn open(
 }
 
 impl Open {
+    /// See [`visit::shut_out`]; never without a mesh.
+    pub async fn shut_out(&self, to: &Where, config: &Config) -> Failure {
+        match &self.mesh {
+            Some(mesh) => visit::shut_out(mesh, &to.state, config).await,
+            None => std::future::pending().await,
+        }
+    }
+
     /// Ends the node; the bus was shut down.
     pub async fn end(self) {
         if let Some(mesh) = self.mesh {

@@ -125,6 +125,7 @@ pub async fn run(args: BusTail, config: &Config, output: Output) -> Result<()> {
     let end = End::new();
     let ended = tokio::select! {
         ended = tail.go(from) => ended,
+        why = open.shut_out(&args.of, config) => Err(why),
         () = end.asked() => match args.follow {
             true => Ok(()),
             false => Err(Failure::failed("ended before everything was read")),

@@ -55,10 +55,12 @@ pub async fn tail_replicated(name: &str, args: &LogTail, config: &Config, output
         let last = log.last().await.map_err(refused)?;
         let mut next = first_of(&log, last, args.last).await?;
         let (mut printer, end) = (Printer::new(output, false, u64::MAX), End::new());
+        let mut shut_out = std::pin::pin!(visit::shut_out(mesh, &args.log.at.state, config));
         let mut has_failed = false;
         while args.follow || next <= last {
             let read = tokio::select! {
                 () = end.asked() => break,
+                why = &mut shut_out => return Err(why),
                 read = log.read(next) => read,
             };
             let mut entries = match read {

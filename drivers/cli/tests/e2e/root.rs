@@ -246,7 +246,7 @@ fn a_channel_is_guarded_and_granted_in_a_terminal() {
 
 #[cfg(unix)]
 #[test]
-fn who_follows_a_channel_stops_and_says_why_when_its_machine_is_revoked() {
+fn who_follows_stops_and_says_why_when_its_machine_is_revoked() {
     let dir = tempfile::tempdir().expect("a folder");
     let all = Machines(dir.path());
     let key = all.path("root.key");
@@ -256,12 +256,25 @@ fn who_follows_a_channel_stops_and_says_why_when_its_machine_is_revoked() {
     all.done("first", &["pub", "plant/7", "21"]);
     let mut sub = Running::start(&["sub", "plant/7", "--last", "1", "--dir", &all.path("desk")]);
     assert_eq!(sub.event("event")["data"], "21");
+    let mut idle = Running::start(&["sub", "unpublished", "--dir", &all.path("desk")]);
+    idle.event("following");
+    let grant = all.grant(text(&all.done("keeper", &["id"])[0]["id"]));
+    let _keeper = start(&all, "keeper", &["bus", "keep"], &["--join", &invite, "--grant", &grant]);
+    std::fs::write(all.path("lines"), "22\n").expect("a file");
+    let lines = std::fs::File::open(all.path("lines")).expect("it is there");
+    let emitted = net(&["bus", "emit", "--dir", &all.path("desk")]).stdin(lines).output();
+    assert!(emitted.expect("the program runs").status.success());
+    let mut tail =
+        Running::start(&["bus", "tail", "--follow", "--from", "oldest", "--dir", &all.path("desk")]);
+    assert_eq!(tail.event("event")["data"], "22");
 
     all.done("first", &["revoke", &desk, "--root", &key]);
-    assert_eq!(sub.ended(), Some(4));
-    let why = sub.event("error");
-    assert!(text(&why["error"]).ends_with("the grant was revoked"), "{why}");
-    assert!(text(&why["remedy"]).contains("net grant"), "{why}");
+    for mut follower in [sub, idle, tail] {
+        assert_eq!(follower.ended(), Some(4));
+        let why = follower.event("error");
+        assert!(text(&why["error"]).ends_with("the grant was revoked"), "{why}");
+        assert!(text(&why["remedy"]).contains("net grant"), "{why}");
+    }
 }
 
 #[test]
