@@ -3,7 +3,8 @@
 use std::ops::Range;
 
 use net_proto::storage::{StoreOp, Stored};
-use net_sdk::log::{Entry, Start};
+use net_sdk::log::{Entry, LogError, ReplicaFailure, Start};
+use net_sim::disk::Disk;
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
@@ -112,4 +113,39 @@ fn a_voter_that_lags_gets_past_oldest_records_that_the_leader_has_lost_and_the_o
     all.crash(1);
     all.append(0);
     all.append(2);
+}
+
+fn names(disk: &Disk) -> Vec<String> {
+    let Ok(Stored::Names(names)) = disk.hold().run(StoreOp::List) else { panic!("it has names") };
+    names
+}
+
+#[test]
+fn a_backup_of_the_only_voter_is_restored_when_the_voters_that_came_later_are_in_reach() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open([0], |log| log.voters([id(0)]));
+    write(&mut all, 0, 1);
+    let disk = all.world.disk(0, LOG);
+    let backup: Vec<_> =
+        names(&disk).into_iter().map(|it| (disk.content(&it).expect("a file"), it)).collect();
+    all.open(1..3, |log| log.voters([id(0)]));
+    let log = all.log(0);
+    all.on(0, async move { log.members([0, 1, 2].map(id)).await.expect("they vote") });
+    all.crash(0);
+    let later = write(&mut all, 1, 1)[0];
+    backup.iter().for_each(|(bytes, name)| disk.put(name, bytes));
+    all.start(0);
+
+    all.world.partition(&[0], &[1, 2], true);
+    let builder = all.node(0).log("orders");
+    let refused = all.on(0, async move { builder.restore().await.map(drop) });
+    assert!(matches!(refused, Err(LogError::Replica { why: ReplicaFailure::Alone, .. })), "{refused:?}");
+
+    all.world.partition(&[0], &[1, 2], false);
+    let builder = all.node(0).log("orders");
+    let log = all.on(0, async move { builder.restore().await.expect("the others take it in") });
+    // It stays, long after the time for which it would have waited.
+    all.run_for(secs(40));
+    let (latest, status) = all.on(0, async move { (log.latest().await.expect("it is open"), log.status()) });
+    assert_eq!((latest, status.log, status.voters().count()), (later, all.status(1).log, 3));
 }

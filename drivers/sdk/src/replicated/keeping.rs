@@ -28,6 +28,9 @@ impl ReplicatedLogBuilder {
     ///
     /// `Ok`: the others have taken it in, and from now on it is opened as any other. It waits for a majority of the voters without this one.
     /// If there will be none, [`Self::recover`] is the way out. If the future is dropped, or the program ends before, call it again.
+    ///
+    /// A backup in which this node is the only voter waits 30 s for a leader, as the log may have got other voters since. Then it fails with
+    /// [`Alone`](crate::log::ReplicaFailure::Alone): call it again when those are in reach, or recover the log if there are none.
     pub async fn restore(self) -> Result<ReplicatedLog, LogError> {
         self.open_as(Opening::Restore).await
     }

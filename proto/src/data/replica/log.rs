@@ -79,13 +79,18 @@ pub enum Failure {
     /// What it promised is not there any more.
     #[error("this copy is damaged: remove the folder, and the records come from the other members")]
     Damaged,
-    /// It is older than what it promised, and no other voter could bring it up to date.
+    /// It may be older than what it promised, and knows of no other voter that could bring it up to date. One that is
+    /// [restored](Opening::Restore) has waited 30 s for a leader.
     #[error(
-        "this copy of the only voter may lack confirmed records: recover the log on the node that has most of it"
+        "this copy may lack confirmed records, and knows of no other voter: if the log has others by now, restore it while they are \
+         in reach; only if it has none, recover the log on the node that has most of it"
     )]
     Alone,
     /// There is no copy to [recover](Opening::Recover) or to restore from.
-    #[error("this node has no copy of the log: recover it on the node that has most of it")]
+    #[error(
+        "this node has no copy of the log: open it, and the records come from the other members; only if a majority is gone for \
+         good, recover the log on the node that has most of it"
+    )]
     Empty,
 }
 

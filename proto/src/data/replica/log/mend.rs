@@ -21,6 +21,8 @@ use crate::time::Instant;
 const PULLS: u64 = OWN | 1 << 62;
 /// After so many seconds without an answer the next member is asked: the disk of that one may hang.
 pub(super) const PATIENCE: u8 = 5;
+/// For so many seconds a backup of the only voter waits for a leader: the log may have got other voters since.
+const ALONE: u8 = 30;
 
 #[derive(Debug, Default)]
 pub(super) struct Mending {
@@ -36,6 +38,8 @@ pub(super) struct Mending {
     pub is_renewed: bool,
     /// It is being recovered, and would not open again before its new note is durable.
     awaits_note: bool,
+    /// It is restored, knows of no voter on another node, and has heard of no leader yet: the seconds that are left for that.
+    alone: Option<u8>,
 }
 
 /// Committed records that the files do not give.
@@ -259,6 +263,7 @@ impl Replicated {
     /// Does what follows from the state that it is in. Whether the replica was told something.
     pub(super) fn mend(&mut self, now: Instant) -> bool {
         if self.mending.due.take_if(|due| *due <= now).is_some() {
+            self.mending.alone = self.mending.alone.map(|left| left.saturating_sub(1));
             for link in mem::take(&mut self.mending.starved) {
                 if let Some(other) = self.others.values_mut().find(|other| other.link == link) {
                     (other.feed.asked, other.feed.is_reading) = (None, false);
@@ -280,8 +285,13 @@ impl Replicated {
                 self.mending.damaged.insert(first, damage);
             }
         }
-        let Mending { damaged, starved, due, is_renewed, awaits_note, .. } = &mut self.mending;
-        *due = due.or(Some(now + REST)).filter(|_| !damaged.is_empty() || !starved.is_empty());
+        let Mending { damaged, starved, due, is_renewed, awaits_note, alone, .. } = &mut self.mending;
+        *alone = alone.filter(|_| !matches!(&self.phase, Phase::Keeping(it, _) if it.leader().is_some()));
+        if alone.take_if(|left| *left == 0).is_some() {
+            self.phase = Phase::Failed(Failure::Alone);
+        }
+        let waits = !damaged.is_empty() || !starved.is_empty() || alone.is_some();
+        *due = due.or(Some(now + REST)).filter(|_| waits);
         let Phase::Keeping(replica, stand) = &mut self.phase else { return false };
         let files = &self.disk.files;
         // Not before it is durable that a copy is new: the old note is what shows that it has to be.
@@ -372,9 +382,11 @@ impl Replicated {
             return Ok(false);
         }
         if self.opening != Opening::Recover {
-            // Nobody could give it back what it lacks, nor its vote.
-            if kept.newest().1.voters().map(|voter| (voter.node, voter.replica)).eq([(self.me, kept.replica)])
-            {
+            // Nobody could give the only voter back what it lacks, nor its vote. But the list of a backup may be long out of date.
+            let voters = || kept.newest().1.voters();
+            if self.opening == Opening::Restore {
+                self.mending.alone = voters().map(|voter| voter.node).eq([self.me]).then_some(ALONE);
+            } else if voters().map(|voter| (voter.node, voter.replica)).eq([(self.me, kept.replica)]) {
                 return Err(Failure::Alone);
             }
             self.mending.is_renewed = true;
