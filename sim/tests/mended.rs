@@ -149,3 +149,44 @@ fn a_backup_of_the_only_voter_is_restored_when_the_voters_that_came_later_are_in
     let (latest, status) = all.on(0, async move { (log.latest().await.expect("it is open"), log.status()) });
     assert_eq!((latest, status.log, status.voters().count()), (later, all.status(1).log, 3));
 }
+
+/// Machine 0 has crashed when it had just made a new file, and has then lost the older ones. With them, the positions of all records.
+fn with_an_empty_file() -> (Machines, Vec<u64>) {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(4 * KEEP));
+    let positions = write(&mut all, 0, 60);
+    all.crash(0);
+    let disk = all.world.disk(0, LOG);
+    let mut files = names(&disk);
+    files.retain(|it| it.starts_with('0'));
+    files.sort();
+    disk.put(&files.pop().expect("it has records"), &[]);
+    assert!(!files.is_empty(), "it had older ones");
+    for file in files {
+        disk.hold().run(StoreOp::Remove { file }).expect("it is there");
+    }
+    all.start(0);
+    (all, positions)
+}
+
+#[test]
+fn a_copy_of_which_only_an_empty_file_is_left_is_filled_again() {
+    let (mut all, positions) = with_an_empty_file();
+    for _ in 0..2 {
+        all.open([0], |log| log);
+        write(&mut all, 0, 1);
+        assert_eq!(read(&mut all, 0, &positions), positions);
+        assert_eq!(all.status(0).voters().count(), 3);
+        all.crash(0);
+        all.start(0);
+    }
+}
+
+#[test]
+fn an_empty_file_without_a_note_is_not_called_a_log_of_one_machine() {
+    let (mut all, _) = with_an_empty_file();
+    all.world.disk(0, LOG).hold().run(StoreOp::Remove { file: "reached".into() }).expect("it is there");
+    let builder = all.node(0).log("orders");
+    let refused = all.on(0, async move { builder.replicas(3).open().await.map(drop) });
+    assert!(matches!(refused, Err(LogError::Replica { why: ReplicaFailure::Damaged, .. })), "{refused:?}");
+}

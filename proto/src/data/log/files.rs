@@ -125,6 +125,7 @@ enum What {
     Open(usize),
     Recover(Recovery),
     Again,
+    Discard,
     Settle,
     Commit,
     Remove,
@@ -350,7 +351,8 @@ impl Files {
                 }
             }
             (What::Recover(recovery), Stored::Data(bytes)) => self.recovered(recovery, &bytes),
-            (What::Again, _) => {}
+            (What::Discard, _) if self.is_idle() => self.opened(),
+            (What::Again | What::Discard, _) => {}
             (What::Settle, _) => self.opened(),
             (What::Read(reading), Stored::Data(bytes)) => self.read_on(reading, &bytes),
             // The storage answered something else than was asked.
@@ -479,6 +481,16 @@ impl Files {
             && size < self.sizes.all
         {
             self.make_again(0, Name { number, first, log: self.log });
+        }
+    }
+
+    /// Right after [`Event::Opened`], if there are files: removes them all. That event comes again, for a new log with `random` as its number.
+    pub fn discard(&mut self, random: u64) {
+        (self.phase, self.log, self.next) = (Phase::Opening, random, 1);
+        (self.used, self.begins, self.is_sealed) = (0, true, true);
+        self.marks.clear();
+        for file in mem::take(&mut self.files) {
+            self.ask(What::Discard, StoreOp::Remove { file: file.name.to_string() });
         }
     }
 

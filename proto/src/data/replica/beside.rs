@@ -76,9 +76,11 @@ impl Beside {
         self.ops.push_back((ticket, op));
     }
 
-    /// Begins, once the log's files are locked.
+    /// Begins, once the log's files are locked; and again if they get another number.
     pub fn open(&mut self, log: u64) {
         self.log = log;
+        self.forget_note();
+        self.patches.clear();
         self.ask(What::List, StoreOp::List);
     }
 

@@ -480,8 +480,17 @@ impl Replicated {
     // --- opening
 
     fn opened(&mut self) -> Result<(), Failure> {
+        let is_begun = self.disk.files.next() > 1;
         match (self.disk.opened()?, &self.opening) {
-            (None, _) if self.disk.files.next() > 1 => Err(Failure::NotReplicated),
+            // Only a copy has a note. A crash has left a new file without its first commit, and the older ones are lost.
+            (None, Opening::Join(_)) if is_begun && self.beside.has_note => {
+                self.disk.files.discard(self.random.max(1));
+                Ok(())
+            }
+            (None, _) if is_begun && !self.beside.has_note => {
+                let has_records = self.disk.files.oldest() < self.disk.files.next();
+                Err(if has_records { Failure::NotReplicated } else { Failure::Damaged })
+            }
             (None, Opening::Recover | Opening::Restore) => Err(Failure::Empty),
             // Before it promises anything. Else a loss of power could leave all copies without one, and so without a vote.
             (None, Opening::Join(_)) => {
