@@ -123,6 +123,48 @@ fn a_held_daemon_that_moves_hears_what_it_has_lost() {
     held(true, true);
 }
 
+/// It is held while a volatile channel comes and goes between two times of a durable one of that name.
+fn between_two_times(was_read: bool) {
+    let (mut all, daemon, _hosts) = begin();
+    let durable = |all: &mut Machines| {
+        let opening = all.node(0).channel("plant/both").durable();
+        all.on(0, async move {
+            let it = opening.open().await.unwrap();
+            it.publish("plant/both", &1).unwrap();
+            it.flush().await.unwrap();
+            it
+        })
+    };
+    go(&mut all, &daemon, 2);
+    go(&mut all, &daemon, 1);
+    let _early = (!was_read).then(|| flushed(&mut all, "plant/stays", HOLDS, 1));
+    let first = durable(&mut all);
+    all.on(0, async move { drop(first) });
+    all.run_for(secs(3));
+    let _late = was_read.then(|| flushed(&mut all, "plant/stays", HOLDS, 1));
+    brief(&mut all, "plant/both", 1);
+    let _again = durable(&mut all);
+    // The second time it has had the durable events, and has not waited long enough for the others.
+    let [_first, daemon] = ["one", "other"].map(|name| {
+        let it = like(&all).publishes("more").publishes(format!("{name}/*"));
+        let daemon = all.on(1, async { it.spawn().await.unwrap() });
+        all.run_for(secs(3));
+        daemon
+    });
+    let notes = notes(&mut all, &daemon);
+    assert_eq!((notes.got, notes.lost), (3, vec!["plant/both".to_string()]), "it was read: {was_read}");
+}
+
+#[test]
+fn a_durable_channel_that_is_open_again_does_not_hide_the_loss_of_a_volatile_one() {
+    between_two_times(true);
+}
+
+#[test]
+fn nor_does_one_of_which_the_daemon_had_nothing_before() {
+    between_two_times(false);
+}
+
 /// The daemon waits for its disk while more comes than it takes in at once.
 fn busy(all: &mut Machines, daemon: &Hosted) {
     all.world.disk(1, "node/net-daemons").resize(0);

@@ -104,7 +104,8 @@ impl News {
 }
 
 /// The sources of which something waits, in the cell or as [`Subscription::waiting`] says, each with the first position of that, if it
-/// has one. Their publishers may have flushed it, and closed their channels.
+/// has one. Their publishers may have flushed it, and closed their channels. Behind all these, a source comes again if something waits of
+/// another life than the one in which the daemon would go on.
 pub(super) fn waiting(cell: &Cell<Event>, unread: &[(Source, Position, bool)]) -> Vec<(Source, Position)> {
     let taken = cell.waiting().filter_map(|event| match &event.from {
         Origin::Source(source, at) => Some((source, *at, event.what.is_some())),
@@ -117,13 +118,19 @@ pub(super) fn waiting(cell: &Cell<Event>, unread: &[(Source, Position, bool)]) -
     let behind: BTreeSet<_> =
         all.iter().filter(|(.., is_news)| *is_news).map(|(source, ..)| *source).collect();
     let mut firsts = BTreeMap::<&Source, Position>::new();
-    for (source, at, _) in all.into_iter().filter(|(source, ..)| behind.contains(*source)) {
-        let first = firsts.entry(source).or_insert(at);
-        if *first == Position::START {
+    let mut others = BTreeMap::<&Source, Position>::new();
+    for (source, at, is_news) in all.into_iter().filter(|(source, ..)| behind.contains(*source)) {
+        let (first, had) =
+            (firsts.entry(source).or_insert(Position::START), cell.image().cursors.get(source));
+        if *first == Position::START && (is_news || had.is_none()) {
             *first = at;
         }
+        let is_other = at.major != first.major && had.is_none_or(|had| had.major != at.major);
+        if is_news && is_other && at != Position::START {
+            others.entry(source).or_insert(at);
+        }
     }
-    firsts.into_iter().map(|(source, at)| (source.clone(), at)).collect()
+    firsts.into_iter().chain(others).map(|(source, at)| (source.clone(), at)).collect()
 }
 
 /// Finds the sources that went while the daemon was not reading: a new subscription knows nothing of them.
@@ -188,6 +195,9 @@ impl RollCall {
     /// Those that have not come, for a daemon that reads these names by now.
     pub(super) fn absent(&self, had: &Cursors, reads: &[&str]) -> Vec<News> {
         let overlap = |one: &str, other: &str| covers(one, other) || covers(other, one);
+        let is_wanted = |source: &Source| reads.iter().any(|names| overlap(names, &source.part));
+        let lost =
+            |source: &Source| Event::Lost { publisher: source.by, channel: source.name.as_str().into() };
         // The inputs of a standby have no name, and never leave.
         let absent = had.open().filter(|source| !source.name.is_empty() && !self.present.contains(*source));
         let left = |source: &Source| {
@@ -198,8 +208,7 @@ impl RollCall {
                     && overlap(&other.part, &source.part)
                     && (life.is_none() || life == had.get(other).map(|at| at.major))
             };
-            let is_wanted = reads.iter().any(|names| overlap(names, &source.part));
-            News::left(source.clone(), is_wanted && !self.present.iter().any(is_heir))
+            News::left(source.clone(), is_wanted(source) && !self.present.iter().any(is_heir))
         };
         // The channel has come, but in other lives only. Nobody has seen how this one ended.
         let unseen =
@@ -208,13 +217,17 @@ impl RollCall {
             let what = Event::Left { publisher: source.by, channel: source.name.as_str().into() };
             News::beside(had, source.clone(), what)
         };
-        let mut all = Vec::new();
+        let (awaiting, mut all) = (had.awaiting().collect::<BTreeSet<_>>(), Vec::new());
+        for &source in &awaiting {
+            let what = is_wanted(source).then(|| lost(source));
+            all.push(News { from: (source.clone(), Position::START), change: Change::Missed, what });
+        }
         for news in absent.map(left).chain(unseen.map(ended)) {
             let source = &news.from.0;
             // What an earlier host had of it does not come again.
-            if news.what.is_some() && (had.is_put_off(source) || self.put_off.contains(source)) {
-                let lost = Event::Lost { publisher: source.by, channel: source.name.as_str().into() };
-                all.push(News::beside(had, source.clone(), lost));
+            let is_put_off = had.is_put_off(source) || self.put_off.contains(source);
+            if news.what.is_some() && is_put_off && !awaiting.contains(source) {
+                all.push(News::beside(had, source.clone(), lost(source)));
             }
             all.push(news);
         }

@@ -17,6 +17,8 @@ use crate::identity::EntityId;
 pub const MAX_SOURCES: usize = 1024;
 /// Lives of one source that it remembers: its positions have another major part in each.
 pub const MAX_LIVES: usize = 8;
+/// In the flags of a source: the life that it awaits follows.
+const AWAITS: u8 = 4;
 
 /// What a daemon gets events from.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -38,6 +40,8 @@ pub enum Change {
     Reached(u64),
     /// It is not read any more, and the daemon has heard of what it may have missed.
     Left,
+    /// The life that it [awaited](Cursors::awaiting) has not come, and the daemon has heard of that.
+    Missed,
 }
 
 /// Where a daemon stands in one source.
@@ -47,6 +51,8 @@ struct Place {
     is_open: bool,
     /// A host had more of it than the daemon dealt with there, and nothing of it has come since. Only one that is open.
     is_put_off: bool,
+    /// Another life than the last one, of which something was put off. The last one may go on as if that had never been.
+    awaited: Option<u64>,
     /// The highest stamp of its events.
     stamp: u64,
     /// Events up to this stamp may have come, and been forgotten: the horizon when it came, or its stamp when it last forgot a life.
@@ -58,6 +64,10 @@ struct Place {
 impl Place {
     fn has(&self, position: Position) -> bool {
         self.lives.iter().any(|at| at.major == position.major && at.minor >= position.minor)
+    }
+
+    fn is_in(&self, life: u64) -> bool {
+        self.lives.last().is_some_and(|at| at.major == life)
     }
 
     fn reach(&mut self, mut position: Position) {
@@ -115,15 +125,26 @@ impl Cursors {
         self.places.get(source).is_some_and(|place| place.is_put_off)
     }
 
+    /// The sources of which another life than the last one was [put off](Self::put_off): that has not come since, nor word of a loss.
+    pub fn awaiting(&self) -> impl Iterator<Item = &Source> {
+        self.places.iter().filter(|(_, place)| place.awaited.is_some()).map(|(source, _)| source)
+    }
+
     /// The daemon leaves its host, or ends, without having dealt with what came there of a source, at this position; (0, 0) if it has none.
     /// The source is open from now on. Without a position it gets the beginning of that life, so that a later life does not hide the loss.
+    /// With a position in another life it [awaits](Self::awaiting) this one, unless it awaits one already.
     /// Nothing happens if there is [no room](Self::has_room) for it.
     pub fn put_off(&mut self, source: &Source, at: Position) {
         self.note(source, at, Change::Joined);
         let Some(place) = self.places.get_mut(source) else { return };
         place.is_put_off = true;
-        if place.lives.is_empty() && at != Position::START {
+        if at == Position::START || place.is_in(at.major) || place.has(at) {
+            return;
+        }
+        if place.lives.is_empty() {
             place.lives.push(Position::new(at.major, 0));
+        } else {
+            place.awaited.get_or_insert(at.major);
         }
     }
 
@@ -171,9 +192,16 @@ impl Cursors {
             self.admit(source);
         }
         let Some(place) = self.places.get_mut(source) else { return };
+        if change == Change::Missed {
+            place.awaited = None;
+            return;
+        }
         place.is_open = change != Change::Left;
         place.is_put_off &= change == Change::Joined;
         if let Change::Reached(stamp) = change {
+            // A loss that leads to another life stands for all lives in between.
+            let is_told = stamp == 0 && !place.is_in(position.major);
+            place.awaited = place.awaited.filter(|life| *life != position.major && !is_told);
             // In this order: the event that pushes a life out does not count for the floor, as the next one may have its stamp.
             place.reach(position);
             place.stamp = place.stamp.max(stamp);
@@ -200,12 +228,14 @@ impl Cursors {
             if all.places.last_key_value().is_some_and(|(last, _)| *last >= source) {
                 return Err(DecodeError::NotCanonical("sources"));
             }
-            let (is_open, is_put_off) = match r.u8("open")? {
+            let flags = r.u8("open")?;
+            let (is_open, is_put_off) = match flags & !AWAITS {
                 0 => (false, false),
                 1 => (true, false),
                 2 => (true, true),
                 _ => return Err(DecodeError::Invalid("open")),
             };
+            let awaited = if flags & AWAITS == 0 { None } else { Some(r.u64("awaited")?) };
             let (stamp, floor, mut lives) = (r.u64("stamp")?, r.u64("floor")?, Vec::<Position>::new());
             for _ in 0..count(r, MAX_LIVES, "lives")? {
                 let position = read_position(r)?;
@@ -214,7 +244,7 @@ impl Cursors {
                 }
                 lives.push(position);
             }
-            all.places.insert(source, Place { is_open, is_put_off, stamp, floor, lives });
+            all.places.insert(source, Place { is_open, is_put_off, awaited, stamp, floor, lives });
         }
         Ok(all)
     }
@@ -222,9 +252,12 @@ impl Cursors {
     pub(super) fn write(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
         w.u64(self.horizon)?;
         w.varint(self.places.len() as u64)?;
-        for (source, Place { is_open, is_put_off, stamp, floor, lives }) in &self.places {
+        for (source, Place { is_open, is_put_off, awaited, stamp, floor, lives }) in &self.places {
             source.write(w)?;
-            w.u8(u8::from(*is_open) + u8::from(*is_put_off))?;
+            w.u8(u8::from(*is_open) + u8::from(*is_put_off) + awaited.map_or(0, |_| AWAITS))?;
+            if let Some(life) = awaited {
+                w.u64(*life)?;
+            }
             w.u64(*stamp)?;
             w.u64(*floor)?;
             w.varint(lives.len() as u64)?;
@@ -318,6 +351,24 @@ mod tests {
         all.note(&known, Position::START, Change::Left);
         all.note(&new, at(5, 1), Change::Reached(0));
         assert!(!all.is_put_off(&known) && !all.is_put_off(&new));
+    }
+
+    #[test]
+    fn another_life_that_was_put_off_is_awaited_until_it_comes_or_a_loss_is_told() {
+        let (it, at) = (source(1, "*"), Position::new);
+        let mut all: Cursors = [(it.clone(), at(3, 2))].into_iter().collect();
+        all.put_off(&it, at(3, 4));
+        assert_eq!(all.awaiting().count(), 0);
+        all.put_off(&it, at(4, 1));
+        let awaits_after = |position, change| {
+            let mut all = all.clone();
+            all.note(&it, position, change);
+            all.awaiting().count() == 1
+        };
+        assert!(awaits_after(at(3, 5), Change::Reached(9)) && awaits_after(at(3, 5), Change::Reached(0)));
+        assert!(awaits_after(at(5, 1), Change::Reached(9)) && awaits_after(Position::START, Change::Left));
+        assert!(!awaits_after(at(4, 1), Change::Reached(9)) && !awaits_after(at(5, 0), Change::Reached(0)));
+        assert!(!awaits_after(Position::START, Change::Missed));
     }
 
     #[test]

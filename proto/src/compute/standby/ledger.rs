@@ -14,7 +14,7 @@ use super::record::{Answer, Call, Draft, Input, Record, origin};
 use crate::bus::mesh::MAX_NAME;
 use crate::bus::{Position, ProducerId};
 use crate::codec::{DecodeError, Wire};
-use crate::daemon::{Image, MAX_INBOX, MAX_SOURCES, MAX_STEP, Source};
+use crate::daemon::{Image, MAX_INBOX, MAX_LIVES, MAX_SOURCES, MAX_STEP, Source};
 use crate::handover::{channel_of, republished};
 use crate::identity::EntityId;
 use crate::log::Run;
@@ -108,7 +108,7 @@ pub struct Ledger {
     /// Its chunks, and those that wait for the next commit.
     chunks: BTreeMap<[u8; 32], Bytes>,
     /// The sources that were put off behind it, with their lives.
-    put_off: BTreeMap<Source, u64>,
+    put_off: BTreeMap<Source, Vec<u64>>,
     /// Answers that wait for that commit, by the position of their call.
     staged: BTreeMap<u64, Answer>,
     /// Inputs that the last image does not have, by position,
@@ -327,8 +327,10 @@ impl Ledger {
 
     /// Notes in the image with which a leader goes on which sources were put off.
     pub(super) fn note_put_off(&self, image: &mut Image) {
-        for (source, life) in &self.put_off {
-            image.cursors.put_off(source, Position::new(*life, 0));
+        for (source, lives) in &self.put_off {
+            for life in lives {
+                image.cursors.put_off(source, Position::new(*life, 0));
+            }
         }
     }
 
@@ -420,7 +422,10 @@ impl Ledger {
             // Inputs have no name, and wait here.
             let is_channel = (1..=MAX_NAME).contains(&source.name.len()) && source.part.len() <= MAX_NAME;
             if is_channel && self.put_off.len() < MAX_SOURCES {
-                self.put_off.entry(source).or_insert(life);
+                let lives = self.put_off.entry(source).or_default();
+                if lives.len() < MAX_LIVES && !lives.contains(&life) {
+                    lives.push(life);
+                }
             }
         }
         Ok(())
