@@ -157,3 +157,23 @@ fn a_replica_whose_host_could_not_leave_counts_until_it_ends() {
     all.run_for(secs(4));
     assert_eq!(all.node(0).find_nodes(pred!(host("Count").life)).len(), 1);
 }
+
+#[test]
+fn a_member_that_knows_the_new_leader_does_not_wait_for_the_dead_one() {
+    let mut all = Machines::new(&[""; 4]);
+    let begun = [1, 2, 3].map(|at| {
+        let like = all.node(at).host::<Count>("count").serves().standby(3);
+        all.begin(at, async { like.spawn().await.unwrap() })
+    });
+    let [_dying, member, _third] = begun.map(|later| all.end(&later));
+    let same = member.clone();
+    all.on(2, async move {
+        same.move_to(id(1)).await.unwrap();
+        same.call::<u64>(&()).await.unwrap();
+    });
+    all.crash(1);
+    let has_heir = || member.status().leader.is_some_and(|leader| leader != id(1));
+    all.world.eventually(secs(10), "another one leads", |_| has_heir()).unwrap();
+    let answer = all.on(2, async move { rt::timeout(500 * MS, member.call::<u64>(&())).await.ok() });
+    assert_eq!(answer, Some(Ok(0)));
+}

@@ -86,6 +86,11 @@ impl DaemonRef {
         *self.known() = Known { chain: Some(chain), runs: true, sighting: None };
     }
 
+    /// Notes which member leads its log, if it has a standby.
+    pub(super) fn led_by(&self, seen: Sighting) {
+        *self.known() = Known { chain: None, runs: true, sighting: Some(seen) };
+    }
+
     pub(super) const fn mesh(&self) -> &Mesh {
         &self.mesh
     }
@@ -255,7 +260,7 @@ impl DaemonRef {
     /// Asks the newest owner that is known, then all nodes that have daemons, until one runs it.
     async fn look(&self) {
         if let Some(seen) = sighting::look(&self.mesh, self.id).await {
-            *self.known() = Known { chain: None, runs: true, sighting: Some(seen) };
+            self.led_by(seen);
             return;
         }
         let (owner, request) = (self.last_host(), &Request::Where(self.id));

@@ -25,7 +25,7 @@ pub(super) fn tags(id: DaemonId) -> Capabilities {
     caps().tag(&format!("standby:{id}"))
 }
 
-/// A member has said that it runs the daemon.
+/// A member has said that it runs the daemon, or is known to lead its log.
 pub(super) struct Sighting {
     pub(super) host: EntityId,
     pub(super) name: String,

@@ -30,6 +30,7 @@ use super::book::{Book, of_log};
 use super::life::{Claim, Wanted};
 use super::member::Member;
 use super::plan::Joining;
+use super::sighting::Sighting;
 use super::spawn::first_image;
 use super::tags::announce;
 use super::{
@@ -425,11 +426,15 @@ impl Standby {
         Ok(())
     }
 
-    /// Calls it, as [`DaemonRef::call`] does from any node.
+    /// Calls it, as [`DaemonRef::call`] does from any node, but first at the leader that this member knows.
     pub async fn call<A: DeserializeOwned + 'static>(
         &self,
         request: &(impl Serialize + ?Sized),
     ) -> Result<A> {
+        // Else the host that it called last would have its time to answer, though that may be known to lead no longer.
+        if let Status { leader: Some(host), committed: position, .. } = self.status() {
+            self.reference.led_by(Sighting { host, name: self.member.name.clone(), position });
+        }
         self.reference.call(request).await
     }
 
