@@ -1,6 +1,6 @@
 //! A host leaves, and what it had is not lost by that.
 
-use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Group, Health, Host, Progress};
+use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Group, Health, Host, Moving, Progress};
 use net_sdk::{Guard, Right, pred, rt};
 use net_sim::plan::DiskFault;
 use serde::{Deserialize, Serialize};
@@ -70,7 +70,7 @@ fn a_host_does_not_leave_with_what_a_halted_durable_daemon_was_told() {
 }
 
 #[test]
-fn a_replica_that_moves_slowly_outlasts_the_blank_one_that_was_spawned_for_it() {
+fn a_replica_that_moves_slowly_keeps_its_state() {
     let mut all = Machines::apart(&[""; 4], |a, b| if a == 1 || b == 1 { 100 * MS } else { MS });
     let host = hosts(&mut all, 1);
     let like = all.node(0).host::<Count>("count").serves();
@@ -85,25 +85,68 @@ fn a_replica_that_moves_slowly_outlasts_the_blank_one_that_was_spawned_for_it() 
     assert_eq!(all.on(0, async move { replica.call::<u64>(&()).await }), Ok(1));
 }
 
-#[test]
-fn a_replica_that_was_missed_in_its_move_is_stopped_with_its_group() {
-    let mut all = Machines::apart(&[""; 4], |a, b| if a == 1 || b == 1 { 300 * MS } else { MS });
-    let source = hosts(&mut all, 1);
+/// The only replica of a group of machine 0 is on machine 1. Machines 2 and 3 could take it.
+fn group_of_one(all: &mut Machines) -> (Group, [Host; 3]) {
+    let source = hosts(all, 1);
     let like = all.node(0).host::<Count>("count").serves();
     let group = all.on(0, async { like.replicas(1).await.unwrap() });
-    let [target, other] = [2, 3].map(|at| hosts(&mut all, at));
-    let replica = source.daemons().remove(0);
-    let _moving = all.on(1, async move {
+    (group, [source, hosts(all, 2), hosts(all, 3)])
+}
+
+/// It takes a while until machine 2 hears that the replica was given to it.
+fn in_a_long_pause() -> (Machines, Group, [Host; 3], Moving) {
+    let mut all = Machines::apart(&[""; 4], |a, b| if a == 1 || b == 1 { 300 * MS } else { MS });
+    let (group, hosts) = group_of_one(&mut all);
+    let replica = hosts[0].daemons().remove(0);
+    let moving = all.on(1, async move {
         let mut moving = replica.move_to(id(2));
         while moving.next().await.unwrap() != Progress::Cutover {}
         moving
     });
-    // This has the group look while the replica runs nowhere.
+    (all, group, hosts, moving)
+}
+
+#[test]
+fn a_host_lists_a_daemon_until_it_hears_that_the_next_one_runs_it() {
+    let (mut all, _group, _hosts, _moving) = in_a_long_pause();
+    let mesh = all.node(1);
+    all.on(1, async move {
+        let listed = mesh.daemons_of(id(1)).await.unwrap();
+        assert_eq!(listed.iter().map(|it| it.going_to).collect::<Vec<_>>(), [Some(id(2))]);
+        rt::sleep(secs(3)).await;
+        assert_eq!(mesh.daemons_of(id(1)).await, Ok(Vec::new()));
+    });
+}
+
+#[test]
+fn a_replica_is_not_replaced_in_its_move_and_is_stopped_with_its_group() {
+    for wait in [0, 150, 450, 750, 1500] {
+        let (mut all, group, [source, target, other], _moving) = in_a_long_pause();
+        // This has the group look while the replica runs nowhere.
+        all.on(3, async move { drop(other) });
+        all.on(0, async move {
+            assert!(rt::timeout(wait * MS, group.changed(Health::Healthy)).await.is_err(), "it is missed");
+            group.stop().await.unwrap();
+        });
+        all.run_for(secs(5));
+        assert!(source.daemons().is_empty() && target.daemons().is_empty(), "it runs on after {wait} ms");
+    }
+}
+
+#[test]
+fn a_replica_is_not_replaced_if_its_whole_move_lies_between_the_answers_of_two_hosts() {
+    let mut all = Machines::apart(&[""; 4], |a, b| if (a, b) == (0, 1) { 300 * MS } else { MS });
+    let (group, [source, _target, other]) = group_of_one(&mut all);
+    let replica = source.daemons().remove(0);
+    // The group looks. The target has answered when the move begins, and it is over before the source is asked.
     all.on(3, async move { drop(other) });
-    let is_missed = || group.health() == Health::Dead && !target.daemons().is_empty();
-    all.world.eventually(secs(10), "it has arrived unseen", |_| is_missed()).unwrap();
-    all.on(0, async move { group.stop().await.unwrap() });
-    assert!(target.daemons().is_empty(), "it runs on");
+    all.begin(1, async move {
+        rt::sleep(250 * MS).await;
+        replica.move_to(id(2)).await.unwrap();
+    });
+    all.on(0, async move {
+        assert!(rt::timeout(secs(5), group.changed(Health::Healthy)).await.is_err(), "it is missed");
+    });
 }
 
 #[test]

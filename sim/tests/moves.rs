@@ -335,11 +335,12 @@ fn a_group_goes_on_if_a_host_dies_as_it_is_given_a_replica() {
             pending::<()>().await;
         };
         world.start_task(here, |runtime| rt::enter(runtime, asks));
-        // A replica is shown where it is born until its move is committed.
+        // A replica is shown as running where it is born until its move is committed.
         on(world, here, "the commit", async move {
             let mut was_here = false;
             for _ in 0..10_000 {
-                let is_here = !mesh.daemons_of(mesh.id()).await.unwrap().is_empty();
+                let is_here =
+                    mesh.daemons_of(mesh.id()).await.unwrap().iter().any(|it| it.going_to.is_none());
                 if was_here && !is_here {
                     break;
                 }

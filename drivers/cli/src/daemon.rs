@@ -73,7 +73,11 @@ async fn all(mesh: &Mesh, output: Output) -> Vec<(About, EntityId)> {
             Err(why) => output.note(printable(&format!("without {}: {why}", visit::shown(mesh, host)))),
         }
     }
+    // Both ends of a move may list it.
+    let running: Vec<_> = all.iter().filter(|(it, _)| it.going_to.is_none()).map(|(it, _)| it.id).collect();
+    all.retain(|(it, _)| it.going_to.is_none() || !running.contains(&it.id));
     all.sort_by(|(one, _), (other, _)| (&one.name, one.id).cmp(&(&other.name, other.id)));
+    all.dedup_by(|(one, _), (other, _)| one.id == other.id && one.going_to.is_some());
     all
 }
 
@@ -111,8 +115,9 @@ fn told(it: &About, host: EntityId) -> Value {
 }
 
 /// All that can be amiss with a daemon, each by the name of its field or row.
-fn troubles(it: Option<&About>) -> [(&'static str, Option<String>); 4] {
+fn troubles(it: Option<&About>) -> [(&'static str, Option<String>); 5] {
     [
+        ("moving", it.and_then(way)),
         ("halted", it.and_then(|it| it.halt.as_ref()).map(ToString::to_string)),
         ("stalled", it.and_then(stall).map(String::from)),
         ("unguarded", it.and_then(|it| it.unguarded.clone())),
@@ -128,6 +133,10 @@ fn with_troubles(mut object: Value, it: Option<&About>) -> Value {
     object
 }
 
+fn way(it: &About) -> Option<String> {
+    it.going_to.map(|to| format!("given to {to}, which has not said that it runs it"))
+}
+
 fn stall(it: &About) -> Option<&'static str> {
     it.is_stalled.then_some("four threads of its kind hang")
 }
@@ -135,7 +144,9 @@ fn stall(it: &About) -> Option<&'static str> {
 /// What is amiss with a daemon, to follow other words.
 fn trouble(it: &About) -> String {
     let halted = it.halt.iter().map(|halt| format!("; halted: {halt}"));
-    let stands = halted.chain(stall(it).map(|why| format!("; stalled: {why}")));
+    let stands = halted
+        .chain(way(it).map(|why| format!("; moving: {why}")))
+        .chain(stall(it).map(|why| format!("; stalled: {why}")));
     stands.chain(it.unguarded.iter().chain(&it.refused).map(|why| format!("; {why}"))).collect()
 }
 
@@ -250,9 +261,8 @@ async fn force(mesh: &Mesh, args: &args::DaemonMove, output: Output) -> Result<(
     kept.dedup();
     if kept.is_empty() {
         let what = format!("no node that answers keeps the image of a daemon `{text}` that it gave away");
-        return Err(
-            Failure::new(Code::Unreachable, what).remedy("if `net daemon ls` lists it, it needs no force")
-        );
+        return Err(Failure::new(Code::Unreachable, what)
+            .remedy("if `net daemon ls` lists it, and not as moving, it needs no force"));
     }
     let (id, name) = only(kept, text)?;
     let daemon = mesh.daemon(id);

@@ -1,5 +1,6 @@
 //! Replicas: so many daemons of one name, each on another node.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::pending;
@@ -29,14 +30,16 @@ const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_sec
 const CALM: Duration = Duration::from_millis(100);
 /// Longest rest after an attempt to spawn replicas. The attempt itself makes hosts say something new, so news does not cut it short.
 const REST: Duration = Duration::from_secs(5);
-/// So often it is looked whether a new replica only waits for its host to say that it runs it.
+/// So often it is looked whether a new replica only waits for its host to say that it runs it; and for so long one counts that is on its way.
 const OWED: Duration = Duration::from_secs(10);
+/// Hosts that are asked in turn for a replica that moves on meanwhile.
+const HOPS: usize = 8;
 
 /// What was seen of a group last.
 struct Seen {
     /// Each replica with its host, the oldest first.
     members: Vec<(DaemonId, EntityId)>,
-    /// Those that do not count, as they stand still.
+    /// Those that do not count, as they stand still, or have been on their way for too long.
     halted: Vec<DaemonId>,
     /// Why the last one that lacked could not be spawned.
     trouble: Option<DaemonError>,
@@ -44,6 +47,21 @@ struct Seen {
     news: (Sender<()>, Receiver<()>),
     has_looked: bool,
     is_over: bool,
+}
+
+impl Seen {
+    /// All replicas, whether they count or not.
+    fn all(&self) -> Vec<DaemonId> {
+        self.members.iter().map(|(daemon, _)| *daemon).chain(self.halted.iter().copied()).collect()
+    }
+}
+
+/// A replica, by the proven word of a host.
+struct Found {
+    chain: Chain,
+    /// Its owner has said so. Else it is on its way there.
+    has_arrived: bool,
+    is_still: bool,
 }
 
 struct Watched {
@@ -115,19 +133,19 @@ impl<D: Daemon> Spawning<D> {
         };
         let (mesh, watched) =
             (self.mesh.clone(), Arc::new(Watched { wanted: count, seen: Mutex::new(seen) }));
-        let (kept, name) = (watched.clone(), self.name.clone());
+        let kept = watched.clone();
         let task = rt::spawn_on(mesh.rt(), async move {
             Box::pin(keep(self, &kept, wanted)).await;
             kept.tell(|seen| seen.is_over = true);
         });
         watched.until(|seen| seen.has_looked.then_some(())).await?;
-        Ok(Group { mesh, name, kind: D::kind(), watched, wants, task })
+        Ok(Group { mesh, watched, wants, task })
     }
 }
 
 /// The nodes that may have a replica: hosts of its kind, also those that have begun to leave.
-fn may_have(kind: &str) -> Predicate {
-    pred!(host({ kind }).life)
+fn may_have<D: Daemon>() -> Predicate {
+    pred!(host({ D::kind() }).life)
 }
 
 /// Looks after a group whenever a host of its kind comes, goes, or has more or less room. If nobody wants it any more, this ends behind
@@ -137,7 +155,7 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
     // A node that has just started would not find those of its earlier life.
     let mut news = News::of(&mesh.inner);
     while news.wait(&mesh.inner, Instant::FAR).await {}
-    let (mut hosts, mut pause) = (mesh.watch_nodes(may_have(D::kind())), PAUSES.0);
+    let (mut hosts, mut pause) = (mesh.watch_nodes(may_have::<D>()), PAUSES.0);
     let (mut told, mut rest, mut rested) = (None, CALM, rt::now());
     let mut report = || {
         let health = group.health(&group.seen());
@@ -145,10 +163,15 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
             mesh.inner.hub.tell(&Notice::Health(like.name.clone(), health));
         }
     };
+    let mut ways = BTreeMap::new();
     loop {
         while let Some(Some(_)) = hosts.next().now_or_never() {}
         let began = rt::now();
-        let (mut members, halted, mut is_sure) = look(mesh, &like.name, D::kind()).await;
+        let known = group.seen().all();
+        let (found, mut is_sure) = Box::pin(look(&like, known)).await;
+        let (mut members, halted) = count(found, &mut ways);
+        // A way may end without news of any host.
+        is_sure &= ways.is_empty();
         group.seen().halted = halted;
         let lacks = members.len() < group.wanted;
         if group.seen().has_looked {
@@ -215,55 +238,104 @@ async fn add<D: Daemon>(like: &Spawning<D>, siblings: &[EntityId]) -> Result<Dae
     rt::first(Box::pin(like.clone().pass(None, siblings)), silent).await?
 }
 
-/// Asks all hosts of its kind for the replicas of a group: those that run, the oldest first; those that stand still; and whether all have
-/// answered.
-async fn look(mesh: &Mesh, name: &str, kind: &str) -> (Vec<(DaemonId, EntityId)>, Vec<DaemonId>, bool) {
-    let hosts: Vec<_> = mesh.find_nodes(may_have(kind)).iter().map(|found| found.id).collect();
-    let ask = |host| async move { (host, replica(mesh, name, host).await) };
-    let mut answers = stream::iter(hosts).map(ask).buffer_unordered(AT_ONCE);
-    let (mut found, mut halted, mut is_sure) = (BTreeMap::new(), Vec::new(), true);
+/// Asks all hosts of its kind for the replicas of a group, and says whether all have answered. They do so at different times, and a whole
+/// move may lie between two answers. So those that were `known`, and that none has named, are then asked for by their ids.
+async fn look<D: Daemon>(like: &Spawning<D>, mut known: Vec<DaemonId>) -> (Vec<Found>, bool) {
+    let (mesh, name) = (&like.mesh, like.name.as_str());
+    let hosts: Vec<_> = mesh.find_nodes(may_have::<D>()).iter().map(|found| found.id).collect();
+    let hosts = &hosts;
+    let ask = |host| async move { (host, replica(mesh, name, host, hosts).await) };
+    let mut answers = stream::iter(hosts.clone()).map(ask).buffer_unordered(AT_ONCE);
+    let (mut all, mut heard) = (Vec::<Found>::new(), Vec::new());
     while let Some((host, answer)) = answers.next().await {
-        match answer {
-            Ok(Some((chain, false))) => _ = found.insert(chain.id(), (chain.born_at(), host)),
-            Ok(Some((chain, true))) => halted.push(chain.id()),
-            Ok(None) => {}
-            Err(_) => is_sure = false,
+        if let Ok(found) = answer {
+            all.extend(found);
+            heard.push(host);
         }
     }
-    let mut members: Vec<_> = found.into_iter().collect();
-    // By birth: one that has just moved has more state than the one that was spawned while it could not be found.
-    members.sort_by_key(|(_, (born, _))| *born);
-    (members.into_iter().map(|(daemon, (_, host))| (daemon, host)).collect(), halted, is_sure)
-}
-
-/// Stops what a look has found. It fails with the first error, after all were tried.
-async fn stop_all(mesh: &Mesh, members: Vec<(DaemonId, EntityId)>, halted: Vec<DaemonId>) -> Result<()> {
-    let all: Vec<DaemonId> = members.into_iter().map(|(daemon, _)| daemon).chain(halted).collect();
-    let mut stopped = Ok(());
-    for daemon in all {
-        stopped = stopped.and(mesh.daemon(daemon).stop().await);
+    known.retain(|id| all.iter().all(|found| found.chain.id() != *id));
+    let heard = &heard;
+    for id in known {
+        let ask = |host| async move { trace(mesh, name, id, host, heard).await };
+        let mut answers = stream::iter(heard.clone()).map(ask).buffer_unordered(AT_ONCE);
+        while let Some(answer) = answers.next().await {
+            // Most have never had it.
+            all.extend(answer.ok().flatten());
+        }
     }
-    stopped
+    (all, heard.len() == hosts.len())
 }
 
-/// The replica that a host has, if any, and whether it stands still. Its word is not enough: it could name any daemon of this node, and have
-/// that stopped as one too many.
-async fn replica(mesh: &Mesh, name: &str, host: EntityId) -> Result<Option<(Chain, bool)>> {
+/// The replicas that count, each with its host, the oldest first; and the others. `ways` has since when each move is known that is not over,
+/// by replica and epoch.
+fn count(
+    mut all: Vec<Found>,
+    ways: &mut BTreeMap<(DaemonId, u64), Instant>,
+) -> (Vec<(DaemonId, EntityId)>, Vec<DaemonId>) {
+    // By birth: one that could not be found for a while has more state than the one that was spawned for it. Both ends of a move may name one.
+    all.sort_by_key(|Found { chain, has_arrived, is_still }| {
+        (chain.born_at(), chain.id(), Reverse((*has_arrived, chain.deed().epoch, *is_still)))
+    });
+    all.dedup_by_key(|found| found.chain.id());
+    let (earlier, now) = (std::mem::take(ways), rt::now());
+    let (mut members, mut others) = (Vec::new(), Vec::new());
+    for Found { chain, has_arrived, mut is_still } in all {
+        if !has_arrived {
+            let way = (chain.id(), chain.deed().epoch);
+            let since = earlier.get(&way).copied().unwrap_or(now);
+            ways.insert(way, since);
+            is_still |= now >= since + OWED;
+        }
+        if is_still {
+            others.push(chain.id());
+        } else {
+            members.push((chain.id(), chain.deed().owner));
+        }
+    }
+    (members, others)
+}
+
+/// The replica that a host has, or is passing on, if any. Its word is not enough: it could name any daemon of this node, and have that
+/// stopped as one too many.
+async fn replica(mesh: &Mesh, name: &str, host: EntityId, hosts: &[EntityId]) -> Result<Option<Found>> {
     let daemons = mesh.daemons_of(host).await?;
     // A node has one of a name, whatever it says.
     let own = daemons.into_iter().find(|it| it.name == name && it.creator == mesh.id());
     let Some((id, is_still)) = own.map(|it| (it.id, it.halt.is_some() || it.is_stalled)) else {
         return Ok(None);
     };
-    let answer = courier::ask(mesh, host, &Request::Where(id), SOON).await;
-    match answer {
-        Ok(Answer::Owned { chain, runs: true })
-            if proves(&chain, &mesh.mesh_id(), (mesh.id(), name), host) =>
-        {
-            Ok(Some((chain, is_still)))
+    let found = trace(mesh, name, id, host, hosts).await?;
+    Ok(found.map(|found| Found { is_still: is_still && found.chain.deed().owner == host, ..found }))
+}
+
+/// Asks a host where a replica is, and then each one to which it has gone. `None`: it has ended, or belongs to none of these hosts.
+async fn trace(
+    mesh: &Mesh,
+    name: &str,
+    id: DaemonId,
+    mut host: EntityId,
+    hosts: &[EntityId],
+) -> Result<Option<Found>> {
+    for _ in 0..HOPS {
+        let (chain, has_it) = match courier::ask(mesh, host, &Request::Where(id), SOON).await {
+            Ok(Answer::Owned { chain, runs }) => (chain, runs),
+            Ok(Answer::Kept { chain, .. }) => (chain, true),
+            _ => break,
+        };
+        let owner = chain.deed().owner;
+        let holder = if has_it && chain.giver() != host { host } else { owner };
+        if chain.id() != id || !proves(&chain, &mesh.mesh_id(), (mesh.id(), name), holder) {
+            break;
         }
-        _ => Err(DaemonError::NotFound(id)),
+        if !hosts.contains(&owner) {
+            return Ok(None);
+        }
+        if has_it || owner == host {
+            return Ok(has_it.then_some(Found { chain, has_arrived: owner == host, is_still: false }));
+        }
+        host = owner;
     }
+    Err(DaemonError::NotFound(id))
 }
 
 /// Whether a chain is that of a daemon with this creator and name, which was given to this host.
@@ -276,8 +348,6 @@ fn proves(chain: &Chain, mesh: &MeshId, group: (EntityId, &str), host: EntityId)
 #[must_use = "no replica is replaced after this is dropped"]
 pub struct Group {
     mesh: Mesh,
-    name: String,
-    kind: &'static str,
     watched: Arc<Watched>,
     /// Closed when nobody is to look after them any more.
     wants: Sender<()>,
@@ -307,24 +377,21 @@ impl Group {
         self.watched.seen().trouble.clone()
     }
 
-    /// Each replica that runs, with its host, the oldest first.
+    /// Each replica that runs, with its host or the one to which it is on its way, the oldest first.
     pub fn members(&self) -> Vec<(DaemonRef, EntityId)> {
         self.watched.seen().members.iter().map(|(daemon, host)| (self.mesh.daemon(*daemon), *host)).collect()
     }
 
-    /// Stops all replicas that it knows, then asks the hosts once more and stops what they still have. `Ok`: they have ended. One on a host
-    /// that is cut off runs on, and so does one that is in the pause of a move at both of the last two looks. Dropping the future leaves the rest.
+    /// Stops all replicas that it knows, wherever they have moved. `Ok`: they have ended; one on a host that is cut off runs on. It fails with
+    /// the first error, after all were tried. Dropping the future leaves the rest.
     pub async fn stop(mut self) -> Result<()> {
         self.wants.close();
         _ = (&mut self.task).await;
-        let (members, halted) = {
-            let seen = self.watched.seen();
-            (seen.members.clone(), seen.halted.clone())
-        };
-        let stopped = stop_all(&self.mesh, members, halted).await;
-        // A look misses a replica that moves just then.
-        let (members, halted, _) = Box::pin(look(&self.mesh, &self.name, self.kind)).await;
-        stopped.and(stop_all(&self.mesh, members, halted).await)
+        let (all, mut stopped) = (self.watched.seen().all(), Ok(()));
+        for daemon in all {
+            stopped = stopped.and(self.mesh.daemon(daemon).stop().await);
+        }
+        stopped
     }
 }
 

@@ -35,7 +35,7 @@ impl Mesh {
     }
 
     /// The daemons that run on a node, by name, as far as this one may [see](crate::Right::See) them. `find_nodes(pred!(daemons))` finds the nodes
-    /// that may have some. Dropping the future has no effect.
+    /// that may have some. One that it has given away is listed, with [`About::going_to`], until it has heard that this runs. Dropping the future has no effect.
     pub async fn daemons_of(&self, node: EntityId) -> Result<Vec<About>> {
         let unreachable = || DaemonError::Service(format!("{node} does not answer"));
         let host = Callee::node(self, node, SOON).await.ok_or_else(unreachable)?;

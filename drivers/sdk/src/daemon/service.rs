@@ -132,13 +132,15 @@ async fn owner(
     daemon: DaemonId,
     seat: Option<Hosted>,
 ) -> Result<Answer, Refusal> {
+    // In the order of a move: one that is given away between the two is found by the second.
+    let running = seat.as_ref().filter(|seat| seat.is_here()).map(|seat| seat.handle.shared.title());
     let kept = seat.as_ref().and_then(|seat| seat.handle.shared.kept());
     if let Some((title, memory)) = kept
         && may_see(mesh, from, &title).await
     {
         return Ok(Answer::Kept { chain: title.chain.clone(), memory });
     }
-    let running = seat.filter(Hosted::is_here).map(|seat| seat.handle.shared.title());
+    drop(seat);
     let runs = running.is_some();
     let title = if runs { running } else { title(mesh, daemon).await };
     match title {

@@ -27,7 +27,7 @@ use crate::channel::ChannelError;
 use crate::hosts::Blob;
 use crate::log::LogError;
 
-/// A daemon that runs on a node, from [`Mesh::daemons_of`](crate::Mesh::daemons_of).
+/// A daemon that runs on a node, or is [on its way](Self::going_to) from there, from [`Mesh::daemons_of`](crate::Mesh::daemons_of).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct About {
@@ -72,6 +72,9 @@ pub struct About {
     /// One of the publishers that did not let it read when it last heard of any, and why. It goes on without their events.
     #[serde(default)]
     pub refused: Option<String>,
+    /// The node to which it was given in a move, while that has not said that it runs it. Its size, and what waits for it, are zero then.
+    #[serde(default)]
+    pub going_to: Option<EntityId>,
 }
 
 /// How far a daemon is behind with something that it reads.
@@ -376,13 +379,14 @@ impl Shared {
         state.title.is_owned() && state.end.is_none()
     }
 
-    /// `None`: it does not run here.
+    /// `None`: it does not run here, and is not on its way from here.
     pub(super) fn about(&self) -> Option<About> {
         let state = self.state();
         let title = state.title.get();
         let Title { chain, terms, standing } = &*title;
         let (inputs, told) = state.backlog(&terms.reads, self.runtime.wall().unix);
-        (standing.owns() && state.end.is_none()).then(|| About {
+        let going_to = (*standing == handover::Standing::Given).then(|| chain.deed().owner);
+        ((standing.owns() || going_to.is_some()) && state.end.is_none()).then(|| About {
             id: self.id,
             name: chain.name().into(),
             kind: terms.kind.clone(),
@@ -401,6 +405,7 @@ impl Shared {
             is_stalled: state.is_stalled,
             unguarded: None,
             refused: state.refused.as_ref().map(ToString::to_string),
+            going_to,
         })
     }
 
