@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use net_sdk::channel::{ChannelError, Jobs};
 use net_sdk::{Channel, Guard, Right, rt};
+use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id, identity};
 use crate::common::{MS, secs};
@@ -381,4 +382,21 @@ fn an_unread_dead_letter_comes_at_another_member_without_a_worker() {
         let letter = all.end(&letter).ok().flatten().expect("it comes");
         assert_eq!((&*letter.group, &letter.event.bytes[..]), ("workers", &b"7"[..]));
     }
+}
+
+/// Only the log of the groups is written while the disk fails.
+#[test]
+fn a_channel_that_cannot_note_what_is_done_takes_no_more_jobs() {
+    let mut all = Machines::new(&["", ""]);
+    let jobs = stores(&mut all, 0..3);
+    all.run_for(secs(3));
+    let disk = all.world.disk(1, "node");
+    disk.worsen(0, &DiskFault::Errors(1_000_000));
+    assert_eq!(puts_off(&mut all, "workers", 0), 3);
+    disk.mend(0);
+    let stored = all.on(1, async move {
+        jobs.publish("jobs", &3)?;
+        jobs.stored().await
+    });
+    assert_eq!(stored, Err(ChannelError::Disk { name: "jobs".into() }));
 }

@@ -206,7 +206,8 @@ impl Disk {
         }
     }
 
-    fn fail(&mut self) {
+    /// It takes nothing more.
+    pub fn fail(&mut self) {
         if mem::replace(&mut self.phase, Phase::Failed) != Phase::Failed {
             self.news.push_back(News::Failed);
         }
@@ -239,11 +240,11 @@ impl Disk {
         self.waiting.back().map_or(0, |taken| taken.after)
     }
 
-    /// How many changes of its copies nobody has to wait for: they are durable, or never will be. What ends does not wait for room.
+    /// How many changes of its copies nobody has to wait for: they are durable, or it ends and does not wait for room.
     pub fn has_noted(&self, is_closing: bool) -> u64 {
         let is_full = self.phase == Phase::Again || self.files.as_ref().is_some_and(Files::is_full);
         let ends = is_closing || self.last.is_some();
-        if !self.is_well() || is_full && ends { self.copies.changes } else { self.copies.durable }
+        if is_full && ends { self.copies.changes } else { self.copies.durable }
     }
 
     /// Nobody reads events before this number any more.

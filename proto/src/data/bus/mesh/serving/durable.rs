@@ -453,6 +453,10 @@ impl Serving {
     /// A disk is of no use any more: what waits for it was promised to nobody.
     fn spoilt(&mut self, name: &str, shard: Shard) {
         let Some(shelf) = self.disks.all.get_mut(name) else { return };
+        if shard == GROUPS {
+            // Else all later jobs would be done again after a restart, and nobody would know.
+            shelf.shards.get_mut(&SHARD).into_iter().for_each(Disk::fail);
+        }
         let flushes = mem::take(&mut shelf.flushes).into_iter().map(|(call, _)| (call, Why::Disk));
         self.disks.unflushed.extend(flushes);
         let lost: Vec<Taken> = shelf.shards.get_mut(&shard).into_iter().flat_map(Disk::give_up).collect();
