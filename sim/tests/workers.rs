@@ -400,3 +400,19 @@ fn a_channel_that_cannot_note_what_is_done_takes_no_more_jobs() {
     });
     assert_eq!(stored, Err(ChannelError::Disk { name: "jobs".into() }));
 }
+
+/// The disk had no room for the log of the groups until a moment before.
+#[test]
+fn a_full_disk_is_tried_once_more_for_what_is_done_when_the_channel_is_closed() {
+    let mut all = Machines::new(&["", ""]);
+    let jobs = stores(&mut all, 0..3);
+    all.run_for(secs(3));
+    let disk = all.world.disk(1, "node");
+    disk.worsen(0, &DiskFault::Full);
+    assert_eq!(puts_off(&mut all, "workers", 0), 3);
+    disk.mend(0);
+    all.on(1, async { drop(jobs) });
+    let _jobs = stores(&mut all, 3..4);
+    all.run_for(secs(3));
+    assert_eq!(puts_off(&mut all, "workers", 0), 1, "only the new one");
+}

@@ -200,10 +200,11 @@ impl Serving {
             Stage::Open => None,
         };
         self.disks.hosted.extend(call.map(|call| (call, Some(Why::NoTopic))));
-        // A full disk is tried once more.
+        // A full disk is tried once more, before any log is asked whether it has given up.
         for disk in shelf.shards.values_mut() {
             disk.copies.hurry();
             disk.due = Some(Instant::ZERO);
+            disk.expire(Instant::ZERO);
         }
         self.disks.look_at(Instant::ZERO);
     }
