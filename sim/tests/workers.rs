@@ -416,3 +416,35 @@ fn a_full_disk_is_tried_once_more_for_what_is_done_when_the_channel_is_closed() 
     all.run_for(secs(3));
     assert_eq!(puts_off(&mut all, "workers", 0), 1, "only the new one");
 }
+
+/// The disk knows more groups than a node has room for. Most of them have nothing left to do.
+#[test]
+fn unread_dead_letters_come_again_among_hundreds_of_former_groups() {
+    let mut all = Machines::new(&["", ""]);
+    let mut jobs = stores(&mut all, 0..1);
+    for round in 0..5 {
+        all.run_for(secs(3));
+        let node = all.node(0);
+        all.on(0, async move {
+            let fails = round == 4;
+            for n in 0..if fails { 8 } else { 100 } {
+                let mut work = node.subscribe("jobs").group(format!("run {round} {n}")).await.unwrap();
+                if fails {
+                    for _ in 0..5 {
+                        work.next().await.unwrap().later(secs(0)).await.unwrap();
+                    }
+                } else {
+                    work.next().await.unwrap().done().await.unwrap();
+                }
+            }
+        });
+        all.on(1, async { drop(jobs) });
+        jobs = keeps_ten(&mut all);
+    }
+    let mut letters = jobs.dead_letters();
+    all.on(1, async move {
+        for n in 0..8 {
+            assert!(matches!(rt::timeout(secs(5), letters.next()).await, Ok(Some(_))), "only {n} come");
+        }
+    });
+}

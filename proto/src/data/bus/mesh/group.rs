@@ -631,7 +631,10 @@ impl Groups {
     pub fn outlive(&mut self, topic: &str, places: Places) {
         let places = if planted!(JobsForgotten) { Places::new() } else { places };
         // Whoever had something may speak of it before anybody takes more.
-        for (of, progress) in &places {
+        let mut all: Vec<_> = places.iter().collect();
+        // There may not be room for all. Most of those that have nothing left never come back.
+        all.sort_by_key(|(_, progress)| (!progress.has_unread(), progress.open.is_empty()));
+        for (of, progress) in all {
             if self.all.len() < MAX_GROUPS {
                 self.begin(topic, *of, progress.clone());
             }
