@@ -448,3 +448,26 @@ fn unread_dead_letters_come_again_among_hundreds_of_former_groups() {
         }
     });
 }
+
+#[test]
+fn a_worker_counts_lost_jobs_once_although_the_channel_was_in_memory_in_between() {
+    let mut all = Machines::new(&["", ""]);
+    let joining = all.node(0).subscribe("jobs").group("workers");
+    let lost = all.begin(0, async {
+        let mut work = joining.await.unwrap();
+        while let Ok(Some(job)) = rt::timeout(secs(60), work.next()).await {
+            job.done().await.unwrap();
+        }
+        work.lost()
+    });
+    for (is_durable, events) in [(true, 30), (false, 15), (true, 1)] {
+        let opening = all.node(1).channel("jobs").keep(10, 1 << 20);
+        all.on(1, async move {
+            let jobs = if is_durable { opening.durable() } else { opening }.open().await.unwrap();
+            jobs.publish_many("jobs", 0..events).unwrap();
+            rt::sleep(secs(10)).await;
+        });
+        all.run_for(secs(1));
+    }
+    assert_eq!(all.end(&lost), 20 + 5);
+}

@@ -33,7 +33,7 @@ impl Earlier {
     }
 
     /// Up to which minor position it had a time; 0: nothing of it.
-    fn had(&self, major: u64) -> u64 {
+    pub fn had(&self, major: u64) -> u64 {
         self.0.iter().find(|it| it.major == major).map_or(0, |it| it.minor)
     }
 

@@ -238,8 +238,8 @@ pub struct Subscription {
     stand_in: Option<rt::Task<()>>,
     /// By channel, of the part that comes next or is given out.
     leases: BTreeMap<Key, Lease>,
-    /// By channel: the number of its group there, and how many jobs that has lost.
-    totals: BTreeMap<Key, (u64, u64)>,
+    /// By channel: the latest numbers of its group there in the place of times, each with how many jobs that has lost.
+    totals: BTreeMap<Key, Earlier>,
     /// The sum of those, and of the groups that were there before.
     pub(super) lost_jobs: u64,
     /// Of publishers whose parts were given out: where it stands.
@@ -409,11 +409,11 @@ impl Subscription {
                 sources.prune(&mut self.totals);
             }
             Some(Told::Lent(lease)) => {
-                let known = self.totals.get(&key).filter(|(group, _)| *group == lease.group);
-                let more = lease.lost.saturating_sub(known.map_or(0, |(_, lost)| *lost));
+                let known = self.totals.get(&key).map_or(0, |totals| totals.had(lease.group));
+                let more = lease.lost.saturating_sub(known);
                 if more > 0 {
                     self.lost_jobs = self.lost_jobs.saturating_add(more);
-                    self.totals.insert(key.clone(), (lease.group, lease.lost));
+                    self.totals.entry(key.clone()).or_default().put(Position::new(lease.group, lease.lost));
                 }
                 self.leases.insert(key, lease);
             }
