@@ -150,6 +150,19 @@ fn a_replica_is_not_replaced_if_its_whole_move_lies_between_the_answers_of_two_h
 }
 
 #[test]
+fn a_replica_that_runs_does_not_end_for_one_that_was_lost_in_its_move() {
+    let (mut all, _group, [_source, _target, other], _moving) = in_a_long_pause();
+    all.crash(2);
+    all.run_for(secs(60));
+    let heir = other.daemons().remove(0);
+    // Machine 1 still says that it has given the older one to this host.
+    all.start(2);
+    let _again = hosts(&mut all, 2);
+    all.run_for(secs(60));
+    assert_eq!(all.on(3, async move { heir.tell(&()).await }), Ok(()));
+}
+
+#[test]
 fn a_replica_that_has_come_to_the_node_of_its_group_keeps_no_other_from_being_spawned() {
     let mut all = Machines::new(&[""; 5]);
     let [_own, leaving, _dying] = [0, 1, 2].map(|at| hosts(&mut all, at));

@@ -193,7 +193,12 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
                 Err(why) => trouble = Some(why),
             }
         }
-        for (daemon, _) in members.split_off(group.wanted.min(members.len())) {
+        // One that is on its way may never arrive, so none ends for it.
+        let all = members.iter().map(|(daemon, _)| *daemon);
+        let arrived = all.filter(|daemon| ways.keys().all(|(other, _)| other != daemon));
+        let surplus: Vec<DaemonId> = arrived.skip(group.wanted).collect();
+        members.retain(|(daemon, _)| !surplus.contains(daemon));
+        for daemon in surplus {
             is_sure &= mesh.daemon(daemon).stop().await.is_ok();
         }
         if lacks {
