@@ -163,6 +163,29 @@ fn a_replica_that_runs_does_not_end_for_one_that_was_lost_in_its_move() {
 }
 
 #[test]
+fn a_replica_whose_host_has_missed_the_last_look_is_stopped_with_its_group() {
+    let mut all = Machines::new(&[""; 3]);
+    let host = hosts(&mut all, 1);
+    let like = all.node(0).host::<Count>("count").serves();
+    let group = all.on(0, async { like.replicas(1).await.unwrap() });
+    let other = hosts(&mut all, 2);
+    all.world.partition(&[1], &[0, 2], true);
+    // This has the group look.
+    all.on(2, async move { drop(other) });
+    all.run_for(secs(10));
+    all.world.partition(&[1], &[0, 2], false);
+    let mesh = all.node(0);
+    all.on(0, async move {
+        while mesh.daemons_of(id(1)).await.is_err() {
+            rt::sleep(100 * MS).await;
+        }
+        assert_eq!(group.health(), Health::Dead, "it has looked again");
+        group.stop().await.unwrap();
+    });
+    assert!(host.daemons().is_empty());
+}
+
+#[test]
 fn a_replica_that_has_come_to_the_node_of_its_group_keeps_no_other_from_being_spawned() {
     let mut all = Machines::new(&[""; 5]);
     let [_own, leaving, _dying] = [0, 1, 2].map(|at| hosts(&mut all, at));

@@ -46,6 +46,8 @@ struct Seen {
     /// Closed, and made anew, whenever the hosts were asked.
     news: (Sender<()>, Receiver<()>),
     has_looked: bool,
+    /// Its replicas are to end, and not only the care for them.
+    is_stopped: bool,
     is_over: bool,
 }
 
@@ -129,13 +131,17 @@ impl<D: Daemon> Spawning<D> {
             trouble: None,
             news,
             has_looked: false,
+            is_stopped: false,
             is_over: false,
         };
         let (mesh, watched) =
             (self.mesh.clone(), Arc::new(Watched { wanted: count, seen: Mutex::new(seen) }));
         let kept = watched.clone();
         let task = rt::spawn_on(mesh.rt(), async move {
-            Box::pin(keep(self, &kept, wanted)).await;
+            Box::pin(keep(&self, &kept, wanted)).await;
+            if kept.seen().is_stopped {
+                Box::pin(round_up(&self, &kept)).await;
+            }
             kept.tell(|seen| seen.is_over = true);
         });
         watched.until(|seen| seen.has_looked.then_some(())).await?;
@@ -150,7 +156,7 @@ fn may_have<D: Daemon>() -> Predicate {
 
 /// Looks after a group whenever a host of its kind comes, goes, or has more or less room. If nobody wants it any more, this ends behind
 /// a look: so none runs that it has not seen.
-async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()>) {
+async fn keep<D: Daemon>(like: &Spawning<D>, group: &Watched, wanted: Receiver<()>) {
     let mesh = &like.mesh;
     // A node that has just started would not find those of its earlier life.
     let mut news = News::of(&mesh.inner);
@@ -168,7 +174,7 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
         while let Some(Some(_)) = hosts.next().now_or_never() {}
         let began = rt::now();
         let known = group.seen().all();
-        let (found, mut is_sure) = Box::pin(look(&like, known)).await;
+        let (found, mut is_sure) = Box::pin(look(like, known)).await;
         let (mut members, halted) = count(found, &mut ways);
         // A way may end without news of any host.
         is_sure &= ways.is_empty();
@@ -181,14 +187,14 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
         let mut trouble = None;
         while members.len() < group.wanted && trouble.is_none() && !wanted.is_closed() {
             if let Some((daemon, host)) = members.iter_mut().find(|(_, host)| *host == mesh.id()) {
-                match make_way(&like, *daemon).await {
+                match make_way(like, *daemon).await {
                     Ok(other) => *host = other,
                     Err(why) => trouble = Some(why),
                 }
                 continue;
             }
             let siblings: Vec<_> = members.iter().map(|(_, host)| *host).collect();
-            match add(&like, &siblings).await {
+            match add(like, &siblings).await {
                 Ok(daemon) => members.extend(daemon.last_host().map(|host| (daemon.id(), host))),
                 Err(why) => trouble = Some(why),
             }
@@ -216,6 +222,17 @@ async fn keep<D: Daemon>(like: Spawning<D>, group: &Watched, wanted: Receiver<()
         let calm = rt::sleep_until(&*mesh.inner.runtime, rested.max(rt::now() + CALM));
         if rt::first(wanted.recv(), calm).await.is_ok() {
             return;
+        }
+    }
+}
+
+/// Adds the replicas that the last look has missed: the host of one may not have answered then.
+async fn round_up<D: Daemon>(like: &Spawning<D>, group: &Watched) {
+    let (found, _) = look(like, Vec::new()).await;
+    let mut seen = group.seen();
+    for Found { chain, .. } in found {
+        if !seen.all().contains(&chain.id()) {
+            seen.halted.push(chain.id());
         }
     }
 }
@@ -387,9 +404,10 @@ impl Group {
         self.watched.seen().members.iter().map(|(daemon, host)| (self.mesh.daemon(*daemon), *host)).collect()
     }
 
-    /// Stops all replicas that it knows, wherever they have moved. `Ok`: they have ended; one on a host that is cut off runs on. It fails with
-    /// the first error, after all were tried. Dropping the future leaves the rest.
+    /// Stops all replicas that it knows or that hosts name now, wherever they have moved. `Ok`: they have ended; one on a host that is cut off, or
+    /// that the mesh does not show again yet, runs on. It fails with the first error, after all were tried. Dropping the future leaves the rest.
     pub async fn stop(mut self) -> Result<()> {
+        self.watched.seen().is_stopped = true;
         self.wants.close();
         _ = (&mut self.task).await;
         let (all, mut stopped) = (self.watched.seen().all(), Ok(()));
