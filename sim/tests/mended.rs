@@ -1,5 +1,6 @@
 //! A copy has lost records, and not every member can give them back.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use net_proto::storage::{StoreOp, Stored};
@@ -189,4 +190,52 @@ fn an_empty_file_without_a_note_is_not_called_a_log_of_one_machine() {
     let builder = all.node(0).log("orders");
     let refused = all.on(0, async move { builder.replicas(3).open().await.map(drop) });
     assert!(matches!(refused, Err(LogError::Replica { why: ReplicaFailure::Damaged, .. })), "{refused:?}");
+}
+
+/// Machine 0 is killed when it has just made its third file, and then `harm` meets the second one. Only machine 1 has those records, too.
+fn forgets_beside_an_empty_file(harm: impl FnOnce(&Disk, &str)) {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(4 * KEEP));
+    let disk = all.world.disk(0, LOG);
+    let files = || BTreeSet::from_iter(names(&disk).into_iter().filter(|it| it.starts_with('0')));
+    while files().len() < 2 {
+        write(&mut all, 0, 1);
+    }
+    all.crash(2);
+    let (mut confirmed, mut note) = (0, Vec::new());
+    while files().len() < 3 {
+        note = disk.content("reached").expect("it has a note");
+        confirmed = all.status(0).committed;
+        write(&mut all, 0, 1);
+    }
+    (0..2).for_each(|host| all.crash(host));
+    let [_, second, third] = &Vec::from_iter(files())[..] else { panic!("it has three files") };
+    disk.put("reached", &note);
+    disk.put(third, &[]);
+    harm(&disk, second);
+
+    for host in [0, 2] {
+        all.start(host);
+        all.open([host], |log| log.keep(4 * KEEP));
+    }
+    all.run_for(secs(20));
+    assert!(!all.is_open(2), "two copies that lack confirmed records have elected a leader");
+    all.start(1);
+    all.open([1], |log| log.keep(4 * KEEP));
+    assert!(all.append(0) > confirmed);
+    assert_eq!(read(&mut all, 0, &[confirmed]), [confirmed]);
+}
+
+#[test]
+fn an_empty_file_does_not_hide_that_the_one_before_it_is_gone() {
+    forgets_beside_an_empty_file(|disk, file| {
+        disk.hold().run(StoreOp::Remove { file: file.into() }).expect("it is there");
+    });
+}
+
+#[test]
+fn an_empty_file_does_not_hide_that_the_one_before_it_was_cut_short() {
+    forgets_beside_an_empty_file(|disk, file| {
+        disk.put(file, &disk.content(file).expect("a file")[..64 << 10])
+    });
 }

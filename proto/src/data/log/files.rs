@@ -215,6 +215,8 @@ pub struct Files {
     protected: u64,
     /// Where the next commit goes in the newest file.
     used: u64,
+    /// The number of the file with the last commit, and where that ends.
+    reached: (u32, u64),
     /// It begins a new file instead.
     begins: bool,
     /// That one replaces records.
@@ -252,6 +254,7 @@ impl Files {
             released: 0,
             protected: u64::MAX,
             used: 0,
+            reached: (0, 0),
             begins: true,
             hides: false,
             commit: None,
@@ -425,6 +428,9 @@ impl Files {
         if let Some(file) = self.files.get_mut(recovery.index) {
             file.has_head = recovery.has_all;
         }
+        if recovery.scan.end > 0 {
+            self.reached = self.reached.max((name.number, recovery.scan.end));
+        }
         if is_newest {
             // Older files may go only once a newer one has all marks.
             let is_headless = recovery.scan.end > 0 && !recovery.has_all;
@@ -487,7 +493,7 @@ impl Files {
     /// Right after [`Event::Opened`], if there are files: removes them all. That event comes again, for a new log with `random` as its number.
     pub fn discard(&mut self, random: u64) {
         (self.phase, self.log, self.next) = (Phase::Opening, random, 1);
-        (self.used, self.begins, self.is_sealed) = (0, true, true);
+        (self.used, self.reached, self.begins, self.is_sealed) = (0, (0, 0), true, true);
         self.marks.clear();
         for file in mem::take(&mut self.files) {
             self.ask(What::Discard, StoreOp::Remove { file: file.name.to_string() });
@@ -678,6 +684,7 @@ impl Files {
         (self.used, self.held) = (end, hold);
         if let Some(file) = self.files.last_mut() {
             (file.size, file.has_head) = (file.size.max(size), true);
+            self.reached = (file.name.number, end);
         }
         (self.is_full, self.is_moving) = (false, false);
         self.is_sealed = content.runs.is_empty();
@@ -698,9 +705,10 @@ impl Files {
         }
     }
 
-    /// While it [is free](Self::is_free): the number of the newest file, and where the last commit ends in it. No crash makes that less.
-    pub fn reached(&self) -> (u32, u64) {
-        (self.files.last().map_or(0, |file| file.name.number), self.used)
+    /// The number of the file with the last commit, and where that ends in it. No crash makes that less. A newer file without a commit does
+    /// not count: it does not show that those before it are whole.
+    pub const fn reached(&self) -> (u32, u64) {
+        self.reached
     }
 
     /// Whether nothing is under way.
