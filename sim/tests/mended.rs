@@ -10,7 +10,7 @@ use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
 use crate::common::secs;
-use crate::common::tally::{KEEP, RECORD};
+use crate::common::tally::{KEEP, RECORD, Tally};
 
 const LOG: &str = "node/net-logs/orders";
 
@@ -238,4 +238,38 @@ fn an_empty_file_does_not_hide_that_the_one_before_it_was_cut_short() {
     forgets_beside_an_empty_file(|disk, file| {
         disk.put(file, &disk.content(file).expect("a file")[..64 << 10])
     });
+}
+
+/// A fold that is opened sets a mark. That makes the last commit of machine 0, right behind a record that machine 2 lacks.
+#[test]
+fn a_mark_does_not_hide_that_the_record_before_it_is_damaged() {
+    const LAST: &[u8] = b"the last record";
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    write(&mut all, 2, 1);
+    all.crash(2);
+    let log = all.log(0);
+    let (confirmed, _fold) = all.on(0, async move {
+        let position = log.append(LAST).expect("room").await.expect("it is committed");
+        (position, log.fold::<Tally<false>>().await.expect("it opens"))
+    });
+    all.run_for(secs(5));
+    (0..2).for_each(|host| all.crash(host));
+    let disk = all.world.disk(0, LOG);
+    let file = names(&disk).into_iter().find(|it| it.starts_with('0')).expect("it has records");
+    let mut bytes = disk.content(&file).expect("a file");
+    let at = bytes.windows(LAST.len()).position(|it| it == LAST).expect("it has the record");
+    bytes[at] ^= 1;
+    disk.put(&file, &bytes);
+
+    for host in [0, 2] {
+        all.start(host);
+        all.open([host], |log| log);
+    }
+    all.run_for(secs(20));
+    all.start(1);
+    all.open([1], |log| log);
+    let log = all.log(2);
+    assert_eq!(all.on(2, async move { log.latest().await.expect("it is open") }), confirmed);
+    assert_eq!(read(&mut all, 0, &[confirmed]), [confirmed]);
 }

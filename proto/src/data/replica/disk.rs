@@ -19,7 +19,7 @@ const RECENT: usize = 4 << 20;
 /// What a run takes in memory beside its records.
 const EACH: usize = 128;
 
-/// How a copy stands. Each commit with records has it.
+/// How a copy stands. Each commit has it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Summary {
     /// The log's number,
@@ -203,6 +203,10 @@ impl Disk {
 
     /// Begins a commit with as many writes as follow each other and fit, if none is under way.
     pub fn commit(&mut self) -> Result<(), Unsound> {
+        // No commit goes without the summary, also none for other marks: else nothing would show that the one before it is damaged.
+        if !self.files.is_settled() {
+            self.seal()?;
+        }
         let Some(first) = self.queue.front().filter(|_| self.writing == 0 && self.files.is_free()) else {
             return Ok(());
         };
