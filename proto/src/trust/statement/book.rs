@@ -500,13 +500,18 @@ impl Book {
             return false;
         }
         let bytes = statement.to_vec().len();
-        let before = self.slots.get(&statement.slot()).map_or(0, |entry| entry.bytes + EACH);
+        let old = self.slots.get(&statement.slot());
+        let before = old.map_or(0, |entry| entry.bytes + EACH);
+        // Else a void would keep its place in the book, and leave the room by which it got that to the next one.
+        let room = |said: &Statement| (self.above(said), self.carriers(said).is_some());
+        let is_same =
+            bytes + EACH <= before && old.is_some_and(|old| room(&old.statement) == room(statement));
         let has_share = |top: EntityId| self.deeper.get(&top).unwrap_or(&0) + bytes + EACH <= FOR_DEEPER;
         let has_own = self.is_named(statement)
             || self.above(statement).is_some_and(has_share)
             || self.carriers(statement).is_some();
         let most = if has_own { MAX_BOOK } else { MAX_BOOK - FOR_VOIDS };
-        bytes + EACH <= before || self.bytes + self.slots.len() * EACH + bytes + EACH - before <= most
+        is_same || self.bytes + self.slots.len() * EACH + bytes + EACH - before <= most
     }
 
     /// The oldest slot of an issuer that says more than is kept of it.
