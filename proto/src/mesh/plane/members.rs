@@ -187,14 +187,15 @@ pub(super) fn idle(authority: &Authority, book: &Book) -> Vec<Slot> {
 
 /// What was revoked, and what the root guards, as the file `net-revoked` holds it: it has to outlive a time when all nodes of a mesh are
 /// down. What others revoked has the room that the root leaves, first those whom it or a guard named, then what members carry,
-/// last those who bring no grant.
+/// then deputies of deputies who keep to their share, last those who bring no grant.
 pub(super) fn revoked(book: &Book, room: usize) -> Vec<u8> {
     let root = EntityId(book.mesh().0);
     let by_root = book.of(&root).filter(|said| [VOID, GUARD].contains(&said.kind));
     let lasting = book.iter().map(|(_, said)| said).filter(|said| book.lasts(said));
     let mut by_others: Vec<&Statement> = lasting.collect();
-    by_others
-        .sort_by_cached_key(|said| (!book.is_named(said), book.carrier(said).is_none(), book.is_bare(said)));
+    by_others.sort_by_cached_key(|said| {
+        (!book.is_named(said), book.carrier(said).is_none(), book.is_bare(said), book.is_beyond_share(said))
+    });
     let mut held = Vec::new();
     for said in by_root.chain(by_others).map(Wire::to_vec) {
         if held.len() + said.len() <= room {

@@ -234,6 +234,11 @@ impl Book {
         self.top(said).filter(|(_, depth)| *depth > 1).map(|(top, _)| top)
     }
 
+    /// Whether it is a void from below somebody whom the root named, and all from there take more than their share of the room for voids.
+    pub fn is_beyond_share(&self, said: &Statement) -> bool {
+        self.above(said).and_then(|top| self.deeper.get(&top)).is_some_and(|used| *used > FOR_DEEPER)
+    }
+
     /// Whether it is a bare void that would stay here without the `node` of its issuer.
     pub fn would_last(&self, said: &Statement) -> bool {
         let fits = || {

@@ -404,6 +404,25 @@ fn made_up_deputies_keep_no_void_of_one_that_the_root_named_from_the_disk() {
 }
 
 #[test]
+fn nor_one_from_below_another_that_the_root_named() {
+    let (root, now) = (root(), NOON.as_micros() as Micros);
+    let below = |above: &Identity, by: &Identity| {
+        let named = root.grant(above.id()).join().hops(2).issue(NOON).unwrap();
+        let held = above.grant(by.id()).join().hops(1).under(&named).issue(NOON).unwrap();
+        held.void(by, now, Over::Grant([0; 16])).unwrap()
+    };
+    let mut book = Book::new(mesh());
+    for made in [5, 6, 7] {
+        let noise = below(&identity(4), &identity(made));
+        (0..200).for_each(|n| _ = book.tell(Statement { key: vec![n; 16], ..noise.clone() }));
+    }
+    let voids = [8, 9, 10].map(|by| below(&identity(2), &identity(by)));
+    voids.iter().for_each(|void| _ = book.tell(void.clone()));
+    let held = members::read(&members::revoked(&book, 3 * voids[0].to_vec().len()));
+    assert!(voids.iter().all(|void| held.contains(void)));
+}
+
+#[test]
 fn a_node_that_ends_writes_the_voids_that_changed_no_answer() {
     let grant = root().grant(identity(3).id()).join().issue(NOON).unwrap();
     let mut node = Alone::new(3, &grant, Disk::new());
