@@ -1,12 +1,13 @@
-//! What a hostile member revokes takes no room that is kept for others.
+//! What a hostile member revokes or grants takes no room that is kept for others.
 
 use net_proto::authority::{Authority, Over, carry, void_in};
 use net_proto::identity::MeshId;
 use net_proto::statement::{Book, MAX_BODY, Micros, Offer, Statement};
-use net_sdk::{Grant, Identity};
+use net_sdk::{Grant, Identity, Mesh, Resident, rt};
 use net_sim::EPOCH;
 
-use crate::lapses::{id, made_up};
+use crate::common::secs;
+use crate::lapses::{id, made_up, member, office, run};
 
 const NOW: Micros = EPOCH.as_micros() as Micros;
 
@@ -63,4 +64,32 @@ fn a_member_does_not_use_its_room_again_by_replacing_what_it_carries() {
     let deputy = admitted(3).void(&id(3), NOW, Over::Grant([0; 16])).unwrap();
     let honest = [carried(&id(8), 3), carried(&named, 3), deputy, below(&id(7), 3)];
     assert_eq!(honest.map(|said| offer(&mut book, said)), [true; 4]);
+}
+
+/// The liar (5) tells one grant after the other for a node (3), beside which a program runs.
+#[test]
+fn grants_that_a_member_tells_leave_places_to_a_program_beside_the_node() {
+    run("told_and_shown", || async {
+        let office = office().await;
+        let node = Mesh::builder().identity(id(3)).dir("node").join(&office.invite());
+        let _node = node.grant(&admitted(3)).start().await.unwrap();
+        let top = id(1).grant(id(5).id()).join().read("junk/*").hops(2).issue(EPOCH).unwrap();
+        let liar = member(&office, 5, &top).await;
+        let tell = async |n: u32| {
+            let (by, name) = (id(5), format!("junk/{n}"));
+            let grant = by.grant(id(3).id()).join().read(&name).hops(1).under(&top).issue(rt::unix());
+            liar.grant(&grant.unwrap()).await.unwrap();
+            rt::sleep(secs(65)).await;
+        };
+        tell(0).await;
+        let program = Mesh::builder().beside(&Resident::of("node").await.unwrap()).start().await.unwrap();
+        for n in 1..8 {
+            tell(n).await;
+        }
+        for name in ["deploy", "restart"] {
+            let own = id(1).grant(program.id()).call(name).issue(rt::unix()).unwrap();
+            program.show(&own).await.map_err(|why| why.to_string())?;
+        }
+        Ok(())
+    });
 }

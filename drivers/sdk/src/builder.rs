@@ -175,7 +175,7 @@ impl MeshBuilder {
     /// mesh has a root, it is let in by the [grant](MeshBuilder::grant) of that one, which has to say that it may be [passed
     /// on](crate::Granting::hops), and takes no other. It is there for as long as that one: when the other node gets a new grant, it does, too.
     /// It also has the rights of the shorter grants that the other node was [told](Mesh::grant) before this one starts, if they may be passed
-    /// on, each for as long as it holds or is renewed. These are up to four of the grants that it can [show](Mesh::show).
+    /// on, each for as long as it holds or is renewed. These are up to five of the grants that it can [show](Mesh::show).
     pub fn beside(mut self, resident: &Resident) -> Self {
         self.member.host = Some(resident.clone());
         self

@@ -26,6 +26,9 @@ const LATER: &str = "net-grant";
 const LOOK: Duration = Duration::from_secs(2);
 /// While it shows further grants of that node, it looks at least so often.
 const LOOK_AGAIN: Duration = Duration::from_secs(60);
+/// Most of these that it shows: as many as a directory has at a time. Other members can tell one after the other, and its program needs
+/// places, too.
+const MAX_SHARED: usize = 5;
 
 pub(crate) fn micros(unix: Duration) -> u64 {
     u64::try_from(unix.as_micros()).unwrap_or(u64::MAX)
@@ -323,8 +326,9 @@ pub(crate) async fn stay(host: Resident, mut ends: Duration, guest: Weak<Inner>,
 pub(crate) async fn share(host: &Resident, guest: &Mesh, joined: &Grant, shown: &mut Vec<Grant>) {
     for grant in host.shares(&guest.mesh_id(), guest.id(), guest.inner.runtime.wall().unix) {
         let has = |old: &Grant| grant.replaces(old) && grant.ends() <= old.ends();
+        let is_full = shown.iter().filter(|old| !grant.replaces(old)).count() >= MAX_SHARED;
         // If its program has taken all places, the guest does without.
-        if has(joined) || shown.iter().any(has) || guest.show(&grant).await.is_err() {
+        if is_full || has(joined) || shown.iter().any(has) || guest.show(&grant).await.is_err() {
             continue;
         }
         // Offers are judged also by nodes that are no peers. One that is too long to be told gives the other rights all the same.
