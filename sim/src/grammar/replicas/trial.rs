@@ -3,7 +3,7 @@
 use net_proto::time::Duration;
 
 use super::truth::Truth;
-use super::work::{Trial, Work};
+use super::work::{LARGE, Trial, Work};
 use crate::grammar::work::ms;
 use crate::plan::{DiskFault, Fault, LinkFault, Nodes, What};
 use crate::run::Failure;
@@ -21,14 +21,25 @@ const UNANSWERED: Duration = ms(450);
 const LATE: Duration = ms(450);
 /// An election takes this and eight round trips at most: the first one to stand may lack records, and disks have a long tail.
 const ELECTION: Duration = Duration::from_secs(1);
-/// So long a fault of the leader lasts. By then all others have written again, though they pause between their calls.
+/// By then all others have written small records again, though they pause between their calls.
 const REPLACED: Duration = Duration::from_secs(4);
+/// Round trips in which a lane that has carried no records yet brings a MiB: five for its first two pieces of 64 KiB, as the congestion
+/// window begins with ten packets and the lane has credit for one piece; four for 1, 2, 4 and 8 more; and one for the answer.
+const FIRST_MIB: u32 = 10;
 /// So long all are cut off from each other.
 const APART: Duration = Duration::from_secs(3);
 
 /// The longest that an election takes once the leader is missed.
 pub(super) fn election(work: &Work) -> Duration {
     ELECTION + work.rtt() * 8
+}
+
+/// So long a fault of the leader lasts, and all others have to write again.
+///
+/// Records have only gone to and from the old leader. Now they pass three other lanes, one after the other: the new leader brings a voter
+/// up to date, as nobody submits before it has committed; a writer submits again; and the leader passes that on.
+fn replaced(work: &Work) -> Duration {
+    if work.size == LARGE { REPLACED + work.rtt() * (3 * FIRST_MIB) } else { REPLACED }
 }
 
 /// Waits until all follow one leader, and have for a while. Answers who that is, and the term.
@@ -49,20 +60,20 @@ pub(super) fn stand(world: &mut World, work: &Work, truth: &Truth, trial: Trial)
     let others = || (0..work.nodes).filter(|node| *node != leader);
     let cut = |from, to| What::Link { from, to, both: false, does: LinkFault::Cut };
     let unheard = cut(Nodes::one(leader), Nodes::of(others()));
-    let silence = Some(UNANSWERED + BUSY);
+    let (silence, replaced) = (Some(UNANSWERED + BUSY), replaced(work));
     // And when the others have to notice it, if at all.
     let (faults, lasting, noticed) = match trial {
         Trial::FollowerBusy => (others().take(1).map(What::Pause).collect(), BUSY, None),
         Trial::LeaderBusy => (vec![What::Pause(leader)], BUSY, None),
         Trial::AllBusy => ((0..work.nodes).map(What::Pause).collect(), BUSY, None),
         Trial::LeaderSuspended => (vec![What::Jump(leader, BUSY)], BUSY, None),
-        Trial::LeaderDies => (vec![What::Crash(leader)], REPLACED, Some(UNANSWERED)),
-        Trial::LeaderVanishes => (vec![unheard, What::Crash(leader)], REPLACED, silence),
-        Trial::LeaderUnheard => (vec![unheard], REPLACED, silence),
-        Trial::LeaderDeaf => (vec![cut(Nodes::of(others()), Nodes::one(leader))], REPLACED, silence),
+        Trial::LeaderDies => (vec![What::Crash(leader)], replaced, Some(UNANSWERED)),
+        Trial::LeaderVanishes => (vec![unheard, What::Crash(leader)], replaced, silence),
+        Trial::LeaderUnheard => (vec![unheard], replaced, silence),
+        Trial::LeaderDeaf => (vec![cut(Nodes::of(others()), Nodes::one(leader))], replaced, silence),
         // It shows with the next record.
         Trial::DiskHangs => {
-            (vec![What::Disk(leader, DiskFault::Slow(REPLACED))], REPLACED, Some(ms(work.pace) + BUSY))
+            (vec![What::Disk(leader, DiskFault::Slow(replaced))], replaced, Some(ms(work.pace) + BUSY))
         }
         Trial::AllApart => (vec![What::partition(Nodes::All, Nodes::All)], APART, None),
     };
@@ -87,7 +98,7 @@ pub(super) fn stand(world: &mut World, work: &Work, truth: &Truth, trial: Trial)
     let is_missed = |_: &World| others().all(|node| truth.of(node, |it| it.status.leader != id));
     world.eventually(noticed + LATE, &format!("replaced: that the others notice {trial:?}"), is_missed)?;
     world.eventually(election, &format!("replaced: that another one leads after {trial:?}"), is_new)?;
-    let (since, left) = (truth.now(), REPLACED.saturating_sub(world.now() - begin));
+    let (since, left) = (truth.now(), replaced.saturating_sub(world.now() - begin));
     let what = format!("replaced: that the others write under a new leader after {trial:?}");
     world.eventually(left, &what, |_| others().all(|node| truth.of(node, |it| it.served > since)))
 }
