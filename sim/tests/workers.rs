@@ -471,3 +471,45 @@ fn a_worker_counts_lost_jobs_once_although_the_channel_was_in_memory_in_between(
     }
     assert_eq!(all.end(&lost), 20 + 5);
 }
+
+/// Each takes the other one for gone, as its own guard hides that.
+#[test]
+fn dead_letters_come_to_an_end_at_members_that_do_not_accept_each_other() {
+    let mut all = Machines::new(&["", "", "", ""]);
+    all.open(0..3, |log| log.voters([id(0), id(1), id(2)]));
+    let members = [1, 2].map(|host| {
+        let (node, log) = (all.node(host), all.log(host));
+        let jobs = all.on(host, async move {
+            node.guard("orders", Guard::new([Right::Host]).by(id(0)).by(id(1)).by(id(2))).await.unwrap();
+            node.guard("jobs", Guard::new([Right::Host]).by(id(9))).await.unwrap();
+            node.channel("jobs").on(&log).open().await.unwrap()
+        });
+        (host, jobs)
+    });
+    let jobs = members[0].1.clone();
+    all.on(1, async move {
+        jobs.publish("jobs", &7).unwrap();
+        jobs.stored().await.unwrap();
+    });
+    all.run_for(secs(3));
+    let counts = members.each_ref().map(|(host, jobs)| {
+        let mut letters = jobs.dead_letters();
+        all.begin(*host, async move {
+            let mut count = 0;
+            while count < 10 && matches!(rt::timeout(secs(30), letters.next()).await, Ok(Some(_))) {
+                count += 1;
+                rt::sleep(secs(1)).await;
+            }
+            count
+        })
+    });
+    let joining = all.node(3).subscribe("jobs").group("workers");
+    all.on(3, async {
+        let mut work = joining.await.unwrap();
+        while let Ok(Some(job)) = rt::timeout(secs(3), work.next()).await {
+            drop(job);
+        }
+    });
+    let count: u32 = counts.iter().map(|count| all.end(count)).sum();
+    assert!((1..=3).contains(&count), "{count} times: once, and once more for each member that takes over");
+}

@@ -75,6 +75,8 @@ pub(super) struct Lending {
     pub others: Vec<EntityId>,
     /// Its claim is on its way.
     is_claiming: bool,
+    /// It has become the lender since the notes last had nothing unread of what was put aside.
+    has_taken_over: bool,
     /// The name has no groups.
     pub is_refused: bool,
 }
@@ -91,6 +93,10 @@ impl Lending {
     /// Whether the mesh shows another member that lends.
     fn is_taken(&self) -> bool {
         self.others.contains(&EntityId(self.lender.node))
+    }
+
+    fn has_unread(&self) -> bool {
+        self.places.values().any(Progress::has_unread)
     }
 
     /// Its claim to the next turn, unless that is on its way.
@@ -166,12 +172,15 @@ impl Logs {
 
 impl Serving {
     /// Only the lender has what was put aside. If that is gone and left some unread, a member claims its place at which somebody waits for them.
+    /// It does so once until all are read: two members that the mesh does not show to each other would else take turns for ever.
     pub(in super::super) fn claim_unread(&mut self, of: &str) {
-        let Some(logged) = self.logs.all.get_mut(of).filter(|logged| logged.is_served) else { return };
+        let Some(logged) = self.logs.all.get_mut(of) else { return };
         let lending = &mut logged.lending;
-        if !(lending.is_lender() || lending.is_taken())
+        lending.has_taken_over = lending.has_taken_over && lending.has_unread();
+        if logged.is_served
+            && !(lending.is_lender() || lending.is_taken() || lending.has_taken_over)
             && self.asking.iter().any(|(_, topic, _)| topic == of)
-            && lending.places.values().any(Progress::has_unread)
+            && lending.has_unread()
         {
             logged.records.extend(lending.claim(of));
         }
@@ -233,6 +242,7 @@ impl Serving {
         (lending.lender, lending.is_claiming, lending.moved) = (lender, false, Places::new());
         self.groups.hand_over(of);
         if lending.is_lender() {
+            lending.has_taken_over = true;
             self.groups.outlive(of, lending.places.clone());
             wake(&mut topic.waiting, &mut self.ways, &mut self.busy, SHARD);
         } else {
