@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use net_proto::storage::{StoreOp, Stored};
 use net_sdk::channel::{Item, REPLICATED, Subscription};
 use net_sdk::{EntityId, Guard, Right, rt};
 use net_sim::LinkConfig;
@@ -209,5 +210,52 @@ fn the_events_of_a_disk_come_once_although_the_channel_was_in_memory_in_between(
         }
         all.on(1, async { drop(plant) });
         all.run_for(secs(1));
+    }
+}
+
+/// The subscriber had five events, of which the backup has two.
+#[test]
+fn a_subscriber_that_is_ahead_of_a_backup_hears_of_a_loss_and_gets_the_new_events() {
+    // It remembers where it stood in the durable channel if that was in memory once.
+    for was_in_memory in [false, true] {
+        let (mut all, items) = subscribed("plant");
+        let heard = all.begin(0, read(items, secs(60)));
+        let publishes = |all: &mut Machines, is_durable: bool, events: std::ops::Range<u32>| {
+            let opening = all.node(1).channel("plant");
+            all.on(1, async move {
+                let plant = if is_durable { opening.durable() } else { opening }.open().await.unwrap();
+                rt::sleep(secs(3)).await;
+                plant.publish_many("plant", events).unwrap();
+                plant.flush().await.unwrap();
+            });
+            all.run_for(secs(3));
+        };
+        publishes(&mut all, true, 0..2);
+        let disk = all.world.disk(1, "node");
+        // With the hash of the name.
+        let folder = "net-events-c4d250d80c801e395e6e2a883d202ee2-0";
+        let Ok(Stored::Names(names)) = disk.hold().run(StoreOp::ListIn { folder: folder.into() }) else {
+            panic!("the channel has a folder")
+        };
+        let paths = names.iter().map(|name| format!("{folder}/{name}"));
+        let backup: Vec<_> = paths.map(|path| (disk.content(&path).unwrap(), path)).collect();
+        publishes(&mut all, true, 2..4);
+        if was_in_memory {
+            publishes(&mut all, false, 0..0);
+        }
+        publishes(&mut all, true, 4..5);
+        all.crash(1);
+        for (content, path) in &backup {
+            disk.put(path, content);
+        }
+        all.start(1);
+        publishes(&mut all, true, 10..15);
+        let number = |item: &Item| match item {
+            Item::Event(event) => Some(event.json::<u32>().unwrap()),
+            _ => None,
+        };
+        let heard: Vec<_> = all.end(&heard).iter().map(number).collect();
+        let last: Vec<_> = [Some(4), None].into_iter().chain((0..2).chain(10..15).map(Some)).collect();
+        assert!(heard.ends_with(&last), "{heard:?}");
     }
 }

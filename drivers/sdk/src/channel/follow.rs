@@ -612,10 +612,24 @@ impl Follower {
                 if self.refused.replace(why) != Some(why) {
                     self.joined = false;
                     self.told.push_back(Told::Refused(why));
+                    // A member of a log only lags behind.
+                    if why == Why::Ahead && !self.is_replicated {
+                        self.rewind();
+                    }
                 }
                 self.pause = self.pause.max(REFUSED);
             }
         }
+    }
+
+    /// Its publisher has lost events that it had shown, as with a backup, and gives their positions to new ones. Nobody knows from where
+    /// on, so the reader begins before the first.
+    fn rewind(&mut self) {
+        let Some(at) = self.stands.at else { return };
+        let before = Position::new(at.major, 0);
+        self.stands = Stands::behind(before);
+        let part = Part { shard: 0, lost: Some((Position::START, before)), more: true, runs: Vec::new() };
+        self.told.push_back(Told::Part(part, self.stands));
     }
 }
 

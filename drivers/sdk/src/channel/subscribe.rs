@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::earlier::Earlier;
 use super::follow::{Key, Lease, Member, PATIENCE, Stands, Start, Told};
 use super::sources::{News, Sources, lock};
-use super::{ChannelError, Result};
+use super::{ChannelError, REPLICATED, Result};
 use crate::rt::{self, Instant};
 use crate::{Mesh, offers};
 
@@ -170,6 +170,9 @@ pub enum Item {
         channel: Arc<str>,
     },
     /// Its publisher does not let this node read it. It is asked again after a second, then less often, at least every 5 s.
+    ///
+    /// With [`Why::Ahead`] a durable channel has lost events that this subscriber had, as when it was put back to a backup. [`Item::Lost`]
+    /// follows, and then all that the channel keeps, also what came before.
     Refused {
         /// Who.
         publisher: EntityId,
@@ -423,7 +426,13 @@ impl Subscription {
             }
             Some(Told::Left(complete)) => self.items.push_back(Item::Left { publisher, channel, complete }),
             Some(Told::Unreachable) => self.items.push_back(Item::Unreachable { publisher, channel }),
-            Some(Told::Refused(why)) => self.items.push_back(Item::Refused { publisher, channel, why }),
+            Some(Told::Refused(why)) => {
+                if why == Why::Ahead && publisher != REPLICATED {
+                    // The positions that it had are given to other events.
+                    self.earlier.remove(&key);
+                }
+                self.items.push_back(Item::Refused { publisher, channel, why });
+            }
             Some(Told::Part(mut part, stands)) => {
                 if let Some((from, _)) =
                     part.lost.filter(|(from, to)| from.major != to.major && from.minor > 0)
