@@ -513,3 +513,38 @@ fn dead_letters_come_to_an_end_at_members_that_do_not_accept_each_other() {
     let count: u32 = counts.iter().map(|count| all.end(count)).sum();
     assert!((1..=3).contains(&count), "{count} times: once, and once more for each member that takes over");
 }
+
+/// Each note of the group has a thousand paused jobs, and together they take twice the disk.
+#[test]
+fn the_log_of_the_groups_is_small_where_the_channel_keeps_little() {
+    let mut all = Machines::new(&["", ""]);
+    let opening = all.node(1).channel("jobs").keep(5_000, 1 << 20).durable();
+    let jobs = all.on(1, async {
+        let jobs = opening.open().await.unwrap();
+        jobs.publish_many("jobs", 0..1_000).unwrap();
+        jobs
+    });
+    all.world.disk(1, "node").resize(3 << 20);
+    all.run_for(secs(3));
+    let joining = all.node(0).subscribe("jobs").group("workers").prefetch(64);
+    let _worker = all.begin(0, async {
+        let mut work = joining.await.unwrap();
+        while let Some(job) = work.next().await {
+            if job.json::<u32>().unwrap() < 1_000 {
+                job.later(secs(80_000)).await.unwrap();
+            } else {
+                job.done().await.unwrap();
+            }
+        }
+    });
+    all.run_for(secs(10));
+    for n in 1_000..2_000 {
+        let jobs = jobs.clone();
+        let stored = all.on(1, async move {
+            jobs.publish("jobs", &n).unwrap();
+            rt::timeout(secs(30), jobs.stored()).await.ok()
+        });
+        assert_eq!(stored, Some(Ok(())), "job {n}");
+        all.run_for(10 * MS);
+    }
+}

@@ -176,7 +176,8 @@ impl Serving {
         let random = blake3::hash(&[self.disks.secret, store.at(0).major].map(u64::to_le_bytes).concat());
         let random = random.as_bytes().first_chunk().copied().map_or(0, u64::from_le_bytes);
         let left: BTreeSet<Shard> = (0..hosting.limits.shards.min(MAX_SHARDS)).chain([GROUPS]).collect();
-        let bytes = |shard: Shard| if shard == GROUPS { BEHIND } else { hosting.limits.bytes };
+        let kept = hosting.limits.bytes;
+        let bytes = |shard: Shard| if shard == GROUPS { kept.min(BEHIND) } else { kept };
         let disk = |shard| Disk::new(folder(&name, hosting.apart, shard), bytes(shard), random);
         let shards = left.iter().map(|shard| (*shard, disk(*shard))).collect();
         let all = left.clone();
