@@ -1,5 +1,8 @@
 //! A host leaves, and what it had is not lost by that.
 
+use std::future::poll_fn;
+use std::task::Poll;
+
 use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Group, Health, Host, Moving, Progress};
 use net_sdk::{Guard, Right, pred, rt};
 use net_sim::plan::DiskFault;
@@ -183,6 +186,96 @@ fn a_replica_whose_host_has_missed_the_last_look_is_stopped_with_its_group() {
         group.stop().await.unwrap();
     });
     assert!(host.daemons().is_empty());
+}
+
+#[test]
+fn a_replica_that_was_lost_in_its_move_comes_back_if_its_old_host_is_the_only_one() {
+    let (mut all, group, [source, _target, _other], _moving) = in_a_long_pause();
+    let (replica, _) = group.members().remove(0);
+    all.crash(2);
+    all.crash(3);
+    all.run_for(secs(150));
+    assert_eq!((group.health(), group.trouble()), (Health::Healthy, None));
+    assert_eq!(source.daemons().iter().map(|it| it.id()).collect::<Vec<_>>(), [replica.id()]);
+    all.on(0, async move { group.stop().await.unwrap() });
+    assert!(source.daemons().is_empty());
+}
+
+#[test]
+fn a_stop_does_not_fail_for_a_replica_that_was_lost_in_its_move() {
+    let (mut all, group, [_source, _target, other], _moving) = in_a_long_pause();
+    all.crash(2);
+    all.run_for(secs(60));
+    all.start(2);
+    let again = hosts(&mut all, 2);
+    all.run_for(secs(20));
+    all.on(0, async move { group.stop().await.unwrap() });
+    assert!(other.daemons().is_empty() && again.daemons().is_empty());
+}
+
+#[test]
+fn a_replica_of_a_stopped_group_ends_when_its_host_is_back() {
+    let mut all = Machines::new(&[""; 3]);
+    let host = hosts(&mut all, 1);
+    let like = all.node(0).host::<Count>("count").serves();
+    let group = all.on(0, async { like.replicas(1).await.unwrap() });
+    all.world.partition(&[1], &[0, 2], true);
+    all.run_for(secs(40));
+    all.on(0, async move { group.stop().await.unwrap() });
+    assert_eq!(host.daemons().len(), 1);
+    all.world.partition(&[1], &[0, 2], false);
+    all.world.eventually(secs(90), "it ends", |_| host.daemons().is_empty()).unwrap();
+}
+
+#[test]
+fn a_stop_that_is_given_up_ends_a_replica_even_on_the_node_of_its_group() {
+    let mut all = Machines::new(&[""; 2]);
+    let host = hosts(&mut all, 1);
+    let like = all.node(0).host::<Count>("count").serves();
+    let group = all.on(0, async { like.replicas(1).await.unwrap() });
+    let own = hosts(&mut all, 0);
+    all.on(1, async move { host.leave().await.unwrap() });
+    all.run_for(secs(10));
+    assert_eq!(own.daemons().len(), 1);
+    all.on(0, async move {
+        let mut stop = Box::pin(group.stop());
+        assert!(poll_fn(|cx| Poll::Ready(stop.as_mut().poll(cx).is_pending())).await);
+    });
+    all.world.eventually(secs(5), "it ends", |_| own.daemons().is_empty()).unwrap();
+}
+
+#[test]
+fn a_stop_does_not_end_what_is_asked_for_later_under_the_same_name() {
+    for is_group in [false, true] {
+        let mut all = Machines::new(&[""; 3]);
+        let host = hosts(&mut all, 1);
+        let like = all.node(0).host::<Count>("count").serves();
+        let _group = all.on(0, async move {
+            like.clone().replicas(1).await.unwrap().stop().await.unwrap();
+            if is_group {
+                return Some(like.replicas(1).await.unwrap());
+            }
+            like.spawn_on(id(1)).await.unwrap();
+            None
+        });
+        let later = host.daemons().remove(0);
+        all.run_for(secs(20));
+        assert!(later.is_here());
+    }
+}
+
+#[test]
+fn a_host_says_something_new_when_a_volatile_daemon_has_arrived() {
+    let mut all = Machines::apart(&[""; 3], |a, b| if a == 1 || b == 1 { secs(1) / 2 } else { MS });
+    let (host, mesh) = (hosts(&mut all, 2), all.node(2));
+    let like = all.node(1).host::<Count>("count");
+    all.begin(1, async move { like.spawn_on(id(2)).await.unwrap() });
+    all.on(2, async move {
+        let mut news = mesh.watch_nodes(pred!(host("Count").life));
+        while host.daemons().is_empty() {
+            rt::timeout(secs(30), news.next()).await.expect("it has come without a word");
+        }
+    });
 }
 
 #[test]

@@ -17,7 +17,9 @@ use net_proto::pred;
 use net_shell::hub::Notice;
 
 use super::courier::{self, AT_ONCE, SOON};
-use super::{Daemon, DaemonError, DaemonRef, Result, Spawning};
+use super::reference::LONG;
+use super::sweep::{GroupId, sweep};
+use super::{Daemon, DaemonError, DaemonRef, Result, Spawning, herald};
 use crate::Mesh;
 use crate::mesh::News;
 use crate::rt::{self, Instant};
@@ -39,23 +41,12 @@ const HOPS: usize = 8;
 struct Seen {
     /// Each replica with its host, the oldest first.
     members: Vec<(DaemonId, EntityId)>,
-    /// Those that do not count, as they stand still, or have been on their way for too long.
-    halted: Vec<DaemonId>,
     /// Why the last one that lacked could not be spawned.
     trouble: Option<DaemonError>,
     /// Closed, and made anew, whenever the hosts were asked.
     news: (Sender<()>, Receiver<()>),
     has_looked: bool,
-    /// Its replicas are to end, and not only the care for them.
-    is_stopped: bool,
     is_over: bool,
-}
-
-impl Seen {
-    /// All replicas, whether they count or not.
-    fn all(&self) -> Vec<DaemonId> {
-        self.members.iter().map(|(daemon, _)| *daemon).chain(self.halted.iter().copied()).collect()
-    }
 }
 
 /// A replica, by the proven word of a host.
@@ -63,6 +54,7 @@ struct Found {
     chain: Chain,
     /// Its owner has said so. Else it is on its way there.
     has_arrived: bool,
+    /// It does not count: it stands still, or is on its way to a node that is no host, or not heard.
     is_still: bool,
 }
 
@@ -125,27 +117,17 @@ impl<D: Daemon> Spawning<D> {
             )));
         }
         let (news, (wants, wanted)) = (async_channel::bounded(1), async_channel::bounded::<()>(1));
-        let seen = Seen {
-            members: Vec::new(),
-            halted: Vec::new(),
-            trouble: None,
-            news,
-            has_looked: false,
-            is_stopped: false,
-            is_over: false,
-        };
+        let seen = Seen { members: Vec::new(), trouble: None, news, has_looked: false, is_over: false };
         let (mesh, watched) =
             (self.mesh.clone(), Arc::new(Watched { wanted: count, seen: Mutex::new(seen) }));
-        let kept = watched.clone();
+        let (id, hosts, kept) = (GroupId::new(D::kind(), &self.name), may_have::<D>(), watched.clone());
+        mesh.inner.daemons.unwanted.remove(&id);
         let task = rt::spawn_on(mesh.rt(), async move {
-            Box::pin(keep(&self, &kept, wanted)).await;
-            if kept.seen().is_stopped {
-                Box::pin(round_up(&self, &kept)).await;
-            }
+            _ = rt::first(wanted.recv(), Box::pin(keep(&self, &kept))).await;
             kept.tell(|seen| seen.is_over = true);
         });
         watched.until(|seen| seen.has_looked.then_some(())).await?;
-        Ok(Group { mesh, watched, wants, task })
+        Ok(Group { mesh, id, hosts, watched, wants, task })
     }
 }
 
@@ -154,9 +136,8 @@ fn may_have<D: Daemon>() -> Predicate {
     pred!(host({ D::kind() }).life)
 }
 
-/// Looks after a group whenever a host of its kind comes, goes, or has more or less room. If nobody wants it any more, this ends behind
-/// a look: so none runs that it has not seen.
-async fn keep<D: Daemon>(like: &Spawning<D>, group: &Watched, wanted: Receiver<()>) {
+/// Looks after a group whenever a host of its kind comes, goes, or says something new.
+async fn keep<D: Daemon>(like: &Spawning<D>, group: &Watched) {
     let mesh = &like.mesh;
     // A node that has just started would not find those of its earlier life.
     let mut news = News::of(&mesh.inner);
@@ -173,19 +154,18 @@ async fn keep<D: Daemon>(like: &Spawning<D>, group: &Watched, wanted: Receiver<(
     loop {
         while let Some(Some(_)) = hosts.next().now_or_never() {}
         let began = rt::now();
-        let known = group.seen().all();
+        let known = group.seen().members.iter().map(|(daemon, _)| *daemon).collect();
         let (found, mut is_sure) = Box::pin(look(like, known)).await;
-        let (mut members, halted) = count(found, &mut ways);
-        // A way may end without news of any host.
-        is_sure &= ways.is_empty();
-        group.seen().halted = halted;
+        let (mut members, overdue) = count(found, &mut ways);
+        // No host says so when one has been on its way for too long.
+        is_sure &= ways.len() == overdue.len();
         let lacks = members.len() < group.wanted;
         if group.seen().has_looked {
             group.tell(|seen| seen.members.clone_from(&members));
             report();
         }
         let mut trouble = None;
-        while members.len() < group.wanted && trouble.is_none() && !wanted.is_closed() {
+        while members.len() < group.wanted && trouble.is_none() {
             if let Some((daemon, host)) = members.iter_mut().find(|(_, host)| *host == mesh.id()) {
                 match make_way(like, *daemon).await {
                     Ok(other) => *host = other,
@@ -199,6 +179,7 @@ async fn keep<D: Daemon>(like: &Spawning<D>, group: &Watched, wanted: Receiver<(
                 Err(why) => trouble = Some(why),
             }
         }
+        Box::pin(bring_back(mesh, overdue, group.wanted.saturating_sub(members.len()))).await;
         // One that is on its way may never arrive, so none ends for it.
         let all = members.iter().map(|(daemon, _)| *daemon);
         let arrived = all.filter(|daemon| ways.keys().all(|(other, _)| other != daemon));
@@ -215,24 +196,20 @@ async fn keep<D: Daemon>(like: &Spawning<D>, group: &Watched, wanted: Receiver<(
         group.tell(|seen| (seen.members, seen.trouble, seen.has_looked) = (members, trouble, true));
         report();
         let again = async { if is_settled { pending().await } else { rt::sleep(pause).await } };
-        if let Ok(_) | Err(Ok(None)) = rt::first(wanted.recv(), rt::first(hosts.next(), again)).await {
+        if let Ok(None) = rt::first(hosts.next(), again).await {
             return;
         }
         pause = if is_settled { PAUSES.0 } else { PAUSES.1.min(pause * 2) };
-        let calm = rt::sleep_until(&*mesh.inner.runtime, rested.max(rt::now() + CALM));
-        if rt::first(wanted.recv(), calm).await.is_ok() {
-            return;
-        }
+        rt::sleep_until(&*mesh.inner.runtime, rested.max(rt::now() + CALM)).await;
     }
 }
 
-/// Adds the replicas that the last look has missed: the host of one may not have answered then.
-async fn round_up<D: Daemon>(like: &Spawning<D>, group: &Watched) {
-    let (found, _) = look(like, Vec::new()).await;
-    let mut seen = group.seen();
-    for Found { chain, .. } in found {
-        if !seen.all().contains(&chain.id()) {
-            seen.halted.push(chain.id());
+/// Forces replicas that are overdue in a move back to the hosts that gave them away, as many as lack: while it waits there, such a one has the
+/// name and the room that a new one would need. The next look counts them.
+async fn bring_back(mesh: &Mesh, overdue: Vec<DaemonId>, mut lacking: usize) {
+    for daemon in overdue {
+        if lacking > 0 && mesh.daemon(daemon).force().await.is_ok() {
+            lacking -= 1;
         }
     }
 }
@@ -266,7 +243,7 @@ async fn look<D: Daemon>(like: &Spawning<D>, mut known: Vec<DaemonId>) -> (Vec<F
     let (mesh, name) = (&like.mesh, like.name.as_str());
     let hosts: Vec<_> = mesh.find_nodes(may_have::<D>()).iter().map(|found| found.id).collect();
     let hosts = &hosts;
-    let ask = |host| async move { (host, replica(mesh, name, host, hosts).await) };
+    let ask = |host| async move { (host, replica(mesh, D::kind(), name, host, hosts).await) };
     let mut answers = stream::iter(hosts.clone()).map(ask).buffer_unordered(AT_ONCE);
     let (mut all, mut heard) = (Vec::<Found>::new(), Vec::new());
     while let Some((host, answer)) = answers.next().await {
@@ -288,8 +265,8 @@ async fn look<D: Daemon>(like: &Spawning<D>, mut known: Vec<DaemonId>) -> (Vec<F
     (all, heard.len() == hosts.len())
 }
 
-/// The replicas that count, each with its host, the oldest first; and the others. `ways` has since when each move is known that is not over,
-/// by replica and epoch.
+/// The replicas that count, each with its host, the oldest first; and those that have been on their way for too long. `ways` has since when
+/// each move is known that is not over, by replica and epoch.
 fn count(
     mut all: Vec<Found>,
     ways: &mut BTreeMap<(DaemonId, u64), Instant>,
@@ -300,37 +277,44 @@ fn count(
     });
     all.dedup_by_key(|found| found.chain.id());
     let (earlier, now) = (std::mem::take(ways), rt::now());
-    let (mut members, mut others) = (Vec::new(), Vec::new());
-    for Found { chain, has_arrived, mut is_still } in all {
+    let (mut members, mut overdue) = (Vec::new(), Vec::new());
+    for Found { chain, has_arrived, is_still } in all {
         if !has_arrived {
             let way = (chain.id(), chain.deed().epoch);
             let since = earlier.get(&way).copied().unwrap_or(now);
             ways.insert(way, since);
-            is_still |= now >= since + OWED;
+            if now >= since + OWED {
+                overdue.push(chain.id());
+                continue;
+            }
         }
-        if is_still {
-            others.push(chain.id());
-        } else {
+        if !is_still {
             members.push((chain.id(), chain.deed().owner));
         }
     }
-    (members, others)
+    (members, overdue)
 }
 
 /// The replica that a host has, or is passing on, if any. Its word is not enough: it could name any daemon of this node, and have that
 /// stopped as one too many.
-async fn replica(mesh: &Mesh, name: &str, host: EntityId, hosts: &[EntityId]) -> Result<Option<Found>> {
+async fn replica(
+    mesh: &Mesh,
+    kind: &str,
+    name: &str,
+    host: EntityId,
+    hosts: &[EntityId],
+) -> Result<Option<Found>> {
     let daemons = mesh.daemons_of(host).await?;
     // A node has one of a name, whatever it says.
-    let own = daemons.into_iter().find(|it| it.name == name && it.creator == mesh.id());
+    let own = daemons.into_iter().find(|it| GroupId::of(mesh, it) == Some(GroupId::new(kind, name)));
     let Some((id, is_still)) = own.map(|it| (it.id, it.halt.is_some() || it.is_stalled)) else {
         return Ok(None);
     };
     let found = trace(mesh, name, id, host, hosts).await?;
-    Ok(found.map(|found| Found { is_still: is_still && found.chain.deed().owner == host, ..found }))
+    Ok(found.map(|it| Found { is_still: it.is_still || is_still && it.chain.deed().owner == host, ..it }))
 }
 
-/// Asks a host where a replica is, and then each one to which it has gone. `None`: it has ended, or belongs to none of these hosts.
+/// Asks a host where a replica is, and then each one to which it has gone. `None`: it has ended, or has gone to none of these hosts.
 async fn trace(
     mesh: &Mesh,
     name: &str,
@@ -349,11 +333,9 @@ async fn trace(
         if chain.id() != id || !proves(&chain, &mesh.mesh_id(), (mesh.id(), name), holder) {
             break;
         }
-        if !hosts.contains(&owner) {
-            return Ok(None);
-        }
-        if has_it || owner == host {
-            return Ok(has_it.then_some(Found { chain, has_arrived: owner == host, is_still: false }));
+        let is_still = !hosts.contains(&owner);
+        if has_it || owner == host || is_still {
+            return Ok(has_it.then_some(Found { chain, has_arrived: owner == host, is_still }));
         }
         host = owner;
     }
@@ -370,6 +352,9 @@ fn proves(chain: &Chain, mesh: &MeshId, group: (EntityId, &str), host: EntityId)
 #[must_use = "no replica is replaced after this is dropped"]
 pub struct Group {
     mesh: Mesh,
+    id: GroupId,
+    /// The nodes that may have a replica.
+    hosts: Predicate,
     watched: Arc<Watched>,
     /// Closed when nobody is to look after them any more.
     wants: Sender<()>,
@@ -404,17 +389,45 @@ impl Group {
         self.watched.seen().members.iter().map(|(daemon, host)| (self.mesh.daemon(*daemon), *host)).collect()
     }
 
-    /// Stops all replicas that it knows or that hosts name now, wherever they have moved. `Ok`: they have ended; one on a host that is cut off, or
-    /// that the mesh does not show again yet, runs on. It fails with the first error, after all were tried. Dropping the future leaves the rest.
-    pub async fn stop(mut self) -> Result<()> {
-        self.watched.seen().is_stopped = true;
-        self.wants.close();
-        _ = (&mut self.task).await;
-        let (all, mut stopped) = (self.watched.seen().all(), Ok(()));
-        for daemon in all {
-            stopped = stopped.and(self.mesh.daemon(daemon).stop().await);
+    /// Stops its replicas: all volatile daemons of its kind and name that this node has spawned.
+    ///
+    /// `Ok`: each host of the kind that the mesh showed has answered, and the replica that it ran then has ended, unless that was moving to
+    /// another node. **It does not prove that none runs**: one may be in a move, or on a host that is cut off or not shown yet.
+    ///
+    /// Whatever the result, and also if the future is dropped after it was polled, this node stops those as soon as it reaches them. It does so
+    /// until it ends, or until it spawns a daemon of this kind and name or asks for replicas of it again. That does not keep the node running,
+    /// and costs nothing while no node with daemons says anything new.
+    ///
+    /// # Errors
+    ///
+    /// The first one, after all hosts were tried: of one that does not answer, or of a replica that has not [ended well](super::Hosted::stop).
+    pub async fn stop(self) -> Result<()> {
+        let Self { mesh, id, hosts, wants, task, .. } = self;
+        let (mesh, id) = (&mesh, &id);
+        // Only behind this sweep: a replica that another one has begun to stop is not listed, and would not be waited for.
+        let _later = Stopping { mesh, id };
+        wants.close();
+        _ = task.await;
+        let hosts: Vec<EntityId> = mesh.find_nodes(hosts).iter().map(|found| found.id).collect();
+        let ask = |host| async move { sweep(mesh, host, |group| group == id, LONG).await };
+        let (mut answers, mut stopped) = (stream::iter(hosts).map(ask).buffer_unordered(AT_ONCE), Ok(()));
+        while let Some(answer) = answers.next().await {
+            stopped = stopped.and(answer);
         }
         stopped
+    }
+}
+
+/// Leaves the rest of a stop to the node when it is dropped.
+struct Stopping<'a> {
+    mesh: &'a Mesh,
+    id: &'a GroupId,
+}
+
+impl Drop for Stopping<'_> {
+    fn drop(&mut self) {
+        self.mesh.inner.daemons.unwanted.add(self.id.clone());
+        herald::rouse(self.mesh);
     }
 }
 

@@ -1,5 +1,5 @@
 //! How copies are found that should not run. A node shows each force that it has stored to all others, and asks them whether the daemons
-//! that it has found in its directory are still its own.
+//! that it has found in its directory are still its own. It also ends the replicas of groups that it has stopped.
 //!
 //! That is a duty of the node, and not of a seat: the other copy may turn up long after the daemon has left, or was stopped.
 
@@ -20,6 +20,7 @@ use super::courier::{self, AT_ONCE, SOON};
 use super::orders::{MAX_COMPARED, ORDERS, Order, Outcome};
 use super::shared::Mail;
 use super::survey::{heir, survey};
+use super::sweep::sweep;
 use super::titles::{supersede, title};
 use crate::call::Callee;
 use crate::mesh::Inner;
@@ -63,7 +64,7 @@ pub(super) async fn resume(mesh: &Mesh) {
     }
 }
 
-/// A title was stored that may have a new force.
+/// A title was stored that may have a new force, or a group was stopped.
 pub(super) fn rouse(mesh: &Mesh) {
     let bell = mesh.inner.daemons.herald.bell.get_or_init(|| {
         let (bell, rings) = async_channel::bounded(1);
@@ -80,6 +81,8 @@ struct Errands {
     forces: Vec<Chain>,
     /// The directory was read.
     has_found: bool,
+    /// How often a group was stopped.
+    stops: u64,
 }
 
 impl Errands {
@@ -89,12 +92,13 @@ impl Errands {
             titles.extend(store.titles(is_forced));
         }
         let forces = titles.iter().filter_map(|title| title.chain.until_force()).collect();
-        Self { forces, has_found: mesh.inner.daemons.herald.found.get().is_some() }
+        let roster = &mesh.inner.daemons;
+        Self { forces, has_found: roster.herald.found.get().is_some(), stops: roster.unwanted.stops() }
     }
 }
 
 /// Visits each node that has daemons, and again whenever that comes back or says something new, as it does when it takes a daemon. So it finds
-/// each copy that a force has overruled, wherever that has gone. Between its rounds it does not keep the node running.
+/// each copy that a force has overruled, and each replica of a stopped group, wherever that has gone. Between its rounds it does not keep the node running.
 async fn rounds(own: Weak<Inner>, mut hosts: NodeWatch, rings: Receiver<()>) {
     let (mut there, mut due) = (BTreeSet::<EntityId>::new(), BTreeSet::<EntityId>::new());
     let (mut errands, mut compared, mut pause) = (Errands::default(), BTreeSet::<EntityId>::new(), PAUSES.0);
@@ -130,16 +134,18 @@ async fn rounds(own: Weak<Inner>, mut hosts: NodeWatch, rings: Receiver<()>) {
                 (errands, due) = (now, there.clone());
             }
         }
-        due.remove(&mesh.id());
         let visits: Vec<(EntityId, bool)> = mem::take(&mut due)
             .into_iter()
-            .map(|node| (node, errands.has_found && !compared.contains(&node)))
+            .map(|node| (node, errands.has_found && node != mesh.id() && !compared.contains(&node)))
             .collect();
         let (mesh, forces) = (&mesh, errands.forces.as_slice());
         let visit = |(node, compares): (EntityId, bool)| async move {
-            let is_shown = show(mesh, node, forces).await;
+            let is_shown = node == mesh.id() || show(mesh, node, forces).await;
             let is_compared = compares && compare(mesh, node).await.is_some();
-            (node, is_compared, is_shown && is_compared == compares)
+            let unwanted = &mesh.inner.daemons.unwanted;
+            let is_swept =
+                unwanted.is_empty() || Box::pin(sweep(mesh, node, |it| unwanted.has(it), SOON)).await.is_ok();
+            (node, is_compared, is_shown && is_swept && is_compared == compares)
         };
         let mut answers = stream::iter(visits).map(visit).buffer_unordered(AT_ONCE);
         while let Some((node, is_compared, is_over)) = answers.next().await {

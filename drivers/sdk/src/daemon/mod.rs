@@ -61,6 +61,7 @@ mod spawn;
 mod standby;
 mod step;
 mod survey;
+mod sweep;
 mod tags;
 mod task;
 mod titles;

@@ -25,8 +25,8 @@ use crate::{CallError, Mesh};
 
 /// How long a daemon is looked for, and how long a call to it may take with that.
 const USUAL: Duration = Duration::from_secs(10);
-/// How long a move may take that another node is told to make.
-const LONG: Duration = Duration::from_secs(600);
+/// How long a move or a stop may take that another node is told to make.
+pub(super) const LONG: Duration = Duration::from_secs(600);
 
 impl Mesh {
     /// The daemon with this id, on whichever node it runs. It is looked for when it is needed.

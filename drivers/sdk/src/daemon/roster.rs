@@ -14,6 +14,7 @@ use super::kind::Kind;
 use super::life::{Claim, Life};
 use super::loan::Doubts;
 use super::member::Member;
+use super::sweep::Unwanted;
 use crate::Served;
 
 /// Bytes of titles of volatile daemons that a node remembers.
@@ -67,6 +68,7 @@ pub(crate) struct Roster {
     pub(super) forces: async_lock::Mutex<BTreeMap<DaemonId, Deed>>,
     pub(super) herald: Herald,
     pub(super) doubts: Doubts,
+    pub(super) unwanted: Unwanted,
     is_closed: AtomicBool,
 }
 
@@ -82,6 +84,7 @@ impl Roster {
             forces,
             herald: Herald::default(),
             doubts: Doubts::default(),
+            unwanted: Unwanted::default(),
             is_closed,
         }
     }

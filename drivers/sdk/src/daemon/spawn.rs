@@ -19,6 +19,7 @@ use net_proto::rpc::services::OWN;
 use super::hosted::verdicts;
 use super::plan::{Past, Plan};
 use super::shared::Gate;
+use super::sweep::GroupId;
 use super::{Daemon, DaemonError, DaemonRef, Hosted, Result, Verdicts, seat, service};
 use crate::hosts::{Blob, Store};
 use crate::{Mesh, rt};
@@ -291,6 +292,7 @@ impl<D: Daemon> Spawning<D> {
             was_guest |= roster.kind(D::kind()).is_some_and(|it| it.guests().seats.contains_key(&same.id()));
             same.handle.life.close();
         };
+        roster.unwanted.remove(&GroupId::new(D::kind(), &name));
         let mut is_as_said = Ok(());
         // Only now nobody changes it.
         let stored = known()?;

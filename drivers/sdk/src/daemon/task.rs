@@ -284,7 +284,7 @@ impl<D: Daemon> Task<D> {
         Ok(())
     }
 
-    /// Has groups look again, as the daemon stands still or goes on: it may be a replica.
+    /// Has groups look again, as the daemon has arrived, stands still or goes on: it may be a replica.
     pub(super) fn stir(&self) {
         if !self.shared.title().terms.is_durable
             && let Some(kind) = self.mesh.inner.daemons.kind(D::kind())

@@ -236,6 +236,8 @@ impl<D: Daemon> Seat<D> {
         self.vouch().await?;
         self.open_up();
         self.proclaim();
+        // Its room was taken when it was offered, and who looked then found nothing.
+        self.task.stir();
         if let Some(kind) = self.task.mesh.inner.daemons.kind(D::kind()) {
             kind.has_arrived(id);
         }
