@@ -396,7 +396,11 @@ impl Files {
         let limit = self.files.iter().skip(recovery.index + 1).map(|file| file.name.first).min();
         let source = Source { name: &name, begin: recovery.scan.offset, bytes, is_last: bytes.len() < PAGE };
         loop {
-            match recovery.scan.next(&source) {
+            let step = recovery.scan.next(&source);
+            if let (Step::Found(found), Some(limit)) = (&step, limit) {
+                self.hides |= found.first.saturating_add(found.content.records()) > limit;
+            }
+            match step {
                 // It failed, and a newer file hides its records. Its marks may speak of them.
                 Step::Found(Found { first, content, .. })
                     if limit == Some(first) && !content.runs.is_empty() => {}
@@ -448,6 +452,12 @@ impl Files {
             return self.recover(older);
         }
         self.marks.retain(|_, value| !value.is_empty());
+        // It replaces records, and a crash has taken the commit that said so. The next one has all marks.
+        if mem::take(&mut self.hides)
+            && let Some(newest) = self.files.last().map(|file| file.name)
+        {
+            self.mark_hiding(newest);
+        }
         self.hide_again();
         // A program that was killed may have left what no disk has.
         if let Some(file) = self.files.last().map(|file| file.name.to_string()) {
