@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use net_sdk::{Mesh, pred};
+use net_sdk::{Guard, Mesh, Right, pred};
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id, identity};
@@ -114,6 +114,25 @@ fn a_reader_that_died_while_it_waited_for_the_log_holds_up_no_founding() {
     let name = "orders";
     assert_eq!(all.node(0).find_nodes(pred!(replica({ name }))).len(), 1, "the mesh knows that it waits");
     all.crash(3);
+    all.open(0..3, |log| log.replicas(3));
+    assert!(is_one(&mut all, 0..3));
+}
+
+#[test]
+fn readers_that_the_voters_cannot_talk_to_hold_up_no_founding() {
+    let mut all = Machines::new(&[""; 6]);
+    for host in 3..6 {
+        let node = all.node(host);
+        all.on(
+            host,
+            async move { node.guard("orders", Guard::new([Right::Host])).await.expect("it guards") },
+        );
+        let builder = all.node(host).log("orders");
+        all.begin(host, async move { builder.nearby().await.map(drop) });
+    }
+    all.run_for(secs(4));
+    let name = "orders";
+    assert_eq!(all.node(0).find_nodes(pred!(replica({ name }))).len(), 3, "the mesh knows that they wait");
     all.open(0..3, |log| log.replicas(3));
     assert!(is_one(&mut all, 0..3));
 }

@@ -372,6 +372,7 @@ async fn tend(
             group.want(wanted);
             // Several named voters wait for no news, and go by what is known.
             if named.len() > 1 || news.is_none() && witnessed.is_none() {
+                shown.retain(|id| !founding::only_reads(&mesh, &name, *id));
                 group.show(shown, blank);
             }
             let time = async {

@@ -38,6 +38,12 @@ impl ReplicatedLogBuilder {
     }
 }
 
+/// Whether a node says that it has no copy, and wants no vote. It founds nothing, so nobody waits for it.
+pub(super) fn only_reads(mesh: &Mesh, name: &str, node: EntityId) -> bool {
+    mesh.offer_of(node, &mesh.inner.replicas, name)
+        .is_some_and(|value| value.number() == Some(Number::default()))
+}
+
 /// Nodes that cannot be reached, and had this name open when they last could. Not learners without a copy: those have founded nothing since.
 pub(super) fn away(mesh: &Mesh, name: &str) -> Vec<EntityId> {
     let key = mesh.inner.replicas.key(name);

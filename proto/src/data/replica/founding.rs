@@ -125,8 +125,10 @@ impl Founding {
         let is_new = shown.is_some_and(|shown| {
             let all: BTreeSet<_> = shown.iter().chain(others.keys()).chain([&self.me]).collect();
             let missing: Vec<_> = all.iter().filter(|node| !is_pledged(node)).collect();
-            // Those who cannot talk to this node may do the same among themselves: only one side has a majority.
-            2 * missing.len() < all.len() && missing.iter().all(|node| self.mute.get(node) == Some(&None))
+            // Those who cannot talk to this node may do the same among themselves: only one side has a majority of those who want a vote.
+            let pledged =
+                all.iter().filter(|node| is_pledged(node) && !self.learners.contains(**node)).count();
+            missing.len() < pledged && missing.iter().all(|node| self.mute.get(node) == Some(&None))
         });
         let voters = match &self.voters {
             // One alone may have lost its files, and has nobody who would say so.
@@ -242,6 +244,18 @@ mod tests {
             founding.misses(founding.due().expect("it waits"), blank.map(node));
             assert_eq!((founding.step(&others, Some(&shown)).is_some(), founding.due()), (is_founded, None));
         }
+    }
+
+    #[test]
+    fn learners_make_no_majority() {
+        let mut founding = Founding::new(node(0), Voters::Any(1), 7);
+        let (others, shown) = ([1, 2].map(|n| (node(n), Stand::Pledged(8))).into(), [3, 4].map(node).into());
+        founding.misses(Instant::ZERO, (3..5).map(node));
+        founding.misses(Instant::ZERO + GRACE, (3..5).map(node));
+        founding.learners = [node(1)].into();
+        assert_eq!(founding.step(&others, Some(&shown)), None);
+        founding.learners.clear();
+        assert!(founding.step(&others, Some(&shown)).is_some());
     }
 
     #[test]
