@@ -273,3 +273,25 @@ fn a_mark_does_not_hide_that_the_record_before_it_is_damaged() {
     assert_eq!(all.on(2, async move { log.latest().await.expect("it is open") }), confirmed);
     assert_eq!(read(&mut all, 0, &[confirmed]), [confirmed]);
 }
+
+#[test]
+fn an_only_voter_whose_file_is_gone_founds_an_empty_log_only_in_an_empty_folder() {
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.replicas(1));
+    write(&mut all, 0, 1);
+    let disk = all.world.disk(0, LOG);
+    // The system has written the note back by now.
+    disk.put("reached", &disk.content("reached").expect("it has a note"));
+    for (gone, is_refused) in [("0", true), ("nothing", true), ("reached", false)] {
+        all.crash(0);
+        for file in names(&disk).into_iter().filter(|it| it.starts_with(gone)) {
+            disk.hold().run(StoreOp::Remove { file }).expect("it is there");
+        }
+        all.start(0);
+        let builder = all.node(0).log("orders");
+        match all.on(0, async move { builder.replicas(1).open().await.map(drop) }) {
+            Err(LogError::Replica { why: ReplicaFailure::Lost, .. }) if is_refused => {}
+            other => assert!(other.is_ok() && !is_refused, "without {gone}: {other:?}"),
+        }
+    }
+}

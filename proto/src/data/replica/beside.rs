@@ -21,6 +21,8 @@ const EVERY: Duration = Duration::from_millis(100);
 /// Tickets from here on are not those of the log.
 const TICKETS: u64 = 1 << 62;
 const CHECK: usize = 16;
+/// Bytes of the note: a file, an end, the number of the files, and the check.
+const NOTE: u64 = 4 + 8 + 8 + CHECK as u64;
 
 /// What was asked of the storage.
 #[derive(Debug)]
@@ -60,6 +62,8 @@ pub(super) struct Beside {
     pub reached: (u32, u64),
     /// There is a note. No crash takes that back.
     pub has_note: bool,
+    /// The note that was found speaks of a commit, of these files or of others that were here.
+    pub had_commits: bool,
     noted: Option<Instant>,
     /// The first error of the steps to a new one.
     failed: Option<StoreError>,
@@ -108,12 +112,11 @@ impl Beside {
                 self.read(What::Reached(is_there), REACHED.into());
             }
             What::Reached(is_there) => {
-                let note = self.checked(REACHED, &bytes).and_then(<[u8]>::split_first_chunk::<4>);
-                if let Some((file, end)) = note
-                    && let Ok(end) = end.try_into()
-                {
-                    self.reached = (u32::from_le_bytes(*file), u64::from_le_bytes(end));
-                    self.has_note = true;
+                if let Some((log, reached)) = note_in(&bytes) {
+                    self.had_commits = reached > (0, 0);
+                    if log == self.log {
+                        (self.reached, self.has_note) = (reached, true);
+                    }
                 }
                 self.events.push_back(Event::Opened(error.filter(|_| is_there).map_or(Ok(()), Err)));
             }
@@ -121,7 +124,8 @@ impl Beside {
             What::Patch(_, at) if error.is_some() => self.events.push_back(Event::Unread(at)),
             What::Patch(first, at) => {
                 let name = self.patches.get(&first).map(|end| patch_name(first..*end));
-                let content = name.and_then(|name| Content::decode_exact(self.checked(&name, &bytes)?).ok());
+                let content =
+                    name.and_then(|name| Content::decode_exact(checked(self.log, &name, &bytes)?).ok());
                 let runs = content.unwrap_or_default().runs;
                 if runs.is_empty() {
                     self.remove(first);
@@ -146,20 +150,8 @@ impl Beside {
     }
 
     fn write(&mut self, what: What, file: String, mut data: Vec<u8>) {
-        data.extend(self.check(&file, &data));
+        data.extend(check(self.log, &file, &data));
         self.ask(what, StoreOp::Write { file, offset: 0, data });
-    }
-
-    /// Ties bytes to their file, and to this copy.
-    fn check(&self, file: &str, bytes: &[u8]) -> [u8; CHECK] {
-        let mut hasher = blake3::Hasher::new();
-        hasher.update(&self.log.to_le_bytes()).update(file.as_bytes()).update(bytes);
-        hasher.finalize().as_bytes().first_chunk().copied().unwrap_or_default()
-    }
-
-    fn checked<'a>(&self, file: &str, bytes: &'a [u8]) -> Option<&'a [u8]> {
-        let (bytes, check) = bytes.split_last_chunk::<CHECK>()?;
-        (self.check(file, bytes) == *check).then_some(bytes)
     }
 
     // --- the note
@@ -186,14 +178,16 @@ impl Beside {
     /// Makes the note anew, whatever its file has: then [`Event::Made`] follows.
     pub fn make_note(&mut self, reached: (u32, u64)) {
         self.ask(What::Anew(false), StoreOp::Open { file: REACHED.into(), exclusive: false });
-        self.ask(What::Anew(false), StoreOp::Truncate { file: REACHED.into(), len: 0 });
+        // In this order: the old one may be all that shows that there were commits.
         self.write_note(What::Anew(false), reached);
+        self.ask(What::Anew(false), StoreOp::Truncate { file: REACHED.into(), len: NOTE });
         self.ask(What::Anew(true), StoreOp::Sync { file: REACHED.into() });
     }
 
     fn write_note(&mut self, what: What, reached: (u32, u64)) {
         self.reached = reached;
-        self.write(what, REACHED.into(), [&reached.0.to_le_bytes()[..], &reached.1.to_le_bytes()].concat());
+        let note = [&reached.0.to_le_bytes()[..], &reached.1.to_le_bytes(), &self.log.to_le_bytes()].concat();
+        self.write(what, REACHED.into(), note);
     }
 
     // --- patches
@@ -243,6 +237,27 @@ impl Beside {
             self.ask(What::Other, StoreOp::Remove { file: patch_name(first..end) });
         }
     }
+}
+
+/// Ties bytes to their file, and to the copy whose files have the number `log`.
+fn check(log: u64, file: &str, bytes: &[u8]) -> [u8; CHECK] {
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(&log.to_le_bytes()).update(file.as_bytes()).update(bytes);
+    hasher.finalize().as_bytes().first_chunk().copied().unwrap_or_default()
+}
+
+fn checked<'a>(log: u64, file: &str, bytes: &'a [u8]) -> Option<&'a [u8]> {
+    let (bytes, found) = bytes.split_last_chunk::<CHECK>()?;
+    (check(log, file, bytes) == *found).then_some(bytes)
+}
+
+/// The number of the files that a note is about, and what it says of them. It can be checked when those are gone.
+fn note_in(bytes: &[u8]) -> Option<(u64, (u32, u64))> {
+    let (file, rest) = bytes.split_first_chunk::<4>()?;
+    let (end, rest) = rest.split_first_chunk::<8>()?;
+    let log = u64::from_le_bytes(*rest.first_chunk::<8>()?);
+    checked(log, REACHED, bytes)?;
+    Some((log, (u32::from_le_bytes(*file), u64::from_le_bytes(*end))))
 }
 
 fn patch_name(positions: Range<u64>) -> String {

@@ -92,6 +92,12 @@ pub enum Failure {
          good, recover the log on the node that has most of it"
     )]
     Empty,
+    /// Its folder had a copy, of which nothing is left, and no node in reach has one. It would have founded an empty log.
+    #[error(
+        "this copy has lost all its records, and no node in reach has the log: open it while another member is in reach, or restore a \
+         backup; only to begin an empty log, remove the folder"
+    )]
+    Lost,
 }
 
 impl From<Unsound> for Failure {
@@ -494,7 +500,8 @@ impl Replicated {
             (None, Opening::Recover | Opening::Restore) => Err(Failure::Empty),
             // Before it promises anything. Else a loss of power could leave all copies without one, and so without a vote.
             (None, Opening::Join(_)) => {
-                self.beside.make_note((0, 0));
+                // No commit is in file 0: an end there keeps for the next start that there were some.
+                self.beside.make_note((0, self.beside.had_commits.into()));
                 Ok(())
             }
             (Some(_), how)
@@ -562,6 +569,7 @@ impl Replicated {
         // Not the number of the files: they may be what is left of a copy that has promised something.
         let copy = self.random.max(1);
         let kept = match voters {
+            Some(_) if self.beside.had_commits => return Err(Failure::Lost),
             Some(voters) => {
                 let mut kept =
                     Kept::founder(copy, self.me, voters.into_iter().map(|node| (node, true)).collect());
