@@ -67,8 +67,9 @@ fn standing(nodes: &[usize]) -> State {
     let mut state = without_a_leader();
     nodes.iter().for_each(|node| state.wake(*node));
     while state.links.iter().flatten().any(|link| !link.is_empty()) {
-        for from in [0, 2, 1] {
-            (0..3).for_each(|to| state.step(Step::Frame(from, to)));
+        // Node 1 answers both before they hear each other: else node 2 would give way.
+        for (from, to) in [(0, 1), (2, 1), (1, 0), (1, 2), (0, 2), (2, 0)] {
+            state.step(Step::Frame(from, to));
         }
     }
     state

@@ -215,6 +215,10 @@ impl Replica {
         } else if is_asking {
             if !self.hears_leader() {
                 self.say(from, Say::Grant { is_asking }, out);
+                // Two that ask at once would both stand, and each vote for itself. The later one in the order waits for its next turn.
+                if self.role == Role::Asking && self.turn_of(from) < self.turn_of(self.me) {
+                    self.follow(None);
+                }
             }
         } else if self.kept.vote == 0 || self.kept.vote == replica {
             self.is_changed |= self.kept.vote == 0;

@@ -456,11 +456,15 @@ impl Replica {
         }
     }
 
-    /// How long it waits before it stands: the nodes do in the order of the members' aim.
-    fn delay(&self) -> Duration {
+    /// The place of a node in the order in which they stand, which is that of the members' aim.
+    fn turn_of(&self, node: EntityId) -> usize {
         let aim = &self.members().aim;
-        let place = aim.iter().position(|(node, _)| *node == self.me).unwrap_or(aim.len());
-        self.pace.delay(place as u32, self.tries)
+        aim.iter().position(|(other, _)| *other == node).unwrap_or(aim.len())
+    }
+
+    /// How long it waits before it stands.
+    fn delay(&self) -> Duration {
+        self.pace.delay(self.turn_of(self.me) as u32, self.tries)
     }
 
     /// Says what others rely on: not before the disk has it.

@@ -319,6 +319,32 @@ fn who_is_asked_by_a_voter_that_lacks_records_stands_without_waiting_for_that_on
 }
 
 #[test]
+fn of_two_that_ask_at_once_only_the_earlier_one_in_the_order_stands() {
+    let [_, earlier, ..] = states();
+    let mut later = earlier.clone();
+    later.kept.settled.1.aim.reverse();
+    for (mut replica, expected) in [
+        (earlier, ["asking GRANT", "candidate VOTE", "candidate"]),
+        (later, ["follower GRANT", "follower", "follower GRANT"]),
+    ] {
+        // The questions cross, and so do the answers. Then the other one stands in the next term.
+        let last = replica.last();
+        let frames = [
+            (2, Say::Vote { is_asking: true, last }),
+            (2, Say::Grant { is_asking: true }),
+            (3, Say::Vote { is_asking: false, last }),
+        ];
+        for ((term, say), expected) in frames.into_iter().zip(expected) {
+            let frame = Frame { log: 7, replica: 2, term, say };
+            let out = run(&mut replica, |it, out| it.handle(NOW, In::Frame { from: NODES[1], frame }, out));
+            assert_eq!(told(&replica, 1, out), expected);
+            let due = replica.poll_timeout();
+            assert!(due.is_some_and(|(due, _)| due > NOW), "it tries again if nobody wins");
+        }
+    }
+}
+
+#[test]
 fn a_candidate_waits_ever_longer_for_voters_whose_disks_are_slow() {
     let [_, mut candidate, ..] = states();
     let (mut now, mut waits) = (NOW, Vec::new());
