@@ -151,6 +151,9 @@ impl Mesh {
     /// Ends one grant, and all that rests on it; what else was granted to that node stays. Otherwise as [`Mesh::revoke`]. If it was by this grant
     /// that the node joined, and it has no other one, it is no member any more.
     ///
+    /// What that node passed on counts again under any other grant of its own that covers it: [`Mesh::revoke`] and [`Mesh::revoke_older`] end
+    /// that for good. What a key signed that a guard names, only that key and the root can revoke there, also if it was passed on.
+    ///
     /// A key that a [guard](Guard::by) names can revoke what it granted. So can whoever passed that on. It need not be the key of a node: the
     /// whole mesh learns of it, and tells those who come later. If this node takes no part in the mesh, and its own guard names the key, only
     /// this node knows, and only until it restarts.
