@@ -189,12 +189,19 @@ fn a_replica_whose_host_has_missed_the_last_look_is_stopped_with_its_group() {
 }
 
 #[test]
-fn a_replica_that_was_lost_in_its_move_comes_back_if_its_old_host_is_the_only_one() {
+fn a_replica_that_was_lost_in_its_move_keeps_its_name_on_its_old_host_until_it_is_forced() {
     let (mut all, group, [source, _target, _other], _moving) = in_a_long_pause();
     let (replica, _) = group.members().remove(0);
     all.crash(2);
     all.crash(3);
     all.run_for(secs(150));
+    assert_eq!(group.health(), Health::Dead);
+    let mesh = all.node(0);
+    all.on(0, async move {
+        let (kept, _) = mesh.daemons_kept_by(id(1)).await.unwrap().remove(0);
+        assert_eq!(mesh.daemon(kept).force().await, Ok(id(1)));
+    });
+    all.run_for(secs(40));
     assert_eq!((group.health(), group.trouble()), (Health::Healthy, None));
     assert_eq!(source.daemons().iter().map(|it| it.id()).collect::<Vec<_>>(), [replica.id()]);
     all.on(0, async move { group.stop().await.unwrap() });
@@ -348,4 +355,144 @@ fn a_member_that_knows_the_new_leader_does_not_wait_for_the_dead_one() {
     all.world.eventually(secs(10), "another one leads", |_| has_heir()).unwrap();
     let answer = all.on(2, async move { rt::timeout(500 * MS, member.call::<u64>(&())).await.ok() });
     assert_eq!(answer, Some(Ok(0)));
+}
+
+/// Something is spawned under the name of a group whose stop still waits for a host.
+fn stop_in_the_background(is_group: bool) {
+    let mut all = Machines::new(&[""; 3]);
+    let (host, _other) = (hosts(&mut all, 1), hosts(&mut all, 2));
+    let like = all.node(0).host::<Count>("count").serves();
+    let first = like.clone();
+    let group = all.on(0, async { first.replicas(2).await.unwrap() });
+    all.world.partition(&[2], &[0, 1], true);
+    let _stop = all.begin(0, async move { group.stop().await });
+    all.run_for(200 * MS);
+    assert!(host.daemons().is_empty());
+    let _again = all.begin(0, async move {
+        if is_group {
+            return Some(like.replicas(1).await.unwrap());
+        }
+        like.spawn_on(id(1)).await.unwrap();
+        None
+    });
+    all.world.eventually(secs(60), "it comes", |_| !host.daemons().is_empty()).unwrap();
+    let later = host.daemons().remove(0);
+    all.run_for(secs(40));
+    assert!(later.is_here(), "what was spawned after the stop began has ended");
+}
+
+#[test]
+fn a_slow_stop_does_not_end_a_later_daemon() {
+    stop_in_the_background(false);
+}
+
+#[test]
+fn a_slow_stop_does_not_end_a_later_group() {
+    stop_in_the_background(true);
+}
+
+/// The replica moves on twice, counts to five, and is cut off for a while. Its first host `misses` how the first move ended.
+fn short_cut(misses: bool) {
+    let (mut all, _group, [_source, target, other], _moving) = in_a_long_pause();
+    all.run_for(100 * MS);
+    if misses {
+        all.world.partition(&[1], &[0, 2, 3], true);
+    }
+    all.run_for(secs(3));
+    let replica = target.daemons().remove(0);
+    let daemon = all.node(0).daemon(replica.id());
+    all.on(2, async move { replica.move_to(id(3)).await.unwrap() });
+    all.crash(2);
+    all.world.partition(&[1], &[0, 2, 3], false);
+    all.run_for(secs(120));
+    let replica = other.daemons().remove(0);
+    all.on(3, async move {
+        for _ in 0..5 {
+            replica.tell(&()).await.unwrap()
+        }
+    });
+    let same = daemon.clone();
+    assert_eq!(all.on(0, async move { same.call::<u64>(&()).await }), Ok(5));
+    all.world.partition(&[3], &[0, 1], true);
+    all.run_for(secs(40));
+    all.world.partition(&[3], &[0, 1], false);
+    all.run_for(secs(90));
+    assert_eq!(all.on(0, async move { daemon.call::<u64>(&()).await }), Ok(5));
+}
+
+#[test]
+fn a_replica_keeps_its_state_over_a_cut() {
+    short_cut(false);
+}
+
+#[test]
+fn a_replica_keeps_its_state_over_a_cut_though_an_old_host_missed_the_end_of_a_move() {
+    short_cut(true);
+}
+
+#[test]
+fn what_is_forced_here_after_a_stop_runs() {
+    let mut all = Machines::new(&[""; 2]);
+    let _host = hosts(&mut all, 1);
+    let like = all.node(0).host::<Count>("count").serves();
+    let here = all.on(0, async move {
+        let group = like.clone().replicas(1).await.unwrap();
+        let (replica, _) = group.members().remove(0);
+        group.stop().await.unwrap();
+        rt::sleep(secs(5)).await;
+        like.force(&replica).await.unwrap()
+    });
+    all.run_for(secs(5));
+    assert!(here.is_here());
+}
+
+#[test]
+fn a_spawn_that_fails_does_not_undo_a_stop() {
+    let mut all = Machines::new(&[""; 3]);
+    let host = hosts(&mut all, 1);
+    let like = all.node(0).host::<Count>("count").serves();
+    let first = like.clone();
+    let group = all.on(0, async { first.replicas(1).await.unwrap() });
+    all.world.partition(&[1], &[0, 2], true);
+    all.run_for(secs(40));
+    all.on(0, async move {
+        group.stop().await.unwrap();
+        like.spawn_elsewhere().await.unwrap_err();
+    });
+    all.world.partition(&[1], &[0, 2], false);
+    all.world.eventually(secs(90), "it ends", |_| host.daemons().is_empty()).unwrap();
+}
+
+#[test]
+fn a_stop_tells_earlier_daemons_from_later_ones_though_the_clock_goes_back() {
+    let mut all = Machines::new(&[""; 3]);
+    let host = hosts(&mut all, 1);
+    let like = all.node(0).host::<Count>("count").serves();
+    let first = like.clone();
+    let group = all.on(0, async { first.replicas(1).await.unwrap() });
+    all.world.set_wall(0, -20_000_000_000);
+    all.on(0, async move { group.stop().await.unwrap() });
+    assert!(host.daemons().is_empty());
+    all.world.set_wall(0, -20_000_000_000);
+    all.on(0, async move { like.spawn_on(id(1)).await.unwrap() });
+    all.run_for(secs(20));
+    assert_eq!(host.daemons().len(), 1);
+}
+
+#[test]
+fn no_replica_ends_for_one_of_a_stopped_group_that_turns_up() {
+    let mut all = Machines::new(&[""; 3]);
+    let old = hosts(&mut all, 1);
+    let like = all.node(0).host::<Count>("count").serves();
+    let first = like.clone();
+    let group = all.on(0, async { first.replicas(1).await.unwrap() });
+    all.world.partition(&[1], &[0, 2], true);
+    all.run_for(secs(40));
+    all.on(0, async move { group.stop().await.unwrap() });
+    let new = hosts(&mut all, 2);
+    let _group = all.on(0, async { like.replicas(1).await.unwrap() });
+    let later = new.daemons().remove(0);
+    all.world.partition(&[1], &[0, 2], false);
+    all.run_for(secs(90));
+    assert!(later.is_here() && old.daemons().is_empty());
 }

@@ -13,6 +13,7 @@ use super::plan::{Past, Plan};
 use super::service;
 use super::spawn::{check_kind, first_image};
 use super::survey::{Word, survey, word};
+use super::sweep::stamp;
 use super::{Daemon, DaemonError, DaemonRef, Hosted, Result, Spawning, herald, seat, titles};
 use crate::call::{Callee, Cause};
 use crate::hosts::Blob;
@@ -55,8 +56,7 @@ async fn sign(mesh: &Mesh, over: &Chain, to: EntityId, memory: u64, root: BlobId
         None => _ = forces.insert(id, deed),
     }
     drop(forces);
-    let now = mesh.inner.runtime.wall().unix.as_micros() as u64;
-    Ok(over.force(&mesh.mesh_id(), &mesh.inner.daemons.identity, now, deed))
+    Ok(over.force(&mesh.mesh_id(), &mesh.inner.daemons.identity, stamp(mesh), deed))
 }
 
 impl DaemonRef {

@@ -18,7 +18,7 @@ use net_shell::hub::Notice;
 
 use super::courier::{self, AT_ONCE, SOON};
 use super::reference::LONG;
-use super::sweep::{GroupId, sweep};
+use super::sweep::{GroupId, stamp, sweep};
 use super::{Daemon, DaemonError, DaemonRef, Result, Spawning, herald};
 use crate::Mesh;
 use crate::mesh::News;
@@ -41,11 +41,14 @@ const HOPS: usize = 8;
 struct Seen {
     /// Each replica with its host, the oldest first.
     members: Vec<(DaemonId, EntityId)>,
+    /// All that the last look has found, whether they count or not.
+    found: Vec<Chain>,
     /// Why the last one that lacked could not be spawned.
     trouble: Option<DaemonError>,
     /// Closed, and made anew, whenever the hosts were asked.
     news: (Sender<()>, Receiver<()>),
     has_looked: bool,
+    /// Nobody looks after it any more, and none is spawned for it.
     is_over: bool,
 }
 
@@ -104,7 +107,7 @@ impl<D: Daemon> Spawning<D> {
     /// state of its own. A call by name goes to any of them; each gets all events that it reads. One that is lost is replaced by a new one.
     ///
     /// `Ok`: as many run as could be placed now: see [`Group::health`]. Those that this node had spawned under this name before count, also
-    /// from before a restart. Dropping the future leaves those that it has spawned.
+    /// from before a restart, unless it has [stopped](Group::stop) them. Dropping the future leaves those that it has spawned.
     ///
     /// # Errors
     ///
@@ -117,11 +120,17 @@ impl<D: Daemon> Spawning<D> {
             )));
         }
         let (news, (wants, wanted)) = (async_channel::bounded(1), async_channel::bounded::<()>(1));
-        let seen = Seen { members: Vec::new(), trouble: None, news, has_looked: false, is_over: false };
+        let seen = Seen {
+            members: Vec::new(),
+            found: Vec::new(),
+            trouble: None,
+            news,
+            has_looked: false,
+            is_over: false,
+        };
         let (mesh, watched) =
             (self.mesh.clone(), Arc::new(Watched { wanted: count, seen: Mutex::new(seen) }));
         let (id, hosts, kept) = (GroupId::new(D::kind(), &self.name), may_have::<D>(), watched.clone());
-        mesh.inner.daemons.unwanted.remove(&id);
         let task = rt::spawn_on(mesh.rt(), async move {
             _ = rt::first(wanted.recv(), Box::pin(keep(&self, &kept))).await;
             kept.tell(|seen| seen.is_over = true);
@@ -150,15 +159,18 @@ async fn keep<D: Daemon>(like: &Spawning<D>, group: &Watched) {
             mesh.inner.hub.tell(&Notice::Health(like.name.clone(), health));
         }
     };
-    let mut ways = BTreeMap::new();
+    let (id, mut ways) = (GroupId::new(D::kind(), &like.name), BTreeMap::new());
     loop {
         while let Some(Some(_)) = hosts.next().now_or_never() {}
         let began = rt::now();
         let known = group.seen().members.iter().map(|(daemon, _)| *daemon).collect();
-        let (found, mut is_sure) = Box::pin(look(like, known)).await;
+        let (mut found, mut is_sure) = Box::pin(look(like, known)).await;
+        // One of an earlier group is about to end, so no other may end for it.
+        found.retain(|it| !mesh.inner.daemons.unwanted.has(&id, &it.chain));
+        group.seen().found = found.iter().map(|it| it.chain.clone()).collect();
         let (mut members, overdue) = count(found, &mut ways);
         // No host says so when one has been on its way for too long.
-        is_sure &= ways.len() == overdue.len();
+        is_sure &= ways.len() == overdue;
         let lacks = members.len() < group.wanted;
         if group.seen().has_looked {
             group.tell(|seen| seen.members.clone_from(&members));
@@ -174,12 +186,16 @@ async fn keep<D: Daemon>(like: &Spawning<D>, group: &Watched) {
                 continue;
             }
             let siblings: Vec<_> = members.iter().map(|(_, host)| *host).collect();
-            match add(like, &siblings).await {
+            // In this order: a stop that this does not see has a later stamp, and so covers the replica.
+            let born = stamp(mesh);
+            if group.seen().is_over {
+                return;
+            }
+            match add(like, &siblings, born).await {
                 Ok(daemon) => members.extend(daemon.last_host().map(|host| (daemon.id(), host))),
                 Err(why) => trouble = Some(why),
             }
         }
-        Box::pin(bring_back(mesh, overdue, group.wanted.saturating_sub(members.len()))).await;
         // One that is on its way may never arrive, so none ends for it.
         let all = members.iter().map(|(daemon, _)| *daemon);
         let arrived = all.filter(|daemon| ways.keys().all(|(other, _)| other != daemon));
@@ -204,16 +220,6 @@ async fn keep<D: Daemon>(like: &Spawning<D>, group: &Watched) {
     }
 }
 
-/// Forces replicas that are overdue in a move back to the hosts that gave them away, as many as lack: while it waits there, such a one has the
-/// name and the room that a new one would need. The next look counts them.
-async fn bring_back(mesh: &Mesh, overdue: Vec<DaemonId>, mut lacking: usize) {
-    for daemon in overdue {
-        if lacking > 0 && mesh.daemon(daemon).force().await.is_ok() {
-            lacking -= 1;
-        }
-    }
-}
-
 /// Sends a replica on that was moved to this node: the next one is born here, under the name that it has. `Ok`: its new host.
 async fn make_way<D: Daemon>(like: &Spawning<D>, replica: DaemonId) -> Result<EntityId> {
     let replica = like.mesh.daemon(replica);
@@ -223,7 +229,7 @@ async fn make_way<D: Daemon>(like: &Spawning<D>, replica: DaemonId) -> Result<En
 
 /// Spawns a replica. A move waits for ever for a host that dies right after the commit, and a group must not. If the host has it after all,
 /// a later look finds it.
-async fn add<D: Daemon>(like: &Spawning<D>, siblings: &[EntityId]) -> Result<DaemonRef> {
+async fn add<D: Daemon>(like: &Spawning<D>, siblings: &[EntityId], born: u64) -> Result<DaemonRef> {
     let (roster, name) = (&like.mesh.inner.daemons, like.name.as_str());
     let silent = async {
         loop {
@@ -234,7 +240,7 @@ async fn add<D: Daemon>(like: &Spawning<D>, siblings: &[EntityId]) -> Result<Dae
             }
         }
     };
-    rt::first(Box::pin(like.clone().pass(None, siblings)), silent).await?
+    rt::first(Box::pin(like.clone().pass(None, siblings, Some(born))), silent).await?
 }
 
 /// Asks all hosts of its kind for the replicas of a group, and says whether all have answered. They do so at different times, and a whole
@@ -265,26 +271,26 @@ async fn look<D: Daemon>(like: &Spawning<D>, mut known: Vec<DaemonId>) -> (Vec<F
     (all, heard.len() == hosts.len())
 }
 
-/// The replicas that count, each with its host, the oldest first; and those that have been on their way for too long. `ways` has since when
+/// The replicas that count, each with its host, the oldest first; and how many have been on their way for too long. `ways` has since when
 /// each move is known that is not over, by replica and epoch.
 fn count(
     mut all: Vec<Found>,
     ways: &mut BTreeMap<(DaemonId, u64), Instant>,
-) -> (Vec<(DaemonId, EntityId)>, Vec<DaemonId>) {
+) -> (Vec<(DaemonId, EntityId)>, usize) {
     // By birth: one that could not be found for a while has more state than the one that was spawned for it. Both ends of a move may name one.
     all.sort_by_key(|Found { chain, has_arrived, is_still }| {
         (chain.born_at(), chain.id(), Reverse((*has_arrived, chain.deed().epoch, *is_still)))
     });
     all.dedup_by_key(|found| found.chain.id());
     let (earlier, now) = (std::mem::take(ways), rt::now());
-    let (mut members, mut overdue) = (Vec::new(), Vec::new());
+    let (mut members, mut overdue) = (Vec::new(), 0);
     for Found { chain, has_arrived, is_still } in all {
         if !has_arrived {
             let way = (chain.id(), chain.deed().epoch);
             let since = earlier.get(&way).copied().unwrap_or(now);
             ways.insert(way, since);
             if now >= since + OWED {
-                overdue.push(chain.id());
+                overdue += 1;
                 continue;
             }
         }
@@ -389,22 +395,25 @@ impl Group {
         self.watched.seen().members.iter().map(|(daemon, host)| (self.mesh.daemon(*daemon), *host)).collect()
     }
 
-    /// Stops its replicas: all volatile daemons of its kind and name that this node has spawned.
+    /// Stops its replicas: all volatile daemons of its kind and name that this node had spawned when this was first polled. What is spawned
+    /// or [forced](DaemonRef::force) later runs on. So does one that another node has forced, unless the group had found it since.
     ///
     /// `Ok`: each host of the kind that the mesh showed has answered, and the replica that it ran then has ended, unless that was moving to
     /// another node. **It does not prove that none runs**: one may be in a move, or on a host that is cut off or not shown yet.
     ///
     /// Whatever the result, and also if the future is dropped after it was polled, this node stops those as soon as it reaches them. It does so
-    /// until it ends, or until it spawns a daemon of this kind and name or asks for replicas of it again. That does not keep the node running,
+    /// until it ends, and they count for no later group. That does not keep the node running,
     /// and costs nothing while no node with daemons says anything new.
     ///
     /// # Errors
     ///
     /// The first one, after all hosts were tried: of one that does not answer, or of a replica that has not [ended well](super::Hosted::stop).
     pub async fn stop(self) -> Result<()> {
-        let Self { mesh, id, hosts, wants, task, .. } = self;
+        let Self { mesh, id, hosts, watched, wants, task } = self;
         let (mesh, id) = (&mesh, &id);
-        // Only behind this sweep: a replica that another one has begun to stop is not listed, and would not be waited for.
+        watched.seen().is_over = true;
+        let found = std::mem::take(&mut watched.seen().found);
+        mesh.inner.daemons.unwanted.begin(id, stamp(mesh), &found);
         let _later = Stopping { mesh, id };
         wants.close();
         _ = task.await;
@@ -426,7 +435,7 @@ struct Stopping<'a> {
 
 impl Drop for Stopping<'_> {
     fn drop(&mut self) {
-        self.mesh.inner.daemons.unwanted.add(self.id.clone());
+        self.mesh.inner.daemons.unwanted.leave(self.id);
         herald::rouse(self.mesh);
     }
 }

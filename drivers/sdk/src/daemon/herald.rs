@@ -143,8 +143,8 @@ async fn rounds(own: Weak<Inner>, mut hosts: NodeWatch, rings: Receiver<()>) {
             let is_shown = node == mesh.id() || show(mesh, node, forces).await;
             let is_compared = compares && compare(mesh, node).await.is_some();
             let unwanted = &mesh.inner.daemons.unwanted;
-            let is_swept =
-                unwanted.is_empty() || Box::pin(sweep(mesh, node, |it| unwanted.has(it), SOON)).await.is_ok();
+            let is_swept = unwanted.is_empty()
+                || Box::pin(sweep(mesh, node, |it| unwanted.is_left(it), SOON)).await.is_ok();
             (node, is_compared, is_shown && is_swept && is_compared == compares)
         };
         let mut answers = stream::iter(visits).map(visit).buffer_unordered(AT_ONCE);

@@ -19,7 +19,7 @@ use net_proto::rpc::services::OWN;
 use super::hosted::verdicts;
 use super::plan::{Past, Plan};
 use super::shared::Gate;
-use super::sweep::GroupId;
+use super::sweep::stamp;
 use super::{Daemon, DaemonError, DaemonRef, Hosted, Result, Verdicts, seat, service};
 use crate::hosts::{Blob, Store};
 use crate::{Mesh, rt};
@@ -190,7 +190,7 @@ impl<D: Daemon> Spawning<D> {
     /// New settings cannot reach one that is elsewhere: this fails with [`DaemonError::OldSettings`], which has its id. Host its kind,
     /// [move](DaemonRef::move_to) it here, and spawn it again.
     pub async fn spawn(self) -> Result<Hosted> {
-        rt::enter(self.mesh.rt(), Box::pin(self.begin(false))).await.map(|(hosted, _)| hosted)
+        rt::enter(self.mesh.rt(), Box::pin(self.begin(false, None))).await.map(|(hosted, _)| hosted)
     }
 
     /// Starts it on another node, which [hosts](Mesh::hosts) its kind. `Ok`: it was given to that node, and runs there until it is
@@ -206,18 +206,23 @@ impl<D: Daemon> Spawning<D> {
                 "`spawn_on` is for other nodes: use `spawn` for this one".into(),
             ));
         }
-        self.pass(Some(node), &[]).await
+        self.pass(Some(node), &[], None).await
     }
 
     /// The same on the best other node that takes it: see [`Self::why`]. [`DaemonError::Unplaced`] has the reason of each node.
     pub async fn spawn_elsewhere(self) -> Result<DaemonRef> {
-        self.pass(None, &[]).await
+        self.pass(None, &[], None).await
     }
 
-    /// Without a node: to the best one that is far from the `siblings`.
-    pub(super) async fn pass(self, to: Option<EntityId>, siblings: &[EntityId]) -> Result<DaemonRef> {
+    /// Without a node: to the best one that is far from the `siblings`. It is `born` at that [`stamp`], or else now.
+    pub(super) async fn pass(
+        self,
+        to: Option<EntityId>,
+        siblings: &[EntityId],
+        born: Option<u64>,
+    ) -> Result<DaemonRef> {
         let mesh = self.mesh.clone();
-        let (hosted, is_started) = rt::enter(mesh.rt(), Box::pin(self.begin(true))).await?;
+        let (hosted, is_started) = rt::enter(mesh.rt(), Box::pin(self.begin(true, born))).await?;
         let title = || hosted.handle.shared.title();
         if !title().standing.owns() {
             // It left earlier, and may have been stopped since.
@@ -254,7 +259,7 @@ impl<D: Daemon> Spawning<D> {
     }
 
     /// With `false` it had its seat already, and somebody else has a handle.
-    async fn begin(self, is_passing: bool) -> Result<(Hosted, bool)> {
+    async fn begin(self, is_passing: bool, born: Option<u64>) -> Result<(Hosted, bool)> {
         self.check()?;
         let Self { mesh, name, terms, image, parent, .. } = self;
         let store = if terms.is_durable { mesh.inner.hosts.store().await? } else { None };
@@ -292,7 +297,6 @@ impl<D: Daemon> Spawning<D> {
             was_guest |= roster.kind(D::kind()).is_some_and(|it| it.guests().seats.contains_key(&same.id()));
             same.handle.life.close();
         };
-        roster.unwanted.remove(&GroupId::new(D::kind(), &name));
         let mut is_as_said = Ok(());
         // Only now nobody changes it.
         let stored = known()?;
@@ -308,8 +312,8 @@ impl<D: Daemon> Spawning<D> {
             }
             None => {
                 let image = image.map_or_else(|| Ok(Image::default()), |image| first_image(&name, &image))?;
-                let (now, memory) =
-                    (rt::unix().as_micros() as u64, store.as_ref().map_or(roster.memory(), |it| it.memory));
+                let now = born.unwrap_or_else(|| stamp(&mesh));
+                let memory = store.as_ref().map_or(roster.memory(), |it| it.memory);
                 let birth = Birth { name: name.clone(), operators: terms.operators.clone(), parent };
                 let chain = Chain::new(&mesh.mesh_id(), &roster.identity, now, birth, memory, rt::rng());
                 (Arc::new(Title { chain, terms, standing: Standing::Here }), Past::Born(Box::new(image)))

@@ -3,13 +3,14 @@
 //! No sweep has to find them all. A host says something new whenever a replica begins to run there, and the node of a stopped group sweeps
 //! each host that does so, or comes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use net_proto::handover::{Answer, Chain, DaemonId, Refusal, Request};
 use net_proto::identity::EntityId;
 
-use super::courier::SOON;
+use super::courier::{self, SOON};
 use super::orders::{ORDERS, Order, Outcome};
 use super::{About, DaemonError, Result};
 use crate::Mesh;
@@ -34,14 +35,48 @@ impl GroupId {
     }
 }
 
-#[derive(Default)]
-struct Stopped {
-    groups: BTreeSet<GroupId>,
-    /// How often one was added.
-    stops: u64,
+/// Who has signed the last force of a daemon, or else its birth, and when by its own clock. No move changes that.
+fn origin(chain: &Chain) -> (EntityId, u64) {
+    chain.until_force().map_or((chain.creator(), chain.born_at()), |force| (force.giver(), force.since()))
 }
 
-/// The groups of this node of which no replica is wanted.
+/// The replicas that the stops of one group are for.
+#[derive(Default)]
+struct Cover {
+    /// Those that this node has spawned, or forced last, before this [`stamp`];
+    before: u64,
+    /// and those that the group had found, each with its [`origin`], where that is by another clock.
+    found: BTreeSet<(DaemonId, (EntityId, u64))>,
+    /// Calls of `stop` that are not over.
+    calls: usize,
+}
+
+impl Cover {
+    /// Only a chain of this group may be asked for, whose creator is this node.
+    fn has(&self, chain: &Chain) -> bool {
+        let (by, at) = origin(chain);
+        by == chain.creator() && at < self.before || self.found.contains(&(chain.id(), (by, at)))
+    }
+}
+
+#[derive(Default)]
+struct Stopped {
+    groups: BTreeMap<GroupId, Cover>,
+    /// How often a stop was left to the node.
+    stops: u64,
+    /// The last [`stamp`].
+    stamp: u64,
+}
+
+/// The time of a birth, a force or a stop on this node, in microseconds since 1970. Each is later than the last, also if the clock goes back.
+pub(super) fn stamp(mesh: &Mesh) -> u64 {
+    let now = mesh.inner.runtime.wall().unix.as_micros() as u64;
+    let mut stopped = mesh.inner.daemons.unwanted.lock();
+    stopped.stamp = now.max(stopped.stamp.saturating_add(1));
+    stopped.stamp
+}
+
+/// The replicas of the groups that this node has stopped.
 #[derive(Default)]
 pub(super) struct Unwanted(Mutex<Stopped>);
 
@@ -50,32 +85,50 @@ impl Unwanted {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn add(&self, group: GroupId) {
+    /// A stop has begun at this [`stamp`], of a group that had found these replicas.
+    pub(super) fn begin(&self, group: &GroupId, at: u64, found: &[Chain]) {
         let mut stopped = self.lock();
-        stopped.groups.insert(group);
+        let cover = stopped.groups.entry(group.clone()).or_default();
+        cover.before = cover.before.max(at);
+        cover.calls += 1;
+        for chain in found {
+            if !cover.has(chain) {
+                cover.found.insert((chain.id(), origin(chain)));
+            }
+        }
+    }
+
+    /// The rest of that stop is left to the node.
+    pub(super) fn leave(&self, group: &GroupId) {
+        let mut stopped = self.lock();
+        if let Some(cover) = stopped.groups.get_mut(group) {
+            cover.calls = cover.calls.saturating_sub(1);
+        }
         stopped.stops += 1;
     }
 
-    /// Daemons of this kind and name are wanted again. Say so before one is born.
-    pub(super) fn remove(&self, group: &GroupId) {
-        self.lock().groups.remove(group);
+    /// Whether it is for the node to sweep for this group. It waits for `stop`: a replica that another sweep has begun to end is not
+    /// listed, and would not be waited for.
+    pub(super) fn is_left(&self, group: &GroupId) -> bool {
+        self.lock().groups.get(group).is_some_and(|cover| cover.calls == 0)
     }
 
-    pub(super) fn has(&self, group: &GroupId) -> bool {
-        self.lock().groups.contains(group)
+    /// Whether a replica of this group is to end.
+    pub(super) fn has(&self, group: &GroupId, replica: &Chain) -> bool {
+        self.lock().groups.get(group).is_some_and(|cover| cover.has(replica))
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.lock().groups.is_empty()
     }
 
-    /// Another number after each [`Self::add`].
+    /// Another number after each [`Self::leave`].
     pub(super) fn stops(&self) -> u64 {
         self.lock().stops
     }
 }
 
-/// Has a host stop the replicas that it runs of some groups, each within so long. `Ok`: those that it has listed have ended, or left it.
+/// Has a host stop the [unwanted](Unwanted::has) replicas that it runs of some groups, each within so long. `Ok`: those that it has listed have ended, or left it.
 ///
 /// The host need not prove anything: the orders go to none but itself.
 pub(super) async fn sweep(
@@ -85,7 +138,14 @@ pub(super) async fn sweep(
     within: Duration,
 ) -> Result<()> {
     for daemon in mesh.daemons_of(node).await? {
-        if daemon.going_to.is_none() && GroupId::of(mesh, &daemon).is_some_and(|group| is_meant(&group)) {
+        let group = GroupId::of(mesh, &daemon).filter(|group| daemon.going_to.is_none() && is_meant(group));
+        let Some(group) = group else { continue };
+        let chain = match courier::ask(mesh, node, &Request::Where(daemon.id), SOON).await {
+            Ok(Answer::Owned { chain, .. } | Answer::Kept { chain, .. }) => chain,
+            Ok(Answer::Refused(Refusal::Unknown)) => continue,
+            _ => return Err(DaemonError::NotFound(daemon.id)),
+        };
+        if mesh.inner.daemons.unwanted.has(&group, &chain) {
             let host = Callee::node(mesh, node, SOON).await.ok_or(DaemonError::NotFound(daemon.id))?;
             let order = Order::Stop(daemon.id);
             let outcome = host.call::<Outcome>(ORDERS, &order).within(within).await?;
