@@ -295,3 +295,55 @@ fn an_only_voter_whose_file_is_gone_founds_an_empty_log_only_in_an_empty_folder(
         }
     }
 }
+
+/// The machine starts again with its note, and with what `harm` leaves of each file of records.
+fn start_harmed(all: &mut Machines, host: u32, harm: impl Fn(&Disk, String)) {
+    all.run_for(secs(3));
+    let disk = all.world.disk(host, LOG);
+    // The system has written the note back by now.
+    disk.put("reached", &disk.content("reached").expect("it has a note"));
+    all.crash(host);
+    names(&disk).into_iter().filter(|it| it.starts_with('0')).for_each(|file| harm(&disk, file));
+    all.start(host);
+}
+
+fn remove(disk: &Disk, file: String) {
+    disk.hold().run(StoreOp::Remove { file }).expect("it is there");
+}
+
+#[test]
+fn a_node_that_has_lost_its_records_helps_to_found_no_empty_log() {
+    for (voter, other, count) in [(0, 1, 1), (0, 1, 2), (1, 0, 1), (1, 0, 2)] {
+        let mut all = Machines::new(&[""; 2]);
+        all.open([voter], |log| log.replicas(1));
+        all.append(voter);
+        start_harmed(&mut all, voter, remove);
+        all.run_for(secs(10));
+        let builder = all.node(voter).log("orders").replicas(count);
+        let opening = all.begin(voter, async move { builder.open().await.map(drop) });
+        all.open([other], |log| log.replicas(count));
+        let refused = all.end(&opening);
+        let is_lost = matches!(refused, Err(LogError::Replica { why: ReplicaFailure::Lost, .. }));
+        assert!(is_lost, "machine {voter}, {count} voters: {refused:?}");
+    }
+}
+
+#[test]
+fn a_node_that_has_lost_its_records_waits_for_its_log_though_another_one_is_proposed() {
+    let mut all = Machines::new(&[""; 3]);
+    // The proposal of the first one goes before that of the second.
+    let mut hosts = [0, 1, 2];
+    hosts.sort_by_key(|host| id(*host));
+    let [stray, lost, keeper] = hosts;
+    all.open([keeper], |log| log.replicas(1));
+    all.open([lost], |log| log.replicas(1).learner());
+    let confirmed = all.append(lost);
+    start_harmed(&mut all, lost, remove);
+    all.run_for(secs(10));
+    all.world.partition(&[keeper], &[stray, lost], true);
+    all.open([stray, lost], |log| log.replicas(2));
+    all.run_for(secs(40));
+    assert!(!all.is_open(lost));
+    all.world.partition(&[keeper], &[stray, lost], false);
+    assert_eq!(read(&mut all, lost, &[confirmed]), [confirmed]);
+}

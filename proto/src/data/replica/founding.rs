@@ -54,6 +54,12 @@ pub(super) struct Founding {
     pub may_exist: bool,
     /// Who says nothing and has no copy, and until when it is waited for; `None`: no longer.
     mute: BTreeMap<EntityId, Option<Instant>>,
+    /// This node had a copy, and has lost it: it pledges to no proposal.
+    pub had_log: bool,
+    /// It would have pledged in the last step.
+    refuses: bool,
+    /// When it stops waiting for a copy to show up.
+    until: Option<Instant>,
 }
 
 impl Founding {
@@ -66,6 +72,9 @@ impl Founding {
             learners: BTreeSet::new(),
             may_exist: false,
             mute: BTreeMap::new(),
+            had_log: false,
+            refuses: false,
+            until: None,
         }
     }
 
@@ -75,9 +84,17 @@ impl Founding {
         self.mute = mute.map(|node| (node, until(node))).collect();
     }
 
-    /// When one of them is waited for no longer.
+    /// After a step: whether it has refused a proposal for long enough, while nobody may have a copy. `is_shown`: the mesh has had
+    /// the time to know. It waits, as a copy that is being renewed says that it is blank until that is durable.
+    pub fn gives_up(&mut self, now: Instant, is_shown: bool) -> bool {
+        let is_in_vain = self.refuses && is_shown && !self.may_exist;
+        self.until = self.until.or(Some(now + GRACE)).filter(|_| is_in_vain);
+        self.until.is_some_and(|until| until <= now)
+    }
+
+    /// When somebody is waited for no longer.
     pub fn due(&self) -> Option<Instant> {
-        self.mute.values().flatten().min().copied()
+        self.mute.values().flatten().chain(&self.until).min().copied()
     }
 
     /// Takes the next step, by what `others` said last. `shown`: all who the mesh says have opened the name, once that is known.
@@ -109,6 +126,7 @@ impl Founding {
         self.stand = match (self.stand, first) {
             (Stand::Pledged(log), _) if says(Stand::Proposes(log)) || says(Stand::Names(log)) => self.stand,
             (Stand::Proposes(_) | Stand::Names(_), _) if is_first => self.stand,
+            (_, Some(_)) if self.had_log => Stand::Blank,
             (_, Some((_, log))) => Stand::Pledged(log),
             _ if self.learners.contains(&self.me) => Stand::Blank,
             _ if matches!(&self.voters, Voters::These(nodes) if !nodes.contains(&self.me)) => Stand::Blank,
@@ -117,6 +135,7 @@ impl Founding {
                 if is_by_number { Stand::Proposes(self.number) } else { Stand::Names(self.number) }
             }
         };
+        self.refuses = first.is_some() && self.stand == Stand::Blank;
         let (Stand::Proposes(log) | Stand::Names(log)) = self.stand else { return None };
         let is_pledged = |node: &EntityId| {
             *node == self.me || others.get(node) == Some(&Stand::Pledged(log)) || planted!(FoundedAlone)

@@ -92,7 +92,7 @@ pub enum Failure {
          good, recover the log on the node that has most of it"
     )]
     Empty,
-    /// Its folder had a copy, of which nothing is left, and no node in reach has one. It would have founded an empty log.
+    /// Its folder had a copy, of which nothing is left, and no node in reach has one. It would have founded an empty log, or helped to.
     #[error(
         "this copy has lost all its records, and no node in reach has the log: open it while another member is in reach, or restore a \
          backup; only to begin an empty log, remove the folder"
@@ -886,6 +886,8 @@ impl Replicated {
                     let stand = founding.stand;
                     self.begin(begin, stand)?;
                     moved = true;
+                } else if founding.gives_up(now, self.shown.is_some()) {
+                    return Err(Failure::Lost);
                 }
             }
             if let (true, Phase::Keeping(replica, _)) = (moved, &mut self.phase) {

@@ -206,7 +206,9 @@ impl Replicated {
                 }
                 if let (Phase::Opening, Opening::Join(voters)) = (&self.phase, &self.opening) {
                     result.map_err(|why| Failure::Files(why.into()))?;
-                    self.phase = Phase::Blank(Founding::new(self.me, voters.clone(), self.random));
+                    let mut founding = Founding::new(self.me, voters.clone(), self.random);
+                    founding.had_log = self.beside.had_commits;
+                    self.phase = Phase::Blank(founding);
                     self.told.push_back(Told::From(1));
                 }
             }
