@@ -347,3 +347,21 @@ fn a_node_that_has_lost_its_records_waits_for_its_log_though_another_one_is_prop
     all.world.partition(&[keeper], &[stray, lost], false);
     assert_eq!(read(&mut all, lost, &[confirmed]), [confirmed]);
 }
+
+#[test]
+fn a_founder_whose_file_is_cut_short_goes_on_as_a_new_copy() {
+    for at in [512, 1024, 4096] {
+        let mut all = Machines::new(&[""; 3]);
+        all.open(0..3, |log| log.replicas(3));
+        let written: Vec<_> = (0..30).map(|_| all.append(0)).collect();
+        let founder = (0..3).min_by_key(|host| id(*host)).expect("there are three");
+        start_harmed(&mut all, founder, |disk, file| {
+            disk.put(&file, &disk.content(&file).expect("a file")[..at]);
+        });
+        all.open([founder], |log| log.replicas(3));
+        // It stays, long after the time for which it would have waited for a leader.
+        all.run_for(secs(40));
+        assert_eq!(read(&mut all, founder, &written), written, "cut at {at}");
+        assert_eq!(all.status(founder).voters().count(), 3, "cut at {at}");
+    }
+}

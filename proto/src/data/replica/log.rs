@@ -80,7 +80,7 @@ pub enum Failure {
     #[error("this copy is damaged: remove the folder, and the records come from the other members")]
     Damaged,
     /// It may be older than what it promised, and knows of no other voter that could bring it up to date. One that is
-    /// [restored](Opening::Restore) has waited 30 s for a leader.
+    /// [restored](Opening::Restore), or knows of others that were to vote, has waited 30 s for a leader.
     #[error(
         "this copy may lack confirmed records, and knows of no other voter: if the log has others by now, restore it while they are \
          in reach; only if it has none, recover the log on the node that has most of it"

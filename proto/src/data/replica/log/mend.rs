@@ -21,7 +21,7 @@ use crate::time::Instant;
 const PULLS: u64 = OWN | 1 << 62;
 /// After so many seconds without an answer the next member is asked: the disk of that one may hang.
 pub(super) const PATIENCE: u8 = 5;
-/// For so many seconds a backup of the only voter waits for a leader: the log may have got other voters since.
+/// For so many seconds an old state of the only voter waits for a leader: the log may have got other voters since.
 const ALONE: u8 = 30;
 
 #[derive(Debug, Default)]
@@ -38,7 +38,7 @@ pub(super) struct Mending {
     pub is_renewed: bool,
     /// It is being recovered, and would not open again before its new note is durable.
     awaits_note: bool,
-    /// It is restored, knows of no voter on another node, and has heard of no leader yet: the seconds that are left for that.
+    /// It is restored or cut short, knows of no voter on another node, and has heard of no leader yet: the seconds that are left for that.
     alone: Option<u8>,
 }
 
@@ -389,7 +389,11 @@ impl Replicated {
             if self.opening == Opening::Restore {
                 self.mending.alone = voters().map(|voter| voter.node).eq([self.me]).then_some(ALONE);
             } else if voters().map(|voter| (voter.node, voter.replica)).eq([(self.me, kept.replica)]) {
-                return Err(Failure::Alone);
+                // Those who were to vote may do so by now: a founder is the only voter in its first commits.
+                if !kept.newest().1.aim.iter().any(|(node, votes)| *votes && *node != self.me) {
+                    return Err(Failure::Alone);
+                }
+                self.mending.alone = Some(ALONE);
             }
             self.mending.is_renewed = true;
             self.told.push_back(Told::Renewed);
