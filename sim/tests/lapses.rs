@@ -7,8 +7,9 @@ use net_proto::codec::Wire;
 use net_proto::statement::{Slot, VOID};
 use net_sdk::channel::{Item, Subscription};
 use net_sdk::{Error, Grant, Guard, Identity, Mesh, No, Right, pred, rt};
-use net_sim::{LinkConfig, World, WorldConfig, check, ensure};
+use net_sim::{LinkConfig, Sim, World, WorldConfig, check, ensure};
 
+use crate::common::script::{joined, node, on};
 use crate::common::secs;
 
 pub type Verdict = Result<(), String>;
@@ -519,5 +520,48 @@ fn a_friend_cannot_keep_a_deputy_from_revoking_a_node() {
         rt::sleep(secs(3)).await;
         let may = office.may(id(5).id(), Right::Call, "deploy").await.unwrap();
         holds(may == Err(No::Revoked), format!("{may:?}"))
+    });
+}
+
+/// A grant counts for 30 s longer than it says. The event is published before that is over, and cannot arrive until afterwards.
+#[test]
+fn what_waits_when_a_grant_expires() {
+    check("what_waits_when_a_grant_expires", 1, |s: Sim| {
+        let world =
+            &mut World::new(WorldConfig { right_clocks: true, ..s.config().link(LinkConfig::default()) });
+        let (there, b) = node(world, Mesh::builder())?;
+        let (here, a) = joined(world, Mesh::builder(), &b)?;
+        let (b2, a2) = (b.clone(), a.clone());
+        let plant = on(world, there, "open", async move {
+            b2.channel("plant/*").guarded_by(id(9).id()).open().await.unwrap()
+        })?;
+        let diary = on(world, here, "sub", async move {
+            a2.show(
+                &id(9)
+                    .grant(a2.id())
+                    .in_mesh(a2.mesh_id())
+                    .read("plant/*")
+                    .ttl(secs(1))
+                    .issue(rt::unix())
+                    .unwrap(),
+            )
+            .await
+            .unwrap();
+            let diary = listen(a2.subscribe("plant/*").await.unwrap());
+            rt::sleep(secs(26)).await;
+            diary
+        })?;
+        world.partition(&[here], &[there], true);
+        let p = plant.clone();
+        on(world, there, "pub", async move {
+            p.publish("plant/7", &1).unwrap();
+            rt::sleep(secs(12)).await;
+        })?;
+        let (b2, who) = (b.clone(), a.id());
+        let may = on(world, there, "may", async move { b2.may(who, Right::Read, "plant/*").await.unwrap() })?;
+        assert!(may.is_err() && diary.all().is_empty());
+        world.partition(&[here], &[there], false);
+        world.run_for(secs(15))?;
+        ensure(world, diary.all().is_empty(), || format!("{may:?}, and then it read {:?}", diary.all()))
     });
 }

@@ -28,6 +28,7 @@ use crate::identity::EntityId;
 use crate::lane::Effects;
 use crate::log::Run;
 use crate::session::Peer;
+use crate::statement::Micros;
 use crate::time::Instant;
 
 /// Lanes that one node may have open here; more are closed.
@@ -399,6 +400,8 @@ pub(super) struct Serving {
     owed: BTreeMap<Peer, usize>,
     /// Ways with something to do.
     busy: BTreeSet<Way>,
+    /// No reader's right expires before, by the wall clock. That reader may be gone, or have a newer grant.
+    expiry: Option<Micros>,
     flushes: Vec<Flush>,
     /// Ways to which something happened since a flush was looked at last.
     moved: BTreeSet<Way>,
@@ -421,6 +424,7 @@ impl Serving {
             reading: BTreeMap::new(),
             owed: BTreeMap::new(),
             busy: BTreeSet::new(),
+            expiry: None,
             flushes: Vec::new(),
             moved: BTreeSet::new(),
             looks: usize::MAX,
@@ -676,7 +680,10 @@ impl Serving {
                 Some((one, others)) => others.iter().fold(may(rights::within(topic.as_str(), one)), first),
             };
             match answer {
-                Ok(pass) => asked.pass = Some(pass),
+                Ok(pass) => {
+                    asked.pass = Some(pass);
+                    self.expiry = rights::sooner(self.expiry, pass);
+                }
                 // It had the right before, and may have something on its way.
                 Err(why) if asked.pass.is_some() => *close = Some(why),
                 Err(_) if out.len() >= MAX_OUT => *close = Some(Why::Full),

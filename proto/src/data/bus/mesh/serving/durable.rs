@@ -40,7 +40,7 @@ pub(super) struct Disks {
     /// What writers cannot guess.
     secret: u64,
     /// What the wall clock said last, in nanoseconds since 1970, and when.
-    wall: Option<(Instant, u64)>,
+    pub(super) wall: Option<(Instant, u64)>,
 }
 
 /// One of them.

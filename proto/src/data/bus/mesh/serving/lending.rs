@@ -193,6 +193,7 @@ impl Serving {
 
     /// Whoever waits for events that come again is woken, and what nobody could do is put aside.
     pub fn settle(&mut self, now: Instant) {
+        self.expire_rights(now);
         self.groups.expire(now);
         while let Some((id, event, topic, names)) = self.groups.poll_failed() {
             let store = self.topics.get(topic).map(|topic| &topic.store);
@@ -219,7 +220,7 @@ impl Serving {
 
     /// When to [settle](Self::settle) next.
     pub fn due(&self) -> Option<Instant> {
-        [self.groups.due(), self.looks_at()].into_iter().flatten().min()
+        [self.groups.due(), self.looks_at(), self.expires_at()].into_iter().flatten().min()
     }
 
     /// Tells by [`Self::poll_aside`] what groups of a log put aside behind the one of this number, as soon as there is one. Whoever asks has

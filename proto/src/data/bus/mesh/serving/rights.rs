@@ -3,15 +3,44 @@
 use super::super::store::Place;
 use super::lending::SHARD;
 use super::{Frame, MAX_OUT, Role, Served, Serving, Way, Why};
-use crate::authority::{Right, covers};
+use crate::authority::{Pass, Right, covers};
 use crate::lane::Effects;
+use crate::statement::Micros;
+use crate::time::{Duration, Instant};
 
 /// What somebody must be allowed to read who asks a log for a name or pattern: no more than all of the log.
 pub(super) fn within<'a>(log: &'a str, name: &'a str) -> &'a str {
     if covers(name, log) { log } else { name }
 }
 
+/// The earlier of an expiry and that of an answer, if these have one.
+pub(super) fn sooner(expiry: Option<Micros>, pass: Pass) -> Option<Micros> {
+    if pass.until < expiry.unwrap_or(Micros::MAX) { Some(pass.until) } else { expiry }
+}
+
 impl Serving {
+    /// When the wall clock shows this time, by its last reading. It is rounded as the node does it: an answer must not hold any more then.
+    fn instant_of(&self, time: Micros) -> Option<Instant> {
+        let (then, unix) = self.disks.wall?;
+        Some(then + Duration::from_micros(time.saturating_sub(unix / 1000)))
+    }
+
+    /// When the right of a reader may expire next.
+    pub(super) fn expires_at(&self) -> Option<Instant> {
+        self.instant_of(self.expiry?)
+    }
+
+    /// [Doubts](Self::doubt) if that time has come. The next one lies ahead: what is over is asked about again, and counts with its new end.
+    pub(super) fn expire_rights(&mut self, now: Instant) {
+        if self.expires_at().is_none_or(|at| at > now) {
+            return;
+        }
+        let reads = self.ways.values().flat_map(|served| served.reads.values());
+        let lasts = |pass: &Pass| self.instant_of(pass.until).is_some_and(|at| at > now);
+        self.expiry = reads.filter_map(|asked| asked.pass).filter(lasts).fold(None, sooner);
+        self.doubt();
+    }
+
     /// Somebody may have lost a right: all are [looked at](Self::check), also those to whom nothing is to be sent. What waits on their lanes
     /// would reach them otherwise.
     pub fn doubt(&mut self) {
