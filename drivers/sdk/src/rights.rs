@@ -374,7 +374,7 @@ impl Mesh {
         let (wary, known, channels) = (inner.wary.clone(), inner.known.clone(), inner.channels.clone());
         let answer = move |caller: Caller, asked: Vec<u8>| {
             let (port, who) = (port.clone(), caller.id());
-            // What is found here is read, whatever the guards say: without a root they hide nothing of other subnets.
+            // Guards keep a channel out by hiding its offer: one that is found here is not refused.
             let is_found =
                 |name: &str| known.read(|known| known.index.value(&who, &channels.key(name)).is_some());
             let name = String::from_utf8(asked).ok();
