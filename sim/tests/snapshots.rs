@@ -803,7 +803,7 @@ fn a_copy_that_does_not_know_how_far_it_had_come_is_a_new_one() {
             remove(&disk, "reached".into());
         }
         elects_nobody(net, Setup::default());
-        assert_eq!(disk.content("reached").map(|note| note.len()), Some(28), "it has a note again");
+        assert_eq!(disk.content("reached").map(|note| note.len()), Some(36), "it has a note again");
     }
 }
 
