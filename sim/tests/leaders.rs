@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::task::Poll;
 
 use net_sdk::call::Cause;
-use net_sdk::log::{Status, WhenFull};
+use net_sdk::log::Status;
 use net_sdk::{CallError, Guard, MeshEvent, RemoteLog, Right, caps, rt};
 use net_sim::Fault;
 use net_sim::plan::{DiskFault, What};
@@ -410,58 +410,4 @@ fn logs_that_miss_a_member_cost_no_more_than_one() {
     });
     // One poll in a second for each log on each node would be 380 more.
     assert!(polls[0] > 0 && polls[1] < polls[0] + 300, "{polls:?}");
-}
-
-/// Machine 3 takes the place of voter 2, which has met with this, and dies as soon as it votes. The other two go on.
-fn successor_dies(fault: impl FnOnce(&mut Machines)) {
-    let mut all = Machines::new(&[""; 4]);
-    all.open(0..4, |log| log.voters([0, 1, 2].map(id)).when_full(WhenFull::StepAside));
-    (0..4).for_each(|host| _ = all.append(host));
-    let log = all.log(0);
-    all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
-    let log = all.log(0);
-    let votes = all.begin(0, async move {
-        let mut status = log.status();
-        while !voters(&status).contains(&3) {
-            status = log.changed(&status).await.expect("it is open");
-        }
-    });
-    fault(&mut all);
-    all.end(&votes);
-    all.crash(3);
-    all.append(0);
-    assert_eq!(voters(&all.status(0)), [0, 1, 3].into());
-}
-
-fn replace_third(all: &mut Machines) {
-    let log = all.log(0);
-    all.begin(0, async move { _ = log.members([0, 1, 3].map(id)).await });
-}
-
-#[test]
-fn a_log_outlives_the_successor_of_a_dead_voter() {
-    successor_dies(|all| {
-        all.crash(2);
-        all.run_for(secs(3));
-        replace_third(all);
-    });
-}
-
-#[test]
-fn a_log_outlives_the_successor_of_a_voter_whose_disk_hangs() {
-    successor_dies(|all| {
-        all.world.disk(2, "node/net-logs/orders").worsen(0, &DiskFault::Slow(secs(3600)));
-        write(all, 0, 3);
-        replace_third(all);
-    });
-}
-
-#[test]
-fn a_log_outlives_the_successor_of_a_voter_that_steps_aside() {
-    successor_dies(|all| {
-        all.world.disk(2, "node/net-logs/orders").resize(0);
-        // More than its file has room for.
-        let log = all.log(0);
-        all.on(0, async move { log.append(vec![7u8; 256 << 10]).expect("room").await.expect("committed") });
-    });
 }

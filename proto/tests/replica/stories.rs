@@ -1,6 +1,5 @@
 //! Orders of events that are rare. Each shows what one rule is for, and ends with nodes that agree.
 
-use net_proto::replica::In;
 use net_proto::time::Instant;
 
 use super::node::id;
@@ -160,25 +159,6 @@ pub fn who_is_to_vote_stands() {
     assert!(leads(&state, 3) && all_vote(&state, 3), "it has given itself the vote");
 }
 
-/// Node 2 is dead, and node 3 takes its place. Whenever that dies, too, the other two go on.
-pub fn who_is_not_heard_goes_before_its_successor_votes() {
-    let mut state = at_rest();
-    [0, 1, 3].into_iter().for_each(|node| state.feed(node, In::Down(id(2))));
-    state.aim(&[0, 1, 3].map(|node| (node, true)));
-    let voters = |state: &State| {
-        let list = &state.nodes[0].replica.members().list;
-        list.iter().filter(|it| it.votes).map(|it| it.node).collect::<Vec<_>>()
-    };
-    for _ in 0..30 {
-        let mut without = state.clone();
-        without.record(0);
-        talk(&mut without, [0, 1], &[0, 1], |_| false);
-        assert_eq!(without.nodes[0].replica.committed(), last(&without, 0));
-        state.round();
-    }
-    assert_eq!(voters(&state), [0, 1, 3].map(id));
-}
-
 /// Whoever is to lead does not come.
 pub fn a_hand_over_ends() {
     let mut state = with_a_record();
@@ -189,13 +169,12 @@ pub fn a_hand_over_ends() {
 }
 
 /// All of them.
-pub const ALL: [fn(); 8] = [
+pub const ALL: [fn(); 7] = [
     what_an_earlier_term_left_may_be_replaced,
     a_vote_that_was_not_synced_was_not_given,
     a_record_that_was_not_synced_does_not_count,
     who_lost_its_files_does_not_vote,
     who_learns_does_not_count,
     who_is_to_vote_stands,
-    who_is_not_heard_goes_before_its_successor_votes,
     a_hand_over_ends,
 ];

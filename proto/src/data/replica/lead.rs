@@ -58,8 +58,6 @@ pub(super) struct Progress {
     /// What it was told to be committed.
     told: u64,
     pub flow: Flow,
-    /// It has said that it should not vote, as when its disk is full or hangs.
-    pub is_unfit: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -199,7 +197,7 @@ impl Replica {
         if progress.len() >= MAX_FOLLOWERS && !progress.contains_key(&node) {
             return None;
         }
-        let new = Progress { replica: 0, matched: 0, next, told: 0, flow: Flow::Ask, is_unfit: false };
+        let new = Progress { replica: 0, matched: 0, next, told: 0, flow: Flow::Ask };
         Some(progress.entry(node).or_insert(new))
     }
 
@@ -360,23 +358,14 @@ impl Replica {
             let rest = list.iter().filter(|other| other.votes && other.node != member.node);
             !member.votes || 2 * rest.clone().filter(|other| is_there(&other.node)).count() > rest.count()
         };
-        // One more than an odd number of voters needs a greater majority, and one less the same. So a voter that is to go, and is of no
-        // help, goes before the next one comes: else the log would depend on the newcomer.
-        let ready = list.iter().position(is_ready);
-        let is_odd = self.members().voters().count() % 2 == 1;
-        let is_out = |node: &EntityId| !self.hears(node) || progress(node).is_some_and(|now| now.is_unfit);
-        let goes_first = |member: &Member| {
-            let is_leaving = member.votes && wanted(&member.node) != Some(true);
-            ready.is_some() && is_odd && is_leaving && !is_there(&member.node) && is_out(&member.node)
-        };
         if let Some(index) = list.iter().position(|member| self.is_gone(member)) {
             next.remove(index);
         } else if let Some((node, replica)) = new {
             next.push(Member { node, replica, votes: false });
-        } else if let Some(index) = ready.filter(|_| !list.iter().any(goes_first)) {
+        } else if let Some(index) = list.iter().position(is_ready) {
             next.get_mut(index)?.votes = true;
         } else {
-            let index = list.iter().position(|it| (is_surplus(it) || goes_first(it)) && may_go(it))?;
+            let index = list.iter().position(|member| is_surplus(member) && may_go(member))?;
             if wanted(&list.get(index)?.node).is_some() {
                 next.get_mut(index)?.votes = false;
             } else {

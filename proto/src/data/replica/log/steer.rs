@@ -131,11 +131,6 @@ impl Replicated {
         if let Some(Other { standing, .. }) = self.others.get_mut(&node) {
             (standing.distance, standing.is_unfit) = (distance, distance.is_none());
         }
-        if let Phase::Keeping(replica, _) = &mut self.phase
-            && let Some(progress) = replica.lead.progress.get_mut(&node)
-        {
-            progress.is_unfit = distance.is_none();
-        }
         self.steering.placed = None;
     }
 
