@@ -6,9 +6,10 @@ use net_tests::lab::child::Child;
 use net_tests::lab::soak::{Plan, run, slope};
 
 /// By counts: a busy machine takes longer, and does the same work.
-const PLAN: Plan = Plan { laps: 24, time: Duration::ZERO, rounds: 25, pause_ms: 0, rekey_s: 2 };
+/// Buffers grow once, by up to 200 KB at a time: over half as many laps one such step is as steep as a leak.
+const PLAN: Plan = Plan { laps: 48, time: Duration::ZERO, rounds: 25, pause_ms: 0, rekey_s: 2 };
 /// Of so many laps the one counts after which least was held.
-const OF: usize = 8;
+const OF: usize = 16;
 /// Bytes a lap, of 200 streams at each node: one that leaves 64 bytes behind costs 12,800.
 const MOST: f64 = 8192.0;
 
