@@ -308,13 +308,20 @@ impl Chain {
 
     /// Checks all signatures: about 70 µs each. The rest was checked when it was read.
     pub fn check(&self, mesh: &MeshId) -> Result<(), IdentityError> {
-        self.check_after(None, mesh)
+        self.check_after(None, None, mesh)
     }
 
-    /// The same, but for the first statements, as far as they are those of a chain that has passed this check for this mesh.
-    pub(super) fn check_after(&self, checked: Option<&Self>, mesh: &MeshId) -> Result<(), IdentityError> {
+    /// The same, but for the first statements, as far as they are those of a chain that has passed this check for this mesh. The key
+    /// of a `peer` was [admitted](EntityId::admit) by the handshake, which costs as much as a signature.
+    pub(super) fn check_after(
+        &self,
+        checked: Option<&Self>,
+        peer: Option<EntityId>,
+        mesh: &MeshId,
+    ) -> Result<(), IdentityError> {
         let same = |checked: &Self| self.links().zip(checked.links()).take_while(|(a, b)| a == b).count();
-        self.links().skip(checked.map_or(0, same)).try_for_each(|(statement, _)| statement.check(mesh, true))
+        let mut rest = self.links().skip(checked.map_or(0, same));
+        rest.try_for_each(|(statement, _)| statement.check(mesh, Some(statement.issuer) != peer))
     }
 
     pub(super) fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {

@@ -74,6 +74,7 @@ impl Request {
     }
 
     /// Whether it proves what it claims: that the node `from` owns the daemon, or has given it to `me`; or that there was a force. Checks signatures.
+    /// `from` has to be a peer, or another id that was [admitted](EntityId::admit).
     pub fn is_proven(&self, mesh: &MeshId, from: EntityId, me: EntityId) -> bool {
         self.is_proven_after(None, mesh, from, me)
     }
@@ -87,20 +88,15 @@ impl Request {
         from: EntityId,
         me: EntityId,
     ) -> bool {
+        let is_signed = |chain: &Chain| chain.check_after(proven, Some(from), mesh).is_ok();
         match self {
             Self::Offer(Offer { chain, .. }) => {
-                from != me
-                    && chain.deed().owner == from
-                    && chain.may_grow()
-                    && chain.check_after(proven, mesh).is_ok()
+                from != me && chain.deed().owner == from && chain.may_grow() && is_signed(chain)
             }
             Self::Own(Offer { chain, .. }) => {
-                from != me
-                    && chain.giver() == from
-                    && chain.deed().owner == me
-                    && chain.check_after(proven, mesh).is_ok()
+                from != me && chain.giver() == from && chain.deed().owner == me && is_signed(chain)
             }
-            Self::Force(chain) => chain.ends_with_force() && chain.check_after(proven, mesh).is_ok(),
+            Self::Force(chain) => chain.ends_with_force() && is_signed(chain),
             Self::Image { .. } | Self::Cancel { .. } | Self::Where(_) => true,
         }
     }
