@@ -6,12 +6,12 @@ use net_proto::time::Duration;
 
 use crate::calls::MS;
 
-/// Credit does not grow anew with each long call: who collects it knows how much will come.
-#[cfg_attr(not(feature = "planted"), test)]
-fn a_long_call_over_a_long_path_is_held_up_by_the_path_alone() {
+const ROUND: Duration = Duration::from_millis(100);
+
+/// How long calls of so many bytes take, one after the other, over a path with that round trip.
+fn over_a_long_path(lens: Vec<usize>) -> Vec<Duration> {
     use net_sdk::{Mesh, rt};
     use std::sync::{Arc, Mutex};
-    const ROUND: Duration = Duration::from_millis(100);
     let mut world = net_sim::World::new(net_sim::Sim::new(1).config());
     let (invite, took) = (Arc::new(Mutex::new(None)), Arc::new(Mutex::new(Vec::new())));
     let (put, times) = (invite.clone(), took.clone());
@@ -30,9 +30,9 @@ fn a_long_call_over_a_long_path_is_held_up_by_the_path_alone() {
         rt::enter(runtime, async move {
             let mesh = Mesh::builder().join(&invite).start().await.unwrap();
             let peer = mesh.connect(&invite).await.unwrap();
-            for _ in 0..12 {
+            for len in lens {
                 let begun = rt::now();
-                peer.call_bytes("len", vec![0; 1 << 20]).await.unwrap();
+                peer.call_bytes("len", vec![0; len]).await.unwrap();
                 times.lock().unwrap().push(rt::now().since(begun));
             }
         })
@@ -41,11 +41,24 @@ fn a_long_call_over_a_long_path_is_held_up_by_the_path_alone() {
         world.link(a, b).config.delay = ROUND / 2;
     }
     world.run_for(Duration::from_secs(100)).unwrap();
-    let took = took.lock().unwrap();
+    took.lock().unwrap().clone()
+}
+
+/// Credit does not grow anew with each long call: who collects it knows how much will come.
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_long_call_over_a_long_path_is_held_up_by_the_path_alone() {
+    let took = over_a_long_path(vec![1 << 20; 12]);
     assert_eq!(took.len(), 12);
     // The head goes there, credit comes back, then the body goes and the answer comes. The first call finds the path cold.
     let late = took[1..].iter().filter(|took| **took > ROUND * 4).count();
     assert_eq!(late, 0, "of 1 MiB each: {took:?}");
+}
+
+/// As in a move: the whole state, then what has changed while the daemon pauses.
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_change_that_follows_a_long_call_does_not_wait_for_credit() {
+    let took = over_a_long_path(vec![1 << 20, 30_000]);
+    assert!(took[1] < ROUND * 3 / 2, "{took:?}");
 }
 
 /// Who gives up on a slow line, and asks for less, has the line for that.

@@ -446,10 +446,15 @@ impl Rpc {
         while let Some((lane, came)) = self.incoming.whole() {
             any = true;
             let Some(who) = self.names.get(&came.peer).copied() else { continue };
-            let way = self.serving.has(&who).map_or(Way::Lane(lane), |(way, _)| way);
+            let first = self.serving.has(&who).map(|(way, _)| way);
+            let way = first.unwrap_or(Way::Lane(lane));
             let began = if planted!(BudgetRestarts) { self.now } else { came.began };
             let taken = Frame::joined(&came.head, came.body).is_ok_and(|frame| {
                 let from = matches!(frame, Frame::Reply { .. }).then_some(who.0);
+                // Who sends a whole often sends a change of it next. That is not to wait a round trip for credit.
+                if let (None, Some(Way::Lane(first))) = (from, first) {
+                    self.incoming.expected.push((first, LONG));
+                }
                 self.received((began, true), way, from, frame)
             });
             self.closing.push((lane, if taken { OVER } else { VIOLATION }));
