@@ -1,13 +1,15 @@
 //! Questions to another host, and images on their way there.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_channel::Sender;
 use net_proto::authority::Right;
 use net_proto::codec::Wire;
-use net_proto::handover::{Answer, DaemonId, Failure, Offer, Progress, Refusal, Request, SERVICE, batch};
+use net_proto::exchange::List;
+use net_proto::handover::{
+    Answer, DaemonId, Failure, Offer, Progress, Refusal, Request, SERVICE, batch, changed,
+};
 use net_proto::identity::EntityId;
 
 use super::DaemonError;
@@ -62,7 +64,7 @@ pub(super) async fn offer(mesh: &Mesh, to: EntityId, offer: Offer) -> Result<Ans
 #[derive(Default)]
 struct Carried {
     /// The chunks of the last image that arrived.
-    there: BTreeSet<[u8; 32]>,
+    there: List,
     bytes: u64,
     /// The target, if it has taken the last chunks.
     host: Option<Callee>,
@@ -114,10 +116,8 @@ impl Courier {
         daemon: DaemonId,
         Blob { list, bytes }: &Blob,
     ) -> Result<Answer, Failure> {
-        let hashes = || (1..=list.count()).filter_map(|item| Some((item, *list.hash(item)?)));
         let there = std::mem::take(&mut self.carried().there);
-        let mut lacks: Vec<_> =
-            hashes().filter(|(_, hash)| !there.contains(hash)).map(|(item, _)| item).collect();
+        let mut lacks = changed(&there, list);
         let mut most = usize::MAX;
         loop {
             let chunks = batch(list, bytes, lacks);
@@ -133,7 +133,7 @@ impl Courier {
                 // Who lacks as much as before would do so for ever.
                 Answer::Lacks(items) if items.len() < most => (most, lacks) = (items.len(), items),
                 answer => {
-                    carried.there = hashes().map(|(_, hash)| hash).collect();
+                    carried.there = list.clone();
                     return Ok(answer);
                 }
             }

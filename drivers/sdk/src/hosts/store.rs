@@ -451,14 +451,18 @@ impl Store {
     /// Keeps the chunks of an image that may become that of a daemon, until the next one or [`Self::unstage`]. `Ok`: they are durable.
     pub(crate) async fn stage(&self, id: DaemonId, blob: &Blob) -> Result<(), LogError> {
         self.index().staged.insert(id, blob.list.clone());
-        self.write(|index| self.chunks(index, &blob.list, |item| blob.chunk(item), &[])).await?.await?;
+        self.write(|index| {
+            self.chunks(index, &blob.list, 1..=blob.list.count(), |item| blob.chunk(item), &[])
+        })
+        .await?
+        .await?;
         self.tidy_now_and_then().await
     }
 
-    /// Begins to write them, as far as there is room, so that [`Self::stage`] waits less. It never waits, and promises nothing.
-    /// `chunk` has the bytes of each item of the list.
-    pub(crate) fn write_ahead(&self, list: &List, chunk: impl Fn(u32) -> Option<Bytes>) {
-        _ = self.chunks(&mut self.index(), list, chunk, &[]);
+    /// Begins to write some of them, as far as there is room, so that [`Self::stage`] waits less. It never waits, and promises nothing.
+    /// `chunk` has the bytes of each of these items of the list.
+    pub(crate) fn write_ahead(&self, list: &List, items: Vec<u32>, chunk: impl Fn(u32) -> Option<Bytes>) {
+        _ = self.chunks(&mut self.index(), list, items, chunk, &[]);
     }
 
     pub(crate) fn unstage(&self, id: &DaemonId) {
@@ -496,18 +500,19 @@ impl Store {
         }
     }
 
-    /// Appends the chunks that the log does not have, and these records together with the last of them: so a small change takes one sync.
+    /// Appends those of these chunks that the log does not have, and these records together with the last of them: so a small change takes one sync.
     /// What came so far stays if there is no room for more.
     fn chunks(
         &self,
         index: &mut Index,
         list: &List,
+        items: impl IntoIterator<Item = u32>,
         chunk: impl Fn(u32) -> Option<Bytes>,
         behind: &[(Key, &[u8])],
     ) -> Result<Receipt, LogError> {
         let mut size = 0;
         let mut group: Vec<([u8; 32], Vec<u8>)> = Vec::new();
-        for item in 1..=list.count() {
+        for item in items {
             let Some(hash) = list.hash(item) else { continue };
             if index.chunks.contains_key(hash) || group.iter().any(|(other, _)| other == hash) {
                 continue;
@@ -559,7 +564,8 @@ impl Store {
         let record = [&[IMAGE][..], &id.0, &blob.list.to_vec()].concat();
         let mut behind = vec![(Key::Image(id), record.as_slice())];
         behind.extend(title.map(|title| (Key::Title(id), title)));
-        let appended = self.chunks(index, &blob.list, |item| blob.chunk(item), &behind);
+        let appended =
+            self.chunks(index, &blob.list, 1..=blob.list.count(), |item| blob.chunk(item), &behind);
         // Else whoever tidies forgets the chunks that came so far, and a large image begins again for ever.
         let receipt = appended.inspect_err(|_| _ = index.staged.insert(id, blob.list.clone()))?;
         index.staged.remove(&id);

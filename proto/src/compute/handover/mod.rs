@@ -23,7 +23,7 @@ mod wire;
 
 pub use chain::{Birth, Chain, DaemonId, Deed, MAX_OWNERS, OWNER, reign};
 pub use machine::{AGAIN, Effect, FREEZE, Handover, Progress, Question, RESERVED, Resting};
-pub use parts::{MAX_BATCH, Parts, batch};
+pub use parts::{MAX_BATCH, Parts, batch, changed};
 pub use refusal::{Failure, Refusal};
 pub use terms::{Signed, Standing, Terms, Title, channel_of, republished};
 pub use wire::{Answer, Offer, Request, SERVICE};

@@ -3,6 +3,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::ToString;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use bytes::Bytes;
 
@@ -33,9 +34,36 @@ pub fn batch(list: &List, bytes: &Encoded, items: impl IntoIterator<Item = u32>)
     chunks
 }
 
+/// Where each chunk lies, and its hash.
+fn placed(list: &List) -> impl Iterator<Item = (Range<u64>, &[u8; 32])> {
+    (1..=list.count()).filter_map(move |item| Some((list.place(item)?, list.hash(item)?)))
+}
+
+/// Length and hash of each chunk.
+fn entries(list: &List) -> impl Iterator<Item = (u64, &[u8; 32])> {
+    placed(list).map(|(place, hash)| (place.end - place.start, hash))
+}
+
+/// The chunks of an image that an earlier one has nowhere, by their place in the list. Each of them costs a look through the earlier list,
+/// so this is only for lists as short as those of images.
+pub fn changed(earlier: &List, list: &List) -> Vec<u32> {
+    let known: Vec<_> = entries(earlier).collect();
+    let (mut items, mut next) = (Vec::new(), 0);
+    for (item, entry) in (1..).zip(entries(list)) {
+        // Behind a change both go on alike.
+        match (next..known.len()).chain(0..next).find(|at| known.get(*at) == Some(&entry)) {
+            Some(at) => next = at + 1,
+            None => items.push(item),
+        }
+    }
+    items
+}
+
 /// The chunks that a target has of the image that was named last. All of them are verified.
 #[derive(Debug, Default)]
 pub struct Parts {
+    list: List,
+    /// None but those of that list.
     chunks: BTreeMap<[u8; 32], Bytes>,
 }
 
@@ -51,9 +79,11 @@ impl Parts {
         {
             return wrong("the image is too large");
         }
-        let lens: BTreeMap<_, _> = items().filter_map(|item| Some((list.hash(item)?, len(item)))).collect();
-        // With a wrong length in the list, other bytes would be stored under this hash.
-        self.chunks.retain(|hash, chunk| lens.get(hash) == Some(&chunk.len()));
+        // Also one that has another length now: with a wrong one in the list, other bytes would be stored under its hash.
+        for hash in changed(list, &self.list).into_iter().filter_map(|item| self.list.hash(item)) {
+            self.chunks.remove(hash);
+        }
+        self.list = list.clone();
         for (item, chunk) in chunks {
             match list.hash(item) {
                 Some(hash) if chunk.len() == len(item) && list.is(item, &chunk) => {
@@ -61,6 +91,9 @@ impl Parts {
                 }
                 _ => return wrong("a chunk is not that of the image"),
             }
+        }
+        if self.chunks.len() == list.count() as usize {
+            return Ok(Vec::new());
         }
         Ok(items()
             .filter(|item| list.hash(*item).is_some_and(|hash| !self.chunks.contains_key(hash)))
@@ -72,13 +105,25 @@ impl Parts {
         self.chunks.get(list.hash(item)?).cloned()
     }
 
-    /// The bytes of the image, once nothing of it is missing. They take the place of what is in `room`: memory that was used before is
-    /// much faster to fill than new one.
-    pub fn whole(&self, list: &List, mut room: Vec<u8>) -> Vec<u8> {
-        let chunks = (1..=list.count()).filter_map(|item| self.chunks.get(list.hash(item)?));
-        room.clear();
-        room.reserve_exact(list.size().min(MAX_IMAGE) as usize);
-        chunks.for_each(|chunk| room.extend_from_slice(chunk));
+    /// The bytes of the image, once nothing of it is missing. They are made of an earlier image, which may be empty: `room` has to be the
+    /// bytes of the list `earlier`. Chunks that lie where they lay are not copied.
+    pub fn whole(&self, earlier: &List, mut room: Vec<u8>) -> Vec<u8> {
+        let (size, mut old) = (self.list.size() as usize, placed(earlier).peekable());
+        room.truncate(size);
+        room.reserve_exact(size - room.len());
+        for (place, hash) in placed(&self.list) {
+            while old.next_if(|(before, _)| before.start < place.start).is_some() {}
+            if old.peek().is_some_and(|(before, same)| *before == place && *same == hash) {
+                continue;
+            }
+            let (start, Some(chunk)) = (place.start as usize, self.chunks.get(hash)) else { continue };
+            if let Some(there) = room.get_mut(start..start + chunk.len()) {
+                there.copy_from_slice(chunk);
+            } else {
+                room.truncate(start);
+                room.extend_from_slice(chunk);
+            }
+        }
         room
     }
 }

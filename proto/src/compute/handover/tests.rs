@@ -190,7 +190,7 @@ fn carry(parts: &mut Parts, state: &[u8]) -> usize {
         if lacks.is_empty() {
             let is_same = |item| parts.chunk(&list, item) == list.place(item).and_then(|at| bytes.chunk(at));
             assert!((0..=list.count() + 1).all(is_same));
-            assert!(parts.whole(&list, alloc::vec![7]) == bytes.into_bytes());
+            assert!(parts.whole(&List::new(), Vec::new()) == bytes.into_bytes());
             return sent;
         }
         chunks = batch(&list, &bytes, lacks);
@@ -222,6 +222,55 @@ fn a_hundredth_of_a_mib_travels_with_little_else() {
         sent += carry(&mut parts, &state);
     }
     assert!((100_000..500_000).contains(&sent), "{sent} bytes for ten changes");
+}
+
+/// Each word is a chunk.
+#[test]
+fn an_image_is_made_of_the_one_before_whatever_has_changed() {
+    let images = [
+        "a bb ccc",
+        "a xx ccc",
+        "a xx ccc dd",
+        "aa x ccc dd",
+        "ccc dd aa",
+        "dd dd aa dd",
+        "dd",
+        "",
+        "ccc a",
+        "a ccc a",
+    ];
+    let list_of = |image: &str| {
+        let mut list = List::new();
+        assert!(image.split_whitespace().all(|word| list.add(word.as_bytes())));
+        list
+    };
+    let words = |image: &'static str| (1_u32..).zip(image.split_whitespace());
+    let chunk = |(item, word): (u32, &'static str)| (item, Bytes::from_static(word.as_bytes()));
+    for (first, second) in images.into_iter().flat_map(|first| images.map(|second| (first, second))) {
+        let (mut parts, earlier, list) = (Parts::default(), list_of(first), list_of(second));
+        assert_eq!(parts.take(&earlier, words(first).map(chunk).collect()), Ok(Vec::new()));
+        let room = parts.whole(&List::new(), Vec::new());
+        let new = || words(second).filter(|(_, word)| words(first).all(|(_, old)| old != *word));
+        let items: Vec<u32> = new().map(|(item, _)| item).collect();
+        assert_eq!(changed(&earlier, &list), items);
+        assert_eq!(parts.take(&list, Vec::new()), Ok(items));
+        assert_eq!(parts.take(&list, new().map(chunk).collect()), Ok(Vec::new()));
+        assert_eq!(parts.whole(&earlier, room), second.replace(' ', "").into_bytes(), "behind {first}");
+        assert_eq!(
+            parts.take(&earlier, Vec::new()),
+            Ok(changed(&list, &earlier)),
+            "the others are forgotten"
+        );
+    }
+}
+
+#[test]
+fn a_chunk_that_lies_where_it_lay_is_not_copied() {
+    let (mut parts, mut earlier, mut list) = (Parts::default(), List::new(), List::new());
+    assert!(earlier.add(b"one") && earlier.add(b"two") && list.add(b"six") && list.add(b"two"));
+    let chunks = Vec::from([(1, Bytes::from_static(b"six")), (2, Bytes::from_static(b"two"))]);
+    assert_eq!(parts.take(&list, chunks), Ok(Vec::new()));
+    assert_eq!(parts.whole(&earlier, b"ONETWO".to_vec()), b"sixTWO");
 }
 
 #[test]

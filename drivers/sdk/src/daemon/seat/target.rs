@@ -4,6 +4,7 @@ use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::join;
 use net_proto::daemon::Image;
 use net_proto::exchange::List;
 use net_proto::handover::{Answer, Chain, Offer, Parts, Refusal, Request, Standing, Terms, Title};
@@ -158,17 +159,19 @@ impl<D: Daemon> Seat<D> {
         // Only behind an image that was taken: who brings none but bad ones must not fill the disk.
         let store = self.task.store.clone().filter(|_| earlier.is_some());
         let read = read_state(self.task.crews(), name, move |name| {
-            // Its state is dropped first, so the bytes have no other owner, and their memory can be used again.
-            let earlier = earlier.map(|(blob, _image, _value)| blob.bytes.into_bytes());
+            let came: Vec<u32> = chunks.iter().map(|(item, _)| *item).collect();
             let lacks = parts.take(&list, chunks)?;
             if !lacks.is_empty() {
                 return Ok((parts, Err(lacks)));
             }
             // The disk works while the image is put together, and the daemon's code reads it.
             if let Some(store) = store {
-                store.write_ahead(&list, |item| parts.chunk(&list, item));
+                store.write_ahead(&list, came, |item| parts.chunk(&list, item));
             }
-            let bytes = Bytes::from(parts.whole(&list, earlier.map(Vec::from).unwrap_or_default()));
+            // The earlier state is dropped first, so its bytes have no other owner, and can be changed where they are.
+            let earlier = earlier.map(|(blob, _image, _value)| (blob.list, blob.bytes.into_bytes()));
+            let (before, room) = earlier.unwrap_or_default();
+            let bytes = Bytes::from(parts.whole(&before, Vec::from(room)));
             let blob = Blob { list, bytes: bytes.into() };
             make_ready::<D>(name, blob).map(|ready| (parts, Ok(ready)))
         });
@@ -178,6 +181,7 @@ impl<D: Daemon> Seat<D> {
             Ok(ready) => ready,
             Err(lacks) => return Ok(Answer::Lacks(lacks)),
         };
+        let root = blob.list.id();
         if let Some(store) = self.task.store.clone() {
             store.stage(self.task.shared.id, &blob).await.map_err(cannot)?;
         }
@@ -188,7 +192,6 @@ impl<D: Daemon> Seat<D> {
                 return Err(cannot(why));
             }
         }
-        let root = blob.list.id();
         stage.ready = Some((blob, image, value));
         self.handover.handle_ready(root);
         Ok(Answer::Ready(root))
@@ -213,11 +216,14 @@ impl<D: Daemon> Seat<D> {
 
     /// Stores that the daemon belongs to this node.
     pub(super) async fn take(&mut self) -> Result<()> {
-        let stage = self.stage.take().ok_or(DaemonError::Ended)?;
+        let mut stage = self.stage.take().ok_or(DaemonError::Ended)?;
+        let parts = mem::take(&mut stage.parts);
         let (Offer { chain, terms, .. }, ready) = (&stage.offer, &stage.ready);
         let title = Title { chain: chain.clone(), terms: terms.clone(), standing: Standing::Here };
         let blob = ready.as_ref().map(|(blob, ..)| blob).ok_or(DaemonError::Ended)?;
-        self.entitle(title, Some(blob)).await?;
+        // The chunks are freed while the disk works, and not when the daemon could run.
+        let (stored, ()) = join(self.entitle(title, Some(blob)), async move { drop(parts) }).await;
+        stored?;
         self.stage = Some(stage);
         self.handover.handle_stored();
         Ok(())
