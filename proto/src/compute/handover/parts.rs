@@ -95,9 +95,12 @@ impl Parts {
         if self.chunks.len() == list.count() as usize {
             return Ok(Vec::new());
         }
-        Ok(items()
-            .filter(|item| list.hash(*item).is_some_and(|hash| !self.chunks.contains_key(hash)))
-            .collect())
+        // Some are missing, or the list has a hash twice: then with one length, or the chunks behind it would not lie where it says.
+        let has = |item| Some(self.chunks.get(list.hash(item)?)?.len());
+        if items().any(|item| has(item).is_some_and(|has| has != len(item))) {
+            return wrong("the list has two lengths for one chunk");
+        }
+        Ok(items().filter(|item| has(*item).is_none()).collect())
     }
 
     /// A chunk of that image, without a copy. `None`: it is missing, or there is no such chunk.

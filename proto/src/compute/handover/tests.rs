@@ -282,6 +282,8 @@ fn a_list_cannot_lie_about_a_chunk() {
     assert_eq!(parts.take(&list, chunk(1, b"three")), Ok(Vec::new()));
     assert_eq!(parts.take(&liar, Vec::new()), Ok([1].into()), "it has other bytes than these");
     assert!(parts.take(&liar, chunk(1, b"three")).is_err());
+    assert!(liar.add(b"three"));
+    assert!(parts.take(&liar, chunk(2, b"three")).is_err(), "the true length does not cover the wrong one");
 }
 
 fn effects(machine: &mut Handover) -> Vec<Effect> {
