@@ -162,6 +162,17 @@ pub enum DaemonError {
         /// To which this one gave it. It may have gone on since.
         to: EntityId,
     },
+    /// The log of a daemon with a standby was [recovered](crate::ReplicatedLogBuilder::recover) on another node, and this one has a copy of the
+    /// old log. It is no member any more, and its copy stays as it is.
+    #[error(
+        "the log of `{name}` was recovered on {by}, and this node has the old one: remove its folder in `net-logs`, and join the daemon again"
+    )]
+    Overruled {
+        /// The daemon,
+        name: String,
+        /// and the node on which its log was recovered.
+        by: EntityId,
+    },
     /// It did not go to a node.
     #[error("cannot move the daemon to {to}: {why}")]
     Move {

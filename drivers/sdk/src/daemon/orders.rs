@@ -26,6 +26,8 @@ pub(super) enum Order {
     Find(DaemonId),
     /// Become a member of such a daemon.
     Enlist(Posting),
+    /// Whether this node is a member of such a daemon whose log had this number before a recovery.
+    Recovered(DaemonId, u64),
     /// Of which of these daemons this node has stored a higher epoch.
     Later(Vec<(DaemonId, u64)>),
 }
@@ -43,6 +45,8 @@ pub(super) enum Outcome {
     Leads(String, u64),
     /// It is becoming a member, and will after each of its starts.
     Enlisted,
+    /// It is: the node on which that log was recovered.
+    Recovered(EntityId),
     Later(Vec<DaemonId>),
     /// Nothing happened: it does not run here.
     Elsewhere,

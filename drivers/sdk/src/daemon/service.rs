@@ -126,6 +126,14 @@ async fn later(mesh: &Mesh, from: EntityId, epochs: &[(DaemonId, u64)]) -> Resul
     Ok(Outcome::Later(all))
 }
 
+/// On which node the log with this number was recovered. Any member of the old log has to be told, and only those who have met it know its number.
+async fn recovered(mesh: &Mesh, daemon: DaemonId, number: u64) -> Result<Outcome> {
+    let member = mesh.inner.daemons.members().into_iter().find(|member| member.id == daemon);
+    let Some(member) = member else { return Ok(Outcome::Elsewhere) };
+    let by = member.book.read().await?.recovered_on(number);
+    Ok(by.map_or(Outcome::Elsewhere, Outcome::Recovered))
+}
+
 async fn owner(
     mesh: &Mesh,
     from: EntityId,
@@ -218,6 +226,9 @@ async fn obey(node: Weak<Inner>, from: EntityId, order: Order) -> Result<Outcome
     if let Order::Later(epochs) = &order {
         return outcome(later(&mesh, from, epochs).await);
     }
+    if let Order::Recovered(daemon, number) = order {
+        return outcome(recovered(&mesh, daemon, number).await);
+    }
     if matches!(order, Order::Kept) {
         let mut all = Vec::new();
         for seat in mesh.inner.daemons.all() {
@@ -264,7 +275,7 @@ async fn obey(node: Weak<Inner>, from: EntityId, order: Order) -> Result<Outcome
         Order::Stop(_) => seat.stop().await.map(|()| Outcome::Stopped),
         Order::Lines(_) => Ok(Outcome::Lines(seat.lines())),
         Order::Why(_) | Order::List | Order::Kept => seat.why().await.map(Outcome::Verdicts),
-        Order::Find(_) | Order::Enlist(_) | Order::Later(_) => Ok(Outcome::Elsewhere),
+        Order::Find(_) | Order::Enlist(_) | Order::Recovered(..) | Order::Later(_) => Ok(Outcome::Elsewhere),
     };
     outcome(done)
 }

@@ -25,6 +25,12 @@ pub(super) fn tags(id: DaemonId) -> Capabilities {
     caps().tag(&format!("standby:{id}"))
 }
 
+/// The nodes in reach that announce that.
+pub(super) fn members(mesh: &Mesh, id: DaemonId) -> Vec<EntityId> {
+    let text = id.to_string();
+    mesh.find_nodes(pred!(standby({ text }))).iter().map(|it| it.id).collect()
+}
+
 /// A member has said that it runs the daemon, or is known to lead its log.
 pub(super) struct Sighting {
     pub(super) host: EntityId,
@@ -35,9 +41,9 @@ pub(super) struct Sighting {
 
 /// Asks all members of the standby daemon with this id at once, if there is one.
 pub(super) async fn look(mesh: &Mesh, id: DaemonId) -> Option<Sighting> {
-    let (text, mut answers) = (id.to_string(), FuturesUnordered::new());
-    for found in mesh.find_nodes(pred!(standby({ text }))) {
-        answers.push(Box::pin(ask(mesh, id, found.id)));
+    let mut answers = FuturesUnordered::new();
+    for node in members(mesh, id) {
+        answers.push(Box::pin(ask(mesh, id, node)));
     }
     while let Some(answer) = answers.next().await {
         if answer.is_some() {

@@ -29,6 +29,8 @@ const AROUND: usize = 64;
 const PATRONS: usize = 16;
 /// and so many digests of earlier ones.
 const REPLACED: usize = 256;
+/// So many recoveries of the log are remembered.
+const RECOVERIES: usize = 16;
 
 /// The caller, and its token.
 type Key = (EntityId, [u8; 16]);
@@ -128,6 +130,8 @@ pub struct Ledger {
     channels: Vec<Channel>,
     /// The number of the log under which those are served.
     log: Option<u64>,
+    /// Those that it had before, each with the node on which that log was recovered; the newest first.
+    recoveries: VecDeque<(u64, EntityId)>,
 }
 
 fn size(answer: &Answer) -> usize {
@@ -147,7 +151,7 @@ impl Ledger {
                 self.replaced.retain(|other| *other != digest);
             }
             Record::Revives { .. } => return Err(Refused::Replaced),
-            Record::Number { from, to } if from == self.log => self.renumber(to),
+            Record::Number { from, to, node } if from == self.log => self.renumber(to, node),
             Record::Number { .. } => {}
             Record::Leaves { node } if self.stays(&node) => self.leaving.push(node),
             Record::Leaves { .. } => {}
@@ -270,6 +274,11 @@ impl Ledger {
         self.log
     }
 
+    /// On which node the log was recovered when it had this number. `None`: it never had that, has it still, or that is more than 16 recoveries ago.
+    pub fn recovered_on(&self, log: u64) -> Option<EntityId> {
+        self.recoveries.iter().find(|(old, _)| *old == log).map(|(_, node)| *node)
+    }
+
     /// What is kept of a channel behind its first `had` events, each run with the number that its first event has there.
     pub fn outputs(&self, names: &str, had: u64, producer: ProducerId) -> Vec<(u64, Run)> {
         let channel = self.channels.iter().find(|channel| channel.names == names);
@@ -370,8 +379,10 @@ impl Ledger {
         Ok(())
     }
 
-    fn renumber(&mut self, log: u64) {
-        if self.log.replace(log).is_some_and(|last| last != log) {
+    fn renumber(&mut self, log: u64, node: EntityId) {
+        if let Some(last) = self.log.replace(log).filter(|last| *last != log) {
+            self.recoveries.push_front((last, node));
+            self.recoveries.truncate(RECOVERIES);
             for channel in &mut self.channels {
                 *channel = Channel::new(mem::take(&mut channel.names));
             }

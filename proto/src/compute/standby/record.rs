@@ -89,6 +89,8 @@ pub enum Record {
         from: Option<u64>,
         /// The present one.
         to: u64,
+        /// Who says so. After a recovery that is the only member: the node on which it was made.
+        node: EntityId,
     },
     /// A leader runs the daemon no longer, and events waited for it there. This counts also behind a stop or new terms, as no step does.
     PutOff {

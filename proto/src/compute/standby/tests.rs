@@ -277,7 +277,7 @@ fn channels_begin_anew_once_for_each_new_number_of_the_log() {
     let (mut log, mut scribe) = Log::led();
     let mut sequence = 0;
     let mut kept_behind = |from, to| {
-        assert_eq!(log.add(Record::Number { from, to }), Ok(()));
+        assert_eq!(log.add(Record::Number { from, to, node: node(1) }), Ok(()));
         sequence += 1;
         let outbox = [Output { sequence, to: "total".into(), body: Bytes::new() }].into();
         log.commit(&mut scribe, Image { sequence, outbox, ..Image::default() });
@@ -288,6 +288,17 @@ fn channels_begin_anew_once_for_each_new_number_of_the_log() {
     assert_eq!([kept_behind(None, 4), kept_behind(None, 4)], [1, 2]);
     assert_eq!([kept_behind(Some(4), 8), kept_behind(Some(4), 8)], [1, 2]);
     assert_eq!(kept_behind(None, 4), 3, "that one comes late");
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn the_ledger_knows_where_the_last_sixteen_recoveries_were_made() {
+    let (mut log, _) = Log::led();
+    for to in 0..18_u64 {
+        assert_eq!(log.add(Record::Number { from: to.checked_sub(1), to, node: node(1) }), Ok(()));
+    }
+    assert_eq!(log.add(Record::Number { from: Some(16), to: 17, node: node(2) }), Ok(()));
+    let known = [0, 1, 16, 17].map(|number| log.0.recovered_on(number));
+    assert_eq!(known, [None, Some(node(1)), Some(node(1)), None]);
 }
 
 #[cfg_attr(not(feature = "planted"), test)]

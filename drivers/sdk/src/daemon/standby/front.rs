@@ -7,8 +7,8 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use net_proto::bus::ProducerId;
 use net_proto::handover::Terms;
-use net_proto::standby::Record;
 
+use super::recovery::note_number;
 use crate::channel::{ChannelError, Why};
 use crate::daemon::book::of_log;
 use crate::daemon::member::Member;
@@ -138,17 +138,6 @@ impl Feed {
             // The member stays: it has the only copy, and whoever found no open one would found the daemon a second time.
             Err(_) if outlet.is_outdated() => Ok(()),
             Err(watched) => watched.map_err(of_log),
-        }
-    }
-}
-
-/// `Ok`: the ledger knows the number that the log has now, and keeps no output that was served under another one.
-async fn note_number(member: &Member) -> Result<()> {
-    loop {
-        let from = member.book.read().await?.log();
-        let Some(to) = member.log.status().log.filter(|to| Some(*to) != from) else { return Ok(()) };
-        if let Some(why) = member.book.enter(&Record::Number { from, to }).await? {
-            return Err(DaemonError::State { name: member.name.clone(), why });
         }
     }
 }

@@ -1,8 +1,10 @@
 //! Daemons with a standby: several nodes keep one in a replicated log, and whichever leads that runs it. `lead` has what the leader does,
-//! `front` what all members do, `terms` by which settings, and `voters` how votes are passed on.
+//! `front` what all members do, `terms` by which settings, `voters` how votes are passed on, and `recovery` how a log that was
+//! recovered ends the old one.
 
 mod front;
 mod lead;
+mod recovery;
 mod terms;
 mod voters;
 
@@ -114,7 +116,7 @@ impl<D: Daemon> StandbySpawning<D> {
     /// [`DaemonError::OtherKind`] and [`DaemonError::Republishes`] as for any durable daemon. [`DaemonError::Settings`] for a wrong number of voters, if
     /// another daemon with a standby has one of its channels (members that leave for that may leave the others waiting for a majority), or if
     /// what it reads, publishes or serves is guarded while every member may [`Host`](crate::Right::Host) its name;
-    /// [`DaemonError::NoDirectory`]; [`DaemonError::InUse`]; [`DaemonError::Log`].
+    /// [`DaemonError::NoDirectory`]; [`DaemonError::InUse`]; [`DaemonError::Overruled`]; [`DaemonError::Log`].
     pub async fn spawn(self) -> Result<Standby> {
         rt::enter(self.like.mesh.rt(), Box::pin(self.begin())).await
     }
@@ -251,7 +253,12 @@ async fn enter(joining: &Joining, claim: &Claim, first: Option<&Image>) -> Resul
         end: OnceLock::new(),
         leaving: async_lock::Mutex::new(()),
     });
-    let front = match while_wanted(claim, join(&member)).await {
+    let joins = async {
+        // Other members of an old log may leave first, and then no record counts.
+        let joined = rt::first(Box::pin(join(&member)), Box::pin(recovery::watch(&member))).await;
+        joined.unwrap_or_else(|ended| ended.and(Err(DaemonError::Ended)))
+    };
+    let front = match while_wanted(claim, joins).await {
         Ok(front) => front,
         Err(why) => {
             member.close().await;
@@ -277,6 +284,7 @@ fn part(id: DaemonId) -> String {
 /// Tells the other members of this one. Behind that record its ledger has all that was committed before.
 async fn join(member: &Arc<Member>) -> Result<Front> {
     let (name, own) = (&member.name, member.terms());
+    recovery::check(member).await?;
     if let Some(why) = member.book.enter(&member.joined()).await? {
         let kind = member.book.read().await?.kind().map(String::from);
         return Err(match kind.filter(|kind| *kind != member.kind) {
@@ -284,6 +292,7 @@ async fn join(member: &Arc<Member>) -> Result<Front> {
             None => DaemonError::Settings(format!("cannot join `{name}`: {why}")),
         });
     }
+    recovery::note_number(member).await?;
     let mut front = Front::default();
     if member.is_recruit {
         terms::bring(member).await?;
@@ -329,9 +338,11 @@ type Duty<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
 async fn run<D: Daemon>(member: Arc<Member>, first: Image, front: Front, claim: &Claim) {
     // Nobody would ask a recruit again when the daemon is to go on.
     let stopped = async { if member.is_recruit { pending().await } else { retire(&member).await } };
-    let duties: [Duty<'_>; 6] = [
+    let duties: [Duty<'_>; 8] = [
         Box::pin(report(&member)),
         Box::pin(stopped),
+        Box::pin(recovery::keep_number(&member)),
+        Box::pin(recovery::watch(&member)),
         Box::pin(voters::keep_voters(&member)),
         Box::pin(voters::serve_out(&member)),
         Box::pin(lead::relieve(&member)),

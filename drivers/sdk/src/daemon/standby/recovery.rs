@@ -1,0 +1,89 @@
+//! A log that was recovered overrules the old one: its ledger notes which number it had, and members of the old log ask for that, and leave.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use net_proto::authority::Right;
+use net_proto::identity::EntityId;
+use net_proto::standby::Record;
+
+use crate::call::Callee;
+use crate::daemon::member::Member;
+use crate::daemon::orders::{ORDERS, Order, Outcome};
+use crate::daemon::{DaemonError, Result, sighting};
+use crate::log::LogError;
+use crate::rt;
+
+/// How long a node has to answer, and after how long it is asked again: nothing tells that it has joined the daemon, or was granted a right.
+const ASKS: Duration = Duration::from_secs(2);
+
+/// `Ok`: the ledger knows the number that the log has now, and keeps no output that was served under another one.
+pub(super) async fn note_number(member: &Member) -> Result<()> {
+    loop {
+        let from = member.book.read().await?.log();
+        let Some(to) = member.log.status().log.filter(|to| Some(*to) != from) else { return Ok(()) };
+        if let Some(why) = member.book.enter(&Record::Number { from, to, node: member.mesh.id() }).await? {
+            return Err(DaemonError::State { name: member.name.clone(), why });
+        }
+    }
+}
+
+/// Does that whenever the log is recovered on this node. It ends only with an error.
+pub(super) async fn keep_number(member: &Member) -> Result<()> {
+    loop {
+        let number = member.log.status().log;
+        match note_number(member).await {
+            Ok(()) => _ = member.until(move |status| status.log != number).await?,
+            // The ledger shows whether it counts.
+            Err(DaemonError::Log(LogError::Unsure)) => {}
+            Err(why) => return Err(why),
+        }
+    }
+}
+
+/// [Checks](check) for as long as a node in reach has another log of this name. It ends only with an error.
+pub(super) async fn watch(member: &Member) -> Result<()> {
+    loop {
+        member.until(|status| !status.strangers.is_empty()).await?;
+        check(member).await?;
+        rt::sleep(ASKS).await;
+    }
+}
+
+/// Fails if this log was recovered on another node. It asks those that have another log, and those that say that they are members and
+/// are none of this one: their tags may come first.
+pub(super) async fn check(member: &Member) -> Result<()> {
+    let status = member.log.status();
+    let Some(number) = status.log else { return Ok(()) };
+    let mut others = BTreeSet::from_iter(sighting::members(&member.mesh, member.id));
+    others.retain(|node| *node != member.mesh.id() && status.members.iter().all(|it| it.node != *node));
+    others.extend(status.strangers);
+    let mut answers = FuturesUnordered::new();
+    for node in others {
+        answers.push(Box::pin(ask(member, node, number)));
+    }
+    while let Some(answer) = answers.next().await {
+        // This copy may have been recovered meanwhile, too.
+        if let Some(by) = answer.filter(|_| member.log.status().log == Some(number)) {
+            return Err(DaemonError::Overruled { name: member.name.clone(), by });
+        }
+    }
+    Ok(())
+}
+
+/// On which node the log with this number was recovered, if `node` says so. Both have to have the rights that a recovery takes: one that has
+/// them lends them to no other by joining its log.
+async fn ask(member: &Member, node: EntityId, number: u64) -> Option<EntityId> {
+    let Member { mesh, id, name, .. } = member;
+    let other = Callee::node(mesh, node, ASKS).await?;
+    let answer = other.call::<Outcome>(ORDERS, &Order::Recovered(*id, number)).within(ASKS).await;
+    let Ok(Outcome::Recovered(by)) = answer else { return None };
+    for who in [node, by] {
+        for right in [Right::Host, Right::Force] {
+            mesh.may(who, right, name).await.ok()?.ok()?;
+        }
+    }
+    Some(by)
+}

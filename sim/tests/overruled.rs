@@ -1,0 +1,144 @@
+//! The log of a daemon with a standby was recovered, and the members of the old log come back.
+
+use net_sdk::channel::{Cursor, Item};
+use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Host, Standby};
+use net_sdk::{Guard, Right, rt};
+use serde::{Deserialize, Serialize};
+
+use crate::common::machines::{Machines, id};
+use crate::common::{MS, secs};
+
+/// Counts what it is told, and publishes what it reads.
+#[derive(Default, Serialize, Deserialize)]
+struct Count(u64);
+
+impl Daemon for Count {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        self.0 += u64::from(matches!(event, Event::Told(_)));
+        if let Event::Published(_) = event {
+            cx.emit("count", &self.0);
+        }
+        cx.answer(&self.0);
+    }
+}
+
+fn hosts(all: &mut Machines) -> [Host; 2] {
+    let begun = [1, 2].map(|at| {
+        let hosting = all.node(at).hosts::<Count>();
+        all.begin(at, async { hosting.await.unwrap() })
+    });
+    begun.map(|later| all.end(&later))
+}
+
+/// It has no channel, so nothing but the recovery has its members note the number of the log.
+fn spawn<const N: usize>(all: &mut Machines, on: [u32; N]) -> [Result<Standby, DaemonError>; N] {
+    let begun = on.map(|at| all.begin(at, all.node(at).host::<Count>("count").serves().standby(3).spawn()));
+    begun.map(|later| all.end(&later))
+}
+
+/// Machine 3 has the copy of machine 0 go on alone.
+fn recover(all: &mut Machines) {
+    all.run_for(secs(20));
+    let mesh = all.node(3);
+    all.on(3, async move { mesh.connect(id(0)).await.unwrap().log("count").recover().await.unwrap() });
+}
+
+/// The machines that run a daemon.
+fn running(all: &mut Machines, among: u32) -> Vec<u32> {
+    let mut found = Vec::new();
+    for at in 0..among {
+        let mesh = all.node(at);
+        if !all.on(at, async move { mesh.daemons_of(id(at)).await.unwrap() }).is_empty() {
+            found.push(at);
+        }
+    }
+    found
+}
+
+/// Why a member has left; `None`: it has not.
+fn end_of(all: &mut Machines, at: u32, member: &Standby) -> Option<DaemonError> {
+    let member = member.clone();
+    all.on(at, async move { rt::timeout(secs(20), member.ended()).await.ok() })
+}
+
+fn overruled() -> DaemonError {
+    DaemonError::Overruled { name: "count".into(), by: id(0) }
+}
+
+/// Machines 1 and 2 went on as a majority, while the log was recovered on machine 0. They are still cut off.
+fn parted(all: &mut Machines) -> [Standby; 3] {
+    let members = spawn(all, [0, 1, 2]).map(Result::unwrap);
+    all.world.partition(&[1, 2], &[0, 3, 4], true);
+    recover(all);
+    all.run_for(secs(5));
+    assert_eq!(running(all, 3).len(), 2, "neither side knows of the other");
+    members
+}
+
+#[test]
+fn old_recruits_that_come_back_run_no_second_daemon() {
+    let mut all = Machines::new(&[""; 4]);
+    let _hosts = hosts(&mut all);
+    let like = all.node(0).host::<Count>("count").serves().reads("in").publishes("count");
+    let count = all.on(0, like.standby(3).spawn()).unwrap();
+    [1, 2].into_iter().for_each(|at| all.crash(at));
+    recover(&mut all);
+    let (mesh, told) = (all.node(3), count.clone());
+    all.on(0, async move { told.tell(&()).await.unwrap() });
+    let input = all.on(3, async move { mesh.channel("in").open().await.unwrap() });
+    [1, 2].into_iter().for_each(|at| all.start(at));
+    let _hosts = hosts(&mut all);
+    // The recovered one asks them again meanwhile, as it lacks voters.
+    for _ in 0..400 {
+        assert_eq!(running(&mut all, 3), [0]);
+        all.run_for(200 * MS);
+    }
+    let subscribing = all.node(3).subscribe("count").after(Cursor::default());
+    let heard = all.on(3, async move {
+        let (mut counts, mut heard) = (subscribing.await.unwrap(), Vec::new());
+        input.publish("in", &()).unwrap();
+        while let Ok(Some(item)) = rt::timeout(secs(10), counts.next()).await {
+            if let Item::Event(event) = item {
+                heard.push(event.json::<u64>().unwrap());
+            }
+        }
+        heard
+    });
+    assert_eq!(heard, [1]);
+}
+
+#[test]
+fn old_members_end_when_they_reach_the_recovered_one_and_are_not_spawned_again() {
+    let mut all = Machines::new(&[""; 5]);
+    let [new, second, third] = parted(&mut all);
+    all.world.partition(&[1, 2], &[0, 3, 4], false);
+    all.run_for(secs(30));
+    assert_eq!(running(&mut all, 3), [0]);
+    assert_eq!(end_of(&mut all, 1, &second), Some(overruled()));
+    assert_eq!(end_of(&mut all, 2, &third), Some(overruled()));
+    // One of them may be left without a majority before its log is open, and says that there is another one.
+    let again = spawn(&mut all, [1, 2]).map(Result::unwrap_err);
+    assert!(again.contains(&overruled()), "{again:?}");
+    assert_eq!(end_of(&mut all, 0, &new), None);
+}
+
+#[test]
+fn a_recovery_on_a_node_that_may_not_force_ends_nothing() {
+    let mut all = Machines::new(&[""; 5]);
+    let guard = |all: &mut Machines, guard: Guard| {
+        for at in [1, 2] {
+            let (mesh, guard) = (all.node(at), guard.clone());
+            all.on(at, async move { mesh.guard("count", guard).await.unwrap() });
+        }
+    };
+    guard(&mut all, Guard::new([Right::Force]).by(id(4)));
+    let [_new, second, _third] = parted(&mut all);
+    // Nor does it help that a node with the right has joined.
+    let _joined = spawn(&mut all, [4]).map(Result::unwrap);
+    all.world.partition(&[1, 2], &[0, 3, 4], false);
+    all.run_for(secs(30));
+    assert!(!second.status().strangers.is_empty(), "they have not met");
+    assert_eq!(end_of(&mut all, 1, &second), None);
+    guard(&mut all, Guard::default());
+    assert_eq!(end_of(&mut all, 1, &second), Some(overruled()));
+}
