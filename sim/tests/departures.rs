@@ -209,6 +209,41 @@ fn a_replica_that_was_lost_in_its_move_keeps_its_name_on_its_old_host_until_it_i
 }
 
 #[test]
+fn a_replica_whose_new_host_dies_keeps_its_name_on_the_old_one_only_behind_the_commit() {
+    let mut ends = Vec::new();
+    for wait in (0..2400).step_by(100) {
+        let mut all = Machines::apart(&[""; 4], |a, b| if a == 1 || b == 1 { 100 * MS } else { MS });
+        let (group, [source, _target, _other]) = group_of_one(&mut all);
+        let (mesh, replica) = (all.node(0), source.daemons().remove(0));
+        let moved = all.begin(1, async move {
+            let (mut moving, mut steps) = (replica.move_to(id(2)), Vec::new());
+            while let Ok(Some(step)) = rt::timeout(secs(60), moving.next()).await {
+                steps.push(step);
+            }
+            steps
+        });
+        all.run_for(wait * MS);
+        all.crash(2);
+        let steps = all.end(&moved);
+        let [is_given, is_over] = [Progress::Cutover, Progress::Complete].map(|it| steps.contains(&it));
+        assert_eq!(source.daemons().iter().any(|it| it.is_here()), !is_given, "after {wait} ms: {steps:?}");
+        // A stop fails while the mesh shows the dead host.
+        all.run_for(secs(30));
+        all.on(0, async move { group.stop().await.unwrap() });
+        let kept = all.on(0, async move { mesh.daemons_kept_by(id(1)).await.unwrap().len() });
+        let spawned = all.on(1, all.node(1).host::<Count>("count").spawn()).is_ok();
+        let is_in_doubt = is_given && !is_over;
+        assert_eq!((kept, spawned), (usize::from(is_in_doubt), !is_in_doubt), "after {wait} ms: {steps:?}");
+        ends.push(steps.last().copied());
+        if is_over {
+            break;
+        }
+    }
+    let phases = [None, Some(Progress::Replay), Some(Progress::Cutover), Some(Progress::Complete)];
+    assert!(phases.iter().all(|phase| ends.contains(phase)), "{ends:?}");
+}
+
+#[test]
 fn a_stop_does_not_fail_for_a_replica_that_was_lost_in_its_move() {
     let (mut all, group, [_source, _target, other], _moving) = in_a_long_pause();
     all.crash(2);
