@@ -124,11 +124,12 @@ impl Serving {
     /// Whether a caller may call a service. An answer that is kept costs two comparisons.
     pub(super) fn may_call(&mut self, index: u32, feed: u64, fx: &dyn Effects) -> Result<Pass, No> {
         let caller = self.callers.get_mut(index as usize).and_then(Option::as_mut);
-        let Some(Caller { who, peer: Some(_), passes, .. }) = caller else {
+        let Some(Caller { who, peer: Some(_), way, passes, .. }) = caller else {
             // A node may use what it has.
             return Ok(Pass::FREE);
         };
-        if let Some(pass) = passes.get(&feed).filter(|pass| fx.holds(pass)) {
+        // The grants of one who is away are gone, so their revocation may not raise the turn.
+        if let Some(pass) = passes.get(&feed).filter(|pass| way.is_some() && fx.holds(pass)) {
             return Ok(*pass);
         }
         let Some(name) = guarded(self.services.get(&feed)) else { return Ok(Pass::FREE) };
