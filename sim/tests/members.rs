@@ -605,3 +605,33 @@ fn who_grants_or_revokes_hears_whether_it_arrived() {
         ensure(&world, arrived, || format!("{:?}", heard.lock().unwrap()))
     });
 }
+
+/// As when all grants are replaced on the day on which the mesh was founded: the founder's own lasts longer than its renewal.
+#[test]
+fn a_node_whose_grant_is_revoked_shows_a_shorter_one_that_was_told_before() {
+    check("a_node_whose_grant_is_revoked_shows_a_shorter_one_that_was_told_before", 4, |s: Sim| {
+        let mut world = World::new(s.config());
+        let nodes = Nodes::default();
+        let places = nodes.found(&mut world, 2, rooted);
+        world.eventually(secs(10), "both are there", |_| nodes.agree(&[0, 1]))?;
+        let (first, second) = (nodes.get(0), nodes.get(1));
+        let long = second.grant_of(first.id());
+        act(&mut world, places[1], async move {
+            let than = grant(1, 60 * MINUTE);
+            rt::sleep(secs(1)).await;
+            for n in [0, 1] {
+                second.grant(&grant(n, 60 * MINUTE)).await.unwrap();
+            }
+            rt::sleep(secs(1)).await;
+            second.revoke_older(&root(), &than).await.unwrap();
+        });
+        world.run_for(secs(5))?;
+        let invite = nodes.invite();
+        let place = on_time(&mut world);
+        nodes.start(&mut world, place, move || rooted(2, Mesh::builder().join(&invite)));
+        world.eventually(secs(20), "a newcomer meets both", |_| nodes.agree(&[0, 1, 2]))?;
+        let shown = nodes.get(2).grant_of(first.id());
+        let is_new = long.is_some() && shown.is_some() && shown != long;
+        ensure(&world, is_new, || "the founder shows the grant that was revoked".into())
+    });
+}

@@ -236,12 +236,17 @@ impl Granted {
     }
 }
 
-/// The grants for [`Granted::told`].
+/// The grants that were told of this node, and by which others let it in now.
 fn told(authority: &Authority, wall: Micros, me: &EntityId) -> Vec<Grant> {
     let root = EntityId(authority.mesh().0);
     // What this node showed earlier counts only here.
     let all = authority.joins(wall, me, None).into_iter().filter(|grant| !authority.has(me, grant));
-    let mut all: Vec<_> = all.map(|grant| grant.up_to(&root)).filter(|grant| grant.hops() > 0).collect();
+    all.map(|grant| grant.up_to(&root)).collect()
+}
+
+/// Those of them that are for [`Granted::told`].
+fn to_pass_on(mut all: Vec<Grant>) -> Vec<Grant> {
+    all.retain(|grant| grant.hops() > 0);
     all.sort_by_key(|grant| (grant.deputies().count(), Reverse(grant.serial())));
     all.dedup();
     all.truncate(MAX_GIVEN);
@@ -426,7 +431,11 @@ impl MeshPlane {
             }
             shown => until(next) > shown.as_ref().and_then(until),
         };
-        let mut all = core::mem::take(&mut self.given);
+        let (mut all, told) = (core::mem::take(&mut self.given), told(authority, wall, &me));
+        if shown.is_none() {
+            // The revoked one may have outlasted these, so that they were not kept at hand.
+            all.extend(told.iter().filter(|grant| grant.to_vec().len() <= MAX_GRANT).cloned());
+        }
         if let Some(shown) = shown.as_ref().filter(|shown| !all.contains(shown)) {
             all.push(shown.clone());
         }
@@ -440,7 +449,7 @@ impl MeshPlane {
         all.retain(|grant| chains.insert(grant.deputies().collect::<Vec<_>>()));
         all.truncate(MAX_GIVEN);
         self.given = all;
-        self.keep_grants(next.as_ref(), told(authority, wall, &me));
+        self.keep_grants(next.as_ref(), to_pass_on(told));
         let Some(next) = next.map(|next| next.to_vec()) else { return };
         if shown.is_none() {
             // It was none for a while, and all that it said is forgotten.
