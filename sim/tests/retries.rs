@@ -1,5 +1,6 @@
 //! Appends to a replicated log whose outcome is not known: they are repeated under their names, or set aside.
 
+use net_sdk::call::Ran;
 use net_sdk::log::{Entry, LogError, Start};
 use net_sdk::{RemoteLog, rt};
 use net_sim::Fault;
@@ -62,6 +63,23 @@ fn a_remote_append_is_there_once_whenever_its_member_dies() {
             "{after} ms"
         );
     }
+}
+
+#[test]
+fn a_remote_append_that_no_majority_confirms_may_have_run() {
+    let mut all = machines();
+    let log = remote(&mut all, 0);
+    let asked = log.clone();
+    let name = all.on(3, async move { asked.append_name().await.expect("it may") });
+    all.crash(1);
+    all.crash(2);
+    let attempts = [log.append_all(&["a"]), log.append_once(name, &["b"])]
+        .map(|call| all.begin(3, async move { call.await.expect_err("no majority").ran() }));
+    all.run_for(100 * MS);
+    // So the member answers before the caller's time is over.
+    let copy = all.log(0);
+    all.on(0, async move { copy.close().await });
+    assert_eq!(attempts.map(|attempt| all.end(&attempt)), [Ran::Maybe; 2]);
 }
 
 #[test]

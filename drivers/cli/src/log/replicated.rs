@@ -89,6 +89,11 @@ pub fn refused(error: net_sdk::CallError) -> Failure {
             "it takes the right to `host` the log's name, and to `read` it, `write` it or, for `recover`, `force` it: see `net grant`",
         );
     }
+    if failure.code == Code::MayHaveRun {
+        return failure.remedy(
+            "a change may still come about. `net log status` says whether the log has a leader, and `net log tail -r` what it has",
+        );
+    }
     failure
 }
 

@@ -115,7 +115,7 @@ pub enum Cause {
     #[error("refused: {1}")]
     Refused(u16, String),
     /// The server could not finish it: the handler panicked or was ended, or its answer is too long or forgotten.
-    #[error("the server failed with status {0}")]
+    #[error("the server could not finish it, status {0}")]
     Server(u16),
     /// There is no answer of the server.
     #[error(transparent)]

@@ -94,7 +94,7 @@ pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> 
             are_no_events(&records)?;
             let receipt = log.append_all(&records)?;
             let outcome = rt::first(receipt, rt::sleep_until(&*log.mesh.inner.runtime, until)).await;
-            Answer::Position(outcome.unwrap_or(Err(LogError::Unsure))?)
+            appended(outcome)?
         }
         Asked::Name => {
             // Else its position may be so old that no member has the records behind it.
@@ -106,9 +106,17 @@ pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> 
         Asked::Once(name, records) => {
             let appending = log.append_once(name, &records);
             let outcome = rt::first(appending, rt::sleep_until(&*log.mesh.inner.runtime, until)).await;
-            Answer::Position(outcome.unwrap_or(Err(LogError::Unsure))?)
+            appended(outcome)?
         }
     })
+}
+
+/// The answer to an append. What is not known is no refusal: the caller hears that the call may have run.
+fn appended(outcome: Result<Result<u64, LogError>, ()>) -> Result<Answer, Refused> {
+    match outcome {
+        Ok(Err(LogError::Unsure)) | Err(()) => Err(Refused::ended()),
+        Ok(position) => Ok(Answer::Position(position?)),
+    }
 }
 
 /// Waits for the first one, and takes those that are there with it.
