@@ -198,7 +198,7 @@ async fn show(mesh: &Mesh, output: Output) -> Result<()> {
             "node": visit::name(mesh, publisher), "may_read": may, "why": says,
         }));
         let says = says.unwrap_or_else(|| "was not asked".into());
-        rows.push((printable(&channel), format!("{}  {says}", visit::shown(mesh, publisher))));
+        rows.push((printable(&channel), format!("{}  may read: {says}", visit::shown(mesh, publisher))));
     }
     let rows: Vec<_> = rows.iter().map(|(channel, says)| (channel.as_str(), says.clone())).collect();
     output.table(&several(rows.len() as u64, "channel"), &rows);

@@ -3,10 +3,12 @@
 //! ```sh
 //! NET_DIR=one cargo run -p net-sdk --example counter                               # prints NET_INVITE=...
 //! NET_DIR=two NET_SPARE=1 NET_INVITE=... cargo run -p net-sdk --example counter    # prints nothing
+//! net node --join INVITE                                                           # for commands, when the first one is gone
 //! net call counter 5 --to INVITE                                                   # 5
 //! ```
 //!
-//! After Ctrl-C in the first terminal the second program has the counter, at 5.
+//! After Ctrl-C in the first terminal the second program has the counter: `net daemon ls` prints how its id begins, and
+//! `net call counter 0 --to ID` answers 5.
 
 use net_sdk::daemon::{Cx, Daemon, Event};
 use serde::{Deserialize, Serialize};

@@ -30,7 +30,9 @@ impl Remote {
         let mut db = Self { log, output, models, through, has_others: false };
         db.read(last).await?;
         if db.has_others && !is_known {
-            return Err(Failure::failed(format_args!("the log `{}` has no database", printable(name))));
+            let what = format!("the log `{}` has other records, and no database", printable(name));
+            return Err(Failure::failed(what)
+                .remedy("name a log that is empty, or one that a member has open with `NetDb::on`"));
         }
         Ok(db)
     }

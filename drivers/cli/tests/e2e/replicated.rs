@@ -92,5 +92,6 @@ fn tasks_are_kept_in_a_replicated_log_unless_that_has_something_else() {
     tasks(&["complete", "notes", "999"], 1);
 
     assert!(fed(&[&["log", "append", "orders"][..], &at[..]].concat(), b"one\n").status.success());
-    tasks(&["create", "orders", "water"], 1);
+    let why = tasks(&["create", "orders", "water"], 1);
+    assert!(why[0]["remedy"].as_str().is_some_and(|remedy| remedy.contains("NetDb::on")), "{why:?}");
 }
