@@ -15,6 +15,7 @@ mod mortal;
 mod replicated;
 mod report;
 mod standby;
+mod three;
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};

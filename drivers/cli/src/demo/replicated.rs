@@ -1,12 +1,12 @@
 //! A database on three nodes: its leader crashes, the others write on, and it comes back and catches up.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use net_sdk::db::NetDb;
-use net_sdk::{EntityId, Identity, Invite, Mesh, ReplicatedLog, rt};
+use net_sdk::{EntityId, Mesh, ReplicatedLog};
 
 use super::mortal::Mortal;
+use super::three::Three;
 use crate::failure::{Failure, Result};
 
 /// So many tasks are created while all are there, and as many while one is not.
@@ -26,19 +26,14 @@ impl Got {
     pub const ALL: usize = 2 * HALF;
 }
 
-/// Three nodes of a mesh of their own, with directories that go when it is over.
+/// The scene.
 pub async fn program() -> Result<Got> {
-    let dir = tempfile::tempdir()?;
-    let [a, b, c] = [(); 3].map(|()| Identity::from_seed(&rt::rng()));
-    let voters = [a.id(), b.id(), c.id()];
-    let first = node(dir.path(), &a, None).await?;
-    let invite = first.invite();
-    let second = node(dir.path(), &b, Some(&invite)).await?;
-    let third = node(dir.path(), &c, Some(&invite));
+    let all = Three::start().await?;
+    let (first, second, third, voters) = (&all.first, &all.second, all.third(), all.voters);
     let third = Mortal::start(async move { open(&third.await?, voters).await });
     let ((log, db), _second, (third, _held)) =
-        tokio::try_join!(open(&first, voters), open(&second, voters), third)?;
-    log.elect(c.id()).await?;
+        tokio::try_join!(open(first, voters), open(second, voters), third)?;
+    log.elect(voters[2]).await?;
     create(&db, HALF).await?;
 
     let gone = Instant::now();
@@ -47,7 +42,7 @@ pub async fn program() -> Result<Got> {
     let gap = gone.elapsed();
     create(&db, HALF - 1).await?;
 
-    let third = node(dir.path(), &c, Some(&invite)).await?;
+    let third = all.third().await?;
     let (log, db) = open(&third, voters).await?;
     let tasks = db.fold().through(log.latest().await?).await?.tasks.len();
     let quick = Duration::from_millis(200);
@@ -57,17 +52,6 @@ pub async fn program() -> Result<Got> {
         third.shutdown_within(quick)
     );
     Ok(Got { gap, tasks })
-}
-
-/// A node with a directory of its own in this one, on the runtime where it is awaited.
-pub fn node(
-    dir: &Path,
-    who: &Identity,
-    invite: Option<&Invite>,
-) -> impl Future<Output = Result<Mesh>> + use<> {
-    let node = Mesh::builder().bind("127.0.0.1:0").identity(who.clone()).dir(dir.join(who.id().to_string()));
-    let node = invite.into_iter().fold(node, |node, invite| node.join(invite));
-    async move { Ok(node.start().await?) }
 }
 
 async fn open(mesh: &Mesh, voters: [EntityId; 3]) -> Result<(ReplicatedLog, NetDb)> {

@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use net_sdk::daemon::{Cx, Daemon, Event, Standby};
-use net_sdk::{EntityId, Identity, Mesh, rt};
+use net_sdk::{EntityId, Mesh, rt};
 use serde::{Deserialize, Serialize};
 
 use super::mortal::Mortal;
-use super::replicated::node;
+use super::three::Three;
 use crate::failure::{Failure, Result};
 
 const PIECES: &str = "demo/pieces";
@@ -46,19 +46,14 @@ impl Got {
     }
 }
 
-/// Three nodes of a mesh of their own, with directories that go when it is over.
+/// The scene.
 pub async fn program() -> Result<Got> {
-    let dir = tempfile::tempdir()?;
-    let [a, b, c] = [(); 3].map(|()| Identity::from_seed(&rt::rng()));
-    let voters = [a.id(), b.id(), c.id()];
-    let first = node(dir.path(), &a, None).await?;
-    let invite = first.invite();
-    let second = node(dir.path(), &b, Some(&invite)).await?;
-    let third = node(dir.path(), &c, Some(&invite));
+    let all = Three::start().await?;
+    let (first, second, third, voters) = (&all.first, &all.second, all.third(), all.voters);
     let third = Mortal::start(async move { join(&third.await?, voters).await });
     let pieces = first.channel(PIECES).open().await?;
-    let (one, two, (third, three)) = tokio::try_join!(join(&first, voters), join(&second, voters), third)?;
-    one.move_to(c.id()).await.map_err(Failure::failed)?;
+    let (one, two, (third, three)) = tokio::try_join!(join(first, voters), join(second, voters), third)?;
+    one.move_to(voters[2]).await.map_err(Failure::failed)?;
     while !three.is_here() {
         rt::sleep(BEAT).await;
     }

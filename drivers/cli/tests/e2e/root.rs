@@ -61,6 +61,15 @@ fn start(all: &Machines<'_>, name: &str, command: &[&str], more: &[&str]) -> (Ru
     (node, text(&ready["invite"]).to_string(), text(&ready["id"]).to_string())
 }
 
+/// Starts the founder `first`, and the member `desk`: both, the file of the root's key, the invite, and the member's id.
+fn first_and_desk(all: &Machines<'_>) -> ([Running; 2], String, String, String) {
+    let key = all.path("root.key");
+    let (first, invite, _) = start(all, "first", &["node"], &["--root", &key]);
+    let grant = all.grant(text(&all.done("desk", &["id"])[0]["id"]));
+    let (desk, _, id) = start(all, "desk", &["node"], &["--join", &invite, "--grant", &grant]);
+    ([desk, first], key, invite, id)
+}
+
 #[test]
 fn a_service_is_guarded_and_granted_in_a_terminal() {
     let dir = tempfile::tempdir().expect("a folder");
@@ -144,10 +153,7 @@ fn what_is_for_a_node_alone_stays_so_until_the_operator_says_otherwise() {
 fn a_right_for_a_day_stays_so_until_the_operator_says_otherwise() {
     let dir = tempfile::tempdir().expect("a folder");
     let all = Machines(dir.path());
-    let key = all.path("root.key");
-    let (_first, invite, _) = start(&all, "first", &["node"], &["--root", &key]);
-    let grant = all.grant(text(&all.done("desk", &["id"])[0]["id"]));
-    let (_desk, _, desk) = start(&all, "desk", &["node"], &["--join", &invite, "--grant", &grant]);
+    let (_nodes, key, invite, desk) = first_and_desk(&all);
     until("all are known", || (all.done("first", &["nodes"]).len() == 2).then_some(()));
     let add = |args: &[&str]| {
         all.run("first", &[&["grant", &desk, "--root", &key, "--to", &invite], args].concat(), &[])
@@ -249,10 +255,7 @@ fn a_channel_is_guarded_and_granted_in_a_terminal() {
 fn who_follows_stops_and_says_why_when_its_machine_is_revoked() {
     let dir = tempfile::tempdir().expect("a folder");
     let all = Machines(dir.path());
-    let key = all.path("root.key");
-    let (_first, invite, _) = start(&all, "first", &["node"], &["--root", &key]);
-    let grant = all.grant(text(&all.done("desk", &["id"])[0]["id"]));
-    let (_desk, _, desk) = start(&all, "desk", &["node"], &["--join", &invite, "--grant", &grant]);
+    let (_nodes, key, invite, desk) = first_and_desk(&all);
     all.done("first", &["pub", "plant/7", "21"]);
     let mut sub = Running::start(&["sub", "plant/7", "--last", "1", "--dir", &all.path("desk")]);
     assert_eq!(sub.event("event")["data"], "21");
