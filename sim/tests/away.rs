@@ -1,13 +1,15 @@
-//! A caller loses its right while it is cut off from the server.
+//! A node loses its right, and then it or its server is away for a while.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use net_sdk::{Guard, Mesh, Right, rt};
+use net_sdk::channel::Item;
+use net_sdk::{Guard, Mesh, Right, Ticket, rt};
 use net_sim::{LinkConfig, Sim, World, WorldConfig, check, ensure};
 
 use crate::common::machines::identity;
-use crate::common::script::{joined, node, on};
-use crate::common::secs;
+use crate::common::script::{joined, node, on, start};
+use crate::common::{MS, secs};
 
 /// The grant was passed on below the key of a guard, and nobody shows it when it is revoked: nothing tells that an answer rests on it.
 #[test]
@@ -57,5 +59,63 @@ fn a_call_that_waits_does_not_begin_after_its_grant_was_revoked() {
         world.run_for(secs(250))?;
         let begun = begun.lock().unwrap().clone();
         ensure(world, begun == [1], || format!("these calls began: {begun:?}"))
+    });
+}
+
+/// It asks ten times a second for what a channel has kept.
+async fn keep_trying(reader: Mesh, publisher: Ticket, got: Arc<Mutex<BTreeSet<u32>>>) {
+    loop {
+        let (reader, publisher, got) = (reader.clone(), publisher.clone(), got.clone());
+        std::mem::forget(rt::spawn(rt::timeout(secs(1), async move {
+            _ = reader.connect(publisher).await;
+            let Ok(mut items) = reader.subscribe("plant/*").last(10).await else { return };
+            while let Some(item) = items.next().await {
+                if let Item::Event(event) = item {
+                    got.lock().unwrap().insert(event.json().unwrap());
+                }
+            }
+        })));
+        rt::sleep(100 * MS).await;
+    }
+}
+
+/// Without a root no revocation is on disk, and the sender of the invite is further away than the revoked reader.
+#[test]
+fn a_publisher_that_restarts_without_a_root_learns_what_is_revoked_before_it_serves() {
+    check("a_publisher_that_restarts_without_a_root_learns_what_is_revoked_before_it_serves", 3, |s: Sim| {
+        let world =
+            &mut World::new(WorldConfig { right_clocks: true, ..s.config().link(LinkConfig::default()) });
+        let (far, office) = node(world, Mesh::builder())?;
+        let builder = |n| Mesh::builder().dir("node").identity(identity(n)).join(&office.invite());
+        let ((there, b), (here, a)) = (node(world, builder(1))?, node(world, builder(2))?);
+        world.set_links(far, there, &LinkConfig::delay(200 * MS));
+        let open = |b: Mesh| async move {
+            b.channel("plant/*").guarded_by(identity(8).id()).durable().open().await.unwrap()
+        };
+        let plant = on(world, there, "it opens", open(b.clone()))?;
+        let got = Arc::<Mutex<BTreeSet<u32>>>::default();
+        let (ticket, notes) = (b.ticket(), got.clone());
+        let grant = on(world, here, "it reads", async move {
+            let grant =
+                identity(8).grant(a.id()).in_mesh(a.mesh_id()).read("plant/*").issue(rt::unix()).unwrap();
+            a.show(&grant).await.unwrap();
+            std::mem::forget(rt::spawn(keep_trying(a, ticket, notes)));
+            grant
+        })?;
+        on(world, there, "it revokes", async move {
+            plant.publish("plant/7", &1).unwrap();
+            rt::sleep(secs(3)).await;
+            let _revoked = b.revoke_grant(&identity(8), &grant).await.unwrap();
+            rt::sleep(secs(2)).await;
+            plant.publish_many("plant/7", 2..=5).unwrap();
+            plant.stored().await.unwrap();
+            std::mem::forget((plant, b));
+        })?;
+        world.crash_host(there);
+        let b = start(world, there, builder(1))?;
+        let _plant = on(world, there, "it opens again", open(b.clone()))?;
+        world.run_for(secs(5))?;
+        let got = got.lock().unwrap().clone();
+        ensure(world, got == BTreeSet::from([1]), || format!("revoked behind 1, it read {got:?}"))
     });
 }

@@ -36,6 +36,7 @@ use crate::busy::Busy;
 use crate::hosts::Hosts;
 use crate::lines::Lines;
 use crate::member::Membership;
+use crate::mesh::inviter::Inviter;
 use crate::mesh::{Inner, Interests, Spot, Ties};
 use crate::offers::{Offers, Sight, What};
 use crate::places::{self, IntoPlace, Need, Place};
@@ -494,7 +495,7 @@ impl MeshBuilder {
         }
         let sight = Sight::new(&mesh.id);
         let inviter = self.contact.as_ref().map(|contact| contact.entity);
-        let inviter = inviter.filter(|id| *id != entity && hears && mesh.id.root().is_some());
+        let inviter = inviter.filter(|id| *id != entity && hears).map(|id| Inviter::new(id, runtime.now()));
         let inner = Inner {
             hub,
             offers: Offers::new(port.clone(), What::Calls, &sight),
@@ -522,6 +523,7 @@ impl MeshBuilder {
             servers: Mutex::default(),
             calls: CallRoom::default(),
             joined,
+            inviter,
             caught_up: OnceLock::new(),
             hears: discovers.then(|| runtime.now()),
             returns,
@@ -576,8 +578,8 @@ impl MeshBuilder {
         if discovers && (mesh.inner.is_anywhere() || !mesh.inner.names().is_empty()) {
             runtime.spawn("net addresses", Box::pin(follow(Arc::downgrade(&mesh.inner), runtime.clone())));
         }
-        if let Some(inviter) = inviter {
-            mesh.catch_up(inviter).await?;
+        if mesh.mesh_id().root().is_some() {
+            mesh.catch_up().await?;
         }
         Ok((mesh, ports))
     }

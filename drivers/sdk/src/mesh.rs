@@ -1,7 +1,7 @@
 //! A running node of a mesh.
 
 mod abroad;
-mod inviter;
+pub(crate) mod inviter;
 mod news;
 mod ties;
 
@@ -95,6 +95,8 @@ pub(crate) struct Inner {
     pub(crate) calls: CallRoom,
     /// Closed once the sender of the invite was reached, or not.
     pub(crate) joined: async_channel::Receiver<()>,
+    /// That sender, if this node hears of others.
+    pub(crate) inviter: Option<inviter::Inviter>,
     /// In a mesh with a root: set if that sender told all that it knows while this node started.
     pub(crate) caught_up: OnceLock<inviter::CaughtUp>,
     /// Since when it hears of others; `None`: it takes no part in finding nodes.

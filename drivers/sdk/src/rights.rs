@@ -84,7 +84,9 @@ impl Mesh {
     /// # Ok(()) }
     /// ```
     ///
-    /// `Ok`: it holds from now on. A call that runs and is not allowed any more ends within some seconds.
+    /// `Ok`: it holds from now on. A call that runs and is not allowed any more ends within some seconds. In a mesh without a root, a node
+    /// that has just started also waits here until the sender of its invite has told it what is revoked: for 3 s if that is away. So guard first, and
+    /// offer then.
     ///
     /// # Errors
     ///
@@ -101,7 +103,8 @@ impl Mesh {
             self.tell_refusals().await;
         }
         revoked::tell(self).await?;
-        said(inner.ask_rights(Ask::Guard(on.into(), bytes)).await?)
+        said(inner.ask_rights(Ask::Guard(on.into(), bytes)).await?)?;
+        self.catch_up().await
     }
 
     /// The same for the whole mesh, in the name of its root: every node goes by it, those that come later, too. It holds until the root says

@@ -1,7 +1,9 @@
 //! A node that starts does not know what the root of its mesh guards and has revoked. Any member could tell it that there is nothing, so it
 //! learns from the one that its user chose: the sender of its invite. Until then the application has no [`Mesh`], and so can offer nothing.
+//! Without a root only the node's own guards make revocations matter, so it is the first of them that waits.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use net_proto::authority::Right;
 use net_proto::identity::EntityId;
@@ -20,6 +22,21 @@ const MOST: Duration = Duration::from_secs(60);
 /// Between two looks.
 const LOOK: Duration = Duration::from_millis(20);
 
+/// The sender of a node's invite.
+pub(crate) struct Inviter {
+    id: EntityId,
+    /// When the node started.
+    began: Instant,
+    /// It has told all, or is not waited for any longer.
+    is_settled: AtomicBool,
+}
+
+impl Inviter {
+    pub(crate) const fn new(id: EntityId, began: Instant) -> Self {
+        Self { id, began, is_settled: AtomicBool::new(false) }
+    }
+}
+
 /// When a node knew who is revoked, and for each of its peers whether it was a member then.
 pub(crate) struct CaughtUp {
     at: Instant,
@@ -27,10 +44,14 @@ pub(crate) struct CaughtUp {
 }
 
 impl Mesh {
-    /// Waits until this node has all that another one knows of the mesh, unless that is away.
-    pub(crate) async fn catch_up(&self, with: EntityId) -> Result<()> {
+    /// Waits until this node has all that the sender of its invite knows of the mesh, unless that is away. It does so only once.
+    pub(crate) async fn catch_up(&self) -> Result<()> {
         let (node, port) = (&self.inner, Port::<MeshPlane>::new(&self.inner.builtin));
-        let began = node.runtime.now();
+        let Some(Inviter { id, began, is_settled }) = &node.inviter else { return Ok(()) };
+        let (with, began) = (*id, *began);
+        if is_settled.load(Ordering::Relaxed) || node.runtime.now() >= began + MOST {
+            return Ok(());
+        }
         let at = loop {
             let answer = port.call(|call| Command::CatchUp { call, with }).await?;
             let now = node.runtime.now();
@@ -41,10 +62,15 @@ impl Mesh {
             };
             if now >= began + most {
                 tracing::warn!(%with, "the node starts without knowing what the sender of its invite knows to be guarded and revoked");
+                is_settled.store(true, Ordering::Relaxed);
                 return Ok(());
             }
             rt::sleep_until(&*node.runtime, now + LOOK).await;
         };
+        is_settled.store(true, Ordering::Relaxed);
+        if self.mesh_id().root().is_none() {
+            return Ok(());
+        }
         let peers: Vec<_> = node.hub.peers().iter().map(|peer| peer.entity).collect();
         let mut members = BTreeMap::new();
         for id in peers {
