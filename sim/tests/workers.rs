@@ -24,6 +24,32 @@ fn a_worker_that_began_many_groups_long_ago_begins_another_one() {
     begins(&mut all, 129).expect("one of them gives way");
 }
 
+/// A round trip for each of those that wait takes longer than a job may wait.
+#[test]
+fn a_distant_worker_that_fetches_far_ahead_does_all_jobs() {
+    let mut all = Machines::apart(&["", ""], |_, _| 100 * MS);
+    let opening = all.node(1).channel("jobs");
+    let _jobs = all.on(1, async {
+        let jobs = opening.open().await.unwrap();
+        jobs.publish_many("jobs", 0..500).unwrap();
+        jobs
+    });
+    all.run_for(secs(5));
+    let joining = all.node(0).subscribe("jobs").group("workers").prefetch(256);
+    let done = all.begin(0, async {
+        let (mut work, mut done) = (joining.await.unwrap(), Vec::new());
+        while let Ok(Some(job)) = rt::timeout(secs(120), work.next()).await {
+            done.push(job.json::<u32>().unwrap());
+            job.done().await.unwrap();
+        }
+        done
+    });
+    all.world.eventually(secs(1_800), "no more jobs come", |_| done.lock().unwrap().is_some()).unwrap();
+    let mut done = all.end(&done);
+    done.sort_unstable();
+    assert!(done.iter().copied().eq(0..500), "{} of 500 jobs", done.len());
+}
+
 /// The job of one publisher waits until its time is over, while the worker does that of the other one.
 #[test]
 fn publishers_take_turns_at_a_worker_whose_jobs_are_long() {

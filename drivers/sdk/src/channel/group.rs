@@ -12,7 +12,7 @@ use std::time::Duration;
 use net_proto::bus::mesh::{Command, Event as Answer, MAX_OPEN, Why, Work};
 use net_proto::identity::EntityId;
 
-use super::follow::{Lease, Member};
+use super::follow::{Key, Lease, Member};
 use super::{Channel, ChannelError, Event, Item, Result, Subscribing, Subscription};
 use crate::call::CROSSED;
 use crate::lines::Line;
@@ -72,7 +72,7 @@ impl IntoFuture for Joining {
                 return Err(ChannelError::Group(group));
             }
             let (items, came) = (subscribing.await?, VecDeque::new());
-            Ok(Jobs { items, came, owed: None, job: None, silent: BTreeMap::new() })
+            Ok(Jobs { items, came, owed: None, job: None, silent: BTreeMap::new(), late: BTreeMap::new() })
         })
     }
 }
@@ -93,6 +93,9 @@ pub struct Jobs {
     /// Publishers that did not answer, and when that was. Nobody waits for them again for each job that came before: those of others would
     /// have to wait, too.
     silent: BTreeMap<EntityId, Instant>,
+    /// Channels that said of a job that its time was over, and when that was. Those that had waited [`LONG`] by then are not asked for, and
+    /// come again. Else, at a round trip for each, all that wait behind them would be late in their turn, for ever.
+    late: BTreeMap<Key, Instant>,
 }
 
 impl fmt::Debug for Jobs {
@@ -115,6 +118,9 @@ impl Jobs {
                         self.silent.insert(publisher, runtime.now());
                     }
                     let is_late = matches!(error, ChannelError::Late);
+                    if is_late {
+                        self.late.insert(key_of(&job.lease), runtime.now());
+                    }
                     self.owed = is_late.then(|| (job.lease.line.clone(), runtime.now() + OWED));
                     self.job = None;
                     continue;
@@ -124,7 +130,8 @@ impl Jobs {
             }
             let (event, lease) = self.fetch().await?;
             let is_silent = self.silent.get(&lease.line.to).is_some_and(|since| lease.came <= *since);
-            if !is_silent && !lease.is_broken() {
+            let is_stale = self.late.get(&key_of(&lease)).is_some_and(|when| lease.came + LONG <= *when);
+            if !is_silent && !is_stale && !lease.is_broken() {
                 self.job = Some(Job { event, lease, mesh: self.items.mesh().clone(), is_over: false });
             }
         }
@@ -171,6 +178,10 @@ impl Jobs {
     pub fn admitted(&self) -> Result<()> {
         self.items.admitted()
     }
+}
+
+fn key_of(lease: &Lease) -> Key {
+    (lease.line.to, lease.line.channel.clone())
 }
 
 /// An event that only this worker of the group has. Dropping it before it is [done](Self::done) gives it to another one at once.
