@@ -44,6 +44,7 @@ use net_proto::log::{Part, Sizes};
 pub use net_proto::replica::{Failure as ReplicaFailure, MemberStatus, Status, WhenFull};
 pub use net_shell::log::{AppendName, LogError, Receipt};
 use net_shell::log::{Group, Reader, record_value, value_record};
+use net_shell::wait::Turn;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -196,7 +197,7 @@ impl Log {
             Start::New => Some(self.inner.reached() + 1),
             Start::At(position) => Some(position),
         };
-        Tail { reader: self.inner.read(from), ready: VecDeque::new() }
+        Tail { reader: self.inner.read(from), ready: VecDeque::new(), turn: Turn::default() }
     }
 
     /// The same log with values instead of bytes. Each record has the version of its type in its first byte, and the value in
@@ -297,15 +298,18 @@ pub struct Record<T = Bytes> {
 pub struct Tail {
     reader: Reader,
     ready: VecDeque<Record>,
+    turn: Turn,
 }
 
 impl Tail {
     /// The next entry; only what is durable. Waits at the end, and fails there once the log is closed. Dropping the future loses nothing.
     pub async fn next(&mut self) -> Result<Entry, LogError> {
+        self.turn.call().await;
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Entry, LogError>> {
+    /// The next entry, without letting other tasks run in between: `Pending` means that there is none.
+    pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Entry, LogError>> {
         loop {
             if let Some(record) = self.ready.pop_front() {
                 return Poll::Ready(Ok(Entry::Record(record)));

@@ -117,6 +117,18 @@ impl Turn {
         self.give_way().await;
     }
 
+    /// [`Self::call`] for who is polled: after `Pending` the task is woken at once.
+    pub fn poll_call(&self, cx: &Context<'_>) -> Poll<()> {
+        self.moved(CALL);
+        if self.0.load(Ordering::Relaxed) < TURN {
+            return Poll::Ready(());
+        }
+        // The call that is polled again counts in the next turn.
+        self.0.store(0, Ordering::Relaxed);
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+
     /// Lets others run, if the turn is over. To be awaited before anything is done: dropping the future there must
     /// have no effect.
     pub(crate) async fn give_way(&self) {

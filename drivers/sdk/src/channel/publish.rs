@@ -15,6 +15,7 @@ use net_proto::bus::mesh::{
 use net_proto::bus::{EventId, MAX_EVENT, ProducerId};
 use net_proto::identity::EntityId;
 use net_proto::node::BuiltinEvent;
+use net_shell::wait::Turn;
 use serde::Serialize;
 
 use super::refusals::{self, Refusal};
@@ -223,7 +224,7 @@ impl Opening {
         let weak = Arc::downgrade(&shared);
         told.intercept(move |event| acknowledges(&weak, event));
         _ = shared.watch.set(rt::spawn_on(runtime, watch_link(Arc::downgrade(&shared), told)));
-        let channel = Channel { open: Arc::new(Open { shared }) };
+        let channel = Channel { open: Arc::new(Open { shared, turn: Turn::default() }) };
         let shared = &channel.open.shared;
         if is_replicated || shared.mesh.inner.channels.change(&shared.name, link, true) {
             return Ok(channel);
@@ -252,6 +253,7 @@ pub struct Channel {
 /// the channel again finds it free.
 struct Open {
     shared: Arc<Shared>,
+    turn: Turn,
 }
 
 impl fmt::Debug for Channel {
@@ -520,6 +522,7 @@ impl Channel {
 
     /// Waits for room after [`ChannelError::Behind`]; the next event is then accepted, whatever its size. Dropping the future has no effect.
     pub async fn ready(&self) {
+        self.open.turn.call().await;
         poll_fn(|cx| {
             let mut state = self.open.shared.state();
             if state.over.is_some() || state.has_room() {

@@ -14,6 +14,7 @@ use net_proto::bus::Position;
 use net_proto::bus::mesh::{Part, Why};
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::Want;
+use net_shell::wait::Turn;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -98,6 +99,7 @@ impl Subscribing {
             earlier,
             turn: None,
             items: VecDeque::new(),
+            calls: Turn::default(),
         };
         all.answered(now + PATIENCE).await?;
         all.stand_in = Sources::stand(&all.sources, all.mesh.inner.runtime.now().since(now));
@@ -253,6 +255,7 @@ pub struct Subscription {
     turn: Option<(Key, Stands)>,
     /// Of that part. What is given out is gone from here.
     items: VecDeque<Item>,
+    calls: Turn,
 }
 
 impl Drop for Subscription {
@@ -272,7 +275,7 @@ impl fmt::Debug for Subscription {
 impl Subscription {
     /// Waits for the next item; `None` after the end of the mesh. Dropping the future takes nothing.
     pub async fn next(&mut self) -> Option<Item> {
-        poll_fn(|cx| self.poll_item(cx)).await
+        poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
     pub(super) const fn mesh(&self) -> &Mesh {
@@ -377,7 +380,8 @@ impl Subscription {
         Ok(())
     }
 
-    fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<Item>> {
+    /// The next item, without letting other tasks run in between: `Pending` means that there is none.
+    pub(crate) fn poll_item(&mut self, cx: &mut Context<'_>) -> Poll<Option<Item>> {
         loop {
             if let Some(item) = self.items.pop_front() {
                 return Poll::Ready(Some(item));
@@ -473,6 +477,7 @@ impl Stream for Subscription {
     type Item = Item;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Item>> {
+        ready!(self.calls.poll_call(cx));
         self.poll_item(cx)
     }
 }

@@ -16,6 +16,7 @@ use net_proto::handover::{DaemonId, Failure, Progress, Terms};
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::Predicate;
 use net_proto::placement::{place, spread, zone};
+use net_shell::wait::Turn;
 use serde::Serialize;
 
 use super::life::Life;
@@ -51,6 +52,7 @@ pub(super) struct Handle {
     pub(super) shared: Arc<Shared>,
     /// The daemon ends when this is closed.
     pub(super) life: Arc<Life>,
+    pub(super) turn: Turn,
 }
 
 impl Drop for Handle {
@@ -100,6 +102,7 @@ impl Hosted {
     /// Nor was it after [`DaemonError::Hangs`] or [`DaemonError::Halted`]: it stands still. What it was told before that is lost if it is stopped then,
     /// or moved after [`Self::allow_loss`]. Nor after [`DaemonError::Held`]; but what it was told before that, it still deals with.
     pub async fn tell(&self, value: &(impl Serialize + ?Sized)) -> Result<()> {
+        self.handle.turn.call().await;
         let mut json = Draft::new();
         serde_json::to_writer(&mut json, value).map_err(|why| DaemonError::Json(why.to_string()))?;
         let len = json.size();
@@ -110,6 +113,7 @@ impl Hosted {
     pub async fn tell_bytes(&self, bytes: impl Into<Bytes>) -> Result<()> {
         let bytes = bytes.into();
         let len = bytes.len();
+        self.handle.turn.call().await;
         self.open()?.put(move |_| Event::Told(bytes), len, None).await
     }
 

@@ -3,13 +3,11 @@
 use std::collections::VecDeque;
 use std::future::{pending, poll_fn};
 use std::mem;
-use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_core::Stream;
 use futures_util::FutureExt;
 use net_proto::bus::{MAX_EVENT, Position, ProducerId};
 use net_proto::daemon::{Aside, Change, Effect, Image, Lazy, Origin, Output, Phase, Source};
@@ -744,7 +742,7 @@ async fn next_item(sources: &mut [(String, Subscription)], turn: &mut usize) -> 
     poll_fn(|cx| {
         for _ in 0..sources.len() {
             *turn = (*turn + 1) % sources.len();
-            if let Poll::Ready(item) = Pin::new(&mut sources[*turn].1).poll_next(cx) {
+            if let Poll::Ready(item) = sources[*turn].1.poll_item(cx) {
                 return Poll::Ready(item.map(|item| (*turn, item)));
             }
         }

@@ -67,6 +67,7 @@ use async_lock::{RwLock, RwLockReadGuardArc};
 pub use net_proto::fold::Skipped;
 use net_proto::fold::{Outcome, Progress};
 use net_shell::log::{record_value, value_record};
+use net_shell::wait;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -255,6 +256,7 @@ struct News<F> {
 struct Shared<F> {
     log: Log,
     news: Mutex<News<F>>,
+    turn: wait::Turn,
 }
 
 impl<F> Shared<F> {
@@ -315,7 +317,7 @@ impl Log {
         }
         let (tells, told) = async_channel::bounded(1);
         let news = Mutex::new(News { now: None, end: None, tells, told });
-        let shared = Arc::new(Shared { log: self.clone(), news });
+        let shared = Arc::new(Shared { log: self.clone(), news, turn: wait::Turn::default() });
         let task = Task::new(shared.clone(), runtime.clone(), follower.wanted, alive);
         drop(rt::spawn_on(runtime, task.run()));
         let fold = Folded { handle: Arc::new(Handle { shared, life }) };
@@ -393,6 +395,7 @@ impl<F: Fold> Folded<F> {
     /// Dropping the future has no effect.
     pub async fn after(&self, position: u64) -> Result<State<F>, FoldError> {
         let shared = &self.handle.shared;
+        shared.turn.call().await;
         if position > shared.log.inner().reached() {
             return Err(FoldError::NotYet { position });
         }

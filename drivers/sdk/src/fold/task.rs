@@ -262,7 +262,7 @@ impl<F: Fold> Task<F> {
             tries = 0;
             // What else is there already. An error comes again with the next call.
             while batch.len() < BATCH
-                && let Some(Ok(entry)) = tail.next().now_or_never()
+                && let Some(Ok(entry)) = poll_fn(|cx| tail.poll_next(cx)).now_or_never()
             {
                 batch.push_back(entry);
             }

@@ -19,6 +19,7 @@ use net_proto::daemon::{Cell, Image, Lazy};
 use net_proto::handover::{Chain, Effect, Handover, Resting, Standing, Title};
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::caps;
+use net_shell::wait::Turn;
 
 use super::courier::Courier;
 use super::hosted::{Handle, Hosted};
@@ -50,7 +51,12 @@ pub(super) fn start<D: Daemon>(mesh: &Mesh, claim: Claim, plan: Plan) -> Hosted 
     let stored = (!matches!(past, Past::Offered)).then(|| (title.chain.deed(), title.standing));
     let shared = Shared::new(runtime.clone(), title, &claim);
     shared.state().memory = memory;
-    let handle = Handle { mesh: Arc::downgrade(&mesh.inner), shared: shared.clone(), life: life.clone() };
+    let handle = Handle {
+        mesh: Arc::downgrade(&mesh.inner),
+        shared: shared.clone(),
+        life: life.clone(),
+        turn: Turn::default(),
+    };
     let hosted = Hosted { handle: Arc::new(handle) };
     mesh.inner.daemons.enter(&hosted);
     let mut task = Task::new(mesh.clone(), shared, life, store);
