@@ -52,6 +52,7 @@ pub async fn tail(args: LogTail, output: Output) -> Result<()> {
 pub async fn tail_replicated(name: &str, args: &LogTail, config: &Config, output: Output) -> Result<()> {
     let work = async |mesh: &Mesh| {
         let mut log = member(mesh, name).await?;
+        let mut followed = log.status().await.map_err(refused)?.log;
         let last = log.last().await.map_err(refused)?;
         let mut next = first_of(&log, last, args.last).await?;
         let (mut printer, end) = (Printer::new(output, false, u64::MAX), End::new());
@@ -72,13 +73,21 @@ pub async fn tail_replicated(name: &str, args: &LogTail, config: &Config, output
                 }
             };
             has_failed = false;
-            // A member that is cut off from the others would answer with nothing for as long as that lasts.
-            if entries.is_empty() && log.status().await.is_ok_and(|status| !status.is_current) {
-                log = member(mesh, name).await?;
+            if let Ok(status) = log.status().await {
+                // Another log gives the positions that were read to other records.
+                if status.log.is_some_and(|now| *followed.get_or_insert(now) != now) {
+                    let what =
+                        "the log was recovered or founded anew, so records may be missing from here on";
+                    return Err(Failure::new(Code::NotVerified, what).remedy("run this command again"));
+                }
+                // A member that is cut off from the others would answer with nothing for as long as that lasts.
+                if entries.is_empty() && !status.is_current {
+                    log = member(mesh, name).await?;
+                }
             }
             next = entries.last().map_or(next, behind);
             entries.retain(|entry| args.follow || !matches!(entry, Entry::Record(it) if it.position > last));
-            match block_in_place(|| printer.entries(&entries)) {
+            match block_in_place(|| printer.entries(&entries, if args.follow { last } else { u64::MAX })) {
                 Err(error) if error.kind() == ErrorKind::BrokenPipe => break,
                 written => written?,
             }
@@ -185,14 +194,17 @@ impl Printer {
         Ok(true)
     }
 
-    fn entries(&mut self, entries: &[Entry]) -> io::Result<()> {
+    /// Every record behind the position `earlier` is wanted. Up to there it begins with the oldest that is left.
+    fn entries(&mut self, entries: &[Entry], earlier: u64) -> io::Result<()> {
         for entry in entries {
             match entry {
                 Entry::Record(record) => {
                     self.record(record.position, record.time.as_nanos() as u64, &record.value)?
                 }
-                // It begins with the oldest that is left.
-                Entry::Lost { why: Gone::Expired, .. } if self.records == 0 => {}
+                Entry::Lost { positions, why: why @ Gone::Expired } if self.records == 0 => {
+                    let first = positions.start.max(earlier.saturating_add(1));
+                    self.lose("", &(first..positions.end), &why.to_string())?;
+                }
                 Entry::Lost { positions, why } => self.lose("", positions, &why.to_string())?,
             }
         }
@@ -235,5 +247,19 @@ impl Printer {
         }
         let what = format!("{} gone", several(self.lost, "record"));
         Err(Failure::new(Code::NotVerified, what).remedy("`net log verify FOLDER` names damaged files"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_hears_of_new_records_that_were_removed_before_its_first_one() {
+        for (earlier, lost) in [(10, 89), (99, 0), (u64::MAX, 0)] {
+            let mut printer = Printer::new(Output::new(false), false, u64::MAX);
+            printer.entries(&[Entry::Lost { positions: 1..100, why: Gone::Expired }], earlier).unwrap();
+            assert_eq!(printer.lost, lost, "behind {earlier}");
+        }
     }
 }

@@ -56,6 +56,8 @@ fn an_operator_moves_the_lead_changes_the_voters_and_recovers_the_log() {
     let records: Vec<_> = tail.iter().filter_map(|line| line["data"].as_str()).collect();
     assert_eq!(records, ["three", "four"]);
 
+    let mut follower = Running::start(&[&["log", "tail", "-n", "1", "--follow"][..], &at[..5]].concat());
+    assert_eq!(follower.event("record")["data"], "four");
     two.kill();
     three.kill();
     let status = log(&["status", "orders"], 9);
@@ -63,6 +65,7 @@ fn an_operator_moves_the_lead_changes_the_voters_and_recovers_the_log() {
     let status = log(&["recover", "orders", "--from", "one"], 0);
     assert_eq!((&status["leader"], status["members"].as_array().map(Vec::len)), (&ready["id"], Some(1)));
     assert_eq!(one.event("leader")["log"], "orders");
+    assert_eq!(follower.ended(), Some(5), "the positions that it has read may be given to other records");
 }
 
 #[test]
