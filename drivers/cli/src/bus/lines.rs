@@ -123,12 +123,12 @@ impl Reading {
         self.told.recv().await
     }
 
-    /// The same until the program is asked to end; from then on what was read before.
+    /// The same until the program is asked to end; from then on what was read before, and an error if there was more.
     pub async fn next_until(&mut self, end: &End) -> Option<io::Result<Vec<Line>>> {
         loop {
             let is_over = self.tap.shut.load(SeqCst);
             tokio::select! {
-                some = self.told.recv() => return some.filter(|some| some.is_ok() || !is_over),
+                some = self.told.recv() => return some,
                 () = end.asked(), if !is_over => self.stop(),
                 () = tokio::time::sleep(LOOK), if is_over => {
                     if self.is_idle() {
@@ -188,6 +188,18 @@ mod tests {
         }
         assert!((WAITING * MOST.0..500_000).contains(&lines), "{lines} lines");
         assert_eq!(end.as_deref(), Some("ended before everything was read"));
+    }
+
+    #[tokio::test]
+    async fn an_input_that_is_cut_off_does_not_end_as_a_whole_one() {
+        let (from, mut to) = io::pipe().expect("a pipe");
+        let mut reading = read(from);
+        reading.stop();
+        io::Write::write_all(&mut to, b"more\n").expect("room");
+        while reading.told.is_empty() {
+            tokio::task::yield_now().await;
+        }
+        assert!(matches!(reading.next_until(&End::new()).await, Some(Err(_))));
     }
 
     #[tokio::test]

@@ -31,12 +31,12 @@ pub async fn run(args: args::Pub, config: &Config, output: Output) -> Result<()>
     let (from, to) = stats::dial(&dir, SOCKET).await.map_err(nobody)?.into_split();
     let answer = hear(from);
     tokio::pin!(answer);
-    let mut skipped = 0;
+    let mut input = Ok(0);
     let told = tokio::select! {
         // It refuses, or ends.
         told = &mut answer => told,
         sent = send(to, head, &events) => {
-            skipped = sent?;
+            input = sent;
             answer.await
         }
     };
@@ -56,6 +56,8 @@ pub async fn run(args: args::Pub, config: &Config, output: Output) -> Result<()>
     if !done.arrived {
         output.note("Not all who follow have it yet. The node here sends it on.");
     }
+    // What came before the input broke off is published all the same.
+    let skipped = input?;
     if skipped > 0 {
         let what = format!("{} were too long", several(skipped, "line"));
         return Err(Failure::new(Code::NotVerified, what));
