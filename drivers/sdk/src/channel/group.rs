@@ -217,9 +217,10 @@ impl Job {
         self.lease.lent
     }
 
-    /// Confirms that it is done. `Ok`: nobody in the group gets it again. If its channel is [durable](super::Opening::durable), this also holds
-    /// after a restart of its publisher, unless that crashes within a second, or its disk is full or has failed until then. If it is
-    /// [in a replicated log](super::Opening::on), this waits until that has committed it, and then it holds at all members.
+    /// Confirms that it is done. `Ok`: it is not handed out again, though it may still be on its way to a worker whose time for it was over.
+    /// If its channel is [durable](super::Opening::durable), this also holds after a restart of its publisher, unless that crashes within a second,
+    /// or its disk is full or has failed until then. If it is [in a replicated log](super::Opening::on), this waits until that has committed it,
+    /// and then it holds at all members.
     ///
     /// # Errors
     ///
