@@ -137,9 +137,11 @@ pub(super) async fn sweep(
     is_meant: impl Fn(&GroupId) -> bool,
     within: Duration,
 ) -> Result<()> {
+    // A node has one of a name, whatever it says. Each one takes time, in which others wait to be swept, or to be shown a force.
+    let mut asked = BTreeSet::new();
     for daemon in mesh.daemons_of(node).await? {
         let group = GroupId::of(mesh, &daemon).filter(|group| daemon.going_to.is_none() && is_meant(group));
-        let Some(group) = group else { continue };
+        let Some(group) = group.filter(|group| asked.insert(group.clone())) else { continue };
         let chain = match courier::ask(mesh, node, &Request::Where(daemon.id), SOON).await {
             Ok(Answer::Owned { chain, .. } | Answer::Kept { chain, .. }) => chain,
             Ok(Answer::Refused(Refusal::Unknown)) => continue,
@@ -155,4 +157,61 @@ pub(super) async fn sweep(
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use net_proto::codec::Wire;
+    use net_proto::handover::SERVICE;
+
+    use super::*;
+    use crate::{Caller, Refused, rt};
+
+    fn replica(creator: EntityId, name: &str, number: u8) -> About {
+        About {
+            id: DaemonId([number; 32]),
+            name: name.into(),
+            kind: "Worker".into(),
+            creator,
+            moves: 1,
+            since: 0,
+            is_durable: false,
+            voters: None,
+            size: 0,
+            events: 0,
+            steps: 0,
+            errors: 0,
+            inputs: Vec::new(),
+            told: 0,
+            halt: None,
+            is_stalled: false,
+            unguarded: None,
+            refused: None,
+            going_to: None,
+        }
+    }
+
+    #[test]
+    fn a_node_is_asked_for_one_replica_of_each_group_however_many_it_lists() {
+        let test = async {
+            let mesh = Mesh::builder().bind("127.0.0.1:0").start().await.unwrap();
+            let (me, questions) = (mesh.id(), Arc::new(AtomicUsize::new(0)));
+            let lists = mesh.serve(ORDERS, move |_: Caller, _: Order| async move {
+                let all = (0..100).map(|number| replica(me, if number < 50 { "a" } else { "b" }, number));
+                Ok::<_, Refused>(Outcome::Daemons(all.collect()))
+            });
+            let counted = questions.clone();
+            let denies = mesh.serve_bytes(SERVICE, move |_: Caller, _: Vec<u8>| {
+                counted.fetch_add(1, Ordering::Relaxed);
+                async { Ok::<_, Refused>(Answer::Refused(Refusal::Unknown).to_vec()) }
+            });
+            let _served = (lists.own().await.unwrap(), denies.own().await.unwrap());
+            Box::pin(sweep(&mesh, me, |_| true, SOON)).await.unwrap();
+            assert_eq!(questions.load(Ordering::Relaxed), 2);
+        };
+        smol::block_on(rt::enter(Arc::new(net_smol::Smol::new()), Box::pin(test)));
+    }
 }
