@@ -144,8 +144,7 @@ impl Opening {
 
     /// For [`Channel::publish_numbered`]. Its numbers are of this producer, whatever becomes of the channel.
     pub(crate) fn numbered(self, producer: ProducerId) -> Self {
-        // A daemon flushes when it moves, and stands still meanwhile.
-        Self { producer: Some(producer), finding: Duration::ZERO, ..self }
+        Self { producer: Some(producer), ..self }
     }
 
     /// For a daemon: it goes on only with what was left on the disk under the same key.
@@ -434,6 +433,11 @@ impl Channel {
     /// [durable](Opening::durable) channel knows them from earlier lives, too. Never waits.
     pub(crate) fn publish_numbered(&self, number: u64, name: &str, bytes: &[u8]) -> Result<()> {
         self.push(name, Some(number), std::iter::once(bytes))
+    }
+
+    /// Whether anything was published since it was opened.
+    pub(crate) fn has_published(&self) -> bool {
+        self.open.shared.state().next > 1
     }
 
     /// Whether the node keeps the event with this number, and all before it.

@@ -224,8 +224,12 @@ impl<D: Daemon> Task<D> {
     /// Waits a while for subscribers to get what the daemon said.
     pub(super) async fn flush(&mut self) {
         for channel in &self.channels {
+            // Nobody has to find one on which it said nothing, as after a move that failed.
+            let read = async {
+                if channel.has_published() { channel.flush().await } else { channel.delivered().await }
+            };
             // Of a channel that is closed nobody reads the rest.
-            _ = rt::timeout(DRAIN, channel.flush()).await;
+            _ = rt::timeout(DRAIN, read).await;
         }
     }
 

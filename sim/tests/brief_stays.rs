@@ -1,0 +1,90 @@
+//! A subscriber that was waiting gets what a daemon said, however briefly that ran on a host.
+
+use net_sdk::channel::{Item, Subscription};
+use net_sdk::daemon::{Cx, Daemon, Event};
+use net_sdk::rt;
+use serde::{Deserialize, Serialize};
+
+use crate::common::machines::{Machines, id};
+use crate::common::{MS, secs};
+
+/// Says how much it was told.
+#[derive(Default, Serialize, Deserialize)]
+struct Count(u64);
+
+impl Daemon for Count {
+    fn handle(&mut self, cx: &mut Cx, _: Event) {
+        self.0 += 1;
+        cx.emit("count", &self.0);
+    }
+}
+
+/// Machine 0 subscribes, and is farther away than the others are from each other.
+fn with_a_subscriber() -> (Machines, Subscription) {
+    let mut all = Machines::apart(&[""; 4], |a, _| if a == 0 { 20 * MS } else { MS });
+    let mesh = all.node(0);
+    let counts = all.on(0, async move { mesh.subscribe("count").await.unwrap() });
+    all.run_for(secs(5));
+    (all, counts)
+}
+
+/// In the order of their numbers: those of two hosts may overtake each other.
+fn heard(all: &mut Machines, mut counts: Subscription) -> Vec<u64> {
+    all.on(0, async move {
+        let mut heard = Vec::new();
+        while let Ok(Some(item)) = rt::timeout(secs(20), counts.next()).await {
+            if let Item::Event(event) = item {
+                heard.push(event.json::<u64>().unwrap());
+            }
+        }
+        heard.sort_unstable();
+        heard
+    })
+}
+
+#[test]
+fn a_daemon_that_is_stopped_at_once_is_heard() {
+    let (mut all, counts) = with_a_subscriber();
+    let like = all.node(1).host::<Count>("count").publishes("count");
+    all.on(1, async move {
+        let daemon = like.spawn().await.unwrap();
+        daemon.tell(&()).await.unwrap();
+        daemon.stop().await.unwrap();
+    });
+    assert_eq!(heard(&mut all, counts), [1]);
+}
+
+fn passes_through(is_durable: bool) {
+    let (mut all, counts) = with_a_subscriber();
+    let [leaving, heir] = [2, 3].map(|at| {
+        let hosting = all.node(at).hosts::<Count>();
+        all.on(at, async { hosting.await.unwrap() })
+    });
+    let like = all.node(1).host::<Count>("count").publishes("count");
+    let like = if is_durable { like.durable() } else { like };
+    let daemon = all.on(1, async move {
+        let daemon = like.spawn().await.unwrap();
+        daemon.tell(&()).await.unwrap();
+        daemon
+    });
+    all.run_for(secs(5));
+    let same = daemon.clone();
+    all.begin(1, async move { same.move_to(id(2)).await.unwrap() });
+    all.on(2, async move {
+        leaving.arrival().await.tell(&()).await.unwrap();
+        leaving.leave().await.unwrap();
+    });
+    let guest = heir.daemons().remove(0);
+    all.on(3, async move { guest.tell(&()).await.unwrap() });
+    assert_eq!(heard(&mut all, counts), [1, 2, 3]);
+}
+
+#[test]
+fn a_volatile_daemon_is_heard_on_a_host_that_leaves_as_soon_as_it_has_come() {
+    passes_through(false);
+}
+
+#[test]
+fn a_durable_daemon_is_heard_on_a_host_that_leaves_as_soon_as_it_has_come() {
+    passes_through(true);
+}
