@@ -54,6 +54,8 @@ struct Inode {
     view: Vec<u8>,
     /// Not durable yet, in order, with the numbers of their operations.
     changes: Vec<(u64, Change)>,
+    /// The length that a full disk has room for. What a sync that failed has written does not add to it.
+    room: usize,
 }
 
 #[derive(Debug)]
@@ -100,6 +102,9 @@ impl Medium {
             if !failed || chance(self.draw(Chance::Kept, number), 500_000) {
                 change.apply(&mut inode.medium);
             }
+        }
+        if !failed {
+            inode.room = inode.medium.len();
         }
         self.files.insert(file.into(), inode);
     }
@@ -240,6 +245,7 @@ impl Disk {
                 }
             }
             inode.view.clone_from(&inode.medium);
+            inode.room = inode.medium.len();
         }
         medium.files = files;
     }
@@ -288,7 +294,8 @@ impl Disk {
 
     /// Puts a durable file there.
     pub fn put(&self, name: &str, bytes: &[u8]) {
-        let inode = Inode { medium: bytes.to_vec(), view: bytes.to_vec(), changes: Vec::new() };
+        let inode =
+            Inode { medium: bytes.to_vec(), view: bytes.to_vec(), changes: Vec::new(), room: bytes.len() };
         self.medium().files.insert(name.into(), inode);
     }
 }
@@ -396,8 +403,8 @@ impl Holder {
             }
             StoreOp::Sync { file } => {
                 self.known(&medium, &file)?;
-                let found_none = full
-                    && medium.files.get(&file).is_some_and(|inode| inode.view.len() > inode.medium.len());
+                let found_none =
+                    full && medium.files.get(&file).is_some_and(|inode| inode.view.len() > inode.room);
                 medium.sync(&file, found_none);
                 medium.injured += u64::from(found_none);
                 if found_none { Err(StoreError::Full) } else { Ok(Stored::Done) }
@@ -713,6 +720,19 @@ mod tests {
         }
         assert!(lengths.iter().all(|len| len % SECTOR == 0 && *len < 2_100), "{lengths:?}");
         assert!(lengths.len() > 3, "{lengths:?}");
+    }
+
+    #[test]
+    fn a_full_disk_takes_nothing_more_however_often_it_is_asked() {
+        let (disk, mut holder) = with(DiskFault::Full);
+        let mut append = || write(&mut holder, 0, b"x").and_then(|_| sync(&mut holder));
+        for attempt in 0..100 {
+            assert_eq!(append(), Err(StoreError::Full), "attempt {attempt}");
+        }
+        disk.mend(0);
+        assert_eq!(append(), Ok(Stored::Done));
+        disk.worsen(0, &DiskFault::Full);
+        assert_eq!(append(), Ok(Stored::Done), "what a file has it keeps");
     }
 
     #[test]
