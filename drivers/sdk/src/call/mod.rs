@@ -24,6 +24,7 @@ mod compact;
 mod find;
 mod inherit;
 mod items;
+mod portion;
 mod seen;
 mod serve;
 mod services;
@@ -59,6 +60,7 @@ pub use clerk::ClerkHandle;
 pub(crate) use find::FOLLOW;
 use find::Search;
 pub use items::{Items, ItemsCall};
+pub(crate) use portion::Portion;
 #[doc(hidden)]
 pub use serde;
 pub use serve::{Caller, Refused, Serve, Served};

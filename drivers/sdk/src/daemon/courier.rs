@@ -8,13 +8,13 @@ use net_proto::authority::Right;
 use net_proto::codec::Wire;
 use net_proto::exchange::List;
 use net_proto::handover::{
-    Answer, DaemonId, Failure, Offer, Progress, Refusal, Request, SERVICE, batch, changed,
+    Answer, DaemonId, Failure, MAX_BATCH, Offer, Progress, Refusal, Request, SERVICE, batch, changed,
 };
 use net_proto::identity::EntityId;
 
 use super::DaemonError;
 use crate::Mesh;
-use crate::call::{Callee, Cause};
+use crate::call::{Call, CallError, Callee, Cause, Portion};
 use crate::hosts::Blob;
 
 /// How long a host has to answer, and as long to be reached before;
@@ -34,11 +34,15 @@ pub(super) async fn ask(
     within: Duration,
 ) -> Result<Answer, Failure> {
     let host = Callee::node(mesh, to, within.min(SOON)).await.ok_or(Failure::Unreachable)?;
-    call(&host, request, within).await
+    answer_of(call(&host, request, within).await)
 }
 
-async fn call(host: &Callee, request: &Request, within: Duration) -> Result<Answer, Failure> {
-    match host.call_bytes(SERVICE, request.to_vec()).within(within).await {
+fn call(host: &Callee, request: &Request, within: Duration) -> Call<Vec<u8>> {
+    host.call_bytes(SERVICE, request.to_vec()).within(within)
+}
+
+fn answer_of(outcome: Result<Vec<u8>, CallError>) -> Result<Answer, Failure> {
+    match outcome {
         Ok(answer) => Answer::decode_exact(&answer).map_err(|why| Refusal::Cannot(why.to_string()).into()),
         Err(error) => Err(match error.cause() {
             Cause::NotFound => Refusal::NoKind.into(),
@@ -87,24 +91,29 @@ impl Courier {
         self.carried.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Asks the target once. One that has just taken chunks is not looked for again: the daemon may be waiting.
-    pub(super) async fn ask(
-        &self,
-        mesh: &Mesh,
-        to: EntityId,
-        request: &Request,
-        within: Duration,
-    ) -> Result<Answer, Failure> {
+    /// The target. One that has just taken chunks is not looked for again: the daemon may be waiting.
+    async fn host(&self, mesh: &Mesh, to: EntityId) -> Result<Callee, Failure> {
         let known = self.carried().host.take();
-        let host = match known {
-            Some(host) => host,
-            None => Callee::node(mesh, to, within.min(SOON)).await.ok_or(Failure::Unreachable)?,
-        };
-        let answer = call(&host, request, within).await?;
+        match known {
+            Some(host) => Ok(host),
+            None => Callee::node(mesh, to, SOON).await.ok_or(Failure::Unreachable),
+        }
+    }
+
+    /// What it has answered.
+    fn heard(&self, host: Callee, outcome: Result<Vec<u8>, CallError>) -> Result<Answer, Failure> {
+        let answer = answer_of(outcome)?;
         if matches!(answer, Answer::Lacks(_) | Answer::Ready(_)) {
             self.carried().host = Some(host);
         }
         Ok(answer)
+    }
+
+    /// Asks the target once.
+    pub(super) async fn ask(&self, mesh: &Mesh, to: EntityId, request: &Request) -> Result<Answer, Failure> {
+        let host = self.host(mesh, to).await?;
+        let outcome = call(&host, request, SOON).await;
+        self.heard(host, outcome)
     }
 
     /// Sends what the target does not have of an image: without being asked what was not in the last one, so that a small change takes one
@@ -119,11 +128,16 @@ impl Courier {
         let there = std::mem::take(&mut self.carried().there);
         let mut lacks = changed(&there, list);
         let mut most = usize::MAX;
+        let portion = Portion::new(MAX_BATCH);
         loop {
-            let chunks = batch(list, bytes, lacks);
-            let size: usize = chunks.iter().map(|(_, chunk)| chunk.len()).sum();
-            let request = Request::Image { daemon, attempt, list: list.clone(), chunks };
-            let answer = self.ask(mesh, to, &request, PATIENCE).await?;
+            let (host, mut size) = (self.host(mesh, to).await?, 0_usize);
+            let send = |room: usize| {
+                let chunks = batch(list, bytes, lacks.iter().copied(), room);
+                size = chunks.iter().map(|(_, chunk)| chunk.len()).sum();
+                call(&host, &Request::Image { daemon, attempt, list: list.clone(), chunks }, PATIENCE)
+            };
+            let outcome = portion.call(send).await;
+            let answer = self.heard(host, outcome)?;
             let mut carried = self.carried();
             carried.bytes += size as u64;
             if let Some(tells) = &self.tells {

@@ -11,8 +11,9 @@ use net_proto::replica::Status;
 use net_shell::log::{Group, record_value};
 use serde::{Deserialize, Serialize};
 
-use super::records::{self, Asked, Piece};
+use super::records::{self, Asked, PAGE, Piece};
 use super::{AGAIN, MAX_NAME, ReplicatedLog, pause};
+use crate::call::Portion;
 use crate::fold::Fold;
 use crate::log::{AppendName, Entry};
 use crate::{Call, CallError, Caller, Mesh, Peer, Refused, rt};
@@ -37,7 +38,7 @@ enum Order {
 impl Peer {
     /// The replicated log of this name that this peer has open, for who runs the mesh. This node becomes no member by that.
     pub fn log(&self, name: &str) -> RemoteLog {
-        RemoteLog { peer: self.clone(), name: name.into() }
+        RemoteLog { peer: self.clone(), name: name.into(), portion: Arc::new(Portion::new(PAGE)) }
     }
 }
 
@@ -50,6 +51,8 @@ impl Peer {
 pub struct RemoteLog {
     peer: Peer,
     name: String,
+    /// Of records, or of a snapshot, in one answer.
+    portion: Arc<Portion>,
 }
 
 impl RemoteLog {
@@ -113,9 +116,12 @@ impl RemoteLog {
 
     /// The committed records from this position on, about 256 KiB of them; none if none comes within 2 s. It takes the right to
     /// [`Read`](Right::Read) the name, too. Dropping the future has no effect.
+    ///
+    /// If they do not arrive in time, it asks once more, for a few. From then on this handle and its clones ask for as many as the link carries.
     pub async fn read(&self, from: u64) -> Result<Vec<Entry>, CallError> {
-        let call: Call<Vec<records::Told>> = self.peer.call(RECORDS, &(&self.name, Asked::Read(from)));
-        Ok(call.await?.into_iter().map(records::Told::entry).collect())
+        let ask = |most: usize| self.peer.call(RECORDS, &(&self.name, Asked::Read(from, most)));
+        let told: Vec<records::Told> = self.portion.call(ask).await?;
+        Ok(told.into_iter().map(records::Told::entry).collect())
     }
 
     /// The newest snapshot of a state that this node holds, and the position of the last record in it: [read](Self::read) on behind that.
@@ -125,9 +131,12 @@ impl RemoteLog {
     pub async fn snapshot<F: Fold>(&self) -> Result<Option<(F, u64)>, CallError> {
         let (mut position, mut all) = (0, Vec::<u8>::new());
         loop {
-            let asked = Asked::Snapshot(F::NAME.into(), all.len() as u64);
-            let call: Call<Option<Piece>> = self.peer.call(RECORDS, &(&self.name, asked));
-            let Some(Piece { through, bytes }) = call.await? else { return Ok(None) };
+            let (fold, from) = (F::NAME, all.len() as u64);
+            let ask = |most: usize| {
+                self.peer.call(RECORDS, &(&self.name, Asked::Snapshot(fold.into(), from, most)))
+            };
+            let piece: Option<Piece> = self.portion.call(ask).await?;
+            let Some(Piece { through, bytes }) = piece else { return Ok(None) };
             if through != position && !all.is_empty() {
                 all.clear();
             } else if bytes.is_empty() {

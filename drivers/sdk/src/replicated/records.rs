@@ -11,8 +11,8 @@ use super::{ReplicatedLog, pause};
 use crate::log::{AppendName, Entry, Gone, LogError, Record, Start, Tail, are_no_events};
 use crate::{Refused, rt};
 
-/// An answer ends when its records have so many bytes, with so many for each,
-const PAGE: usize = 256 << 10;
+/// An answer ends when its records have the bytes that were asked for, or so many, with so many for each,
+pub(super) const PAGE: usize = 256 << 10;
 const EACH: usize = 64;
 /// or after this time.
 const WAIT: Duration = Duration::from_secs(2);
@@ -21,12 +21,13 @@ const WAIT: Duration = Duration::from_secs(2);
 #[serde(rename_all = "lowercase")]
 pub(super) enum Asked {
     Last,
-    Read(u64),
+    /// From this position on, about so many bytes.
+    Read(u64, usize),
     Append(Vec<Vec<u8>>),
     Name,
     Once(AppendName, Vec<Vec<u8>>),
-    /// Of this fold, from this byte on.
-    Snapshot(String, u64),
+    /// Of this fold, from this byte on, at most so many.
+    Snapshot(String, u64, usize),
 }
 
 impl Asked {
@@ -77,17 +78,19 @@ impl Told {
 pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> Result<Answer, Refused> {
     Ok(match asked {
         Asked::Last => Answer::Position(log.last()),
-        Asked::Read(from) => {
+        Asked::Read(from, most) => {
             let (tail, group, mesh) = (log.tail(Start::At(from)), log.group.clone(), log.mesh.clone());
             // A reader waits here nearly all the time, and must not keep the log open.
             drop(log);
             let mut all = Vec::new();
-            rt::first(read(tail, &group, &mut all), pause(&mesh, WAIT)).await.unwrap_or(Ok(()))?;
+            rt::first(read(tail, &group, most.min(PAGE), &mut all), pause(&mesh, WAIT))
+                .await
+                .unwrap_or(Ok(()))?;
             Answer::Entries(all)
         }
-        Asked::Snapshot(fold, from) => {
+        Asked::Snapshot(fold, from, most) => {
             let Some(shelf) = log.shelf() else { return Ok(Answer::Piece(None)) };
-            let piece = shelf.piece(&fold, from..from.saturating_add(PAGE as u64)).await;
+            let piece = shelf.piece(&fold, from..from.saturating_add(most.clamp(1, PAGE) as u64)).await;
             Answer::Piece(piece.map(|(through, bytes)| Piece { through, bytes }))
         }
         Asked::Append(records) => {
@@ -120,7 +123,7 @@ fn appended(outcome: Result<Result<u64, LogError>, ()>) -> Result<Answer, Refuse
 }
 
 /// Waits for the first one, and takes those that are there with it.
-async fn read(mut tail: Tail, group: &Group, all: &mut Vec<Told>) -> Result<(), LogError> {
+async fn read(mut tail: Tail, group: &Group, most: usize, all: &mut Vec<Told>) -> Result<(), LogError> {
     let mut bytes = 0;
     loop {
         let next = match tail.next().await? {
@@ -139,7 +142,7 @@ async fn read(mut tail: Tail, group: &Group, all: &mut Vec<Told>) -> Result<(), 
                 positions.end
             }
         };
-        if bytes >= PAGE || group.log().is_none_or(|log| next > log.last()) {
+        if bytes >= most || group.log().is_none_or(|log| next > log.last()) {
             return Ok(());
         }
     }

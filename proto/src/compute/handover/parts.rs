@@ -11,21 +11,26 @@ use super::refusal::Refusal;
 use crate::daemon::{CHUNK, Encoded, MAX_OUTPUTS, MAX_STATE};
 use crate::exchange::List;
 
-/// Bytes of chunks that travel in one request.
+/// Most bytes of chunks that travel in one request.
 pub const MAX_BATCH: usize = 4 << 20;
 /// Most chunks of an image that moves: its state has up to 1,024, and mostly no more than half of that.
 pub(super) const MAX_ITEMS: usize = 2048;
 /// Its most bytes: the state, and cursors, timers and the like.
 const MAX_IMAGE: u64 = (MAX_STATE + MAX_OUTPUTS) as u64;
 
-/// The first of these chunks of an image, as many as travel together, and each once.
-pub fn batch(list: &List, bytes: &Encoded, items: impl IntoIterator<Item = u32>) -> Vec<(u32, Bytes)> {
+/// The first of these chunks of an image, each once: as many as fit into `most` bytes, and at least one.
+pub fn batch(
+    list: &List,
+    bytes: &Encoded,
+    items: impl IntoIterator<Item = u32>,
+    most: usize,
+) -> Vec<(u32, Bytes)> {
     let (mut chunks, mut seen, mut size) = (Vec::new(), BTreeSet::new(), 0);
     for item in items {
         let Some(chunk) = list.place(item).and_then(|place| bytes.chunk(place)) else { continue };
         if seen.insert(list.hash(item)) {
             size += chunk.len();
-            if size > MAX_BATCH {
+            if size > most && !chunks.is_empty() {
                 break;
             }
             chunks.push((item, chunk));

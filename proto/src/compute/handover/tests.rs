@@ -193,7 +193,8 @@ fn carry(parts: &mut Parts, state: &[u8]) -> usize {
             assert!(parts.whole(&List::new(), Vec::new()) == bytes.into_bytes());
             return sent;
         }
-        chunks = batch(&list, &bytes, lacks);
+        assert_eq!(batch(&list, &bytes, lacks.iter().copied(), 0).len(), 1);
+        chunks = batch(&list, &bytes, lacks, MAX_BATCH);
         let size: usize = chunks.iter().map(|(_, chunk)| chunk.len()).sum();
         assert!((1..=MAX_BATCH).contains(&size));
         sent += size;

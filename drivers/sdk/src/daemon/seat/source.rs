@@ -83,7 +83,7 @@ impl<D: Daemon> Seat<D> {
             let answer = match (question, frozen) {
                 (Question::Offer, _) => courier::offer(&mesh, to, offer).await,
                 (Question::Own, _) => {
-                    let answer = courier.ask(&mesh, to, &Request::Own(offer), SOON).await;
+                    let answer = courier.ask(&mesh, to, &Request::Own(offer)).await;
                     // It may have passed the daemon on before it forgot. Nobody is told that it is lost before the others were asked.
                     let is_lost = is_awaited && answer == Ok(Answer::Refused(Refusal::Forgotten));
                     if is_lost && has_gone_on(&mesh, shared.id, epoch).await {

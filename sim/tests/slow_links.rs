@@ -1,0 +1,116 @@
+//! What is too long for one call over a slow link arrives in smaller parts.
+
+use std::time::Duration;
+
+use net_sdk::daemon::{Cx, Daemon, Event};
+use net_sdk::db::{Models, NetDb};
+use net_sdk::log::Entry;
+use net_sim::LinkConfig;
+use serde::{Deserialize, Serialize};
+
+use crate::common::machines::{Machines, id};
+use crate::common::{MS, secs};
+
+/// Limits the link to so many bits a second.
+fn slow_down(all: &mut Machines, rate: u64) {
+    all.world.set_links(0, 1, &LinkConfig::delay(20 * MS).with_rate(rate, 30_000));
+}
+
+/// Does work that has to end within this time.
+#[track_caller]
+fn within<T: Send + 'static>(
+    all: &mut Machines,
+    time: Duration,
+    host: u32,
+    work: impl Future<Output = T> + Send + 'static,
+) -> T {
+    let later = all.begin(host, work);
+    all.world.eventually(time, "the work ends", |_| later.lock().unwrap().is_some()).unwrap();
+    all.end(&later)
+}
+
+#[test]
+fn a_log_is_read_without_a_copy() {
+    // As JSON the records take 26 s, and 128 s.
+    for (rate, time) in [(500_000, secs(60)), (100_000, secs(240))] {
+        let mut all = Machines::new(&["", ""]);
+        all.open([0], |log| log.voters([id(0)]));
+        let (log, reader) = (all.log(0), all.node(1));
+        let last = all.on(0, async move { log.append_all(&vec![[b'x'; 1000]; 400]).unwrap().await.unwrap() });
+        slow_down(&mut all, rate);
+        let positions = within(&mut all, time, 1, async move {
+            let log = reader.connect(id(0)).await.unwrap().log("orders");
+            let mut positions = Vec::new();
+            while positions.last() != Some(&last) {
+                for entry in log.read(positions.last().map_or(1, |at| at + 1)).await.unwrap() {
+                    let Entry::Record(record) = entry else { panic!("{entry:?}") };
+                    positions.push(record.position);
+                }
+            }
+            positions
+        });
+        assert_eq!(positions, Vec::from_iter(last - 399..=last));
+    }
+}
+
+#[test]
+fn a_snapshot_is_read_without_a_copy() {
+    let mut all = Machines::new(&["", ""]);
+    all.open([0], |log| log.voters([id(0)]).keep(128 << 10));
+    let (log, reader) = (all.log(0), all.node(1));
+    let _db = all.on(0, async move {
+        let db = NetDb::on(&log).await.unwrap();
+        for _ in 0..40 {
+            db.tasks().create("x".repeat(16 << 10)).await.unwrap();
+        }
+        db
+    });
+    all.run_for(secs(10));
+    let remote = all.on(1, async move { reader.connect(id(0)).await.unwrap().log("orders") });
+    let tasks = move || {
+        let remote = remote.clone();
+        async move { remote.snapshot::<Models>().await.unwrap().expect("it trims").0.tasks.len() }
+    };
+    let over_a_fast_link = all.on(1, tasks());
+    assert!(over_a_fast_link > 16, "more than one answer has");
+    slow_down(&mut all, 500_000);
+    assert_eq!(within(&mut all, secs(90), 1, tasks()), over_a_fast_link);
+}
+
+/// Grows by 2 MB when it is told anything, no chunk of them like another, and answers how long it is.
+#[derive(Default, Serialize, Deserialize)]
+struct Letters(String);
+
+impl Daemon for Letters {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        match event {
+            Event::Called { .. } => cx.answer(&self.0.len()),
+            Event::Told(_) => {
+                let mut x = self.0.len() as u64;
+                self.0.extend((0..2_000_000).map(|_| {
+                    x = x.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                    char::from(b'a' + ((x >> 33) % 26) as u8)
+                }));
+            }
+            _ => {}
+        }
+    }
+}
+
+#[test]
+fn a_daemon_moves() {
+    let mut all = Machines::new(&["", ""]);
+    slow_down(&mut all, 250_000);
+    let (source, target) = (all.node(0), all.node(1));
+    let _host = all.on(1, async move { target.hosts::<Letters>().await.unwrap() });
+    all.run_for(secs(3));
+    // Its state takes 64 s, behind a request that is given up after 30 s.
+    within(&mut all, secs(150), 0, async move {
+        let daemon = source.host::<Letters>("letters").serves().spawn().await.unwrap();
+        daemon.tell(&()).await.unwrap();
+        assert_eq!(source.call::<u64>("letters", &()).await, Ok(2_000_000));
+        assert_eq!(daemon.move_to(id(1)).await, Ok(()));
+        assert!(!daemon.is_here());
+        assert_eq!(source.call::<u64>("letters", &()).await, Ok(2_000_000));
+    });
+}
