@@ -75,8 +75,10 @@ pub struct PathRecovery {
     pub(super) waits_from: Instant,
     pub(super) pto_count: u32,
     pub(super) first_sample_at: Option<Instant>,
-    /// What was sent before tells nothing of the round trip: one of the two ends stood still.
+    /// What was sent before tells nothing of the round trip: the peer may have stood still.
     sampled_from: Instant,
+    /// When this side last went on after it stood still, and until when answers that lay in its socket may come.
+    went_on: Option<(Instant, Instant)>,
     /// The last answer was not taken for a sample, though that end was perhaps not this one.
     skipped: bool,
     pub(super) packet_threshold: u64,
@@ -158,6 +160,7 @@ impl PathRecovery {
             pto_count: 0,
             first_sample_at: None,
             sampled_from: now,
+            went_on: None,
             skipped: false,
             packet_threshold: PACKET_THRESHOLD,
             time_eighths: TIME_EIGHTHS,
@@ -363,8 +366,8 @@ impl PathRecovery {
     /// Its timer came late by more than a probe timeout: the driver stood still, and answers may lie in the socket since.
     pub(super) fn note_lateness(&mut self, now: Instant) {
         let due = self.loss_at.or_else(|| self.probe_at());
-        if due.is_some_and(|due| now.since(due) > self.pto()) {
-            self.sampled_from = now;
+        if let Some(late) = due.map(|due| now.since(due)).filter(|late| *late > self.pto()) {
+            self.went_on = Some((now, now + late + self.pto()));
         }
     }
 
@@ -377,6 +380,10 @@ impl PathRecovery {
 
     /// Whether the answer to a packet that left then tells how long a round trip takes.
     pub(super) fn samples(&mut self, now: Instant, sent_at: Instant) -> bool {
+        // Later answers count: else a side that is late once in each round trip would never learn that this has become long.
+        if self.went_on.is_some_and(|(at, until)| sent_at < at && now <= until) {
+            return false;
+        }
         if sent_at >= self.sampled_from {
             self.doubt_samples(now);
         }
