@@ -85,8 +85,8 @@ impl Mesh {
     /// ```
     ///
     /// `Ok`: it holds from now on. A call that runs and is not allowed any more ends within some seconds. In a mesh without a root, a node
-    /// that has just started also waits here until the sender of its invite has told it what is revoked: for 3 s if that is away. So guard first, and
-    /// offer then.
+    /// that has just started also waits here until the sender of its invite has told it what is revoked: until 3 s after its start if that is away,
+    /// and 60 s if it is slow. So guard first, and offer then.
     ///
     /// # Errors
     ///
