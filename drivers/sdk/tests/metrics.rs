@@ -85,8 +85,10 @@ async fn figures_of_node_and_peer_reach_the_recorder() -> Result<()> {
     let (a, b, peer) = pair().await?;
     let (tx, _rx) = opened(&b, &peer, Reliable).await?;
     soon("flush", tx.flush()).await?;
+    // Acknowledgements and probes go out meanwhile.
+    let before = peer.stats().await?;
     a.publish_metrics().await?;
-    let stats = peer.stats().await?;
+    let after = peer.stats().await?;
 
     let value = |name: &str, labels: &str| {
         let seen = values.0.lock().unwrap();
@@ -95,7 +97,9 @@ async fn figures_of_node_and_peer_reach_the_recorder() -> Result<()> {
     let (node, of_peer) = (format!("node={}", a.id()), format!("node={} peer={}", a.id(), b.id()));
     assert_eq!(value("net_node_peers", &node), 1.0);
     assert_eq!(value("net_node_drops", &format!("{node} reason=forged")), 0.0);
-    assert_eq!(value("net_peer_packets_sent", &of_peer), stats.packets_sent as f64);
+    let (sent, between) =
+        (value("net_peer_packets_sent", &of_peer) as u64, before.packets_sent..=after.packets_sent);
+    assert!(sent > 0 && between.contains(&sent), "{sent} is not in {between:?}");
     assert_eq!(value("net_peer_streams", &of_peer), 1.0);
     assert!(value("net_peer_rtt_seconds", &of_peer) > 0.0);
 
