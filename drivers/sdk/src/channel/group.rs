@@ -25,6 +25,8 @@ const LONG: Duration = Duration::from_secs(20);
 const OWED: Duration = Duration::from_secs(1);
 /// and how many jobs of others may wait for that.
 const PASSED: usize = 64;
+/// Of how many publishers a worker remembers that they were silent, and of how many channels that it was late.
+const NOTED: usize = 1024;
 /// How long a publisher has to answer that is told of a job.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Between attempts.
@@ -115,11 +117,11 @@ impl Jobs {
                     job.tell(Work::GoesOn);
                 } else if let Err(error) = job.more_time().await {
                     if let ChannelError::Unreachable { publisher, .. } = error {
-                        self.silent.insert(publisher, runtime.now());
+                        note(&mut self.silent, publisher, runtime.now());
                     }
                     let is_late = matches!(error, ChannelError::Late);
                     if is_late {
-                        self.late.insert(key_of(&job.lease), runtime.now());
+                        note(&mut self.late, key_of(&job.lease), runtime.now());
                     }
                     self.owed = is_late.then(|| (job.lease.line.clone(), runtime.now() + OWED));
                     self.job = None;
@@ -177,6 +179,16 @@ impl Jobs {
     /// Whether somebody gives this node jobs, or nobody publishes: as [`Subscription::admitted`].
     pub fn admitted(&self) -> Result<()> {
         self.items.admitted()
+    }
+}
+
+/// Notes when something happened, and forgets the oldest beyond [`NOTED`]. If a job of that one still waits, it is asked for once more.
+fn note<K: Ord + Clone>(all: &mut BTreeMap<K, Instant>, key: K, now: Instant) {
+    all.insert(key, now);
+    if all.len() > NOTED
+        && let Some(oldest) = all.iter().min_by_key(|(_, when)| **when).map(|(key, _)| key.clone())
+    {
+        all.remove(&oldest);
     }
 }
 
@@ -361,5 +373,19 @@ impl DeadLetters {
             bytes: run.share(event.body),
         };
         Some(DeadLetter { group, event })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_worker_remembers_only_the_latest_publishers() {
+        let mut all = BTreeMap::new();
+        for (publisher, turn) in (0..2 * NOTED).rev().zip(0..) {
+            note(&mut all, publisher, Instant::ZERO + PAUSE * turn);
+        }
+        assert!(all.into_keys().eq(0..NOTED));
     }
 }
