@@ -1,5 +1,6 @@
-//! What is too long for one call over a slow link arrives in smaller parts.
+//! What is too long for one call over a slow link arrives in smaller parts, and jobs get done.
 
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use net_sdk::daemon::{Cx, Daemon, Event};
@@ -113,4 +114,59 @@ fn a_daemon_moves() {
         assert!(!daemon.is_here());
         assert_eq!(source.call::<u64>("letters", &()).await, Ok(2_000_000));
     });
+}
+
+/// Workers of one node, each in the group of that name, do jobs of this size for some time. Answers for each `done`, in their order: the
+/// group, the job, its attempt, and whether it was `Ok`.
+fn work(
+    rate: u64,
+    (groups, prefetch): (&[&'static str], u32),
+    (count, size): (u8, usize),
+    time: Duration,
+) -> Vec<(&'static str, u8, u32, bool)> {
+    let mut all = Machines::new(&["", ""]);
+    slow_down(&mut all, rate);
+    let opening = all.node(0).channel("jobs");
+    let _jobs = all.on(0, async move {
+        let jobs = opening.open().await.unwrap();
+        (0..count).for_each(|n| jobs.publish_bytes("jobs", &vec![n; size]).unwrap());
+        jobs
+    });
+    all.run_for(secs(5));
+    let done = Arc::new(Mutex::new(Vec::new()));
+    for group in groups.iter().copied() {
+        let (joining, done) = (all.node(1).subscribe("jobs").group(group).prefetch(prefetch), done.clone());
+        all.begin(1, async move {
+            let mut work = joining.await.unwrap();
+            while let Some(job) = work.next().await {
+                let (n, attempt) = (job.bytes[0], job.attempt());
+                let is_ok = job.done().await.is_ok();
+                done.lock().unwrap().push((group, n, attempt, is_ok));
+            }
+        });
+    }
+    all.run_for(time);
+    done.lock().unwrap().clone()
+}
+
+/// The link carries them in 80 s. Answers to the workers must not wait behind all that.
+#[test]
+fn workers_that_fetch_far_ahead_do_each_job_once() {
+    let done = work(100_000, (&["a", "a"], 64), (100, 10_000), secs(120));
+    let mut done = Vec::from_iter(done.into_iter().map(|(_, n, _, is_ok)| (n, is_ok)));
+    done.sort_unstable();
+    assert_eq!(done, Vec::from_iter((0..100).map(|n| (n, true))));
+}
+
+#[test]
+fn a_job_that_is_on_its_way_for_40_s_is_done() {
+    // The second worker would get it after 30 s, then the first again.
+    assert_eq!(work(40_000, (&["a", "a"], 1), (1, 200_000), secs(110)), [("a", 0, 1, true)]);
+}
+
+#[test]
+fn groups_take_turns_on_a_slow_link() {
+    let done = work(100_000, (&["a", "b", "c"], 64), (20, 30_000), secs(40));
+    let shares = ["a", "b", "c"].map(|group| done.iter().filter(|one| one.0 == group && one.3).count());
+    assert!(shares.iter().all(|share| *share >= 3), "{shares:?}");
 }

@@ -23,6 +23,8 @@ pub(super) use progress::Progress;
 
 /// How long a reader has for an event, from when it got it and again from when it says that it works on it.
 const LEASE: Duration = Duration::from_secs(30);
+/// How long an event may be on its way to a reader: the longest one arrives at 30 kbit/s. A lane may stand still while its peer lives.
+const TRANSIT: Duration = Duration::from_secs(300);
 /// How many may fail at an event. Then it is put aside.
 const TRIES: u8 = 5;
 /// The longest pause before another reader gets an event.
@@ -444,7 +446,7 @@ impl Groups {
         self.moves(id);
     }
 
-    /// A reader gets events. Answers how often they were lent, with this time.
+    /// A reader gets events: on a lane, when they have [arrived](Self::arrived). Answers how often they were lent, with this time.
     pub fn lend(
         &mut self,
         now: Instant,
@@ -453,7 +455,8 @@ impl Groups {
         events: Range<u64>,
     ) -> u32 {
         let Some(group) = self.all.get_mut(&id) else { return 0 };
-        let (until, mut times) = (now + LEASE, 0);
+        let time = if matches!(reader.0, Way::Lane(_)) { TRANSIT } else { LEASE };
+        let (until, mut times) = (now + time, 0);
         let held = group.readers.entry(reader).or_default();
         for event in events {
             let (lent, failed) = group.open.get(&event).map_or((0, 0), |open| (open.lent, open.failed));
@@ -468,6 +471,18 @@ impl Groups {
         }
         self.moves(id);
         times
+    }
+
+    /// What a reader was lent of these events has come to its node: its time begins.
+    pub fn arrived(&mut self, now: Instant, id: u64, reader: Reader, events: Range<u64>) {
+        let Some(group) = self.all.get_mut(&id) else { return };
+        for (event, open) in group.open.range_mut(events) {
+            if open.state == State::Lent && open.reader == reader {
+                self.due.remove(&(open.until, id, *event));
+                open.until = now + LEASE;
+                self.due.insert((open.until, id, *event));
+            }
+        }
     }
 
     /// What somebody says of an event that it had when it had been lent so often. Whether that counts.

@@ -803,7 +803,7 @@ impl Plane for BusPlane {
                 }
             }
             In::Acked(lane, number) => {
-                self.serving.acked(Way::Lane(lane), number);
+                self.serving.acked(now, Way::Lane(lane), number);
                 self.loose.left(lane, number);
                 if let Some(reads) = self.loose.reads(lane).filter(|reads| self.blocked.contains(reads)) {
                     self.writable(reads);

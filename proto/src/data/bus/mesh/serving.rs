@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 
 use durable::Disks;
-use lending::{Asking, Finished, Member};
+use lending::{Asking, Finished, Member, UnderWay};
 use replicated::Logs;
 pub use replicated::{Entry, Image, Keeping, MAX_REPLICATED};
 
@@ -81,6 +81,7 @@ struct Served {
     /// The last message that left, and the last one that arrived.
     sent: Option<u64>,
     acked: Option<u64>,
+    lent: UnderWay,
     /// Its log is gone: it is closed as soon as `out` has left.
     ending: bool,
     close: Option<Why>,
@@ -510,6 +511,7 @@ impl Serving {
             pass: None,
             sent: None,
             acked: None,
+            lent: UnderWay::default(),
             ending: false,
             close,
         };
@@ -592,15 +594,17 @@ impl Serving {
     pub fn sent(&mut self, way: Way, number: u64) {
         if let Some(served) = self.ways.get_mut(&way) {
             served.sent = Some(number);
+            served.lent.sent(number);
         }
     }
 
     /// All up to this one arrived.
-    pub fn acked(&mut self, way: Way, number: u64) {
+    pub fn acked(&mut self, now: Instant, way: Way, number: u64) {
         self.moved(way);
         if let Some(served) = self.ways.get_mut(&way) {
             served.acked = served.acked.max(Some(number));
         }
+        self.arrived(now, way, number);
     }
 
     /// Tells by [`Self::poll_flushed`] when all who follow a name now have what was written before, and the disk has it if it is to.
@@ -906,7 +910,7 @@ impl Serving {
                     next
                 } else if asked.group.is_some() {
                     let place = (way, &mut topic.waiting);
-                    let lends = (&topic.store, &mut self.groups);
+                    let lends = (&topic.store, &mut self.groups, &mut served.lent);
                     asked.lend(now, lends, part, (&served.topic, served.who), place, &mut self.looks)
                 } else {
                     asked.next(now, &topic.store, part, (way, &mut topic.waiting), &mut self.looks)

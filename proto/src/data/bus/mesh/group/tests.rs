@@ -75,6 +75,24 @@ fn every_state_knows_what_to_do() {
     }
 }
 
+#[test]
+fn the_time_of_an_event_begins_when_it_has_arrived_and_one_that_never_does_comes_back() {
+    let (mut groups, mut now) = (Groups::new(), Instant::ZERO);
+    let far = (Way::Lane(crate::lane::forge::lane(0, 0, super::super::KIND)), 0);
+    let id = join(&mut groups, 1);
+    groups.passed(id, 3);
+    groups.lend(now, id, (far, who(2)), 1..3);
+    groups.arrived(now + LEASE * 2, id, far, 1..2);
+    for (after, event) in [(LEASE * 3, 1), (TRANSIT, 2)] {
+        now = Instant::ZERO + after;
+        groups.expire(now - SECOND);
+        assert_eq!(take(&mut groups, now, id, 1, 2), None);
+        groups.expire(now);
+        assert_eq!(take(&mut groups, now, id, 1, 2), Some((event, 2)));
+        assert!(groups.said(now, id, (event, 2, &who(1)), Work::Done));
+    }
+}
+
 /// A reader works on, and its publisher is started again.
 #[test]
 fn what_was_lent_in_an_earlier_life_is_no_event_of_this_one() {

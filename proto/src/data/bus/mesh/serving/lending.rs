@@ -1,5 +1,7 @@
 //! Reads of groups: what [`Groups`] decides, with the events of the log.
 
+mod under_way;
+
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -11,6 +13,9 @@ use super::{Asked, Logs, MAX_ASKS, Next, Served, Serving, Waiting, Way, wake};
 use crate::bus::Shard;
 use crate::identity::EntityId;
 use crate::time::Instant;
+
+use under_way::Load;
+pub(super) use under_way::UnderWay;
 
 /// What groups read: the only shard that a channel has.
 pub(super) const SHARD: Shard = 0;
@@ -68,7 +73,7 @@ impl Asked {
     pub(super) fn lend(
         &mut self,
         now: Instant,
-        (store, groups): (&Store, &mut Groups),
+        (store, groups, under_way): (&Store, &mut Groups, &mut UnderWay),
         part: usize,
         (topic, who): (&str, EntityId),
         (way, waiting): (Way, &mut BTreeSet<Waiting>),
@@ -98,6 +103,11 @@ impl Asked {
         if room == 0 || self.bytes <= 0 {
             return Next::Full;
         }
+        let part = if matches!(way, Way::Lane(_)) { part.min(under_way.room()) } else { part };
+        if under_way.room() == 0 {
+            under_way.is_awaited = true;
+            return Next::Full;
+        }
         let (next, most, is_new) = match groups.turn(id, |event| store.gone(SHARD, event)) {
             Turn::Again(event) => (event, 1, false),
             Turn::New(event, most) => (event, most.min(room), true),
@@ -113,13 +123,18 @@ impl Asked {
             if is_new {
                 groups.passed(id, found.next);
             }
-            let mut lent = 0;
+            let (mut lent, mut end) = (0, next);
             for (at, run) in &found.runs {
                 let events = at.minor..at.minor + u64::from(run.len());
+                end = events.end;
                 lent = groups.lend(now, id, (reader, who), events);
             }
             if lent > 0 {
-                self.bytes -= cost(&found.runs) as i64;
+                let bytes = cost(&found.runs);
+                self.bytes -= bytes as i64;
+                if matches!(way, Way::Lane(_)) {
+                    under_way.push(now, Load { group: id, read: self.number, events: next..end, bytes });
+                }
                 return Next::Frame(Frame::Lent { call, group: id, lent, lost, runs: found.runs });
             }
             if is_new && found.more {
@@ -179,6 +194,22 @@ impl Served {
 }
 
 impl Serving {
+    /// All messages of a way have arrived up to this one: the time of what they lent begins, and there is room for more.
+    pub(super) fn arrived(&mut self, now: Instant, way: Way, number: u64) {
+        let Some(Served { lent, reads, line, .. }) = self.ways.get_mut(&way) else { return };
+        while let Some(Load { group, read, events, .. }) = lent.arrived(now, number) {
+            self.groups.arrived(now, group, (way, read), events);
+        }
+        if lent.room() > 0 && core::mem::take(&mut lent.is_awaited) {
+            // In turn, as there may be room for one only.
+            for is_behind in [true, false] {
+                let these = reads.values_mut().filter(|asked| (asked.number > lent.last) == is_behind);
+                these.filter(|asked| asked.group.is_some()).for_each(|asked| asked.queue(line));
+            }
+            self.busy.insert(way);
+        }
+    }
+
     /// Events did not get to the reader that they were lent to.
     pub(super) fn fail(&mut self, way: Way, frame: &Frame) {
         let (Frame::Lent { group, lent, runs, .. }, Some(served)) = (frame, self.ways.get(&way)) else {

@@ -36,7 +36,7 @@ impl Serving {
         let way = |served: &Served| {
             let own = served.reads.values().filter(|_| served.peer.is_none());
             let reads: usize = own.map(Asked::cost).sum();
-            (size_of::<Served>() * 2 + reads + served.owes()) as u64
+            (size_of::<Served>() * 2 + reads + served.owes() + served.lent.size()) as u64
         };
         stores.saturating_add(peers).saturating_add(self.ways.values().map(way).sum())
     }

@@ -221,15 +221,15 @@ fn a_reader_more_costs_the_others_nothing() {
     });
     assert!(lies[0].is_some() && lies.iter().all(|at| *at == lies[0]));
     assert_eq!(serving.poll_flushed(), None);
-    serving.acked(ways[0], 1);
+    serving.acked(Instant::ZERO, ways[0], 1);
     assert_eq!((serving.moved.len(), serving.poll_flushed()), (1, None));
-    serving.acked(ways[1], 0);
+    serving.acked(Instant::ZERO, ways[1], 0);
     assert_eq!(serving.poll_flushed(), None, "that was before");
     serving.closed(ways[2]);
     assert_eq!(serving.poll_flushed(), None);
-    serving.acked(ways[1], 1);
+    serving.acked(Instant::ZERO, ways[1], 1);
     assert_eq!(serving.poll_flushed(), Some(7));
-    serving.acked(ways[0], 2);
+    serving.acked(Instant::ZERO, ways[0], 2);
     assert!(serving.moved.is_empty(), "nobody waits");
 }
 
