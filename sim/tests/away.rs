@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
+use net_sdk::call::{Cause, Ran};
 use net_sdk::channel::Item;
-use net_sdk::{Guard, Mesh, Right, Ticket, rt};
+use net_sdk::{Guard, Mesh, No, Right, Ticket, rt};
 use net_sim::{LinkConfig, Sim, World, WorldConfig, check, ensure};
 
 use crate::common::machines::identity;
@@ -59,6 +60,64 @@ fn a_call_that_waits_does_not_begin_after_its_grant_was_revoked() {
         world.run_for(secs(250))?;
         let begun = begun.lock().unwrap().clone();
         ensure(world, begun == [1], || format!("these calls began: {begun:?}"))
+    });
+}
+
+/// Its process stands still until the handler is done and the service is gone. Then it shows its grant and asks again.
+#[test]
+fn who_was_away_gets_its_answer_unless_it_was_revoked() {
+    check("who_was_away_gets_its_answer_unless_it_was_revoked", 2, |s: Sim| {
+        for is_revoked in [false, true] {
+            let world =
+                &mut World::new(WorldConfig { right_clocks: true, ..s.config().link(LinkConfig::default()) });
+            let (there, b) = node(world, Mesh::builder())?;
+            let (here, a) = joined(world, Mesh::builder(), &b)?;
+            let (server, done) = (b.clone(), Arc::<Mutex<bool>>::default());
+            let is_done = done.clone();
+            let served = on(world, there, "it serves", async move {
+                server.guard("secret", Guard::new([Right::Call]).by(identity(8).id())).await.unwrap();
+                let secret = move |_, (): ()| {
+                    let is_done = is_done.clone();
+                    async move {
+                        while !*is_done.lock().unwrap() {
+                            rt::sleep(100 * MS).await;
+                        }
+                        Ok(7)
+                    }
+                };
+                server.serve("secret", secret).await.unwrap()
+            })?;
+            let (caller, ticket) = (a.clone(), b.ticket());
+            let (grant, call) = on(world, here, "it calls", async move {
+                let ops = identity(8);
+                let grant = ops.grant(caller.id()).in_mesh(caller.mesh_id()).call("secret");
+                let grant = grant.issue(rt::unix()).unwrap();
+                caller.show(&grant).await.unwrap();
+                let peer = caller.connect(ticket).await.unwrap();
+                peer.may(Right::Call, "secret").await.unwrap().unwrap();
+                let call = peer.call::<u32>("secret", &()).within(secs(1000));
+                let call = rt::spawn(async move { call.await.map_err(|error| error.cause().clone()) });
+                rt::sleep(secs(1)).await;
+                (grant, call)
+            })?;
+            world.pause(here);
+            world.eventually(secs(150), "the caller is away", |_| b.peers().is_empty())?;
+            let server = b.clone();
+            on(world, there, "the handler ends", async move {
+                if is_revoked {
+                    let _revoked = server.revoke_grant(&identity(8), &grant).await.unwrap();
+                }
+                *done.lock().unwrap() = true;
+                rt::sleep(secs(1)).await;
+                drop(served);
+                rt::sleep(secs(1)).await;
+            })?;
+            world.resume(here);
+            let got = on(world, here, "it is back", async move { call.await.unwrap() })?;
+            let due = if is_revoked { Err(Cause::NoGrant(No::Revoked, Ran::Maybe)) } else { Ok(7) };
+            ensure(world, got == due, || format!("{got:?}, not {due:?}"))?;
+        }
+        Ok(())
     });
 }
 

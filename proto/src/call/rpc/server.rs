@@ -5,6 +5,7 @@ mod rights;
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::long::{Name, PATIENCE};
@@ -20,6 +21,7 @@ use crate::time::{Duration, Instant};
 
 mod room;
 
+use rights::Withheld;
 pub(super) use room::Turn;
 use room::{ByService, Places};
 
@@ -121,6 +123,8 @@ struct Caller {
     still: Option<(Instant, u64, u64)>,
     /// That he may call a service, by its number.
     passes: BTreeMap<u64, Pass>,
+    /// Answers that are kept, and leave only once it is known that he still may.
+    withheld: BTreeMap<u64, Withheld>,
 }
 
 impl Caller {
@@ -136,6 +140,7 @@ impl Caller {
         };
         if let Some(Held::Kept(answer, fate)) = before {
             self.kept[fate as usize] -= weight(&answer);
+            self.withheld.remove(&seq);
         }
     }
 
@@ -241,7 +246,7 @@ const fn ticket(generation: u32, slot: u32) -> u64 {
 
 #[derive(Debug)]
 struct Service {
-    name: String,
+    name: Arc<str>,
     room: u32,
     running: u32,
     /// Of those, calls whose answers somebody waits for.
@@ -299,6 +304,8 @@ pub(super) struct Serving {
     blocked: BTreeSet<u32>,
     /// When it is looked at again who may go on.
     look: Option<Instant>,
+    /// When it is looked at who may have an answer that is withheld.
+    doubts: BTreeSet<(Instant, u32, u64)>,
     /// What [`rights`](crate::lane::Effects::rights) said last.
     rights: u64,
     /// So many of the events may be told.
@@ -383,6 +390,7 @@ impl Serving {
                 cut: 0,
                 still: None,
                 passes: BTreeMap::new(),
+                withheld: BTreeMap::new(),
             };
             let index = self.callers.iter().position(Option::is_none).unwrap_or(self.callers.len());
             if index == self.callers.len() {
@@ -437,7 +445,7 @@ impl Serving {
             if let Some(caller) = self.caller(index) {
                 caller.floor = caller.calls.last_key_value().map_or(0, |(seq, _)| seq + 1).max(caller.floor);
                 caller.calls.retain(|_, held| matches!(held, Held::Running(_)));
-                (caller.kept, caller.left) = ([0; 3], true);
+                (caller.kept, caller.left, caller.withheld) = ([0; 3], true, BTreeMap::new());
             }
         }
     }
@@ -722,7 +730,7 @@ impl Serving {
 
     /// When that is.
     pub fn next_due(&self) -> Option<Instant> {
-        self.late.first().map(|(late, ..)| *late).into_iter().chain(self.look).min()
+        self.late.first().into_iter().chain(self.doubts.first()).map(|(at, ..)| *at).chain(self.look).min()
     }
 
     /// Gives a call to its service, now or in its turn, or says why not.
@@ -852,6 +860,7 @@ impl Serving {
         if caller.left {
             return caller.set(seq, None);
         }
+        caller.withhold(seq, running.feed, self.services.get(&running.feed), &answer);
         self.keep(index, seq, answer);
     }
 
@@ -866,12 +875,9 @@ impl Serving {
         self.change(index, |caller| {
             caller.set(seq, Some(Held::Kept(answer, fate)));
             caller.trim();
-            if fate == Fate::Leaving {
-                caller.out.push_back((seq, None));
-            }
         });
         if fate == Fate::Leaving {
-            self.busy.insert(index);
+            self.let_go(index, seq);
         } else {
             self.shrink();
         }
@@ -889,7 +895,7 @@ impl Serving {
 
     /// Whether something can be sent now.
     pub fn is_busy(&self) -> bool {
-        !self.lists.is_empty() || self.busy.difference(&self.blocked).next().is_some()
+        self.has_to_judge() || self.busy.difference(&self.blocked).next().is_some()
     }
 
     /// There may be room again.
@@ -960,12 +966,13 @@ impl Serving {
         debug_assert_eq!(self.unfetched, self.sum(|caller| caller.kept[Fate::Leaving as usize]));
         let of = |c: &Caller| {
             let kept: usize = c.kept.iter().sum();
-            kept + c.calls.len() * 96 + c.out.len() * 16 + size_of::<Caller>()
+            kept + (c.calls.len() + c.withheld.len()) * 96 + c.out.len() * 16 + size_of::<Caller>()
         };
         let callers: usize = self.asked.all() + self.callers.iter().flatten().map(of).sum::<usize>();
         let services: usize = self.names.keys().map(|name| name.len() + 96).sum();
         let passed = self.passed.len() * size_of::<(EntityId, Incarnation)>();
-        (callers + services + passed + self.running.len() * size_of::<(u32, Option<Running>)>()) as u64
+        let running = self.running.len() * size_of::<(u32, Option<Running>)>();
+        (callers + services + passed + running + self.doubts.len() * 48) as u64
     }
 }
 

@@ -457,6 +457,32 @@ fn a_call_whose_turn_comes_while_its_caller_is_away_is_made_again() {
     assert!(matches!(Frame::decode(&reply), Ok(Frame::Reply { status: Status::BUSY, wait: 1.., .. })));
 }
 
+/// No look falls between the loss of his right and the answer. Who comes back may be slow to show his grants.
+#[test]
+fn an_answer_leaves_only_when_its_caller_may() {
+    let cases = [(false, 8, Status::REVOKED), (true, 8, Status::OK), (true, 12, Status::REVOKED)];
+    for (is_away, shows, status) in cases {
+        let mut guest = Guest::new();
+        guest.line.guarded = false;
+        assert!(guest.runs());
+        guest.rpc.command(Instant::ZERO, Command::Answer { ticket: 0, answer: Answer::status(Status::OK) });
+        if is_away {
+            guest.rpc.handle(Instant::ZERO, In::Down(forge::peer(1, 1), Gone::Unreachable));
+            guest.comes(2, 1);
+            guest.call(2, true);
+        }
+        for second in 0..14 {
+            guest.line.guarded = second < shows;
+            guest.rpc.handle_timeout(Instant::ZERO + Duration::from_secs(second));
+            guest.line.turn(&mut guest.rpc);
+            assert!(second > 0 || guest.line.room.is_empty(), "it has left at once");
+        }
+        assert!(
+            matches!(Frame::decode(&guest.line.room), Ok(Frame::Reply { status: got, .. }) if got == status)
+        );
+    }
+}
+
 /// A node that serves `page` and calls it itself.
 struct Alone {
     rpc: Rpc,

@@ -1,25 +1,50 @@
-//! Who may call what: asked before a handler has a call, and now and then while it works on it.
+//! Who may call what: asked before a handler has a call, now and then while it works, and before its answer leaves.
 
+use alloc::sync::Arc;
 use core::ops::Bound;
 
-use super::{Caller, Held, PAUSE, Running, Service, Serving, ticket};
+use super::{Caller, Fate, Held, PAUSE, Running, Service, Serving, ticket};
 use crate::authority::{No, Pass, Right};
 use crate::identity::{EntityId, Incarnation};
 use crate::lane::Effects;
-use crate::rpc::{Answer, Event, Status, services};
+use crate::rpc::{Answer, Event, Ran, Status, services};
 use crate::time::{Duration, Instant};
 
 /// While calls run that somebody may lose the right to, it is looked at so often.
 const LOOK: Duration = Duration::from_secs(1);
+/// So long an answer waits for the grants of a caller who has come back.
+const SHOWING: Duration = Duration::from_secs(10);
+
+/// What a caller needs to get an answer.
+#[derive(Debug)]
+pub(super) struct Withheld {
+    /// The service, which may be gone by the time he asks.
+    feed: u64,
+    name: Arc<str>,
+    /// Since when he waits for it and does not seem to have the right.
+    since: Option<Instant>,
+    /// When that is looked at next.
+    due: Instant,
+}
 
 pub(super) fn refusal(status: Status, why: No) -> Answer {
     Answer { body: [why as u8].into(), ..Answer::status(status) }
 }
 
 /// The name that a caller needs a right to. Everybody may call Net's own services.
-fn guarded(service: Option<&Service>) -> Option<&str> {
-    let name = service?.name.as_str();
+fn guarded(service: Option<&Service>) -> Option<&Arc<str>> {
+    let name = &service?.name;
     (!name.starts_with(services::OWN) && !planted!(GuardUnchecked)).then_some(name)
+}
+
+impl Caller {
+    /// A handler is done. He may have lost the right to the call since the last look, or while he was away.
+    pub(super) fn withhold(&mut self, seq: u64, feed: u64, service: Option<&Service>, answer: &Answer) {
+        if let Some(name) = guarded(service).filter(|_| self.peer.is_some() && answer.status.ran() != Ran::No)
+        {
+            self.withheld.insert(seq, Withheld { feed, name: name.clone(), since: None, due: Instant::ZERO });
+        }
+    }
 }
 
 impl Serving {
@@ -72,6 +97,54 @@ impl Serving {
         }
         for (who, seq, after) in core::mem::take(&mut self.lists) {
             self.tell_services(&who, seq, &after, fx);
+        }
+        while let Some(doubt) = self.doubts.first().copied().filter(|(due, ..)| *due <= now) {
+            self.doubts.pop_first();
+            self.judge_answer(now, doubt, fx);
+        }
+    }
+
+    /// Whether an answer waits for [`Self::judge`] alone.
+    pub(super) fn has_to_judge(&self) -> bool {
+        !self.lists.is_empty() || self.doubts.first().is_some_and(|(due, ..)| *due == Instant::ZERO)
+    }
+
+    /// An answer that is kept is to be sent: at once, or when it is known that its caller may have it.
+    pub(super) fn let_go(&mut self, index: u32, seq: u64) {
+        let Some(caller) = self.caller(index) else { return };
+        if let Some(withheld) = caller.withheld.get_mut(&seq) {
+            (withheld.since, withheld.due) = (None, Instant::ZERO);
+            self.doubts.insert((Instant::ZERO, index, seq));
+        } else {
+            caller.out.push_back((seq, None));
+            self.busy.insert(index);
+        }
+    }
+
+    /// Lets a caller have an answer if he may. If he has had his time to show that, he hears why not.
+    fn judge_answer(&mut self, now: Instant, (due, index, seq): (Instant, u32, u64), fx: &dyn Effects) {
+        let Some(Caller { who, calls, passes, withheld, .. }) = self.caller(index) else { return };
+        // Who is away is judged when he asks again.
+        let is_asked = matches!(calls.get(&seq), Some(Held::Kept(_, Fate::Leaving)));
+        let Some(doubt) = withheld.get_mut(&seq).filter(|doubt| is_asked && doubt.due == due) else { return };
+        let had = passes.get(&doubt.feed).copied();
+        let may =
+            had.filter(|pass| fx.holds(pass)).map_or_else(|| fx.may(&who.0, Right::Call, &doubt.name), Ok);
+        let Err(why) = may else {
+            withheld.remove(&seq);
+            return self.let_go(index, seq);
+        };
+        // Who had the right in this association has shown his grants.
+        let patience = if had.is_some() { LOOK } else { SHOWING };
+        let since = *doubt.since.get_or_insert(now);
+        if now < since + patience {
+            let pause = now.since(since).clamp(Duration::from_millis(PAUSE), LOOK);
+            let due = (now + pause).min(since + patience);
+            doubt.due = due;
+            self.doubts.insert((due, index, seq));
+        } else {
+            self.change(index, |caller| caller.set(seq, None));
+            self.keep(index, seq, refusal(Status::REVOKED, why));
         }
     }
 

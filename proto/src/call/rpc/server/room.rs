@@ -248,11 +248,8 @@ impl Serving {
         let refusal = match caller.calls.get(&seq) {
             Some(Held::Kept(_, Fate::Leaving) | Held::Over | Held::Waiting(..)) => return Turn::Over,
             Some(Held::Kept(..)) => {
-                self.change(index, |caller| {
-                    caller.set_fate(seq, Fate::Leaving);
-                    caller.out.push_back((seq, None));
-                });
-                self.busy.insert(index);
+                self.change(index, |caller| caller.set_fate(seq, Fate::Leaving));
+                self.let_go(index, seq);
                 return Turn::Over;
             }
             Some(Held::Running(_)) if !planted!(RepeatRuns) => return Turn::Over,
