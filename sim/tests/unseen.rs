@@ -134,6 +134,56 @@ fn who_was_refused_hears_that_an_earlier_life_of_its_publisher_is_lost() {
     });
 }
 
+/// Nothing tells its publisher whether the clock was set. Who comes afterwards hears nothing of what is on the disk.
+#[test]
+fn who_was_refused_hears_what_a_clock_may_hide_of_a_durable_channel() {
+    check("who_was_refused_hears_what_a_clock_may_hide_of_a_durable_channel", 1, |s: Sim| {
+        let world = &mut World::new(s.config().link(LinkConfig::default()));
+        let (here, reader) = node(world, Mesh::builder())?;
+        let identity = || Identity::from_seed(&[3; 32]);
+        let builder = || Mesh::builder().dir("node").identity(identity()).join(&reader.invite());
+        let (there, publisher) = node(world, builder())?;
+        let first = publisher.clone();
+        let plant = on(world, there, "it opens", async move {
+            first.guard("plant", Guard::new([Right::Read])).await.unwrap();
+            first.channel("plant").durable().open().await.unwrap()
+        })?;
+        world.run_for(secs(3))?;
+        let starts = [reader.subscribe("plant"), reader.subscribe("plant").last(1)];
+        let mut readings = on(world, here, "both are refused", async move {
+            let mut readings = Vec::new();
+            for subscribing in starts {
+                let mut items = subscribing.await.unwrap();
+                assert!(matches!(items.next().await, Some(Item::Refused { .. })));
+                readings.push(rt::spawn(read(items)));
+            }
+            readings
+        })?;
+        on(world, there, "it publishes and ends", async move {
+            plant.publish_many("plant", 1..=2).unwrap();
+            rt::sleep(secs(2)).await;
+            _ = publisher.shutdown().await;
+        })?;
+        world.set_wall(there, 600_000_000_000);
+        let publisher = start(world, there, builder())?;
+        let opens = async move { publisher.channel("plant").durable().open().await.unwrap() };
+        let plant = on(world, there, "it lets all read", opens)?;
+        let later = reader.subscribe("plant");
+        readings
+            .extend(on(world, here, "a third begins", async { [rt::spawn(read(later.await.unwrap()))] })?);
+        world.run_for(secs(8))?;
+        let _plant = on(world, there, "it publishes", async move {
+            plant.publish("plant", &3).unwrap();
+            plant
+        })?;
+        for (reading, due) in readings.into_iter().zip([&["lost", "3"][..], &["lost", "2", "3"], &["3"]]) {
+            let heard = on(world, here, "it has read", async move { reading.await.unwrap() })?;
+            ensure(world, heard == due, || format!("{heard:?}, not {due:?}"))?;
+        }
+        Ok(())
+    });
+}
+
 #[test]
 fn a_cursor_does_not_grow_with_the_channels_that_came_and_went() {
     check::once_each("a_cursor_does_not_grow_with_the_channels_that_came_and_went", 1, |s: Sim| {

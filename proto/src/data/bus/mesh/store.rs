@@ -173,6 +173,8 @@ pub(super) struct Store {
     pub past: Option<Past>,
     /// Since when the name is kept; `None`: its events outlive a time.
     pub began: Option<Instant>,
+    /// When this node read its disk, if they do so there.
+    pub opened: Option<Instant>,
     limits: Limits,
     shards: BTreeMap<Shard, Kept>,
     lives: BTreeMap<Life, Had>,
@@ -243,6 +245,7 @@ impl Store {
             major,
             past: None,
             began: None,
+            opened: None,
             limits,
             shards: BTreeMap::new(),
             lives: BTreeMap::new(),
@@ -438,8 +441,8 @@ impl Store {
             0 => (recent, lost),
             _ => (Place { next: 1, told: None, last, end: recent.next }, lost),
         };
-        let began_within = |micros: u64| {
-            self.began.is_some_and(|began| now.as_nanos().saturating_sub(began.as_nanos()) / 1_000 < micros)
+        let is_within = |then: Option<Instant>, micros: u64| {
+            then.is_some_and(|then| now.as_nanos().saturating_sub(then.as_nanos()) / 1_000 < micros)
         };
         Ok(match stand {
             // Nothing went before: the reader stands here, and learns what does from now on.
@@ -457,10 +460,17 @@ impl Store {
             // was kept by a node that is gone.
             Stand::At(at) => begin(Some((at, gone))),
             // What the reader knew of was an earlier time of the name.
-            Stand::Waited(last, _, known) if began_within(known) => {
+            Stand::Waited(last, _, known) if is_within(self.began, known) => {
                 with_last(last, begin(Some((Position::START, gone))))
             }
             Stand::Waited(_, Stand::ALWAYS, _) => self.place(now, shard, Stand::At(Position::START))?,
+            // Only the wall clock says that the others lie before its start, and it may have been set forward.
+            Stand::Waited(last, age, known) if is_within(self.opened, known) => {
+                let (recent, _) = self.place(now, shard, Stand::Since(age))?;
+                let before = Some(recent.next - 1).filter(|before| *before > 0);
+                let lost = before.map(|before| (Position::START, self.at(before)));
+                with_last(last, (Place::before(recent.next, before), lost))
+            }
             Stand::Last(last, age) | Stand::Waited(last, age, _) => {
                 with_last(last, self.place(now, shard, Stand::Since(age))?)
             }

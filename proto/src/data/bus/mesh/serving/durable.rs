@@ -377,7 +377,7 @@ impl Serving {
                 }
                 opening.left.remove(&shard);
                 if opening.left.is_empty() {
-                    self.restored(name);
+                    self.restored(now, name);
                 }
             }
             (Stage::Opening(opening), News::Failed) => {
@@ -393,11 +393,12 @@ impl Serving {
     }
 
     /// Everything was read: others may use it now.
-    fn restored(&mut self, name: &str) {
+    fn restored(&mut self, now: Instant, name: &str) {
         let Some(shelf) = self.disks.all.get_mut(name) else { return };
         let Stage::Opening(opening) = mem::replace(&mut shelf.stage, Stage::Open) else { return };
         let Opening { call, hosting, mut store, major, next, .. } = *opening;
         store.restored();
+        store.opened = Some(now);
         if let Some(major) = major {
             store.continues(major);
         }
