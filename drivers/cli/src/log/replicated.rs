@@ -126,11 +126,6 @@ fn best(answers: &Answers) -> Option<(EntityId, &Status)> {
     all.max_by_key(|(node, it)| (it.leader.is_some(), it.term, it.leader == Some(*node), it.committed))
 }
 
-/// Whether the lag that the leader tells of a member is one. A new leader counts all records until it has found out what that has.
-fn is_known(lag: Option<u64>, leader: &Status, own: Option<&Status>) -> bool {
-    lag != Some(leader.committed) || own.is_none_or(|own| own.committed == 0)
-}
-
 fn show(mesh: &Mesh, name: &str, answers: &Answers, output: Output) -> Result<()> {
     let Some((_, status)) = best(answers) else { return Ok(()) };
     let mut nodes: Vec<EntityId> = status.members.iter().map(|member| member.node).collect();
@@ -146,8 +141,7 @@ fn show(mesh: &Mesh, name: &str, answers: &Answers, output: Output) -> Result<()
             Some(_) => "learner",
             None => "waiting",
         };
-        let known = member.filter(|member| is_known(member.lag, status, own));
-        let (lag, time) = known.map_or((None, None), |member| (member.lag, member.lag_time));
+        let (lag, time) = member.map_or((None, None), |member| (member.lag, member.lag_time));
         let is_full = own.is_some_and(|own| own.is_full);
         let aside = own.map(|own| own.aside);
         members.push(json!({
@@ -202,13 +196,5 @@ mod tests {
             (status.log, status.leader) = (Some(log), leader);
         }
         assert_eq!([leader, stranger, mute].map(|node| is_led(&answers, node)), [true, false, true]);
-    }
-
-    #[test]
-    fn a_member_that_has_records_is_not_said_to_lack_all() {
-        let (mut leader, mut has, empty) = (Status::default(), Status::default(), Status::default());
-        (leader.committed, has.committed) = (7, 6);
-        assert!(!is_known(Some(7), &leader, Some(&has)));
-        assert!(is_known(Some(1), &leader, Some(&has)) && is_known(Some(7), &leader, Some(&empty)));
     }
 }

@@ -27,6 +27,12 @@ impl Lead {
         self.progress.get(node).filter(|progress| progress.replica != 0).map(|progress| progress.matched)
     }
 
+    /// The same, or up to where it has said that its records are the leader's, if that is further: no majority is
+    /// counted by that.
+    pub fn has(&self, node: &EntityId) -> Option<u64> {
+        self.matched(node).max(self.progress.get(node).and_then(|progress| progress.common))
+    }
+
     /// Waits for nothing from a node whose next record is at or before the base: it is due a BASE. Whether that is so.
     pub fn stop_waiting(&mut self, node: &EntityId, base: u64) -> bool {
         let Some(progress) = self.progress.get_mut(node).filter(|progress| progress.next <= base) else {
@@ -53,6 +59,8 @@ pub(super) struct Progress {
     replica: u64,
     /// Up to here that copy is on its disk, and equal to the leader's.
     matched: u64,
+    /// Where its records part from the leader's, until it acknowledges some.
+    common: Option<u64>,
     /// Position of the next record that is sent.
     next: u64,
     /// What it was told to be committed.
@@ -197,7 +205,7 @@ impl Replica {
         if progress.len() >= MAX_FOLLOWERS && !progress.contains_key(&node) {
             return None;
         }
-        let new = Progress { replica: 0, matched: 0, next, told: 0, flow: Flow::Ask };
+        let new = Progress { replica: 0, matched: 0, common: None, next, told: 0, flow: Flow::Ask };
         Some(progress.entry(node).or_insert(new))
     }
 
@@ -262,7 +270,7 @@ impl Replica {
     fn copy_of(&mut self, node: EntityId, replica: u64) -> Option<&mut Progress> {
         let progress = self.lead.progress.get_mut(&node)?;
         if progress.replica != replica {
-            (progress.replica, progress.matched) = (replica, 0);
+            (progress.replica, progress.matched, progress.common) = (replica, 0, None);
         }
         Some(progress)
     }
@@ -270,7 +278,7 @@ impl Replica {
     pub(super) fn acknowledged(&mut self, from: EntityId, replica: u64, durable: u64) {
         let last = self.last().position;
         let Some(progress) = self.copy_of(from, replica).filter(|_| durable <= last) else { return };
-        progress.matched = progress.matched.max(durable);
+        (progress.matched, progress.common) = (progress.matched.max(durable), None);
         // What is being read for it, or could not be, it has already.
         let is_further = progress.matched >= progress.next && progress.flow != Flow::Ask;
         progress.next = progress.next.max(progress.matched + 1);
@@ -280,10 +288,11 @@ impl Replica {
     }
 
     pub(super) fn forked(&mut self, from: EntityId, replica: u64, ends: &[Place]) {
-        // Without a common place it begins with the base.
-        let common = self.kept.outline.common(ends).map_or(0, |place| place.position + 1);
+        let common = self.kept.outline.common(ends).map(|place| place.position);
         if let Some(progress) = self.copy_of(from, replica) {
-            (progress.next, progress.flow) = (common, Flow::Free);
+            // Without a common place it begins with the base.
+            (progress.next, progress.flow) = (common.map_or(0, |position| position + 1), Flow::Free);
+            progress.common = common;
         }
     }
 

@@ -68,7 +68,7 @@ pub struct MemberStatus {
     pub is_to_vote: bool,
     /// Whether this node hears it.
     pub is_heard: bool,
-    /// How many committed positions it lacks. The leader knows that of all, others of themselves.
+    /// How many committed positions it lacks. The leader knows that of all that have answered it, others of themselves.
     pub lag: Option<u64>,
     /// How long ago the first of them was committed; zero if it lacks none. Only the leader knows that, for as far back as it has had the log
     /// open.
@@ -83,7 +83,7 @@ impl Status {
         let all = members.aim.iter().copied().chain(leaving.map(|member| (member.node, false)));
         let member = |(node, is_to_vote): (EntityId, bool)| {
             let is_me = node == replica.me;
-            let has = if is_me { Some(replica.durable) } else { replica.lead.matched(&node) };
+            let has = if is_me { Some(replica.durable) } else { replica.lead.has(&node) };
             MemberStatus {
                 node,
                 votes: members.voters().any(|voter| voter.node == node),
