@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use net_sdk::{Guard, Mesh, Right, pred};
+use net_sdk::{Guard, Mesh, ReplicatedLog, Right, pred};
 use net_sim::plan::DiskFault;
 
-use crate::common::machines::{Machines, id, identity};
+use crate::common::machines::{Later, Machines, id, identity};
 use crate::common::{MS, secs};
 
 /// Whether all of these have the same log.
@@ -172,4 +172,68 @@ fn a_log_without_records_opens_again_while_it_waits_for_a_new_voter() {
     all.start(1);
     all.open([1], |log| log.voters([0, 1, 2].map(id)));
     all.append(1);
+}
+
+/// Node 0 uses up the news that it may tell at once, and opens `orders` so that its tag has to wait longer than a
+/// founding takes.
+fn with_a_tag_held_back() -> (Machines, Later<ReplicatedLog>) {
+    let mut all = Machines::new(&[""; 3]);
+    all.run_for(secs(10));
+    for n in 0..5 {
+        let builder = all.node(0).log(&format!("other {n}")).learner();
+        all.begin(0, async move { builder.open().await.map(drop) });
+        all.run_for(30 * MS);
+    }
+    let builder = all.node(0).log("orders").replicas(1);
+    let log = all.begin(0, async { builder.open().await.expect("it opens") });
+    all.world.eventually(secs(1), "it is founded", |_| log.lock().unwrap().is_some()).unwrap();
+    let name = "orders";
+    assert!((1..3).all(|host| all.node(host).find_nodes(pred!(replica({ name }))).is_empty()));
+    (all, log)
+}
+
+#[test]
+fn witnesses_tell_of_a_founder_that_was_cut_off_before_its_tag_left() {
+    // Before the mesh has noticed it, and after the time for which they remember one that can be reached.
+    for since in [MS, secs(70)] {
+        let (mut all, first) = with_a_tag_held_back();
+        all.world.partition(&[0], &[1, 2], true);
+        all.run_for(since);
+        all.open([1], |log| log.replicas(1));
+        all.run_for(secs(15));
+        assert!(!all.is_open(1), "{since:?} after the cut");
+        all.world.partition(&[0], &[1, 2], false);
+        let first = all.end(&first);
+        assert_eq!(all.status(1).log, all.on(0, async move { first.status().log }));
+    }
+}
+
+#[test]
+fn a_founder_of_which_only_witnesses_know_holds_up_nobody_once_it_has_closed_or_is_said_to_be_dead() {
+    for is_dead in [false, true] {
+        let (mut all, first) = with_a_tag_held_back();
+        if is_dead {
+            all.crash(0);
+            all.run_for(secs(15));
+        } else {
+            let first = all.end(&first);
+            all.on(0, async move { first.close().await });
+        }
+        all.open([1], |log| log.replicas(1).without(is_dead.then(|| id(0))));
+        all.run_for(secs(1));
+        assert!(all.is_open(1), "dead: {is_dead}");
+    }
+}
+
+#[test]
+fn a_node_whose_tag_never_came_is_waited_for_only_while_it_has_the_log_open() {
+    let mut all = Machines::new(&[""; 4]);
+    let node = all.node(0);
+    all.on(0, async move { node.guard("orders", Guard::new([Right::See])).await.expect("it guards") });
+    all.open(0..2, |log| log.replicas(3));
+    all.run_for(secs(5));
+    all.crash(0);
+    all.start(0);
+    all.open(2..4, |log| log.replicas(3));
+    assert!(is_one(&mut all, 1..4));
 }

@@ -41,6 +41,7 @@ use crate::mesh::{Inner, Interests, Spot, Ties};
 use crate::offers::{Offers, Sight, What};
 use crate::places::{self, IntoPlace, Need, Place};
 use crate::port::Port;
+use crate::replicated::Witness;
 use crate::trace::{Tracer, Watch};
 use crate::wary::Wary;
 use crate::{Error, Mesh, Resident, Result, member, revoked, rt, subnets};
@@ -505,6 +506,7 @@ impl MeshBuilder {
             logs: Mutex::default(),
             opening: Mutex::default(),
             operated: OnceLock::new(),
+            witness: Witness::default(),
             refusals: Mutex::default(),
             ties: Ties::default(),
             zone,
@@ -556,6 +558,9 @@ impl MeshBuilder {
             }
             revoked::tell(&mesh).await?;
             mesh.tell_rights().await?;
+        }
+        if has_dir {
+            Witness::serve(&mesh).await?;
         }
         if mesh.inner.subnets.len() > 1 && discovers && !self.hidden {
             _ = mesh.inner.gateway.set(subnets::answer(&mesh).await?);

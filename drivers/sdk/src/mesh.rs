@@ -38,6 +38,7 @@ use crate::log::WeakLog;
 use crate::offers::{Offers, Sight};
 use crate::places::{IntoPlace, Place};
 use crate::port::Port;
+use crate::replicated::Witness;
 use crate::trace::Watch;
 use crate::wary::Wary;
 use crate::{Error, IntoTicket, MeshBuilder, Peer, Result, Served, Stream, places, rt};
@@ -73,6 +74,8 @@ pub(crate) struct Inner {
     pub(crate) opening: Mutex<BTreeMap<String, std::sync::Weak<async_lock::Mutex<()>>>>,
     /// Answers operators about them, once there is one.
     pub(crate) operated: OnceLock<[Served; 2]>,
+    /// Answers those who found one, if this node has a directory.
+    pub(crate) witness: Witness,
     /// Voters of those whose last word was that this node may not write a name. Opening the name again does not undo that.
     pub(crate) refusals: Mutex<BTreeMap<(EntityId, String), No>>,
     /// To whom it stays connected for its logs.

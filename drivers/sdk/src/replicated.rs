@@ -9,6 +9,7 @@ mod keeping;
 mod snapshots;
 mod store;
 mod versions;
+mod witness;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -30,6 +31,7 @@ use crate::{Mesh, offers, rt};
 pub(crate) use events::Outlet;
 pub use operator::RemoteLog;
 pub(crate) use operator::open as open_copy;
+pub(crate) use witness::Witness;
 
 /// Where a node's directory has its copies.
 const FOLDER: &str = "net-logs";
@@ -320,15 +322,19 @@ async fn tend(
         let (mut news, mut has_copy, mut led) = (Some(News::of(node)), None, None);
         let mut strangers = BTreeSet::new();
         // Named voters are each other's witnesses.
-        let mut witnessed = named.is_empty().then(|| Box::pin(founding::witnessed(&mesh, &name, &dead)));
+        let mut witnessed =
+            named.is_empty().then(|| Box::pin(founding::witnessed(&mesh, &name, &dead, !is_learner)));
+        // Of whom the witnesses have told, and whose tags have not come.
+        let mut rivals = BTreeSet::new();
         if !dead.is_empty() && group.status().log.is_none() {
             tracing::warn!(log = %name, ?dead, "a replicated log may be founded without these nodes, and without the records that they have");
         }
         loop {
             let status = group.status();
             if status.log.is_some() {
-                witnessed = None;
+                (witnessed, rivals) = (None, BTreeSet::new());
             }
+            rivals.retain(|id| founding::is_untold(&mesh, &name, &dead, *id));
             let is_told = match (has_copy.replace(status.log.is_some()), status.log) {
                 (None, None) if is_learner => node.replicas.mark(&name, number, 0),
                 (None, None) => node.replicas.change(&name, number, true),
@@ -354,6 +360,7 @@ async fn tend(
                 // Who is away may have founded the log since, but not without those who are named.
                 let away = founding::away(&mesh, &name).into_iter().filter(|id| !dead.contains(id));
                 shown.extend(away.filter(|id| named.is_empty() || !is_blank(id)));
+                shown.extend(&rivals);
             }
             let voters = status.members.iter().filter(|member| member.votes || member.is_to_vote);
             let mut wanted = shown.clone();
@@ -383,8 +390,14 @@ async fn tend(
                         }
                     }
                     (_, Some(asking)) => {
-                        asking.as_mut().await;
+                        rivals = asking.as_mut().await;
                         witnessed = None;
+                    }
+                    // No tag tells that one of them has closed the log.
+                    _ if !rivals.is_empty() => {
+                        pause(&mesh, AGAIN).await;
+                        let (open, silent) = founding::check(&mesh, &name, rivals.clone()).await;
+                        rivals = &open | &silent;
                     }
                     // Nothing tells it of a new peer.
                     _ if seeks => pause(&mesh, AGAIN).await,

@@ -1,17 +1,18 @@
 //! What a node makes sure of before it founds a log, so that the two sides of a partition do not found one each.
 //!
-//! Two nodes that have both heard a majority of the same *witnesses* have one of those in common. It has passed on the tag of the earlier
-//! node, and the later one waits for everybody whose tag it knows.
+//! Two nodes that have both heard a majority of the same *witnesses* have one of those in common. It has noted the one
+//! that asked first, and tells the other one, which waits for that as for everybody whose tag it knows.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
-use net_proto::authority::Right;
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::{Number, Value};
 
+use super::witness::{self, Word};
 use super::{AGAIN, ReplicatedLogBuilder, pause};
 use crate::{Mesh, offers, rt};
 
@@ -24,6 +25,8 @@ const FURTHER: Duration = Duration::from_secs(3);
 const WITNESSES: usize = 15;
 /// They have so long to answer.
 const PATIENCE: Duration = Duration::from_secs(10);
+
+type Nodes = BTreeSet<EntityId>;
 
 impl ReplicatedLogBuilder {
     /// The way out when dead nodes hold up a founding: these are gone for good, with their copies. While they cannot be reached, this node waits
@@ -55,24 +58,50 @@ pub(super) fn away(mesh: &Mesh, name: &str) -> Vec<EntityId> {
     })
 }
 
-/// Waits until a majority of the witnesses has answered both before and after the time that tags take: then those have this node's tag, and it
-/// has all that they had. Those that are said to be `dead` are none while they cannot be reached.
-pub(super) async fn witnessed(mesh: &Mesh, name: &str, dead: &[EntityId]) {
+/// Whether a member would be waited for if its tag were here, which it is not.
+pub(super) fn is_untold(mesh: &Mesh, name: &str, dead: &[EntityId], id: EntityId) -> bool {
+    let counts = mesh
+        .inner
+        .known
+        .read(|known| known.node(&id).is_some() && !(dead.contains(&id) && known.index.has_lost(&id)));
+    counts && id != mesh.id() && mesh.offer_of(id, &mesh.inner.replicas, name).is_none()
+}
+
+/// Asks nodes that are said to have opened the name. Those that have, and those that do not answer.
+pub(super) async fn check(mesh: &Mesh, name: &str, nodes: Nodes) -> (Nodes, Nodes) {
+    let words = join_all(nodes.iter().map(|id| answer(mesh, name, *id, false))).await;
+    let (mut open, mut silent) = (Nodes::new(), Nodes::new());
+    for (id, word) in nodes.into_iter().zip(words) {
+        match word {
+            Some(word) if word.is_open && mesh.lets_host(id, name).await => _ = open.insert(id),
+            Some(_) => {}
+            None => _ = silent.insert(id),
+        }
+    }
+    (open, silent)
+}
+
+/// Waits until a majority of the witnesses has answered both before and after the time that tags take; they note this
+/// node if it `founds`. Those that are said to be `dead` are none while they cannot be reached. The answer: who has the
+/// name open, though no tag says so yet.
+pub(super) async fn witnessed(mesh: &Mesh, name: &str, dead: &[EntityId], founds: bool) -> Nodes {
     if !mesh.marked(&mesh.inner.replicas, &offers::replicas(name), name).is_empty() {
         // Most likely it has joined that log by then, and has to trouble nobody.
         pause(mesh, AGAIN).await;
     }
     let (mut has_answered, mut has_warned) = (false, false);
     loop {
-        match ask(mesh, name, dead).await {
-            Ok(()) if has_answered => return,
-            Ok(()) => {
+        // Most tags come between the two rounds, and then nobody has to be asked about them.
+        let is_rival = move |id: &EntityId| has_answered && is_untold(mesh, name, dead, *id);
+        match ask(mesh, name, dead, founds, is_rival).await {
+            Ok(rivals) if has_answered => return rivals,
+            Ok(_) => {
                 has_answered = true;
                 pause(mesh, spread(mesh)).await;
             }
             Err(missing) => {
                 if !has_warned {
-                    tracing::warn!(log = %name, ?missing, "no log is founded while most nodes with a directory do not answer: if those nodes are gone for good, name them in `without`, or name the voters");
+                    tracing::warn!(log = %name, ?missing, "no log is founded while most nodes with a directory do not answer, or one that may have founded it: if those nodes are gone for good, name them in `without`, or name the voters");
                 }
                 (has_answered, has_warned) = (false, true);
                 pause(mesh, AGAIN).await;
@@ -90,34 +119,46 @@ fn spread(mesh: &Mesh) -> Duration {
     SPREAD + slowest.saturating_mul(4).min(FURTHER)
 }
 
-/// Asks the witnesses, as the mesh shows for some seconds more who is cut off. `Err`: too many did not answer, and these are they.
-async fn ask(mesh: &Mesh, name: &str, dead: &[EntityId]) -> Result<(), Vec<EntityId>> {
-    let mut all: Vec<EntityId> = mesh.inner.known.read(|known| {
+/// Asks the witnesses, as the mesh shows for some seconds more who is cut off. `Ok`: the rivals that they name, and
+/// that have the name open. `Err`: too many did not answer, or name a rival that does not; these are the silent ones.
+/// So one that lies does no more than a silent one.
+async fn ask(
+    mesh: &Mesh,
+    name: &str,
+    dead: &[EntityId],
+    founds: bool,
+    is_rival: impl Fn(&EntityId) -> bool + Copy,
+) -> Result<Nodes, Nodes> {
+    let all: Vec<EntityId> = mesh.inner.known.read(|known| {
         let lasting = known.nodes().filter(|(_, node)| node.lasts).map(|(id, _)| *id);
         lasting.filter(|id| !(dead.contains(id) && known.index.has_lost(id))).take(WITNESSES).collect()
     });
-    let (mut heard, mut asked) = (BTreeSet::new(), FuturesUnordered::new());
-    for id in all.iter().copied() {
-        if id == mesh.id() {
-            heard.insert(id);
-        } else if !mesh.inner.known.read(|known| known.index.has_lost(&id)) {
-            asked.push(answer(mesh, name, id));
+    let hear = |id: EntityId| async move {
+        let Some(word) = answer(mesh, name, id, founds).await else { return Err(Nodes::from([id])) };
+        let (open, silent) = check(mesh, name, word.noted.into_iter().filter(is_rival).collect()).await;
+        if silent.is_empty() { Ok((id, open)) } else { Err(silent) }
+    };
+    let mut asked: FuturesUnordered<_> = all.iter().copied().map(hear).collect();
+    let (mut heard, mut rivals, mut missing) = (Nodes::new(), Nodes::new(), Nodes::new());
+    while !is_majority(&all, &heard) {
+        match asked.next().await {
+            Some(Ok((id, open))) => {
+                heard.insert(id);
+                rivals.extend(open);
+            }
+            Some(Err(silent)) => missing.extend(silent),
+            None => return Err(missing),
         }
     }
-    while !is_majority(&all, &heard) {
-        let Some(answer) = asked.next().await else {
-            all.retain(|id| !heard.contains(id));
-            return Err(all);
-        };
-        heard.extend(answer);
-    }
-    Ok(())
+    Ok(rivals)
 }
 
-/// The node, if it answers a question that every node knows. What it says does not matter.
-async fn answer(mesh: &Mesh, name: &str, id: EntityId) -> Option<EntityId> {
-    let asked = async { mesh.connect(id).await.ok()?.may(Right::Host, name).await.ok().map(|_| id) };
-    rt::first(Box::pin(asked), pause(mesh, PATIENCE)).await.ok().flatten()
+/// What a node says of the name, if it can be reached and answers in time.
+async fn answer(mesh: &Mesh, name: &str, id: EntityId, founds: bool) -> Option<Word> {
+    if id != mesh.id() && mesh.inner.known.read(|known| known.index.has_lost(&id)) {
+        return None;
+    }
+    rt::first(Box::pin(witness::ask(mesh, id, name, founds)), pause(mesh, PATIENCE)).await.ok().flatten()
 }
 
 /// Of two halves the one with the first witness counts.

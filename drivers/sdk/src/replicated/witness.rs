@@ -1,0 +1,178 @@
+//! What each node with a directory does for those who [found](super::founding) a log: it notes who asks about a name,
+//! and tells the next one. A note stands in for a tag that is still on its way.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::Duration;
+
+use net_proto::identity::EntityId;
+
+use super::{ASKED, MAX_NAME, operator};
+use crate::call::Cause;
+use crate::mesh::Inner;
+use crate::{Caller, Mesh, Refused, Result, Served, rt};
+
+const SERVICE: &str = "net/log/witness";
+/// So many questions are answered at a time; others wait.
+const ROOM: u32 = 64;
+/// Between two looks at the notes, while there are any.
+const LOOK: Duration = Duration::from_secs(1);
+/// A note is kept for so many looks at which its node can be reached,
+const LOOKS: u8 = 60;
+/// and for so many once the tag is here, in which that gets to the others.
+const LOOKS_WITH_TAG: u8 = 10;
+/// Most notes of one node, and of all. Further ones have only their tags.
+const MOST: (usize, usize) = (2_048, 16_384);
+
+/// A node as a witness.
+#[derive(Debug, Default)]
+pub(crate) struct Witness {
+    served: OnceLock<Served>,
+    notes: Mutex<Notes>,
+}
+
+/// Who may be about to found which names. A task looks after them unless there are none.
+#[derive(Debug, Default)]
+struct Notes(BTreeMap<EntityId, BTreeMap<String, Note>>);
+
+#[derive(Debug)]
+struct Note {
+    has_tag: bool,
+    looks_left: u8,
+}
+
+impl Note {
+    fn new(has_tag: bool) -> Self {
+        Self { has_tag, looks_left: if has_tag { LOOKS_WITH_TAG } else { LOOKS } }
+    }
+
+    /// Looks at it once more. Whether it is kept.
+    fn stays(&mut self, has_tag: bool, is_lost: bool) -> bool {
+        match (self.has_tag, has_tag) {
+            // The log was closed.
+            (true, false) => return false,
+            (false, true) => *self = Self::new(true),
+            (false, false) if is_lost => {}
+            _ => self.looks_left = self.looks_left.saturating_sub(1),
+        }
+        self.looks_left > 0
+    }
+}
+
+impl Notes {
+    fn add(&mut self, by: EntityId, name: &str, note: Note) {
+        let has_room = |own: &BTreeMap<_, _>| own.len() < MOST.0;
+        if let Some(old) = self.0.get_mut(&by).and_then(|own| own.get_mut(name)) {
+            *old = note;
+        } else if self.0.get(&by).is_none_or(has_room)
+            && self.0.values().map(BTreeMap::len).sum::<usize>() < MOST.1
+        {
+            self.0.entry(by).or_default().insert(name.into(), note);
+        }
+    }
+}
+
+/// What a node says of a name.
+#[derive(Default)]
+pub(super) struct Word {
+    /// It has that log open itself.
+    pub(super) is_open: bool,
+    /// Others that it has noted.
+    pub(super) noted: Vec<EntityId>,
+}
+
+impl Witness {
+    /// Has a node answer as one.
+    pub(crate) async fn serve(mesh: &Mesh) -> Result<()> {
+        let node = Arc::downgrade(&mesh.inner);
+        let answer = move |caller: Caller, asked: Vec<u8>| {
+            let mesh = node.upgrade().map(|inner| Mesh { inner });
+            async move {
+                let mesh = mesh.ok_or_else(|| Refused::new("the node ends"))?;
+                let (founds, name) = read(&asked).ok_or_else(|| Refused::new("no name of a log"))?;
+                let word = say(&mesh, caller.id(), name, founds).await;
+                let noted = word.noted.iter().flat_map(|id| id.0);
+                Ok([u8::from(word.is_open)].into_iter().chain(noted).collect::<Vec<u8>>())
+            }
+        };
+        let served = mesh.serve_bytes(SERVICE, answer).limit(ROOM).repeatable().own().await?;
+        _ = mesh.inner.witness.served.set(served);
+        Ok(())
+    }
+
+    fn notes(&self) -> MutexGuard<'_, Notes> {
+        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn read(asked: &[u8]) -> Option<(bool, &str)> {
+    let (founds, name) = asked.split_first().filter(|(_, name)| name.len() <= MAX_NAME)?;
+    Some((*founds == 1, str::from_utf8(name).ok()?))
+}
+
+/// Asks a node, which may be this one. `founds`: this one is to be noted. `None`: there is no answer.
+pub(super) async fn ask(mesh: &Mesh, id: EntityId, name: &str, founds: bool) -> Option<Word> {
+    if id == mesh.id() {
+        return Some(say(mesh, id, name, founds).await);
+    }
+    let asked = [&[u8::from(founds)], name.as_bytes()].concat();
+    let answer = match mesh.connect(id).await.ok()?.call_bytes(SERVICE, asked).await {
+        // It has no directory, or is of an earlier version.
+        Err(error) if *error.cause() == Cause::NotFound => return Some(Word::default()),
+        answer => answer.ok()?,
+    };
+    let (is_open, noted) = answer.split_first()?;
+    let noted = noted.as_chunks().0.iter().take(ASKED).copied().map(EntityId).collect();
+    Some(Word { is_open: *is_open == 1, noted })
+}
+
+/// Who may not host the name is not noted, and learns nothing.
+async fn say(mesh: &Mesh, by: EntityId, name: &str, founds: bool) -> Word {
+    if !mesh.lets_host(by, name).await {
+        return Word::default();
+    }
+    let is_open = operator::open(mesh, name).is_some();
+    let has_tag = mesh.offer_of(by, &mesh.inner.replicas, name).is_some();
+    let mut notes = mesh.inner.witness.notes();
+    if founds {
+        if notes.0.is_empty() {
+            drop(rt::spawn_on(mesh.rt(), look_after(Arc::downgrade(&mesh.inner))));
+        }
+        notes.add(by, name, Note::new(has_tag));
+    }
+    let noted = notes.0.iter().filter(|(id, names)| **id != by && names.contains_key(name));
+    Word { is_open, noted: noted.map(|(id, _)| *id).take(ASKED).collect() }
+}
+
+/// Removes the notes that are not needed any more, until there is none.
+async fn look_after(node: Weak<Inner>) {
+    let Some(runtime) = node.upgrade().map(|node| node.runtime.clone()) else { return };
+    loop {
+        rt::sleep_until(&*runtime, runtime.now() + LOOK).await;
+        let Some(mesh) = node.upgrade().map(|inner| Mesh { inner }) else { return };
+        let mut notes = mesh.inner.witness.notes();
+        notes.0.retain(|id, names| {
+            let is_lost = mesh.inner.known.read(|known| known.index.has_lost(id));
+            let has_tag = |name: &str| mesh.offer_of(*id, &mesh.inner.replicas, name).is_some();
+            names.retain(|name, note| note.stays(has_tag(name), is_lost));
+            !names.is_empty()
+        });
+        if notes.0.is_empty() {
+            return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_node_cannot_take_all_the_room_and_all_together_not_more() {
+        let mut notes = Notes::default();
+        for node in 0..10 {
+            (0..=MOST.0).for_each(|n| notes.add(EntityId([node; 32]), &n.to_string(), Note::new(false)));
+        }
+        assert_eq!(notes.0.values().map(BTreeMap::len).collect::<Vec<_>>(), [MOST.0; MOST.1 / MOST.0]);
+    }
+}
