@@ -367,7 +367,9 @@ impl PathRecovery {
     pub(super) fn note_lateness(&mut self, now: Instant) {
         let due = self.loss_at.or_else(|| self.probe_at());
         if let Some(late) = due.map(|due| now.since(due)).filter(|late| *late > self.pto()) {
-            self.went_on = Some((now, now + late + self.pto()));
+            // A short stop while it catches up with a long one does not shorten that time.
+            let until = self.went_on.map_or(now, |(_, until)| until);
+            self.went_on = Some((now, until.max(now + late + self.pto())));
         }
     }
 

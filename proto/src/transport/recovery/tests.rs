@@ -279,6 +279,44 @@ fn ecn_marks_reduce_once_and_missing_counts_end_marking() {
     assert_eq!(rig.paths[0].ecn(), EcnState::Failed);
 }
 
+/// The round trip was 40 ms. Packets 1 to 3 left at 100 ms, and their probe timeout of 225 ms fired at 1,225 ms.
+fn stood_still() -> Rig {
+    let mut rig = Rig::new();
+    rig.send(0);
+    rig.ack(40, &[(0, 0)]);
+    for _ in 0..3 {
+        rig.send(100);
+    }
+    assert_eq!(rig.timeout(ms(1225)), Timeout::Probe { path: 0, count: 1 });
+    rig
+}
+
+#[test]
+fn answers_that_lay_in_the_socket_give_no_sample_and_later_ones_do() {
+    let mut rig = stood_still();
+    assert_eq!(rig.ack(1225, &[(0, 1)]).sampled, None);
+    // As long again as it was late, and a probe timeout.
+    assert_eq!(rig.ack(2350, &[(0, 2)]).sampled, None);
+    assert_eq!(rig.ack(2351, &[(0, 3)]).sampled, Some(0));
+    assert_eq!(rig.paths[0].rtt.latest(), Duration::from_millis(2251));
+}
+
+#[test]
+fn what_leaves_after_a_stop_gives_a_sample_at_once() {
+    let mut rig = stood_still();
+    let probe = rig.send(1225);
+    assert_eq!(rig.ack(1265, &[(0, probe)]).sampled, Some(0));
+    assert_eq!(rig.paths[0].rtt.smoothed(), Duration::from_millis(40));
+}
+
+#[test]
+fn a_short_stop_after_a_long_one_lets_no_old_answer_count() {
+    let mut rig = stood_still();
+    // Due at 1,475 ms.
+    assert_eq!(rig.timeout(ms(1625)), Timeout::Probe { path: 0, count: 2 });
+    assert_eq!(rig.ack(2000, &[(0, 3)]).sampled, None);
+}
+
 #[test]
 fn packets_of_a_path_that_is_gone_are_settled() {
     let mut rig = Rig::new();
