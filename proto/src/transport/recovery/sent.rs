@@ -306,7 +306,8 @@ impl<T> Recovery<T> {
                 _ => EcnState::Capable,
             };
         }
-        if ce > 0 && path.ecn == EcnState::Capable {
+        // If all that is acknowledged here can have come as it left, the marks may be of a path that was given up.
+        if ce > 0 && ect0 < marked && path.ecn == EcnState::Capable {
             path.tally.ce = true;
             summary.ce = ce;
         }

@@ -279,6 +279,23 @@ fn ecn_marks_reduce_once_and_missing_counts_end_marking() {
     assert_eq!(rig.paths[0].ecn(), EcnState::Failed);
 }
 
+#[test]
+fn marks_of_a_path_that_is_gone_do_not_slow_the_next_one() {
+    let mut rig = Rig::new();
+    rig.paths.push(path(1));
+    for on in [1, 1, 0, 0] {
+        let sent = Sent { ect0: true, ..packet(rig.r.next_number(), ms(0), true) };
+        assert!(rig.r.on_sent(sent, &mut rig.paths[on]).is_none());
+    }
+    rig.r.path_gone(1, &mut |_, _| {});
+    rig.paths.pop();
+    let counts = |ect0, ce| Some(EcnCounts { ect0, ect1: 0, ce });
+    rig.ack_with(40, &[(0, 2)], counts(1, 2)).unwrap();
+    assert!(rig.paths[0].controller().in_slow_start());
+    rig.ack_with(41, &[(0, 3)], counts(1, 3)).unwrap();
+    assert!(!rig.paths[0].controller().in_slow_start(), "its own mark counts");
+}
+
 /// The round trip was 40 ms. Packets 1 to 3 left at 100 ms, and their probe timeout of 225 ms fired at 1,225 ms.
 fn stood_still() -> Rig {
     let mut rig = Rig::new();
