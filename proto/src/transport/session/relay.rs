@@ -14,7 +14,7 @@ pub(crate) const RELAY: u8 = 0x20;
 /// Back to its sender: a node that is not there.
 pub(crate) const GONE: u8 = 0x21;
 
-/// So much time's worth of a link may wait for it,
+/// So much time's worth of a link may wait for it, or its window: that may be full for a round trip,
 const QUEUE: Duration = Duration::from_millis(10);
 /// at least so many bytes, so that a first flight fits,
 const LEAST_QUEUE: u64 = 24_000;
@@ -22,7 +22,8 @@ const LEAST_QUEUE: u64 = 24_000;
 const MOST_QUEUE: u64 = 1 << 20;
 /// Who waited longer is dropped: the link does not carry anything, though its peer is heard.
 const LONGEST_WAIT: Duration = Duration::from_secs(1);
-/// Who waited so long is marked.
+/// Who waited so much longer than the link's shortest round trip is marked. Up to that any burst waits for the window,
+/// also on a link that has room.
 const MARK_AFTER: Duration = Duration::from_millis(5);
 /// A frame counts as so many bytes at least: that is what it takes in memory, however short it is.
 const LEAST_COST: usize = 128;
@@ -262,8 +263,8 @@ impl Session {
     /// Has a frame sent that `from` gave to this node, or that is its own. `most`: bytes that may wait here in all. How
     /// many datagrams were lost for it, or with it.
     pub fn relay(&mut self, now: Instant, from: Option<Nick>, frame: Vec<u8>, most: usize) -> u64 {
-        let rate = self.on_active().map_or(0, |on| on.rate().over(QUEUE));
-        let most = most.min(rate.clamp(LEAST_QUEUE, MOST_QUEUE) as usize);
+        let worth = self.on_active().map_or(0, |on| on.rate().over(QUEUE).max(on.window()));
+        let most = most.min(worth.clamp(LEAST_QUEUE, MOST_QUEUE) as usize);
         self.relayed.get_or_insert_default().push(now, from, frame, most)
     }
 
@@ -332,10 +333,11 @@ impl Session {
 
     /// Writes the frame that [`Self::next_relayed`] named. Nothing may follow it.
     pub(super) fn write_relayed(&mut self, now: Instant, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
+        let marks_after = self.least_rtt().unwrap_or_default() + MARK_AFTER;
         let Some(queue) = &mut self.relayed else { return Ok(()) };
         let Some((since, mut frame)) = queue.pop() else { return Ok(()) };
         queue.yields = true;
-        if now.since(since) >= MARK_AFTER {
+        if now.since(since) >= marks_after {
             mark(&mut frame);
         }
         w.put(&frame)

@@ -1,0 +1,95 @@
+//! Two that lost their direct path: what the way over a relay carries, and how soon they leave it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::time::Duration;
+
+use net_proto::session::PeerStats;
+use net_sdk::{Peer, Reliable, rt};
+use net_sim::LinkConfig;
+
+use crate::common::machines::{Machines, id};
+use crate::common::{MS, secs};
+
+const KB: usize = 1000;
+
+/// Machine 0 has a stream to machine 2, which went over to machine 1 just now. All are 20 ms apart.
+struct Detour {
+    all: Machines,
+    peer: Peer,
+    /// Kilobytes that are to be sent, and that arrived.
+    wanted: Arc<AtomicUsize>,
+    arrived: Arc<AtomicUsize>,
+}
+
+impl Detour {
+    fn new() -> Self {
+        let mut all = Machines::apart(&["", "", ""], |_, _| 20 * MS);
+        all.run_for(secs(3));
+        let (wanted, arrived) = (Arc::new(AtomicUsize::new(1)), Arc::new(AtomicUsize::new(0)));
+        let (near, relay, far) = (all.node(0), all.node(1), all.node(2));
+        let counts = arrived.clone();
+        all.begin(2, async move {
+            let stream = far.accept_stream().await.unwrap();
+            while let Ok(Some(_)) = stream.recv().await {
+                counts.fetch_add(1, Relaxed);
+            }
+        });
+        all.on(1, async move { relay.connect(id(2)).await.map(drop).unwrap() });
+        let peer = all.on(0, async move { near.connect(id(2)).await.unwrap() });
+        let (to, wants) = (peer.clone(), wanted.clone());
+        all.begin(0, async move {
+            let stream = to.open_stream("logs", Reliable).await.unwrap();
+            for sent in 0.. {
+                while sent >= wants.load(Relaxed) {
+                    rt::sleep(10 * MS).await;
+                }
+                stream.send(&[0; KB]).await.unwrap();
+            }
+        });
+        all.run_for(secs(1));
+        all.world.partition(&[0], &[2], true);
+        let mut detour = Self { all, peer, wanted, arrived };
+        detour.carry(1);
+        assert!(detour.stats().through.is_some());
+        detour
+    }
+
+    /// How long so many kilobytes take.
+    fn carry(&mut self, count: usize) -> Duration {
+        let wanted = self.wanted.fetch_add(count, Relaxed) + count;
+        self.until(|detour| detour.arrived.load(Relaxed) >= wanted)
+    }
+
+    fn stats(&mut self) -> PeerStats {
+        let peer = self.peer.clone();
+        self.all.on(0, async move { peer.stats().await.unwrap() })
+    }
+
+    fn until(&mut self, mut done: impl FnMut(&mut Self) -> bool) -> Duration {
+        let mut took = Duration::ZERO;
+        while !done(self) {
+            assert!(took < secs(60));
+            self.all.run_for(20 * MS);
+            took += 20 * MS;
+        }
+        took
+    }
+}
+
+/// The links of the way have carried little, so their windows are small, and the first flights wait for them.
+#[test]
+fn a_way_over_fast_links_is_soon_fast() {
+    let took = Detour::new().carry(2_000);
+    assert!(took < secs(2), "{took:?}");
+}
+
+#[test]
+fn a_way_over_a_narrow_link_loses_little() {
+    let mut detour = Detour::new();
+    detour.all.world.set_links(1, 2, &LinkConfig::delay(20 * MS).with_rate(5_000_000, 30_000));
+    // The link needs 3.2 s for them alone.
+    let took = detour.carry(2_000);
+    let lost = detour.stats().packets_lost;
+    assert!(took < secs(6) && lost < 20, "{took:?}, {lost} packets lost");
+}
