@@ -93,3 +93,34 @@ fn a_way_over_a_narrow_link_loses_little() {
     let lost = detour.stats().packets_lost;
     assert!(took < secs(6) && lost < 20, "{took:?}, {lost} packets lost");
 }
+
+/// The association that was direct ends with the restart, and the next one begins over the relay.
+#[test]
+fn who_restarted_during_a_cut_is_soon_reached_directly_again() {
+    let mut all = Machines::apart(&["", "", ""], |_, _| 20 * MS);
+    all.run_for(secs(3));
+    let connect = |all: &mut Machines| {
+        let near = all.node(1);
+        all.on(1, async move {
+            let peer = near.connect(id(2)).await.unwrap();
+            (peer.open_stream("logs", Reliable).await.unwrap(), peer)
+        })
+    };
+    let is_relayed = |all: &mut Machines, peer: &Peer| {
+        let peer = peer.clone();
+        all.on(1, async move { peer.stats().await.unwrap().through.is_some() })
+    };
+    let (_stream, peer) = connect(&mut all);
+    all.run_for(secs(1));
+    assert!(!is_relayed(&mut all, &peer));
+    all.world.partition(&[1], &[2], true);
+    all.crash(2);
+    all.run_for(secs(3));
+    all.start(2);
+    all.run_for(secs(1));
+    let (_stream, peer) = connect(&mut all);
+    assert!(is_relayed(&mut all, &peer));
+    all.world.partition(&[1], &[2], false);
+    all.run_for(secs(1));
+    assert!(!is_relayed(&mut all, &peer));
+}

@@ -407,7 +407,11 @@ impl Node {
         let (entity, here, far) = (session.entity, session.path(), session.way().is_some());
         let spare = session.spare_since().is_some();
         let again = |dial: &Dial| search == Search::Everywhere && now >= dial.looked + LOOK_AGAIN;
-        if self.dials.get(&entity).is_some_and(|dial| dial.search >= search && !again(dial)) {
+        // A new address does not wait until the old ones are given up.
+        let lacks = |dial: &Dial| {
+            dial.search == Search::Addresses && session.addresses().any(|path| !dial.paths.contains(&path))
+        };
+        if self.dials.get(&entity).is_some_and(|dial| dial.search >= search && !again(dial) && !lacks(dial)) {
             return;
         }
         let mut paths = match search {
@@ -829,6 +833,8 @@ impl Node {
         let Associated { peer, incarnation, life, path, validated, quiet } = with;
         // Whom an application wants it wants also after a restart.
         let quiet = quiet && self.any_session(&peer).is_none_or(|old| old.is_quiet());
+        let before =
+            self.any_session(&peer).filter(|old| path.is_relayed() && old.is_proven()).map(Session::path);
         if let Some(old) = self.by_entity.get(&peer).copied() {
             self.end(old, DownReason::Restarted);
         }
@@ -869,6 +875,9 @@ impl Node {
         let mut session =
             Box::new(Session::new(now, self.session_config.clone(), init, self.entropy.split("session")));
         session.set_quiet(quiet);
+        if let Some(before) = before {
+            session.was_at(now, Path { local: None, ..before });
+        }
         session.add_epoch(now, &*self.config.ciphers, epoch);
         self.stats.epochs += 1;
         self.stats.peers += 1;

@@ -319,6 +319,34 @@ fn a_way_is_left_for_a_direct_path_as_soon_as_there_is_one() {
     assert_eq!(net.count(2), 10);
 }
 
+/// They talked directly until a cut, and the peer comes back elsewhere.
+#[test]
+fn a_new_address_is_dialled_while_the_old_one_still_is() {
+    let mut net = row(3);
+    net.fault = Box::new(|_, _, _| vec![MS * 5]);
+    net.dial(0, 2, 5);
+    net.run(Duration::from_secs(1));
+    let peer = net.peer(0, 2);
+    let stream = net.open(0, peer, "logs", Mode::Reliable);
+    net.fault = Box::new(|_, from, to| if from.abs_diff(to) > 1 { vec![] } else { vec![MS * 5] });
+    net.send(0, peer, stream, &messages(1, 100));
+    net.run_until(Duration::from_secs(20), |net| net.count(2) == 1);
+    net.run(Duration::from_secs(3));
+    assert_eq!(through(&net, peer), Some(1));
+    net.addrs[2] = addr(9);
+    // Only its answers get through, as behind a router.
+    let asked = std::rc::Rc::new(core::cell::Cell::new(false));
+    net.fault = Box::new(move |_, from, to| {
+        asked.set(asked.get() || (from, to) == (0, 2));
+        if (from, to) == (2, 0) && !asked.get() { vec![] } else { vec![MS * 5] }
+    });
+    let now = net.now;
+    net.nodes[0].with(now, peer, |session, _, now| session.know(now, vec![Path::udp(addr(9))]));
+    net.settle(0);
+    net.run(MS * 1500);
+    assert_eq!(through(&net, peer), None);
+}
+
 /// The mesh says again and again which ways there are, the shortest first.
 #[test]
 fn ways_in_another_order_do_not_put_off_the_search_for_a_direct_path() {

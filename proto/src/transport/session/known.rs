@@ -12,6 +12,9 @@ use crate::time::{Duration, Instant};
 const FIRST_SEARCH: Duration = Duration::from_secs(10);
 /// and again after twice the time, up to this.
 const LONGEST_SEARCH: Duration = Duration::from_secs(600);
+/// If it was reached directly before, the first time comes so soon: most cuts are short. A dial repeats itself, with
+/// pauses that double.
+const FIRST_RETURN: Duration = Duration::from_secs(1);
 
 /// Most sessions know no other place than the one where the peer is.
 #[derive(Debug, PartialEq, Eq)]
@@ -20,16 +23,19 @@ pub(super) struct Known {
     /// When the addresses among them are dialled again, and how long after that.
     search: Instant,
     pause: Duration,
+    /// There was a direct path once.
+    was_direct: bool,
 }
 
 impl Default for Known {
     fn default() -> Self {
-        Self { paths: Vec::new(), search: Instant::ZERO, pause: FIRST_SEARCH }
+        Self { paths: Vec::new(), search: Instant::ZERO, pause: FIRST_SEARCH, was_direct: false }
     }
 }
 
 impl Empty for Known {
-    const EMPTY: &'static Self = &Self { paths: Vec::new(), search: Instant::ZERO, pause: FIRST_SEARCH };
+    const EMPTY: &'static Self =
+        &Self { paths: Vec::new(), search: Instant::ZERO, pause: FIRST_SEARCH, was_direct: false };
 }
 
 impl Known {
@@ -64,16 +70,24 @@ impl Session {
 
     /// The addresses were just dialled, or one of them just died.
     fn seek(&mut self, now: Instant) {
-        (self.known.search, self.known.pause) = (now + FIRST_SEARCH, FIRST_SEARCH);
+        let first = if self.known.was_direct { FIRST_RETURN } else { FIRST_SEARCH };
+        (self.known.search, self.known.pause) = (now + first, FIRST_SEARCH);
     }
 
-    /// The path in use is another one now. A direct one that was left for a way is dialled again later, and the way if the
-    /// direct one dies.
-    pub(super) fn left(&mut self, now: Instant, from: PathId) {
-        let before = self.paths.get(from).map(|path| path.path);
-        if let Some(before) = before.filter(|before| before.is_relayed() != self.way().is_some()) {
+    /// The peer was at `before` until now, in this association or in the one that it replaces. A direct path that
+    /// was left for a way is dialled again later, and the way if the direct one dies.
+    pub(crate) fn was_at(&mut self, now: Instant, before: Path) {
+        if before.is_relayed() != self.way().is_some() {
+            self.known.was_direct = true;
             self.know(now, alloc::vec![before]);
             self.seek(now);
+        }
+    }
+
+    /// The path in use is another one now.
+    pub(super) fn left(&mut self, now: Instant, from: PathId) {
+        if let Some(before) = self.paths.get(from).map(|path| path.path) {
+            self.was_at(now, before);
         }
     }
 
@@ -91,7 +105,8 @@ impl Session {
         self.way().is_some() && self.on_active().is_some_and(|on| on.pto_count() > 1)
     }
 
-    fn addresses(&self) -> impl Iterator<Item = Path> + '_ {
+    /// The direct paths at which the peer may be.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = Path> + '_ {
         self.known.paths.iter().filter(|path| !path.is_relayed()).copied()
     }
 
