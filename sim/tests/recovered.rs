@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use net_proto::storage::{StoreOp, Stored};
 use net_sdk::ReplicatedLog;
+use net_sdk::daemon::{Cx, Daemon, Event, Standby};
 use net_sdk::fold::Fold;
 use net_sim::disk::Disk;
 use net_sim::plan::DiskFault;
@@ -231,4 +232,56 @@ fn a_recovery_does_not_give_up_records_that_another_fold_needs() {
     let log = all.on(0, async move { mesh.log("orders").keep(KEEP).recover().await.expect("it has a copy") });
     assert_eq!(all.on(0, add(log.clone(), 11..12)), [1, 2, 3, 11]);
     assert_eq!(all.on(0, second(log)), 4);
+}
+
+/// Counts what it is told.
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+struct Count(u64);
+
+impl Daemon for Count {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        self.0 += u64::from(matches!(event, Event::Told(_)));
+        cx.answer(&self.0);
+    }
+}
+
+#[test]
+fn a_standby_goes_on_behind_a_snapshot_with_terms_that_its_copy_has_lost() {
+    const KEEP: u64 = 1 << 20;
+    fn spawn<const N: usize>(all: &mut Machines, on: [u32; N]) -> [Standby; N] {
+        let like = |all: &Machines, at| all.node(at).host::<Count>("orders").serves().standby(3).keep(KEEP);
+        let begun = on.map(|at| all.begin(at, like(all, at).spawn()));
+        begun.map(|later| all.end(&later).expect("it joins"))
+    }
+    let mut all = Machines::new(&[""; 3]);
+    let [first, _second, _third] = spawn(&mut all, [0, 1, 2]);
+    all.run_for(secs(2));
+    let disk = all.world.disk(0, LOG);
+    let file = newest(&disk);
+    let (before, same) = (disk.content(&file).expect("it is there"), first.clone());
+    all.on(0, async move {
+        for at in [1, 2, 0, 1, 2] {
+            same.move_to(id(at)).await.expect("it votes");
+        }
+        // The first three fill a file, so a snapshot is passed on.
+        for _ in 0..4 {
+            same.tell_bytes(vec![7; 100_000]).await.expect("there is a majority");
+        }
+    });
+    all.run_for(secs(2));
+    let term = first.status().term;
+    (0..3).for_each(|host| all.crash(host));
+    while newest(&disk) != file {
+        disk.hold().run(StoreOp::Remove { file: newest(&disk) }).expect("it is there");
+    }
+    disk.put(&file, &before);
+    all.start(0);
+    let mesh = all.node(0);
+    all.on(
+        0,
+        async move { mesh.log("orders").keep(KEEP).recover().await.expect("it has a copy").close().await },
+    );
+    let [again] = spawn(&mut all, [0]);
+    assert!(again.status().term < term);
+    assert_eq!(all.on(0, async move { again.call::<u64>(&()).await }), Ok(3));
 }

@@ -132,6 +132,8 @@ pub struct Ledger {
     log: Option<u64>,
     /// Those that it had before, each with the node on which that log was recovered; the newest first.
     recoveries: VecDeque<(u64, EntityId)>,
+    /// Nobody has taken over since the last of them. The copy that was recovered may have forgotten terms that a snapshot of this has had.
+    is_recovered: bool,
 }
 
 fn size(answer: &Answer) -> usize {
@@ -383,6 +385,7 @@ impl Ledger {
         if let Some(last) = self.log.replace(log).filter(|last| *last != log) {
             self.recoveries.push_front((last, node));
             self.recoveries.truncate(RECOVERIES);
+            self.is_recovered = true;
             for channel in &mut self.channels {
                 *channel = Channel::new(mem::take(&mut channel.names));
             }
@@ -410,7 +413,8 @@ impl Ledger {
 
     /// A term has one leader, so who comes with the same epoch again is the same node.
     fn lead(&mut self, epoch: u64, node: EntityId) -> Result<(), Refused> {
-        if self.leader.is_some_and(|(last, _)| epoch < last) && !planted!(LateLeadCounts) {
+        let is_first = mem::take(&mut self.is_recovered);
+        if !is_first && self.leader.is_some_and(|(last, _)| epoch < last) && !planted!(LateLeadCounts) {
             return Err(Refused::Deposed);
         }
         self.moves += u64::from(self.leader.is_some_and(|(_, last)| last != node));

@@ -302,6 +302,17 @@ fn the_ledger_knows_where_the_last_sixteen_recoveries_were_made() {
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
+fn only_the_first_take_over_behind_a_recovery_counts_with_a_lower_epoch() {
+    let (mut log, _) = Log::led();
+    let (lead, number) =
+        (|epoch| Scribe::new(epoch).lead(node(0)), |from, to| Record::Number { from, to, node: node(0) });
+    let before = [lead(9), number(None, 1), lead(3)].map(|record| log.add(record));
+    assert_eq!(before, [Ok(()), Ok(()), Err(Refused::Deposed)]);
+    let behind = [number(Some(1), 2), lead(3), lead(2), lead(4)].map(|record| log.add(record));
+    assert_eq!(behind, [Ok(()), Ok(()), Err(Refused::Deposed), Ok(())]);
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
 fn what_a_leader_puts_off_counts_behind_a_stop_and_until_the_next_commit() {
     let (mut log, first) = Log::led();
     let source = |name: &str| Source { by: node(5), name: name.into(), part: "*".into() };
