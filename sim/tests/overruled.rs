@@ -142,3 +142,23 @@ fn a_recovery_on_a_node_that_may_not_force_ends_nothing() {
     guard(&mut all, Guard::default());
     assert_eq!(end_of(&mut all, 1, &second), Some(overruled()));
 }
+
+#[test]
+fn old_members_end_although_the_node_of_the_recovery_has_left_a_mesh_with_a_root() {
+    let mut all = Machines::rooted(6);
+    let [second, third, _first] = spawn(&mut all, [1, 2, 3]).map(Result::unwrap);
+    all.world.partition(&[1, 2], &[0, 3, 4, 5], true);
+    all.run_for(secs(10));
+    let mesh = all.node(0);
+    all.on(0, async move { mesh.connect(id(3)).await.unwrap().log("count").recover().await.unwrap() });
+    let new = spawn(&mut all, [4, 5]).map(Result::unwrap);
+    all.run_for(secs(10));
+    let mesh = all.node(3);
+    all.on(3, async move { mesh.shutdown().await });
+    all.run_for(secs(40));
+    all.world.partition(&[1, 2], &[0, 3, 4, 5], false);
+    all.run_for(secs(30));
+    let why = Some(DaemonError::Overruled { name: "count".into(), by: id(3) });
+    assert_eq!([end_of(&mut all, 1, &second), end_of(&mut all, 2, &third)], [why.clone(), why]);
+    assert!(new.iter().any(Standby::is_here));
+}

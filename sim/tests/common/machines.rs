@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use net_sdk::log::Status;
 use net_sdk::{EntityId, Identity, Invite, Mesh, ReplicatedLog, ReplicatedLogBuilder, rt};
-use net_sim::{LinkConfig, Sim, World};
+use net_sim::{LinkConfig, Sim, World, WorldConfig};
 
 use super::{MS, secs};
 
@@ -24,6 +24,7 @@ pub type Later<T> = Arc<Mutex<Option<T>>>;
 pub struct Machines {
     pub world: World,
     zones: Vec<&'static str>,
+    has_root: bool,
     invite: Option<Invite>,
     nodes: BTreeMap<u32, Mesh>,
     logs: BTreeMap<u32, Later<ReplicatedLog>>,
@@ -37,29 +38,49 @@ impl Machines {
 
     /// With these delays between them.
     pub fn apart(zones: &[&'static str], delay: impl Fn(u32, u32) -> Duration) -> Self {
-        let mut world = Sim::new(1).world();
+        Self::within(Sim::new(1).world(), zones, delay, false)
+    }
+
+    /// So many without a zone, in a mesh whose root has let each of them join.
+    pub fn rooted(count: usize) -> Self {
+        let world = World::new(WorldConfig { right_clocks: true, ..Sim::new(1).config() });
+        Self::within(world, &vec![""; count], |_, _| MS, true)
+    }
+
+    fn within(
+        mut world: World,
+        zones: &[&'static str],
+        delay: impl Fn(u32, u32) -> Duration,
+        has_root: bool,
+    ) -> Self {
         let hosts: Vec<u32> = zones.iter().map(|_| world.host()).collect();
         for (a, b) in hosts.iter().flat_map(|a| (0..*a).map(move |b| (b, *a))) {
             world.set_links(a, b, &LinkConfig::delay(delay(a, b)));
         }
         let (nodes, logs) = Default::default();
-        let mut all = Self { world, zones: zones.into(), invite: None, nodes, logs };
+        let mut all = Self { world, zones: zones.into(), has_root, invite: None, nodes, logs };
         hosts.into_iter().for_each(|host| all.start(host));
         all
     }
 
     pub fn start(&mut self, host: u32) {
         let mut builder = Mesh::builder().dir("node").identity(identity(host));
+        let root = self.has_root.then(|| identity(99));
         builder = match &self.invite {
             Some(invite) if host > 0 => builder.join(invite),
             Some(invite) => builder.mesh(invite.mesh.clone()),
-            None => builder,
+            None => root.iter().fold(builder, |builder, root| builder.root(root)),
         };
         let zone = self.zones[host as usize];
         if !zone.is_empty() {
             builder = builder.bear(zone);
         }
-        let mesh = self.on(host, async { builder.start().await.expect("it starts") });
+        let mesh = self.on(host, async move {
+            if let Some(root) = root {
+                builder = builder.grant(&root.grant(id(host)).join().issue(rt::unix()).expect("it is short"));
+            }
+            builder.start().await.expect("it starts")
+        });
         self.invite.get_or_insert(mesh.invite());
         self.nodes.insert(host, mesh);
     }

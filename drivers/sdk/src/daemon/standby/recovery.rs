@@ -80,9 +80,11 @@ async fn ask(member: &Member, node: EntityId, number: u64) -> Option<EntityId> {
     let other = Callee::node(mesh, node, ASKS).await?;
     let answer = other.call::<Outcome>(ORDERS, &Order::Recovered(*id, number)).within(ASKS).await;
     let Ok(Outcome::Recovered(by)) = answer else { return None };
-    for who in [node, by] {
-        for right in [Right::Host, Right::Force] {
-            mesh.may(who, right, name).await.ok()?.ok()?;
+    for right in [Right::Host, Right::Force] {
+        mesh.may(node, right, name).await.ok()?.ok()?;
+        // Where every member has it, that one had it, too. It may be gone by now, and then has none.
+        if !mesh.is_open(right, name) {
+            mesh.may(by, right, name).await.ok()?.ok()?;
         }
     }
     Some(by)
