@@ -88,3 +88,32 @@ fn a_volatile_daemon_is_heard_on_a_host_that_leaves_as_soon_as_it_has_come() {
 fn a_durable_daemon_is_heard_on_a_host_that_leaves_as_soon_as_it_has_come() {
     passes_through(true);
 }
+
+/// Says much on each of three channels.
+#[derive(Default, Serialize, Deserialize)]
+struct Loud;
+
+impl Daemon for Loud {
+    fn handle(&mut self, cx: &mut Cx, _: Event) {
+        (0..3).for_each(|n| cx.emit(&format!("loud/{n}"), &"x".repeat(500_000)));
+    }
+}
+
+#[test]
+fn a_subscriber_that_does_not_read_holds_up_a_stop_once_and_not_for_each_channel() {
+    let mut all = Machines::new(&[""; 2]);
+    let mesh = all.node(0);
+    let _deaf = all.on(0, async move { mesh.subscribe("loud/*").await.unwrap() });
+    let like = (0..3).fold(all.node(1).host::<Loud>("loud"), |like, n| like.publishes(format!("loud/{n}")));
+    let took = all.on(1, async move {
+        let daemon = like.spawn().await.unwrap();
+        for _ in 0..5 {
+            rt::sleep(secs(1)).await;
+            daemon.tell(&()).await.unwrap();
+        }
+        let began = rt::now();
+        daemon.stop().await.unwrap();
+        rt::now().since(began)
+    });
+    assert_eq!(took.as_secs(), 10);
+}

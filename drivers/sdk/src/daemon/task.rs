@@ -223,14 +223,15 @@ impl<D: Daemon> Task<D> {
 
     /// Waits a while for subscribers to get what the daemon said.
     pub(super) async fn flush(&mut self) {
-        for channel in &self.channels {
-            // Nobody has to find one on which it said nothing, as after a move that failed.
-            let read = async {
-                if channel.has_published() { channel.flush().await } else { channel.delivered().await }
-            };
-            // Of a channel that is closed nobody reads the rest.
-            _ = rt::timeout(DRAIN, read).await;
-        }
+        let channels = &self.channels;
+        let read = async {
+            for channel in channels {
+                // Nobody has to find one on which it said nothing, as after a move that failed.
+                _ = if channel.has_published() { channel.flush().await } else { channel.delivered().await };
+            }
+        };
+        // Of a channel that is closed nobody reads the rest.
+        _ = rt::timeout(DRAIN, read).await;
     }
 
     /// Gives a new cell its value: the one that is there, or one from its image. `Err`: that is impossible, and the daemon cannot begin.
