@@ -117,3 +117,43 @@ fn a_subscriber_that_does_not_read_holds_up_a_stop_once_and_not_for_each_channel
     });
     assert_eq!(took.as_secs(), 10);
 }
+
+/// Says something under each name that it is told.
+#[derive(Default, Serialize, Deserialize)]
+struct Echo;
+
+impl Daemon for Echo {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        cx.emit(&event.json::<String>().unwrap(), &"x".repeat(400_000));
+    }
+}
+
+/// They are one more than move at a time.
+#[test]
+fn a_subscriber_that_does_not_read_keeps_no_daemon_on_a_host_that_leaves() {
+    let mut all = Machines::new(&[""; 3]);
+    let mesh = all.node(0);
+    let _deaf = all.on(0, async move { mesh.subscribe("loud/*").await.unwrap() });
+    let [leaving, heir] = [1, 2].map(|at| {
+        let hosting = all.node(at).hosts::<Echo>();
+        all.on(at, async { hosting.await.unwrap() })
+    });
+    let mesh = all.node(1);
+    let _daemons = all.on(1, async move {
+        let mut daemons = Vec::new();
+        for name in (0..17).map(|n| format!("loud/{n}")) {
+            daemons.push(mesh.host::<Echo>(&name).publishes(&name).spawn().await.unwrap());
+        }
+        rt::sleep(secs(3)).await;
+        for daemon in daemons.iter().cycle().take(4 * 17) {
+            daemon.tell(daemon.name()).await.unwrap();
+            rt::sleep(50 * MS).await;
+        }
+        daemons
+    });
+    let left = all.begin(1, async move { leaving.leave().await });
+    all.run_for(secs(5));
+    assert_eq!(heir.daemons().len(), 17);
+    assert!(left.lock().unwrap().is_none(), "the subscriber still has its time");
+    assert_eq!(all.end(&left), Ok(()));
+}

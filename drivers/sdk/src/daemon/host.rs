@@ -288,8 +288,12 @@ impl Host {
         // Those that are only joining give up.
         self.kind.guests().recruits.retain(|id, _| members.iter().any(|member| member.id == *id));
         let handed = stream::iter(members).map(standby::leave).buffer_unordered(LEAVING).collect::<Vec<_>>();
-        let left = stream::iter(seats).map(send_off).buffer_unordered(LEAVING).collect::<Vec<_>>();
+        let left = stream::iter(seats.clone()).map(send_off).buffer_unordered(LEAVING).collect::<Vec<_>>();
         let (handed, left) = rt::enter(mesh.rt(), Box::pin(future::join(handed, left))).await;
+        // Only now: no daemon is to stay here while the subscribers of another one take their time.
+        for seat in seats.into_iter().filter(|seat| seat.handle.life.is_closed()) {
+            seat.handle.life.gone().await;
+        }
         handed.into_iter().chain(left).collect::<Result<()>>()?;
         self.kind.guests().recruits.clear();
         self.kind.withdraw();
@@ -298,7 +302,7 @@ impl Host {
     }
 }
 
-/// Moves a daemon away if it is here or comes, and ends its seat. One that is halted only ends, if nothing is lost by that.
+/// Moves a daemon away if it is here or comes, and has its seat end. One that is halted only ends, if nothing is lost by that.
 async fn send_off(seat: Hosted) -> Result<()> {
     let is_done = || {
         let state = seat.handle.shared.state();
@@ -326,6 +330,5 @@ async fn send_off(seat: Hosted) -> Result<()> {
         rt::sleep(LOOKS).await;
     }
     seat.handle.life.close();
-    seat.handle.life.gone().await;
     Ok(())
 }
