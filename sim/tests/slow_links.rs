@@ -129,7 +129,7 @@ fn work(
     let opening = all.node(0).channel("jobs");
     let _jobs = all.on(0, async move {
         let jobs = opening.open().await.unwrap();
-        (0..count).for_each(|n| jobs.publish_bytes("jobs", &vec![n; size]).unwrap());
+        (0..count).for_each(|n| jobs.publish_bytes("jobs", vec![n; size]).unwrap());
         jobs
     });
     all.run_for(secs(5));
