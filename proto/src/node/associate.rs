@@ -209,14 +209,14 @@ impl Node {
         }
     }
 
-    /// Agrees on new keys with all who are connected.
+    /// Agrees on new keys with all who are connected. A dial that is under way is followed by another if answered,
+    /// so it has to ask where the peer is: it may be for addresses that are silent.
     pub(super) fn renew_keys(&mut self, now: Instant) {
         let proven = self.sessions().filter(|session| session.is_up() && session.is_proven());
-        let peers: Vec<_> = proven.map(|session| (session.entity, session.path())).collect();
-        for (entity, path) in peers {
-            // One that is under way is followed by another.
-            if !self.dials.contains_key(&entity) {
-                self.dial_for(now, entity, alloc::vec![path], Vec::new());
+        for (entity, path) in proven.map(|session| (session.entity, session.path())).collect::<Vec<_>>() {
+            match self.dials.get(&entity) {
+                Some(dial) => self.handshakes.join(now, dial.handshake, &[path]),
+                None => _ = self.dial_for(now, entity, alloc::vec![path], Vec::new()),
             }
         }
     }

@@ -186,3 +186,28 @@ fn a_grant_that_ends_is_told_in_time_and_the_next_one_shown() {
     net.run(second * 60);
     assert_eq!(net.nodes[0].peers().count(), 1, "it is connected although the first one is over");
 }
+
+/// The peer is reached through a relay, and its address is being dialled in vain.
+#[test]
+fn the_next_grant_is_shown_also_while_a_direct_path_is_looked_for() {
+    let second = Duration::from_secs(1);
+    let mut net =
+        rooted([(0, second * 60), (1, DAY), (2, DAY)].map(|(n, ttl)| grant(n, ttl).to_vec()).into());
+    [(0, 1), (2, 1), (0, 2)].into_iter().for_each(|(from, to)| net.dial(from, to, to as u64));
+    net.run(second);
+    let peer = net.peer(0, 2);
+    let stream = net.open(0, peer, "logs", Mode::Reliable);
+    net.run(second * 30);
+    net.fault = Box::new(|_, from, to| if from.abs_diff(to) > 1 { vec![] } else { vec![MS * 5] });
+    net.send(0, peer, stream, &messages(1, 100));
+    net.run_until(second * 20, |net| net.count(2) == 1);
+    net.run(second * 3);
+    assert!(net.nodes[0].dials.contains_key(&net.nodes[2].me));
+    let (me, since) = (net.nodes[0].me, net.now.since(Instant::ZERO) - second);
+    let next = root().grant(me).join().issue(unix() + since).unwrap();
+    net.nodes[0].show(next.to_vec());
+    net.settle(0);
+    net.run(second * 60);
+    let ended: Vec<_> = net.events[0].iter().filter(|e| matches!(e, Event::Disconnected { .. })).collect();
+    assert!(ended.is_empty(), "{ended:?}");
+}
