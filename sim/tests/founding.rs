@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use net_sdk::{Guard, Mesh, ReplicatedLog, Right, pred};
+use net_sdk::{Guard, Mesh, ReplicatedLog, Right, pred, rt};
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Later, Machines, id, identity};
@@ -176,9 +176,7 @@ fn a_log_without_records_opens_again_while_it_waits_for_a_new_voter() {
 
 /// Node 0 uses up the news that it may tell at once, and opens `orders` so that its tag has to wait longer than a
 /// founding takes.
-fn with_a_tag_held_back() -> (Machines, Later<ReplicatedLog>) {
-    let mut all = Machines::new(&[""; 3]);
-    all.run_for(secs(10));
+fn found_with_a_tag_held_back(all: &mut Machines) -> Later<ReplicatedLog> {
     for n in 0..5 {
         let builder = all.node(0).log(&format!("other {n}")).learner();
         all.begin(0, async move { builder.open().await.map(drop) });
@@ -187,6 +185,14 @@ fn with_a_tag_held_back() -> (Machines, Later<ReplicatedLog>) {
     let builder = all.node(0).log("orders").replicas(1);
     let log = all.begin(0, async { builder.open().await.expect("it opens") });
     all.world.eventually(secs(1), "it is founded", |_| log.lock().unwrap().is_some()).unwrap();
+    log
+}
+
+/// Three nodes, of which only that one knows of its log.
+fn with_a_tag_held_back() -> (Machines, Later<ReplicatedLog>) {
+    let mut all = Machines::new(&[""; 3]);
+    all.run_for(secs(10));
+    let log = found_with_a_tag_held_back(&mut all);
     let name = "orders";
     assert!((1..3).all(|host| all.node(host).find_nodes(pred!(replica({ name }))).is_empty()));
     (all, log)
@@ -200,6 +206,28 @@ fn witnesses_tell_of_a_founder_that_was_cut_off_before_its_tag_left() {
         all.world.partition(&[0], &[1, 2], true);
         all.run_for(since);
         all.open([1], |log| log.replicas(1));
+        all.run_for(secs(15));
+        assert!(!all.is_open(1), "{since:?} after the cut");
+        all.world.partition(&[0], &[1, 2], false);
+        let first = all.end(&first);
+        assert_eq!(all.status(1).log, all.on(0, async move { first.status().log }));
+    }
+}
+
+/// The mesh still says that node 0 waits for the log as a reader, when it has founded that as a voter.
+#[test]
+fn witnesses_tell_of_a_founder_whose_tag_says_that_it_only_reads() {
+    // The second time is longer than a note is kept once its tag has come.
+    for since in [MS, secs(15)] {
+        let mut all = Machines::new(&[""; 3]);
+        let reader = all.node(0).log("orders");
+        all.begin(0, async move { drop(rt::timeout(secs(10), reader.nearby()).await) });
+        all.run_for(secs(10) - 149 * MS);
+        let first = found_with_a_tag_held_back(&mut all);
+        all.world.partition(&[0], &[1, 2], true);
+        all.run_for(since);
+        // Without node 0 these would be a majority.
+        all.open(1..3, |log| log.replicas(1));
         all.run_for(secs(15));
         assert!(!all.is_open(1), "{since:?} after the cut");
         all.world.partition(&[0], &[1, 2], false);

@@ -356,7 +356,7 @@ async fn tend(
             let mut blank = BTreeSet::new();
             if status.log.is_none() {
                 let is_blank = |id: &EntityId| mesh.is_marked(*id, &node.replicas, &name) == Some(false);
-                blank.extend(shown.iter().copied().filter(is_blank));
+                blank.extend(shown.difference(&rivals).copied().filter(is_blank));
                 // Who is away may have founded the log since, but not without those who are named.
                 let away = founding::away(&mesh, &name).into_iter().filter(|id| !dead.contains(id));
                 shown.extend(away.filter(|id| named.is_empty() || !is_blank(id)));
@@ -379,7 +379,7 @@ async fn tend(
             group.want(wanted);
             // Several named voters wait for no news, and go by what is known.
             if named.len() > 1 || news.is_none() && witnessed.is_none() {
-                shown.retain(|id| !founding::only_reads(&mesh, &name, *id));
+                shown.retain(|id| rivals.contains(id) || !founding::only_reads(&mesh, &name, *id));
                 group.show(shown, blank);
             }
             let time = async {

@@ -47,6 +47,12 @@ pub(super) fn only_reads(mesh: &Mesh, name: &str, node: EntityId) -> bool {
         .is_some_and(|value| value.number() == Some(Number::default()))
 }
 
+/// Whether a node's tag makes others wait for it. That of a reader does not, and may be from before it became a voter.
+pub(super) fn is_announced(mesh: &Mesh, name: &str, node: EntityId) -> bool {
+    mesh.offer_of(node, &mesh.inner.replicas, name)
+        .is_some_and(|value| value.number() != Some(Number::default()))
+}
+
 /// Nodes that cannot be reached, and had this name open when they last could. Not learners without a copy: those have founded nothing since.
 pub(super) fn away(mesh: &Mesh, name: &str) -> Vec<EntityId> {
     let key = mesh.inner.replicas.key(name);
@@ -64,7 +70,7 @@ pub(super) fn is_untold(mesh: &Mesh, name: &str, dead: &[EntityId], id: EntityId
         .inner
         .known
         .read(|known| known.node(&id).is_some() && !(dead.contains(&id) && known.index.has_lost(&id)));
-    counts && id != mesh.id() && mesh.offer_of(id, &mesh.inner.replicas, name).is_none()
+    counts && id != mesh.id() && !is_announced(mesh, name, id)
 }
 
 /// Asks nodes that are said to have opened the name. Those that have, and those that do not answer.

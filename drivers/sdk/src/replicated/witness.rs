@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use net_proto::identity::EntityId;
 
+use super::founding::is_announced;
 use super::{ASKED, MAX_NAME, operator};
 use crate::call::Cause;
 use crate::mesh::Inner;
@@ -132,7 +133,7 @@ async fn say(mesh: &Mesh, by: EntityId, name: &str, founds: bool) -> Word {
         return Word::default();
     }
     let is_open = operator::open(mesh, name).is_some();
-    let has_tag = mesh.offer_of(by, &mesh.inner.replicas, name).is_some();
+    let has_tag = is_announced(mesh, name, by);
     let mut notes = mesh.inner.witness.notes();
     if founds {
         if notes.0.is_empty() {
@@ -153,8 +154,7 @@ async fn look_after(node: Weak<Inner>) {
         let mut notes = mesh.inner.witness.notes();
         notes.0.retain(|id, names| {
             let is_lost = mesh.inner.known.read(|known| known.index.has_lost(id));
-            let has_tag = |name: &str| mesh.offer_of(*id, &mesh.inner.replicas, name).is_some();
-            names.retain(|name, note| note.stays(has_tag(name), is_lost));
+            names.retain(|name, note| note.stays(is_announced(&mesh, name, *id), is_lost));
             !names.is_empty()
         });
         if notes.0.is_empty() {
