@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 use std::task::Poll;
 
-use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Group, Health, Host, Moving, Progress};
+use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Group, Health, Host, Hosted, Moving, Progress};
 use net_sdk::{Guard, Right, pred, rt};
 use net_sim::plan::DiskFault;
 use serde::{Deserialize, Serialize};
@@ -530,4 +530,50 @@ fn no_replica_ends_for_one_of_a_stopped_group_that_turns_up() {
     all.world.partition(&[1], &[0, 2], false);
     all.run_for(secs(90));
     assert!(later.is_here() && old.daemons().is_empty());
+}
+
+/// Spawns so many daemons, whose names come before `z`.
+fn many(all: &mut Machines, at: u32, count: usize) -> Vec<Hosted> {
+    let mesh = all.node(at);
+    all.on(at, async move {
+        let mut daemons = Vec::new();
+        for n in 0..count {
+            daemons.push(mesh.host::<Count>(format!("count/{n}")).spawn().await.unwrap());
+        }
+        daemons
+    })
+}
+
+/// They are as many as move at a time.
+#[test]
+fn daemons_whose_source_has_died_keep_no_other_on_a_host_that_leaves() {
+    let mut all = Machines::apart(&[""; 3], |_, b| if b == 2 { 300 * MS } else { MS });
+    let (heir, leaving, like) = (hosts(&mut all, 0), hosts(&mut all, 1), all.node(1).host::<Count>("z"));
+    let (_own, daemons) = (all.on(1, async { like.spawn().await.unwrap() }), many(&mut all, 2, 16));
+    let _moves = all.on(2, async move {
+        let mut moves: Vec<Moving> = daemons.iter().map(|it| it.move_to(id(1))).collect();
+        for moving in &mut moves {
+            assert_eq!(moving.next().await, Some(Progress::Snapshot));
+        }
+        moves
+    });
+    all.crash(2);
+    let left = all.begin(1, async move { leaving.leave().await });
+    all.run_for(secs(20));
+    assert_eq!(heir.daemons().len(), 1);
+    assert_eq!(all.end(&left), Ok(()));
+}
+
+/// Likewise.
+#[test]
+fn daemons_whose_target_has_died_keep_no_other_on_a_host_that_leaves() {
+    let mut all = Machines::apart(&[""; 3], |_, b| if b == 2 { 300 * MS } else { MS });
+    let (leaving, _dying, daemons) = (hosts(&mut all, 1), hosts(&mut all, 2), many(&mut all, 1, 17));
+    all.begin(1, async move { leaving.leave().await });
+    let are_given = |_: &_| daemons.iter().filter(|it| !it.is_here()).count() == 16;
+    all.world.eventually(secs(20), "sixteen are given away", are_given).unwrap();
+    all.crash(2);
+    let heir = hosts(&mut all, 0);
+    all.run_for(secs(16));
+    assert_eq!(heir.daemons().len(), 1);
 }

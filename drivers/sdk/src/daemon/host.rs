@@ -7,7 +7,8 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use async_channel::Receiver;
+use async_channel::{Receiver, Sender};
+use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, future, stream};
 use net_proto::handover::{DaemonId, Failure, Standing};
 use net_proto::placement::{DAEMONS, Room};
@@ -29,6 +30,11 @@ const MAX_KIND: usize = 32;
 const LEAVING: usize = 16;
 /// and how often it looks whether a move is over that another one has begun.
 const LOOKS: Duration = Duration::from_millis(10);
+/// For so long behind its commit a move counts as one of those: its target may have died.
+const AWAITED: Duration = Duration::from_secs(2);
+
+/// Has a message for each move under way.
+type Turns = (Sender<()>, Receiver<()>);
 
 impl Mesh {
     /// Lets other nodes move daemons of this kind here, and spawn them here. Those with a [standby](super::Spawning::standby) may
@@ -273,6 +279,9 @@ impl Host {
     /// If something would be lost by that, as it is volatile or has not dealt with all that it was told, it stays, and this fails with
     /// [`DaemonError::Halted`]. To give that up, [stop](Hosted::stop) it; its [image](Hosted::image) can be kept.
     ///
+    /// If the other end of a move has died, this waits [as that does](super::Moving), or 60 s for a daemon that
+    /// was coming. The others go meanwhile.
+    ///
     /// # Errors
     ///
     /// The first one of a daemon that stays, after all were tried. Then, and if the future is dropped, this host keeps the daemons and the
@@ -288,7 +297,9 @@ impl Host {
         // Those that are only joining give up.
         self.kind.guests().recruits.retain(|id, _| members.iter().any(|member| member.id == *id));
         let handed = stream::iter(members).map(standby::leave).buffer_unordered(LEAVING).collect::<Vec<_>>();
-        let left = stream::iter(seats.clone()).map(send_off).buffer_unordered(LEAVING).collect::<Vec<_>>();
+        let turns = async_channel::bounded(LEAVING);
+        let left = FuturesUnordered::from_iter(seats.iter().map(|seat| send_off(seat, &turns)));
+        let left = left.collect::<Vec<_>>();
         let (handed, left) = rt::enter(mesh.rt(), Box::pin(future::join(handed, left))).await;
         // Only now: no daemon is to stay here while the subscribers of another one take their time.
         for seat in seats.into_iter().filter(|seat| seat.handle.life.is_closed()) {
@@ -303,7 +314,7 @@ impl Host {
 }
 
 /// Moves a daemon away if it is here or comes, and has its seat end. One that is halted only ends, if nothing is lost by that.
-async fn send_off(seat: Hosted) -> Result<()> {
+async fn send_off(seat: &Hosted, turns: &Turns) -> Result<()> {
     let is_done = || {
         let state = seat.handle.shared.state();
         state.is_away || state.is_over
@@ -319,9 +330,10 @@ async fn send_off(seat: Hosted) -> Result<()> {
                 tracing::warn!(daemon = %seat.name(), %why, "a daemon ends with its host, as it cannot move");
                 break;
             }
-            match seat.move_away().await {
-                Ok(_) => break,
-                Err(DaemonError::Moved { .. } | DaemonError::Move { why: Failure::Moving, .. }) => {}
+            match move_in_turn(seat, turns).await {
+                Ok(true) => break,
+                Ok(false)
+                | Err(DaemonError::Moved { .. } | DaemonError::Move { why: Failure::Moving, .. }) => {}
                 // It was halted meanwhile.
                 Err(_) if halted().is_err() => {}
                 Err(why) => return Err(why),
@@ -331,4 +343,21 @@ async fn send_off(seat: Hosted) -> Result<()> {
     }
     seat.handle.life.close();
     Ok(())
+}
+
+/// Moves a daemon away when few others move. `false`: it is not here by then.
+async fn move_in_turn(seat: &Hosted, (begins, ends): &Turns) -> Result<bool> {
+    _ = begins.send(()).await;
+    let mut moved =
+        Box::pin(async { if seat.is_here() { seat.move_away().await.map(|_| true) } else { Ok(false) } });
+    let overdue = async {
+        seat.handle.life.left().await;
+        rt::sleep(AWAITED).await;
+    };
+    let in_time = rt::first(&mut moved, overdue).await;
+    _ = ends.try_recv();
+    match in_time {
+        Ok(moved) => moved,
+        Err(()) => moved.await,
+    }
 }
