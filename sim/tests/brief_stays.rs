@@ -157,3 +157,27 @@ fn a_subscriber_that_does_not_read_keeps_no_daemon_on_a_host_that_leaves() {
     assert!(left.lock().unwrap().is_none(), "the subscriber still has its time");
     assert_eq!(all.end(&left), Ok(()));
 }
+
+#[test]
+fn a_leave_that_is_made_again_waits_for_the_subscribers_of_daemons_that_went_with_the_first() {
+    let mut all = Machines::new(&[""; 3]);
+    let mesh = all.node(0);
+    let _deaf = all.on(0, async move { mesh.subscribe("loud/*").await.unwrap() });
+    let [leaving, heir] = [1, 2].map(|at| {
+        let hosting = all.node(at).hosts::<Echo>();
+        all.on(at, async { hosting.await.unwrap() })
+    });
+    let like = all.node(1).host::<Echo>("loud").publishes("loud/0");
+    let took = all.on(1, async move {
+        let daemon = like.spawn().await.unwrap();
+        for _ in 0..4 {
+            rt::sleep(secs(1)).await;
+            daemon.tell("loud/0").await.unwrap();
+        }
+        let began = rt::now();
+        assert!(rt::timeout(secs(2), leaving.leave()).await.is_err());
+        leaving.leave().await.unwrap();
+        rt::now().since(began)
+    });
+    assert_eq!((heir.daemons().len(), took.as_secs()), (1, 10));
+}

@@ -301,6 +301,8 @@ impl Host {
         let left = FuturesUnordered::from_iter(seats.iter().map(|seat| send_off(seat, &turns)));
         let left = left.collect::<Vec<_>>();
         let (handed, left) = rt::enter(mesh.rt(), Box::pin(future::join(handed, left))).await;
+        // A call that was dropped may have ended others, which are not listed any more.
+        seats.extend(self.kind.guests().seats.values().cloned());
         // Only now: no daemon is to stay here while the subscribers of another one take their time.
         for seat in seats.into_iter().filter(|seat| seat.handle.life.is_closed()) {
             seat.handle.life.gone().await;
