@@ -577,3 +577,41 @@ fn daemons_whose_target_has_died_keep_no_other_on_a_host_that_leaves() {
     all.run_for(secs(16));
     assert_eq!(heir.daemons().len(), 1);
 }
+
+/// The next version of [`Count`].
+#[derive(Default, Serialize, Deserialize)]
+struct Newer(u64);
+
+impl Daemon for Newer {
+    const VERSION: u8 = <Count as Daemon>::VERSION + 1;
+
+    fn kind() -> &'static str {
+        Count::kind()
+    }
+
+    fn handle(&mut self, _: &mut Cx, _: Event) {}
+}
+
+#[test]
+fn a_move_that_was_committed_ends_though_its_source_restarts_with_newer_code() {
+    let mut all = Machines::apart(&[""; 3], |_, b| if b == 2 { 100 * MS } else { MS });
+    let (_before, like) = (hosts(&mut all, 2), all.node(1).host::<Count>("count").serves().durable());
+    let daemon = all.on(1, async move {
+        let daemon = like.spawn().await.unwrap();
+        daemon.tell(&()).await.unwrap();
+        let mut moving = daemon.move_to(id(2));
+        while moving.next().await.unwrap() != Progress::Cutover {}
+        daemon
+    });
+    for host in [1, 2] {
+        all.crash(host);
+    }
+    for host in [1, 2] {
+        all.start(host);
+    }
+    let (_target, hosting) = (hosts(&mut all, 2), all.node(1).hosts::<Newer>());
+    let _source = all.on(1, async { hosting.await.unwrap() });
+    all.run_for(secs(10));
+    let daemon = all.node(0).daemon(daemon.id());
+    assert_eq!(all.on(0, async move { daemon.call::<u64>(&()).await }), Ok(1));
+}
