@@ -2,7 +2,7 @@
 
 use net_sdk::channel::{Cursor, Item, Subscription};
 use net_sdk::{Guard, Identity, Mesh, Right, rt};
-use net_sim::{LinkConfig, Sim, World, check, ensure};
+use net_sim::{Failure, LinkConfig, Sim, World, check, ensure};
 
 use crate::common::script::{joined, node, on, start};
 use crate::common::secs;
@@ -91,47 +91,59 @@ fn so_it_does_if_a_loss_comes_next() {
     });
 }
 
+/// The first life has the channel in memory, and the second one may have it on a disk where there is nothing yet.
+fn refused_until_a_restart(s: Sim, is_durable: bool) -> Result<(), Failure> {
+    let world = &mut World::new(s.config().link(LinkConfig::default()));
+    let (here, reader) = node(world, Mesh::builder())?;
+    let identity = || Identity::from_seed(&[3; 32]);
+    let builder = || Mesh::builder().dir("node").identity(identity()).join(&reader.invite());
+    let (there, publisher) = node(world, builder())?;
+    let first = publisher.clone();
+    let plant = on(world, there, "it opens", async move {
+        first.guard("plant", Guard::new([Right::Read])).await.unwrap();
+        first.channel("plant").open().await.unwrap()
+    })?;
+    world.run_for(secs(3))?;
+    let plant_at = || reader.subscribe("plant");
+    let starts = [plant_at(), plant_at().last(2), plant_at().after(Cursor::default())];
+    let readings = on(world, here, "all are refused", async move {
+        let mut readings = Vec::new();
+        for subscribing in starts {
+            let mut items = subscribing.await.unwrap();
+            assert!(matches!(items.next().await, Some(Item::Refused { .. })));
+            readings.push(rt::spawn(read(items)));
+        }
+        readings
+    })?;
+    on(world, there, "it publishes and ends", async move {
+        plant.publish("plant", &1).unwrap();
+        rt::sleep(secs(2)).await;
+        _ = publisher.shutdown().await;
+    })?;
+    let publisher = start(world, there, builder())?;
+    let _plant = on(world, there, "it lets all read", async move {
+        let plant = publisher.channel("plant");
+        let plant = if is_durable { plant.durable() } else { plant }.open().await.unwrap();
+        plant.publish("plant", &2).unwrap();
+        plant
+    })?;
+    for reading in readings {
+        let heard = on(world, here, "it has read", async move { reading.await.unwrap() })?;
+        ensure(world, heard == ["lost", "2"], || format!("{heard:?}"))?;
+    }
+    Ok(())
+}
+
 #[test]
 fn who_was_refused_hears_that_an_earlier_life_of_its_publisher_is_lost() {
     check("who_was_refused_hears_that_an_earlier_life_of_its_publisher_is_lost", 1, |s: Sim| {
-        let world = &mut World::new(s.config().link(LinkConfig::default()));
-        let (here, reader) = node(world, Mesh::builder())?;
-        let builder = || Mesh::builder().identity(Identity::from_seed(&[3; 32])).join(&reader.invite());
-        let (there, publisher) = node(world, builder())?;
-        let first = publisher.clone();
-        let plant = on(world, there, "it opens", async move {
-            first.guard("plant", Guard::new([Right::Read])).await.unwrap();
-            first.channel("plant").open().await.unwrap()
-        })?;
-        world.run_for(secs(3))?;
-        let plant_at = || reader.subscribe("plant");
-        let starts = [plant_at(), plant_at().last(2), plant_at().after(Cursor::default())];
-        let readings = on(world, here, "all are refused", async move {
-            let mut readings = Vec::new();
-            for subscribing in starts {
-                let mut items = subscribing.await.unwrap();
-                assert!(matches!(items.next().await, Some(Item::Refused { .. })));
-                readings.push(rt::spawn(read(items)));
-            }
-            readings
-        })?;
-        on(world, there, "it publishes and ends", async move {
-            plant.publish("plant", &1).unwrap();
-            rt::sleep(secs(2)).await;
-            _ = publisher.shutdown().await;
-        })?;
-        let publisher = start(world, there, builder())?;
-        let _plant = on(world, there, "it lets all read", async move {
-            let plant = publisher.channel("plant").open().await.unwrap();
-            plant.publish("plant", &2).unwrap();
-            plant
-        })?;
-        for reading in readings {
-            let heard = on(world, here, "it has read", async move { reading.await.unwrap() })?;
-            ensure(world, heard == ["lost", "2"], || format!("{heard:?}"))?;
-        }
-        Ok(())
+        refused_until_a_restart(s, false)
     });
+}
+
+#[test]
+fn so_it_does_if_the_channel_is_durable_from_then_on() {
+    check("so_it_does_if_the_channel_is_durable_from_then_on", 1, |s: Sim| refused_until_a_restart(s, true));
 }
 
 /// Nothing tells its publisher whether the clock was set. Who comes afterwards hears nothing of what is on the disk.

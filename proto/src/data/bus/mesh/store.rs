@@ -171,7 +171,7 @@ pub(super) struct Past {
 pub(super) struct Store {
     major: u64,
     pub past: Option<Past>,
-    /// Since when the name is kept; `None`: its events outlive a time.
+    /// Since when the name is kept; `None`: it goes on with the events of an earlier time.
     pub began: Option<Instant>,
     /// When this node read its disk, if they do so there.
     pub opened: Option<Instant>,

@@ -399,8 +399,10 @@ impl Serving {
         let Opening { call, hosting, mut store, major, next, .. } = *opening;
         store.restored();
         store.opened = Some(now);
-        if let Some(major) = major {
-            store.continues(major);
+        match major {
+            Some(major) => store.continues(major),
+            // Nothing of an earlier time is on this disk.
+            None => store.began = Some(now),
         }
         let major = store.at(0).major;
         shelf.shards.values_mut().for_each(|disk| disk.begins(major));
