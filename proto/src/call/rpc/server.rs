@@ -178,15 +178,15 @@ impl Caller {
         out.peer = self.peer;
         while let Some((seq, refusal)) = self.out.front().copied() {
             let refused;
-            let answer = match (refusal, self.calls.get(&seq)) {
+            let answer = match (refusal, self.sendable(seq)) {
                 (Some(status), _) => {
                     let wait = if status == Status::BUSY { PAUSE } else { 0 };
                     refused = Answer { wait, ..Answer::status(status) };
                     &refused
                 }
-                (None, Some(Held::Kept(answer, Fate::Leaving))) => answer,
+                (None, Some(answer)) => answer,
                 // He wants it no more.
-                (None, _) => {
+                (None, None) => {
                     self.out.pop_front();
                     continue;
                 }
@@ -930,9 +930,9 @@ impl Serving {
         }
     }
 
-    /// What stands before its body.
+    /// What stands before its body, if it may begin to leave.
     pub fn head(&self, who: &(EntityId, Incarnation), seq: u64) -> Option<Vec<u8>> {
-        let answer = self.leaving(who, seq)?;
+        let answer = self.who(who)?.sendable(seq)?;
         Some(written(reply_len(seq, answer), |w| put_reply(w, seq, answer)))
     }
 

@@ -1,5 +1,7 @@
 //! Frames; what callers and servers do with them is tested over simulated lanes.
 
+mod reused;
+
 use std::vec;
 
 use super::wire::{

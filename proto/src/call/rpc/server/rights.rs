@@ -45,6 +45,14 @@ impl Caller {
             self.withheld.insert(seq, Withheld { feed, name: name.clone(), since: None, due: Instant::ZERO });
         }
     }
+
+    /// An answer that may be sent. Its number may still stand in a line for an earlier call, which was forgotten.
+    pub(super) fn sendable(&self, seq: u64) -> Option<&Answer> {
+        match self.calls.get(&seq)? {
+            Held::Kept(answer, Fate::Leaving) if !self.withheld.contains_key(&seq) => Some(answer),
+            _ => None,
+        }
+    }
 }
 
 impl Serving {
