@@ -50,6 +50,11 @@ impl Leaving {
     const fn has_left(&self) -> bool {
         self.sent == self.head.len() + self.body
     }
+
+    /// Its body, as long as somebody wants it. One of another length answers a later call with the same number.
+    fn wanted<'a>(&self, calls: &'a Calls, serving: &'a Serving) -> Option<&'a [u8]> {
+        self.name.body(calls, serving).filter(|body| body.len() == self.body)
+    }
 }
 
 /// Frames of one kind to one peer.
@@ -138,7 +143,7 @@ impl Outgoing {
     /// Sends what there is, as far as there is room.
     pub fn send(&mut self, now: Instant, fx: &mut dyn Effects, calls: &mut Calls, serving: &Serving) {
         if core::mem::take(&mut self.stale) {
-            let given_up = |f: &Leaving| f.name.body(calls, serving).is_none();
+            let given_up = |f: &Leaving| f.wanted(calls, serving).is_none();
             let over = self.lanes.iter().filter(|(_, f)| given_up(f)).map(|(lane, _)| *lane);
             for lane in over.collect::<Vec<_>>() {
                 fx.reset(lane, OVER);
@@ -192,7 +197,7 @@ impl Leaving {
         let most = fx.largest(lane).unwrap_or(0);
         while !self.has_left() {
             // Given up: the lane is closed in the next turn.
-            let Some(body) = self.name.body(calls, serving) else { return true };
+            let Some(body) = self.wanted(calls, serving) else { return true };
             let head = self.head.get(self.sent..).unwrap_or_default();
             let body = &body[self.sent.saturating_sub(self.head.len())..];
             let piece = if self.sent == 0 { FIRST } else { PIECE };

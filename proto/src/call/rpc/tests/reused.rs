@@ -42,3 +42,27 @@ fn an_answer_does_not_leave_in_the_place_of_an_earlier_one() {
         assert!((len..2 * len).contains(&guest.line.sent(peer)), "it leaves when he may, and once");
     }
 }
+
+/// The list of services is there at once, so no turn finds the long answer given up.
+#[test]
+fn a_long_answer_does_not_go_on_with_a_short_one_of_its_number() {
+    let (peer, lane) = (forge::peer(1, 1), forge::lane(0, 0, KIND));
+    let mut guest = Guest::new();
+    guest.line.guarded = false;
+    assert!(guest.runs());
+    let answer = Answer { body: vec![7; 8 << 20], ..Answer::status(Status::OK) };
+    guest.rpc.command(Instant::ZERO, Command::Answer { ticket: 0, answer });
+    guest.line.turn(&mut guest.rpc);
+    let before = guest.line.lanes[1].1;
+    assert!((1_000..8 << 20).contains(&before), "it is half-way");
+    guest.line.shut = true;
+    let (service, headers, body) = (services::NAME.into(), vec![], services::ask(""));
+    let request = Request { service, headers, trace: None, repeatable: false, body };
+    let asks = |seq| call(Numbers { seq, low: 1, budget: 10_000, repeated: false }, &request);
+    let cancels = (1..=MAX_REMEMBERED as u64).map(|seq| written(cancel_len(seq), |w| put_cancel(w, seq)));
+    for frame in cancels.chain([asks(MAX_REMEMBERED as u64 + 1), asks(1)]) {
+        guest.rpc.handle(Instant::ZERO, In::Msg(peer, lane, 0, &frame));
+    }
+    guest.line.turn(&mut guest.rpc);
+    assert!(!guest.rpc.outgoing.has(forge::lane(1, 0, KIND)), "its lane is reset");
+}
