@@ -3,7 +3,9 @@
 use std::future::poll_fn;
 use std::task::Poll;
 
-use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Group, Health, Host, Hosted, Moving, Progress};
+use net_sdk::daemon::{
+    Cx, Daemon, DaemonError, Event, Failure, Group, Health, Host, Hosted, Moving, Progress,
+};
 use net_sdk::{Guard, Right, pred, rt};
 use net_sim::plan::DiskFault;
 use serde::{Deserialize, Serialize};
@@ -614,4 +616,31 @@ fn a_move_that_was_committed_ends_though_its_source_restarts_with_newer_code() {
     all.run_for(secs(10));
     let daemon = all.node(0).daemon(daemon.id());
     assert_eq!(all.on(0, async move { daemon.call::<u64>(&()).await }), Ok(1));
+}
+
+#[test]
+fn a_leave_ends_when_a_move_that_it_has_not_begun_is_lost() {
+    let mut all = Machines::apart(&[""; 3], |_, b| if b == 2 { 100 * MS } else { MS });
+    let (heir, leaving, _before) = (hosts(&mut all, 0), hosts(&mut all, 1), hosts(&mut all, 2));
+    let like = all.node(1).host::<Count>("count").serves();
+    let daemon = all.on(1, async move {
+        let daemon = like.spawn().await.unwrap();
+        daemon.tell(&()).await.unwrap();
+        let mut moving = daemon.move_to(id(2));
+        while moving.next().await.unwrap() != Progress::Cutover {}
+        daemon
+    });
+    all.crash(2);
+    all.start(2);
+    let (_forgetful, given) = (hosts(&mut all, 2), all.node(1).daemon(daemon.id()));
+    all.on(1, async move {
+        for _ in 0..2 {
+            let left = rt::timeout(secs(30), leaving.leave()).await;
+            assert_eq!(left, Ok(Err(DaemonError::Move { to: id(2), why: Failure::Lost })));
+        }
+        given.force().await.unwrap();
+        leaving.leave().await.unwrap();
+        assert_eq!(given.call::<u64>(&()).await, Ok(1));
+    });
+    drop(heir);
 }

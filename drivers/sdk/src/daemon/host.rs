@@ -15,6 +15,7 @@ use net_proto::placement::{DAEMONS, Room};
 
 use super::kind::{Arrival, Guests, Kind, Rule};
 use super::plan::{Past, Plan, Serve, Start};
+use super::shared::Mail;
 use super::{Daemon, DaemonError, Hosted, Result, recruit, seat, service, standby};
 use crate::{Mesh, rt};
 
@@ -280,7 +281,7 @@ impl Host {
     /// [`DaemonError::Halted`]. To give that up, [stop](Hosted::stop) it; its [image](Hosted::image) can be kept.
     ///
     /// If the other end of a move has died, this waits [as that does](super::Moving), or 60 s for a daemon that
-    /// was coming. The others go meanwhile.
+    /// was coming. The others go meanwhile. While a move is [lost](Failure::Lost) this fails so, whoever began it.
     ///
     /// # Errors
     ///
@@ -339,6 +340,12 @@ async fn send_off(seat: &Hosted, turns: &Turns) -> Result<()> {
                 // It was halted meanwhile.
                 Err(_) if halted().is_err() => {}
                 Err(why) => return Err(why),
+            }
+        } else if seat.handle.shared.kept().is_some() {
+            // A move that is lost goes on until a force, and says so only to who waits for it.
+            let moved = seat.moving(Mail::Follow).await;
+            if matches!(moved, Err(DaemonError::Move { why: Failure::Lost, .. })) {
+                return moved;
             }
         }
         rt::sleep(LOOKS).await;

@@ -154,8 +154,13 @@ impl Hosted {
     ///
     /// A node that has only just started may not be among [`Mesh::nodes`] yet. Then the move may fail as if it did not answer.
     pub fn move_to(&self, node: EntityId) -> Moving {
+        self.moving(|mover| Mail::Move(node, mover))
+    }
+
+    /// Waits for what the seat makes of this mail.
+    pub(super) fn moving(&self, mail: impl FnOnce(Mover) -> Mail) -> Moving {
         let ((tells, news), (wants, wanted)) = (async_channel::unbounded(), async_channel::bounded(1));
-        self.handle.shared.post(Mail::Move(node, Mover { tells, wanted }));
+        self.handle.shared.post(mail(Mover { tells, wanted }));
         Moving { daemon: self.clone(), news: Box::pin(news), wants, outcome: None }
     }
 

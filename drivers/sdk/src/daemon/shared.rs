@@ -99,6 +99,8 @@ pub(super) struct Mover {
 /// What concerns the hand-over.
 pub(super) enum Mail {
     Move(EntityId, Mover),
+    /// Who waits for the end of a committed move. It is dropped if there is none, or another one waits for that.
+    Follow(Mover),
     /// Another host asks, and has proved what it claims. `is_allowed`: rights and rule were checked.
     Asked {
         from: EntityId,

@@ -359,6 +359,7 @@ impl<D: Daemon> Seat<D> {
             let now = self.task.shared.runtime.now();
             match mail {
                 Mail::Move(to, mover) => self.begin_move(to, mover),
+                Mail::Follow(mover) => self.follow(mover),
                 Mail::Answered(from, attempt, answer) => match *answer {
                     Ok(answer) => Box::pin(self.answered(from, attempt, answer)).await?,
                     Err(why) => self.handover.handle_silence(now, attempt, why),

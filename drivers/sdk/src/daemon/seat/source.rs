@@ -43,6 +43,13 @@ impl<D: Daemon> Seat<D> {
         _ = mover.tells.try_send(over);
     }
 
+    /// Takes the place of who began a move that is committed, if that one waits no longer.
+    pub(super) fn follow(&mut self, mover: Mover) {
+        if self.handover.is_given() && self.mover.as_ref().is_none_or(|it| it.wanted.is_closed()) {
+            self.mover = Some(Box::new(mover));
+        }
+    }
+
     /// Tells who waits for the move how far it is.
     pub(super) fn tell(&mut self, news: Result<Progress>) {
         let is_over = matches!(news, Ok(Progress::Complete) | Err(_));
