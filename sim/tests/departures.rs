@@ -644,3 +644,15 @@ fn a_leave_ends_when_a_move_that_it_has_not_begun_is_lost() {
     });
     drop(heir);
 }
+
+#[test]
+fn a_host_that_leaves_starts_no_daemon_whose_spawn_has_failed() {
+    let mut all = Machines::apart(&[""; 3], |_, b| if b == 2 { 100 * MS } else { MS });
+    let (heir, leaving, like) = (hosts(&mut all, 0), hosts(&mut all, 1), all.node(1).host::<Count>("count"));
+    // That machine does not host the kind.
+    let spawned = all.begin(1, async { like.spawn_on(id(2)).await.map(drop) });
+    all.run_for(50 * MS);
+    let left = all.on(1, async move { leaving.leave().await });
+    assert!(all.end(&spawned).is_err());
+    assert_eq!((left, heir.daemons().len()), (Ok(()), 0));
+}

@@ -270,6 +270,7 @@ impl Host {
 
     /// Hosts the kind no longer, and [moves away](Hosted::move_away) all daemons of it that run here or are on their way here, also those that
     /// this node has spawned. `Ok`: they run elsewhere, and subscribers had 10 s to get what they said here. Their handles are of no more use.
+    /// One that is just being spawned [for another node](super::Spawning::spawn_on) is left to that call.
     /// Of those with a [standby](super::Spawning::standby) this node hands over the lead, if it has that, gives its vote to a spare or to a
     /// host that it recruits, and is a member no longer. If none takes the vote within 10 s it leaves all the same, unless the other voters that it
     /// hears are no majority without those that began to leave before it, or it has run the daemon last and none has taken over.
@@ -293,6 +294,8 @@ impl Host {
         self.kind.close();
         let mut seats = mesh.inner.daemons.all();
         seats.retain(|seat| seat.handle.shared.title().terms.kind == kind);
+        // Who spawns one for another node sees to it. If that fails, it is to start nowhere.
+        seats.retain(|seat| !seat.handle.shared.state().is_passing);
         let mut members = mesh.inner.daemons.members();
         members.retain(|member| member.kind == kind);
         // Those that are only joining give up.

@@ -179,6 +179,8 @@ pub(super) struct State {
     pub(super) gate: Gate,
     /// This node has nothing to do with it at present but to keep its channels open.
     pub(super) is_away: bool,
+    /// It is spawned for another node, and does not run here: its cell is frozen from the start.
+    pub(super) is_passing: bool,
     /// Its last image here, from when it is frozen until another node runs it.
     pub(super) frozen: Option<Arc<Blob>>,
     /// How a large state was cut last.
@@ -304,6 +306,7 @@ impl Shared {
             gate: if title.standing.owns() { Gate::Closed } else { Gate::Moved(title.chain.deed().owner) },
             title: Kept::Whole(title),
             is_away: false,
+            is_passing: false,
             frozen: None,
             cuts: None,
             memory: 0,

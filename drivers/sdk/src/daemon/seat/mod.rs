@@ -51,6 +51,7 @@ pub(super) fn start<D: Daemon>(mesh: &Mesh, claim: Claim, plan: Plan) -> Hosted 
     let stored = (!matches!(past, Past::Offered)).then(|| (title.chain.deed(), title.standing));
     let shared = Shared::new(runtime.clone(), title, &claim);
     shared.state().memory = memory;
+    shared.state().is_passing = is_passing;
     let handle = Handle {
         mesh: Arc::downgrade(&mesh.inner),
         shared: shared.clone(),
@@ -64,7 +65,6 @@ pub(super) fn start<D: Daemon>(mesh: &Mesh, claim: Claim, plan: Plan) -> Hosted 
     let seat = Box::new(Seat::<D> {
         task,
         handover: Lazy::from(Handover::new(memory, stored)),
-        is_passing,
         is_freezing: false,
         stay: None,
         mover: None,
@@ -99,8 +99,6 @@ struct Seat<D: Daemon> {
     task: Task<D>,
     /// That of a daemon that runs here and stays takes a fifth of its room.
     handover: Lazy<Handover, Resting>,
-    /// The daemon does not run here: its cell is frozen from the start.
-    is_passing: bool,
     /// The hand-over waits for the daemon to stand still.
     is_freezing: bool,
     /// There while the daemon is here.
@@ -234,8 +232,8 @@ impl<D: Daemon> Seat<D> {
             return Err(DaemonError::Unsent { name: title.chain.name().into(), to: output.to.clone() });
         }
         // What it has said here leaves from here, and is read here.
-        self.is_passing &= image.sequence == 0;
-        if !self.is_passing {
+        shared.state().is_passing &= image.sequence == 0;
+        if !self.is_passing() {
             self.task.patron(&title.terms);
             self.task.open(&title.terms).await?;
             self.task.subscribe(&title.terms, &image).await?;
@@ -243,7 +241,7 @@ impl<D: Daemon> Seat<D> {
         Title::decode_exact(&title.to_vec())
             .map_err(|why| DaemonError::Settings(format!("too much is said of the daemon: {why}")))?;
         self.settle(image, None).await?;
-        if !self.is_passing {
+        if !self.is_passing() {
             self.task.serve(&title.terms).await?;
         }
         if self.task.wanted.is_closed() {
@@ -262,14 +260,15 @@ impl<D: Daemon> Seat<D> {
     /// The daemon is here from now on, with this image. `time` is as for [`Shared::set_clock`].
     async fn settle(&mut self, image: Image, time: Option<u64>) -> Result<()> {
         self.task.shared.set_clock(&image, time);
-        (self.stay, self.left, self.task.is_paused) = (Some(self.task.wanted.stay()), None, self.is_passing);
+        (self.stay, self.left, self.task.is_paused) =
+            (Some(self.task.wanted.stay()), None, self.is_passing());
         {
             let mut state = self.task.shared.state();
             state.cell = Cell::new(state.title.get().chain.deed().epoch, image);
             (state.events, state.steps, state.errors) = (0, 0, 0);
             state.refused = None;
             state.lines = self.task.store.as_ref().and_then(|store| Lines::load(store, self.task.shared.id));
-            if self.is_passing {
+            if state.is_passing {
                 state.cell.freeze(0);
             }
         }
@@ -279,7 +278,7 @@ impl<D: Daemon> Seat<D> {
     /// Lets in what the daemon is told, and says its tags.
     fn open_up(&self) {
         let tags = &self.task.shared.title().terms.tags;
-        if !self.is_passing {
+        if !self.is_passing() {
             self.task.shared.set_gate(Gate::Open);
             if !tags.is_empty() && self.watch.as_ref().is_none_or(|watch| !watch.is_halted) {
                 announce(&self.task.mesh, &self.part(), tags);
@@ -288,7 +287,7 @@ impl<D: Daemon> Seat<D> {
     }
 
     fn withdraw_tags(&self) {
-        if self.stay.is_some() && !self.is_passing && !self.task.shared.title().terms.tags.is_empty() {
+        if self.stay.is_some() && !self.is_passing() && !self.task.shared.title().terms.tags.is_empty() {
             announce(&self.task.mesh, &self.part(), &caps());
         }
     }
@@ -408,6 +407,10 @@ impl<D: Daemon> Seat<D> {
         }
         self.task.shared.state().title = Kept::Whole(title);
         Ok(())
+    }
+
+    fn is_passing(&self) -> bool {
+        self.task.shared.state().is_passing
     }
 
     fn me(&self) -> EntityId {

@@ -185,7 +185,7 @@ impl<D: Daemon> Seat<D> {
         if self.task.store.is_none() {
             shared.state().cuts = None;
         }
-        if !self.is_passing {
+        if !self.is_passing() {
             self.task.is_paused = false;
             shared.state().cell.thaw(shared.now());
             shared.set_gate(Gate::Open);
@@ -212,11 +212,11 @@ impl<D: Daemon> Seat<D> {
         {
             let mut state = self.task.shared.state();
             (state.cell, state.cuts, state.is_stalled) = (no_cell(), None, false);
-            state.may_lose = false;
+            (state.may_lose, state.is_passing) = (false, false);
         }
         self.task.shared.set_gate(Gate::Moved(owner));
         self.task.end_stay();
-        (self.watch, self.stay, self.is_passing) = (None, None, false);
+        (self.watch, self.stay) = (None, None);
     }
 
     /// The new owner has run it.
