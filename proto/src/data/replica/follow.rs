@@ -223,7 +223,8 @@ impl Replica {
         } else if self.kept.vote == 0 || self.kept.vote == replica {
             self.is_changed |= self.kept.vote == 0;
             (self.kept.vote, self.owes_grant) = (replica, Some(from));
-            self.follow(None);
+            // If another one has won this term already, that may be waiting for an ACK.
+            self.follow(self.leader);
             // It has time to win.
             (self.wake, self.tries) = (None, self.tries.max(1));
         }

@@ -391,6 +391,38 @@ fn a_leader_that_was_cut_off_while_it_gave_up_its_vote_stands_again() {
     assert!(leader.is_leader());
 }
 
+/// It does not stand, so nothing else would make the leader ask again.
+#[test]
+fn a_new_copy_answers_its_leader_though_the_loser_of_the_election_asks_for_a_vote_meanwhile() {
+    let [.., mut leader] = states();
+    agree(&mut leader);
+    run(&mut leader, |it, out| it.handle(NOW, In::Trimmed(4), out));
+    let mut new = Replica::open(7, node(3), Kept::new(9), 0, 0).expect("an empty log");
+    let pass = |from, to: &mut Replica, said: Vec<Out>, out: &mut Vec<Out>| {
+        for said in said {
+            if let Out::Send { to: node, frame } = said
+                && node == to.me
+            {
+                to.handle(NOW, In::Frame { from, frame }, out);
+            }
+        }
+    };
+    let base = run(&mut leader, |it, out| {
+        let say = Say::Fork { ends: new.kept.outline.ends() };
+        it.handle(NOW, In::Frame { from: node(3), frame: Frame { log: 7, replica: 9, term: 3, say } }, out);
+    });
+    // The call for votes comes while the base is written.
+    let answers = run(&mut new, |it, out| {
+        [1, 5].into_iter().for_each(|n| it.handle(NOW, In::Up(node(n)), out));
+        pass(node(1), it, base, out);
+        let say = Say::Vote { is_asking: false, last: it.last() };
+        it.handle(NOW, In::Frame { from: node(5), frame: Frame { log: 7, replica: 5, term: 3, say } }, out);
+    });
+    run(&mut leader, |it, out| pass(node(3), it, answers, out));
+    assert_eq!((leader.poll_timeout(), new.poll_timeout()), (None, None));
+    assert_eq!((new.leader(), leader.lead.matched(&node(3))), (Some(node(1)), Some(4)));
+}
+
 #[test]
 fn a_copy_that_is_being_mended_votes_but_does_not_stand() {
     let mut replica = member();
