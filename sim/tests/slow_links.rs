@@ -3,9 +3,11 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use net_sdk::channel::{Cursor, Item};
 use net_sdk::daemon::{Cx, Daemon, Event};
 use net_sdk::db::{Models, NetDb};
 use net_sdk::log::Entry;
+use net_sdk::rt;
 use net_sim::LinkConfig;
 use serde::{Deserialize, Serialize};
 
@@ -169,4 +171,43 @@ fn groups_take_turns_on_a_slow_link() {
     let done = work(100_000, (&["a", "b", "c"], 64), (20, 30_000), secs(40));
     let shares = ["a", "b", "c"].map(|group| done.iter().filter(|one| one.0 == group && one.3).count());
     assert!(shares.iter().all(|share| *share >= 3), "{shares:?}");
+}
+
+/// The megabyte that the subscriber has room for takes 40 s. Neither jobs nor the answers to `done` wait behind it.
+#[test]
+fn a_subscriber_that_lags_leaves_the_workers_of_its_node_their_share() {
+    let mut all = Machines::new(&["", ""]);
+    slow_down(&mut all, 200_000);
+    let opening = all.node(0).channel("jobs");
+    let _jobs = all.on(0, async move {
+        let jobs = opening.open().await.unwrap();
+        (0..250).for_each(|_| jobs.publish_bytes("jobs", &[7; 4_000]).unwrap());
+        jobs
+    });
+    all.run_for(secs(5));
+    let (events, done) = (Arc::new(Mutex::new(0)), Arc::new(Mutex::new(Vec::new())));
+    let (subscribing, count) = (all.node(1).subscribe("jobs").after(Cursor::default()), events.clone());
+    all.begin(1, async move {
+        let mut items = subscribing.await.unwrap();
+        while let Some(item) = items.next().await {
+            *count.lock().unwrap() += usize::from(matches!(item, Item::Event(_)));
+        }
+    });
+    all.run_for(secs(1));
+    let (joining, answers) = (all.node(1).subscribe("jobs").group("a").prefetch(64), done.clone());
+    all.begin(1, async move {
+        let (mut work, mut tasks) = (joining.await.unwrap(), Vec::new());
+        while let Some(job) = work.next().await {
+            let answers = answers.clone();
+            tasks.push(rt::spawn(async move {
+                let is_ok = job.done().await.is_ok();
+                answers.lock().unwrap().push(is_ok);
+            }));
+        }
+    });
+    all.run_for(secs(30));
+    // The link has carried about 180.
+    let (events, done) = (*events.lock().unwrap(), done.lock().unwrap().clone());
+    assert!(events >= 50 && done.len() >= 50, "{events} events, {} jobs", done.len());
+    assert!(!done.contains(&false), "{done:?}");
 }

@@ -42,6 +42,7 @@ use loose::Loose;
 use serving::Serving;
 pub use serving::{Entry, Image, Keeping, MAX_REPLICATED};
 pub use store::{Access, Counts, Limits, MAX_LIVES};
+use wire::Role;
 #[doc(hidden)]
 pub use wire::samples as frame_samples;
 pub use wire::{FOR_GUEST, Frame, From, IN_LOG, IN_NO_LOG, MAX_NAMES, MAX_OPEN, Stand, Until, Why, Work};
@@ -64,13 +65,6 @@ const VERSION: u8 = 2;
 const LOOSE: u8 = 3;
 /// Bytes of events in one message there: it fits into a datagram, so that no more is lost with one.
 const LOOSE_PART: usize = 1_000;
-
-/// What a lane is for. Writing and reading do not wait for each other.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Role {
-    Write = 1,
-    Read = 2,
-}
 
 /// How frames travel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -513,7 +507,7 @@ impl BusPlane {
         }
         let peer = *self.peers.get(to)?;
         // Reads are answered as they can be; a lane keeps them apart by number, not by order.
-        let way = Way::Lane(open_lane(fx, peer, Mode::Reliable, (*role as u8, &**name))?);
+        let way = Way::Lane(open_lane(fx, peer, Mode::Reliable, (role.told() as u8, &**name))?);
         self.client.opened(route, way, Some(peer), room(fx, way));
         Some(way)
     }
@@ -522,7 +516,7 @@ impl BusPlane {
     fn open_here(&mut self, route: &Route) -> Way {
         self.locals = self.locals.wrapping_add(1);
         let way = Way::Local(self.locals);
-        self.serving.opened_here(way, self.me, route.1, &route.2);
+        self.serving.opened_here(way, self.me, route.1.told(), &route.2);
         self.client.opened(route, way, None, usize::MAX);
         way
     }
@@ -856,11 +850,11 @@ impl Plane for BusPlane {
             Command::Take { call, to, name, group, events, bytes, names } => {
                 let fits = !group.is_empty() && group.len() <= MAX_NAME;
                 let route =
-                    self.route(to, Role::Read, name).and_then(|to| fits.then_some(to).ok_or(Why::Limit));
+                    self.route(to, Role::Work, name).and_then(|to| fits.then_some(to).ok_or(Why::Limit));
                 self.call(call, route, Frame::Take { call, group, events, bytes, names });
             }
             Command::Took { call, to, name, group, event, lent, work } => {
-                let route = self.route(to, Role::Read, name);
+                let route = self.route(to, Role::Work, name);
                 self.call(call, route, Frame::Took { call, group, event, lent, work });
             }
             Command::Aside { call, name, after } => self.serving.ask_aside(call, name, after),

@@ -741,7 +741,7 @@ impl Serving {
         };
         let access = match role {
             Role::Write => &topic.hosting.writers,
-            Role::Read => &topic.hosting.readers,
+            Role::Read | Role::Work => &topic.hosting.readers,
         };
         (!access.allows(who)).then_some(Why::NotAllowed)
     }

@@ -79,6 +79,22 @@ pub(super) fn cost(runs: &[(Position, Run)]) -> usize {
     EACH + runs.iter().map(|(_, run)| EACH + run.bytes()).sum::<usize>()
 }
 
+/// What a lane is for. None of these waits for another.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Role {
+    Write = 1,
+    Read = 2,
+    /// Reading in groups: jobs, and the answers to workers, must not wait behind all that a follower has room for.
+    Work = 4,
+}
+
+impl Role {
+    /// What the keeper is told. To it a lane for groups is one more for reading.
+    pub(super) const fn told(self) -> Self {
+        if matches!(self, Self::Work) { Self::Read } else { self }
+    }
+}
+
 /// Whether these events may get lost on their way. Then `lost` does not say what is gone, but behind which event they follow.
 pub(super) fn may_get_lost(lost: Option<(Position, Position)>, runs: &[(Position, Run)]) -> bool {
     !runs.is_empty() && lost.is_some_and(|(from, upto)| from == upto)
