@@ -656,3 +656,25 @@ fn a_host_that_leaves_starts_no_daemon_whose_spawn_has_failed() {
     assert!(all.end(&spawned).is_err());
     assert_eq!((left, heir.daemons().len()), (Ok(()), 0));
 }
+
+/// It serves nothing, so no tag of its host shows that the right is back.
+#[test]
+fn a_copy_that_was_overruled_ends_when_its_host_may_host_it_again() {
+    let mut all = Machines::new(&[""; 2]);
+    let (host, like) = (hosts(&mut all, 1), all.node(0).host::<Count>("count"));
+    let first = like.clone();
+    let daemon = all.on(0, async { first.spawn_on(id(1)).await.unwrap() });
+    let guard = |all: &mut Machines, guard: Guard| {
+        let mesh = all.node(0);
+        all.on(0, async move { mesh.guard("count", guard).await.unwrap() });
+    };
+    all.world.partition(&[0], &[1], true);
+    all.run_for(secs(20));
+    guard(&mut all, Guard::new([Right::Host]).by(id(0)));
+    let forced = all.on(0, async move { like.force(&daemon).await.unwrap() });
+    all.world.partition(&[0], &[1], false);
+    all.run_for(secs(60));
+    guard(&mut all, Guard::default());
+    all.run_for(secs(65));
+    assert_eq!((forced.is_here(), host.daemons().len()), (true, 0));
+}

@@ -28,6 +28,8 @@ use crate::{Mesh, NodeWatch, rt};
 
 /// Pauses before a node that did not answer is tried again: the first, and the longest.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(8));
+/// So often it is looked whether a node may host a name by now whose force it was not shown: nothing tells of a new right.
+const LOOKS: Duration = Duration::from_secs(60);
 
 /// What a node keeps for that.
 #[derive(Default)]
@@ -102,9 +104,14 @@ impl Errands {
 async fn rounds(own: Weak<Inner>, mut hosts: NodeWatch, rings: Receiver<()>) {
     let (mut there, mut due) = (BTreeSet::<EntityId>::new(), BTreeSet::<EntityId>::new());
     let (mut errands, mut compared, mut pause) = (Errands::default(), BTreeSet::<EntityId>::new(), PAUSES.0);
+    let (mut barred, mut looks) = (BTreeMap::<EntityId, Vec<String>>::new(), rt::now());
     loop {
         let is_done = due.is_empty();
-        let again = async move { if is_done { pending().await } else { rt::sleep(pause).await } };
+        let wait = if is_done { (!barred.is_empty()).then(|| looks.since(rt::now())) } else { Some(pause) };
+        let again = async move {
+            let Some(wait) = wait else { return pending::<()>().await };
+            rt::sleep(wait).await;
+        };
         let woken = rt::first(rings.recv(), rt::first(hosts.next(), again)).await;
         let (has_rung, first) = match woken {
             Ok(Err(_)) | Err(Ok(None)) => return,
@@ -122,6 +129,7 @@ async fn rounds(own: Weak<Inner>, mut hosts: NodeWatch, rings: Receiver<()>) {
                 Change::Gone(node) => {
                     there.remove(&node);
                     due.remove(&node);
+                    barred.remove(&node);
                 }
             }
             next = hosts.next().now_or_never().flatten();
@@ -134,21 +142,31 @@ async fn rounds(own: Weak<Inner>, mut hosts: NodeWatch, rings: Receiver<()>) {
                 (errands, due) = (now, there.clone());
             }
         }
+        if looks <= rt::now() {
+            looks = rt::now() + LOOKS;
+            for (node, names) in &barred {
+                for name in names {
+                    due.extend(mesh.lets_host(*node, name).await.then_some(*node));
+                }
+            }
+        }
         let visits: Vec<(EntityId, bool)> = mem::take(&mut due)
             .into_iter()
             .map(|node| (node, errands.has_found && node != mesh.id() && !compared.contains(&node)))
             .collect();
         let (mesh, forces) = (&mesh, errands.forces.as_slice());
         let visit = |(node, compares): (EntityId, bool)| async move {
-            let is_shown = node == mesh.id() || show(mesh, node, forces).await;
+            let mut withheld = Vec::new();
+            let is_shown = node == mesh.id() || show(mesh, node, forces, &mut withheld).await;
             let is_compared = compares && compare(mesh, node).await.is_some();
             let unwanted = &mesh.inner.daemons.unwanted;
             let is_swept = unwanted.is_empty()
                 || Box::pin(sweep(mesh, node, |it| unwanted.is_left(it), SOON)).await.is_ok();
-            (node, is_compared, is_shown && is_swept && is_compared == compares)
+            (node, withheld, is_compared, is_shown && is_swept && is_compared == compares)
         };
         let mut answers = stream::iter(visits).map(visit).buffer_unordered(AT_ONCE);
-        while let Some((node, is_compared, is_over)) = answers.next().await {
+        while let Some((node, withheld, is_compared, is_over)) = answers.next().await {
+            _ = if withheld.is_empty() { barred.remove(&node) } else { barred.insert(node, withheld) };
             compared.extend(is_compared.then_some(node));
             due.extend((!is_over).then_some(node));
         }
@@ -156,8 +174,8 @@ async fn rounds(own: Weak<Inner>, mut hosts: NodeWatch, rings: Receiver<()>) {
     }
 }
 
-/// `false`: they have to be shown again.
-async fn show(mesh: &Mesh, node: EntityId, forces: &[Chain]) -> bool {
+/// `false`: they have to be shown again. The names that the node may not host are added to `withheld`.
+async fn show(mesh: &Mesh, node: EntityId, forces: &[Chain], withheld: &mut Vec<String>) -> bool {
     let mut is_shown = true;
     for force in forces {
         if mesh.lets_host(node, force.name()).await {
@@ -167,6 +185,8 @@ async fn show(mesh: &Mesh, node: EntityId, forces: &[Chain]) -> bool {
                 Err(Failure::Unreachable) => return false,
                 _ => is_shown = false,
             }
+        } else {
+            withheld.push(force.name().into());
         }
     }
     is_shown
