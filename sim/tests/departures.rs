@@ -678,3 +678,30 @@ fn a_copy_that_was_overruled_ends_when_its_host_may_host_it_again() {
     all.run_for(secs(65));
     assert_eq!((forced.is_here(), host.daemons().len()), (true, 0));
 }
+
+#[test]
+fn a_host_that_could_not_leave_keeps_a_vote_that_waits_for_a_majority() {
+    let mut all = Machines::new(&[""; 3]);
+    let _hosts = [1, 2].map(|at| hosts(&mut all, at));
+    let spawn = |all: &mut Machines| {
+        let like = all.node(0).host::<Count>("count").serves();
+        all.on(0, async {
+            rt::timeout(secs(100), like.standby(3).spawn()).await.expect("a majority").unwrap()
+        })
+    };
+    let _member = spawn(&mut all);
+    all.run_for(secs(5));
+    for at in [1, 2, 0] {
+        all.crash(at);
+    }
+    all.start(0);
+    all.start(1);
+    let (host, like) = (hosts(&mut all, 1), all.node(1).host::<Count>("other"));
+    let _kept = all.on(1, async move {
+        let other = like.spawn().await.unwrap();
+        assert!(matches!(host.leave().await, Err(DaemonError::Unplaced(_))));
+        (host, other)
+    });
+    let member = spawn(&mut all);
+    assert_eq!(all.on(0, async move { member.call::<u64>(&()).await }), Ok(0));
+}

@@ -298,8 +298,6 @@ impl Host {
         seats.retain(|seat| !seat.handle.shared.state().is_passing);
         let mut members = mesh.inner.daemons.members();
         members.retain(|member| member.kind == kind);
-        // Those that are only joining give up.
-        self.kind.guests().recruits.retain(|id, _| members.iter().any(|member| member.id == *id));
         let handed = stream::iter(members).map(standby::leave).buffer_unordered(LEAVING).collect::<Vec<_>>();
         let turns = async_channel::bounded(LEAVING);
         let left = FuturesUnordered::from_iter(seats.iter().map(|seat| send_off(seat, &turns)));
@@ -312,6 +310,11 @@ impl Host {
             seat.handle.life.gone().await;
         }
         handed.into_iter().chain(left).collect::<Result<()>>()?;
+        // Recruits that were only joining may have a vote, which this host keeps if it fails. Those that still are give up.
+        let mut late = mesh.inner.daemons.members();
+        late.retain(|member| member.kind == kind && member.is_recruit);
+        let handed = stream::iter(late).map(standby::leave).buffer_unordered(LEAVING).collect::<Vec<_>>();
+        rt::enter(mesh.rt(), Box::pin(handed)).await.into_iter().collect::<Result<()>>()?;
         self.kind.guests().recruits.clear();
         self.kind.withdraw();
         mesh.inner.daemons.remove_kind(&self.kind);
