@@ -103,8 +103,9 @@ fn a_crash_in_a_commit_leaves_one_image_or_the_other() {
 #[test]
 fn a_crash_in_the_append_of_a_title_leaves_one_owner_with_the_last_image() {
     let (mut torn, mut moved) = ([0, 0], Vec::new());
-    for after in (0..=150).step_by(15) {
-        let mut all = Machines::new(&[""; 3]);
+    // Where a write tears is chance, and it may be behind the title: so the source's write is hit with several seeds.
+    for (after, seed) in (0..15).step_by(3).chain((15..=150).step_by(15)).zip(1..) {
+        let mut all = Machines::seeded(seed, &[""; 3], |_, _| MS);
         let _first = host(&mut all, 2);
         all.run_for(secs(2));
         let pages = spawn(&mut all, 1);

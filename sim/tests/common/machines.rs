@@ -38,7 +38,12 @@ impl Machines {
 
     /// With these delays between them.
     pub fn apart(zones: &[&'static str], delay: impl Fn(u32, u32) -> Duration) -> Self {
-        Self::within(Sim::new(1).world(), zones, delay, false)
+        Self::seeded(1, zones, delay)
+    }
+
+    /// The same with other chances.
+    pub fn seeded(seed: u64, zones: &[&'static str], delay: impl Fn(u32, u32) -> Duration) -> Self {
+        Self::within(Sim::new(seed).world(), zones, delay, false)
     }
 
     /// So many without a zone, in a mesh whose root has let each of them join.
