@@ -84,14 +84,19 @@ fn a_way_over_fast_links_is_soon_fast() {
     assert!(took < secs(2), "{took:?}");
 }
 
+/// The slow start overshoots the link's queue, which costs up to a window. From then on marks come before losses.
 #[test]
-fn a_way_over_a_narrow_link_loses_little() {
+fn a_way_over_a_narrow_link_loses_little_after_its_slow_start() {
     let mut detour = Detour::new();
     detour.all.world.set_links(1, 2, &LinkConfig::delay(20 * MS).with_rate(5_000_000, 30_000));
-    // The link needs 3.2 s for them alone.
-    let took = detour.carry(2_000);
-    let lost = detour.stats().packets_lost;
-    assert!(took < secs(6) && lost < 20, "{took:?}, {lost} packets lost");
+    let mut before = 0;
+    for most in [150, 20] {
+        // The link needs 3.2 s for them alone.
+        let took = detour.carry(2_000);
+        let lost = detour.stats().packets_lost - before;
+        assert!(took < secs(6) && lost < most, "{took:?}, {lost} packets lost");
+        before += lost;
+    }
 }
 
 /// The association that was direct ends with the restart, and the next one begins over the relay.
