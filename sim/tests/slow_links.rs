@@ -181,7 +181,7 @@ fn a_subscriber_that_lags_leaves_the_workers_of_its_node_their_share() {
     let opening = all.node(0).channel("jobs");
     let _jobs = all.on(0, async move {
         let jobs = opening.open().await.unwrap();
-        (0..250).for_each(|_| jobs.publish_bytes("jobs", &[7; 4_000]).unwrap());
+        (0..250).for_each(|_| jobs.publish_bytes("jobs", [7; 4_000]).unwrap());
         jobs
     });
     all.run_for(secs(5));
