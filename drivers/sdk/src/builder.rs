@@ -41,7 +41,7 @@ use crate::mesh::{Inner, Interests, Spot, Ties};
 use crate::offers::{Offers, Sight, What};
 use crate::places::{self, IntoPlace, Need, Place};
 use crate::port::Port;
-use crate::replicated::Witness;
+use crate::replicated::witness;
 use crate::trace::{Tracer, Watch};
 use crate::wary::Wary;
 use crate::{Error, Mesh, Resident, Result, member, revoked, rt, subnets};
@@ -506,7 +506,8 @@ impl MeshBuilder {
             logs: Mutex::default(),
             opening: Mutex::default(),
             operated: OnceLock::new(),
-            witness: Witness::default(),
+            witness: OnceLock::new(),
+            founders: Mutex::default(),
             refusals: Mutex::default(),
             ties: Ties::default(),
             zone,
@@ -560,7 +561,7 @@ impl MeshBuilder {
             mesh.tell_rights().await?;
         }
         if has_dir {
-            Witness::serve(&mesh).await?;
+            witness::serve(&mesh).await?;
         }
         if mesh.inner.subnets.len() > 1 && discovers && !self.hidden {
             _ = mesh.inner.gateway.set(subnets::answer(&mesh).await?);

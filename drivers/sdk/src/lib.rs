@@ -25,6 +25,7 @@ pub mod db;
 mod error;
 pub mod fold;
 pub mod folder;
+mod founders;
 mod hosts;
 mod lines;
 pub mod log;

@@ -32,13 +32,13 @@ pub(crate) use news::News;
 pub(crate) use ties::Ties;
 
 use crate::busy::Busy;
+use crate::founders::Notes;
 use crate::hosts::Hosts;
 use crate::lines::Lines;
 use crate::log::WeakLog;
 use crate::offers::{Offers, Sight};
 use crate::places::{IntoPlace, Place};
 use crate::port::Port;
-use crate::replicated::Witness;
 use crate::trace::Watch;
 use crate::wary::Wary;
 use crate::{Error, IntoTicket, MeshBuilder, Peer, Result, Served, Stream, places, rt};
@@ -75,7 +75,9 @@ pub(crate) struct Inner {
     /// Answers operators about them, once there is one.
     pub(crate) operated: OnceLock<[Served; 2]>,
     /// Answers those who found one, if this node has a directory.
-    pub(crate) witness: Witness,
+    pub(crate) witness: OnceLock<Served>,
+    /// Who has asked it.
+    pub(crate) founders: Mutex<Notes>,
     /// Voters of those whose last word was that this node may not write a name. Opening the name again does not undo that.
     pub(crate) refusals: Mutex<BTreeMap<(EntityId, String), No>>,
     /// To whom it stays connected for its logs.

@@ -9,7 +9,7 @@ mod keeping;
 mod snapshots;
 mod store;
 mod versions;
-mod witness;
+pub(crate) mod witness;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -31,7 +31,6 @@ use crate::{Mesh, offers, rt};
 pub(crate) use events::Outlet;
 pub use operator::RemoteLog;
 pub(crate) use operator::open as open_copy;
-pub(crate) use witness::Witness;
 
 /// Where a node's directory has its copies.
 const FOLDER: &str = "net-logs";

@@ -1,8 +1,7 @@
 //! What each node with a directory does for those who [found](super::founding) a log: it notes who asks about a name,
 //! and tells the next one. A note stands in for a tag that is still on its way.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use net_proto::identity::EntityId;
@@ -10,68 +9,15 @@ use net_proto::identity::EntityId;
 use super::founding::is_announced;
 use super::{ASKED, MAX_NAME, operator};
 use crate::call::Cause;
+use crate::founders::{Note, Notes};
 use crate::mesh::Inner;
-use crate::{Caller, Mesh, Refused, Result, Served, rt};
+use crate::{Caller, Mesh, Refused, Result, rt};
 
 const SERVICE: &str = "net/log/witness";
 /// So many questions are answered at a time; others wait.
 const ROOM: u32 = 64;
 /// Between two looks at the notes, while there are any.
 const LOOK: Duration = Duration::from_secs(1);
-/// A note is kept for so many looks at which its node can be reached,
-const LOOKS: u8 = 60;
-/// and for so many once the tag is here, in which that gets to the others.
-const LOOKS_WITH_TAG: u8 = 10;
-/// Most notes of one node, and of all. Further ones have only their tags.
-const MOST: (usize, usize) = (2_048, 16_384);
-
-/// A node as a witness.
-#[derive(Debug, Default)]
-pub(crate) struct Witness {
-    served: OnceLock<Served>,
-    notes: Mutex<Notes>,
-}
-
-/// Who may be about to found which names. A task looks after them unless there are none.
-#[derive(Debug, Default)]
-struct Notes(BTreeMap<EntityId, BTreeMap<String, Note>>);
-
-#[derive(Debug)]
-struct Note {
-    has_tag: bool,
-    looks_left: u8,
-}
-
-impl Note {
-    fn new(has_tag: bool) -> Self {
-        Self { has_tag, looks_left: if has_tag { LOOKS_WITH_TAG } else { LOOKS } }
-    }
-
-    /// Looks at it once more. Whether it is kept.
-    fn stays(&mut self, has_tag: bool, is_lost: bool) -> bool {
-        match (self.has_tag, has_tag) {
-            // The log was closed.
-            (true, false) => return false,
-            (false, true) => *self = Self::new(true),
-            (false, false) if is_lost => {}
-            _ => self.looks_left = self.looks_left.saturating_sub(1),
-        }
-        self.looks_left > 0
-    }
-}
-
-impl Notes {
-    fn add(&mut self, by: EntityId, name: &str, note: Note) {
-        let has_room = |own: &BTreeMap<_, _>| own.len() < MOST.0;
-        if let Some(old) = self.0.get_mut(&by).and_then(|own| own.get_mut(name)) {
-            *old = note;
-        } else if self.0.get(&by).is_none_or(has_room)
-            && self.0.values().map(BTreeMap::len).sum::<usize>() < MOST.1
-        {
-            self.0.entry(by).or_default().insert(name.into(), note);
-        }
-    }
-}
 
 /// What a node says of a name.
 #[derive(Default)]
@@ -82,28 +28,26 @@ pub(super) struct Word {
     pub(super) noted: Vec<EntityId>,
 }
 
-impl Witness {
-    /// Has a node answer as one.
-    pub(crate) async fn serve(mesh: &Mesh) -> Result<()> {
-        let node = Arc::downgrade(&mesh.inner);
-        let answer = move |caller: Caller, asked: Vec<u8>| {
-            let mesh = node.upgrade().map(|inner| Mesh { inner });
-            async move {
-                let mesh = mesh.ok_or_else(|| Refused::new("the node ends"))?;
-                let (founds, name) = read(&asked).ok_or_else(|| Refused::new("no name of a log"))?;
-                let word = say(&mesh, caller.id(), name, founds).await;
-                let noted = word.noted.iter().flat_map(|id| id.0);
-                Ok([u8::from(word.is_open)].into_iter().chain(noted).collect::<Vec<u8>>())
-            }
-        };
-        let served = mesh.serve_bytes(SERVICE, answer).limit(ROOM).repeatable().own().await?;
-        _ = mesh.inner.witness.served.set(served);
-        Ok(())
-    }
+/// Has a node answer as a witness.
+pub(crate) async fn serve(mesh: &Mesh) -> Result<()> {
+    let node = Arc::downgrade(&mesh.inner);
+    let answer = move |caller: Caller, asked: Vec<u8>| {
+        let mesh = node.upgrade().map(|inner| Mesh { inner });
+        async move {
+            let mesh = mesh.ok_or_else(|| Refused::new("the node ends"))?;
+            let (founds, name) = read(&asked).ok_or_else(|| Refused::new("no name of a log"))?;
+            let word = say(&mesh, caller.id(), name, founds).await;
+            let noted = word.noted.iter().flat_map(|id| id.0);
+            Ok([u8::from(word.is_open)].into_iter().chain(noted).collect::<Vec<u8>>())
+        }
+    };
+    let served = mesh.serve_bytes(SERVICE, answer).limit(ROOM).repeatable().own().await?;
+    _ = mesh.inner.witness.set(served);
+    Ok(())
+}
 
-    fn notes(&self) -> MutexGuard<'_, Notes> {
-        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+fn notes(mesh: &Mesh) -> MutexGuard<'_, Notes> {
+    mesh.inner.founders.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn read(asked: &[u8]) -> Option<(bool, &str)> {
@@ -134,7 +78,7 @@ async fn say(mesh: &Mesh, by: EntityId, name: &str, founds: bool) -> Word {
     }
     let is_open = operator::open(mesh, name).is_some();
     let has_tag = is_announced(mesh, name, by);
-    let mut notes = mesh.inner.witness.notes();
+    let mut notes = notes(mesh);
     if founds {
         if notes.0.is_empty() {
             drop(rt::spawn_on(mesh.rt(), look_after(Arc::downgrade(&mesh.inner))));
@@ -151,7 +95,7 @@ async fn look_after(node: Weak<Inner>) {
     loop {
         rt::sleep_until(&*runtime, runtime.now() + LOOK).await;
         let Some(mesh) = node.upgrade().map(|inner| Mesh { inner }) else { return };
-        let mut notes = mesh.inner.witness.notes();
+        let mut notes = notes(&mesh);
         notes.0.retain(|id, names| {
             let is_lost = mesh.inner.known.read(|known| known.index.has_lost(id));
             names.retain(|name, note| note.stays(is_announced(&mesh, name, *id), is_lost));
@@ -160,19 +104,5 @@ async fn look_after(node: Weak<Inner>) {
         if notes.0.is_empty() {
             return;
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn one_node_cannot_take_all_the_room_and_all_together_not_more() {
-        let mut notes = Notes::default();
-        for node in 0..10 {
-            (0..=MOST.0).for_each(|n| notes.add(EntityId([node; 32]), &n.to_string(), Note::new(false)));
-        }
-        assert_eq!(notes.0.values().map(BTreeMap::len).collect::<Vec<_>>(), [MOST.0; MOST.1 / MOST.0]);
     }
 }
