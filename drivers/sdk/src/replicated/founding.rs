@@ -12,7 +12,7 @@ use futures_util::stream::FuturesUnordered;
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::{Number, Value};
 
-use super::witness::{self, Word};
+use super::witness::{self, Word, is_announced};
 use super::{AGAIN, ReplicatedLogBuilder, pause};
 use crate::{Mesh, offers, rt};
 
@@ -45,12 +45,6 @@ impl ReplicatedLogBuilder {
 pub(super) fn only_reads(mesh: &Mesh, name: &str, node: EntityId) -> bool {
     mesh.offer_of(node, &mesh.inner.replicas, name)
         .is_some_and(|value| value.number() == Some(Number::default()))
-}
-
-/// Whether a node's tag makes others wait for it. That of a reader does not, and may be from before it became a voter.
-pub(super) fn is_announced(mesh: &Mesh, name: &str, node: EntityId) -> bool {
-    mesh.offer_of(node, &mesh.inner.replicas, name)
-        .is_some_and(|value| value.number() != Some(Number::default()))
 }
 
 /// Nodes that cannot be reached, and had this name open when they last could. Not learners without a copy: those have founded nothing since.

@@ -5,8 +5,8 @@ use std::sync::{Arc, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use net_proto::identity::EntityId;
+use net_proto::mesh::index::Number;
 
-use super::founding::is_announced;
 use super::{ASKED, MAX_NAME, operator};
 use crate::call::Cause;
 use crate::founders::{Note, Notes};
@@ -44,6 +44,12 @@ pub(crate) async fn serve(mesh: &Mesh) -> Result<()> {
     let served = mesh.serve_bytes(SERVICE, answer).limit(ROOM).repeatable().own().await?;
     _ = mesh.inner.witness.set(served);
     Ok(())
+}
+
+/// Whether a node's tag makes others wait for it. That of a reader does not, and may be from before it became a voter.
+pub(super) fn is_announced(mesh: &Mesh, name: &str, node: EntityId) -> bool {
+    mesh.offer_of(node, &mesh.inner.replicas, name)
+        .is_some_and(|value| value.number() != Some(Number::default()))
 }
 
 fn notes(mesh: &Mesh) -> MutexGuard<'_, Notes> {
