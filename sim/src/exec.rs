@@ -549,6 +549,20 @@ impl Exec {
         nodes
     }
 
+    /// The world ends. Tasks and their wakers hold the executor that holds them, so nothing would be freed by itself.
+    pub(crate) fn end(&self) {
+        loop {
+            let mut state = self.state();
+            let tasks: Vec<Task> = state.tasks.iter_mut().filter_map(Option::take).collect();
+            let works = std::mem::take(&mut state.works);
+            // What is dropped takes the lock, and may start another task.
+            drop(state);
+            if tasks.is_empty() && works.is_empty() {
+                return;
+            }
+        }
+    }
+
     /// A node on a machine exists: the how manieth life this is.
     pub(crate) fn node_started(&self, host: u32, node: u32) -> u32 {
         self.state().host(host).residents.started(node)

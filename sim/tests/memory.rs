@@ -28,7 +28,7 @@ use net_proto::time::{Duration, Instant, WallClock};
 use net_sdk::channel::Item;
 use net_sdk::{Mesh, rt};
 use net_sim::traffic::Station;
-use net_sim::{App, Ctx, LinkConfig, Sim, World};
+use net_sim::{App, Ctx, LinkConfig, Plan, Sim, World, scenario};
 
 struct Counting;
 
@@ -275,4 +275,21 @@ fn an_event_is_in_memory_once_however_many_subscribe() {
     let (held, once) = (publish(EVENTS).saturating_sub(before), EVENTS * EVENT);
     println!("{held} bytes for {once} that {READERS} subscribe to");
     assert!(once / 2 < held && held < once + once / 2, "{held} bytes held for {once}");
+}
+
+/// Else a search of many seeds takes all the memory of its machine.
+#[test]
+fn a_world_that_is_dropped_leaves_nothing_behind() {
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    for name in ["channels", "replicas", "daemons"] {
+        let plan = Plan::random(1, &scenario::swarm(name, 4, secs(4)));
+        let live = || {
+            drop(scenario::named(name).expect("a scenario")(&plan).unwrap());
+            LIVE.load(Ordering::Relaxed)
+        };
+        // The outcomes of its jobs are remembered.
+        let before = live();
+        let left = live().saturating_sub(before);
+        assert!(left < 32 << 10, "{name}: {left} bytes are left");
+    }
 }

@@ -867,13 +867,17 @@ impl World {
 }
 
 impl Drop for World {
-    /// Tells the run what happened, so that it can be lived again and compared.
+    /// Tells the run what happened, so that it can be lived again and compared. Then all tasks are dropped.
     fn drop(&mut self) {
         if std::thread::panicking() {
             run::died(self.now(), self.works);
         }
         let chains = self.places.iter().map(|place| place.chain.hash());
         run::lived(self.tasks, || chains.chain([self.chain.hash()]).collect());
+        // A second panic, in what a task drops, would end the program.
+        if !std::thread::panicking() {
+            self.exec.end();
+        }
     }
 }
 
