@@ -173,6 +173,7 @@ bugs! {
     ForgetfulVotes: "a copy whose files have lost their end votes as if they had not",
     // From here on of what stands between a replica and its files, lanes and callers: see `of_copies`.
     WrittenEarly: "a replica takes the first answer of its disk for the last",
+    OlderForgotten: "a copy relies on what a failed sync forgot, if an empty file follows it",
     ReplacedStay: "records that a leader replaced stay in memory",
     OpenedEarly: "a copy opens before it knows how far its readers had come",
     FullStays: "a replica whose disk was full never tries again",

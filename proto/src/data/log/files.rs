@@ -124,8 +124,7 @@ enum What {
     List,
     Open(usize),
     Recover(Recovery),
-    Again,
-    Discard,
+    /// Puts right what was found. The log is open when all of these are answered.
     Settle,
     Commit,
     Remove,
@@ -354,9 +353,8 @@ impl Files {
                 }
             }
             (What::Recover(recovery), Stored::Data(bytes)) => self.recovered(recovery, &bytes),
-            (What::Discard, _) if self.is_idle() => self.opened(),
-            (What::Again | What::Discard, _) => {}
-            (What::Settle, _) => self.opened(),
+            (What::Settle, _) if self.phase == Phase::Opening && self.is_idle() => self.opened(),
+            (What::Settle, _) => {}
             (What::Read(reading), Stored::Data(bytes)) => self.read_on(reading, &bytes),
             // The storage answered something else than was asked.
             _ => self.fail(StoreError::Io.into()),
@@ -400,6 +398,13 @@ impl Files {
             if let (Step::Found(found), Some(limit)) = (&step, limit) {
                 self.hides |= found.first.saturating_add(found.content.records()) > limit;
             }
+            if let Step::Found(Found { offset, content, .. }) = &step {
+                recovery.last.0 = *offset;
+                recovery.last.1.clear();
+                if *content != Content::default() {
+                    recovery.last.1.extend_from_slice(source.part(*offset, recovery.scan.end));
+                }
+            }
             match step {
                 // It failed, and a newer file hides its records. Its marks may speak of them.
                 Step::Found(Found { first, content, .. })
@@ -408,11 +413,6 @@ impl Files {
                     if is_newest {
                         self.next = self.next.max(first.saturating_add(content.records()));
                         self.is_sealed = content.runs.is_empty();
-                        recovery.last.0 = offset;
-                        recovery.last.1.clear();
-                        if content != Content::default() {
-                            recovery.last.1.extend_from_slice(source.part(offset, recovery.scan.end));
-                        }
                     }
                     recovery.has_all |= offset == 0;
                     for (key, value) in content.marks {
@@ -439,12 +439,10 @@ impl Files {
             // Older files may go only once a newer one has all marks.
             let is_headless = recovery.scan.end > 0 && !recovery.has_all;
             (self.used, self.begins) = (recovery.scan.end, recovery.scan.is_torn || is_headless);
-            let (offset, data) = recovery.last;
-            if !data.is_empty() && !planted!(LogForgotten) {
-                // Its sync may have failed, and forgotten what it was to write: then the next one succeeds without it.
-                self.ask(What::Again, StoreOp::Write { file: name.to_string(), offset, data });
-            }
         }
+        // Also an older one: its last commit may have failed, and then the attempt in the next file, too.
+        let is_forgotten = !is_newest && planted!(OlderForgotten);
+        self.settle(name, if is_forgotten { (0, Vec::new()) } else { recovery.last });
         for (key, value) in recovery.marks {
             self.marks.entry(key).or_insert(value);
         }
@@ -459,10 +457,15 @@ impl Files {
             self.mark_hiding(newest);
         }
         self.hide_again();
-        // A program that was killed may have left what no disk has.
-        if let Some(file) = self.files.last().map(|file| file.name.to_string()) {
-            self.ask(What::Settle, StoreOp::Sync { file });
+    }
+
+    /// Makes the last commit of a file durable: a program that was killed may have left what no disk has.
+    fn settle(&mut self, name: Name, (offset, data): (u64, Vec<u8>)) {
+        if !data.is_empty() && !planted!(LogForgotten) {
+            // Its sync may have failed, and forgotten what it was to write: then the next one succeeds without it.
+            self.ask(What::Settle, StoreOp::Write { file: name.to_string(), offset, data });
         }
+        self.ask(What::Settle, StoreOp::Sync { file: name.to_string() });
     }
 
     /// The files that have replaced records, the newest last.
@@ -506,19 +509,16 @@ impl Files {
         (self.used, self.reached, self.begins, self.is_sealed) = (0, (0, 0), true, true);
         self.marks.clear();
         for file in mem::take(&mut self.files) {
-            self.ask(What::Discard, StoreOp::Remove { file: file.name.to_string() });
+            self.ask(What::Settle, StoreOp::Remove { file: file.name.to_string() });
         }
     }
 
     fn make_again(&mut self, index: usize, name: Name) {
         self.files.insert(index, File { name, size: 0, is_open: true, has_head: false });
-        self.ask(What::Again, StoreOp::Open { file: name.to_string(), exclusive: false });
+        self.ask(What::Settle, StoreOp::Open { file: name.to_string(), exclusive: false });
     }
 
     fn opened(&mut self) {
-        if self.phase == Phase::Failed {
-            return;
-        }
         self.phase = Phase::Ready;
         self.held = self.hold();
         self.events.push_back(Event::Opened { log: self.log, next: self.next });

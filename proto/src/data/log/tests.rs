@@ -438,6 +438,33 @@ fn what_a_failed_sync_left_in_memory_is_written_before_it_is_told() {
     assert_eq!(life.read(&mut disk, 1), all.into_iter().map(Some).collect::<Vec<_>>());
 }
 
+/// A replica's vote is such a mark, and it compares how far its files reach with what it has noted.
+#[test]
+fn what_a_failed_sync_left_before_an_empty_file_is_written_too() {
+    for records in [0, 5] {
+        let mut disk = Disk::default();
+        let mut life = Life::whole(&mut disk, Sizes::default());
+        append(&mut life, 5, 0);
+        life.settle(&mut disk);
+        disk.failing = 1;
+        append(&mut life, records, 0);
+        assert!(life.files.mark(b"vote", b"x"));
+        // The program is killed when it has made the next file.
+        while disk.files.len() < 3 {
+            assert!(life.step(&mut disk));
+        }
+        disk.poisoned.clear();
+        let found = |disk: &mut Disk| {
+            let Life { files, .. } = Life::whole(disk, Sizes::default());
+            (files.marked(b"vote").is_some(), files.reached())
+        };
+        let told = found(&mut disk);
+        assert_eq!(told.0, records == 0, "the empty file hides a commit with records");
+        disk.crash(0);
+        assert_eq!(found(&mut disk), told);
+    }
+}
+
 #[test]
 fn a_disk_that_takes_nothing_for_a_while_delays_and_no_more() {
     for why in [StoreError::Full, StoreError::Denied] {

@@ -1,6 +1,8 @@
 //! The files of the copies, read from outside as `docs/protocol/log.md` and `replica.md` describe them: to damage a record where the log
 //! can bear it, and to see what no call shows.
 
+use std::collections::BTreeSet;
+
 use net_proto::codec::{DecodeError, Reader, Wire};
 use net_proto::log::{Content, REPLICA};
 use net_proto::replica::Members;
@@ -105,12 +107,21 @@ fn overlaps(mark: &[u8]) -> Result<Option<u64>, DecodeError> {
     Ok((open > 1 && last.0 == term && newest > before.1).then_some(term))
 }
 
-/// Fails the run if a leader ever took a step to other members before the last one was committed. That rarely loses a record, but each
-/// commit has a mark that shows it.
+/// The numbers that a copy has had. The last commit of a file may be torn.
+fn numbers(files: &[(String, Vec<u8>)]) -> BTreeSet<u64> {
+    let whole = files.iter().flat_map(|(_, bytes)| commits(bytes).into_iter().rev().skip(1));
+    whole.filter_map(|it| Reader::new(it.content.marks.get(REPLICA)?.get(1..)?).u64("copy").ok()).collect()
+}
+
+/// Fails the run if a leader ever took a step to other members before the last one was committed, or a copy gave up its vote though its
+/// disk has kept all that was synced. Either rarely does harm, but the marks show it.
 pub(super) fn audit(world: &mut World, nodes: u32, truth: &Truth) {
     for node in 0..nodes {
         for disk in 0..=truth.of(node, |it| it.disk) {
             let all = files(&folder(world, node, disk));
+            if numbers(&all).len() > 1 {
+                world.fail(Some(node), "renewed: a copy that has lost nothing went on as a new one");
+            }
             let mut written = all.iter().flat_map(|(_, bytes)| commits(bytes));
             let hasty = written.find_map(|commit| {
                 let term = overlaps(commit.content.marks.get(REPLICA)?).ok().flatten()?;

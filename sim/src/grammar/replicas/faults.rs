@@ -73,7 +73,7 @@ fn shape(plan: &mut Plan) {
     plan.faults.extend(upkeep(rng, &work, at));
 }
 
-/// Faults after which a copy needs others for more than the newest records.
+/// Faults after which a copy needs others for more than the newest records, or may believe so.
 fn upkeep(rng: &mut Rng, work: &Work, at: Duration) -> Vec<Fault> {
     let node = rng.below(work.nodes.into()) as u32;
     let alone = || What::partition(Nodes::one(node), all_but(node, work.nodes));
@@ -81,6 +81,14 @@ fn upkeep(rng: &mut Rng, work: &Work, at: Duration) -> Vec<Fault> {
         // Until the others have removed what it lacks.
         let what = if rng.chance(700_000) { alone() } else { What::Crash(node) };
         return vec![Fault::new(at, ms(4_000), what)];
+    }
+    if work.seed % 10 == 5 {
+        // It opens what failed writes have left, and adds nothing before it loses its power.
+        return vec![
+            Fault::new(at, ms(600), What::Disk(node, DiskFault::Errors(450_000))),
+            Fault::new(at + ms(600), ms(1_000), alone()),
+            Fault::new(at + ms(1_500), ms(100), What::Crash(node)),
+        ];
     }
     if work.seed % 5 != 1 || !work.bears_damage() {
         return Vec::new();
