@@ -565,3 +565,28 @@ fn what_waits_when_a_grant_expires() {
         ensure(world, diary.all().is_empty(), || format!("{may:?}, and then it read {:?}", diary.all()))
     });
 }
+
+/// The foreman (4) is no node, and has only his own part of the grant, so his void brings none. The reader (5) has the grant told, and then
+/// another one in its place.
+#[test]
+fn an_answer_does_not_outlast_the_revocation_of_a_grant_that_is_told_no_more() {
+    run("an_answer_does_not_outlast_the_revocation_of_a_grant_that_is_told_no_more", || async {
+        let office = office().await;
+        let (b, a) = (member(&office, 2, &joins(2)).await, member(&office, 5, &joins(5)).await);
+        let plant = b.channel("p").guarded_by(id(1).id()).open().await.unwrap();
+        let upper = id(1).grant(id(4).id()).join().read("p").hops(1).issue(rt::unix()).unwrap();
+        let lower =
+            id(4).grant(a.id()).join().read("p").ttl(secs(600)).under(&upper).issue(rt::unix()).unwrap();
+        a.grant(&lower).await.unwrap();
+        rt::sleep(secs(3)).await;
+        let diary = listen(a.subscribe("p").await.unwrap());
+        plant.publish("p", &1).unwrap();
+        a.grant(&joins(5)).await.unwrap();
+        rt::sleep(secs(3)).await;
+        let _revoked = office.revoke_grant(&id(4), &lower.up_to(&id(4).id())).await.unwrap();
+        rt::sleep(secs(3)).await;
+        plant.publish("p", &2).unwrap();
+        rt::sleep(secs(3)).await;
+        holds(diary.all() == ["1"], format!("{:?}", diary.all()))
+    });
+}

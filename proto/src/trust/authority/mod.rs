@@ -182,6 +182,8 @@ pub struct Authority {
     shown: BTreeMap<EntityId, Vec<Grant>>,
     /// No grant to host that was shown or told ends before.
     lapses: Micros,
+    /// Answers of this turn may rest on a grant that was passed on, and is told no more.
+    untold: Option<u64>,
     turn: u64,
 }
 
@@ -205,6 +207,7 @@ impl Authority {
             told: BTreeMap::new(),
             shown: BTreeMap::new(),
             lapses: Micros::MAX,
+            untold: None,
             turn: 0,
         }
     }
@@ -339,7 +342,8 @@ impl Authority {
         self.voids.insert(slot, said.serial);
         // No member that has nothing to pass on makes everybody ask again.
         let decides = self.decides(&said.issuer);
-        let may = || decides || self.is_deputy(said) || self.rests_on(&said.issuer);
+        let is_unsure = self.untold == Some(self.turn);
+        let may = || decides || is_unsure || self.is_deputy(said) || self.rests_on(&said.issuer);
         self.turn += u64::from(!planted!(TurnKept) && may());
         if decides && self.voids.len() > MAX_VOIDS {
             self.compact(now, said.issuer);
@@ -379,7 +383,16 @@ impl Authority {
         let until = |grant: &Grant| self.proves(now, &told.0, Right::Join, "", Some(grant)).ok();
         if until(&grant) > self.told.get(&told).and_then(until) {
             self.lapses = host_ends(&grant).fold(self.lapses, Micros::min);
+            self.untell(&told);
             self.told.insert(told, grant);
+        }
+    }
+
+    /// Whoever passed it on may revoke it later, and nobody would know then that an answer rests on it. The turn does not rise now, as it
+    /// would with each renewal.
+    fn untell(&mut self, told: &(EntityId, EntityId)) {
+        if self.told.remove(told).is_some_and(|gone| self.is_passed_on(&gone, |_| true)) {
+            self.untold = Some(self.turn);
         }
     }
 
@@ -392,7 +405,7 @@ impl Authority {
         {
             let told = (grant.to(), said.issuer);
             if self.told.get(&told) == Some(&grant) {
-                self.told.remove(&told);
+                self.untell(&told);
             }
         }
         if said.kind == VOID
