@@ -4,6 +4,7 @@ use net_sdk::channel::{Cursor, Item, Subscription};
 use net_sdk::{Guard, Identity, Mesh, Right, rt};
 use net_sim::{Failure, LinkConfig, Sim, World, check, ensure};
 
+use crate::common::machines::{Machines, id};
 use crate::common::script::{joined, node, on, start};
 use crate::common::secs;
 
@@ -219,4 +220,41 @@ fn a_cursor_does_not_grow_with_the_channels_that_came_and_went() {
         let places = cursor.matches("run/").count();
         ensure(world, places == 4096 && !cursor.contains("run/0/"), || format!("{places} places"))
     });
+}
+
+/// The subscribers are cut off before the channel is opened for the first time.
+#[test]
+fn who_finds_a_channel_late_hears_what_a_clock_may_hide() {
+    let heard = [false, true].map(|is_replicated| {
+        let mut all = Machines::new(&["", ""]);
+        let open = |all: &mut Machines| {
+            let mut opening = all.node(1).channel("plant").durable();
+            if is_replicated {
+                all.open([1], |log| log.voters([id(1)]));
+                opening = opening.on(&all.log(1));
+            }
+            all.on(1, async { opening.open().await.unwrap() })
+        };
+        all.run_for(secs(3));
+        all.world.partition(&[0], &[1], true);
+        let waiting = [0, 1].map(|last| {
+            let subscribing = all.node(0).subscribe("plant").last(last);
+            all.on(0, async { subscribing.await.unwrap() })
+        });
+        let plant = open(&mut all);
+        all.on(1, async move {
+            plant.publish_many("plant", 1..=2).unwrap();
+            plant.stored().await.unwrap();
+        });
+        all.crash(1);
+        all.run_for(secs(2));
+        all.world.set_wall(1, 600_000_000_000);
+        all.world.partition(&[0], &[1], false);
+        all.start(1);
+        let _plant = open(&mut all);
+        let later = all.node(0).subscribe("plant");
+        assert_eq!(all.on(0, async { read(later.await.unwrap()).await }), [""; 0]);
+        waiting.map(|items| all.on(0, read(items)).join(" "))
+    });
+    assert_eq!(heard, [["lost", "lost 2"]; 2]);
 }

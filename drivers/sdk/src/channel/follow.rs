@@ -43,7 +43,7 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_
 /// Who was refused asks again after so long, and then ever more rarely: a grant may come a moment later.
 const REFUSED: Duration = Duration::from_secs(1);
 /// Whoever is found later may have published before it heard of this reader, and messages take their time.
-pub(super) const SLACK: Duration = Duration::from_secs(1);
+pub(super) const SLACK: Duration = Duration::from_micros(Stand::SLACK);
 /// A reader says that it has known a channel for so much less, and a thousandth: clocks differ, and the channel must not look younger.
 const MARGIN: Duration = Duration::from_millis(50);
 
@@ -267,7 +267,7 @@ pub(super) struct Follower {
     stood: Arc<OnceLock<Duration>>,
     stands: Stands,
     unread: Arc<Unread>,
-    /// Since when its subscription has known the channel, if that may begin anew.
+    /// Since when its subscription has known the channel.
     pub met: Option<Instant>,
     /// Whether it reads a member of a replicated log. If its node opens the name as the other kind, that is another reader's channel.
     pub is_replicated: bool,

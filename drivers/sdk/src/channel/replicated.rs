@@ -30,6 +30,8 @@ struct Reader {
     begins: (Start, Duration, Stands),
     stood: Arc<OnceLock<Duration>>,
     unread: Arc<Unread>,
+    /// Since when it has known the channel.
+    met: rt::Instant,
     watch: NodeWatch,
     /// The member that is read, and how it hears that the mesh does not show it any more.
     reading: Option<(Follower, Sender<()>)>,
@@ -55,6 +57,7 @@ pub(super) fn follow(
 ) -> BoxStream<'static, (Key, Option<Told>)> {
     let (mesh, failed) = (mesh.clone(), BTreeSet::new());
     let reader = Reader {
+        met: mesh.inner.runtime.now(),
         mesh,
         channel,
         names,
@@ -178,7 +181,7 @@ impl Reader {
         let (key, names) = ((to, self.channel.clone()), self.names.clone());
         let (stood, unread) = (self.stood.clone(), self.unread.clone());
         let mut follower = Follower::new(&self.mesh, key, names, self.begins, news, stood, unread);
-        follower.is_replicated = true;
+        (follower.is_replicated, follower.met) = (true, Some(self.met));
         self.reading = Some((follower, tells));
         true
     }

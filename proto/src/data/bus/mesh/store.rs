@@ -173,8 +173,8 @@ pub(super) struct Store {
     pub past: Option<Past>,
     /// Since when the name is kept; `None`: it goes on with the events of an earlier time.
     pub began: Option<Instant>,
-    /// When this node read its disk, if they do so there.
-    pub opened: Option<Instant>,
+    /// When it last took events whose age only wall clocks tell.
+    dated: Option<Instant>,
     limits: Limits,
     shards: BTreeMap<Shard, Kept>,
     lives: BTreeMap<Life, Had>,
@@ -245,7 +245,7 @@ impl Store {
             major,
             past: None,
             began: None,
-            opened: None,
+            dated: None,
             limits,
             shards: BTreeMap::new(),
             lives: BTreeMap::new(),
@@ -306,6 +306,7 @@ impl Store {
     /// nanoseconds, if that is known.
     pub fn restore(&mut self, now: Instant, unix: Option<u64>, shard: Shard, (first, run): (u64, Run)) {
         self.resume(shard, first);
+        self.dated = unix.map(|_| now).or(self.dated);
         let stamp = run.events().last().map_or(0, |event| event.stamp);
         let age = unix.map_or(0, |unix| i64::try_from(unix.saturating_sub(stamp)).unwrap_or(i64::MAX));
         if let Some(kept) = self.shards.get_mut(&shard) {
@@ -318,7 +319,8 @@ impl Store {
 
     /// All is [restored](Self::restore). Events that had given way before came no later than the oldest that is there: who wants that one
     /// may have wanted them, too.
-    pub fn restored(&mut self) {
+    pub fn restored(&mut self, now: Instant) {
+        self.dated = Some(now);
         for kept in self.shards.values_mut().filter(|kept| kept.base > 1) {
             let oldest = kept.runs.front().map(|lain| lain.came);
             kept.gone = kept.gone.filter(|gone| *gone > Came::MIN).or(oldest);
@@ -464,15 +466,24 @@ impl Store {
                 with_last(last, begin(Some((Position::START, gone))))
             }
             Stand::Waited(_, Stand::ALWAYS, _) => self.place(now, shard, Stand::At(Position::START))?,
-            // Only the wall clock says that the others lie before its start, and it may have been set forward.
-            Stand::Waited(last, age, known) if is_within(self.opened, known) => {
-                let (recent, _) = self.place(now, shard, Stand::Since(age))?;
-                let before = Some(recent.next - 1).filter(|before| *before > 0);
+            Stand::Since(age) => self.place(now, shard, Stand::Waited(0, age, 0))?,
+            Stand::Last(last, age) => self.place(now, shard, Stand::Waited(last, age, 0))?,
+            Stand::Waited(last, age, known) => {
+                let since = |then: Came| u64::try_from(came(now).saturating_sub(then)).unwrap_or(0);
+                let is_wanted =
+                    |then| age > 0 && Duration::from_nanos(since(then)) <= Duration::from_micros(age);
+                if kept.and_then(|kept| kept.gone).is_some_and(is_wanted) {
+                    return Ok(with_last(last, begin(Some((Position::START, gone)))));
+                }
+                let runs = kept.map(|kept| &kept.runs);
+                let first =
+                    runs.and_then(|runs| runs.get(runs.partition_point(|lain| !is_wanted(lain.came))));
+                let first = first.map_or(next, |lain| lain.first);
+                // If it began before the others were dated, only wall clocks say that they lie before its start.
+                let waited = known.max(age.saturating_sub(if last == 0 { Stand::SLACK } else { 0 }));
+                let before = (first > 1 && is_within(self.dated, waited)).then(|| first - 1);
                 let lost = before.map(|before| (Position::START, self.at(before)));
-                with_last(last, (Place::before(recent.next, before), lost))
-            }
-            Stand::Last(last, age) | Stand::Waited(last, age, _) => {
-                with_last(last, self.place(now, shard, Stand::Since(age))?)
+                with_last(last, (Place::before(first, before), lost))
             }
             Stand::Rest(_, after, _) if after.major != self.major => begin(Some((after, gone))),
             Stand::Rest(_, after, upto) if after.minor.max(upto) >= next => return Err(Why::Ahead),
@@ -480,18 +491,6 @@ impl Store {
                 // Who had none of them yet misses none.
                 let told = Some(after.minor).filter(|had| *had > 0);
                 self.renew(shard, Place { next: after.minor + 1, told, last, end: upto + 1 })
-            }
-            Stand::Since(age) => {
-                let since = |then: Came| u64::try_from(came(now).saturating_sub(then)).unwrap_or(0);
-                let is_wanted =
-                    |then| age > 0 && Duration::from_nanos(since(then)) <= Duration::from_micros(age);
-                if kept.and_then(|kept| kept.gone).is_some_and(is_wanted) {
-                    return Ok(begin(Some((Position::START, gone))));
-                }
-                let runs = kept.map(|kept| &kept.runs);
-                let first =
-                    runs.and_then(|runs| runs.get(runs.partition_point(|lain| !is_wanted(lain.came))));
-                (Place::before(first.map_or(next, |lain| lain.first), None), None)
             }
         })
     }

@@ -372,6 +372,8 @@ fn small(r: &mut Reader<'_>, what: &'static str) -> Result<u32, DecodeError> {
 impl Stand {
     /// The greatest age that a frame can carry.
     pub const ALWAYS: u64 = VARINT_MAX;
+    /// A reader that finds a name late, and wants only what is new, asks for so many microseconds more than it has waited.
+    pub const SLACK: u64 = 1_000_000;
 
     const fn size(self) -> usize {
         1 + match self {

@@ -397,8 +397,7 @@ impl Serving {
         let Some(shelf) = self.disks.all.get_mut(name) else { return };
         let Stage::Opening(opening) = mem::replace(&mut shelf.stage, Stage::Open) else { return };
         let Opening { call, hosting, mut store, major, next, .. } = *opening;
-        store.restored();
-        store.opened = Some(now);
+        store.restored(now);
         match major {
             Some(major) => store.continues(major),
             // Nothing of an earlier time is on this disk.

@@ -66,7 +66,7 @@ impl Store {
             }
             runs.into_iter().filter(is_sound).for_each(|run| self.restore(now, unix, shard, run));
         }
-        self.restored();
+        self.restored(now);
         for ((from, producer, incarnation, shard), high) in contents.lives {
             self.had(from, (producer, incarnation), shard, high);
         }
