@@ -258,3 +258,21 @@ fn who_finds_a_channel_late_hears_what_a_clock_may_hide() {
     });
     assert_eq!(heard, [["lost", "lost 2"]; 2]);
 }
+
+#[test]
+fn a_cursor_before_the_first_loss_and_the_last_events_goes_on_at_a_lossy_channel() {
+    let mut all = Machines::new(&[""]);
+    let mesh = all.node(0);
+    let heard = all.on(0, async move {
+        let mut items = mesh.subscribe("plant").last(1).await.unwrap();
+        rt::sleep(secs(1)).await;
+        let plant = mesh.channel("plant").lossy().keep(1, 1 << 20).open().await.unwrap();
+        plant.publish_many("plant", 1..=2).unwrap();
+        plant.stored().await.unwrap();
+        assert!(matches!(items.next().await, Some(Item::Joined { .. })));
+        let items = mesh.subscribe("plant").after(items.cursor()).await.unwrap();
+        plant.publish("plant", &3).unwrap();
+        read(items).await
+    });
+    assert_eq!(heard, ["lost", "2", "3"]);
+}

@@ -132,6 +132,10 @@ impl Stands {
 
     /// The same for somebody who has only what lies up to there.
     pub fn back_to(self, had: Position) -> Self {
+        if had == Position::START {
+            // It gets all that is kept, so nobody would tell it where the last events end.
+            return Self::behind(had);
+        }
         if self.last > 0 { Self { seen: Some(had), ..self } } else { Self { at: Some(had), ..self } }
     }
 
