@@ -211,3 +211,19 @@ fn a_subscriber_that_lags_leaves_the_workers_of_its_node_their_share() {
     assert!(events >= 50 && done.len() >= 50, "{events} events, {} jobs", done.len());
     assert!(!done.contains(&false), "{done:?}");
 }
+
+/// A whole part takes 2 s to arrive. The question would seem late, and be asked again and again, each time behind a megabyte.
+#[test]
+fn a_subscriber_that_waited_gets_the_first_of_many_events_at_once() {
+    let mut all = Machines::new(&["", ""]);
+    slow_down(&mut all, 200_000);
+    all.run_for(secs(5));
+    let (subscribing, opening) = (all.node(1).subscribe("plant"), all.node(0).channel("plant"));
+    let mut items = all.on(1, async { subscribing.await.unwrap() });
+    let _plant = all.on(0, async {
+        let plant = opening.open().await.unwrap();
+        (0..250).for_each(|_| plant.publish_bytes("plant", [7; 4_000]).unwrap());
+        plant
+    });
+    within(&mut all, secs(6), 1, async move { while !matches!(items.next().await, Some(Item::Event(_))) {} });
+}

@@ -30,6 +30,9 @@ use crate::{Mesh, Peer, offers, places};
 
 /// Bytes that may be under way to a reader from one publisher.
 const WINDOW: u32 = 1 << 20;
+/// The same until it is known that a question for what is new came in time. Else a slow link would make its answer look late, and the next
+/// answer would wait behind a whole window.
+const FIRST: u32 = 8 << 10;
 /// Room for more is given in steps of at least this.
 const STEP: usize = WINDOW as usize / 4;
 /// More than a window brings, with the event that passes its limit. A lossy channel has none, and is read no further ahead of the program.
@@ -267,6 +270,8 @@ pub(super) struct Follower {
     start: Start,
     /// How much further back than that it asks: a publisher counts back from when the question arrives.
     slack: Duration,
+    /// How long the last late answer took; before the first, half of [`SLACK`].
+    took: Duration,
     /// How long the subscription took until it stood, once it does.
     stood: Arc<OnceLock<Duration>>,
     stands: Stands,
@@ -342,6 +347,7 @@ impl Follower {
             names,
             start,
             slack,
+            took: SLACK / 2,
             stood,
             stands,
             unread,
@@ -402,14 +408,17 @@ impl Follower {
                 Some(Event::Part { part, .. }) if self.stands.is_early(&part) => reading.early.push(part),
                 // It is asked again, for more. The first question stands until then: a publisher that flushes waits for this node.
                 Some(Event::Part { came, part, .. }) if reading.is_late(came, self.stood.get()) => {
-                    self.slack = (self.slack * 2).max((reading.took(came) * 2).min(SLACK));
+                    // Once it may have been a cut, but twice it is the link.
+                    let took = reading.took(came);
+                    let usual = took.min(std::mem::replace(&mut self.took, took));
+                    self.slack = self.slack.max(usual) * 2;
                     self.pause = Duration::ZERO;
                     let first = self.reading.take();
                     _ = Box::pin(self.begin()).await;
                     self.late = first.inspect(Reading::cancel).map(|first| (first, part));
                 }
                 Some(Event::Part { part, .. }) => {
-                    (reading.admitted, reading.asked) = (true, None);
+                    reading.admit();
                     (self.pause, self.refused, self.late) = (Duration::ZERO, None, None);
                     let (mut first, mut parts) = (Some(part), VecDeque::new());
                     while let Some(part) = first.take().or_else(|| parts.pop_front()) {
@@ -518,7 +527,8 @@ impl Follower {
             }
             _ => {
                 let (until, from) = (Until::Cancelled, vec![(0, stand)]);
-                Command::Read { call, to, name, events: u32::MAX, bytes: WINDOW, until, from, names }
+                let bytes = if asked.is_some() { FIRST } else { WINDOW };
+                Command::Read { call, to, name, events: u32::MAX, bytes, until, from, names }
             }
         });
         let ports = self.ports.clone();
@@ -638,6 +648,14 @@ impl Follower {
 }
 
 impl Reading {
+    /// Its answer counts, and its publisher has the whole window from now on.
+    fn admit(&mut self) {
+        self.admitted = true;
+        if self.asked.take().is_some() {
+            self.ports.tell(Command::Give { call: self.feed.number(), bytes: WINDOW - FIRST });
+        }
+    }
+
     /// Nothing more is wanted. What came stays in its feed.
     fn cancel(&self) {
         self.ports.tell(Command::Cancel { call: self.feed.number() });
