@@ -6,7 +6,7 @@ use net_sim::{Failure, LinkConfig, Sim, World, check, ensure};
 
 use crate::common::machines::{Machines, id};
 use crate::common::script::{joined, node, on, start};
-use crate::common::secs;
+use crate::common::{MS, secs};
 
 /// Events and losses, until none has come for 20 s.
 async fn read(mut items: Subscription) -> Vec<String> {
@@ -275,4 +275,24 @@ fn a_cursor_before_the_first_loss_and_the_last_events_goes_on_at_a_lossy_channel
         read(items).await
     });
     assert_eq!(heard, ["lost", "2", "3"]);
+}
+
+/// The first publisher admits it at once, and its question to the second one is lost.
+#[test]
+fn who_wants_the_last_event_misses_no_new_one_while_its_question_is_under_way() {
+    let mut all = Machines::new(&["", ""]);
+    let [_near, far] = [0, 1].map(|host| {
+        let opening = all.node(host).channel("plant");
+        all.on(host, async { opening.open().await.unwrap() })
+    });
+    all.run_for(secs(5));
+    all.world.partition(&[0], &[1], true);
+    let subscribing = all.node(0).subscribe("plant").last(1);
+    let items = all.on(0, async { subscribing.await.unwrap() });
+    let heard = all.begin(0, read(items));
+    let plant = far.clone();
+    all.on(1, async move { plant.publish_many("plant", 1..=3).unwrap() });
+    all.run_for(200 * MS);
+    all.world.partition(&[0], &[1], false);
+    assert_eq!(all.end(&heard), ["1", "2", "3"]);
 }

@@ -50,6 +50,9 @@ pub(super) const SLACK: Duration = Duration::from_micros(Stand::SLACK);
 /// A reader says that it has known a channel for so much less, and a thousandth: clocks differ, and the channel must not look younger.
 const MARGIN: Duration = Duration::from_millis(50);
 
+/// A question for the last events may take so much longer than the best round trip. Else most would be asked again, and bring more than those.
+const JITTER: Duration = Duration::from_millis(20);
+
 /// A channel of a publisher.
 pub(super) type Key = (EntityId, Arc<str>);
 
@@ -500,8 +503,7 @@ impl Follower {
         let (now, slack) = (runtime.now(), self.slack);
         let asked = match self.start {
             Start::At(_) if is_new => Some((now, slack)),
-            // Of that time it gets the last ones anyway.
-            Start::Last(..) if is_new => Some((now, slack.max(SLACK))),
+            Start::Last(..) if is_new => Some((now, slack + JITTER)),
             _ => None,
         };
         let age = |began| u64::try_from((now.since(began) + slack).as_micros()).unwrap_or(u64::MAX);
