@@ -820,3 +820,19 @@ fn what_a_bus_sends_again_to_another_member_is_kept_once() {
         }
     }
 }
+
+/// Another member hands them out by then.
+#[test]
+fn jobs_that_were_fetched_ahead_are_not_begun_when_their_member_serves_nobody() {
+    let mut all = machines();
+    let first = channel(&mut all, 0);
+    first.publish_many("plant/7", 0..10).expect("room");
+    all.run_for(secs(4));
+    let joining = all.node(3).subscribe("plant/*").group("workers").prefetch(10);
+    let mut work = all.on(3, async { joining.await.expect("it joins") });
+    all.run_for(secs(1));
+    lose_first(&mut all, false);
+    all.run_for(secs(12));
+    let job = all.on(3, async move { rt::timeout(secs(1), work.next()).await.ok() });
+    assert!(job.is_none(), "{job:?}");
+}

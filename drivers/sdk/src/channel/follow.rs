@@ -247,14 +247,15 @@ pub(super) struct Lease {
     pub came: Instant,
     /// Of the read that brought them.
     feed: Weak<Events<BusPlane>>,
+    is_replicated: bool,
 }
 
 impl Lease {
     /// Whether that read broke since: then its keeper lends to others what was not begun. That is told behind all events, which may wait
-    /// for long. Of a channel in memory that was closed nobody else gets them; any other says `Taken` first.
+    /// for long. Of a channel in memory that was closed nobody else gets them; a durable one says `Taken` first.
     pub fn is_broken(&self) -> bool {
         let broke = |last: &BuiltinEvent| match last {
-            BuiltinEvent::BusPlane(Event::Refused { why, .. }) => *why != Why::NoTopic,
+            BuiltinEvent::BusPlane(Event::Refused { why, .. }) => *why != Why::NoTopic || self.is_replicated,
             _ => false,
         };
         self.feed.upgrade().is_none_or(|feed| feed.ends_with(broke))
@@ -449,7 +450,9 @@ impl Follower {
                 Some(Event::Lent { group, lent, lost, came, part, .. }) => {
                     reading.dealt += part.cost();
                     let (line, feed) = (self.line.clone(), Arc::downgrade(&reading.feed));
-                    self.told.push_back(Told::Lent(Lease { line, group, lent, lost, came, feed }));
+                    let is_replicated = self.is_replicated;
+                    let lease = Lease { line, group, lent, lost, came, feed, is_replicated };
+                    self.told.push_back(Told::Lent(lease));
                     // Where it stands is the group's affair.
                     self.told.push_back(Told::Part(part, Default::default()));
                 }
