@@ -227,3 +227,34 @@ fn a_subscriber_that_waited_gets_the_first_of_many_events_at_once() {
     });
     within(&mut all, secs(6), 1, async move { while !matches!(items.next().await, Some(Item::Event(_))) {} });
 }
+
+/// The small job has failed four times. It waits at a busy worker, whose question for it is answered behind a job that takes 40 s to arrive.
+#[test]
+fn a_job_does_not_fail_by_waiting_for_an_answer_behind_a_large_one() {
+    let mut all = Machines::new(&["", ""]);
+    slow_down(&mut all, 40_000);
+    let publisher = all.node(0);
+    let _jobs = all.on(0, async move {
+        let jobs = publisher.channel("jobs").open().await.unwrap();
+        jobs.publish_bytes("jobs", [0]).unwrap();
+        let mut work = publisher.subscribe("jobs").group("a").await.unwrap();
+        for _ in 0..4 {
+            work.next().await.unwrap().later(secs(1)).await.unwrap();
+        }
+        jobs.publish_bytes("jobs", vec![1; 200_000]).unwrap();
+        jobs
+    });
+    all.run_for(secs(5));
+    let joining = all.node(1).subscribe("jobs").group("a").prefetch(2);
+    let mut done = all.on(1, async {
+        let (mut work, mut done) = (joining.await.unwrap(), Vec::new());
+        rt::sleep(secs(22)).await;
+        while let Ok(Some(job)) = rt::timeout(secs(40), work.next()).await {
+            done.push(job.bytes[0]);
+            job.done().await.unwrap();
+        }
+        done
+    });
+    done.sort_unstable();
+    assert_eq!(done, [0, 1]);
+}

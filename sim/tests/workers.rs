@@ -574,3 +574,44 @@ fn the_log_of_the_groups_is_small_where_the_channel_keeps_little() {
         all.run_for(10 * MS);
     }
 }
+
+/// The second job has waited so long that its publisher is asked, and the answer takes longer than the program waits at a time.
+#[test]
+fn a_worker_that_looks_for_a_job_only_briefly_gets_one_that_has_waited() {
+    let mut all = Machines::apart(&["", ""], |_, _| 100 * MS);
+    let _jobs = stores(&mut all, 0..2);
+    all.run_for(secs(5));
+    let joining = all.node(0).subscribe("jobs").group("workers").prefetch(2);
+    let second = all.on(0, async {
+        let mut work = joining.await.unwrap();
+        work.next().await.unwrap().done().await.unwrap();
+        rt::sleep(secs(21)).await;
+        for _ in 0..600 {
+            if let Ok(job) = rt::timeout(100 * MS, work.next()).await {
+                return job.map(|job| (job.json(), job.attempt()));
+            }
+        }
+        None
+    });
+    assert_eq!(second, Some((Ok(1), 1)));
+}
+
+/// Each of them leaves while it asks whether the job is still its own.
+#[test]
+fn a_job_that_no_program_has_seen_is_not_set_aside() {
+    let mut all = Machines::apart(&["", ""], |_, _| 100 * MS);
+    let _jobs = stores(&mut all, 0..1);
+    all.run_for(secs(5));
+    let mesh = all.node(0);
+    for _ in 0..5 {
+        let joining = mesh.subscribe("jobs").group("workers");
+        all.on(0, async {
+            let mut work = joining.await.unwrap();
+            rt::sleep(secs(21)).await;
+            assert!(rt::timeout(100 * MS, work.next()).await.is_err());
+        });
+        all.run_for(secs(1));
+    }
+    let joining = mesh.subscribe("jobs").group("workers");
+    assert_eq!(all.on(0, async { does_all(joining.await.unwrap()).await }), (1, 0));
+}

@@ -74,7 +74,7 @@ impl IntoFuture for Joining {
                 return Err(ChannelError::Group(group));
             }
             let (items, came) = (subscribing.await?, VecDeque::new());
-            Ok(Jobs { items, came, owed: None, job: None, silent: BTreeMap::new(), late: BTreeMap::new() })
+            Ok(Jobs { items, came, owed: None, asking: None, silent: BTreeMap::new(), late: BTreeMap::new() })
         })
     }
 }
@@ -90,8 +90,8 @@ pub struct Jobs {
     /// A channel whose job waited here until its time was over: until then its next one goes first. Else a worker whose jobs take longer than
     /// that time would get fresh ones only from where it did the last one.
     owed: Option<(Arc<Line>, Instant)>,
-    /// The next one, until it is known that it is still this reader's.
-    job: Option<Job>,
+    /// The next one, until it is known that it is still this reader's. A task asks, as the program may never wait for a whole round trip.
+    asking: Option<rt::Task<(Job, Result<()>)>>,
     /// Publishers that did not answer, and when that was. Nobody waits for them again for each job that came before: those of others would
     /// have to wait, too.
     silent: BTreeMap<EntityId, Instant>,
@@ -112,31 +112,49 @@ impl Jobs {
     pub async fn next(&mut self) -> Option<Job> {
         let runtime = self.items.mesh().inner.runtime.clone();
         loop {
-            if let Some(job) = &self.job {
-                if runtime.now().since(job.lease.came) < LONG {
-                    job.tell(Work::GoesOn);
-                } else if let Err(error) = job.more_time().await {
-                    if let ChannelError::Unreachable { publisher, .. } = error {
-                        note(&mut self.silent, publisher, runtime.now());
-                    }
-                    let is_late = matches!(error, ChannelError::Late);
-                    if is_late {
-                        note(&mut self.late, key_of(&job.lease), runtime.now());
-                    }
-                    self.owed = is_late.then(|| (job.lease.line.clone(), runtime.now() + OWED));
-                    self.job = None;
-                    continue;
+            let mut job = match self.confirmed().await {
+                Some(job) => job,
+                None => {
+                    let (event, lease) = self.fetch().await?;
+                    Job { event, lease, mesh: self.items.mesh().clone(), if_dropped: None }
                 }
-                self.owed = None;
-                return self.job.take();
-            }
-            let (event, lease) = self.fetch().await?;
+            };
+            let (lease, now) = (&job.lease, runtime.now());
             let is_silent = self.silent.get(&lease.line.to).is_some_and(|since| lease.came <= *since);
-            let is_stale = self.late.get(&key_of(&lease)).is_some_and(|when| lease.came + LONG <= *when);
-            if !is_silent && !is_stale && !lease.is_broken() {
-                self.job = Some(Job { event, lease, mesh: self.items.mesh().clone(), is_over: false });
+            let is_stale = self.late.get(&key_of(lease)).is_some_and(|when| lease.came + LONG <= *when);
+            if is_silent || is_stale || lease.is_broken() {
+                continue;
             }
+            if now.since(lease.came) < LONG {
+                job.tell(Work::GoesOn);
+                (job.if_dropped, self.owed) = (Some(Work::Later(0)), None);
+                return Some(job);
+            }
+            // To its publisher it is begun with this question, and its time begins anew.
+            (job.if_dropped, job.lease.came) = (Some(Work::Untried), now);
+            self.asking = Some(rt::spawn_on(runtime.clone(), async move {
+                let answer = job.more_time().await;
+                (job, answer)
+            }));
         }
+    }
+
+    /// The job that was asked for, if there is one and it is still this reader's. Dropping the future takes nothing.
+    async fn confirmed(&mut self) -> Option<Job> {
+        let answered = self.asking.as_mut()?.await;
+        self.asking = None;
+        let (job, answer) = answered.ok()?;
+        let Err(error) = answer else { return Some(job) };
+        let now = job.mesh.inner.runtime.now();
+        if let ChannelError::Unreachable { publisher, .. } = error {
+            note(&mut self.silent, publisher, now);
+        }
+        let is_late = matches!(error, ChannelError::Late);
+        if is_late {
+            note(&mut self.late, key_of(&job.lease), now);
+        }
+        self.owed = is_late.then(|| (job.lease.line.clone(), now + OWED));
+        None
     }
 
     /// The event whose turn it is. Dropping the future takes nothing.
@@ -202,8 +220,8 @@ pub struct Job {
     event: Event,
     lease: Lease,
     mesh: Mesh,
-    /// Nothing more is to be said of it.
-    is_over: bool,
+    /// What is still to be said of it.
+    if_dropped: Option<Work>,
 }
 
 impl fmt::Debug for Job {
@@ -240,7 +258,7 @@ impl Job {
     /// in 10 s, or has closed the channel: it is then unknown whether it counts as done, as it is if the future is dropped.
     pub async fn done(mut self) -> Result<()> {
         let said = self.say(Work::Done).await;
-        self.is_over = true;
+        self.if_dropped = None;
         said
     }
 
@@ -253,7 +271,7 @@ impl Job {
     pub async fn later(mut self, pause: Duration) -> Result<()> {
         let micros = u64::try_from(pause.min(DAY).as_micros()).unwrap_or(u64::MAX);
         let said = self.say(Work::Later(micros)).await;
-        self.is_over = true;
+        self.if_dropped = None;
         said
     }
 
@@ -322,8 +340,8 @@ impl Job {
 
 impl Drop for Job {
     fn drop(&mut self) {
-        if !self.is_over {
-            self.tell(Work::Later(0));
+        if let Some(work) = self.if_dropped {
+            self.tell(work);
         }
     }
 }

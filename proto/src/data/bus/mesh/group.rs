@@ -103,7 +103,9 @@ impl State {
                 Then::Fails(Duration::ZERO)
             }
             // Nobody tried.
-            (Self::Lent | Self::Paused, Happens::Over) | (Self::Lent, Happens::Left) => Then::Waits,
+            (Self::Lent | Self::Paused, Happens::Over)
+            | (Self::Lent, Happens::Left)
+            | (Self::Lent | Self::Begun, Happens::Said(Work::Untried)) => Then::Waits,
             (Self::Begun, Happens::Left) | (Self::Waiting | Self::Paused | Self::Failed, _) => Then::Stays,
         }
     }

@@ -72,6 +72,8 @@ fn every_state_knows_what_to_do() {
         (State::Failed, [done, stays, stays, stays, stays, stays]),
     ] {
         assert_eq!(all.map(|happens| state.then(happens)), then, "{state:?}");
+        let is_held = matches!(state, State::Lent | State::Begun);
+        assert_eq!(state.then(Said(Work::Untried)), if is_held { Then::Waits } else { stays });
     }
 }
 
@@ -276,6 +278,7 @@ proptest! {
                         Work::Done => (slow.has, slow.over) = (None, true),
                         Work::Later(_) => slow.fail(now + pause),
                         Work::GoesOn => slow.has = Some((n, now + LEASE, true)),
+ Work::Untried => slow.has = None,
                     }
                 }
                 8 => {

@@ -13,6 +13,8 @@ pub enum Work {
     Later(u64),
     /// It is being worked on: its time begins anew.
     GoesOn,
+    /// Nobody has tried it, whatever was said before: it goes to whoever takes next.
+    Untried,
 }
 
 impl Work {
@@ -25,6 +27,7 @@ impl Work {
             0 => Ok(Self::Done),
             1 => Ok(Self::Later(r.varint("pause")?)),
             2 => Ok(Self::GoesOn),
+            3 => Ok(Self::Untried),
             _ => Err(DecodeError::Invalid("work")),
         }
     }
@@ -34,6 +37,7 @@ impl Work {
             Self::Done => w.u8(0),
             Self::Later(micros) => w.u8(1).and_then(|()| w.varint(micros)),
             Self::GoesOn => w.u8(2),
+            Self::Untried => w.u8(3),
         }
     }
 }
