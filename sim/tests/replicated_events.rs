@@ -836,3 +836,31 @@ fn jobs_that_were_fetched_ahead_are_not_begun_when_their_member_serves_nobody() 
     let job = all.on(3, async move { rt::timeout(secs(1), work.next()).await.ok() });
     assert!(job.is_none(), "{job:?}");
 }
+
+#[test]
+fn small_batches_of_several_members_stay_together() {
+    let mut all = machines();
+    let open = [0, 1, 2].map(|host| channel(&mut all, host));
+    all.run_for(secs(4));
+    for (host, plant) in (0..).zip(open.clone()) {
+        all.begin(host, async move {
+            for _ in 0..100 {
+                plant
+                    .publish_many("plant/7", vec![(host, ".".repeat(3_000 + 1_000 * host as usize)); 7])
+                    .expect("room");
+            }
+        });
+    }
+    let subscribing = all.node(3).subscribe("plant/7").after(Cursor::default());
+    let hosts = all.on(3, async {
+        let (mut items, mut hosts) = (subscribing.await.expect("it subscribes"), Vec::new());
+        while hosts.len() < 3 * 100 * 7 {
+            if let Some(Item::Event(event)) = items.next().await {
+                hosts.push(event.json::<(u32, String)>().expect("it is one").0);
+            }
+        }
+        hosts
+    });
+    let lengths: Vec<_> = hosts.chunk_by(|a, b| a == b).map(<[u32]>::len).collect();
+    assert!(lengths.iter().all(|len| len % 7 == 0), "{lengths:?}");
+}

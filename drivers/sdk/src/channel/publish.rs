@@ -417,6 +417,9 @@ impl Channel {
     }
 
     /// Publishes several values as JSON under one name, side by side, or none of them. Never waits.
+    ///
+    /// Of 48 KiB or more, counting 16 bytes for each value, a crash may leave only the first ones on the disk, and in a replicated log
+    /// events of other members may come in between.
     pub fn publish_many<T: Serialize>(&self, name: &str, values: impl IntoIterator<Item = T>) -> Result<()> {
         let json = |value: T| serde_json::to_vec(&value);
         let bodies: Vec<_> =
@@ -491,6 +494,10 @@ impl Channel {
                 return Ok(());
             }
             state.next = number;
+        }
+        // What fits into one run stays in one: a disk may lose the next, and a replicated log have others in between.
+        if let Some(full) = state.open.take_if(|run| run.bytes() + bytes >= PART) {
+            state.full.push(full.finish());
         }
         if state.open.is_none() {
             // Events that wait together have one time: nothing else that is done for each takes as long as a look at the clock.
