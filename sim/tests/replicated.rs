@@ -455,6 +455,20 @@ fn thousands_of_conditions_at_once_are_answered_by_one_leader() {
 }
 
 #[test]
+fn latest_waits_while_there_is_no_room_for_another_record() {
+    story(async |nodes| {
+        let log = nodes[0].log("orders").voters([nodes[0].id()]).open().await.expect("it opens");
+        let mut last = None;
+        for size in [100_000, 1_000, 0] {
+            while let Ok(receipt) = log.append(vec![7u8; size]) {
+                last = Some(receipt);
+            }
+        }
+        assert_eq!(log.latest().await, last.expect("there was room").await);
+    });
+}
+
+#[test]
 fn a_log_that_was_dropped_can_be_opened_again_at_once() {
     story(async |nodes| {
         let logs = open_all(&nodes[..3], "orders").await;
