@@ -81,6 +81,57 @@ fn a_reader_gets_those_of_the_damaged_records_that_the_others_have_not_trimmed()
 }
 
 #[test]
+fn a_member_that_keeps_everything_loses_none_of_its_records_when_it_has_missed_others() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..2, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    all.open([2], |log| log.voters([0, 1, 2].map(id)));
+    let (mut had, mut written) = (Vec::new(), Vec::new());
+    for _ in 0..2 {
+        had.extend(write(&mut all, 2, 10));
+        let (log, leader) = (all.log(2), all.log(2));
+        all.on(2, async move { log.elect(id(2)).await.expect("it leads") });
+        all.append(2);
+        written.push(leader.last());
+        all.world.partition(&[2], &[0, 1], true);
+        // Its file ends with these, and they are never committed.
+        all.on(2, async move { drop(leader.append_all(&["cut off"; 3]).expect("room")) });
+        written.extend(write(&mut all, 0, 60));
+        all.world.partition(&[2], &[0, 1], false);
+        all.run_for(secs(10));
+    }
+    had.extend(write(&mut all, 2, 1));
+    let found = read(&mut all, 2, &had);
+    assert!(had.iter().all(|it| found.contains(it)), "it had {had:?}, and has {found:?}");
+    assert!(found.iter().all(|it| had.contains(it) || written.contains(it)), "{found:?}");
+    assert!(!written.iter().all(|it| found.contains(it)), "it has missed some");
+
+    // Damage before a gap costs only the record that it hits.
+    all.crash(2);
+    let disk = all.world.disk(2, LOG);
+    let Ok(Stored::Names(names)) = disk.hold().run(StoreOp::List) else { panic!("it has names") };
+    let oldest = names.iter().min().expect("it has files");
+    let mut bytes = disk.content(oldest).expect("it is there");
+    bytes[4 * RECORD.len()] ^= 1;
+    disk.put(oldest, &bytes);
+    all.start(2);
+    all.open([2], |log| log);
+    assert_eq!(read(&mut all, 2, &had).len(), found.len() - 1);
+
+    let log = all.log(2);
+    let first = had[9];
+    all.on(2, async move {
+        let mut tail = log.tail(Start::At(first));
+        for is_lost in [false, false, true] {
+            assert_eq!(
+                matches!(tail.next().await, Ok(Entry::Lost { .. })),
+                is_lost,
+                "readers hear of the gap"
+            );
+        }
+    });
+}
+
+#[test]
 fn members_whose_disks_hang_do_not_keep_a_copy_from_asking_the_others() {
     let mut all = Machines::new(&[""; 5]);
     // They are asked in this order.

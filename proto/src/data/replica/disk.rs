@@ -12,6 +12,9 @@ use crate::log::{Files, REPLICA, Run};
 
 /// The key of the mark with the [`Summary`]; that with the [`Kept`] is [`REPLICA`].
 const SUMMARY: &[u8] = b"replica:summary";
+/// The key of the mark that says which records a copy has from before it began anew, and for how many times it does: the newest.
+const EARLIER: &[u8] = b"replica:earlier";
+const MAX_EARLIER: usize = 256;
 /// Most runs of a commit.
 const RUNS: usize = 512;
 /// Bytes of applied records that stay in memory for followers.
@@ -88,6 +91,8 @@ impl Runs {
 pub(super) struct Disk {
     pub files: Files,
     pub summary: Summary,
+    /// It never removes records, so it may be the only one that has the old ones.
+    pub keeps_all: bool,
     queue: VecDeque<Write>,
     /// So many writes are in the commit that is under way.
     writing: usize,
@@ -118,6 +123,7 @@ impl Disk {
         Self {
             files,
             summary,
+            keeps_all: false,
             queue,
             writing: 0,
             reach: 0,
@@ -221,9 +227,10 @@ impl Disk {
         }
         (self.summary.end, self.is_marked) = (first.after, false);
         if let Some(visible) = first.anew {
-            (self.summary.gone, self.last_gone) = (first.after, visible);
+            self.mark_earlier()?;
+            (self.summary.gone, self.last_gone) = (self.summary.end, visible);
         }
-        self.files.go_on_at(first.after + 1);
+        self.files.go_on_at(self.summary.end + 1);
         let (mut runs, mut size, mut kept) = (Vec::new(), 0, None);
         while let Some(write) = self.queue.front_mut() {
             size += write.runs.iter().map(Run::size).sum::<usize>();
@@ -243,6 +250,30 @@ impl Disk {
         }
         self.mark_summary()?;
         self.files.commit(runs).map_err(|_| Unsound)
+    }
+
+    /// The copy begins anew. If it keeps everything, what readers have seen stays for them.
+    fn mark_earlier(&mut self) -> Result<(), Unsound> {
+        let Summary { gone, visible, applied, .. } = self.summary;
+        let shown = (gone < visible).then_some(gone + 1..applied + 1);
+        let all: Vec<_> = self.earlier().chain(shown).filter(|_| self.keeps_all).collect();
+        let newest = all.iter().skip(all.len().saturating_sub(MAX_EARLIER));
+        let value: Vec<u8> = newest.flat_map(|it| [it.start, it.end]).flat_map(u64::to_le_bytes).collect();
+        let is_same = self.files.marked(EARLIER).unwrap_or_default() == value;
+        (is_same || self.files.mark(EARLIER, &value)).then_some(()).ok_or(Unsound)
+    }
+
+    /// The positions that it has from before it began anew. What the files have between them may not be committed.
+    fn earlier(&self) -> impl Iterator<Item = Range<u64>> {
+        let (numbers, _) = self.files.marked(EARLIER).unwrap_or_default().as_chunks::<8>();
+        let all = numbers.as_chunks::<2>().0.iter().map(|pair| pair.map(u64::from_le_bytes));
+        all.map(|[first, end]| first.max(self.files.oldest())..end).filter(|it| !it.is_empty())
+    }
+
+    /// The positions in a row that a reader at this one is among, or comes to next.
+    pub fn readable(&self, at: u64) -> Range<u64> {
+        let newest = self.files.oldest().max(self.summary.gone + 1)..self.summary.applied + 1;
+        self.earlier().find(|positions| at < positions.end).unwrap_or(newest)
     }
 
     fn mark_summary(&mut self) -> Result<(), Unsound> {
@@ -275,7 +306,7 @@ impl Disk {
         if self.queue.is_empty() {
             (self.reach, self.is_replacing) = (0, false);
         }
-        if self.summary.gone > 0 {
+        if self.summary.gone > 0 && self.earlier().next().is_none() {
             self.files.release(self.summary.gone + 1);
         }
         mem::take(&mut self.writing)

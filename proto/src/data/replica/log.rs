@@ -17,6 +17,7 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem;
+use core::ops::Range;
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -222,12 +223,14 @@ impl Replicated {
         let trimming = Trimming::new(sizes.all);
         let mut files = Files::new(sizes, random.max(1));
         files.protect(1);
+        let mut disk = Disk::new(files);
+        disk.keeps_all = !trimming.trims();
         Self {
             me,
             opening,
             random,
             phase: Phase::Opening,
-            disk: Disk::new(files),
+            disk,
             beside: Beside::default(),
             trimming,
             mending: Mending::default(),
@@ -388,7 +391,7 @@ impl Replicated {
 
     /// Reads committed records from the disk; the answer is a [`Told::Page`]. `reader` is below 2^63.
     pub fn read(&mut self, now: Instant, reader: u64, from: Cursor) {
-        let first = self.gone() + 1;
+        let Range { start: first, end } = self.disk.readable(from.at);
         if from.at < first {
             // Nobody misses the records that a log has for itself.
             let lost = Part::Lost { positions: from.at..first, why: Gone::Expired };
@@ -396,7 +399,7 @@ impl Replicated {
                 Ok((from.at <= self.disk.visible_at(first - 1)).then_some(lost).into_iter().collect());
             return self.told.push_back(Told::Page(Page { reader, parts, next: Cursor::new(first) }));
         }
-        self.disk.files.read_before(reader, from, self.disk.summary.applied + 1);
+        self.disk.files.read_before(reader, from, end);
         self.settle(now);
     }
 

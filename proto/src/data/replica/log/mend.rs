@@ -318,7 +318,7 @@ impl Replicated {
         if damage.is_reading {
             return;
         }
-        let next = self.gone() + 1;
+        let next = self.disk.readable(first).start;
         for mut page in mem::take(&mut damage.pages) {
             if let Ok([Part::Lost { positions, .. }]) = page.parts.as_deref_mut() {
                 positions.end = positions.end.min(damage.end);

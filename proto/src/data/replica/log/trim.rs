@@ -53,10 +53,14 @@ impl Trimming {
         Self { keep: (keep < u64::MAX).then_some(keep), ..Self::default() }
     }
 
+    /// Whether this copy ever removes records.
+    pub fn trims(&self) -> bool {
+        self.keep.is_some() || self.when_full == WhenFull::Trim
+    }
+
     /// Whether the log has a fold, and this copy would pass on snapshots of it.
     pub fn may_offer(&self) -> bool {
-        (self.keep.is_some() || self.when_full == WhenFull::Trim)
-            && self.snapshots.own.iter().flatten().any(|saved| saved.form != Form::Forgotten)
+        self.trims() && self.snapshots.own.iter().flatten().any(|saved| saved.form != Form::Forgotten)
     }
 
     /// Whether a fold is open on this node.
@@ -125,6 +129,7 @@ impl Replicated {
     #[must_use]
     pub fn when_full(mut self, what: WhenFull) -> Self {
         self.trimming.when_full = what;
+        self.disk.keeps_all = !self.trimming.trims();
         self
     }
 
@@ -225,7 +230,7 @@ impl Replicated {
         self.make_room(now);
         self.say_what_it_holds();
         let gone = self.gone();
-        self.beside.trim(gone);
+        self.beside.trim(self.disk.readable(0).start - 1);
         let is_trimmed = base < gone && gone <= committed;
         if is_trimmed {
             self.raft(now, In::Trimmed(gone));
