@@ -257,6 +257,37 @@ fn a_follower_that_crashed_opens_with_all_that_it_had_shown() {
     board.settle(&mut world, 3).unwrap();
 }
 
+/// Nodes that dial each other at the same moment never learn that they can be dialled.
+#[test]
+fn two_voters_that_were_apart_find_each_other_after_a_restart_without_the_one_that_invited_them() {
+    let restart = |all: &mut Machines| {
+        all.world.partition(&[1], &[2], true);
+        (1..3).for_each(|host| all.crash(host));
+        (1..3).for_each(|host| all.start(host));
+        all.open(1..3, |log| log);
+        all.run_for(millis(1_000));
+        all.world.partition(&[1], &[2], false);
+        all.append(2);
+    };
+    for seed in 1..=3 {
+        let mut all = Machines::seeded(seed, &[""; 3], |_, _| millis(1));
+        all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+        all.run_for(millis(5_000));
+        all.world.partition(&[0], &[1, 2], true);
+        restart(&mut all);
+        all.world.partition(&[0], &[1, 2], false);
+        all.run_for(millis(5_000));
+        all.world.partition(&[1], &[2], true);
+        for (away, here) in [(2, 1), (1, 2)] {
+            all.world.partition(&[0], &[away], true);
+            all.world.partition(&[0], &[here], false);
+            all.run_for(millis(80_000));
+        }
+        all.crash(0);
+        restart(&mut all);
+    }
+}
+
 /// Runs a story whose nodes are all on one machine.
 fn story<F: Future<Output = ()> + Send + 'static>(
     tell: impl FnOnce(Vec<Mesh>) -> F + Send + 'static,

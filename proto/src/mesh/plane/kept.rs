@@ -8,6 +8,8 @@ use core::net::SocketAddr;
 use super::file::File;
 use crate::codec::{DecodeError, Reader, Wire};
 use crate::identity::{EntityId, Ticket};
+use crate::mesh::overlay::MAX_KEPT;
+use crate::mesh::says::NodeSays;
 use crate::time::{Duration, Instant};
 
 /// Who is to be remembered is looked at again after this time, and after twice as long each further time: whoever has just joined knows
@@ -23,6 +25,8 @@ struct Member {
     places: Vec<SocketAddr>,
     /// When it last belonged to the mesh for all that is known.
     last: Instant,
+    /// It has said that it has a directory, so it comes back as the same node.
+    lasts: bool,
 }
 
 #[derive(Debug)]
@@ -52,20 +56,24 @@ impl Kept {
         self.members.remove(id);
     }
 
-    /// These are to be remembered, and where they say that they are; `None` if they say nothing any more. Answers who of
-    /// the latter is forgotten now.
-    pub(super) fn keep(
+    /// These are to be remembered, at the places that they name. While there is room, members with a directory stay, too: one that is
+    /// away may take dials without knowing it, and be the only other one after a restart. Answers who is forgotten now.
+    pub(super) fn keep<'a>(
         &mut self,
         now: Instant,
-        ids: Vec<(EntityId, Option<Vec<SocketAddr>>)>,
+        ids: &[EntityId],
+        says: impl Fn(&EntityId) -> Option<&'a NodeSays>,
     ) -> Vec<EntityId> {
         self.due = now + self.pause;
         self.pause = EVERY.min(self.pause * 2);
         let mut before = core::mem::take(&mut self.members);
         let mut silent: Vec<_> = before.keys().copied().collect();
-        for (id, says) in ids {
-            let member = match says {
-                Some(places) => Some(Member { places, last: now }),
+        let others = before.iter().filter(|(id, _)| !ids.contains(id));
+        let staying = others.filter(|(id, member)| says(id).map_or(member.lasts, |node| node.lasts));
+        let all: Vec<_> = ids.iter().chain(staying.map(|(id, _)| id)).take(MAX_KEPT).copied().collect();
+        for id in all {
+            let member = match says(&id) {
+                Some(node) => Some(Member { places: node.addresses.clone(), last: now, lasts: node.lasts }),
                 None => before.remove(&id).filter(|member| now.since(member.last) < FORGOTTEN),
             };
             if let Some(member) = member {
@@ -85,7 +93,7 @@ impl Kept {
         let mut found = Vec::new();
         for Ticket { entity, addrs, .. } in decode(held).unwrap_or_default() {
             found.push(entity);
-            self.members.entry(entity).or_insert(Member { places: addrs, last: now });
+            self.members.entry(entity).or_insert(Member { places: addrs, last: now, lasts: false });
         }
         found
     }

@@ -472,8 +472,7 @@ impl MeshPlane {
     fn keep(&mut self) {
         let (ids, mut strangers) = (self.overlay.kept(), Vec::new());
         self.view.with(&mut |known| {
-            let says = |id: &EntityId| known.node(id).map(|node| node.addresses.clone());
-            strangers = self.kept.keep(self.now, ids.iter().map(|id| (*id, says(id))).collect());
+            strangers = self.kept.keep(self.now, &ids, |id| known.node(id));
             strangers.retain(|id| known.node(id).is_none());
         });
         strangers.iter().for_each(|id| self.overlay.gone(self.now, id));
