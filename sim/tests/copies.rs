@@ -5,6 +5,7 @@ use std::task::Poll;
 
 use net_proto::codec::Wire;
 use net_proto::handover::{Answer, Deed, Request, SERVICE};
+use net_sdk::channel::Item;
 use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Failure, Host, Hosted, Progress, Spawning};
 use net_sdk::log::{Entry, Start};
 use net_sdk::{Log, Mesh, rt};
@@ -21,13 +22,14 @@ const DAEMONS: &str = "node/net-daemons";
 struct Sum(u64);
 
 impl Daemon for Sum {
-    fn handle(&mut self, _: &mut Cx, event: Event) {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
         self.0 += event.json::<u64>().unwrap_or(0);
+        cx.emit("sum", &self.0);
     }
 }
 
 fn like(mesh: &Mesh, is_durable: bool) -> Spawning<Sum> {
-    let sum = mesh.host::<Sum>("sum");
+    let sum = mesh.host::<Sum>("sum").publishes("sum");
     if is_durable { sum.durable() } else { sum }
 }
 
@@ -247,4 +249,24 @@ fn the_answer_of_a_step_that_was_overruled_goes_to_no_caller_of_a_later_stay() {
         answered.contains(&false) && answered.contains(&true),
         "the force never meets the step: {answered:?}"
     );
+}
+
+#[test]
+fn a_restored_copy_ends_when_a_node_that_knew_nothing_comes_back_with_the_daemon() {
+    let mut all = Machines::new(&[""; 3]);
+    let last = host(&mut all, 0);
+    let _before = restore(&mut all);
+    all.crash(2);
+    let stale = spawn(&mut all);
+    all.run_for(secs(15));
+
+    all.world.partition(&[1], &[0, 2], true);
+    all.start(2);
+    let heir = host(&mut all, 2);
+    all.run_for(secs(20));
+    all.on(2, async move { heir.leave().await.unwrap() });
+    all.crash(2);
+    all.world.partition(&[1], &[0, 2], false);
+    all.run_for(secs(60));
+    assert_eq!((stale.is_here(), last.daemons().len()), (false, 1));
 }

@@ -122,10 +122,13 @@ async fn rounds(own: Weak<Inner>, mut hosts: NodeWatch, rings: Receiver<()>) {
         let mut next = first.or_else(|| hosts.next().now_or_never().flatten());
         while let Some(change) = next {
             match change {
-                Change::Came(found) | Change::Changed(found) => {
+                Change::Came(found) => {
                     there.insert(found.id);
                     due.insert(found.id);
+                    // It may have got a daemon meanwhile, from a node that this one never meets.
+                    compared.remove(&found.id);
                 }
+                Change::Changed(found) => _ = due.insert(found.id),
                 Change::Gone(node) => {
                     there.remove(&node);
                     due.remove(&node);
