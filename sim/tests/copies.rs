@@ -270,3 +270,39 @@ fn a_restored_copy_ends_when_a_node_that_knew_nothing_comes_back_with_the_daemon
     all.run_for(secs(60));
     assert_eq!((stale.is_here(), last.daemons().len()), (false, 1));
 }
+
+#[test]
+fn a_daemon_is_heard_on_a_node_where_a_restored_copy_has_said_more() {
+    for restarts in [false, true] {
+        let mut all = Machines::new(&[""; 3]);
+        let heir = restore(&mut all);
+        all.world.partition(&[2], &[0, 1], true);
+        let stale = spawn(&mut all);
+        let ended = all.begin(1, async move {
+            stale.tell(&1).await.unwrap();
+            (stale.ended().await, stale)
+        });
+        all.run_for(secs(5));
+        all.world.partition(&[2], &[0, 1], false);
+        let _stale = all.end(&ended);
+        if restarts {
+            all.crash(1);
+            all.start(1);
+        }
+        let (home, sum, mesh) = (host(&mut all, 1), heir.daemons().remove(0), all.node(1));
+        all.run_for(secs(5));
+        all.on(2, async move { sum.move_to(id(1)).await.unwrap() });
+        let heard = all.on(1, async move {
+            let mut sums = mesh.subscribe("sum").await.unwrap();
+            home.arrival().await.tell(&7).await.unwrap();
+            let mut heard = Vec::new();
+            while let Ok(Some(item)) = rt::timeout(secs(5), sums.next()).await {
+                if let Item::Event(event) = item {
+                    heard.push(event.json::<u64>().unwrap());
+                }
+            }
+            heard
+        });
+        assert_eq!(heard, [7], "restarts: {restarts}");
+    }
+}

@@ -215,7 +215,7 @@ impl Opening {
         ports.tell(Command::Link { link, to: mesh.id(), name: name.clone() });
         let [a, b, c, d, e, f, g, h, ..] = mesh.inner.runtime.entropy();
         let producer = producer.unwrap_or(ProducerId(u64::from_le_bytes([a, b, c, d, e, f, g, h])));
-        let state = Mutex::new(State { next: 1, ..State::default() });
+        let state = Mutex::new(State { incarnation: 1, next: 1, ..State::default() });
         let (watch, runtime) = (OnceLock::new(), mesh.inner.runtime.clone());
         let found = runtime.now() + finding;
         let shared =
@@ -282,6 +282,7 @@ struct Shared {
 /// together, and go when it is done.
 #[derive(Default)]
 struct State {
+    incarnation: u64,
     /// Sequence of the next event, and the time of those that wait, which never falls: a clock may step back.
     next: u64,
     stamp: u64,
@@ -438,6 +439,14 @@ impl Channel {
         self.push(name, Some(number), std::iter::once(bytes))
     }
 
+    /// For a daemon that begins a stay: its events have this incarnation from now on, so none is taken for one that the disk has of
+    /// another stay. Answers the last number since the channel was opened: later ones have to be higher.
+    pub(crate) fn reincarnate(&self, incarnation: u64) -> u64 {
+        let mut state = self.open.shared.state();
+        state.incarnation = incarnation;
+        state.next - 1
+    }
+
     /// Whether anything was published since it was opened.
     pub(crate) fn has_published(&self) -> bool {
         self.open.shared.state().next > 1
@@ -506,7 +515,12 @@ impl Channel {
         }
         let stamp = state.stamp;
         for body in bodies {
-            let id = EventId { producer: shared.producer, incarnation: 1, shard: 0, seq: state.next };
+            let id = EventId {
+                producer: shared.producer,
+                incarnation: state.incarnation,
+                shard: 0,
+                seq: state.next,
+            };
             let goes_on = |run: &mut RunBuilder| {
                 run.bytes() + body.len() < PART && run.name() == name.as_bytes() && run.push(id, stamp, body)
             };

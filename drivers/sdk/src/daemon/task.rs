@@ -312,6 +312,15 @@ impl<D: Daemon> Task<D> {
         }
     }
 
+    /// The daemon goes on here with this image. Its channels are to drop nothing that it says from now on, though a copy from a restored
+    /// directory may have used the same numbers.
+    pub(super) fn begin_stay(&self, image: &mut Image) {
+        for channel in &self.channels {
+            let epoch = self.shared.title().chain.deed().epoch;
+            image.sequence = image.sequence.max(channel.reincarnate(epoch));
+        }
+    }
+
     /// The daemon has left. Nothing of this stay holds for the next one, whose cell numbers its calls anew.
     pub(super) fn end_stay(&mut self) {
         self.sources.clear();

@@ -258,7 +258,8 @@ impl<D: Daemon> Seat<D> {
     }
 
     /// The daemon is here from now on, with this image. `time` is as for [`Shared::set_clock`].
-    async fn settle(&mut self, image: Image, time: Option<u64>) -> Result<()> {
+    async fn settle(&mut self, mut image: Image, time: Option<u64>) -> Result<()> {
+        self.task.begin_stay(&mut image);
         self.task.shared.set_clock(&image, time);
         (self.stay, self.left, self.task.is_paused) =
             (Some(self.task.wanted.stay()), None, self.is_passing());
