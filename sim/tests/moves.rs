@@ -376,3 +376,25 @@ fn a_daemon_is_found_by_its_id_from_another_subnet() {
         ensure(world, answer == Ok(1), || format!("{answer:?}"))
     });
 }
+
+#[test]
+fn an_operator_asks_other_subnets_before_it_forces() {
+    check("an_operator_asks_other_subnets_before_it_forces", 1, |s: Sim| {
+        let world = &mut World::new(s.config().link(LinkConfig::default()));
+        let placed = |n: u8, subnet: &str| {
+            Mesh::builder().identity(Identity::from_seed(&[n; 32])).bind("0.0.0.0:777").subnet(subnet)
+        };
+        let (_, gateway) = node(world, placed(1, "@eu").subnet("@us"))?;
+        let (eu, near) = node(world, placed(2, "@eu").join(&gateway.invite()))?;
+        let (us, far) = node(world, placed(3, "@us").join(&gateway.invite()))?;
+        let spawning = far.host::<Total>("total").operator(near.id());
+        let total = on(world, us, "it is spawned", async move { spawning.spawn().await.unwrap() })?;
+        world.run_for(secs(10))?;
+        let (daemon, like) = (near.daemon(total.id()), near.host::<Total>("total"));
+        let same = daemon.clone();
+        let host = on(world, eu, "it runs already", async move { same.force().await })?;
+        ensure(world, host == Ok(far.id()), || format!("{host:?}"))?;
+        let _forced = on(world, eu, "it is forced", async move { like.force(&daemon).await.unwrap() })?;
+        world.eventually(secs(20), "the old copy ends", |_| !total.is_here()).map(drop)
+    });
+}

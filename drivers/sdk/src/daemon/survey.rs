@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use futures_util::{StreamExt, stream};
 use net_proto::handover::{Answer, Chain, DaemonId, Request, reign};
 use net_proto::identity::EntityId;
+use net_proto::mesh::index::Want;
 use net_proto::pred;
 
 use super::courier::{self, AT_ONCE, QUICKLY};
 use crate::Mesh;
+use crate::rt::Instant;
 
 /// What a node says of a daemon, and has proved.
 pub(super) struct Word {
@@ -37,8 +39,12 @@ pub(super) async fn word(mesh: &Mesh, node: EntityId, daemon: DaemonId) -> Optio
     })
 }
 
-/// Asks all nodes that have daemons, and `also`.
+/// Asks all nodes that have daemons, in other subnets too, and `also`.
 pub(super) async fn survey(mesh: &Mesh, daemon: DaemonId, also: Option<EntityId>) -> Vec<Word> {
+    let abroad = mesh.inner.glance_abroad(|| Want::from(&pred!(daemons)));
+    if let Some(abroad) = &abroad {
+        abroad.answered(Instant::FAR).await;
+    }
     let nodes: BTreeSet<_> =
         mesh.find_nodes(pred!(daemons)).iter().map(|found| found.id).chain(also).collect();
     let ask = |node| async move { word(mesh, node, daemon).await };
