@@ -5,7 +5,7 @@ use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Host, Standby};
 use net_sdk::{Guard, Right, rt};
 use serde::{Deserialize, Serialize};
 
-use crate::common::machines::{Machines, id};
+use crate::common::machines::{Machines, id, identity};
 use crate::common::{MS, secs};
 
 /// Counts what it is told, and publishes what it reads.
@@ -143,22 +143,53 @@ fn a_recovery_on_a_node_that_may_not_force_ends_nothing() {
     assert_eq!(end_of(&mut all, 1, &second), Some(overruled()));
 }
 
-#[test]
-fn old_members_end_although_the_node_of_the_recovery_has_left_a_mesh_with_a_root() {
-    let mut all = Machines::rooted(6);
-    let [second, third, _first] = spawn(&mut all, [1, 2, 3]).map(Result::unwrap);
+/// The log was recovered on machine 3, which has left the mesh since. Answers the old members, which are still cut off, and the new ones.
+fn parted_and_left(all: &mut Machines) -> ([Standby; 2], [Standby; 2]) {
+    let [second, third, _first] = spawn(all, [1, 2, 3]).map(Result::unwrap);
     all.world.partition(&[1, 2], &[0, 3, 4, 5], true);
     all.run_for(secs(10));
     let mesh = all.node(0);
     all.on(0, async move { mesh.connect(id(3)).await.unwrap().log("count").recover().await.unwrap() });
-    let new = spawn(&mut all, [4, 5]).map(Result::unwrap);
+    let new = spawn(all, [4, 5]).map(Result::unwrap);
     all.run_for(secs(10));
     let mesh = all.node(3);
     all.on(3, async move { mesh.shutdown().await });
     all.run_for(secs(40));
+    ([second, third], new)
+}
+
+#[test]
+fn old_members_end_although_the_node_of_the_recovery_has_left_a_mesh_with_a_root() {
+    let mut all = Machines::rooted(6);
+    let ([second, third], new) = parted_and_left(&mut all);
     all.world.partition(&[1, 2], &[0, 3, 4, 5], false);
     all.run_for(secs(30));
     let why = Some(DaemonError::Overruled { name: "count".into(), by: id(3) });
     assert_eq!([end_of(&mut all, 1, &second), end_of(&mut all, 2, &third)], [why.clone(), why]);
     assert!(new.iter().any(Standby::is_here));
+}
+
+#[test]
+fn old_members_end_although_the_node_of_the_recovery_has_left_with_rights_that_are_guarded() {
+    for is_revoked in [false, true] {
+        let mut all = Machines::rooted(6);
+        let grants = [0, 1, 2, 3, 4, 5].map(|at| {
+            let mesh = all.node(at);
+            all.on(at, async move {
+                let grant = identity(99).grant(id(at)).force("count").issue(rt::unix()).unwrap();
+                mesh.show(&grant).await.map(|()| grant).unwrap()
+            })
+        });
+        let (mesh, guard) = (all.node(0), Guard::new([Right::Force]));
+        all.on(0, async move { mesh.guard_all(&identity(99), "count", guard).await.unwrap() });
+        let ([second, _third], _new) = parted_and_left(&mut all);
+        if is_revoked {
+            let mesh = all.node(1);
+            all.on(1, async move { _ = mesh.revoke_grant(&identity(99), &grants[3]).await.unwrap() });
+        }
+        all.world.partition(&[1, 2], &[0, 3, 4, 5], false);
+        all.run_for(secs(30));
+        let why = DaemonError::Overruled { name: "count".into(), by: id(3) };
+        assert_eq!(end_of(&mut all, 1, &second), (!is_revoked).then_some(why));
+    }
 }

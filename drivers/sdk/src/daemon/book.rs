@@ -23,7 +23,7 @@ const LONG: usize = 64 << 10;
 impl Fold for Ledger {
     type Record = Record;
     const NAME: &'static str = "net-standby";
-    const VERSION: u8 = 7;
+    const VERSION: u8 = 8;
 
     fn apply(&mut self, position: u64, time: Duration, record: Record) -> Result<(), String> {
         let stamp = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);

@@ -55,6 +55,12 @@ fn keep(kept: &[Vec<u8>], known: &[Vec<u8>], unix: Duration) -> Vec<Vec<u8>> {
     all.iter().map(|grant| grant.to_vec()).collect()
 }
 
+/// The grants of this node, for others to keep. `Err`: it has ended.
+pub(super) async fn own_grants(mesh: &Mesh) -> Result<Vec<Vec<u8>>, DaemonError> {
+    let grounds = Grounds::of(mesh, mesh.id()).await?;
+    Ok(keep(&[], &grounds.grants, grounds.unix))
+}
+
 /// What a yes rests on, and can change without a word: the grants that are known of a patron, and the clock.
 #[derive(Clone)]
 struct Grounds {
@@ -160,16 +166,26 @@ impl Loan {
     /// `None`: the daemon is this node's own.
     pub(super) fn new(mesh: &Mesh, name: &str, terms: &Terms) -> Option<Self> {
         let patron = terms.patron()?;
-        (patron != mesh.id()).then(|| Self {
+        (patron != mesh.id()).then(|| Self::of(mesh, patron, rights(name, terms), terms.grants.clone()))
+    }
+
+    /// For these rights of a node that may be away, and of which these grants were kept.
+    pub(super) fn of(
+        mesh: &Mesh,
+        patron: EntityId,
+        rights: Vec<(Right, String)>,
+        grants: Vec<Vec<u8>>,
+    ) -> Self {
+        Self {
             mesh: mesh.clone(),
             patron,
-            rights: rights(name, terms),
-            grants: terms.grants.clone(),
+            rights,
+            grants,
             checked: 0,
             is_renewed: false,
             ends: None,
             shaken: None,
-        })
+        }
     }
 
     /// Asks once, for a daemon that is to come. `Ok`: the grants to keep with it.

@@ -45,8 +45,8 @@ pub(super) enum Outcome {
     Leads(String, u64),
     /// It is becoming a member, and will after each of its starts.
     Enlisted,
-    /// It is: the node on which that log was recovered.
-    Recovered(EntityId),
+    /// It is: the node on which that log was recovered, and the grants that it had.
+    Recovered(EntityId, Vec<Vec<u8>>),
     Later(Vec<DaemonId>),
     /// Nothing happened: it does not run here.
     Elsewhere,

@@ -131,7 +131,7 @@ async fn recovered(mesh: &Mesh, daemon: DaemonId, number: u64) -> Result<Outcome
     let member = mesh.inner.daemons.members().into_iter().find(|member| member.id == daemon);
     let Some(member) = member else { return Ok(Outcome::Elsewhere) };
     let by = member.book.read().await?.recovered_on(number);
-    Ok(by.map_or(Outcome::Elsewhere, Outcome::Recovered))
+    Ok(by.map_or(Outcome::Elsewhere, |(node, grants)| Outcome::Recovered(node, grants)))
 }
 
 async fn owner(

@@ -11,11 +11,12 @@ use thiserror::Error;
 
 use super::outputs::Channel;
 use super::record::{Answer, Call, Draft, Input, Record, origin};
+use crate::authority::SHOWABLE;
 use crate::bus::mesh::MAX_NAME;
 use crate::bus::{Position, ProducerId};
 use crate::codec::{DecodeError, Wire};
 use crate::daemon::{Image, MAX_INBOX, MAX_LIVES, MAX_SOURCES, MAX_STEP, Source};
-use crate::handover::{channel_of, republished};
+use crate::handover::{Terms, channel_of, republished};
 use crate::identity::EntityId;
 use crate::log::Run;
 use crate::replica::{Site, cost};
@@ -130,8 +131,8 @@ pub struct Ledger {
     channels: Vec<Channel>,
     /// The number of the log under which those are served.
     log: Option<u64>,
-    /// Those that it had before, each with the node on which that log was recovered; the newest first.
-    recoveries: VecDeque<(u64, EntityId)>,
+    /// Those that it had before, each with the node on which that log was recovered and its grants; the newest first.
+    recoveries: VecDeque<(u64, EntityId, Vec<Vec<u8>>)>,
     /// Nobody has taken over since the last of them. The copy that was recovered may have forgotten terms that a snapshot of this has had.
     is_recovered: bool,
 }
@@ -153,7 +154,7 @@ impl Ledger {
                 self.replaced.retain(|other| *other != digest);
             }
             Record::Revives { .. } => return Err(Refused::Replaced),
-            Record::Number { from, to, node } if from == self.log => self.renumber(to, node),
+            Record::Number { from, to, node, grants } if from == self.log => self.renumber(to, node, grants),
             Record::Number { .. } => {}
             Record::Leaves { node } if self.stays(&node) => self.leaving.push(node),
             Record::Leaves { .. } => {}
@@ -276,9 +277,10 @@ impl Ledger {
         self.log
     }
 
-    /// On which node the log was recovered when it had this number. `None`: it never had that, has it still, or that is more than 16 recoveries ago.
-    pub fn recovered_on(&self, log: u64) -> Option<EntityId> {
-        self.recoveries.iter().find(|(old, _)| *old == log).map(|(_, node)| *node)
+    /// On which node the log was recovered when it had this number, and the grants of that node, which nobody has checked.
+    /// `None`: it never had that, has it still, or that is more than 16 recoveries ago.
+    pub fn recovered_on(&self, log: u64) -> Option<(EntityId, Vec<Vec<u8>>)> {
+        self.recoveries.iter().find(|(old, ..)| *old == log).map(|(_, node, grants)| (*node, grants.clone()))
     }
 
     /// What is kept of a channel behind its first `had` events, each run with the number that its first event has there.
@@ -381,9 +383,10 @@ impl Ledger {
         Ok(())
     }
 
-    fn renumber(&mut self, log: u64, node: EntityId) {
+    fn renumber(&mut self, log: u64, node: EntityId, grants: Vec<Vec<u8>>) {
         if let Some(last) = self.log.replace(log).filter(|last| *last != log) {
-            self.recoveries.push_front((last, node));
+            let grants = grants.into_iter().filter(|it| it.len() <= SHOWABLE).take(Terms::MAX_GRANTS);
+            self.recoveries.push_front((last, node, grants.collect()));
             self.recoveries.truncate(RECOVERIES);
             self.is_recovered = true;
             for channel in &mut self.channels {

@@ -91,6 +91,8 @@ pub enum Record {
         to: u64,
         /// Who says so. After a recovery that is the only member: the node on which it was made.
         node: EntityId,
+        /// Its grants, after a recovery. They show its rights when it has left the mesh.
+        grants: Vec<Vec<u8>>,
     },
     /// A leader runs the daemon no longer, and events waited for it there. This counts also behind a stop or new terms, as no step does.
     PutOff {

@@ -277,7 +277,7 @@ fn channels_begin_anew_once_for_each_new_number_of_the_log() {
     let (mut log, mut scribe) = Log::led();
     let mut sequence = 0;
     let mut kept_behind = |from, to| {
-        assert_eq!(log.add(Record::Number { from, to, node: node(1) }), Ok(()));
+        assert_eq!(log.add(Record::Number { from, to, node: node(1), grants: Vec::new() }), Ok(()));
         sequence += 1;
         let outbox = [Output { sequence, to: "total".into(), body: Bytes::new() }].into();
         log.commit(&mut scribe, Image { sequence, outbox, ..Image::default() });
@@ -294,18 +294,23 @@ fn channels_begin_anew_once_for_each_new_number_of_the_log() {
 fn the_ledger_knows_where_the_last_sixteen_recoveries_were_made() {
     let (mut log, _) = Log::led();
     for to in 0..18_u64 {
-        assert_eq!(log.add(Record::Number { from: to.checked_sub(1), to, node: node(1) }), Ok(()));
+        assert_eq!(
+            log.add(Record::Number { from: to.checked_sub(1), to, node: node(1), grants: Vec::new() }),
+            Ok(())
+        );
     }
-    assert_eq!(log.add(Record::Number { from: Some(16), to: 17, node: node(2) }), Ok(()));
-    let known = [0, 1, 16, 17].map(|number| log.0.recovered_on(number));
+    assert_eq!(log.add(Record::Number { from: Some(16), to: 17, node: node(2), grants: Vec::new() }), Ok(()));
+    let known = [0, 1, 16, 17].map(|number| log.0.recovered_on(number).map(|(node, _)| node));
     assert_eq!(known, [None, Some(node(1)), Some(node(1)), None]);
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
 fn only_the_first_take_over_behind_a_recovery_counts_with_a_lower_epoch() {
     let (mut log, _) = Log::led();
-    let (lead, number) =
-        (|epoch| Scribe::new(epoch).lead(node(0)), |from, to| Record::Number { from, to, node: node(0) });
+    let (lead, number) = (
+        |epoch| Scribe::new(epoch).lead(node(0)),
+        |from, to| Record::Number { from, to, node: node(0), grants: Vec::new() },
+    );
     let before = [lead(9), number(None, 1), lead(3)].map(|record| log.add(record));
     assert_eq!(before, [Ok(()), Ok(()), Err(Refused::Deposed)]);
     let behind = [number(Some(1), 2), lead(3), lead(2), lead(4)].map(|record| log.add(record));

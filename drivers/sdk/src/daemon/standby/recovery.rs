@@ -6,10 +6,12 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use net_proto::authority::Right;
+use net_proto::handover::Terms;
 use net_proto::identity::EntityId;
 use net_proto::standby::Record;
 
 use crate::call::Callee;
+use crate::daemon::loan::{Loan, own_grants};
 use crate::daemon::member::Member;
 use crate::daemon::orders::{ORDERS, Order, Outcome};
 use crate::daemon::{DaemonError, Result, sighting};
@@ -24,7 +26,9 @@ pub(super) async fn note_number(member: &Member) -> Result<()> {
     loop {
         let from = member.book.read().await?.log();
         let Some(to) = member.log.status().log.filter(|to| Some(*to) != from) else { return Ok(()) };
-        if let Some(why) = member.book.enter(&Record::Number { from, to, node: member.mesh.id() }).await? {
+        let grants = if from.is_some() { own_grants(&member.mesh).await? } else { Vec::new() };
+        let record = Record::Number { from, to, node: member.mesh.id(), grants };
+        if let Some(why) = member.book.enter(&record).await? {
             return Err(DaemonError::State { name: member.name.clone(), why });
         }
     }
@@ -79,13 +83,16 @@ async fn ask(member: &Member, node: EntityId, number: u64) -> Option<EntityId> {
     let Member { mesh, id, name, .. } = member;
     let other = Callee::node(mesh, node, ASKS).await?;
     let answer = other.call::<Outcome>(ORDERS, &Order::Recovered(*id, number)).within(ASKS).await;
-    let Ok(Outcome::Recovered(by)) = answer else { return None };
+    let Ok(Outcome::Recovered(by, mut grants)) = answer else { return None };
+    grants.truncate(Terms::MAX_GRANTS);
+    let mut guarded = Vec::new();
     for right in [Right::Host, Right::Force] {
         mesh.may(node, right, name).await.ok()?.ok()?;
-        // Where every member has it, that one had it, too. It may be gone by now, and then has none.
+        // Where every member has it, that one had it, too. The grant by which it was one may be over by now.
         if !mesh.is_open(right, name) {
-            mesh.may(by, right, name).await.ok()?.ok()?;
+            guarded.push((right, name.clone()));
         }
     }
+    Loan::of(mesh, by, guarded, grants).ask().await.ok()?;
     Some(by)
 }
