@@ -193,3 +193,34 @@ fn old_members_end_although_the_node_of_the_recovery_has_left_with_rights_that_a
         assert_eq!(end_of(&mut all, 1, &second), (!is_revoked).then_some(why));
     }
 }
+
+/// Machines 0, 3 and 4 have the recovered log, which was told one thing. The last two are off, and the first runs no member.
+fn recovered_and_off(all: &mut Machines) -> [Standby; 2] {
+    let [new, second, third] = parted(all);
+    let _joined = spawn(all, [3, 4]).map(Result::unwrap);
+    all.run_for(secs(10));
+    let told = new.clone();
+    all.on(0, async move { told.tell(&()).await.unwrap() });
+    [0, 3, 4].into_iter().for_each(|at| all.crash(at));
+    all.world.partition(&[1, 2], &[0, 3, 4], false);
+    all.start(0);
+    all.run_for(secs(30));
+    [second, third]
+}
+
+#[test]
+fn a_new_member_that_waits_for_its_majority_overrules_the_old_ones() {
+    let mut all = Machines::new(&[""; 5]);
+    let [second, third] = recovered_and_off(&mut all);
+    let first = all.begin(0, all.node(0).host::<Count>("count").serves().standby(3).spawn());
+    assert_eq!(end_of(&mut all, 1, &second), Some(overruled()));
+    assert_eq!(end_of(&mut all, 2, &third), Some(overruled()));
+    // An old program is started again and again, so there always is another log.
+    for _ in 0..15 {
+        assert_eq!(spawn(&mut all, [1]).map(Result::unwrap_err), [overruled()]);
+    }
+    all.start(3);
+    let _other = spawn(&mut all, [3]).map(Result::unwrap);
+    let first = all.end(&first).unwrap();
+    assert_eq!(all.on(0, async move { first.call::<u64>(&()).await }), Ok(1));
+}

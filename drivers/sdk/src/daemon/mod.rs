@@ -32,6 +32,7 @@
 //!
 //! `docs/DAEMONS.md` is the guide.
 
+mod applicant;
 mod book;
 mod clock;
 mod courier;

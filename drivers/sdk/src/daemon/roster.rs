@@ -8,6 +8,7 @@ use net_proto::codec::Wire;
 use net_proto::handover::{Chain, DaemonId, Deed, Standing, Title};
 use net_proto::identity::Identity;
 
+use super::applicant::Applicant;
 use super::herald::Herald;
 use super::hosted::{Handle, Hosted};
 use super::kind::Kind;
@@ -48,6 +49,8 @@ struct Lists {
     kinds: BTreeMap<String, Weak<Kind>>,
     /// Of daemons with a standby. Their names are among the tenants, without a handle.
     members: BTreeMap<DaemonId, Weak<Member>>,
+    /// Likewise, while the node is joining.
+    applicants: Vec<Weak<Applicant>>,
     /// So that none is taken twice.
     titles: BTreeMap<DaemonId, Arc<Title>>,
     /// Their bytes.
@@ -166,6 +169,18 @@ impl Roster {
 
     pub(super) fn find(&self, id: DaemonId) -> Option<Hosted> {
         self.all().into_iter().find(|hosted| hosted.id() == id)
+    }
+
+    /// Notes that this node is joining a daemon with a standby, for as long as what is answered is there.
+    pub(super) fn enter_applicant(&self, applicant: Applicant) -> Arc<Applicant> {
+        let (applicant, all) = (Arc::new(applicant), &mut self.lists().applicants);
+        all.retain(|other| other.strong_count() > 0);
+        all.push(Arc::downgrade(&applicant));
+        applicant
+    }
+
+    pub(super) fn applicants(&self) -> Vec<Arc<Applicant>> {
+        self.lists().applicants.iter().filter_map(Weak::upgrade).collect()
     }
 
     /// Notes that this node is a member of a daemon with a standby.

@@ -129,8 +129,12 @@ async fn later(mesh: &Mesh, from: EntityId, epochs: &[(DaemonId, u64)]) -> Resul
 /// On which node the log with this number was recovered. Any member of the old log has to be told, and only those who have met it know its number.
 async fn recovered(mesh: &Mesh, daemon: DaemonId, number: u64) -> Result<Outcome> {
     let member = mesh.inner.daemons.members().into_iter().find(|member| member.id == daemon);
-    let Some(member) = member else { return Ok(Outcome::Elsewhere) };
-    let by = member.book.read().await?.recovered_on(number);
+    let by = if let Some(member) = member {
+        member.book.read().await?.recovered_on(number)
+    } else {
+        let applicant = mesh.inner.daemons.applicants().into_iter().find(|it| it.id == daemon);
+        applicant.and_then(|it| it.ledger.get()?.recovered_on(number))
+    };
     Ok(by.map_or(Outcome::Elsewhere, |(node, grants)| Outcome::Recovered(node, grants)))
 }
 

@@ -303,6 +303,18 @@ impl Log {
     /// On a replicated log it also waits until a majority of the voters keeps those records, unless this node has seen that since it opened
     /// the log. If it fails as records were removed, no member keeps any more for it than before.
     pub async fn fold<F: Fold>(&self) -> Result<Folded<F>, FoldError> {
+        let fold = self.fold_alone().await?;
+        if let Some(shelf) = self.shelf() {
+            // First: for a state that cannot be computed, all members would keep all records from now on.
+            fold.read().await?;
+            shelf.need(F::NAME).await?;
+        }
+        fold.read().await?;
+        Ok(fold)
+    }
+
+    /// Begins a fold of which no other member of a replicated log hears, so it needs no majority.
+    pub(crate) async fn fold_alone<F: Fold>(&self) -> Result<Folded<F>, FoldError> {
         const { assert!(is_name(F::NAME), "a fold's name has 1 to 64 letters, digits, `-` and `_`") };
         let runtime = rt::current().ok_or(LogError::NoRuntime)?;
         let (life, wanted) = async_channel::bounded(1);
@@ -320,14 +332,7 @@ impl Log {
         let shared = Arc::new(Shared { log: self.clone(), news, turn: wait::Turn::default() });
         let task = Task::new(shared.clone(), runtime.clone(), follower.wanted, alive);
         drop(rt::spawn_on(runtime, task.run()));
-        let fold = Folded { handle: Arc::new(Handle { shared, life }) };
-        if let Some(shelf) = self.shelf() {
-            // First: for a state that cannot be computed, all members would keep all records from now on.
-            fold.read().await?;
-            shelf.need(F::NAME).await?;
-        }
-        fold.read().await?;
-        Ok(fold)
+        Ok(Folded { handle: Arc::new(Handle { shared, life }) })
     }
 
     /// Keeps no more records for the fold with this [name](Fold::NAME), which is not used any more. Should it be opened again, it may find

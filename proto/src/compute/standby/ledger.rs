@@ -283,6 +283,11 @@ impl Ledger {
         self.recoveries.iter().find(|(old, ..)| *old == log).map(|(_, node, grants)| (*node, grants.clone()))
     }
 
+    /// Whether the log comes from another one.
+    pub fn was_recovered(&self) -> bool {
+        !self.recoveries.is_empty()
+    }
+
     /// What is kept of a channel behind its first `had` events, each run with the number that its first event has there.
     pub fn outputs(&self, names: &str, had: u64, producer: ProducerId) -> Vec<(u64, Run)> {
         let channel = self.channels.iter().find(|channel| channel.names == names);

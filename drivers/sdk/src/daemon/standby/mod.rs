@@ -28,7 +28,8 @@ use net_shell::hub::Notice;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::book::{Book, of_log};
+use super::applicant::Applicant;
+use super::book::Book;
 use super::life::{Claim, Wanted};
 use super::member::Member;
 use super::plan::Joining;
@@ -40,6 +41,7 @@ use super::{
 };
 use crate::channel::ChannelError;
 use crate::log::Status;
+use crate::replicated::open_copy;
 use crate::rt;
 use front::Front;
 use terms::Edition;
@@ -167,10 +169,11 @@ async fn own<D: Daemon>(joining: &Joining, first: Image) -> Result<(Arc<Member>,
         return Err(DaemonError::InUse { name: joining.name.clone() });
     };
     let wanted = Arc::new(Wanted(claim.life.clone()));
+    let applicant = apply(joining, &claim, false);
     let (joining, (tells, told)) = (joining.clone(), async_channel::bounded(1));
     // In a task: if this future is dropped, the name stays taken until the log is closed, and the next `spawn` waits for that.
     drop(rt::spawn(Box::pin(async move {
-        match enter(&joining, &claim, Some(&first)).await {
+        match enter(&joining, &claim, applicant, Some(&first)).await {
             Ok((member, front)) => {
                 _ = tells.try_send(Ok(member.clone()));
                 run::<D>(member, first, front, &claim).await;
@@ -187,9 +190,10 @@ async fn own<D: Daemon>(joining: &Joining, first: Image) -> Result<(Arc<Member>,
 
 /// Makes this node a member because it was recruited, until the life of the claim is closed.
 pub(super) fn serve<D: Daemon>(mut joining: Joining, claim: Claim) {
-    let runtime = joining.mesh.rt();
+    let (runtime, applicant) = (joining.mesh.rt(), apply(&joining, &claim, true));
     let life = async move {
-        let entered = rt::first(recruit::until_in_vain(&joining), enter(&joining, &claim, None)).await;
+        let entered =
+            rt::first(recruit::until_in_vain(&joining), enter(&joining, &claim, applicant, None)).await;
         let is_halted = match entered {
             Err(Err(DaemonError::Ended)) => false,
             Ok(()) => {
@@ -219,14 +223,36 @@ pub(super) fn serve<D: Daemon>(mut joining: Joining, claim: Claim) {
     drop(rt::spawn_on(runtime, life));
 }
 
+/// Notes that this node is joining.
+fn apply(joining: &Joining, claim: &Claim, is_recruit: bool) -> Arc<Applicant> {
+    joining.mesh.inner.daemons.enter_applicant(Applicant {
+        id: joining.id(),
+        name: joining.name.clone(),
+        kind: joining.terms.kind.clone(),
+        is_recruit,
+        life: claim.life.clone(),
+        ledger: OnceLock::new(),
+    })
+}
+
 /// Opens the daemon's log, and joins. `Ok`: this node is a member, and the mesh is being told. `first` is the image that its program
 /// starts the daemon from; a recruit has none. It gives up when the life of the claim is closed. After an error the log can be opened again.
-async fn enter(joining: &Joining, claim: &Claim, first: Option<&Image>) -> Result<(Arc<Member>, Front)> {
+async fn enter(
+    joining: &Joining,
+    claim: &Claim,
+    applicant: Arc<Applicant>,
+    first: Option<&Image>,
+) -> Result<(Arc<Member>, Front)> {
     let Joining { mesh, name, terms, voters, keep, .. } = joining;
     if let Some(mut loan) = joining.loan() {
         while_wanted(claim, loan.ask()).await?;
     }
-    let log = while_wanted(claim, async { recruit::open(joining).await.map_err(of_log) }).await?;
+    let opened = while_wanted(claim, recovery::open(joining, &applicant)).await;
+    // The fold that has read the applicant's ledger would keep the log open.
+    if let Some(log) = open_copy(mesh, name) {
+        log.dropped_folds_ended().await;
+    }
+    let log = opened?;
     let book = match while_wanted(claim, Book::open(&log, name, mesh.rt())).await {
         Ok(book) => book,
         Err(why) => {
@@ -284,7 +310,7 @@ fn part(id: DaemonId) -> String {
 /// Tells the other members of this one. Behind that record its ledger has all that was committed before.
 async fn join(member: &Arc<Member>) -> Result<Front> {
     let (name, own) = (&member.name, member.terms());
-    recovery::check(member).await?;
+    recovery::check(&member.mesh, name, &member.log).await?;
     if let Some(why) = member.book.enter(&member.joined()).await? {
         let kind = member.book.read().await?.kind().map(String::from);
         return Err(match kind.filter(|kind| *kind != member.kind) {
