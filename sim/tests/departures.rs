@@ -705,3 +705,46 @@ fn a_host_that_could_not_leave_keeps_a_vote_that_waits_for_a_majority() {
     let member = spawn(&mut all);
     assert_eq!(all.on(0, async move { member.call::<u64>(&()).await }), Ok(0));
 }
+
+/// Machine 0 has spawned a daemon with a standby, and recruited the other two. All crash, and the last one is lost.
+fn after_a_power_failure(is_stopped: bool) -> Machines {
+    let mut all = Machines::new(&[""; 3]);
+    let _hosts = [1, 2].map(|at| hosts(&mut all, at));
+    let member = all.on(0, all.node(0).host::<Count>("count").serves().standby(3).spawn()).unwrap();
+    all.run_for(secs(5));
+    if is_stopped {
+        let daemon = all.node(0).daemon(member.id());
+        all.on(0, async move { daemon.stop().await.unwrap() });
+        all.run_for(secs(5));
+    }
+    [1, 2, 0].into_iter().for_each(|at| all.crash(at));
+    [0, 1].into_iter().for_each(|at| all.start(at));
+    all
+}
+
+#[test]
+fn a_voter_that_waits_for_a_majority_does_not_leave() {
+    for at in [1, 0] {
+        let mut all = after_a_power_failure(false);
+        let like = all.node(0).host::<Count>("count").serves();
+        let early = (at == 0).then(|| all.begin(0, like.clone().standby(3).spawn()));
+        all.run_for(secs(1));
+        let hosting = all.node(at).hosts::<Count>();
+        let (left, _host) = all.on(at, async {
+            let host = hosting.await.unwrap();
+            (host.leave().await, host)
+        });
+        assert!(matches!(left, Err(DaemonError::Unplaced(_))), "machine {at}: {left:?}");
+        let _other = (at == 0).then(|| hosts(&mut all, 1));
+        let member = early.unwrap_or_else(|| all.begin(0, like.standby(3).spawn()));
+        let member = all.end(&member).unwrap();
+        assert_eq!(all.on(0, async move { member.call::<u64>(&()).await }), Ok(0));
+    }
+}
+
+#[test]
+fn a_voter_of_a_stopped_daemon_leaves_without_a_majority() {
+    let mut all = after_a_power_failure(true);
+    let host = hosts(&mut all, 1);
+    assert_eq!(all.on(1, async move { host.leave().await }), Ok(()));
+}

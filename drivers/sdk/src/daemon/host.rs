@@ -274,6 +274,7 @@ impl Host {
     /// Of those with a [standby](super::Spawning::standby) this node hands over the lead, if it has that, gives its vote to a spare or to a
     /// host that it recruits, and is a member no longer. If none takes the vote within 10 s it leaves all the same, unless the other voters that it
     /// hears are no majority without those that began to leave before it, or it has run the daemon last and none has taken over.
+    /// A voter that is still joining, as after a restart, has 10 s to find a majority, and stays without one. A `spawn` that waits without a vote ends.
     /// While the daemon is stopped it always leaves: a
     /// vote that no host takes stays in its directory, and the next `spawn` may need it.
     ///
@@ -296,9 +297,7 @@ impl Host {
         seats.retain(|seat| seat.handle.shared.title().terms.kind == kind);
         // Who spawns one for another node sees to it. If that fails, it is to start nowhere.
         seats.retain(|seat| !seat.handle.shared.state().is_passing);
-        let mut members = mesh.inner.daemons.members();
-        members.retain(|member| member.kind == kind);
-        let handed = stream::iter(members).map(standby::leave).buffer_unordered(LEAVING).collect::<Vec<_>>();
+        let handed = self.give_up_votes(false);
         let turns = async_channel::bounded(LEAVING);
         let left = FuturesUnordered::from_iter(seats.iter().map(|seat| send_off(seat, &turns)));
         let left = left.collect::<Vec<_>>();
@@ -309,16 +308,30 @@ impl Host {
         for seat in seats.into_iter().filter(|seat| seat.handle.life.is_closed()) {
             seat.handle.life.gone().await;
         }
-        handed.into_iter().chain(left).collect::<Result<()>>()?;
-        // Recruits that were only joining may have a vote, which this host keeps if it fails. Those that still are give up.
-        let mut late = mesh.inner.daemons.members();
-        late.retain(|member| member.kind == kind && member.is_recruit);
-        let handed = stream::iter(late).map(standby::leave).buffer_unordered(LEAVING).collect::<Vec<_>>();
-        rt::enter(mesh.rt(), Box::pin(handed)).await.into_iter().collect::<Result<()>>()?;
+        handed?;
+        left.into_iter().collect::<Result<()>>()?;
+        // This node may have been saying yes to another one.
+        rt::enter(mesh.rt(), Box::pin(self.give_up_votes(true))).await?;
         self.kind.guests().recruits.clear();
         self.kind.withdraw();
         mesh.inner.daemons.remove_kind(&self.kind);
         Ok(())
+    }
+
+    /// Leaves the daemons of the kind with a standby, also those that this node is still joining. `Err`: the first, after all were tried.
+    async fn give_up_votes(&self, only_as_recruit: bool) -> Result<()> {
+        let mesh = &self.kind.mesh;
+        let is_meant = |kind: &str, is_recruit| kind == self.kind.name && (is_recruit || !only_as_recruit);
+        // In this order: one that joins between the two is in both.
+        let (mut applicants, mut members) = (mesh.inner.daemons.applicants(), mesh.inner.daemons.members());
+        members.retain(|it| is_meant(&it.kind, it.is_recruit));
+        applicants.retain(|it| {
+            is_meant(&it.kind, it.is_recruit) && members.iter().all(|member| member.id != it.id)
+        });
+        let withdrawn = future::join_all(applicants.into_iter().map(|it| standby::withdraw(mesh, it)));
+        let left = stream::iter(members).map(standby::leave).buffer_unordered(LEAVING).collect::<Vec<_>>();
+        let (left, withdrawn) = future::join(left, withdrawn).await;
+        left.into_iter().chain(withdrawn).collect()
     }
 }
 

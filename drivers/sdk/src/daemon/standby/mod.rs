@@ -45,7 +45,7 @@ use crate::replicated::open_copy;
 use crate::rt;
 use front::Front;
 use terms::Edition;
-pub(super) use voters::leave;
+pub(super) use voters::{leave, withdraw};
 
 /// Bytes of its log that a member keeps, unless it says otherwise.
 const KEEP: u64 = 16 << 20;

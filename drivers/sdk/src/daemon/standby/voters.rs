@@ -13,12 +13,15 @@ use net_proto::handover::{Failure, Refusal, Terms};
 use net_proto::identity::EntityId;
 use net_proto::standby::{Ledger, Record};
 
+use crate::Mesh;
+use crate::daemon::applicant::Applicant;
 use crate::daemon::book::of_log;
 use crate::daemon::member::{Member, takes_part};
 use crate::daemon::plan::Joining;
 use crate::daemon::recruit::{self, Promises};
 use crate::daemon::{DaemonError, Result};
 use crate::log::{LogError, Status};
+use crate::replicated::open_copy;
 use crate::rt::{self, Instant};
 
 /// A voter that is not heard, or has a full disk, for so long is lost, unless it has said that it leaves: then it is at once,
@@ -131,6 +134,32 @@ async fn replace(member: &Member, status: &Status, lost: Option<EntityId>) -> Re
 /// Whether a node votes, or is to.
 fn has_say(status: &Status, node: EntityId) -> bool {
     status.members.iter().any(|it| it.node == node && (it.votes || it.is_to_vote))
+}
+
+/// As [`leave`], for a node that is still joining. With a vote it has to be a member first: only the log can give that to another one.
+pub(in crate::daemon) async fn withdraw(mesh: &Mesh, applicant: Arc<Applicant>) -> Result<()> {
+    let (me, until) = (mesh.id(), rt::now() + PASSES);
+    while !applicant.life.is_gone() {
+        let member = mesh.inner.daemons.members().into_iter().find(|it| it.id == applicant.id);
+        if let Some(member) = member {
+            return leave(member).await;
+        }
+        let status = open_copy(mesh, &applicant.name).map(|log| log.status());
+        if status.as_ref().is_some_and(|status| !has_say(status, me)) {
+            break;
+        }
+        if rt::now() >= until {
+            if applicant.ledger.get().is_some_and(Ledger::is_stopped) {
+                break;
+            }
+            let silent = status.iter().flat_map(|it| &it.members).filter(|it| it.is_to_vote && !it.is_heard);
+            return Err(DaemonError::Unplaced(silent.map(|it| (it.node, Failure::Unreachable)).collect()));
+        }
+        rt::sleep(LOOKS).await;
+    }
+    applicant.life.close();
+    applicant.life.gone().await;
+    Ok(())
 }
 
 /// Hands over the lead and the vote of this node, and leaves. `Err`: nobody took over, or nobody the vote and the others are no majority.
