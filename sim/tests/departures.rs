@@ -748,3 +748,36 @@ fn a_voter_of_a_stopped_daemon_leaves_without_a_majority() {
     let host = hosts(&mut all, 1);
     assert_eq!(all.on(1, async move { host.leave().await }), Ok(()));
 }
+
+#[test]
+fn a_leave_does_not_fail_for_a_daemon_that_is_stopped_meanwhile() {
+    let mut all = Machines::apart(&[""; 2], |_, _| 100 * MS);
+    let (_heir, leaving, daemons) = (hosts(&mut all, 0), hosts(&mut all, 1), many(&mut all, 1, 1));
+    let left = all.begin(1, async move { leaving.leave().await });
+    all.run_for(100 * MS);
+    all.on(1, async move { daemons[0].stop().await.unwrap() });
+    assert_eq!(all.end(&left), Ok(()));
+}
+
+#[test]
+fn a_daemon_that_gets_new_settings_while_its_host_leaves_does_not_stay_behind() {
+    let mut all = Machines::apart(&[""; 2], |_, _| 100 * MS);
+    let (heir, leaving) = (hosts(&mut all, 0), hosts(&mut all, 1));
+    let like = all.node(1).host::<Count>("count").durable();
+    let first = like.clone();
+    all.on(1, async move { first.spawn_on(id(0)).await.unwrap().move_to(id(1)).await.unwrap() });
+    let left = all.begin(1, async move { leaving.leave().await });
+    all.run_for(100 * MS);
+    let _renewed = all.on(1, like.serves().spawn()).unwrap();
+    assert_eq!((all.end(&left), heir.daemons().len()), (Ok(()), 1));
+}
+
+#[test]
+fn a_leave_fails_if_the_daemons_have_ended_with_their_node() {
+    let mut all = Machines::apart(&[""; 2], |_, _| 100 * MS);
+    let (_heir, leaving, _daemons) = (hosts(&mut all, 0), hosts(&mut all, 1), many(&mut all, 1, 1));
+    let (left, mesh) = (all.begin(1, async move { leaving.leave().await }), all.node(1));
+    all.run_for(50 * MS);
+    all.on(1, async move { mesh.shutdown().await });
+    assert!(all.end(&left).is_err());
+}

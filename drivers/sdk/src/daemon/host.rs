@@ -1,6 +1,6 @@
 //! A node that takes daemons of a kind from others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
@@ -289,6 +289,7 @@ impl Host {
     ///
     /// The first one of a daemon that stays, after all were tried. Then, and if the future is dropped, this host keeps the daemons and the
     /// votes that are still here, and takes no others: call this again, or drop it. Until then the kind cannot be hosted anew.
+    /// [`DaemonError::Ended`] if the node shuts down before that.
     pub async fn leave(&self) -> Result<()> {
         let (mesh, kind) = (&self.kind.mesh, self.kind.name);
         // First, or one could come between the list and that.
@@ -297,25 +298,43 @@ impl Host {
         seats.retain(|seat| seat.handle.shared.title().terms.kind == kind);
         // Who spawns one for another node sees to it. If that fails, it is to start nowhere.
         seats.retain(|seat| !seat.handle.shared.state().is_passing);
-        let handed = self.give_up_votes(false);
-        let turns = async_channel::bounded(LEAVING);
-        let left = FuturesUnordered::from_iter(seats.iter().map(|seat| send_off(seat, &turns)));
-        let left = left.collect::<Vec<_>>();
-        let (handed, left) = rt::enter(mesh.rt(), Box::pin(future::join(handed, left))).await;
-        // A call that was dropped may have ended others, which are not listed any more.
-        seats.extend(self.kind.guests().seats.values().cloned());
-        // Only now: no daemon is to stay here while the subscribers of another one take their time.
-        for seat in seats.into_iter().filter(|seat| seat.handle.life.is_closed()) {
-            seat.handle.life.gone().await;
-        }
-        handed?;
-        left.into_iter().collect::<Result<()>>()?;
+        let both = future::join(self.give_up_votes(false), self.send_all_off(seats));
+        let (handed, left) = rt::enter(mesh.rt(), Box::pin(both)).await;
+        handed.and(left)?;
         // This node may have been saying yes to another one.
         rt::enter(mesh.rt(), Box::pin(self.give_up_votes(true))).await?;
         self.kind.guests().recruits.clear();
         self.kind.withdraw();
         mesh.inner.daemons.remove_kind(&self.kind);
         Ok(())
+    }
+
+    /// Moves these daemons away, and waits for their subscribers. `Err`: the first, after all were tried.
+    async fn send_all_off(&self, mut seats: Vec<Hosted>) -> Result<()> {
+        let (roster, turns) = (&self.kind.mesh.inner.daemons, async_channel::bounded(LEAVING));
+        let meant: BTreeSet<_> = seats.iter().map(Hosted::id).collect();
+        loop {
+            let left = FuturesUnordered::from_iter(seats.iter().map(|seat| send_off(seat, &turns)));
+            let left = left.collect::<Vec<_>>().await;
+            // A call that was dropped may have ended others, which are not listed any more.
+            seats.extend(self.kind.guests().seats.values().cloned());
+            // Only now: no daemon is to stay here while the subscribers of another one take their time.
+            for seat in seats.into_iter().filter(|seat| seat.handle.life.is_closed()) {
+                seat.handle.life.gone().await;
+            }
+            left.into_iter().collect::<Result<()>>()?;
+            // They have ended with the node.
+            if roster.is_closed() {
+                return Err(DaemonError::Ended);
+            }
+            // One that was spawned with new settings meanwhile gets another seat as soon as its name is free.
+            rt::sleep(LOOKS).await;
+            seats = roster.all();
+            seats.retain(|seat| meant.contains(&seat.id()) && seat.is_here());
+            if seats.is_empty() {
+                return Ok(());
+            }
+        }
     }
 
     /// Leaves the daemons of the kind with a standby, also those that this node is still joining. `Err`: the first, after all were tried.
@@ -356,8 +375,8 @@ async fn send_off(seat: &Hosted, turns: &Turns) -> Result<()> {
                 Ok(true) => break,
                 Ok(false)
                 | Err(DaemonError::Moved { .. } | DaemonError::Move { why: Failure::Moving, .. }) => {}
-                // It was halted meanwhile.
-                Err(_) if halted().is_err() => {}
+                // It was halted or stopped meanwhile.
+                Err(_) if halted().is_err() || seat.handle.life.is_closed() => {}
                 Err(why) => return Err(why),
             }
         } else if seat.handle.shared.kept().is_some() {
