@@ -781,3 +781,21 @@ fn a_leave_fails_if_the_daemons_have_ended_with_their_node() {
     all.on(1, async move { mesh.shutdown().await });
     assert!(all.end(&left).is_err());
 }
+
+#[test]
+fn a_host_does_not_leave_with_the_only_image_of_a_daemon_whose_handle_was_dropped_in_its_move() {
+    let mut all = Machines::apart(&[""; 3], |_, b| if b == 2 { 100 * MS } else { MS });
+    let (leaving, _before) = (hosts(&mut all, 1), hosts(&mut all, 2));
+    let like = all.node(1).host::<Count>("count").durable();
+    all.on(1, async move {
+        let mut moving = like.spawn().await.unwrap().move_to(id(2));
+        while moving.next().await.unwrap() != Progress::Cutover {}
+    });
+    all.crash(2);
+    let left = all.begin(1, async move { leaving.leave().await });
+    all.run_for(secs(70));
+    assert_eq!(*left.lock().unwrap(), None, "it runs nowhere");
+    all.start(2);
+    let target = hosts(&mut all, 2);
+    assert_eq!((all.end(&left), target.daemons().len()), (Ok(()), 1));
+}

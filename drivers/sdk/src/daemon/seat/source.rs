@@ -200,6 +200,10 @@ impl<D: Daemon> Seat<D> {
         let terms = Terms { version: title.terms.version.max(D::VERSION), ..title.terms.clone() };
         let given = Title { chain, terms, standing: Standing::Given };
         self.task.leave_undone();
+        // As after a restart, its host finishes the move and does not leave before, whatever becomes of the handle.
+        if self.task.store.is_some() {
+            self.lodge();
+        }
         self.entitle(given, frozen.as_deref()).await?;
         self.handover.handle_stored();
         self.leave(deed.owner);
@@ -228,18 +232,24 @@ impl<D: Daemon> Seat<D> {
         Ok(())
     }
 
+    /// The host of its kind keeps this seat, if there is one.
+    fn lodge(&self) {
+        let (roster, id) = (&self.task.mesh.inner.daemons, self.task.shared.id);
+        if let Some(kind) = roster.kind(D::kind())
+            && let Some(seat) = roster.find(id)
+        {
+            kind.guests().seats.insert(id, seat);
+        }
+    }
+
     /// Nothing is kept for the daemon any more.
     pub(super) fn forget(&mut self) {
         self.proclaim();
         self.left = Some(self.task.shared.runtime.now());
         self.vacate();
         // Its channels stay open without a handle, also if it was spawned here.
-        let (roster, id) = (&self.task.mesh.inner.daemons, self.task.shared.id);
-        if self.task.has_channels()
-            && let Some(kind) = roster.kind(D::kind())
-            && let Some(seat) = roster.find(id)
-        {
-            kind.guests().seats.insert(id, seat);
+        if self.task.has_channels() {
+            self.lodge();
         }
         let mut state = self.task.shared.state();
         (state.frozen, state.is_away) = (None, self.handover.is_away());
