@@ -409,6 +409,36 @@ fn nothing_is_trimmed_before_a_majority_has_the_snapshot() {
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
+fn a_new_member_that_restarts_before_it_has_noted_a_fold_keeps_the_records() {
+    let mut net = Net::new(1, [FOLDS, Setup::default(), Setup::default()]);
+    net.elect(1);
+    net.write(1, 0..100, 4);
+    net.world.disk(3, SNAPSHOTS).worsen(0, &DiskFault::Full);
+    net.join(3, TRIMS);
+    net.write(3, 100..160, 4);
+    net.stop(3);
+    assert_eq!(names(&net.world.disk(3, SNAPSHOTS)), [""; 0]);
+    net.join(3, TRIMS);
+    assert!(!net.has_trimmed(3), "it took the log for one without folds, as nobody had spoken yet");
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn new_voters_that_are_still_without_a_snapshot_keep_the_records_when_its_holders_are_away() {
+    let mut net = Net::new(1, [FOLDS, Setup::default(), Setup::default()]);
+    net.elect(1);
+    net.write(1, 0..100, 4);
+    net.wait(3_000);
+    net.world.disk(3, SNAPSHOTS).resize(100);
+    net.join(3, TRIMS);
+    net.on(3, async |member| member.log.members([id(3)]).await.expect("it votes alone"));
+    net.wait(1_000);
+    (0..3).for_each(|host| net.stop(host));
+    net.write(3, 100..160, 4);
+    net.wait(3_000);
+    assert!(!net.has_trimmed(3));
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
 fn a_member_without_room_for_snapshots_keeps_no_majority_from_trimming_while_records_come() {
     let mut net = Net::new(1, [FOLDS, TRIMS, TRIMS]);
     net.wait(500);

@@ -535,6 +535,10 @@ impl Keeper {
         let best: BTreeMap<&String, &Saved> = offers.keys().map(|saved| (&saved.name, saved)).collect();
         let mut notes = self.own.clone();
         for (name, saved) in best {
+            // A fetch can take long, and those who know of the fold may be away before it ends.
+            if saved.covers() > 0 && self.held(name).is_none() {
+                notes.push(Saved { name: name.clone(), through: 0, form: Form::Needed });
+            }
             match (self.fetching.get(name), saved.form) {
                 (Some((saved, running)), _) => {
                     let from = offers.get(saved).cloned().unwrap_or_default();

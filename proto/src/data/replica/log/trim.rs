@@ -11,7 +11,7 @@ use crate::log::Run;
 use crate::replica::message::Message;
 use crate::replica::saved::{Form, MAX_FOLDS, Misses, Offers, Saved, Snapshots, narrow, pass_over};
 use crate::replica::upkeep::{Room, Upkeep, WhenFull};
-use crate::replica::{Frame, In, Place, Say};
+use crate::replica::{Frame, In, Place, Replica, Say};
 use crate::time::{Duration, Instant};
 
 /// A disk that is full for no longer costs nobody the vote, and no copy the records before a base.
@@ -217,8 +217,10 @@ impl Replicated {
         let Phase::Keeping(replica, _) = &self.phase else { return false };
         let voters: Vec<EntityId> = replica.members().voters().map(|voter| voter.node).collect();
         let (base, committed) = (replica.kept.outline.base.position, replica.committed);
+        let bound =
+            if self.knows_folds(replica) { self.trimming.snapshots.bound(self.me, &voters) } else { 0 };
         // After a crash the copy reads all records again of which its disk does not say that they are committed.
-        let unneeded = self.trimming.snapshots.bound(self.me, &voters).max(self.disk.summary.gone);
+        let unneeded = bound.max(self.disk.summary.gone);
         self.trimming.snapshots.count(self.me, &voters);
         self.trimming
             .snapshots
@@ -258,6 +260,15 @@ impl Replicated {
         }
         self.relieve(now);
         is_trimmed || has_begun
+    }
+
+    /// Whether its leader or a majority of the voters has said which folds there are. Its own disk may not have all of them: a new copy
+    /// takes records at once.
+    fn knows_folds(&self, replica: &Replica) -> bool {
+        let has_said = |node: &EntityId| self.trimming.snapshots.heard.contains_key(node);
+        let voters = || replica.members().voters();
+        let said = voters().filter(|voter| voter.replica == replica.copy() || has_said(&voter.node));
+        replica.leader().is_some_and(|leader| has_said(&leader)) || 2 * said.count() > voters().count()
     }
 
     /// While a member catches up, its leader stays with the snapshots that it has, and so with the records behind them. Else they could
