@@ -15,6 +15,8 @@ use crate::world::World;
 /// Bytes of a commit before its content.
 const HEADER: usize = 40;
 const SUMMARY: &[u8] = b"replica:summary";
+/// The file that says how far the others have reached.
+const NOTE: &str = "reached";
 
 struct Commit {
     offset: usize,
@@ -85,6 +87,68 @@ pub(super) fn rot(world: &World, truth: &Truth, node: u32) {
     }
 }
 
+/// Gives a node's second disk the older half of the commits in its first file, and the note which shows that there were more.
+/// `None`: there are too few, and it stays empty.
+pub(super) fn cut_back(world: &World, node: u32) -> Option<()> {
+    let old = folder(world, node, 0);
+    let (note, (name, bytes)) = (old.content(NOTE)?, files(&old).into_iter().min()?);
+    let reached = Reader::new(note.get(4..)?).u64("end").ok()? as usize;
+    let mut noted = commits(&bytes);
+    noted.retain(|commit| commit.offset < reached);
+    let end = noted.get((noted.len() / 2).max(2))?.offset;
+    let new = folder(world, node, 1);
+    new.put(&name, &bytes[..end]);
+    new.put(NOTE, &note);
+    Some(())
+}
+
+/// What a mark `replica` says before the copy has a record of its term.
+struct Ballot {
+    copy: u64,
+    term: u64,
+    vote: u64,
+    voters: usize,
+}
+
+fn ballot(mark: &[u8]) -> Result<Option<Ballot>, DecodeError> {
+    let mut r = Reader::new(mark);
+    r.u8("version")?;
+    let (copy, term, vote) = (r.u64("copy")?, r.u64("term")?, r.u64("vote")?);
+    let mut last = (r.u64("term")?, r.u64("position")?);
+    for _ in 0..r.u16("terms")? {
+        last = (r.u64("term")?, r.u64("position")?);
+    }
+    r.u64("position")?;
+    let mut members = Members::decode(&mut r)?;
+    for _ in 0..r.u16("lists")? {
+        r.u64("position")?;
+        members = Members::decode(&mut r)?;
+    }
+    let voters = members.list.iter().filter(|member| member.votes).count();
+    Ok((last.0 < term).then_some(Ballot { copy, term, vote, voters }))
+}
+
+/// Fails the run if somebody led before a majority had its vote on disk. Only where all commits can still be read.
+pub(super) fn recount(world: &mut World, nodes: u32, truth: &Truth) {
+    let mut all: Vec<(u32, Ballot)> = Vec::new();
+    for node in 0..nodes {
+        for disk in 0..=truth.of(node, |it| it.disk) {
+            for (_, bytes) in files(&folder(world, node, disk)) {
+                let of = |it: &Commit| Some((node, ballot(it.content.marks.get(REPLICA)?).ok()??));
+                all.extend(commits(&bytes).iter().filter_map(of));
+            }
+        }
+    }
+    for (node, own) in all.iter().filter(|(node, it)| it.vote == it.copy && truth.has_led(*node, it.term)) {
+        let votes = all.iter().filter(|(_, it)| (it.term, it.vote) == (own.term, own.copy));
+        let votes = votes.map(|(_, it)| it.copy).collect::<BTreeSet<u64>>().len();
+        if 2 * votes <= own.voters {
+            let what = format!("votes: it led in term {} with {votes} of {} on disk", own.term, own.voters);
+            world.fail(Some(*node), what);
+        }
+    }
+}
+
 /// The term of a mark `replica`, if a list of members of that term stands there behind another one that is not committed.
 fn overlaps(mark: &[u8]) -> Result<Option<u64>, DecodeError> {
     let mut r = Reader::new(mark);
@@ -114,12 +178,16 @@ fn numbers(files: &[(String, Vec<u8>)]) -> BTreeSet<u64> {
 }
 
 /// Fails the run if a leader ever took a step to other members before the last one was committed, or a copy gave up its vote though its
-/// disk has kept all that was synced. Either rarely does harm, but the marks show it.
+/// disk has kept all that was synced, or kept it though commits are lost. Each rarely does harm, but the marks show it.
 pub(super) fn audit(world: &mut World, nodes: u32, truth: &Truth) {
     for node in 0..nodes {
         for disk in 0..=truth.of(node, |it| it.disk) {
             let all = files(&folder(world, node, disk));
-            if numbers(&all).len() > 1 {
+            let (numbers, is_cut_back) =
+                (numbers(&all).len(), disk > 0 && truth.of(node, |it| it.is_cut_back));
+            if is_cut_back && numbers == 1 {
+                world.fail(Some(node), "renewed: a copy that has lost commits went on as the same one");
+            } else if !is_cut_back && numbers > 1 {
                 world.fail(Some(node), "renewed: a copy that has lost nothing went on as a new one");
             }
             let mut written = all.iter().flat_map(|(_, bytes)| commits(bytes));

@@ -160,16 +160,19 @@ fn story(rng: &mut Rng, nodes: u32, at: Duration) -> Vec<Fault> {
 }
 
 /// Lets the faults of a plan happen. A disk that is `lost` is so as a whole: its machine crashes, and starts with an empty one. That happens
-/// only while the log can bear it, and so does `rot`.
+/// only while the log can bear it, and so does `rot`. In some runs the new disk has the oldest commits.
 pub(super) fn schedule(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) {
     for fault in plan.faults.iter().filter(|fault| fault.at < plan.time).cloned() {
         match fault.what {
             What::Disk(_, DiskFault::Lost(_)) if work.least < 3 => {}
             What::Disk(node, DiskFault::Lost(_)) => {
-                let truth = truth.clone();
+                let (truth, is_partly) = (truth.clone(), work.bears_damage() && work.seed % 2 == 1);
                 world.at(world.now() + fault.at, move |world| {
                     if truth.loses_disk(node) {
                         sometimes!(LOST);
+                        if is_partly && disks::cut_back(world, node).is_some() {
+                            truth.of(node, |it| it.is_cut_back = true);
+                        }
                         world.schedule_fault(Fault { at: Duration::ZERO, what: What::Crash(node), ..fault });
                     }
                 });

@@ -73,5 +73,8 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
     world.run_for(plan.time)?;
     healed::stand(world, plan, work, truth)?;
     disks::audit(world, work.nodes, truth);
+    if !work.trims && truth.all(|it| !it.is_damaged) {
+        disks::recount(world, work.nodes, truth);
+    }
     world.at_end()
 }

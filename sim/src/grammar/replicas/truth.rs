@@ -42,6 +42,8 @@ pub(super) struct Member {
     pub reached: Option<u64>,
     /// Records were damaged on its disk.
     pub is_damaged: bool,
+    /// Its second disk began with the older half of the first one.
+    pub is_cut_back: bool,
     /// How often it has opened the log.
     pub openings: u32,
     /// What went wrong last.
@@ -61,9 +63,9 @@ pub(super) struct Member {
 impl Member {
     /// Its log is closed, or its machine has crashed.
     pub fn closed(&mut self) {
-        let Self { disk, may_fail, reached, is_damaged, openings, .. } = *self;
+        let Self { disk, may_fail, reached, is_damaged, is_cut_back, openings, .. } = *self;
         let error = self.error.take();
-        *self = Self { disk, may_fail, reached, is_damaged, openings, error, ..Self::default() };
+        *self = Self { disk, may_fail, reached, is_damaged, is_cut_back, openings, error, ..Self::default() };
     }
 }
 
