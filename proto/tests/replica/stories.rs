@@ -1,5 +1,7 @@
 //! Orders of events that are rare. Each shows what one rule is for, and ends with nodes that agree.
 
+use net_proto::codec::Wire;
+use net_proto::replica::{Frame, In};
 use net_proto::time::Instant;
 
 use super::node::id;
@@ -116,6 +118,40 @@ pub fn a_record_that_was_not_synced_does_not_count() {
     state.agree();
 }
 
+/// Node 0 has led, and ends with records that nobody else got. Node 1 leads, and has committed fewer in their place.
+fn with_a_long_dead_end() -> State {
+    let mut state = at_rest();
+    (0..5).for_each(|_| state.record(0));
+    sync(&mut state, 0);
+    state.crash(0, false);
+    assert!(elect(&mut state, 1, 2, &[1, 2]));
+    talk(&mut state, [1, 2], &[1, 2], |_| false);
+    assert!(state.promises.last() == last(&state, 1) && last(&state, 1) < last(&state, 0));
+    state
+}
+
+/// An old leader comes back just as its successor dies.
+pub fn a_longer_log_of_an_earlier_term_is_behind() {
+    let mut state = with_a_long_dead_end();
+    state.crash(1, false);
+    assert!(!elect(&mut state, 0, 2, &[0, 2]));
+    state.agree();
+}
+
+/// It hears how far its successor has committed before it gets any of those records.
+pub fn a_follower_commits_only_what_matches() {
+    let mut state = with_a_long_dead_end();
+    state.crash(0, false);
+    state.step(Step::Frame(1, 0));
+    let fork = state.links[0][1].pop_front().expect("it says where its log ends");
+    let fork = In::Frame { from: id(0), frame: Frame::decode_exact(&fork).expect("what was sent") };
+    // The leader's disk is still reading when their connection ends, so over the next one it asks without records.
+    state.nodes[1].act(&mut state.promises, |replica, out| replica.handle(Instant::ZERO, fork, out));
+    state.crash(0, false);
+    state.agree();
+    assert!(state.promises.are_in(&state.nodes[0].synced));
+}
+
 /// A voter loses its files, and with them a record that only one other node has.
 pub fn who_lost_its_files_does_not_vote() {
     let mut state = with_a_record();
@@ -169,7 +205,9 @@ pub fn a_hand_over_ends() {
 }
 
 /// All of them.
-pub const ALL: [fn(); 7] = [
+pub const ALL: [fn(); 9] = [
+    a_longer_log_of_an_earlier_term_is_behind,
+    a_follower_commits_only_what_matches,
     what_an_earlier_term_left_may_be_replaced,
     a_vote_that_was_not_synced_was_not_given,
     a_record_that_was_not_synced_does_not_count,

@@ -137,7 +137,8 @@ impl Replica {
             self.owes_ack = true;
         }
         self.matched = self.matched.max(end);
-        self.commit(committed.min(self.matched), out);
+        let matched = if planted!(CommitUnmatched) { self.last().position } else { self.matched };
+        self.commit(committed.min(matched), out);
     }
 
     /// Whether its records up to this place of a leader's are the same.
@@ -210,7 +211,7 @@ impl Replica {
             if let Some(progress) = self.progress_of(from) {
                 progress.flow = Flow::Ask;
             }
-        } else if last < self.last() {
+        } else if last < self.last() && !(planted!(LongestWins) && last.position >= self.last().position) {
             // It may lack what is committed.
         } else if is_asking {
             if !self.hears_leader() {

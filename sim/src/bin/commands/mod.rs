@@ -235,7 +235,12 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
     let elsewhere = |bug: &Bug| {
         let rare = matches!(
             bug,
-            Bug::RepeatableEverywhere | Bug::HedgesUnbounded | Bug::RoomForOne | Bug::OldTermCounted
+            Bug::RepeatableEverywhere
+                | Bug::HedgesUnbounded
+                | Bug::RoomForOne
+                | Bug::OldTermCounted
+                | Bug::LongestWins
+                | Bug::CommitUnmatched
         );
         bug.of_mesh()
             && !bug.of_plane()
