@@ -263,6 +263,44 @@ fn a_new_name_is_opened_on_a_log_that_has_removed_records_and_a_forgotten_one_is
     }
 }
 
+/// Only its first snapshot says that the records which are gone had none of its events.
+#[test]
+fn a_new_name_on_a_log_that_has_removed_records_outlives_the_member_that_began_it() {
+    for has_room in [true, false] {
+        let mut all = trimming();
+        fill(&mut all, 0);
+        assert!(restart(&mut all, 1) && restart(&mut all, 2));
+        let disks = [1, 2].map(|host| all.world.disk(host, "node/net-logs/orders/snapshots"));
+        disks.iter().for_each(|disk| disk.resize(if has_room { u64::MAX } else { 1 }));
+        let publish = |all: &mut Machines, host: u32| {
+            let opening = all.node(host).channel("plant").on(&all.log(host));
+            all.begin(host, async move {
+                let plant = opening.open().await.expect("it opens");
+                plant.publish("plant", &host).expect("room");
+                plant.stored().await.expect("it is committed");
+                plant
+            })
+        };
+        let first = publish(&mut all, 0);
+        all.run_for(secs(3));
+        let is_stored = first.lock().unwrap().is_some();
+        all.crash(0);
+        disks.iter().for_each(|disk| disk.resize(u64::MAX));
+        all.run_for(secs(60));
+        let second = publish(&mut all, 1);
+        let (_plant, mesh) = (all.end(&second), all.node(1));
+        let oldest = all.on(1, async move {
+            let mut items = mesh.subscribe("plant").last(2).await.expect("it subscribes");
+            loop {
+                if let Some(Item::Event(event)) = items.next().await {
+                    break event.json::<u32>().expect("a number");
+                }
+            }
+        });
+        assert_eq!((is_stored, oldest == 0), (has_room, has_room));
+    }
+}
+
 #[test]
 fn members_that_trim_open_a_name_that_one_began_which_keeps_everything() {
     let mut all = Machines::new(&[""; 3]);

@@ -215,8 +215,9 @@ impl Keeper {
         loop {
             let is_settled =
                 self.settle().await.inspect_err(|why| tracing::debug!(%why, "tried again soon")).is_ok();
-            // Nothing tells when a voter is back for which a fold waits.
-            let is_settled = is_settled && self.loads.is_empty();
+            // Nothing tells when a voter is back for which a fold waits, nor when a majority knows one that is not noted here.
+            let are_noted = self.fetching.keys().all(|name| self.held.contains_key(name));
+            let is_settled = is_settled && self.loads.is_empty() && are_noted;
             let again =
                 async { if is_settled { std::future::pending().await } else { rt::sleep(AGAIN).await } };
             let others = rt::first(self.group.offers(&self.offers), again);
@@ -535,8 +536,9 @@ impl Keeper {
         let best: BTreeMap<&String, &Saved> = offers.keys().map(|saved| (&saved.name, saved)).collect();
         let mut notes = self.own.clone();
         for (name, saved) in best {
-            // A fetch can take long, and those who know of the fold may be away before it ends.
-            if saved.covers() > 0 && self.held(name).is_none() {
+            // A fetch can take long, and those who know of the fold may be away before it ends. But notes must not make a majority
+            // for a new one: it may begin behind records that are gone, and only its snapshot says so.
+            if saved.covers() > 0 && self.held(name).is_none() && self.group.status().folds.contains(name) {
                 notes.push(Saved { name: name.clone(), through: 0, form: Form::Needed });
             }
             match (self.fetching.get(name), saved.form) {
