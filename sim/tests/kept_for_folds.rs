@@ -5,6 +5,7 @@ use std::time::Duration;
 use net_proto::storage::{StoreOp, Stored};
 use net_sdk::fold::{Fold, FoldError, Folded};
 use net_sdk::log::{LogError, Refused, WhenFull};
+use net_sdk::rt;
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
@@ -291,4 +292,48 @@ fn a_log_whose_disks_have_filled_goes_on_when_the_only_member_with_its_fold_is_b
     // The leader trims past the other voter, if that is still full.
     write(&mut all, 100);
     have_recovered(&mut all, 50 + 8 * 30 + 100);
+}
+
+/// The commit that would say so waits behind one that has no room.
+#[test]
+fn a_member_with_a_full_disk_removes_what_a_fold_has_let_go() {
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    let log = all.log(0);
+    all.world.disk(0, LOG).resize(3 * KEEP);
+    // The fold stays open and gets no snapshot, so it holds the first record.
+    all.world.disk(0, "node/net-logs/orders/fold-count").resize(0);
+    all.on(0, async move {
+        let _count = log.fold::<Count>().await.expect("there is a state");
+        rt::sleep(secs(1)).await;
+        let waits = loop {
+            let mut receipt = log.append(RECORD).expect("room in memory");
+            if rt::timeout(secs(3), &mut receipt).await.is_err() {
+                break receipt;
+            }
+        };
+        assert!(log.status().is_full);
+        log.forget_fold(Count::NAME);
+        waits.await.expect("it is committed");
+    });
+}
+
+/// It hears of no fold before its first write, which needs the room.
+#[test]
+fn a_copy_that_is_restored_on_a_full_disk_trims_by_what_it_knows_itself() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(KEEP).when_full(WhenFull::Trim));
+    let log = all.log(2);
+    all.on(2, async move {
+        for _ in 0..4 {
+            log.append(vec![1; 70_000]).expect("room").await.expect("it is committed");
+        }
+    });
+    all.crash(2);
+    let disk = all.world.disk(2, LOG);
+    let Ok(Stored::Names(names)) = disk.hold().run(StoreOp::List) else { panic!("it has names") };
+    disk.resize(names.iter().filter_map(|file| disk.content(file)).map(|bytes| bytes.len() as u64).sum());
+    all.start(2);
+    let restores = all.node(2).log("orders").keep(KEEP).when_full(WhenFull::Trim).restore();
+    all.on(2, async move { restores.await.expect("it opens").latest().await.expect("a majority") });
 }

@@ -18,7 +18,7 @@ use net_sim::plan::{DiskFault, Moment, Nodes, What};
 use net_sim::{Fault, Sim, World};
 use serde::{Deserialize, Serialize};
 
-use crate::common::machines::{Machines, id, identity};
+use crate::common::machines::{id, identity};
 
 const FOLDER: &str = "node/net-logs/orders";
 const SNAPSHOTS: &str = "node/net-logs/orders/snapshots";
@@ -952,30 +952,6 @@ fn a_member_with_a_full_disk_is_replaced_if_it_was_told_to() {
     net.has_all(0, 21);
 }
 
-/// The commit that would say so waits behind one that has no room.
-#[cfg_attr(not(feature = "planted"), test)]
-fn a_member_with_a_full_disk_removes_what_a_fold_has_let_go() {
-    let mut all = Machines::new(&[""]);
-    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
-    let log = all.log(0);
-    all.world.disk(0, FOLDER).resize(3 * KEEP);
-    // The fold stays open and gets no snapshot, so it holds the first record.
-    all.world.disk(0, "node/net-logs/orders/fold-ledger").resize(0);
-    all.on(0, async move {
-        let _ledger = log.fold::<Ledger>().await.expect("there is a state");
-        rt::sleep(millis(1_000)).await;
-        let waits = loop {
-            let mut receipt = log.append(text(0)).expect("room in memory");
-            if rt::timeout(millis(3_000), &mut receipt).await.is_err() {
-                break receipt;
-            }
-        };
-        assert!(log.status().is_full);
-        log.forget_fold(Ledger::NAME);
-        waits.await.expect("it is committed");
-    });
-}
-
 // --- what nobody committed
 
 #[cfg_attr(not(feature = "planted"), test)]
@@ -984,11 +960,8 @@ fn what_a_leader_wrote_while_it_was_cut_off_is_appended_again_or_called_unsure()
         let mut net = Net::new(1, [Setup::default(); 3]);
         net.elect(0);
         net.write(0, 0..1, 0);
-        net.world.schedule_fault(Fault::new(
-            millis(0),
-            LONG,
-            What::partition(Nodes::one(0), Nodes::of(1..3)),
-        ));
+        let apart = What::partition(Nodes::one(0), Nodes::of(1..3));
+        net.world.schedule_fault(Fault::new(millis(0), LONG, apart));
         net.wait(10);
         let lost =
             net.begin(0, async |member| member.log.typed(1).append(&(0usize, text(2))).expect("room").await);

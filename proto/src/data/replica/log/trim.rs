@@ -217,8 +217,9 @@ impl Replicated {
         let Phase::Keeping(replica, _) = &self.phase else { return false };
         let voters: Vec<EntityId> = replica.members().voters().map(|voter| voter.node).collect();
         let (base, committed) = (replica.kept.outline.base.position, replica.committed);
-        let bound =
-            if self.knows_folds(replica) { self.trimming.snapshots.bound(self.me, &voters) } else { 0 };
+        // One that has taken a new number hears nobody before that is written.
+        let may_trim = self.knows_folds(replica) || self.mending.is_renewed && self.cannot_trim(now);
+        let bound = if may_trim { self.trimming.snapshots.bound(self.me, &voters) } else { 0 };
         // After a crash the copy reads all records again of which its disk does not say that they are committed.
         let unneeded = bound.max(self.disk.summary.gone);
         self.trimming.snapshots.count(self.me, &voters);
