@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::task::Poll;
 
 use net_sdk::daemon::{
-    Cx, Daemon, DaemonError, Event, Failure, Group, Health, Host, Hosted, Moving, Progress,
+    Cx, Daemon, DaemonError, DaemonId, Event, Failure, Group, Health, Host, Hosted, Moving, Progress,
 };
 use net_sdk::{Guard, Right, pred, rt};
 use net_sim::plan::DiskFault;
@@ -798,4 +798,54 @@ fn a_host_does_not_leave_with_the_only_image_of_a_daemon_whose_handle_was_droppe
     all.start(2);
     let target = hosts(&mut all, 2);
     assert_eq!((all.end(&left), target.daemons().len()), (Ok(()), 1));
+}
+
+/// Machine 1 gives a daemon to machine 2, and crashes before it hears that it runs. There it is told something, and goes on to machine 0,
+/// which stops it. Machine 2 is taken away. Answers the host on machine 1, which has just come back.
+fn misses_the_end_of_a_move() -> (Machines, Host, DaemonId) {
+    let mut all = Machines::apart(&[""; 3], |_, b| if b == 2 { 100 * MS } else { MS });
+    let (last, between) = (hosts(&mut all, 0), hosts(&mut all, 2));
+    let like = all.node(1).host::<Count>("count").serves().durable();
+    all.begin(1, like.spawn_on(id(2)));
+    let until = all.world.now() + secs(10);
+    while between.daemons().is_empty() && all.world.now() < until {
+        all.run_for(10 * MS);
+    }
+    all.crash(1);
+    all.on(2, async move {
+        between.arrival().await.tell(&()).await.unwrap();
+        between.leave().await.unwrap();
+    });
+    all.crash(2);
+    let count = last.daemons().remove(0);
+    let daemon = all.on(0, async move { count.stop().await.map(|()| count.id()).unwrap() });
+    all.start(1);
+    all.run_for(secs(5));
+    let mesh = all.node(1);
+    let host = all.on(1, async move {
+        let host = mesh.hosts::<Count>().await.unwrap();
+        assert_eq!(mesh.daemons_kept_by(id(1)).await.unwrap().len(), 1);
+        host
+    });
+    (all, host, daemon)
+}
+
+#[test]
+fn a_daemon_that_has_gone_on_is_not_forced_back_to_a_node_that_missed_that() {
+    let (mut all, _host, daemon) = misses_the_end_of_a_move();
+    let reference = all.node(1).daemon(daemon);
+    let forced = all.on(1, async move { reference.force().await });
+    all.run_for(secs(10));
+    let mesh = all.node(0);
+    let count = all.on(0, async move {
+        let _count = mesh.host::<Count>("count").serves().durable().operator(id(1)).spawn().await.unwrap();
+        mesh.daemon(daemon).call::<u64>(&()).await
+    });
+    assert_eq!((forced, count), (Err(DaemonError::NotFound(daemon)), Ok(1)));
+}
+
+#[test]
+fn a_host_leaves_though_the_target_of_its_move_has_passed_the_daemon_on_and_is_gone() {
+    let (mut all, host, _) = misses_the_end_of_a_move();
+    assert_eq!(all.on(1, async move { host.leave().await }), Ok(()));
 }

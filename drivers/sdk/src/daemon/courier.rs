@@ -16,6 +16,7 @@ use super::DaemonError;
 use crate::Mesh;
 use crate::call::{Call, CallError, Callee, Cause, Portion};
 use crate::hosts::Blob;
+use crate::rt::Instant;
 
 /// How long a host has to answer, and as long to be reached before;
 pub(super) const SOON: Duration = Duration::from_secs(5);
@@ -25,6 +26,8 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 pub(super) const QUICKLY: Duration = Duration::from_secs(2);
 /// Nodes that are asked at a time.
 pub(super) const AT_ONCE: usize = 16;
+/// While a new owner does not take a daemon, others are asked about it: first after so long, and then so often.
+const OVERDUE: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(30));
 
 /// Asks a host once.
 pub(super) async fn ask(
@@ -72,6 +75,8 @@ struct Carried {
     bytes: u64,
     /// The target, if it has taken the last chunks.
     host: Option<Callee>,
+    /// When others are to be asked next.
+    due: Option<Instant>,
 }
 
 /// Brings the images of one move to its target.
@@ -107,6 +112,16 @@ impl Courier {
             self.carried().host = Some(host);
         }
         Ok(answer)
+    }
+
+    /// The target has not taken what it was given. Whether it is time to ask others what has become of that.
+    pub(super) fn is_overdue(&self, now: Instant) -> bool {
+        let mut carried = self.carried();
+        let is_due = *carried.due.get_or_insert(now + OVERDUE.0) <= now;
+        if is_due {
+            carried.due = Some(now + OVERDUE.1);
+        }
+        is_due
     }
 
     /// Asks the target once.

@@ -12,7 +12,7 @@ use super::orders::{ORDERS, Order, Outcome};
 use super::plan::{Past, Plan};
 use super::service;
 use super::spawn::{check_kind, first_image};
-use super::survey::{Word, survey, word};
+use super::survey::{Word, has_gone_on, survey, word};
 use super::sweep::stamp;
 use super::{Daemon, DaemonError, DaemonRef, Hosted, Result, Spawning, herald, seat, titles};
 use crate::call::{Callee, Cause};
@@ -71,7 +71,8 @@ impl DaemonRef {
     ///
     /// # Errors
     ///
-    /// [`DaemonError::NotFound`]: no node that answers has its image, and only [`Spawning::force`] is left. [`DaemonError::NotOperator`].
+    /// [`DaemonError::NotFound`]: no node that answers has the image of the last move that is known. If its owner is gone for good, only
+    /// [`Spawning::force`] is left. [`DaemonError::NotOperator`].
     /// After [`DaemonError::Move`] it may be forced or not: call this again. [`DaemonError::Log`]: this node has a directory, and cannot
     /// note the force there; nothing was signed.
     pub async fn force(&self) -> Result<EntityId> {
@@ -83,6 +84,8 @@ impl DaemonRef {
             return Ok(host.node);
         }
         let kept = words.iter().filter_map(|word| Some((word.chain.deed(), word.node, word.keeps?))).max();
+        // That node has only missed the end of its move. Its image is old, and a force would have the owner forget the true one.
+        let kept = kept.filter(|(given, ..)| !has_gone_on(&words, given.epoch));
         let (given, to, memory) = kept.ok_or(DaemonError::NotFound(id))?;
         check_operator(mesh, &over)?;
         let force = rt::enter(mesh.rt(), Box::pin(sign(mesh, &over, to, memory, given.root))).await?;

@@ -56,8 +56,7 @@ pub(super) async fn survey(mesh: &Mesh, daemon: DaemonId, also: Option<EntityId>
 }
 
 /// Whether some node shows that the owner of this epoch has passed the daemon on, and so has run it.
-pub(super) async fn has_gone_on(mesh: &Mesh, daemon: DaemonId, epoch: u64) -> bool {
-    let words = survey(mesh, daemon, None).await;
+pub(super) fn has_gone_on(words: &[Word], epoch: u64) -> bool {
     words
         .iter()
         .map(|word| word.chain.deed().epoch)

@@ -57,14 +57,18 @@ impl<D: Daemon> Seat<D> {
             _ = mover.tells.try_send(news);
         }
         if is_over {
-            (self.mover, self.courier) = (None, None);
+            self.mover = None;
+            // A move that is lost goes on.
+            if !self.handover.is_given() {
+                self.courier = None;
+            }
         }
     }
 
     /// Asks in a task of its own, while the daemon runs on.
     pub(super) fn ask(&mut self, to: EntityId, attempt: u64, question: Question) {
         let (mesh, shared, courier) =
-            (self.task.mesh.clone(), self.task.shared.clone(), self.courier.clone().unwrap_or_default());
+            (self.task.mesh.clone(), self.task.shared.clone(), self.courier.get_or_insert_default().clone());
         let (Title { chain, mut terms, .. }, frozen, image) = {
             let state = shared.state();
             (Arc::unwrap_or_clone(state.title.get()), state.frozen.clone(), state.cell.image().clone())
@@ -94,9 +98,14 @@ impl<D: Daemon> Seat<D> {
                 (Question::Offer, _) => courier::offer(&mesh, to, offer).await,
                 (Question::Own, _) => {
                     let answer = courier.ask(&mesh, to, &Request::Own(offer)).await;
-                    // It may have passed the daemon on before it forgot. Nobody is told that it is lost before the others were asked.
+                    // It may have passed the daemon on before it forgot, or went. Nobody is told that it is lost before the others were asked.
                     let is_lost = is_awaited && answer == Ok(Answer::Refused(Refusal::Forgotten));
-                    if is_lost && has_gone_on(&mesh, shared.id, epoch).await {
+                    let is_in_vain = match &answer {
+                        Ok(Answer::Refused(why)) => *why != Refusal::Overruled,
+                        answer => answer.is_err(),
+                    };
+                    let asks = is_lost || (is_in_vain && courier.is_overdue(shared.runtime.now()));
+                    if asks && has_gone_on(&survey(&mesh, shared.id, None).await, epoch) {
                         Ok(Answer::Live)
                     } else {
                         answer
