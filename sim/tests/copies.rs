@@ -116,6 +116,11 @@ fn a_force_that_was_never_used_does_not_end_a_later_one_of_its_operator() {
 
 /// Machine 1 spawns the daemon, is backed up, gives it to machine 2, and starts again from its backup. Answers the host on machine 2.
 fn restore(all: &mut Machines) -> Host {
+    restore_after(all, &[2])
+}
+
+/// The same with moves to each of these machines between the backup and its use.
+fn restore_after(all: &mut Machines, way: &'static [u32]) -> Host {
     let heir = host(all, 2);
     all.run_for(secs(2));
     let sum = like(&all.node(1), true);
@@ -135,8 +140,13 @@ fn restore(all: &mut Machines) -> Host {
 
     all.start(1);
     all.run_for(secs(5));
-    let sum = spawn(all);
-    all.on(1, async move { sum.move_to(id(2)).await.expect("it moves") });
+    let (sum, _home) = (spawn(all), host(all, 1));
+    let daemon = all.node(1).daemon(sum.id());
+    all.on(1, async move {
+        for to in way {
+            daemon.move_to(id(*to)).await.expect("it moves");
+        }
+    });
     all.crash(1);
     // The newest records count, so this is as good as the old files.
     all.on(1, async {
@@ -305,4 +315,32 @@ fn a_daemon_is_heard_on_a_node_where_a_restored_copy_has_said_more() {
         });
         assert_eq!(heard, [7], "restarts: {restarts}");
     }
+}
+
+#[test]
+fn a_daemon_that_had_come_back_to_a_restored_node_is_not_lost_by_a_move() {
+    let mut all = Machines::new(&[""; 4]);
+    let (_fresh, _earlier) = (host(&mut all, 3), restore_after(&mut all, &[2, 1, 2, 1]));
+    let sum = spawn(&mut all);
+    let same = sum.clone();
+    _ = all.on(1, async move { same.move_to(id(3)).await });
+    all.crash(3);
+    all.start(3);
+    let fresh = host(&mut all, 3);
+    all.run_for(secs(20));
+    assert_eq!(usize::from(sum.is_here()) + fresh.daemons().len(), 1);
+}
+
+#[test]
+fn a_daemon_that_had_come_back_to_a_restored_node_moves_again_after_a_force_there() {
+    let mut all = Machines::new(&[""; 3]);
+    let earlier = restore_after(&mut all, &[2, 1]);
+    let (sum, mesh) = (spawn(&mut all), all.node(1));
+    all.on(1, async move {
+        assert!(sum.move_to(id(2)).await.is_err());
+        sum.stop().await.unwrap();
+        let again = like(&mesh, true).starting_from(sum.image().unwrap());
+        again.force(&mesh.daemon(sum.id())).await.unwrap().move_to(id(2)).await.unwrap();
+    });
+    assert_eq!(earlier.daemons().len(), 1);
 }

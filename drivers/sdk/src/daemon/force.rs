@@ -145,8 +145,11 @@ impl<D: Daemon> Spawning<D> {
         let memory = store.as_ref().map_or_else(|| roster.memory(), |store| store.memory);
         check_operator(&mesh, &over)?;
         let claim = roster.claim(&name, None).await.map_err(|_| DaemonError::InUse { name: name.clone() })?;
+        // As in a directory that was restored.
+        let is_behind = |it: &Title| it.chain.id() == id && it.chain.deed().epoch < over.deed().epoch;
         // Only now nobody changes what is stored under this name.
-        let is_in_the_way = |it: &Title| it.chain.name() == name && it.standing != Standing::Gone;
+        let is_in_the_way =
+            |it: &Title| it.chain.name() == name && it.standing != Standing::Gone && !is_behind(it);
         let is_taken = store.as_ref().is_some_and(|store| !store.titles(is_in_the_way).is_empty());
         if is_taken || titles::title(&mesh, id).await != own {
             return Err(DaemonError::InUse { name });

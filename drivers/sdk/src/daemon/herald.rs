@@ -218,7 +218,7 @@ async fn compare(mesh: &Mesh, node: EntityId) -> Option<()> {
             }
             let words = survey(mesh, daemon, Some(node)).await;
             is_settled &= words.iter().any(|word| word.node == node);
-            if let Some(chain) = heir(&words, mesh.id(), epoch) {
+            if let Some(chain) = heir(&words, mesh.id(), epoch).filter(|it| it.deed().owner != mesh.id()) {
                 // The next visit finds another title, unless something has come between.
                 is_settled = false;
                 give_way(mesh, chain).await;

@@ -63,9 +63,13 @@ pub(super) fn has_gone_on(words: &[Word], epoch: u64) -> bool {
         .any(|later| later > epoch && reign(later) == reign(epoch))
 }
 
-/// The newest chain among these words which proves to the node `me` that it has given the daemon away since this epoch. `None` also if the
-/// daemon has come back to it: then no other node has a copy.
+/// The newest chain among these words which proves to the node `me` that it has given the daemon away since this epoch. If that names `me`,
+/// the daemon had come back: then no other node has a copy, and people are told what to do.
 pub(super) fn heir(words: &[Word], me: EntityId, epoch: u64) -> Option<Chain> {
     let later = words.iter().map(|word| &word.chain).filter(|chain| chain.outruns(&me, epoch));
-    later.max_by_key(|chain| chain.deed().epoch).filter(|chain| chain.deed().owner != me).cloned()
+    let newest = later.max_by_key(|chain| chain.deed().epoch)?;
+    if newest.deed().owner == me {
+        tracing::warn!(daemon = %newest.name(), "a daemon goes on from a backup that is older than its last move: it cannot move until it is forced, with its image");
+    }
+    Some(newest.clone())
 }

@@ -89,7 +89,12 @@ impl<D: Daemon> Seat<D> {
             if question == Question::Offer && mesh.inner.daemons.herald.doubts(&shared.id, epoch) {
                 let words = survey(&mesh, shared.id, None).await;
                 if let Some(later) = heir(&words, mesh.id(), epoch) {
-                    shared.post(Mail::Outrun(Box::new(later)));
+                    shared.post(if later.deed().owner == mesh.id() {
+                        // Its next host would give way to that chain, and no copy would be left.
+                        Mail::Answered(to, attempt, Box::new(Err(Refusal::NotOwner.into())))
+                    } else {
+                        Mail::Outrun(Box::new(later))
+                    });
                     return;
                 }
             }
