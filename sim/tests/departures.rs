@@ -849,3 +849,21 @@ fn a_host_leaves_though_the_target_of_its_move_has_passed_the_daemon_on_and_is_g
     let (mut all, host, _) = misses_the_end_of_a_move();
     assert_eq!(all.on(1, async move { host.leave().await }), Ok(()));
 }
+
+#[test]
+fn a_daemon_that_is_getting_new_settings_when_its_host_begins_to_leave_does_not_stay_behind() {
+    let mut all = Machines::new(&[""; 2]);
+    let (heir, leaving) = (hosts(&mut all, 0), hosts(&mut all, 1));
+    let like = all.node(1).host::<Count>("count").durable();
+    let first = like.clone();
+    all.on(1, async move { first.spawn_on(id(0)).await.unwrap().move_to(id(1)).await.unwrap() });
+    // Its last commit takes a while, and so does its end.
+    all.world.disk(1, "node/net-daemons").worsen(0, &DiskFault::Slow(200 * MS));
+    let (left, _renewed) = all.on(1, async move {
+        leaving.daemons()[0].tell(&()).await.unwrap();
+        let renewed = rt::spawn(like.serves().spawn());
+        rt::sleep(20 * MS).await;
+        (leaving.leave().await, renewed.await.unwrap().unwrap())
+    });
+    assert_eq!((left, heir.daemons().len()), (Ok(()), 1));
+}

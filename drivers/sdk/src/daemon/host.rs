@@ -312,7 +312,9 @@ impl Host {
     /// Moves these daemons away, and waits for their subscribers. `Err`: the first, after all were tried.
     async fn send_all_off(&self, mut seats: Vec<Hosted>) -> Result<()> {
         let (roster, turns) = (&self.kind.mesh.inner.daemons, async_channel::bounded(LEAVING));
-        let meant: BTreeSet<_> = seats.iter().map(Hosted::id).collect();
+        let mut meant: BTreeSet<_> = seats.iter().map(Hosted::id).collect();
+        // One that is ending for new settings is not listed.
+        meant.extend(self.kind.guests().seats.keys().copied());
         loop {
             let left = FuturesUnordered::from_iter(seats.iter().map(|seat| send_off(seat, &turns)));
             let left = left.collect::<Vec<_>>().await;
