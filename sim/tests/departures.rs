@@ -867,3 +867,13 @@ fn a_daemon_that_is_getting_new_settings_when_its_host_begins_to_leave_does_not_
     });
     assert_eq!((left, heir.daemons().len()), (Ok(()), 1));
 }
+
+#[test]
+fn a_leave_fails_if_its_node_ends_with_a_vote_that_waits_for_a_majority() {
+    let mut all = after_a_power_failure(false);
+    let (host, mesh) = (hosts(&mut all, 1), all.node(1));
+    let left = all.begin(1, async move { host.leave().await });
+    all.run_for(secs(1));
+    all.on(1, async move { mesh.shutdown().await });
+    assert_eq!(all.end(&left), Err(DaemonError::Ended));
+}

@@ -303,6 +303,10 @@ impl Host {
         handed.and(left)?;
         // This node may have been saying yes to another one.
         rt::enter(mesh.rt(), Box::pin(self.give_up_votes(true))).await?;
+        // Daemons and members may only have ended with the node.
+        if mesh.inner.daemons.is_closed() {
+            return Err(DaemonError::Ended);
+        }
         self.kind.guests().recruits.clear();
         self.kind.withdraw();
         mesh.inner.daemons.remove_kind(&self.kind);
@@ -325,10 +329,6 @@ impl Host {
                 seat.handle.life.gone().await;
             }
             left.into_iter().collect::<Result<()>>()?;
-            // They have ended with the node.
-            if roster.is_closed() {
-                return Err(DaemonError::Ended);
-            }
             // One that was spawned with new settings meanwhile gets another seat as soon as its name is free.
             rt::sleep(LOOKS).await;
             seats = roster.all();
