@@ -7,7 +7,7 @@ use net_sdk::channel::{Cursor, Item};
 use net_sdk::daemon::{Cx, Daemon, Event};
 use net_sdk::db::{Models, NetDb};
 use net_sdk::log::Entry;
-use net_sdk::rt;
+use net_sdk::{Guard, Right, rt};
 use net_sim::LinkConfig;
 use serde::{Deserialize, Serialize};
 
@@ -257,4 +257,35 @@ fn a_job_does_not_fail_by_waiting_for_an_answer_behind_a_large_one() {
     });
     done.sort_unstable();
     assert_eq!(done, [0, 1]);
+}
+
+/// The events would take 40 s, and all have left the channel when that is closed.
+#[test]
+fn who_loses_its_right_gets_no_more_of_a_channel_that_was_closed() {
+    let mut all = Machines::new(&["", ""]);
+    slow_down(&mut all, 200_000);
+    let (publisher, opening) = (all.node(0), all.node(0).channel("plant"));
+    let plant = all.on(0, async { opening.open().await.unwrap() });
+    all.run_for(secs(5));
+    let subscribing = all.node(1).subscribe("plant");
+    let reading = all.begin(1, async {
+        let (mut items, mut events) = (subscribing.await.unwrap(), 0);
+        loop {
+            match items.next().await.unwrap() {
+                Item::Event(_) => events += 1,
+                Item::Left { complete, .. } => return (events, complete),
+                _ => {}
+            }
+        }
+    });
+    all.run_for(secs(1));
+    all.on(0, async move {
+        (0..250).for_each(|_| plant.publish_bytes("plant", [7; 4_000]).unwrap());
+        rt::sleep(secs(1)).await;
+        drop(plant);
+        rt::sleep(secs(1)).await;
+        publisher.guard("plant", Guard::new([Right::Read])).await.unwrap();
+    });
+    let (events, complete) = all.end(&reading);
+    assert!(events < 30 && !complete, "{events} events, complete: {complete}");
 }

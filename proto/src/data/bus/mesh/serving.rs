@@ -82,8 +82,10 @@ struct Served {
     sent: Option<u64>,
     acked: Option<u64>,
     lent: UnderWay,
-    /// Its log is gone: it is closed as soon as `out` has left.
+    /// Its log is gone: it is closed as soon as `out` has left,
     ending: bool,
+    /// or only when all has arrived: a lane that is closed cannot be cut if its reader loses the right.
+    lingers: bool,
     close: Option<Why>,
 }
 
@@ -513,6 +515,7 @@ impl Serving {
             acked: None,
             lent: UnderWay::default(),
             ending: false,
+            lingers: false,
             close,
         };
         self.ways.insert(way, served);
@@ -603,6 +606,7 @@ impl Serving {
         self.moved(way);
         if let Some(served) = self.ways.get_mut(&way) {
             served.acked = served.acked.max(Some(number));
+            self.busy.extend(served.lingers.then_some(way));
         }
         self.arrived(now, way, number);
     }
@@ -890,7 +894,7 @@ impl Serving {
             return Some(frame);
         }
         if served.ending {
-            served.close = Some(Why::NoTopic);
+            self.close_or_linger(way);
             return None;
         }
         if let Some(topic) = self.topics.get_mut(&served.topic) {

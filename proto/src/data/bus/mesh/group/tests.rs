@@ -278,7 +278,7 @@ proptest! {
                         Work::Done => (slow.has, slow.over) = (None, true),
                         Work::Later(_) => slow.fail(now + pause),
                         Work::GoesOn => slow.has = Some((n, now + LEASE, true)),
- Work::Untried => slow.has = None,
+                        Work::Untried => slow.has = None,
                     }
                 }
                 8 => {

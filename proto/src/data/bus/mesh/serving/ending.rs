@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::{Frame, Served, Serving, Spot, Topic, Why};
+use super::{Frame, Served, Serving, Spot, Topic, Way, Why};
 
 /// Names that are not kept any more of which a node remembers where they ended. Readers of others are told that they may have lost something.
 const MAX_PASTS: usize = 4096;
@@ -28,6 +28,16 @@ impl Serving {
                 self.pasts.pop_first();
             }
             self.pasts.insert(name.into(), topic.store.into_past());
+        }
+    }
+
+    /// All has left that a way was to hear of its end.
+    pub(super) fn close_or_linger(&mut self, way: Way) {
+        let Some(served) = self.ways.get_mut(&way) else { return };
+        if served.lingers && served.acked < served.sent {
+            self.busy.remove(&way);
+        } else {
+            served.close = Some(Why::NoTopic);
         }
     }
 }
@@ -56,8 +66,9 @@ impl Served {
             if is_admitted && !is_left && !topic.store.loses {
                 self.out.push_back(Frame::Done { call });
             }
+            self.lingers = self.acked < self.sent;
             // A part may wait there for room, too.
-            self.ending = !self.out.is_empty();
+            self.ending = self.lingers || !self.out.is_empty();
         }
         // What workers have fetched ahead is lent again, by whoever keeps the name next: they must not begin it.
         for asked in self.reads.values().filter(|asked| durable && asked.follows() && asked.group.is_some()) {
