@@ -615,3 +615,37 @@ fn a_job_that_no_program_has_seen_is_not_set_aside() {
     let joining = mesh.subscribe("jobs").group("workers");
     assert_eq!(all.on(0, async { does_all(joining.await.unwrap()).await }), (1, 0));
 }
+
+/// The program has other work between its looks, and is gone again before the answer comes.
+#[test]
+fn a_job_that_was_asked_for_neither_stays_nor_fails_while_its_worker_is_busy() {
+    let is_done = [&[25][..], &[25, 58]].map(|pauses| {
+        let mut all = Machines::apart(&["", ""], |_, _| 100 * MS);
+        let _jobs = stores(&mut all, 0..1);
+        let publisher = all.node(1);
+        all.on(1, async move {
+            let mut work = publisher.subscribe("jobs").group("workers").await.unwrap();
+            for _ in 0..4 {
+                work.next().await.unwrap().later(secs(1)).await.unwrap();
+            }
+        });
+        all.run_for(secs(5));
+        let joining = all.node(0).subscribe("jobs").group("workers");
+        let looking = all.begin(0, async move {
+            let mut work = joining.await.unwrap();
+            for pause in pauses.iter().cycle().take(8) {
+                rt::sleep(secs(*pause)).await;
+                if let Ok(job) = rt::timeout(100 * MS, work.next()).await {
+                    return job.unwrap().done().await.is_ok();
+                }
+            }
+            false
+        });
+        all.run_for(secs(30));
+        let joining = all.node(1).subscribe("jobs").group("workers");
+        let other = all.begin(1, async { joining.await.unwrap().next().await.unwrap().done().await.is_ok() });
+        all.run_for(secs(120));
+        [looking, other].iter().any(|worker| *worker.lock().unwrap() == Some(true))
+    });
+    assert_eq!(is_done, [true; 2]);
+}

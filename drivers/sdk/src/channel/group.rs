@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use async_channel::{Receiver, Sender};
 use net_proto::bus::mesh::{Command, Event as Answer, MAX_OPEN, Why, Work};
 use net_proto::identity::EntityId;
 
@@ -33,6 +34,16 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 /// The longest time that a job can be put off.
 const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// What became of a job that was asked for.
+enum Asked {
+    /// It is still this reader's.
+    Confirmed(Job),
+    /// It is not, or nobody knows.
+    Failed(Lease, ChannelError),
+    /// The program did not come for it.
+    GivenBack,
+}
 
 impl Subscribing {
     /// Shares the events with all subscribers, on any node, that use the same group name and the same names: each event is a [`Job`] for one
@@ -91,7 +102,7 @@ pub struct Jobs {
     /// that time would get fresh ones only from where it did the last one.
     owed: Option<(Arc<Line>, Instant)>,
     /// The next one, until it is known that it is still this reader's. A task asks, as the program may never wait for a whole round trip.
-    asking: Option<rt::Task<(Job, Result<()>)>>,
+    asking: Option<Receiver<Asked>>,
     /// Publishers that did not answer, and when that was. Nobody waits for them again for each job that came before: those of others would
     /// have to wait, too.
     silent: BTreeMap<EntityId, Instant>,
@@ -132,28 +143,30 @@ impl Jobs {
             }
             // To its publisher it is begun with this question, and its time begins anew.
             (job.if_dropped, job.lease.came) = (Some(Work::Untried), now);
-            self.asking = Some(rt::spawn_on(runtime.clone(), async move {
-                let answer = job.more_time().await;
-                (job, answer)
-            }));
+            let (answers, asking) = async_channel::bounded(1);
+            self.asking = Some(asking);
+            drop(rt::spawn_on(runtime.clone(), ask(job, answers)));
         }
     }
 
     /// The job that was asked for, if there is one and it is still this reader's. Dropping the future takes nothing.
     async fn confirmed(&mut self) -> Option<Job> {
-        let answered = self.asking.as_mut()?.await;
+        let answered = self.asking.as_ref()?.recv().await;
         self.asking = None;
-        let (job, answer) = answered.ok()?;
-        let Err(error) = answer else { return Some(job) };
-        let now = job.mesh.inner.runtime.now();
+        let (lease, error) = match answered.ok()? {
+            Asked::Confirmed(job) => return Some(job),
+            Asked::Failed(lease, error) => (lease, error),
+            Asked::GivenBack => return None,
+        };
+        let now = self.items.mesh().inner.runtime.now();
         if let ChannelError::Unreachable { publisher, .. } = error {
-            note(&mut self.silent, publisher, now);
+            note(&mut self.silent, publisher, lease.came + PATIENCE);
         }
         let is_late = matches!(error, ChannelError::Late);
         if is_late {
-            note(&mut self.late, key_of(&job.lease), now);
+            note(&mut self.late, key_of(&lease), now);
         }
-        self.owed = is_late.then(|| (job.lease.line.clone(), now + OWED));
+        self.owed = is_late.then(|| (lease.line, now + OWED));
         None
     }
 
@@ -198,6 +211,19 @@ impl Jobs {
     pub fn admitted(&self) -> Result<()> {
         self.items.admitted()
     }
+}
+
+/// Asks whether a job is still this reader's, and gives it back if the program does not come for it in time. Else it would fail unseen, or
+/// be asked for again and again while other workers have nothing to do.
+async fn ask(job: Job, answers: Sender<Asked>) {
+    let (runtime, until) = (job.mesh.inner.runtime.clone(), job.lease.came + LONG);
+    if let Err(error) = job.more_time().await {
+        _ = answers.try_send(Asked::Failed(job.lease.clone(), error));
+        return;
+    }
+    _ = answers.try_send(Asked::Confirmed(job));
+    _ = rt::first(answers.closed(), rt::sleep_until(&*runtime, until)).await;
+    _ = answers.force_send(Asked::GivenBack);
 }
 
 /// Notes when something happened, and forgets the oldest beyond [`NOTED`]. If a job of that one still waits, it is asked for once more.
