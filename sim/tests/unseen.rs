@@ -296,3 +296,31 @@ fn who_wants_the_last_event_misses_no_new_one_while_its_question_is_under_way() 
     all.world.partition(&[0], &[1], false);
     assert_eq!(all.end(&heard), ["1", "2", "3"]);
 }
+
+/// The first publisher admits it at once, so the answer of the second one is late. The next question is put to another opening.
+#[test]
+fn what_was_delivered_with_a_late_answer_comes_although_its_channel_is_opened_again() {
+    let mut all = Machines::new(&["", ""]);
+    let [_near, far] = [0, 1].map(|host| {
+        let opening = all.node(host).channel("plant");
+        all.on(host, async { opening.open().await.unwrap() })
+    });
+    all.run_for(secs(5));
+    let (subscribing, opening) = (all.node(0).subscribe("plant"), all.node(1).channel("plant"));
+    let heard = all.begin(0, async {
+        let mut items = subscribing.await.unwrap();
+        while rt::timeout(MS, items.next()).await.is_ok() {}
+        rt::sleep(secs(1)).await;
+        read(items).await
+    });
+    let _far = all.on(1, async move {
+        rt::sleep(5 * MS).await;
+        far.publish("plant", &1).unwrap();
+        far.delivered().await.unwrap();
+        drop(far);
+        let far = opening.open().await.unwrap();
+        far.publish("plant", &2).unwrap();
+        far
+    });
+    assert_eq!(all.end(&heard), ["1", "2"]);
+}

@@ -410,15 +410,20 @@ impl Follower {
             let (Some(event), Some(reading)) = (event, &mut self.reading) else { continue };
             match event {
                 Some(Event::Part { part, .. }) if self.stands.is_early(&part) => reading.early.push(part),
-                // It is asked again, for more. The first question stands until then: a publisher that flushes waits for this node.
+                // The late read is all that there is of its opening. The publisher says what is lost behind that.
+                Some(Event::Part { part, .. })
+                    if self.late.as_ref().is_some_and(|(_, late)| passes_over(&part, late)) =>
+                {
+                    self.fall_back().await;
+                    drop(self.ask_again().await);
+                }
+                // It is asked again, for more.
                 Some(Event::Part { came, part, .. }) if reading.is_late(came, self.stood.get()) => {
                     // Once it may have been a cut, but twice it is the link.
                     let took = reading.took(came);
                     let usual = took.min(std::mem::replace(&mut self.took, took));
                     self.slack = self.slack.max(usual) * 2;
-                    self.pause = Duration::ZERO;
-                    let first = self.reading.take();
-                    _ = Box::pin(self.begin()).await;
+                    let first = self.ask_again().await;
                     self.late = first.inspect(Reading::cancel).map(|first| (first, part));
                 }
                 Some(Event::Part { part, .. }) => {
@@ -540,6 +545,14 @@ impl Follower {
         let (admitted, in_doubt, early) = (false, false, Vec::new());
         self.reading = Some(Reading { ports, feed, dealt: 0, admitted, in_doubt, asked, early });
         true
+    }
+
+    /// Begins another read at once, and returns the one before. That stands until then: a publisher that flushes waits for this node.
+    async fn ask_again(&mut self) -> Option<Reading> {
+        self.pause = Duration::ZERO;
+        let before = self.reading.take();
+        _ = Box::pin(self.begin()).await;
+        before
     }
 
     /// The channel was closed before it could be asked again: what came of the late read is all that there is, and its publisher may have
@@ -699,6 +712,15 @@ fn waited(stand: Stand, known: Duration) -> Stand {
         Stand::At(Position::START) => Stand::Waited(0, Stand::ALWAYS, known),
         _ => stand,
     }
+}
+
+/// Whether an answer is of another opening of the channel than the late one before it, and tells of no loss.
+fn passes_over(answer: &Part, late: &Part) -> bool {
+    let opening = |part: &Part| {
+        let first = part.runs.first().map(|(at, _)| at.major);
+        first.or(part.lost.map(|(_, upto)| upto.major))
+    };
+    opening(answer) != opening(late) && answer.lost.is_none_or(|(from, upto)| from == upto)
 }
 
 /// What a reader lost that stands there, by what a part says of it. Of a lossy channel each part says behind which event it follows, and a
