@@ -132,6 +132,38 @@ fn a_member_that_keeps_everything_loses_none_of_its_records_when_it_has_missed_o
 }
 
 #[test]
+fn a_voter_gets_its_snapshot_while_its_program_fetches_as_many_files_as_it_may() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    let log = all.log(0);
+    let _count = all.on(0, async move { log.fold::<Tally<false>>().await.expect("it opens") });
+    all.append(2);
+    all.crash(2);
+    write(&mut all, 0, 80);
+
+    // They wait for a machine that has nothing to do with the log.
+    all.start(2);
+    let node = all.node(2);
+    let peer = all.on(2, async move { node.connect(id(3)).await.expect("it is there") });
+    all.crash(3);
+    let folder = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("waiting-fetches");
+    std::fs::create_dir_all(&folder).expect("it can be made");
+    let fetches: Vec<_> = (0..16)
+        .map(|n| {
+            let (node, from, blob) = (all.node(2), [peer.clone()], net_sdk::BlobId([n; 32]));
+            let to = folder.join(n.to_string());
+            all.begin(2, async move { node.fetch_file(blob, &from, to).await.map(drop) })
+        })
+        .collect();
+    all.run_for(secs(1));
+    fetches.iter().for_each(|it| assert!(it.lock().unwrap().is_none(), "it waits"));
+
+    all.open([2], |log| log.keep(KEEP));
+    all.crash(1);
+    all.append(0);
+}
+
+#[test]
 fn members_whose_disks_hang_do_not_keep_a_copy_from_asking_the_others() {
     let mut all = Machines::new(&[""; 5]);
     // They are asked in this order.

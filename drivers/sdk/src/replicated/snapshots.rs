@@ -570,7 +570,7 @@ impl Keeper {
             (self.store.clone(), self.port.clone(), self.tells.clone(), saved.clone());
         let events = port.subscribe(EVENTS);
         let on = On { port: port.clone(), shelf: events.number() };
-        port.tell(Command::Fetch { shelf: on.shelf, blob, readers: Readers::Nobody, from });
+        port.tell(Command::FetchUrgently { shelf: on.shelf, blob, from });
         let task = rt::spawn(async move {
             let has_moved = AtomicBool::new(false);
             let taking = store.take(&wanted, &port, &events, &has_moved);

@@ -96,6 +96,15 @@ pub enum Command {
         /// Which, of all that the list has. Of equal chunks only the first counts.
         items: Has,
     },
+    /// As [`Command::Fetch`] without readers, of a blob that a replicated log waits for. Other fetches cannot take all places from these.
+    FetchUrgently {
+        /// The shelf.
+        shelf: u64,
+        /// What it is to have.
+        blob: BlobId,
+        /// Who may have it.
+        from: Vec<EntityId>,
+    },
 }
 
 /// What the exchange tells a shelf. It never has more than [`MAX_UNANSWERED`](super::MAX_UNANSWERED) of the first two without

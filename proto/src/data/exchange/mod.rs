@@ -55,10 +55,12 @@ pub const KIND: u8 = 4;
 pub const MAX_SHELVES: usize = 1 << 16;
 /// Blobs that it fetches at a time.
 pub const MAX_FETCHES: usize = 16;
+/// So many more are left for [`Command::FetchUrgently`].
+const RESERVED: usize = 4;
 /// Other nodes that are asked for a blob. Those above are not.
 pub const MAX_ASKED: usize = HOLDERS - 1;
 /// Events that all shelves together may have to answer.
-pub const MAX_UNANSWERED: usize = MAX_READS + AHEAD + MAX_FETCHES * ITEMS;
+pub const MAX_UNANSWERED: usize = MAX_READS + AHEAD + (MAX_FETCHES + RESERVED) * ITEMS;
 
 /// Bytes of items that are under way to this node. Beyond that each fetch may have one.
 const WINDOW: usize = 16 << 20;
@@ -197,12 +199,11 @@ impl Exchange {
         self.number
     }
 
-    /// Puts a shelf up. `false`: there are too many, or it fetches what cannot be fetched now.
-    fn add(&mut self, shelf: u64, blob: BlobId, readers: Readers, count: Option<u32>) -> bool {
+    /// Puts a shelf up. `false`: there are too many, or it is to fetch while the `most` do that.
+    fn add(&mut self, shelf: u64, blob: BlobId, readers: Readers, count: Option<u32>, most: usize) -> bool {
         self.remove(shelf);
         let is = Shelf { blob, readers, count, order: self.number() };
-        let full =
-            self.shelves.len() >= MAX_SHELVES || is.count.is_none() && self.fetches.len() >= MAX_FETCHES;
+        let full = self.shelves.len() >= MAX_SHELVES || is.count.is_none() && self.fetches.len() >= most;
         if full {
             self.events.push_back(Event::Now { shelf, state: State::Failed(Failure::Full) });
         } else {
@@ -210,6 +211,13 @@ impl Exchange {
             self.shelves.insert(shelf, is);
         }
         !full
+    }
+
+    fn begin_fetch(&mut self, shelf: u64, blob: BlobId, readers: Readers, from: &[EntityId], most: usize) {
+        if self.add(shelf, blob, readers, None, most) {
+            self.fetches.insert(shelf, Fetch::new(shelf, self.me, blob));
+            self.ask_also(shelf, from);
+        }
     }
 
     fn remove(&mut self, shelf: u64) {
@@ -519,15 +527,15 @@ impl Plane for Exchange {
         (self.now, self.stale) = (now, true);
         match command {
             Command::Share { shelf, blob, count, readers } => {
-                if self.add(shelf, blob, readers, Some(count.min(MAX_CHUNKS))) {
+                if self.add(shelf, blob, readers, Some(count.min(MAX_CHUNKS)), 0) {
                     self.events.push_back(Event::Now { shelf, state: State::Whole });
                 }
             }
             Command::Fetch { shelf, blob, readers, from } => {
-                if self.add(shelf, blob, readers, None) {
-                    self.fetches.insert(shelf, Fetch::new(shelf, self.me, blob));
-                    self.ask_also(shelf, &from);
-                }
+                self.begin_fetch(shelf, blob, readers, &from, MAX_FETCHES)
+            }
+            Command::FetchUrgently { shelf, blob, from } => {
+                self.begin_fetch(shelf, blob, Readers::Nobody, &from, MAX_FETCHES + RESERVED);
             }
             Command::There { shelf, there } => {
                 if let Some(fetch) = self.fetches.get_mut(&shelf) {
@@ -606,7 +614,9 @@ impl Plane for Exchange {
     fn weight(command: &Command) -> usize {
         match command {
             Command::Read { bytes, .. } => bytes.as_ref().map_or(0, Bytes::len),
-            Command::Fetch { from, .. } | Command::From { from, .. } => size_of_val(&from[..]),
+            Command::Fetch { from, .. }
+            | Command::FetchUrgently { from, .. }
+            | Command::From { from, .. } => size_of_val(&from[..]),
             Command::There { there: items, .. } | Command::Skip { items, .. } => items.size(),
             _ => 0,
         }
