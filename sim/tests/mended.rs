@@ -5,12 +5,13 @@ use std::ops::Range;
 
 use net_proto::storage::{StoreOp, Stored};
 use net_sdk::log::{Entry, LogError, ReplicaFailure, Start};
+use net_sim::LinkConfig;
 use net_sim::disk::Disk;
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
-use crate::common::secs;
 use crate::common::tally::{KEEP, RECORD, Tally};
+use crate::common::{MS, secs};
 
 const LOG: &str = "node/net-logs/orders";
 
@@ -447,4 +448,43 @@ fn a_founder_whose_file_is_cut_short_goes_on_as_a_new_copy() {
         assert_eq!(read(&mut all, founder, &written), written, "cut at {at}");
         assert_eq!(all.status(founder).voters().count(), 3, "cut at {at}");
     }
+}
+
+/// Gives all links of the last machine so many bits a second.
+fn slow_down(all: &mut Machines, last: u32, rate: u64) {
+    for host in 0..last {
+        all.world.set_links(host, last, &LinkConfig::delay(20 * MS).with_rate(rate, 30_000));
+    }
+}
+
+#[test]
+fn a_new_member_behind_a_slow_link_gets_the_records_that_only_the_leader_has_trimmed() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open([0], |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    all.open(1..3, |log| log.voters([0, 1, 2].map(id)));
+    let log = all.log(0);
+    all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
+    let written = write(&mut all, 0, 200);
+    slow_down(&mut all, 3, 1_000_000);
+    all.open([3], |log| log);
+    assert_eq!(read(&mut all, 3, &written).len(), written.len());
+}
+
+#[test]
+fn a_voter_behind_a_slow_link_fetches_damaged_records_once() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(16 * KEEP));
+    let log = all.log(0);
+    all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
+    let written = write(&mut all, 0, 140);
+    lose(&mut all, 2, 0..1, 16 * KEEP);
+    slow_down(&mut all, 2, 250_000);
+    assert_eq!(read(&mut all, 2, &written), written);
+
+    // New records would wait behind the answers to repeated questions.
+    all.crash(1);
+    let began = all.world.now();
+    all.append(0);
+    let took = all.world.now() - began;
+    assert!(took < secs(5), "{took:?}");
 }

@@ -154,6 +154,15 @@ struct Other {
     open: Vec<String>,
     /// The last answer to its records was an ACK.
     fits: bool,
+    /// It has said COMING, and the PULLED has not arrived yet.
+    is_coming: bool,
+}
+
+impl Other {
+    /// Whether records that it was asked for are on their way. To ask again, or another node, would only fill the link.
+    const fn is_answering(&self) -> bool {
+        self.is_coming && !self.is_silent
+    }
 }
 
 /// Records on their way to a follower.

@@ -12,7 +12,8 @@ use crate::log::{Run, Sizes};
 pub(super) const HOLDS: u8 = 13;
 const PULL: u8 = 14;
 const PULLED: u8 = 15;
-pub(super) const FORGOT: u8 = 16;
+const FORGOT: u8 = 16;
+pub(super) const COMING: u8 = 17;
 
 /// What a member of a replicated log does when its disk is full. In any case it says so, gives up the lead, and goes on when there is room.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -100,6 +101,8 @@ pub enum Upkeep {
     },
     /// The leader: the copy with this number lacks what it acknowledged.
     Forgot(u64),
+    /// The disk has given the records of the PULLED that follows. On a slow link that takes long to arrive.
+    Coming,
 }
 
 impl Upkeep {
@@ -124,6 +127,7 @@ impl Upkeep {
                 Self::Pulled { from, applied, runs }
             }
             FORGOT => Self::Forgot(r.u64("copy")?),
+            COMING => Self::Coming,
             kind => return Err(DecodeError::UnknownCritical(kind.into())),
         })
     }
@@ -154,6 +158,7 @@ impl Upkeep {
                 w.u64(*applied)?;
                 runs.iter().try_for_each(|run| run.encode(w))
             }
+            Self::Coming => w.u8(COMING),
             Self::Forgot(copy) => {
                 w.u8(FORGOT)?;
                 w.u64(*copy)
@@ -162,7 +167,7 @@ impl Upkeep {
     }
 
     /// One of each kind, with its name.
-    pub(super) fn samples(run: Run) -> [(&'static str, Self); 4] {
+    pub(super) fn samples(run: Run) -> [(&'static str, Self); 5] {
         let saved = |name: &str, through, form| Saved { name: name.into(), through, form };
         let blob = Form::Blob { version: 1, id: BlobId([7; 32]) };
         let list = [saved("new", 0, Form::Needed), saved("old", 3, Form::Forgotten), saved("sum", 7, blob)];
@@ -171,6 +176,7 @@ impl Upkeep {
             ("PULL", Self::Pull { from: 3, through: 7 }),
             ("PULLED", Self::Pulled { from: 3, applied: 9, runs: [run].into() }),
             ("FORGOT", Self::Forgot(0x22)),
+            ("COMING", Self::Coming),
         ]
     }
 }

@@ -3,7 +3,7 @@
 
 use alloc::vec::Vec;
 
-use super::{Phase, REST, Replicated};
+use super::{Other, Phase, REST, Replicated};
 use crate::codec::VARINT_MAX;
 use crate::identity::EntityId;
 use crate::log::Run;
@@ -52,6 +52,10 @@ impl Replicated {
             return;
         }
         if self.jam.due.take_if(|due| *due <= now).is_some() {
+            if self.others.values().any(Other::is_answering) {
+                self.jam.due = Some(now + REST);
+                return;
+            }
             self.jam.turn = self.jam.turn.wrapping_add(1);
         }
         // No faster than the disk takes them.

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::mem;
 use core::ops::Range;
 
-use super::{Failure, OWN, Opening, Phase, REST, Replicated, Told};
+use super::{Failure, OWN, Opening, Other, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
 use crate::log::{Cursor, Gone, Page, Part, Run};
 use crate::replica::disk::Runs;
@@ -104,7 +104,9 @@ impl Replicated {
                 let applied = if from <= gone { applied.min(gone) } else { applied };
                 self.send(node, &Message::Upkeep(Upkeep::Pulled { from, applied, runs: Vec::new() }));
             }
+            Upkeep::Coming => other.is_coming = true,
             Upkeep::Pulled { from, applied, runs } => {
+                other.is_coming = false;
                 if let Some(runs) = self.before_base(now, node, from, applied >= from, runs)
                     && let Some(runs) = self.pulled_in_jam(now, from, runs)
                 {
@@ -189,6 +191,9 @@ impl Replicated {
             Part::Lost { .. } => None,
         });
         let runs = placed(from, whole).0.between(from, applied);
+        if !runs.is_empty() {
+            self.send(node, &Message::Upkeep(Upkeep::Coming));
+        }
         self.send(node, &Message::Upkeep(Upkeep::Pulled { from, applied, runs }));
     }
 
@@ -276,7 +281,10 @@ impl Replicated {
                 if damage.asked.is_none() {
                     damage.lacking.retain(|_, for_good| *for_good);
                 }
-                damage.waited = damage.waited.saturating_add(1);
+                let asked = damage.asked.and_then(|(node, _)| self.others.get(&node));
+                if !asked.is_some_and(Other::is_answering) {
+                    damage.waited = damage.waited.saturating_add(1);
+                }
                 let late = damage.asked.take_if(|_| damage.waited > PATIENCE);
                 damage.lacking.extend(late.map(|(node, _)| (node, false)));
             }

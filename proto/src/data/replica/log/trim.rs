@@ -5,7 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::mend::PATIENCE;
-use super::{Opening, Phase, REST, Replicated, Told};
+use super::{Opening, Other, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
 use crate::log::Run;
 use crate::replica::message::Message;
@@ -457,7 +457,8 @@ impl Replicated {
             return false;
         }
         if base.search.due.take_if(|due| *due <= now).is_some() {
-            base.search.waited += 1;
+            let source = base.search.sources.last().and_then(|node| self.others.get(node));
+            base.search.waited += u8::from(!source.is_some_and(Other::is_answering));
             if base.search.waited > PATIENCE {
                 base.search.pass_on();
             }
