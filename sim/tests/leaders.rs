@@ -411,3 +411,23 @@ fn logs_that_miss_a_member_cost_no_more_than_one() {
     // One poll in a second for each log on each node would be 380 more.
     assert!(polls[0] > 0 && polls[1] < polls[0] + 300, "{polls:?}");
 }
+
+#[test]
+fn a_leader_with_a_slow_disk_does_not_collect_what_the_others_have_committed() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    let log = all.log(0);
+    all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
+    all.append(0);
+    all.world.disk(0, "node/net-logs/orders").worsen(0, &DiskFault::Slow(300 * MS));
+    let log = all.log(1);
+    all.on(1, async move {
+        for _ in 0..30 {
+            log.append(vec![7; 600_000]).expect("room").await.expect("it is committed");
+        }
+    });
+    // All that it lacks on its disk is in its memory.
+    let status = all.status(0);
+    let lag = status.members.iter().find(|it| it.node == id(0)).and_then(|it| it.lag);
+    assert!(status.leader == Some(id(0)) && lag <= Some(12), "{lag:?}");
+}

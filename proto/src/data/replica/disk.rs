@@ -19,6 +19,8 @@ const MAX_EARLIER: usize = 256;
 const RUNS: usize = 512;
 /// Bytes of applied records that stay in memory for followers.
 const RECENT: usize = 4 << 20;
+/// Bytes of records that wait for a commit, from which on a leader appends no more.
+const QUEUED: usize = 4 << 20;
 /// What a run takes in memory beside its records.
 const EACH: usize = 128;
 
@@ -94,6 +96,8 @@ pub(super) struct Disk {
     /// It never removes records, so it may be the only one that has the old ones.
     pub keeps_all: bool,
     queue: VecDeque<Write>,
+    /// What their records take.
+    queued: usize,
     /// So many writes are in the commit that is under way.
     writing: usize,
     /// Until all writes are durable, a crash may leave records up to here, also those that a later write takes away.
@@ -125,6 +129,7 @@ impl Disk {
             summary,
             keeps_all: false,
             queue,
+            queued: 0,
             writing: 0,
             reach: 0,
             is_replacing: false,
@@ -194,12 +199,18 @@ impl Disk {
         }
         let mut at = write.after + 1;
         for run in &write.runs {
+            self.queued += run.bytes() + EACH;
             recent.push_back((at, run.clone()));
             at += u64::from(run.len());
         }
         self.is_replacing |= !self.ends_before(write.after + 1);
         self.reach = self.reach.max(self.summary.end).max(at - 1);
         self.queue.push_back(write);
+    }
+
+    /// Whether a leader may append more. The others commit without its disk, so nothing else limits what waits for that.
+    pub const fn has_room(&self) -> bool {
+        self.queued < QUEUED
     }
 
     /// Whether the records end before this position, whenever it crashes.
@@ -239,6 +250,7 @@ impl Disk {
                 break;
             }
             self.summary.end += write.runs.iter().map(|run| u64::from(run.len())).sum::<u64>();
+            self.queued -= write.runs.iter().map(|run| run.bytes() + EACH).sum::<usize>();
             runs.append(&mut write.runs);
             kept = write.kept.take().or(kept);
             self.queue.pop_front();

@@ -719,6 +719,7 @@ impl Replicated {
         // It may find that it hears no majority of the voters that it has just named.
         while self.intake.term == replica.term()
             && replica.is_leader()
+            && self.disk.has_room()
             && let Some(run) = self.intake.next(self.disk.summary.visible, replica.last().position)
         {
             let appended = replica.append(now, [run].into(), &mut self.out);
