@@ -42,6 +42,7 @@ use crate::offers::{Offers, Sight, What};
 use crate::places::{self, IntoPlace, Need, Place};
 use crate::port::Port;
 use crate::replicated::witness;
+use crate::starting::Starting;
 use crate::trace::{Tracer, Watch};
 use crate::wary::Wary;
 use crate::{Error, Mesh, Resident, Result, member, revoked, rt, subnets};
@@ -469,6 +470,7 @@ impl MeshBuilder {
             config.ciphers = Arc::new(exporting);
         }
         let has_dir = storage.is_some();
+        let (directory, storage) = storage.map(Starting::new).unzip();
         let settings = Settings { storage, recorder, qlog };
         let (known, writer) = Shared::new(entity);
         let (relays, grant) = (config.relay, config.grant.clone());
@@ -549,6 +551,8 @@ impl MeshBuilder {
             gateway: OnceLock::new(),
         };
         let mesh = Mesh { inner: Arc::new(inner) };
+        // Dropped before the mesh, whose end wakes the driver.
+        let starting = directory;
         for grant in &self.shows {
             mesh.show(grant).await?;
         }
@@ -587,6 +591,7 @@ impl MeshBuilder {
         if mesh.mesh_id().root().is_some() {
             mesh.catch_up().await?;
         }
+        starting.into_iter().for_each(Starting::succeed);
         Ok((mesh, ports))
     }
 

@@ -44,6 +44,7 @@ mod resident;
 mod revoked;
 mod rights;
 pub mod rt;
+mod starting;
 mod stream;
 mod subnets;
 mod trace;
