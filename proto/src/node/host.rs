@@ -279,7 +279,7 @@ impl Effects for Fx<'_> {
         if let Some(session) = self.node.session(peer).filter(|_| !paths.is_empty()) {
             self.events.push_back(Event::Dialled { entity: session.entity, paths: paths.clone() });
         }
-        self.node.with(self.now, peer, |session, _, now| session.know(now, paths));
+        self.node.with(self.now, peer, |session, _, now| session.hear_of(now, paths));
     }
 
     fn authority(&mut self) -> Option<&mut Authority> {

@@ -12,9 +12,9 @@ use crate::time::{Duration, Instant};
 const FIRST_SEARCH: Duration = Duration::from_secs(10);
 /// and again after twice the time, up to this.
 const LONGEST_SEARCH: Duration = Duration::from_secs(600);
-/// If it was reached directly before, the first time comes so soon: most cuts are short. A dial repeats itself, with
-/// pauses that double.
-const FIRST_RETURN: Duration = Duration::from_secs(1);
+/// The first time comes so soon if an address was never tried, or if the peer was reached directly before: most cuts are short.
+/// A dial repeats itself, with pauses that double.
+const EARLY_SEARCH: Duration = Duration::from_secs(1);
 
 /// Most sessions know no other place than the one where the peer is.
 #[derive(Debug, PartialEq, Eq)]
@@ -48,7 +48,21 @@ impl Known {
 impl Session {
     /// Callers looked for the peer here. If it is silent where it is, it is looked for at these paths, too: from another
     /// network some of them may lead there that did not before.
-    pub fn know(&mut self, now: Instant, mut paths: Vec<Path>) {
+    pub fn know(&mut self, now: Instant, paths: Vec<Path>) {
+        if self.add_places(paths) {
+            self.seek(now, self.known.was_direct);
+        }
+    }
+
+    /// The same for paths at which nobody has looked.
+    pub(crate) fn hear_of(&mut self, now: Instant, paths: Vec<Path>) {
+        if self.add_places(paths) {
+            self.seek(now, true);
+        }
+    }
+
+    /// Answers whether an address among them is new.
+    fn add_places(&mut self, mut paths: Vec<Path>) -> bool {
         let here = self.path();
         paths.extend(self.known.paths.iter().copied());
         let mut known: Vec<Path> = Vec::new();
@@ -57,20 +71,19 @@ impl Session {
                 known.push(path);
             }
         }
-        if known != self.known.paths && known.iter().any(|path| !path.leads_as(&here)) {
-            let is_new = |path: &&Path| !self.known.paths.iter().any(|other| other.leads_as(path));
-            // Ways come and go, and with them the order: that is no reason to dial the same addresses again.
-            let found = known.iter().filter(is_new).any(|path| !path.is_relayed());
-            self.known.paths = known;
-            if found {
-                self.seek(now);
-            }
+        if known == self.known.paths || known.iter().all(|path| path.leads_as(&here)) {
+            return false;
         }
+        let is_new = |path: &&Path| !self.known.paths.iter().any(|other| other.leads_as(path));
+        // Ways come and go, and with them the order: that is no reason to dial the same addresses again.
+        let found = known.iter().filter(is_new).any(|path| !path.is_relayed());
+        self.known.paths = known;
+        found
     }
 
-    /// The addresses were just dialled, or one of them just died.
-    fn seek(&mut self, now: Instant) {
-        let first = if self.known.was_direct { FIRST_RETURN } else { FIRST_SEARCH };
+    /// Begins the search for a direct path anew.
+    fn seek(&mut self, now: Instant, is_promising: bool) {
+        let first = if is_promising { EARLY_SEARCH } else { FIRST_SEARCH };
         (self.known.search, self.known.pause) = (now + first, FIRST_SEARCH);
     }
 
@@ -79,8 +92,8 @@ impl Session {
     pub(crate) fn was_at(&mut self, now: Instant, before: Path) {
         if before.is_relayed() != self.way().is_some() {
             self.known.was_direct = true;
-            self.know(now, alloc::vec![before]);
-            self.seek(now);
+            self.add_places(alloc::vec![before]);
+            self.seek(now, true);
         }
     }
 
