@@ -324,3 +324,38 @@ fn what_was_delivered_with_a_late_answer_comes_although_its_channel_is_opened_ag
     });
     assert_eq!(all.end(&heard), ["1", "2"]);
 }
+
+/// As above, but the next question finds nobody, or the next life of the node.
+#[test]
+fn what_was_delivered_with_a_late_answer_comes_although_its_node_ends() {
+    let heard = [false, true].map(|restarts| {
+        let mut all = Machines::new(&["", ""]);
+        let open = |all: &mut Machines, host| {
+            let opening = all.node(host).channel("plant");
+            all.on(host, async { opening.open().await.unwrap() })
+        };
+        let [_near, far] = [0, 1].map(|host| open(&mut all, host));
+        all.run_for(secs(5));
+        let subscribing = all.node(0).subscribe("plant");
+        let heard = all.begin(0, async {
+            let mut items = subscribing.await.unwrap();
+            while rt::timeout(MS, items.next()).await.is_ok() {}
+            rt::sleep(secs(60)).await;
+            read(items).await
+        });
+        let _far = all.on(1, async move {
+            rt::sleep(5 * MS).await;
+            far.publish("plant", &1).unwrap();
+            far.delivered().await.unwrap();
+            far
+        });
+        all.crash(1);
+        let _again = restarts.then(|| {
+            all.run_for(secs(1));
+            all.start(1);
+            open(&mut all, 1)
+        });
+        all.end(&heard).join(" ")
+    });
+    assert_eq!(heard, ["1", "1 lost"]);
+}

@@ -382,10 +382,10 @@ impl Follower {
                 if Box::pin(self.begin()).await {
                     continue;
                 }
-                if self.late.is_none() || self.is_announced() {
+                if self.late.is_none() {
                     return std::mem::take(&mut self.joined).then_some(Told::Left(false));
                 }
-                self.fall_back().await;
+                self.fall_back(self.is_announced()).await;
                 continue;
             };
             reading.give(self.unread.bytes());
@@ -414,7 +414,7 @@ impl Follower {
                 Some(Event::Part { part, .. })
                     if self.late.as_ref().is_some_and(|(_, late)| passes_over(&part, late)) =>
                 {
-                    self.fall_back().await;
+                    self.fall_back(false).await;
                     drop(self.ask_again().await);
                 }
                 // It is asked again, for more.
@@ -446,7 +446,7 @@ impl Follower {
                         self.heard = Some(self.mesh.inner.runtime.now());
                     }
                     if why == Why::NoTopic {
-                        self.fall_back().await;
+                        self.fall_back(false).await;
                     }
                     if was_admitted || !why.is_denied() || !self.overtook().await {
                         self.broke(why, was_admitted);
@@ -555,11 +555,18 @@ impl Follower {
         before
     }
 
-    /// The channel was closed before it could be asked again: what came of the late read is all that there is, and its publisher may have
-    /// flushed that. Nobody knows whether something was wanted of what lies before.
-    async fn fall_back(&mut self) {
+    /// The channel or its node went before it could be asked again: what came of the late read is all that there is, and its publisher may have
+    /// flushed that. Nobody knows whether something was wanted of what lies before. So a read without events is dropped if the publisher
+    /// `may_return`.
+    async fn fall_back(&mut self, may_return: bool) {
         let Some((reading, first)) = self.late.take() else { return };
-        if self.is_barred().await {
+        let rest = std::iter::from_fn(|| match reading.feed.try_next()? {
+            Event::Part { part, .. } => Some(part),
+            _ => None,
+        });
+        let rest: Vec<Part> = rest.collect();
+        let is_empty = first.runs.is_empty() && rest.iter().all(|part| part.runs.is_empty());
+        if may_return && is_empty || self.is_barred().await {
             return;
         }
         let before = match (first.lost, first.runs.first()) {
@@ -569,10 +576,6 @@ impl Follower {
         let lost = before.filter(|before| before.minor > 0).map(|before| (Position::START, before));
         let part = Part { shard: 0, lost, more: true, runs: Vec::new() };
         self.told.push_back(Told::part(&mut self.joined, part, self.stands));
-        let rest = std::iter::from_fn(|| match reading.feed.try_next()? {
-            Event::Part { part, .. } => Some(part),
-            _ => None,
-        });
         for part in std::iter::once(first).chain(rest) {
             if !self.stands.is_early(&part) {
                 let part = self.stands.take(part);
@@ -714,13 +717,13 @@ fn waited(stand: Stand, known: Duration) -> Stand {
     }
 }
 
-/// Whether an answer is of another opening of the channel than the late one before it, and tells of no loss.
+/// Whether an answer is of another opening of the channel than the late one before it.
 fn passes_over(answer: &Part, late: &Part) -> bool {
     let opening = |part: &Part| {
         let first = part.runs.first().map(|(at, _)| at.major);
         first.or(part.lost.map(|(_, upto)| upto.major))
     };
-    opening(answer) != opening(late) && answer.lost.is_none_or(|(from, upto)| from == upto)
+    opening(answer) != opening(late)
 }
 
 /// What a reader lost that stands there, by what a part says of it. Of a lossy channel each part says behind which event it follows, and a
