@@ -359,3 +359,24 @@ fn what_was_delivered_with_a_late_answer_comes_although_its_node_ends() {
     });
     assert_eq!(heard, ["1", "1 lost"]);
 }
+
+/// The subscribers find the first opening, and their questions reach the second one, in good time.
+#[test]
+fn a_loss_is_told_of_a_channel_that_is_opened_again_during_the_first_question() {
+    let mut all = Machines::apart(&["", ""], |_, _| 100 * MS);
+    all.run_for(secs(5));
+    let (reader, publisher) = (all.node(0), all.node(1));
+    let starts = [reader.subscribe("plant").after(Cursor::default()), reader.subscribe("plant")];
+    let heard = starts.map(|subscribing| all.begin(0, async { read(subscribing.await.unwrap()).await }));
+    all.run_for(secs(1));
+    let _plant = all.on(1, async move {
+        let plant = publisher.channel("plant").open().await.unwrap();
+        plant.publish("plant", &1).unwrap();
+        rt::sleep(190 * MS).await;
+        drop(plant);
+        let plant = publisher.channel("plant").open().await.unwrap();
+        plant.publish("plant", &2).unwrap();
+        plant
+    });
+    assert_eq!(heard.map(|heard| all.end(&heard).join(" ")), ["lost 2"; 2]);
+}

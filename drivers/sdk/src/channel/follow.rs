@@ -709,10 +709,10 @@ impl Reading {
 fn waited(stand: Stand, known: Duration) -> Stand {
     let known = u64::try_from(known.saturating_sub(MARGIN + known / 1_000).as_micros()).unwrap_or(u64::MAX);
     match stand {
+        Stand::At(Position::START) => Stand::Waited(0, Stand::ALWAYS, known),
         _ if known == 0 => stand,
         Stand::Last(n, age) => Stand::Waited(n, age, known),
         Stand::Since(age) => Stand::Waited(0, age, known),
-        Stand::At(Position::START) => Stand::Waited(0, Stand::ALWAYS, known),
         _ => stand,
     }
 }

@@ -164,6 +164,8 @@ pub(super) struct Past {
     since: u64,
     /// The last event of each shard that had any.
     ends: BTreeMap<Shard, Position>,
+    /// When the newest of them came.
+    newest: Option<Came>,
 }
 
 /// See the module.
@@ -418,7 +420,9 @@ impl Store {
     /// Its past for whoever keeps the name next.
     pub fn into_past(self) -> Past {
         let ends = self.ends();
-        let mut past = self.past.unwrap_or(Past { since: self.major, ends: BTreeMap::new() });
+        let mut past = self.past.unwrap_or(Past { since: self.major, ends: BTreeMap::new(), newest: None });
+        let newest = |kept: &Kept| kept.runs.back().map(|lain| lain.came).or(kept.gone);
+        past.newest = past.newest.max(self.shards.values().filter_map(newest).max());
         past.ends.extend(ends.into_iter().filter(|(_, end)| end.minor > 0));
         past
     }
@@ -446,6 +450,8 @@ impl Store {
         let is_within = |then: Option<Instant>, micros: u64| {
             then.is_some_and(|then| now.as_nanos().saturating_sub(then.as_nanos()) / 1_000 < micros)
         };
+        // The events of earlier times are gone like those that gave way. A question may have been on its way to one of these times.
+        let earlier = self.past.as_ref().and_then(|past| past.newest);
         Ok(match stand {
             // Nothing went before: the reader stands here, and learns what does from now on.
             Stand::Oldest | Stand::At(Position::START) if next == 1 => begin(Some((gone, gone))),
@@ -465,6 +471,7 @@ impl Store {
             Stand::Waited(last, _, known) if is_within(self.began, known) => {
                 with_last(last, begin(Some((Position::START, gone))))
             }
+            Stand::Waited(_, Stand::ALWAYS, _) if earlier.is_some() => begin(Some((Position::START, gone))),
             Stand::Waited(_, Stand::ALWAYS, _) => self.place(now, shard, Stand::At(Position::START))?,
             Stand::Since(age) => self.place(now, shard, Stand::Waited(0, age, 0))?,
             Stand::Last(last, age) => self.place(now, shard, Stand::Waited(last, age, 0))?,
@@ -472,7 +479,7 @@ impl Store {
                 let since = |then: Came| u64::try_from(came(now).saturating_sub(then)).unwrap_or(0);
                 let is_wanted =
                     |then| age > 0 && Duration::from_nanos(since(then)) <= Duration::from_micros(age);
-                if kept.and_then(|kept| kept.gone).is_some_and(is_wanted) {
+                if kept.and_then(|kept| kept.gone).or(earlier).is_some_and(is_wanted) {
                     return Ok(with_last(last, begin(Some((Position::START, gone)))));
                 }
                 let runs = kept.map(|kept| &kept.runs);
