@@ -80,7 +80,7 @@ fn carry_out(folder: &mut Folder, op: StoreOp) -> StoreResult {
 
 fn members() -> Members {
     let list = [(ME, COPY), (LEADER, 2), (RIVAL, 3)];
-    let list = list.map(|(node, replica)| Member { node, replica, votes: true });
+    let list = list.map(|(node, replica)| Member::new(node, replica, true));
     Members { list: list.into(), aim: list.map(|it| (it.node, true)).into(), policy: Policy::default() }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::task::Poll;
 
+use net_proto::storage::{StoreOp, Stored};
 use net_sdk::call::Cause;
 use net_sdk::log::Status;
 use net_sdk::{CallError, Guard, MeshEvent, RemoteLog, Right, caps, rt};
@@ -430,4 +431,36 @@ fn a_leader_with_a_slow_disk_does_not_collect_what_the_others_have_committed() {
     let status = all.status(0);
     let lag = status.members.iter().find(|it| it.node == id(0)).and_then(|it| it.lag);
     assert!(status.leader == Some(id(0)) && lag <= Some(12), "{lag:?}");
+}
+
+/// So many voters, of which machine 0 leads, and so many machines in all.
+fn led_by_the_first(voters: u32, machines: usize) -> Machines {
+    let mut all = Machines::new(&vec![""; machines]);
+    all.open(0..voters, |log| log.voters((0..voters).map(id)));
+    let log = all.log(0);
+    all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
+    (0..voters).for_each(|host| _ = all.append(host));
+    all
+}
+
+#[test]
+fn a_voter_that_waits_for_its_successor_gets_its_vote_back_when_it_has_lost_its_copy() {
+    let mut all = led_by_the_first(3, 4);
+    let log = all.log(0);
+    let changed = all.begin(0, async move { log.members([0, 1, 3].map(id)).await });
+    all.run_for(secs(1));
+    for host in [2, 1] {
+        all.crash(host);
+        let mut disk = all.world.disk(host, "node/net-logs/orders").hold();
+        let Ok(Stored::Names(names)) = disk.run(StoreOp::List) else { panic!("it has names") };
+        for file in names {
+            disk.run(StoreOp::Remove { file }).expect("it is there");
+        }
+        all.start(host);
+        all.open([host], |log| log);
+        assert_eq!(voters(&write(&mut all, host, 1)), [0, 1, 2].into());
+    }
+    all.open([3], |log| log);
+    all.end(&changed).expect("they vote");
+    assert_eq!(voters(&all.status(0)), [0, 1, 3].into());
 }

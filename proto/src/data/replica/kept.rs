@@ -165,6 +165,15 @@ pub struct Member {
     pub replica: u64,
     /// Whether it votes. Others only learn.
     pub votes: bool,
+    /// It is a learner in the place of a lost copy that was to vote until all voters of the aim do. It gets that vote back.
+    pub is_heir: bool,
+}
+
+impl Member {
+    /// A voter, or a learner that is no heir.
+    pub const fn new(node: EntityId, replica: u64, votes: bool) -> Self {
+        Self { node, replica, votes, is_heir: false }
+    }
 }
 
 /// Who keeps a log, and who should.
@@ -212,7 +221,7 @@ impl Members {
     /// Whether this copy votes, or is a learner that should.
     pub(super) fn may_lead(&self, replica: u64) -> bool {
         let member = self.list.iter().find(|member| member.replica == replica);
-        member.is_some_and(|member| member.votes || self.aim.contains(&(member.node, true)))
+        member.is_some_and(|member| member.votes || member.is_heir || self.aim.contains(&(member.node, true)))
     }
 
     pub(super) fn voters(&self) -> impl Iterator<Item = &Member> {
@@ -224,10 +233,9 @@ fn is_unique<'a>(nodes: impl Iterator<Item = &'a EntityId> + Clone) -> bool {
     nodes.clone().enumerate().all(|(n, node)| !nodes.clone().take(n).any(|other| other == node))
 }
 
-fn flag(r: &mut Reader<'_>) -> Result<bool, DecodeError> {
+fn role(r: &mut Reader<'_>) -> Result<u8, DecodeError> {
     match r.u8("votes")? {
-        0 => Ok(false),
-        1 => Ok(true),
+        role @ 0..=2 => Ok(role),
         _ => Err(DecodeError::Invalid("votes")),
     }
 }
@@ -247,15 +255,15 @@ impl Wire for Members {
     fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let mut members = Self::default();
         for _ in 0..count(r.u8("members")?)? {
-            let (node, replica) = (EntityId(r.array("node")?), r.u64("replica")?);
-            members.list.push(Member { node, replica, votes: flag(r)? });
+            let (node, replica, role) = (EntityId(r.array("node")?), r.u64("replica")?, role(r)?);
+            members.list.push(Member { node, replica, votes: role == 1, is_heir: role == 2 });
         }
         let aimed = r.u8("members")?;
         members.policy.is_placed = aimed & PLACED != 0;
         members.policy.was_founded = aimed & FOUNDED != 0;
         for _ in 0..count(aimed & !(PLACED | FOUNDED))? {
-            let (node, role) = (EntityId(r.array("node")?), r.u8("votes")?);
-            if role > 2 || role == 2 && members.policy.preferred.replace(node).is_some() {
+            let (node, role) = (EntityId(r.array("node")?), role(r)?);
+            if role == 2 && members.policy.preferred.replace(node).is_some() {
                 return Err(DecodeError::Invalid("votes"));
             }
             members.aim.push((node, role > 0));
@@ -269,10 +277,10 @@ impl Wire for Members {
 
     fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
         w.u8(self.list.len() as u8)?;
-        for Member { node, replica, votes } in &self.list {
+        for Member { node, replica, votes, is_heir } in &self.list {
             w.put(&node.0)?;
             w.u64(*replica)?;
-            w.u8(u8::from(*votes))?;
+            w.u8(if *is_heir { 2 } else { u8::from(*votes) })?;
         }
         let placed = if self.policy.is_placed { PLACED } else { 0 };
         let founded = if self.policy.was_founded { FOUNDED } else { 0 };
@@ -311,7 +319,7 @@ impl Kept {
     /// The first copy of a new log. It leads alone, and makes the nodes of `aim` members. Nothing is safe from the loss of this node
     /// before they are.
     pub fn founder(replica: u64, me: EntityId, aim: Vec<(EntityId, bool)>) -> Self {
-        let list = [Member { node: me, replica, votes: true }].into();
+        let list = [Member::new(me, replica, true)].into();
         Self { settled: (0, Members { list, aim, policy: Policy::default() }), ..Self::new(replica) }
     }
 

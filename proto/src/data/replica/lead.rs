@@ -347,16 +347,16 @@ impl Replica {
         let is_missing = |node: &EntityId| !list.iter().any(|member| member.node == *node);
         let mut missing = aim.iter().filter(|(node, _)| is_missing(node));
         let new = missing.find_map(|(node, _)| Some((*node, progress(node)?.replica)));
+        let is_complete = self.members().has_all_voters();
         let is_ready = |member: &Member| {
             !member.votes
-                && wanted(&member.node) == Some(true)
+                && (wanted(&member.node) == Some(true) || member.is_heir && !is_complete)
                 && (member.node == self.me || progress(&member.node).is_some_and(|now| now.matched >= listed))
         };
         // Others go when all that are to vote do; learners also before the list gets too long to be read.
-        let is_complete = self.members().has_all_voters();
         let is_surplus = |member: &Member| match wanted(&member.node) {
             None => is_complete || !member.votes && list.len() > MAX_MEMBERS,
-            Some(votes) => is_complete && member.votes && !votes,
+            Some(votes) => is_complete && (member.votes || member.is_heir) && !votes,
         };
         // Without a majority of the voters that are left nothing could be committed any more, not even another aim. Who has died a moment
         // ago is still heard, but lacks the newest list.
@@ -368,15 +368,21 @@ impl Replica {
             !member.votes || 2 * rest.clone().filter(|other| is_there(&other.node)).count() > rest.count()
         };
         if let Some(index) = list.iter().position(|member| self.is_gone(member)) {
-            next.remove(index);
+            let Member { node, votes, is_heir, .. } = next.remove(index);
+            // Its vote is still needed, and the aim does not say so.
+            if (votes || is_heir) && !is_complete && wanted(&node) != Some(true) {
+                next.push(Member { node, replica: progress(&node)?.replica, votes: false, is_heir: true });
+            }
         } else if let Some((node, replica)) = new {
-            next.push(Member { node, replica, votes: false });
+            next.push(Member::new(node, replica, false));
         } else if let Some(index) = list.iter().position(is_ready) {
-            next.get_mut(index)?.votes = true;
+            let member = next.get_mut(index)?;
+            (member.votes, member.is_heir) = (true, false);
         } else {
             let index = list.iter().position(|member| is_surplus(member) && may_go(member))?;
             if wanted(&list.get(index)?.node).is_some() {
-                next.get_mut(index)?.votes = false;
+                let member = next.get_mut(index)?;
+                (member.votes, member.is_heir) = (false, false);
             } else {
                 next.remove(index);
             }

@@ -17,7 +17,7 @@ const fn place(term: u64, position: u64) -> Place {
 }
 
 fn members() -> Members {
-    let member = |(node, replica): (EntityId, u64)| Member { node, replica, votes: true };
+    let member = |(node, replica): (EntityId, u64)| Member::new(node, replica, true);
     Members {
         list: NODES.into_iter().zip(1..).map(member).collect(),
         aim: NODES.map(|node| (node, true)).into(),
@@ -263,6 +263,21 @@ fn learners_that_come_and_go_leave_room_for_more() {
         assert!(members.list.iter().any(|member| member.node == node(n)), "{n} is not taken");
         assert_eq!(Members::decode_exact(&members.to_vec()).as_ref(), Ok(members));
         run(&mut leader, |it, out| it.handle(NOW, In::Down(node(n)), out));
+    }
+}
+
+#[test]
+fn an_heir_may_stand_until_all_voters_of_the_aim_vote() {
+    let [.., mut leader] = states();
+    agree(&mut leader);
+    for (named, is_heir) in [(&[1, 2, 4][..], true), (&[1, 2], false)] {
+        let aim = named.iter().map(|n| (node(*n), true)).chain([(node(3), false)]).collect();
+        run(&mut leader, |it, out| it.set_members(NOW, aim, out).expect("it leads"));
+        leader.acknowledged(node(3), 9, 0);
+        agree(&mut leader);
+        let members = Members::decode_exact(&leader.members().to_vec()).expect("what it wrote");
+        assert_eq!(members.list[2], Member { node: node(3), replica: 9, votes: false, is_heir });
+        assert_eq!(members.may_lead(9), is_heir);
     }
 }
 

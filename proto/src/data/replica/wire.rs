@@ -206,7 +206,7 @@ pub(super) fn members_in(run: &Run) -> Result<Option<Members>, DecodeError> {
 fn sample_members() -> Members {
     let node = |n| EntityId([n; 32]);
     let list = [(1, 0x11, true), (2, 0x22, false)];
-    let list = list.map(|(n, replica, votes)| Member { node: node(n), replica, votes }).into();
+    let list = list.map(|(n, replica, votes)| Member::new(node(n), replica, votes)).into();
     Members { list, aim: [(node(1), true), (node(2), true)].into(), policy: Policy::default() }
 }
 
