@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use net_sdk::channel::{Cursor, Item};
+use net_sdk::channel::{Channel, Cursor, Item};
 use net_sdk::daemon::{Cx, Daemon, Event};
 use net_sdk::db::{Models, NetDb};
 use net_sdk::log::Entry;
@@ -288,4 +288,70 @@ fn who_loses_its_right_gets_no_more_of_a_channel_that_was_closed() {
     });
     let (events, complete) = all.end(&reading);
     assert!(events < 30 && !complete, "{events} events, complete: {complete}");
+}
+
+/// Host 0 sends host 1 an event that takes 36 s. Then `end` ends that read, and the reader loses its right.
+#[track_caller]
+fn nothing_leaves_after(mut all: Machines, plant: Channel, end: impl FnOnce(&mut Machines, Channel)) {
+    slow_down(&mut all, 200_000);
+    let sent_within = |all: &mut Machines, time| {
+        let before = all.world.stats_between(0, 1).bytes;
+        all.run_for(time);
+        all.world.stats_between(0, 1).bytes - before
+    };
+    all.run_for(secs(3));
+    let same = plant.clone();
+    all.on(0, async move { same.publish_bytes("plant", vec![7; 900_000]).unwrap() });
+    all.run_for(secs(1));
+    end(&mut all, plant);
+    let before = sent_within(&mut all, secs(3));
+    let publisher = all.node(0);
+    all.on(0, async move { publisher.guard("plant", Guard::new([Right::Read])).await.unwrap() });
+    let after = sent_within(&mut all, secs(10));
+    assert!(before > 30_000 && after < 30_000, "{before} bytes with the right, {after} without");
+}
+
+#[test]
+fn nor_does_a_worker() {
+    let mut all = Machines::new(&["", ""]);
+    let (opening, joining) = (all.node(0).channel("plant"), all.node(1).subscribe("plant").group("a"));
+    let plant = all.on(0, async { opening.open().await.unwrap() });
+    all.begin(1, async { joining.await.unwrap().next().await.is_some() });
+    nothing_leaves_after(all, plant, |all, plant| all.on(0, async { drop(plant) }));
+}
+
+#[test]
+fn nor_does_the_reader_of_a_lossy_channel() {
+    let mut all = Machines::new(&["", ""]);
+    let (opening, subscribing) = (all.node(0).channel("plant").lossy(), all.node(1).subscribe("plant"));
+    let plant = all.on(0, async { opening.open().await.unwrap() });
+    let _items = all.on(1, async { subscribing.await.unwrap() });
+    nothing_leaves_after(all, plant, |all, plant| all.on(0, async { drop(plant) }));
+}
+
+#[test]
+fn who_loses_its_right_gets_no_more_of_a_member_that_sent_it_away() {
+    let mut all = Machines::new(&["", "", ""]);
+    all.open([0, 2], |log| log.voters([id(0), id(2)]));
+    let (opening, subscribing) =
+        (all.node(0).channel("plant").on(&all.log(0)), all.node(1).subscribe("plant"));
+    let plant = all.on(0, async { opening.open().await.unwrap() });
+    let _items = all.on(1, async { subscribing.await.unwrap() });
+    nothing_leaves_after(all, plant.clone(), |all, _| {
+        all.crash(2);
+        all.run_for(secs(10));
+    });
+}
+
+/// Another subscription keeps the lane open.
+#[test]
+fn who_loses_its_right_gets_no_more_of_a_read_that_it_gave_up() {
+    let mut all = Machines::new(&["", ""]);
+    let (opening, reader) = (all.node(0).channel("*"), all.node(1));
+    let plant = all.on(0, async { opening.open().await.unwrap() });
+    let [items, _others] = ["plant", "dock"].map(|name| {
+        let subscribing = reader.subscribe(name);
+        all.on(1, async { subscribing.await.unwrap() })
+    });
+    nothing_leaves_after(all, plant.clone(), |all, _| all.on(1, async { drop(items) }));
 }

@@ -45,6 +45,11 @@ impl Loose {
         self.lines.get(&lane).is_none_or(|line| line.given - line.left < WAITING)
     }
 
+    /// Whether anything waits in a lane.
+    pub fn waits(&self, lane: Lane) -> bool {
+        self.lines.get(&lane).is_some_and(|line| line.left < line.given)
+    }
+
     /// A lane was given a message of this number.
     pub fn given(&mut self, lane: Lane, number: u64) {
         if let Some(line) = self.lines.get_mut(&lane) {

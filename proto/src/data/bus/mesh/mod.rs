@@ -662,6 +662,7 @@ impl BusPlane {
                 self.serving.sent(way, number);
             } else {
                 self.loose.given(out, number);
+                self.serving.waits_beside(way, true);
             }
             self.turn.last.1 = Some(way);
         }
@@ -791,15 +792,19 @@ impl Plane for BusPlane {
                     self.serving.closed(Way::Lane(lane));
                 }
                 self.client.closed(Way::Lane(lane), why);
-                self.ended(lane, why);
+                // What waits beside it is dropped: nobody would look at the right to that any more.
+                self.ended(lane, Why::NotAllowed);
                 if let Some(reads) = self.loose.refused(lane) {
+                    self.serving.waits_beside(Way::Lane(reads), false);
                     self.writable(reads);
                 }
             }
             In::Acked(lane, number) => {
                 self.serving.acked(now, Way::Lane(lane), number);
                 self.loose.left(lane, number);
-                if let Some(reads) = self.loose.reads(lane).filter(|reads| self.blocked.contains(reads)) {
+                let Some(reads) = self.loose.reads(lane) else { return };
+                self.serving.waits_beside(Way::Lane(reads), self.loose.waits(lane));
+                if self.blocked.contains(&reads) {
                     self.writable(reads);
                 }
             }

@@ -16,13 +16,14 @@ use durable::Disks;
 use lending::{Asking, Finished, Member, UnderWay};
 use replicated::Logs;
 pub use replicated::{Entry, Image, Keeping, MAX_REPLICATED};
+use rights::Over;
 
 use super::disk::Writer;
 use super::group::Groups;
 use super::store::{Counts, Past, Place, Store};
 use super::wire::{self, FOR_GUEST, Frame, IN_LOG, IN_NO_LOG, Stand, Until, Why, cost, may_get_lost};
 use super::{Hosting, Role, Way};
-use crate::authority::{Pass, Right, covers};
+use crate::authority::{Pass, Right};
 use crate::bus::{Position, Shard, route};
 use crate::identity::EntityId;
 use crate::lane::Effects;
@@ -81,11 +82,13 @@ struct Served {
     /// The last message that left, and the last one that arrived.
     sent: Option<u64>,
     acked: Option<u64>,
+    /// Something waits in the lane beside it, for what may get lost.
+    waits_beside: bool,
+    /// Oldest first.
+    over: VecDeque<Over>,
     lent: UnderWay,
-    /// Its log is gone: it is closed as soon as `out` has left,
+    /// Its log is gone: it is closed as soon as `out` has left.
     ending: bool,
-    /// or only when all has arrived: a lane that is closed cannot be cut if its reader loses the right.
-    lingers: bool,
     close: Option<Why>,
 }
 
@@ -513,9 +516,10 @@ impl Serving {
             pass: None,
             sent: None,
             acked: None,
+            waits_beside: false,
+            over: VecDeque::new(),
             lent: UnderWay::default(),
             ending: false,
-            lingers: false,
             close,
         };
         self.ways.insert(way, served);
@@ -562,13 +566,16 @@ impl Serving {
     fn forget(&mut self, way: Way, which: impl Fn(&Asked) -> bool) {
         let Some(served) = self.ways.get_mut(&way) else { return };
         let mut waiting = self.topics.get_mut(&served.topic).map(|topic| &mut topic.waiting);
-        let mut freed = 0;
+        let (mut freed, is_owed) = (0, served.is_under_way() || !served.out.is_empty());
         served.reads.retain(|_, asked| {
             let is_over = which(asked);
             if is_over {
                 freed += asked.cost();
                 waiting.iter_mut().for_each(|waiting| asked.wake(way, waiting));
                 asked.leave(way, &mut self.groups);
+                if is_owed {
+                    served.over.extend(Over::of(asked, served.sent));
+                }
             }
             !is_over
         });
@@ -606,7 +613,8 @@ impl Serving {
         self.moved(way);
         if let Some(served) = self.ways.get_mut(&way) {
             served.acked = served.acked.max(Some(number));
-            self.busy.extend(served.lingers.then_some(way));
+            served.drop_arrived();
+            self.busy.extend(served.close.map(|_| way));
         }
         self.arrived(now, way, number);
     }
@@ -645,18 +653,24 @@ impl Serving {
 
     /// Asks whether whoever is behind a way may still do what it does there. Nothing is taken from it, or sent to it, before that.
     pub fn check(&mut self, way: Way, fx: &dyn Effects) {
-        let Some(served) = self.ways.get_mut(&way).filter(|served| served.close.is_none()) else { return };
+        let Some(served) = self.ways.get_mut(&way) else { return };
         // This node itself may.
-        if served.peer.is_none() {
+        if served.peer.is_none() || served.close.is_some_and(Why::is_denied) {
             return;
         }
-        let Served { who, topic, role, reads, asks, out, pass, close, .. } = served;
+        let Served { who, topic, role, reads, over, asks, out, pass, close, .. } = served;
         let holds = |pass: Option<Pass>| pass.is_some_and(|pass| fx.holds(&pass));
         let right = if *role == Role::Write { Right::Write } else { Right::Read };
         // Questions that wait for room are answered with what there is by then.
-        if (*role == Role::Write || !asks.is_empty()) && !holds(*pass) {
+        if close.is_none() && (*role == Role::Write || !asks.is_empty()) && !holds(*pass) {
             let may = fx.may(who, right, topic);
             (*pass, *close) = (may.ok(), may.err().map(Why::NoGrant));
+        }
+        for read in over.iter_mut().filter(|read| !fx.holds(&read.pass)) {
+            match rights::may_read(fx, who, topic, &read.names, read.is_for_guest) {
+                Ok(pass) => (read.pass, self.expiry) = (pass, rights::sooner(self.expiry, pass)),
+                Err(why) => *close = Some(why),
+            }
         }
         let mut refused = BTreeSet::new();
         for (number, asked) in reads.iter_mut().filter(|(_, asked)| !holds(asked.pass)) {
@@ -666,35 +680,14 @@ impl Serving {
             if planted!(TakeUnchecked) && asked.group.is_some() {
                 continue;
             }
-            let is_for_guest = asked.is_for_guest && !planted!(GuestLetIn);
-            let may = |name: &str| -> Result<Pass, Why> {
-                let pass = fx.may(who, Right::Read, name).map_err(Why::NoGrant)?;
-                if is_for_guest && !fx.leaves_open(Right::Read, name) {
-                    Err(Why::NotAllowed)
-                } else {
-                    Ok(pass)
-                }
-            };
-            // What ends first counts.
-            let first = |all: Result<Pass, Why>, name: &String| -> Result<Pass, Why> {
-                let (all, one) = (all?, may(rights::within(topic.as_str(), name))?);
-                Ok(if one.until < all.until { one } else { all })
-            };
-            // Names that are none of the log's have no events here, but where it ends says how much is written.
-            let is_of_it = |name: &String| covers(topic.as_str(), name) || covers(name, topic.as_str());
-            let of_it = asked.names.split_first().filter(|_| asked.names.iter().any(is_of_it));
-            let answer = match of_it {
-                None => may(topic.as_str()),
-                Some((one, others)) => others.iter().fold(may(rights::within(topic.as_str(), one)), first),
-            };
-            match answer {
+            match rights::may_read(fx, who, topic, &asked.names, asked.is_for_guest) {
                 Ok(pass) => {
                     asked.pass = Some(pass);
                     self.expiry = rights::sooner(self.expiry, pass);
                 }
                 // It had the right before, and may have something on its way.
                 Err(why) if asked.pass.is_some() => *close = Some(why),
-                Err(_) if out.len() >= MAX_OUT => *close = Some(Why::Full),
+                Err(_) if out.len() >= MAX_OUT => _ = close.get_or_insert(Why::Full),
                 Err(why) => {
                     out.push_back(Frame::Refused { call: asked.call, why });
                     refused.insert(*number);
@@ -894,7 +887,7 @@ impl Serving {
             return Some(frame);
         }
         if served.ending {
-            self.close_or_linger(way);
+            served.close = Some(Why::NoTopic);
             return None;
         }
         if let Some(topic) = self.topics.get_mut(&served.topic) {
@@ -982,14 +975,6 @@ impl Serving {
             Frame::Failed { link, .. } => _ = served.links.entry((link, true)).or_insert(frame),
             _ => served.out.push_front(frame),
         }
-    }
-
-    /// Why a way is to be closed, if so. It is forgotten.
-    pub fn poll_close(&mut self, way: Way) -> Option<Why> {
-        self.weigh(way);
-        let why = self.ways.get(&way)?.close?;
-        self.closed(way);
-        Some(why)
     }
 }
 

@@ -31,14 +31,22 @@ impl Serving {
         }
     }
 
-    /// All has left that a way was to hear of its end.
-    pub(super) fn close_or_linger(&mut self, way: Way) {
-        let Some(served) = self.ways.get_mut(&way) else { return };
-        if served.lingers && served.acked < served.sent {
-            self.busy.remove(&way);
-        } else {
-            served.close = Some(Why::NoTopic);
+    /// Why a way is to be closed now, if so. It is forgotten. A lane that is closed cannot be cut any more if its reader loses the right,
+    /// so it stays while events are on their way, and nothing else happens there.
+    pub fn poll_close(&mut self, way: Way) -> Option<Why> {
+        self.weigh(way);
+        let why = self.ways.get(&way)?.close?;
+        self.forget(way, |_| true);
+        let served = self.ways.get_mut(&way)?;
+        if why.is_denied() || served.over.is_empty() || !served.is_under_way() {
+            self.closed(way);
+            return Some(why);
         }
+        (served.out, served.asks, served.finished) = Default::default();
+        self.weigh(way);
+        self.groups.closed(way);
+        self.busy.remove(&way);
+        None
     }
 }
 
@@ -66,17 +74,19 @@ impl Served {
             if is_admitted && !is_left && !topic.store.loses {
                 self.out.push_back(Frame::Done { call });
             }
-            self.lingers = self.acked < self.sent;
             // A part may wait there for room, too.
-            self.ending = self.lingers || !self.out.is_empty();
+            self.ending = !self.out.is_empty();
         }
-        // What workers have fetched ahead is lent again, by whoever keeps the name next: they must not begin it.
-        for asked in self.reads.values().filter(|asked| durable && asked.follows() && asked.group.is_some()) {
-            self.out.push_back(Frame::Refused { call: asked.call, why: Why::Taken });
+        // What workers have fetched ahead of a durable log is lent again, by whoever keeps the name next: they must not begin it. Other
+        // workers may, and have to know that even if this node ends before their lane does.
+        let why = if durable { Why::Taken } else { Why::NoTopic };
+        let is_told = durable || self.is_under_way();
+        for asked in self.reads.values().filter(|asked| is_told && asked.follows() && asked.group.is_some()) {
+            self.out.push_back(Frame::Refused { call: asked.call, why });
             self.ending = true;
         }
         if !self.ending {
-            self.close = Some(Why::NoTopic);
+            self.close.get_or_insert(Why::NoTopic);
         }
     }
 }

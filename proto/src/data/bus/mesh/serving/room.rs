@@ -1,15 +1,17 @@
 //! How much is held here, and how much of it may wait for one peer, all of its lanes together.
 
-use super::{Asked, Frame, MAX_READING, Served, Serving, Way, Why};
+use super::{Asked, Frame, MAX_READING, MAX_READS, Over, Served, Serving, Way, Why};
 
 /// Bytes of what the lanes of a peer are to hear, reads apart; the lane with which it becomes more is closed.
 const MAX_OWED: usize = 8 << 20;
+/// Reads of a lane that are over and have not arrived; a lane with more is closed.
+const MAX_OVER: usize = 4 * MAX_READS;
 
 impl Served {
     /// Bytes of what it is to hear.
     fn owes(&self) -> usize {
         let frames = (self.out.len() + self.links.len() + self.finished.len()) * size_of::<Frame>();
-        (frames + self.asks.len() * size_of::<u64>()) * 2
+        (frames + self.asks.len() * size_of::<u64>()) * 2 + self.over.iter().map(Over::cost).sum::<usize>()
     }
 }
 
@@ -22,7 +24,7 @@ impl Serving {
         served.owed = owes;
         let all = self.owed.entry(peer).or_default();
         *all = *all + owes - before;
-        if *all > MAX_OWED {
+        if *all > MAX_OWED || served.over.len() > MAX_OVER {
             served.close.get_or_insert(Why::Full);
         }
     }
