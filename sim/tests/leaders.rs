@@ -464,3 +464,15 @@ fn a_voter_that_waits_for_its_successor_gets_its_vote_back_when_it_has_lost_its_
     all.end(&changed).expect("they vote");
     assert_eq!(voters(&all.status(0)), [0, 1, 3].into());
 }
+
+#[test]
+fn a_leader_whose_majority_needs_a_disk_that_hangs_makes_way() {
+    let mut all = led_by_the_first(5, 5);
+    // Unlike a cut link, this leaves no way through a relay.
+    let (mesh, guard) = (all.node(0), (0..3).map(id).fold(Guard::new([Right::Host]), Guard::by));
+    all.on(0, async move { mesh.guard("orders", guard).await.expect("a name") });
+    let status = write(&mut all, 0, 5);
+    assert_eq!((status.leader, status.members.iter().filter(|it| it.is_heard).count()), (Some(id(0)), 3));
+    all.world.disk(2, "node/net-logs/orders").worsen(0, &DiskFault::Slow(secs(600)));
+    assert_eq!(write(&mut all, 1, 5).leader, Some(id(1)));
+}

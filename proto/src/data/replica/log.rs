@@ -632,6 +632,7 @@ impl Replicated {
             }
             Message::Hello(stand) => other.stand = Some(stand),
             Message::Site(site) => other.standing.site = site,
+            Message::Hangs(hangs) => other.standing.hangs = hangs,
             _ if !other.is_up => {}
             Message::Distance(distance) => self.reported(from, distance),
             Message::Frame(frame) => {

@@ -27,6 +27,7 @@ const ELECT: u8 = 12;
 const SITE: u8 = 20;
 const DISTANCE: u8 = 21;
 const PREFER: u8 = 22;
+const HANGS: u8 = 23;
 
 /// What somebody wants of the leader. It is done if it can be now; who asks sees whether it was.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,6 +53,8 @@ pub enum Message {
     Site(Site),
     /// To the leader: the sender's round trip to a majority, in whole microseconds. `None`: it should not lead.
     Distance(Option<Duration>),
+    /// Whether the sender's disk hangs, whenever that changes.
+    Hangs(bool),
     /// To the leader of this term: append this.
     Submit(u64, Submission),
     /// To the leader.
@@ -85,6 +88,10 @@ impl Wire for Message {
             }
             DISTANCE if r.is_empty() => Self::Distance(None),
             DISTANCE => Self::Distance(Some(Duration::from_micros(r.u32("distance")?.into()))),
+            HANGS => match r.u8("hangs")? {
+                flag @ 0..=1 => Self::Hangs(flag == 1),
+                _ => return Err(DecodeError::Invalid("hangs")),
+            },
             PREFER if r.is_empty() => Self::Wish(Wish::Prefer(None)),
             PREFER => Self::Wish(Wish::Prefer(Some(EntityId(r.array("node")?)))),
             SUBMIT => {
@@ -141,6 +148,7 @@ impl Wire for Message {
                 w.u8(DISTANCE)?;
                 distance.iter().try_for_each(|time| w.u32(time.as_micros().try_into().unwrap_or(u32::MAX)))
             }
+            Self::Hangs(hangs) => w.put(&[HANGS, u8::from(*hangs)]),
             Self::Wish(Wish::Prefer(node)) => {
                 w.u8(PREFER)?;
                 node.iter().try_for_each(|node| w.put(&node.0))
@@ -185,13 +193,14 @@ impl Message {
 
 /// The messages by which a log finds its voters and its leader, for the same use as [`message_samples`].
 #[doc(hidden)]
-pub fn steering_samples() -> [(&'static str, Message); 5] {
+pub fn steering_samples() -> [(&'static str, Message); 6] {
     [
         ("SITE", Message::Site(Site { is_learner: false, is_near: true, zone: "@eu/1".into() })),
         ("DISTANCE", Message::Distance(Some(Duration::from_millis(20)))),
         ("DISTANCE, unfit", Message::Distance(None)),
         ("PREFER", Message::Wish(Wish::Prefer(Some(EntityId([2; 32]))))),
         ("PREFER, nobody", Message::Wish(Wish::Prefer(None))),
+        ("HANGS", Message::Hangs(true)),
     ]
 }
 

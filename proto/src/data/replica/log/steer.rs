@@ -3,10 +3,11 @@
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::mem;
 
 use super::super::lag::Commits;
 use super::super::{Place, Policy, Saved, Site, Timeouts, placement};
-use super::{Feed, Message, Other, Phase, Replica, Replicated, Stand, Status, Wish};
+use super::{Feed, Message, Other, Phase, Replica, Replicated, Stand, Status, Told, Wish};
 use crate::identity::EntityId;
 use crate::time::{Duration, Instant};
 
@@ -28,6 +29,9 @@ pub(super) struct Standing {
     distance: Option<Duration>,
     /// It has said that it should not.
     is_unfit: bool,
+    /// It has said that its disk hangs, and was told that of this node's.
+    pub hangs: bool,
+    told_hangs: bool,
 }
 
 /// A node that should lead instead of this one.
@@ -78,6 +82,16 @@ impl Steering {
     fn moves(&self, now: Instant) -> u32 {
         self.moves.filter(|(_, last)| now.since(*last) < CALM).map_or(0, |(moves, _)| moves)
     }
+}
+
+/// Whether a write takes longer than a leader would wait for it.
+fn hangs(now: Instant, replica: &Replica) -> bool {
+    replica.writes.front().is_some_and(|write| write.since + replica.write_limit() <= now)
+}
+
+/// How many other voters it needs for a majority.
+fn needed(replica: &Replica) -> usize {
+    replica.members().voters().count() / 2 + usize::from(!replica.is_voter(replica.copy()))
 }
 
 impl Replicated {
@@ -179,7 +193,8 @@ impl Replicated {
 
     pub(super) fn steer(&mut self, now: Instant) {
         let Phase::Keeping(replica, _) = &self.phase else { return };
-        let (rtt, distance) = (self.rtts(replica).max().unwrap_or_default(), self.distance(now, replica));
+        let rtt = self.standings(replica).filter_map(|it| it.rtt).max().unwrap_or_default();
+        let (hangs, distance) = (hangs(now, replica), self.distance(now, replica));
         let (better, aim) = (self.better_leader(replica, distance), self.better_voters(replica));
         let (Phase::Keeping(replica, _), steering) = (&mut self.phase, &mut self.steering) else { return };
         (replica.pace.rtt, replica.pace.limits, steering.now) = (rtt, steering.timeouts, Some(now));
@@ -214,24 +229,28 @@ impl Replicated {
         {
             self.send(leader, &Message::Distance(distance));
         }
+        for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up) {
+            if mem::replace(&mut other.standing.told_hangs, hangs) != hangs {
+                let message = Message::Hangs(hangs).bytes().into();
+                self.told.push_back(Told::Send { to: *node, link: other.link, message });
+            }
+        }
     }
 
-    /// The round trips to the other voters that it hears.
-    fn rtts<'a>(&'a self, replica: &'a Replica) -> impl Iterator<Item = Duration> + 'a {
+    /// The other voters that it hears.
+    fn standings<'a>(&'a self, replica: &'a Replica) -> impl Iterator<Item = &'a Standing> {
         let heard = replica.members().voters().filter(|voter| replica.hears(&voter.node));
-        heard.filter_map(|voter| self.others.get(&voter.node)?.standing.rtt)
+        heard.filter_map(|voter| Some(&self.others.get(&voter.node)?.standing))
     }
 
     /// The round trip within which a majority would answer this node. `None`: none would, or its disk is not fit for it to lead.
     fn distance(&self, now: Instant, replica: &Replica) -> Option<Duration> {
-        let hangs = replica.writes.front().is_some_and(|write| write.since + replica.write_limit() <= now);
-        if hangs || self.disk.files.is_full() {
+        if hangs(now, replica) || self.disk.files.is_full() {
             return None;
         }
-        let majority = replica.members().voters().count() / 2 + 1;
-        let needed = majority - usize::from(replica.is_voter(replica.copy()));
-        let reaches = |within: &Duration| self.rtts(replica).filter(|rtt| rtt <= within).count() >= needed;
-        self.rtts(replica).chain([Duration::ZERO]).filter(reaches).min()
+        let rtts = || self.standings(replica).filter(|it| !it.hangs).filter_map(|it| it.rtt);
+        let reaches = |within: &Duration| rtts().filter(|rtt| rtt <= within).count() >= needed(replica);
+        rtts().chain([Duration::ZERO]).filter(reaches).min()
     }
 
     /// What a node said of its distance, if it is heard.
@@ -243,7 +262,13 @@ impl Replicated {
     fn better_leader(&self, replica: &Replica, own: Option<Duration>) -> Option<EntityId> {
         let members = replica.members();
         let is_chosen = self.steering.elected == replica.term() || members.policy.preferred == Some(self.me);
-        if replica.can_lead().is_err() || is_chosen {
+        replica.can_lead().ok()?;
+        // It commits nothing, and those that hear it elect no other. It does not just give up: a full member needs a leader to make room.
+        if self.standings(replica).filter(|it| !it.hangs).count() < needed(replica) {
+            let fit = members.voters().filter_map(|it| Some((self.distance_of(replica, &it.node)?, it.node)));
+            return fit.min().map(|(_, node)| node);
+        }
+        if is_chosen {
             return None;
         }
         let staying = || members.voters().filter(|voter| members.aim.contains(&(voter.node, true)));
