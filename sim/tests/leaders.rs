@@ -476,3 +476,19 @@ fn a_leader_whose_majority_needs_a_disk_that_hangs_makes_way() {
     all.world.disk(2, "node/net-logs/orders").worsen(0, &DiskFault::Slow(secs(600)));
     assert_eq!(write(&mut all, 1, 5).leader, Some(id(1)));
 }
+
+#[test]
+fn a_voter_with_a_slow_disk_is_elected_under_load() {
+    let mut all = led_by_the_first(3, 3);
+    all.world.disk(2, "node/net-logs/orders").worsen(0, &DiskFault::Slow(300 * MS));
+    let (writer, log) = (all.log(0), all.log(0));
+    let _load = all.begin(0, async move {
+        while writer.append("one").expect("room").await.is_ok() {
+            rt::sleep(20 * MS).await;
+        }
+    });
+    all.run_for(secs(3));
+    let elected = all.on(0, async move { rt::timeout(secs(30), log.elect(id(2))).await });
+    assert!(matches!(elected, Ok(Ok(()))));
+    assert_eq!(write(&mut all, 1, 1).leader, Some(id(2)));
+}

@@ -572,8 +572,8 @@ impl ReplicatedLog {
         Err(LogError::Members("they were changed again meanwhile: look at the status, and call again".into()))
     }
 
-    /// Hands the lead to this voter, as before the leader's machine is taken away. Records wait for a moment, and none fails. It keeps the
-    /// lead until it fails, or this or [`Self::prefer`] is called again.
+    /// Hands the lead to this voter, as before the leader's machine is taken away. Records wait until it has caught up, and none fails.
+    /// It keeps the lead until it fails, or this or [`Self::prefer`] is called again.
     ///
     /// `Ok`: it leads. It waits while that node cannot be reached, or its disk is full or hangs. If the future is dropped, the lead may still move.
     pub async fn elect(&self, node: EntityId) -> Result<(), LogError> {

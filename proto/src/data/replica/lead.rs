@@ -46,7 +46,7 @@ impl Lead {
 /// The lead goes to another node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Moving {
-    to: EntityId,
+    pub to: EntityId,
     /// If it does not lead by then, this one goes on.
     pub until: Instant,
     is_told: bool,
@@ -131,11 +131,22 @@ impl Replica {
 
     /// Hands the lead over: nothing is appended until that node has everything and stands for election, or an election would be over.
     pub fn hand_over(&mut self, now: Instant, to: EntityId, out: &mut Vec<Out>) -> Result<(), Refused> {
+        self.hand_over_again(now, to, 0, out)
+    }
+
+    /// The same after so many attempts in vain, each of which doubles the time.
+    pub(super) fn hand_over_again(
+        &mut self,
+        now: Instant,
+        to: EntityId,
+        tries: u32,
+        out: &mut Vec<Out>,
+    ) -> Result<(), Refused> {
         self.can_lead()?;
         if to == self.me || !self.hears(&to) || !self.members().voters().any(|voter| voter.node == to) {
             return Err(Refused::NotAble);
         }
-        self.lead.moving = Some(Moving { to, until: now + self.pace.patience(), is_told: false });
+        self.lead.moving = Some(Moving { to, until: now + self.pace.hand_over(tries), is_told: false });
         self.settle(now, out);
         Ok(())
     }

@@ -63,6 +63,11 @@ impl Pace {
         self.rtt.saturating_add(self.sync).saturating_mul(4).clamp(self.limits.least, self.limits.most)
     }
 
+    /// How long a hand-over may take after so many in vain.
+    pub fn hand_over(&self, tries: u32) -> Duration {
+        self.patience().saturating_mul(1 << tries.min(16)).min(self.limits.most)
+    }
+
     /// How long it waits before it stands, at this place in the order and after so many attempts in vain.
     pub fn delay(&self, place: u32, tries: u32) -> Duration {
         let Timeouts { least, most } = self.limits;

@@ -17,6 +17,8 @@ const STEADY: Duration = Duration::from_secs(3);
 const DOUBLINGS: u32 = 6;
 /// until it has not done so for this time.
 const CALM: Duration = Duration::from_secs(600);
+/// For so long a hand-over that was asked for in vain counts for the next one.
+const REMEMBERED: Duration = Duration::from_secs(60);
 /// A node is nearer if it saves so much, and a quarter of the leader's time.
 const GAIN: Duration = Duration::from_millis(5);
 
@@ -43,6 +45,17 @@ struct Successor {
     position: u64,
 }
 
+/// The last hand-over that somebody asked for, until that node leads.
+#[derive(Clone, Copy, Debug)]
+struct Attempt {
+    node: EntityId,
+    /// When it began, and how far the node was then.
+    at: Instant,
+    matched: Option<u64>,
+    /// How many there were before it.
+    tries: u32,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Steering {
     pub site: Site,
@@ -55,6 +68,7 @@ pub(super) struct Steering {
     pub placed: Option<(u64, u64)>,
     /// In this term it leads because somebody asked for that.
     elected: u64,
+    attempt: Option<Attempt>,
     successor: Option<Successor>,
     /// How often it gave the lead away, and when last.
     moves: Option<(u32, Instant)>,
@@ -153,9 +167,17 @@ impl Replicated {
         let Phase::Keeping(replica, _) = &mut self.phase else { return };
         // Records would wait for a whole round each time that it is asked for.
         let is_unfit = self.others.get(&node).is_some_and(|other| other.standing.is_unfit);
+        let before = self.steering.attempt.filter(|it| it.node == node && now.since(it.at) < REMEMBERED);
+        let (matched, tries) =
+            (replica.lead.matched(&node), before.map_or(0, |it| it.tries.saturating_add(1)));
+        // More time helps only a node that takes records.
+        let is_stalled =
+            before.is_some_and(|it| it.matched == matched) && matched < Some(replica.last().position);
         if node == self.me {
             self.steering.elected = replica.term() + u64::from(!replica.is_leader());
-        } else if !is_unfit && replica.hand_over(now, node, &mut self.out).is_ok() {
+        } else if !is_unfit && !is_stalled && replica.hand_over_again(now, node, tries, &mut self.out).is_ok()
+        {
+            self.steering.attempt = Some(Attempt { node, at: now, matched, tries });
             self.send(node, &Message::Wish(Wish::Leader(node)));
         }
     }
@@ -208,6 +230,12 @@ impl Replicated {
         let had = had.fold(replica.durable, u64::min);
         steering.commits.note(now, replica.committed, had);
 
+        steering.attempt.take_if(|attempt| Some(attempt.node) == leader);
+        if let Some(moving) = &mut replica.lead.moving
+            && self.others.get(&moving.to).is_none_or(|it| it.is_silent || it.standing.hangs)
+        {
+            moving.until = moving.until.min(now);
+        }
         steering.successor.take_if(|successor| Some(successor.node) != better);
         if let Some(Successor { node, position, .. }) = steering.successor.take_if(|it| it.at <= now)
             && replica.lead.matched(&node) >= Some(position)
