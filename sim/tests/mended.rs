@@ -488,3 +488,25 @@ fn a_voter_behind_a_slow_link_fetches_damaged_records_once() {
     let took = all.world.now() - began;
     assert!(took < secs(5), "{took:?}");
 }
+
+#[test]
+fn a_member_that_keeps_everything_still_has_what_it_showed_just_before_a_crash() {
+    let mut all = two_trim_and_one_keeps_everything(3);
+    let shown = [all.append(2), all.append(2)];
+    all.crash(2);
+    write(&mut all, 0, 100);
+    all.start(2);
+    all.open([2], |log| log);
+    all.append(2);
+    assert_eq!(read(&mut all, 2, &shown), shown);
+}
+
+/// Three voters among so many machines. Machine 0 leads, and machine 2 keeps everything.
+fn two_trim_and_one_keeps_everything(machines: usize) -> Machines {
+    let mut all = Machines::new(&vec![""; machines]);
+    all.open(0..2, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    all.open([2], |log| log.voters([0, 1, 2].map(id)));
+    let log = all.log(0);
+    all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
+    all
+}

@@ -437,6 +437,8 @@ impl Replicated {
             replica.take_back(at.position - 1);
             replica.settle(now, &mut self.out);
         }
+        // The leader that wrote the base had these records before it, so they are committed. Nobody else may have them any more.
+        replica.commit(replica.kept.outline.end_of(at.term), &mut self.out);
         let earlier = self.trimming.base.take().filter(|base| base.link == other.link);
         // Who keeps only the newest records may have no room for all that others have.
         let is_source = |node: &EntityId| self.trimming.keep.is_none() && ![self.me, leader].contains(node);
