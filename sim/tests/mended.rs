@@ -510,3 +510,24 @@ fn two_trim_and_one_keeps_everything(machines: usize) -> Machines {
     all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
     all
 }
+
+#[test]
+fn a_file_is_not_read_from_its_start_for_each_part_that_another_member_fetches() {
+    let mut all = two_trim_and_one_keeps_everything(4);
+    let log = all.log(2);
+    let first = all.append(2);
+    all.on(2, async move {
+        for _ in 0..24 {
+            log.append(vec![7; 700_000]).expect("room").await.expect("it is committed");
+        }
+    });
+    all.run_for(secs(2));
+    all.world.disk(2, LOG).worsen(0, &DiskFault::Slow(200 * MS));
+    let began = all.world.now();
+    all.open([3], |log| log);
+    all.append(3);
+    // One read for each record, and not 150.
+    let took = all.world.now() - began;
+    assert!(took < secs(15), "{took:?}");
+    assert_eq!(read(&mut all, 3, &[first]), [first]);
+}

@@ -156,6 +156,8 @@ struct Other {
     fits: bool,
     /// It has said COMING, and the PULLED has not arrived yet.
     is_coming: bool,
+    /// Where the page began that was read for its last PULL, and where it ended. An answer may take only a part of one.
+    pulled: [Option<Cursor>; 2],
 }
 
 impl Other {

@@ -98,7 +98,12 @@ impl Replicated {
                 self.trimming.snapshots.heard.insert(node, saved);
             }
             Upkeep::Pull { from, through } if gone < from && from <= through.min(applied) => {
-                self.disk.files.read_before(PULLS | other.link, Cursor::new(from), through.min(applied) + 1);
+                // Else each one would read its file from the start.
+                let known = other.pulled.into_iter().flatten().rfind(|cursor| cursor.at <= from);
+                let mut cursor = known.unwrap_or(Cursor::new(from));
+                cursor.at = from;
+                other.pulled = [Some(cursor), None];
+                self.disk.files.read_before(PULLS | other.link, cursor, through.min(applied) + 1);
             }
             Upkeep::Pull { from, .. } => {
                 let applied = if from <= gone { applied.min(gone) } else { applied };
@@ -172,10 +177,10 @@ impl Replicated {
             return self.have_read(page.reader - OWN, page);
         }
         let link = page.reader - PULLS;
-        let Some(node) = self.others.iter().find(|(_, other)| other.link == link).map(|(node, _)| *node)
-        else {
+        let Some((&node, other)) = self.others.iter_mut().find(|(_, other)| other.link == link) else {
             return;
         };
+        other.pulled[1] = Some(page.next);
         let applied = match page.parts.as_deref() {
             Ok([Part::Lost { positions, .. }, ..]) => {
                 self.disk.summary.applied.min(positions.end.saturating_sub(1))
