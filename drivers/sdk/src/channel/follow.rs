@@ -502,6 +502,10 @@ impl Follower {
                 }
             }
         }
+        // Its offer is hidden only a while after it has lost the right.
+        if !self.mesh.lets_host(self.to, &self.channel).await {
+            return true;
+        }
         let feed = Arc::new(self.ports.subscribe(PARTS));
         let is_new = self.stands.stand().is_none();
         // Who hears that a channel is not read yet gets what is published from then on, as soon as it is.

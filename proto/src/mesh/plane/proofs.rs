@@ -334,8 +334,8 @@ impl Proofs {
                 Ask::Guard(on, guard) => {
                     let guard = Guard::decode_exact(&guard).ok();
                     let set = fx.authority().zip(guard).map(|(authority, guard)| authority.guard(&on, guard));
-                    // With a root all is looked at again whenever the turn rises.
-                    self.more |= fx.authority().is_some_and(|authority| !authority.is_rooted());
+                    // That the turn has risen is noticed only later.
+                    self.more = true;
                     let result = if let Some(Ok(())) = set { Ok(()) } else { Err(SayError::NoGuard) };
                     events.push_back(Event::Said { call, result });
                 }
