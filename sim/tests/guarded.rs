@@ -1,6 +1,7 @@
 //! A node's own guards and the grants that it shows: whom they keep out, and whom they must not.
 
-use net_sdk::{Guard, Right, rt};
+use net_sdk::channel::Item;
+use net_sdk::{Guard, Mesh, Right, rt};
 
 use crate::common::{MS, secs};
 use crate::lapses::{holds, id, joins, listen, member, office, run};
@@ -32,5 +33,30 @@ fn a_guard_on_hosting_holds_from_when_it_is_set() {
         rt::sleep(secs(3)).await;
         let heard = [before.all(), after.all()].concat();
         holds(heard.is_empty(), format!("{heard:?}"))
+    });
+}
+
+#[test]
+fn a_guard_on_hosting_does_not_keep_out_its_own_node() {
+    run("own_channel", || async {
+        let mut heard = Vec::new();
+        for node in [office().await, Mesh::builder().start().await.unwrap()] {
+            node.guard("plant", Guard::new([Right::Host]).by(id(9).id())).await.unwrap();
+            let mut items = node.subscribe("plant").await.unwrap();
+            let plant = node.channel("plant").open().await.unwrap();
+            rt::sleep(secs(3)).await;
+            plant.publish("plant", &1).unwrap();
+            plant.flush().await.unwrap();
+            drop(plant);
+            rt::sleep(secs(3)).await;
+            let mut own = Vec::new();
+            while let Ok(Some(item)) = rt::timeout(secs(3), items.next()).await {
+                own.push(item);
+            }
+            heard.push(own);
+        }
+        let is_whole =
+            |own: &Vec<Item>| matches!(own[..], [_, Item::Event(_), Item::Left { complete: true, .. }]);
+        holds(heard.iter().all(is_whole), format!("{heard:?}"))
     });
 }

@@ -606,7 +606,9 @@ impl Follower {
         }
         self.note_grant();
         let joined = self.grant.as_ref().map(Wire::to_vec).unwrap_or_default();
-        let answer = self.mesh.inner.ask_rights(Ask::Host(self.to, String::from(&*self.channel), joined));
+        // A node does not guard against itself.
+        let ask = if self.to == self.mesh.id() { Ask::Offer } else { Ask::Host };
+        let answer = self.mesh.inner.ask_rights(ask(self.to, String::from(&*self.channel), joined));
         matches!(answer.await, Ok(mesh::Event::May { answer: Err(_), .. }))
     }
 

@@ -141,10 +141,14 @@ pub(super) fn offers_that_count(
     grant: Option<&Grant>,
     says: &mut Capabilities,
 ) {
-    // Without a root a node does not guard against itself, and nobody looked at who signed what a `node` shows.
-    let is_guarded = authority.guards(Right::Host) && (authority.is_rooted() || who != me);
+    let is_guarded = authority.guards(Right::Host);
+    // Without a root nobody looked at who signed what a `node` shows.
     let grant = grant.filter(|_| authority.is_rooted());
-    let hosts = |name: &str| !is_guarded || authority.may(wall, who, Right::Host, name, grant).is_ok();
+    // A node does not guard against itself.
+    let is_own = |name: &str| who == me && authority.offers(wall, who, name, grant).is_ok();
+    let hosts = |name: &str| {
+        !is_guarded || is_own(name) || authority.may(wall, who, Right::Host, name, grant).is_ok()
+    };
     let sees = |name: &str| who == me || authority.sees(wall, me, name);
     // Who did not find the copies that count would found a second log: so only the root's word hides one, and `see` does not.
     let keeps = |name: &str| authority.offers(wall, who, name, grant).is_ok();
