@@ -4,7 +4,7 @@ use net_sdk::channel::Item;
 use net_sdk::{Guard, Mesh, Right, rt};
 
 use crate::common::{MS, secs};
-use crate::lapses::{holds, id, joins, listen, member, office, run};
+use crate::lapses::{Verdict, holds, id, joins, listen, member, office, run};
 
 /// Offers are looked at again only after a pause, which grows with what a node knows.
 #[test]
@@ -58,5 +58,58 @@ fn a_guard_on_hosting_does_not_keep_out_its_own_node() {
         let is_whole =
             |own: &Vec<Item>| matches!(own[..], [_, Item::Event(_), Item::Left { complete: true, .. }]);
         holds(heard.iter().all(is_whole), format!("{heard:?}"))
+    });
+}
+
+/// Seven grants for a year were revoked one by one, and the next is for an hour.
+async fn after_revoked_grants(name: fn(u32) -> String) -> Verdict {
+    let office = office().await;
+    office.guard("plant/*", Guard::new([Right::Read]).by(id(1).id())).await.unwrap();
+    let (root, reader) = (id(1), member(&office, 2, &joins(2)).await);
+    let peer = reader.connect(office.id()).await.unwrap();
+    for n in 0..7 {
+        let grant = root.grant(reader.id()).read(&name(n)).issue(rt::unix()).unwrap();
+        reader.show(&grant).await.unwrap();
+        rt::sleep(secs(1)).await;
+        _ = office.revoke_grant(&root, &grant).await.unwrap();
+        rt::sleep(secs(1)).await;
+    }
+    let grant = root.grant(reader.id()).read(&name(7)).ttl(secs(3600)).issue(rt::unix()).unwrap();
+    reader.show(&grant).await.map_err(|error| error.to_string())?;
+    let may = peer.may(Right::Read, &name(7)).await.unwrap();
+    holds(may.is_ok(), format!("{may:?}"))
+}
+
+#[test]
+fn revoked_grants_leave_room_for_another_right() {
+    run("room_for_another", || after_revoked_grants(|n| format!("plant/{n}")));
+}
+
+#[test]
+fn revoked_grants_leave_room_for_the_same_right() {
+    run("room_for_the_same", || after_revoked_grants(|_| "plant/7".into()));
+}
+
+/// Its peer sees the new grant to join when they next renew their keys.
+#[test]
+fn a_right_that_is_added_to_a_membership_pushes_out_no_grant_that_is_shown() {
+    run("added_right", || async {
+        let office = office().await;
+        office.guard("*", Guard::new([Right::Read]).by(id(1).id())).await.unwrap();
+        let (root, joined) = (id(1), joins(2));
+        let reader = member(&office, 2, &joined).await;
+        let peer = reader.connect(office.id()).await.unwrap();
+        for n in 0..7 {
+            let grant = root.grant(reader.id()).read(&n.to_string()).ttl(secs(3600));
+            reader.show(&grant.issue(rt::unix()).unwrap()).await.unwrap();
+        }
+        rt::sleep(secs(1)).await;
+        let wider = root.grant(reader.id()).like(&joined).call("deploy").issue(rt::unix()).unwrap();
+        office.grant(&wider).await.unwrap();
+        for _ in 0..30 {
+            rt::sleep(secs(10)).await;
+            peer.may(Right::Read, "0").await.unwrap().map_err(|no| no.to_string())?;
+        }
+        Ok(())
     });
 }

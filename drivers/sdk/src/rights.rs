@@ -65,7 +65,7 @@ impl Mesh {
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] if it is for another node or mesh, [`Error::Say`] if this node shows seven others already that are not over.
+    /// [`Error::Config`] if it is for another node or mesh, [`Error::Say`] if this node shows seven others already that are neither over nor revoked.
     pub async fn show(&self, grant: &Grant) -> Result<()> {
         self.inner.show(grant).await
     }

@@ -323,6 +323,12 @@ impl Proofs {
             match ask {
                 Ask::Show(grant) => {
                     let shown = Grant::decode_exact(&grant).ok();
+                    // Only for want of room: one may still count at a peer whose guard names who passed it on.
+                    if let Some(authority) = fx.authority().filter(|_| self.own.len() >= MOST) {
+                        self.own.retain(|(_, old)| {
+                            Grant::decode_exact(old).is_ok_and(|old| !authority.is_void(&old))
+                        });
+                    }
                     let result = self.show(wall, grant);
                     // This node goes by it, too, when it is asked what it may.
                     if let (Some(shown), Some(authority), Ok(())) = (shown, fx.authority(), &result) {

@@ -234,6 +234,12 @@ impl Authority {
         until.is_some_and(|until| names_it || serial <= *until)
     }
 
+    /// Whether a grant was revoked, for all guards that are known here.
+    pub(crate) fn is_void(&self, grant: &Grant) -> bool {
+        let shortest = grant.chain().split_inclusive(|(said, _)| self.decides(&said.issuer)).next();
+        shortest.is_some_and(|chain| self.is_revoked(chain))
+    }
+
     /// Whether one of these statements was revoked: by the root, or by who signed it or one on which it rests.
     fn is_revoked(&self, chain: &[Part]) -> bool {
         // Who passes on what the root gave brings that with his voids: they are never among the orphans.

@@ -1,5 +1,6 @@
 //! A grant: statements in a row, the first about who shows it, the last from the root.
 
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
@@ -178,8 +179,23 @@ impl Grant {
 
     /// Whether it does for another one: it gives the same to the same node, by the same issuers.
     pub fn replaces(&self, old: &Self) -> bool {
-        let by = |(said, _): &(Statement, GrantSays)| said.issuer;
-        self.says().next() == old.says().next() && self.chain.iter().map(by).eq(old.chain.iter().map(by))
+        self.says().next() == old.says().next() && self.issuers().eq(old.issuers())
+    }
+
+    /// Whether it names all rights of another one for the same node, by the same issuers, and ends later.
+    pub(super) fn outdoes(&self, old: &Self) -> bool {
+        self.ends() > old.ends()
+            && self.issuers().eq(old.issuers())
+            && self.rights().is_superset(&old.rights())
+    }
+
+    fn issuers(&self) -> impl Iterator<Item = EntityId> {
+        self.chain.iter().map(|(said, _)| said.issuer)
+    }
+
+    /// What its first part names.
+    fn rights(&self) -> BTreeSet<&(u16, String)> {
+        self.says().take(1).flat_map(|says| &says.rights).collect()
     }
 
     /// What somebody had who passed this on, or something on which it rests. `None`: he did not.

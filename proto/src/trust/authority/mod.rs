@@ -42,7 +42,7 @@ pub const LONGEST: u32 = 366 * 86_400;
 const MAX_VOIDS: usize = MAX_ROOT / 112;
 /// Most voids that stay when the grant that they bring is revoked, of one whom the root named and all below him. His own always fit.
 const MAX_LEFT: usize = 512;
-/// Most grants that one node has shown at a time; what was renewed gives way, and then what ends first.
+/// Most grants that one node has shown at a time; what was revoked or renewed gives way, and then what ends first.
 pub const MAX_SHOWN: usize = 8;
 /// Longest grant that can be shown beside the handshake, in bytes.
 pub const SHOWABLE: usize = 2 << 10;
@@ -257,16 +257,19 @@ impl Authority {
             return;
         }
         self.lapses = host_ends(&grant).fold(self.lapses, Micros::min);
-        let all = self.shown.entry(*who).or_default();
+        let mut all = self.shown.remove(who).unwrap_or_default();
         all.push(grant);
         if all.len() > MAX_SHOWN {
+            let stands: Vec<bool> = all.iter().map(|grant| !self.is_void(grant)).collect();
             // That by which it joined may end before all others.
-            let renewed = |old: &Grant| all.iter().any(|new| new.ends() > old.ends() && new.replaces(old));
-            let first = (0..all.len()).min_by_key(|at| (!renewed(&all[*at]), all[*at].ends()));
+            let renewed =
+                |old: &Grant| all.iter().zip(&stands).any(|(new, stands)| *stands && new.outdoes(old));
+            let first = (0..all.len()).min_by_key(|at| (stands[*at], !renewed(&all[*at]), all[*at].ends()));
             let gone = first.map(|first| all.remove(first));
             // Whoever passed it on may revoke it later. Nobody would know then that an answer rests on it.
             self.turn += u64::from(gone.is_some_and(|gone| self.is_passed_on(&gone, |_| true)));
         }
+        self.shown.insert(*who, all);
     }
 
     /// The [turn](Self::turn) rises if a grant to host has ended by now: nobody keeps a time with what others offer.
