@@ -113,3 +113,13 @@ fn a_right_that_is_added_to_a_membership_pushes_out_no_grant_that_is_shown() {
         Ok(())
     });
 }
+
+#[test]
+fn the_key_of_a_guard_gives_a_grant_again() {
+    run("again", || async {
+        let (node, ops) = (office().await, id(9));
+        let first = ops.grant(node.id()).in_mesh(node.mesh_id()).read("plant").issue(rt::unix()).unwrap();
+        let second = first.again(&ops).unwrap().issue(rt::unix()).unwrap();
+        node.show(&second).await.map_err(|error| error.to_string())
+    });
+}

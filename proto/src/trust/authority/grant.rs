@@ -173,8 +173,9 @@ impl Grant {
     /// The same for the same node once more, from `by`, who gave it: for when it ends. `None` if somebody else did. What
     /// was passed on needs [`Granting::under`] again.
     pub fn again<'a>(&self, by: &'a Identity) -> Option<Granting<'a>> {
-        let (_, says) = self.chain.first().filter(|(said, _)| said.issuer == by.id())?;
-        Some(Granting { says: says.clone(), ..by.grant(says.to) })
+        let (said, says) = self.chain.first().filter(|(said, _)| said.issuer == by.id())?;
+        let mesh = MeshId(said.key[..].try_into().unwrap_or(said.issuer.0));
+        Some(Granting { mesh, says: says.clone(), ..by.grant(says.to) })
     }
 
     /// Whether it does for another one: it gives the same to the same node, by the same issuers.
