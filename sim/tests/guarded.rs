@@ -1,7 +1,7 @@
 //! A node's own guards and the grants that it shows: whom they keep out, and whom they must not.
 
 use net_sdk::channel::Item;
-use net_sdk::{Guard, Mesh, Right, rt};
+use net_sdk::{Error, Guard, Mesh, Right, rt};
 
 use crate::common::{MS, secs};
 use crate::lapses::{Verdict, holds, id, joins, listen, member, office, run};
@@ -121,5 +121,16 @@ fn the_key_of_a_guard_gives_a_grant_again() {
         let first = ops.grant(node.id()).in_mesh(node.mesh_id()).read("plant").issue(rt::unix()).unwrap();
         let second = first.again(&ops).unwrap().issue(rt::unix()).unwrap();
         node.show(&second).await.map_err(|error| error.to_string())
+    });
+}
+
+#[test]
+fn a_guard_that_is_too_long_changes_nothing() {
+    run("too_long", || async {
+        let node = office().await;
+        let long = (0..128).fold(Guard::new([Right::Read]), |guard, _| guard.by(node.id()));
+        let refused = node.guard("plant", long).await;
+        let opened = node.channel("plant").guarded_by(node.id()).open().await;
+        holds(matches!(refused, Err(Error::Config(_))) && opened.is_ok(), format!("{refused:?}, {opened:?}"))
     });
 }

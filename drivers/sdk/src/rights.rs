@@ -90,7 +90,8 @@ impl Mesh {
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] if a name has more than 64 bytes, or a `*` stands in it anywhere but behind its last `/`.
+    /// [`Error::Config`] if a name has more than 64 bytes, or a `*` stands in it anywhere but behind its last `/`; or if the guard has more
+    /// than 4,096 bytes, which is room for 127 keys.
     pub async fn guard(&self, on: &str, guard: Guard) -> Result<()> {
         let (inner, bytes) = (&self.inner, guard.to_vec());
         inner.sight.guard(on, guard)?;

@@ -190,7 +190,9 @@ impl Opening {
             if let Some(log) = log.as_ref().and_then(ReplicatedLog::open_to_all) {
                 return Err(ChannelError::Unguarded { name, log });
             }
-            // What is a channel's name can be guarded.
+            if guard.check(&name).is_err() {
+                return Err(ChannelError::Open { name, why: Why::Limit });
+            }
             mesh.guard(&name, guard).await.map_err(|_| ChannelError::Shutdown)?;
         }
         if let Some(log) = log.as_ref().and_then(|log| log.gives_away(&name)) {

@@ -108,6 +108,10 @@ impl Guard {
     /// Whether it can guard this name or pattern. Fails as [`Self::issue`] does.
     pub fn check(&self, on: &str) -> Result<(), GrantError> {
         check(on)?;
+        let len = self.to_vec().len();
+        if len > MAX_BODY {
+            return Err(StatementError::TooLong { what: "guard", len, limit: MAX_BODY }.into());
+        }
         self.open_to.iter().try_for_each(|name| check(name))
     }
 
