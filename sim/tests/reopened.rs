@@ -259,3 +259,36 @@ fn a_subscriber_that_is_ahead_of_a_backup_hears_of_a_loss_and_gets_the_new_event
         assert!(heard.ends_with(&last), "{heard:?}");
     }
 }
+
+/// The lane for the events of one subscription may be opened behind that for the next one.
+#[test]
+fn a_lossy_channel_reaches_a_subscription_that_follows_a_brief_one() {
+    let mut all = Machines::new(&["", ""]);
+    let opening = all.node(1).channel("plant").lossy();
+    all.begin(1, async {
+        let plant = opening.open().await.unwrap();
+        while plant.publish_bytes("plant", [7]).is_ok() {
+            rt::sleep(MS * 20).await;
+        }
+    });
+    all.run_for(secs(5));
+    let link = LinkConfig { reorder: 200_000, reorder_by: MS * 30, ..LinkConfig::delay(MS) };
+    all.world.set_links(0, 1, &link.with_loss(100_000));
+    let mesh = all.node(0);
+    let silent = all.on(0, async move {
+        for round in 0..200 {
+            drop(mesh.subscribe("plant").await.unwrap());
+            rt::sleep(MS).await;
+            let mut items = mesh.subscribe("plant").await.unwrap();
+            for _ in 0..8 {
+                if rt::timeout(secs(30), items.next()).await.is_err() {
+                    return Some(round);
+                }
+            }
+            drop(items);
+            rt::sleep(MS).await;
+        }
+        None
+    });
+    assert_eq!(silent, None);
+}

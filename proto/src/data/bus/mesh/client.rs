@@ -289,14 +289,16 @@ impl Client {
         self.ways.contains_key(&way) || self.loose.contains_key(&way)
     }
 
-    /// A keeper opened a way for what may get lost; whether somebody reads there. The last one counts.
-    pub fn hears(&mut self, way: Way, route: Route) -> bool {
-        let is_read = self.paths.contains_key(&route);
-        if is_read {
-            self.loose.retain(|_, known| *known != route);
-            self.loose.insert(way, route);
+    /// A keeper opened a way for what may get lost. Answers the way to close: this one if nobody reads there, else the one before. That may
+    /// be the newer one, whose keeper has to learn that nobody listens.
+    pub fn hears(&mut self, way: Way, route: Route) -> Option<Way> {
+        if !self.paths.contains_key(&route) {
+            return Some(way);
         }
-        is_read
+        let before = self.loose.iter().find(|(_, known)| **known == route).map(|(way, _)| *way);
+        self.loose.retain(|_, known| *known != route);
+        self.loose.insert(way, route);
+        before
     }
 
     /// A way is over.

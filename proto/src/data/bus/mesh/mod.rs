@@ -756,9 +756,9 @@ impl Plane for BusPlane {
                 match (role, name) {
                     (Some(role), Some(name)) => self.serving.opened(way, (peer, *entity), role, name),
                     (None, Some(name)) if head.starts_with(&[VERSION, LOOSE]) => {
-                        if !self.client.hears(way, (*entity, Role::Read, name.into())) {
-                            self.closing.insert(lane, Why::NoTopic);
-                        }
+                        let unwanted = self.client.hears(way, (*entity, Role::Read, name.into()));
+                        let Some(Way::Lane(unwanted)) = unwanted else { return };
+                        self.closing.insert(unwanted, Why::NoTopic);
                     }
                     _ => self.serving.opened_badly(way, (peer, *entity)),
                 }
