@@ -900,6 +900,7 @@ impl Plane for BusPlane {
         self.send(fx);
         self.close_unused();
         for (call, name) in core::mem::take(&mut self.flushing) {
+            self.serving.check_busy(fx);
             if let Err(why) = self.serving.flush(call, &name) {
                 self.client.events.push_back(Event::Refused { call, why });
             }

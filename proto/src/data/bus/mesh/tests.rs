@@ -322,3 +322,25 @@ fn what_a_reader_said_before_it_closed_its_lane_counts() {
     let mut told = core::iter::from_fn(|| plane.poll_event());
     assert!(!told.any(|event| matches!(event, Event::Aside { .. })), "nobody began it");
 }
+
+/// It asks in the turn in which the flush begins, and acknowledges nothing.
+#[test]
+fn who_may_not_read_holds_up_no_flush() {
+    let (me, peer) = (EntityId([9; 32]), forge::peer(1, 1));
+    let (mut plane, mut line) = (BusPlane::new(me, 1), Line { guarded: true, ..Line::default() });
+    plane
+        .command(Instant::ZERO, Command::Host { call: 1, name: "plant".into(), hosting: Hosting::default() });
+    plane.handle(Instant::ZERO, In::Up(peer, entity(peer), Incarnation { epoch: 1, random: 0 }));
+    let head = [&[VERSION, Role::Read as u8][..], b"plant"].concat();
+    let spec = LaneSpec { kind: KIND, mode: Mode::Reliable, priority: 16, head: &head, control: false };
+    let lane = line.open(peer, &spec).expect("there is always room");
+    plane.handle(Instant::ZERO, In::Opened(peer, lane, &head));
+    let (until, from, names) = (Until::Cancelled, vec![(0, Stand::Oldest)], Vec::new());
+    let read = Frame::Read { call: 1, events: 1, bytes: 1, until, from, names };
+    plane.handle(Instant::ZERO, In::Msg(peer, lane, 0, &read.to_vec()));
+    plane.command(Instant::ZERO, Command::Flush { call: 2, name: "plant".into() });
+    plane.drain(&mut line);
+    assert!(
+        core::iter::from_fn(|| plane.poll_event()).any(|event| matches!(event, Event::Flushed { call: 2 }))
+    );
+}

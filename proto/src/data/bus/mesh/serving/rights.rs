@@ -100,6 +100,11 @@ impl Serving {
         Some(then + Duration::from_micros(time.saturating_sub(unix / 1000)))
     }
 
+    /// Before a flush: a read that has only just come may be of somebody without the right, who never takes his refusal.
+    pub fn check_busy(&mut self, fx: &dyn Effects) {
+        self.busy().into_iter().for_each(|way| self.check(way, fx));
+    }
+
     /// When the right of a reader may expire next.
     pub(super) fn expires_at(&self) -> Option<Instant> {
         self.instant_of(self.expiry?)
