@@ -3,11 +3,13 @@
 use std::future::Future;
 use std::sync::{Arc, Mutex};
 
+use net_proto::bus::Position;
 use net_sdk::channel::{Cursor, Item, Subscription};
-use net_sdk::{Mesh, rt};
+use net_sdk::{EntityId, Mesh, rt};
 use net_sim::{LinkConfig, World, WorldConfig, check, ensure};
 
-use crate::common::secs;
+use crate::common::machines::{Machines, id};
+use crate::common::{MS, secs};
 
 /// The story publishes ten events where three are kept, and returns what a subscriber heard of them.
 fn accounts_for_all<F>(name: &str, story: fn(Mesh, Mesh) -> F)
@@ -70,4 +72,34 @@ fn a_cursor_saved_before_the_first_event_hears_what_was_discarded() {
         plant.stored().await.unwrap();
         read(reader.subscribe("plant/*").after(cursor).await.unwrap()).await
     });
+}
+
+/// The near publisher has less than the cursor says, as after a backup. The far one answers while `subscribe` still waits.
+#[test]
+fn the_loss_at_one_channel_does_not_set_a_cursor_back_at_another() {
+    type Entries = Vec<(EntityId, String, (Option<Position>, u32, Option<Position>))>;
+    let mut all = Machines::apart(&["", "", ""], |_, to| MS * 10 * to);
+    let _open = [1, 2].map(|host| {
+        let opening = all.node(host).channel("plant");
+        all.on(host, async {
+            let plant = opening.open().await.unwrap();
+            plant.publish("plant", &1).unwrap();
+            plant
+        })
+    });
+    all.run_for(secs(5));
+    let mesh = all.node(0);
+    let (before, after) = all.on(0, async move {
+        let mut items = mesh.subscribe("plant").after(Cursor::default()).await.unwrap();
+        while rt::timeout(secs(1), items.next()).await.is_ok() {}
+        let mut entries: Entries =
+            postcard::from_bytes(&postcard::to_allocvec(&items.cursor()).unwrap()).unwrap();
+        let (.., (near, ..)) = entries.iter_mut().find(|entry| entry.0 == id(1)).unwrap();
+        near.as_mut().unwrap().minor += 5;
+        let ahead: Cursor = postcard::from_bytes(&postcard::to_allocvec(&entries).unwrap()).unwrap();
+        let mut items = mesh.subscribe("plant").after(ahead.clone()).await.unwrap();
+        assert!(matches!(items.next().await, Some(Item::Refused { .. })));
+        (ahead, items.cursor())
+    });
+    assert_eq!(before, after);
 }

@@ -331,9 +331,13 @@ impl Subscription {
 
     /// Where it stands before the first item that was not given out, of a part behind which it stands so.
     fn given_of(&self, stands: Stands) -> Stands {
+        // A loss at another channel may wait from before the subscription stood.
+        let has_turn = |publisher: &EntityId, channel: &Arc<str>| {
+            self.turn.as_ref().is_some_and(|(key, _)| (&key.0, &key.1) == (publisher, channel))
+        };
         let next = self.items.iter().find_map(|item| match item {
             Item::Event(event) => Some(Position::new(event.position.major, event.position.minor - 1)),
-            Item::Lost { from, .. } => Some(*from),
+            Item::Lost { publisher, channel, from, .. } if has_turn(publisher, channel) => Some(*from),
             _ => None,
         });
         next.map_or(stands, |had| stands.back_to(had))
