@@ -531,3 +531,25 @@ fn a_file_is_not_read_from_its_start_for_each_part_that_another_member_fetches()
     assert!(took < secs(15), "{took:?}");
     assert_eq!(read(&mut all, 3, &[first]), [first]);
 }
+
+/// The answers to all of them at once would be more than may wait for a lane.
+#[test]
+fn many_readers_of_damaged_records_get_them_and_cost_nobody_the_lead() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(20 * KEEP));
+    let written = write(&mut all, 0, 170);
+    lose(&mut all, 2, 0..1, 20 * KEEP);
+    let log = all.log(2);
+    all.on(2, async move { log.elect(id(2)).await.expect("it leads") });
+    slow_down(&mut all, 2, 20_000_000);
+    all.append(2);
+    let term = all.status(2).term;
+    let mut readers = Vec::new();
+    for &position in &written[..24] {
+        let log = all.log(2);
+        readers.push(all.begin(2, async move { log.tail(Start::At(position)).next().await }));
+    }
+    all.run_for(secs(5));
+    let served = readers.iter().filter(|it| matches!(*it.lock().unwrap(), Some(Ok(Entry::Record(_)))));
+    assert_eq!((served.count(), all.status(2).term), (readers.len(), term));
+}

@@ -154,6 +154,8 @@ struct Other {
     open: Vec<String>,
     /// The last answer to its records was an ACK.
     fits: bool,
+    /// It was asked for damaged records from this position on, and has not answered yet.
+    owes: Option<u64>,
     /// It has said COMING, and the PULLED has not arrived yet.
     is_coming: bool,
     /// Where the page began that was read for its last PULL, and where it ended. An answer may take only a part of one.

@@ -112,6 +112,7 @@ impl Replicated {
             Upkeep::Coming => other.is_coming = true,
             Upkeep::Pulled { from, applied, runs } => {
                 other.is_coming = false;
+                other.owes.take_if(|first| *first == from);
                 if let Some(runs) = self.before_base(now, node, from, applied >= from, runs)
                     && let Some(runs) = self.pulled_in_jam(now, from, runs)
                 {
@@ -350,12 +351,19 @@ impl Replicated {
         let Phase::Keeping(replica, _) = &self.phase else { return };
         let mut heard =
             self.others.iter().filter(|(node, _)| replica.hears(node)).map(|(node, it)| (*node, it.link));
-        if damage.pages.is_empty() || damage.asked.is_some_and(|asked| heard.clone().any(|it| it == asked)) {
+        if damage.pages.is_empty() {
             return;
         }
-        (damage.asked, damage.waited) = (heard.find(|(node, _)| !damage.lacking.contains_key(node)), 0);
+        if !heard.clone().any(|it| Some(it) == damage.asked) {
+            (damage.asked, damage.waited) = (heard.find(|(node, _)| !damage.lacking.contains_key(node)), 0);
+        }
         if let Some((node, _)) = damage.asked {
-            return self.send(node, &Message::Upkeep(Upkeep::Pull { from: first, through: damage.end - 1 }));
+            // One at a time: the answers for many readers would be more than may wait for a lane, and none would arrive.
+            if let Some(other) = self.others.get_mut(&node).filter(|other| other.owes.is_none()) {
+                other.owes = Some(first);
+                self.send(node, &Message::Upkeep(Upkeep::Pull { from: first, through: damage.end - 1 }));
+            }
+            return;
         }
         let lacks = |node: EntityId| node == self.me || damage.lacking.get(&node) == Some(&true);
         let is_lost = replica.members().voters().all(|voter| lacks(voter.node));
