@@ -553,3 +553,26 @@ fn many_readers_of_damaged_records_get_them_and_cost_nobody_the_lead() {
     let served = readers.iter().filter(|it| matches!(*it.lock().unwrap(), Some(Ok(Entry::Record(_)))));
     assert_eq!((served.count(), all.status(2).term), (readers.len(), term));
 }
+
+/// Machine 0 leads and trims, as 2 does; only 1 keeps everything. Machine 3 is no member yet.
+fn with_one_archive() -> Machines {
+    let mut all = Machines::new(&[""; 4]);
+    all.open([0, 2], |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    all.open([1], |log| log.voters([0, 1, 2].map(id)));
+    let log = all.log(0);
+    all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
+    all
+}
+
+#[test]
+fn a_new_member_gets_the_old_records_of_a_voter_that_restarts_meanwhile() {
+    let mut all = with_one_archive();
+    let written = write(&mut all, 1, 100);
+    slow_down(&mut all, 3, 1_000_000);
+    all.open([3], |log| log);
+    all.run_for(secs(4));
+    all.crash(1);
+    all.start(1);
+    all.open([1], |log| log);
+    assert_eq!(read(&mut all, 3, &written).len(), written.len());
+}

@@ -617,8 +617,7 @@ impl Replicated {
     }
 
     fn down(&mut self, now: Instant, node: EntityId) {
-        let snapshots = &mut self.trimming.snapshots;
-        snapshots.away.extend(snapshots.heard.remove_entry(&node));
+        self.trimming.down(node);
         if self.others.remove(&node).is_some_and(|other| other.is_up) {
             self.raft(now, In::Down(node));
         }

@@ -68,6 +68,14 @@ impl Trimming {
         !self.open.is_empty()
     }
 
+    /// The link with a node has ended. No answer comes over it any more, so the node is asked again if it is back in time.
+    pub fn down(&mut self, node: EntityId) {
+        self.snapshots.away.extend(self.snapshots.heard.remove_entry(&node));
+        if let Some(base) = self.base.as_mut().filter(|base| base.search.sources.last() == Some(&node)) {
+            base.search.asked = None;
+        }
+    }
+
     /// If no records come, the next snapshot is the last one: nobody can miss it.
     pub fn rest(&mut self, now: Instant) {
         if self.rests.take_if(|(_, due)| *due <= now).is_some() {
