@@ -576,3 +576,47 @@ fn a_new_member_gets_the_old_records_of_a_voter_that_restarts_meanwhile() {
     all.open([1], |log| log);
     assert_eq!(read(&mut all, 3, &written).len(), written.len());
 }
+
+/// To read its file from the beginning takes that voter longer than anybody waits for an answer.
+#[test]
+fn a_new_member_gets_the_old_records_of_a_voter_with_a_slow_disk() {
+    let mut all = with_one_archive();
+    let (log, mut written) = (all.log(1), Vec::new());
+    for _ in 0..32 {
+        let log = log.clone();
+        let append = async move { log.append(vec![7u8; 256 << 10]).expect("room").await };
+        written.push(all.on(1, append).expect("it is committed"));
+    }
+    all.run_for(secs(2));
+    all.world.disk(1, LOG).worsen(0, &DiskFault::Slow(1_500 * MS));
+    all.open([3], |log| log);
+    assert_eq!(read(&mut all, 3, &written).len(), written.len());
+}
+
+#[test]
+fn a_voter_that_waits_for_damaged_records_is_elected_if_no_other_can_be() {
+    let mut all = Machines::new(&[""; 3]);
+    // The first one is asked first, for each file.
+    let mut hosts = [0, 1, 2];
+    hosts.sort_by_key(|host| id(*host));
+    let [hanging, behind, damaged] = hosts;
+    all.open(hosts, |log| log.voters(hosts.map(id)).keep(2 * KEEP));
+    let written = write(&mut all, damaged, 54);
+    lose(&mut all, damaged, 0..3, 2 * KEEP);
+    let log = all.log(hanging);
+    all.on(hanging, async move { log.elect(id(hanging)).await.expect("it leads") });
+    all.crash(behind);
+    all.append(damaged);
+    all.world.disk(hanging, LOG).worsen(0, &DiskFault::Slow(secs(3_600)));
+    let log = all.log(damaged);
+    all.begin(damaged, async move {
+        drop(log.append("one").expect("room"));
+        let mut tail = log.tail(Start::At(written[0]));
+        while tail.next().await.is_ok() {}
+    });
+    all.run_for(secs(2));
+    all.start(behind);
+    all.open([behind], |log| log.keep(2 * KEEP));
+    let log = all.log(damaged);
+    all.world.eventually(secs(8), "it leads", |_| log.status().leader == Some(id(damaged))).unwrap();
+}

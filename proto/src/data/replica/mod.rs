@@ -92,7 +92,7 @@ pub enum In {
     },
     /// The log removed the records up to this position. Only committed ones.
     Trimmed(u64),
-    /// Whether the copy is being mended. Meanwhile it votes, but does not stand.
+    /// Whether the copy is being recovered. Meanwhile it votes, but does not stand.
     Unfit(bool),
 }
 

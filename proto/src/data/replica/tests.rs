@@ -439,7 +439,7 @@ fn a_new_copy_answers_its_leader_though_the_loser_of_the_election_asks_for_a_vot
 }
 
 #[test]
-fn a_copy_that_is_being_mended_votes_but_does_not_stand() {
+fn a_copy_that_is_being_recovered_votes_but_does_not_stand() {
     let mut replica = member();
     run(&mut replica, |it, out| it.handle(NOW, In::Unfit(true), out));
     assert_eq!(replica.poll_timeout(), None);

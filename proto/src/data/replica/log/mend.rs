@@ -317,9 +317,8 @@ impl Replicated {
         let (listed, members) = &replica.kept.settled;
         let is_listed = || members.list.iter().any(|member| member.replica == replica.copy());
         *is_renewed = *is_renewed && !(*listed <= self.disk.summary.applied && is_listed());
-        let is_unfit = damaged.values().any(|damage| damage.asked.is_some())
-            || *awaits_note
-            || self.opening == Opening::Recover && self.trimming.snapshots.own.is_none();
+        let is_unfit =
+            *awaits_note || self.opening == Opening::Recover && self.trimming.snapshots.own.is_none();
         let is_news = replica.is_unfit != is_unfit;
         if is_news {
             self.raft(now, In::Unfit(is_unfit));
