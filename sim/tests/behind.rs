@@ -401,3 +401,27 @@ fn a_leader_keeps_nothing_for_a_member_whose_disk_refuses_snapshots() {
     let log = all.log(1);
     assert_eq!(all.on(1, count(log)), 200);
 }
+
+/// Such a leader sends no BASE, and its snapshot is ahead of the new member until that has nearly all records.
+#[test]
+fn a_new_member_needs_no_room_for_all_records_of_a_leader_that_keeps_everything() {
+    // In MiB. The small disk is full for a while; the larger one does not have to wait for that.
+    for (records, room, within) in [(6, 4, secs(20)), (21, 20, secs(4))] {
+        let mut all = Machines::new(&[""; 3]);
+        all.open([0], |log| log.voters([id(0)]));
+        all.open([1], |log| log.voters([id(0)]).keep(KEEP));
+        let (log, leader) = (all.log(1), all.log(0));
+        let _fold = all.on(1, async move { log.fold::<Count>().await.expect("there is a state") });
+        all.on(0, async move {
+            for _ in 0..records {
+                leader.append(vec![7u8; 1 << 20]).expect("room").await.expect("it is committed");
+            }
+        });
+        all.run_for(secs(2));
+        all.world.disk(2, "node/net-logs/orders").resize(room << 20);
+        all.open([2], |log| log.voters([id(0)]).keep(KEEP));
+        let (log, last) = (all.log(2), all.log(0).last());
+        all.world.eventually(within, "it catches up", |_| log.last() == last).unwrap();
+        assert_eq!(all.on(2, count(log)), records);
+    }
+}

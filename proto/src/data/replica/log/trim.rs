@@ -388,8 +388,17 @@ impl Replicated {
 
     /// Whether it was told to trim, and stays full all the same.
     fn cannot_trim(&self, now: Instant) -> bool {
-        self.trimming.when_full == WhenFull::Trim
-            && self.trimming.full_since.is_some_and(|since| since + SHORTAGE <= now)
+        self.trimming.when_full == WhenFull::Trim && self.stays_full(now)
+    }
+
+    fn stays_full(&self, now: Instant) -> bool {
+        self.trimming.full_since.is_some_and(|since| since + SHORTAGE <= now)
+    }
+
+    /// Whether it has far more records than it is to keep, or more and no room: as when it catches up with a leader that keeps all.
+    fn has_too_much(&self, now: Instant) -> bool {
+        let (files, spare) = (&self.disk.files, if self.stays_full(now) { 0 } else { HEAD_START });
+        self.trimming.keep.is_some_and(|keep| files.bytes_behind(files.oldest()) > keep.saturating_add(spare))
     }
 
     /// The leader, if the copy needs its snapshots to trim, and may take them though they are ahead: all that its disk may hold are
@@ -397,7 +406,7 @@ impl Replicated {
     fn gives_room(&self, now: Instant) -> Option<EntityId> {
         let Phase::Keeping(replica, _) = &self.phase else { return None };
         let agrees = replica.matched >= replica.last().position && !self.disk.is_replacing;
-        replica.leader().filter(|_| agrees && self.cannot_trim(now))
+        replica.leader().filter(|_| agrees && (self.cannot_trim(now) || self.has_too_much(now)))
     }
 
     /// The leader gives the vote of a member that steps aside to the learner that has most, among those with room.
