@@ -11,7 +11,7 @@ use net_proto::time::Instant;
 use net_sdk::{EntityId, Mesh, rt};
 use net_sim::disk::Disk;
 use net_sim::plan::{DiskFault, What};
-use net_sim::{Failure, Fault, Plan, Topology, WorldConfig, check, ensure, scenario};
+use net_sim::{Failure, Fault, Plan, Topology, WorldConfig, check, ensure, marks, scenario};
 
 fn live(plan: &Plan) -> Result<(), Failure> {
     scenario::named("replicas").expect("a scenario of this name")(plan).map(drop)
@@ -35,6 +35,25 @@ fn a_leader_that_fails_is_replaced_and_a_busy_machine_causes_no_election() {
     for seed in (4..50).step_by(5).chain([41_744]) {
         let plan = Plan::quiet("replicas", seed, 4, Duration::ZERO);
         live(&plan).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
+    }
+}
+
+#[test]
+fn leaders_are_cut_off_in_turn_and_a_backup_is_restored() {
+    let plan = r#"net-sim plan 1
+scenario replicas
+seed 71
+nodes 4
+time 9s
+at 2s on mark "a leader, called 0, has committed" 1 cut 0<->1-3 for 2s
+at 2s on mark "a leader, called 0, is elected" 2 cut 0<->1-3 for 2s
+at 8s disk 1 lost 100% for 100ms"#;
+    live(&plan.parse().expect("a plan")).unwrap_or_else(|failure| panic!("{failure}"));
+    let reached = marks::take().marks;
+    for mark in
+        ["a leader, called 0, is elected", "a backup is restored", "the preferred voter has got the lead"]
+    {
+        assert!(reached.get(mark).is_some_and(|(hits, _)| *hits > 0), "never reached: {mark}");
     }
 }
 

@@ -9,6 +9,7 @@ use net_proto::replica::Members;
 use net_proto::storage::{StoreOp, Stored};
 
 use super::truth::Truth;
+use super::work::Work;
 use crate::disk::Disk;
 use crate::world::World;
 
@@ -56,14 +57,23 @@ fn commits(file: &[u8]) -> Vec<Commit> {
     all
 }
 
-fn folder(world: &World, node: u32, disk: u32) -> Disk {
-    world.disk(node, format!("disk-{disk}/net-logs/orders"))
+fn path(disk: u32) -> String {
+    format!("disk-{disk}/net-logs/orders")
 }
 
-/// The files with records: name and content. None if the disk fails just now.
-fn files(disk: &Disk) -> Vec<(String, Vec<u8>)> {
+fn folder(world: &World, node: u32, disk: u32) -> Disk {
+    world.disk(node, path(disk))
+}
+
+/// None if the disk fails just now.
+fn names(disk: &Disk) -> Vec<String> {
     let Ok(Stored::Names(names)) = disk.hold().run(StoreOp::List) else { return Vec::new() };
-    let names = names.into_iter().filter(|name| name.starts_with('0'));
+    names
+}
+
+/// The files with records: name and content.
+fn files(disk: &Disk) -> Vec<(String, Vec<u8>)> {
+    let names = names(disk).into_iter().filter(|name| name.starts_with('0'));
     names.filter_map(|name| disk.content(&name).map(|bytes| (name, bytes))).collect()
 }
 
@@ -100,6 +110,22 @@ pub(super) fn cut_back(world: &World, node: u32) -> Option<()> {
     new.put(&name, &bytes[..end]);
     new.put(NOTE, &note);
     Some(())
+}
+
+/// Gives a node's second disk the copy as it is now, if that is sound and the first backup.
+pub(super) fn back_up(world: &World, truth: &Truth, node: u32) {
+    if truth
+        .of(node, |it| it.disk > 0 || it.has_backup || it.reached.is_none() || it.may_fail || it.is_damaged)
+    {
+        return;
+    }
+    for within in ["", "/snapshots"] {
+        let [old, new] = [0, 1].map(|disk| world.disk(node, path(disk) + within));
+        for name in names(&old) {
+            new.put(&name, &old.content(&name).unwrap_or_default());
+        }
+    }
+    truth.of(node, |it| it.has_backup = true);
 }
 
 /// What a mark `replica` says before the copy has a record of its term.
@@ -179,13 +205,14 @@ fn numbers(files: &[(String, Vec<u8>)]) -> BTreeSet<u64> {
 
 /// Fails the run if a leader ever took a step to other members before the last one was committed, or a copy gave up its vote though its
 /// disk has kept all that was synced, or kept it though commits are lost. Each rarely does harm, but the marks show it.
-pub(super) fn audit(world: &mut World, nodes: u32, truth: &Truth) {
-    for node in 0..nodes {
+pub(super) fn audit(world: &mut World, work: &Work, truth: &Truth) {
+    for node in 0..work.nodes {
         for disk in 0..=truth.of(node, |it| it.disk) {
             let all = files(&folder(world, node, disk));
             let (numbers, is_cut_back) =
-                (numbers(&all).len(), disk > 0 && truth.of(node, |it| it.is_cut_back));
-            if is_cut_back && numbers == 1 {
+                (numbers(&all).len(), disk > 0 && truth.of(node, |it| it.is_cut_back || it.has_backup));
+            // Who trims may have removed all commits with the old number.
+            if is_cut_back && numbers == 1 && !work.trims {
                 world.fail(Some(node), "renewed: a copy that has lost commits went on as the same one");
             } else if !is_cut_back && numbers > 1 {
                 world.fail(Some(node), "renewed: a copy that has lost nothing went on as a new one");

@@ -4,6 +4,7 @@
 use net_proto::time::{Duration, nanos};
 
 use super::disks;
+use super::hunt::{self, Aim};
 use super::truth::Truth;
 use super::work::Work;
 use crate::grammar::work::{magnitude, ms};
@@ -21,6 +22,11 @@ pub(super) const UNSURE: &str = "a receipt is unsure";
 pub(super) const TRIMMED: &str = "a reader is told that records were removed";
 pub(super) const DAMAGED: &str = "a damaged copy is opened";
 pub(super) const REPEATED: &str = "an append is repeated at another member";
+pub(super) const DEPOSED: &str = "a leader that was hit follows another one";
+pub(super) const ASIDE: &str = "records are aside in the end";
+pub(super) const RESTORED: &str = "a backup is restored";
+pub(super) const PREFERRED: &str = "the preferred voter has got the lead";
+pub(super) const RELIEVED: &str = "a full member is to lose its vote";
 const LOST: &str = "a copy is lost";
 
 /// Marks that a campaign must reach.
@@ -65,18 +71,31 @@ fn shape(plan: &mut Plan) {
             _ => {}
         }
     }
-    for _ in 0..rng.below(4) {
+    let work = Work::draw(plan.seed, nodes);
+    // A hunt needs a majority that is well.
+    for _ in 0..rng.below(if work.hunts { 1 } else { 4 }) {
         let at = ms(rng.below((nanos(plan.time) / 1_000_000).max(1)));
         plan.faults.extend(story(rng, nodes, at));
     }
-    let (work, at) = (Work::draw(plan.seed, nodes), plan.time * rng.range(2, 5) as u32 / 10);
+    let at = plan.time * rng.range(2, 5) as u32 / 10;
     plan.faults.extend(upkeep(rng, &work, at));
+    if work.hunts {
+        plan.faults.extend(hunt::draw(rng, plan));
+    }
+    if work.is_tended && rng.chance(600_000) {
+        let lost = What::Disk(rng.below(nodes.into()) as u32, DiskFault::Lost(1_000_000));
+        plan.faults.push(Fault::new(plan.time - at, ms(magnitude(rng, 1_000)), lost));
+    }
 }
 
 /// Faults after which a copy needs others for more than the newest records, or may believe so.
 fn upkeep(rng: &mut Rng, work: &Work, at: Duration) -> Vec<Fault> {
     let node = rng.below(work.nodes.into()) as u32;
     let alone = || What::partition(Nodes::one(node), all_but(node, work.nodes));
+    if work.trims && work.is_tended {
+        // Only after 5 s does it step aside, or fetch snapshots to trim by.
+        return vec![Fault::new(at / 4, ms(8_000), What::Disk(node, DiskFault::Full))];
+    }
     if work.trims && work.nodes >= 3 {
         // Until the others have removed what it lacks.
         let what = if rng.chance(700_000) { alone() } else { What::Crash(node) };
@@ -104,7 +123,7 @@ fn upkeep(rng: &mut Rng, work: &Work, at: Duration) -> Vec<Fault> {
     all
 }
 
-fn all_but(node: u32, nodes: u32) -> Nodes {
+pub(super) fn all_but(node: u32, nodes: u32) -> Nodes {
     Nodes::of((0..nodes).filter(|other| *other != node))
 }
 
@@ -159,34 +178,55 @@ fn story(rng: &mut Rng, nodes: u32, at: Duration) -> Vec<Fault> {
     all
 }
 
-/// Lets the faults of a plan happen. A disk that is `lost` is so as a whole: its machine crashes, and starts with an empty one. That happens
-/// only while the log can bear it, and so does `rot`. In some runs the new disk has the oldest commits.
+/// Lets the faults of a plan happen.
 pub(super) fn schedule(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) {
     for fault in plan.faults.iter().filter(|fault| fault.at < plan.time).cloned() {
-        match fault.what {
-            What::Disk(_, DiskFault::Lost(_)) if work.least < 3 => {}
-            What::Disk(node, DiskFault::Lost(_)) => {
-                let (truth, is_partly) = (truth.clone(), work.bears_damage() && work.seed % 2 == 1);
-                world.at(world.now() + fault.at, move |world| {
-                    if truth.loses_disk(node) {
-                        sometimes!(LOST);
-                        if is_partly && disks::cut_back(world, node).is_some() {
-                            truth.of(node, |it| it.is_cut_back = true);
-                        }
-                        world.schedule_fault(Fault { at: Duration::ZERO, what: What::Crash(node), ..fault });
-                    }
-                });
-            }
-            What::Disk(_, DiskFault::Rot) if !work.bears_damage() => {}
-            What::Disk(node, DiskFault::Rot) => {
+        let Some(aim) = Aim::of(&fault) else {
+            happen(world, fault, work, truth);
+            continue;
+        };
+        let (at, work, truth) = (world.now() + fault.at, work.clone(), truth.clone());
+        let at_once = plan.with_faults(vec![Fault { at: Duration::ZERO, on: None, ..fault }]);
+        world.at(at, move |world| {
+            aim.wait(world, truth.clone(), move |world, leader| {
+                let aimed = at_once.renumbered(work.nodes, &|node| Some((leader + node) % work.nodes));
+                aimed.faults.into_iter().for_each(|fault| happen(world, fault, &work, &truth));
+            });
+        });
+    }
+}
+
+/// A disk that is `lost` is so as a whole: its machine crashes, and starts with an empty one. That happens
+/// only while the log can bear it, and so does `rot`. In some runs the new disk has the oldest commits, or a backup from half that time.
+fn happen(world: &mut World, fault: Fault, work: &Work, truth: &Truth) {
+    match fault.what {
+        What::Disk(_, DiskFault::Lost(_)) if work.least < 3 => {}
+        What::Disk(node, DiskFault::Lost(_)) => {
+            if work.is_tended {
                 let truth = truth.clone();
-                world.at(world.now() + fault.at, move |world| disks::rot(world, &truth, node));
+                world.at(world.now() + fault.at / 2, move |world| disks::back_up(world, &truth, node));
             }
-            What::Disk(node, DiskFault::Errors(_) | DiskFault::Full) => {
-                truth.of(node, |it| it.may_fail = true);
-                world.schedule_fault(fault);
-            }
-            _ => world.schedule_fault(fault),
+            let (truth, is_partly) =
+                (truth.clone(), work.bears_damage() && !work.is_tended && work.seed % 2 == 1);
+            world.at(world.now() + fault.at, move |world| {
+                if truth.loses_disk(node) {
+                    sometimes!(LOST);
+                    if is_partly && disks::cut_back(world, node).is_some() {
+                        truth.of(node, |it| it.is_cut_back = true);
+                    }
+                    world.schedule_fault(Fault { at: Duration::ZERO, what: What::Crash(node), ..fault });
+                }
+            });
         }
+        What::Disk(_, DiskFault::Rot) if !work.bears_damage() => {}
+        What::Disk(node, DiskFault::Rot) => {
+            let truth = truth.clone();
+            world.at(world.now() + fault.at, move |world| disks::rot(world, &truth, node));
+        }
+        What::Disk(node, DiskFault::Errors(_) | DiskFault::Full) => {
+            truth.of(node, |it| it.may_fail = true);
+            world.schedule_fault(fault);
+        }
+        _ => world.schedule_fault(fault),
     }
 }

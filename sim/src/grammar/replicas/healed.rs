@@ -3,6 +3,7 @@
 
 use net_proto::time::Duration;
 
+use super::hunt::Aim;
 use super::trial::election;
 use super::truth::{Phase, Truth};
 use super::work::Work;
@@ -18,12 +19,14 @@ const FOUNDING: Duration = ms(6_650);
 /// The limits of a round of an election.
 const LEAST: Duration = ms(450);
 const MOST: Duration = ms(16_000);
+/// So long a voter has to be the better leader.
+const BETTER: Duration = ms(3_000);
 
 /// The longest that an operation may have been held up on any disk. Healing does not hurry one that has begun.
 fn slowest(plan: &Plan) -> Duration {
     let of = |node: u32| -> Duration {
         let delays = plan.faults.iter().filter_map(|fault| match fault.what {
-            What::Disk(at, DiskFault::Slow(by)) if at == node => Some(by),
+            What::Disk(at, DiskFault::Slow(by)) if at == node || Aim::of(fault).is_some() => Some(by),
             _ => None,
         });
         delays.sum()
@@ -39,6 +42,11 @@ fn back_off(work: &Work, slowest: Duration) -> Duration {
     ((round + steps) * 8).min(MOST + steps)
 }
 
+/// In this time the lead goes to a voter that is preferred from now on.
+pub(super) fn hand_over(work: &Work) -> Duration {
+    BETTER + election(work)
+}
+
 pub(super) fn stand(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(), Failure> {
     let slowest = slowest(plan);
     let limit = RETRY + slowest + back_off(work, slowest) + election(work);
@@ -52,6 +60,7 @@ pub(super) fn stand(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) 
     world.eventually(left, "healed: that all write again", |_| truth.all(|it| it.served > since))?;
     // Another leader needs other lanes, and its election may fail once.
     truth.enter(Phase::Orders);
+    let limit = if work.ends_preferred() { limit + 2 * hand_over(work) } else { limit };
     let end = world.now() + limit;
     world.eventually(limit, "healed: that voters and leader are as asked", |_| truth.is(Phase::Over))?;
     let left = end.saturating_sub(world.now());

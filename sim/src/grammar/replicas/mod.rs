@@ -8,6 +8,7 @@
 mod disks;
 mod faults;
 mod healed;
+mod hunt;
 mod lists;
 mod trial;
 mod truth;
@@ -72,7 +73,7 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
     faults::schedule(world, plan, work, truth);
     world.run_for(plan.time)?;
     healed::stand(world, plan, work, truth)?;
-    disks::audit(world, work.nodes, truth);
+    disks::audit(world, work, truth);
     if !work.trims && truth.all(|it| !it.is_damaged) {
         disks::recount(world, work.nodes, truth);
     }

@@ -1,6 +1,6 @@
 //! What all nodes of a run have asked, were told and have read. It outlives their crashes, and says when that does not fit together.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -8,6 +8,7 @@ use net_proto::identity::EntityId;
 use net_proto::time::Duration;
 use net_sdk::log::{AppendName, Status};
 
+use super::work::Work;
 use crate::checkers::history::Log;
 use crate::checkers::{Broken, Checker, Seen, Wants};
 use crate::keyed::mix;
@@ -44,6 +45,8 @@ pub(super) struct Member {
     pub is_damaged: bool,
     /// Its second disk began with the older half of the first one.
     pub is_cut_back: bool,
+    /// Its second disk begins with a backup of the first one.
+    pub has_backup: bool,
     /// How often it has opened the log.
     pub openings: u32,
     /// What went wrong last.
@@ -58,14 +61,26 @@ pub(super) struct Member {
     /// It does not meddle; it appends no more.
     pub is_calm: bool,
     pub is_done: bool,
+    /// A fault was aimed at it as the leader, and it has not acted on that yet.
+    pub is_hit: bool,
 }
 
 impl Member {
     /// Its log is closed, or its machine has crashed.
     pub fn closed(&mut self) {
-        let Self { disk, may_fail, reached, is_damaged, is_cut_back, openings, .. } = *self;
+        let Self { disk, may_fail, reached, is_damaged, is_cut_back, has_backup, openings, .. } = *self;
         let error = self.error.take();
-        *self = Self { disk, may_fail, reached, is_damaged, is_cut_back, openings, error, ..Self::default() };
+        *self = Self {
+            disk,
+            may_fail,
+            reached,
+            is_damaged,
+            is_cut_back,
+            has_backup,
+            openings,
+            error,
+            ..Self::default()
+        };
     }
 }
 
@@ -111,6 +126,8 @@ struct Book {
     has_gaps: bool,
     /// By term: who leads, and in which of its openings if it has said so itself.
     leaders: BTreeMap<u64, (EntityId, Option<u32>)>,
+    /// All that anybody has asked to vote.
+    nominees: BTreeSet<EntityId>,
     broken: Option<Broken>,
 }
 
@@ -213,6 +230,37 @@ impl Truth {
     /// The latest term in which somebody led.
     pub fn term(&self) -> Option<u64> {
         self.book().leaders.last_key_value().map(|(term, _)| *term)
+    }
+
+    /// The leader of that term, while it says so itself, and the term.
+    pub fn newest_leader(&self) -> Option<(u32, u64)> {
+        let book = self.book();
+        let (term, (leader, _)) = book.leaders.last_key_value()?;
+        let node = book.ids.iter().position(|id| id == leader)?;
+        let status = &book.members[node].status;
+        ((status.leader, status.term) == (Some(*leader), *term)).then_some((node as u32, *term))
+    }
+
+    /// Somebody is about to ask that these vote.
+    pub fn nominates(&self, voters: &[EntityId]) {
+        self.book().nominees.extend(voters);
+    }
+
+    /// Whether the log may aim at these voters, whatever it has decided by itself.
+    pub fn aims(&self, work: &Work, status: &Status) -> Verdict {
+        let Book { ids, nominees, .. } = &*self.book();
+        let aim: Vec<_> = status.members.iter().filter(|it| it.is_to_vote).map(|it| it.node).collect();
+        let unwilling = work.learner.map(|node| ids[node as usize]).filter(|id| !nominees.contains(id));
+        if unwilling.is_some_and(|id| aim.contains(&id)) {
+            return Err("aim: a node that wants no vote is to vote, and nobody has named it".into());
+        }
+        if status.preferred.is_some_and(|id| !aim.contains(&id)) {
+            return Err("aim: the preferred node is not to vote".into());
+        }
+        if status.is_current && aim.len() < work.least as usize {
+            return Err(format!("aim: only {} are to vote", aim.len()));
+        }
+        Ok(())
     }
 
     /// Whether a node was seen to lead in this term.
@@ -319,6 +367,16 @@ impl Truth {
         let before = records.last_key_value().map_or(0, |(_, (_, sum))| *sum);
         records.insert(position, (record, sum(before, position, record)));
         Ok(())
+    }
+
+    /// A node that has read up to this position keeps these records aside.
+    pub fn keeps_aside(&self, read: u64, aside: &BTreeSet<u64>) -> Verdict {
+        match self.book().records.range(..=read).find(|(_, (record, _))| aside.contains(record)) {
+            Some((at, (record, _))) => {
+                Err(format!("aside: record {record} is given up, and was read at {at}"))
+            }
+            None => Ok(()),
+        }
     }
 
     /// The sum of the records up to this position, once somebody has read that far.

@@ -1,15 +1,20 @@
 //! An application on the whole SDK that keeps the log, and does everything that one can do with it.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::future::pending;
 
 use net_proto::identity::EntityId;
 use net_proto::time::Duration;
 use net_sdk::fold::{Fold, Folded};
-use net_sdk::log::{Entry, Gone, LogError, Refused, Start};
+use net_sdk::log::{Entry, Gone, LogError, Refused, Start, Status};
 use net_sdk::{Mesh, ReplicatedLog, rt};
 
-use super::faults::{CHANGES, CONFIRMED, DAMAGED, ELECTS, LEADS, REFUSED, REPEATED, TRIMMED, UNSURE};
+use super::faults::{
+    ASIDE, CHANGES, CONFIRMED, DAMAGED, DEPOSED, ELECTS, LEADS, PREFERRED, REFUSED, RELIEVED, REPEATED,
+    RESTORED, TRIMMED, UNSURE,
+};
+use super::healed::hand_over;
 use super::lists::Lists;
 use super::truth::{Answer, Phase, Truth, Verdict, sum};
 use super::work::{BULKY, KEEP, Work, body, number};
@@ -45,6 +50,21 @@ impl Fold for Sum {
 /// Whether an append failed only because this copy had to begin behind records, and goes on.
 fn is_in_doubt(log: &ReplicatedLog, error: &LogError) -> bool {
     *error == LogError::Unsure && log.status().unsure > 0
+}
+
+async fn disconnect(mesh: &Mesh, other: EntityId) {
+    if let Some(peer) = mesh.peers().into_iter().find(|peer| peer.id() == other) {
+        peer.disconnect(0).await;
+    }
+}
+
+/// Waits for a status of which this holds.
+async fn until(log: &ReplicatedLog, is: impl Fn(&Status) -> bool) -> Result<Status, LogError> {
+    let mut status = log.status();
+    while !is(&status) {
+        status = log.changed(&status).await?;
+    }
+    Ok(status)
 }
 
 /// Why a part of the application has ended.
@@ -109,7 +129,8 @@ impl User {
             }
             rt::sleep(LOOK).await;
         };
-        while !is_named && self.node >= voters && self.truth.all(|it| it.openings == 0) {
+        let is_learner = self.work.learner == Some(self.node);
+        while !is_named && !is_learner && self.node >= voters && self.truth.all(|it| it.openings == 0) {
             rt::sleep(LOOK).await;
         }
         loop {
@@ -117,7 +138,12 @@ impl User {
             let log = if is_named { log.voters(self.ids(0..voters)) } else { log };
             let log = if let Some(time) = silence { log.silence(time) } else { log };
             let log = if self.work.trims { log.keep(KEEP) } else { log };
-            match log.open().await {
+            let log = if is_learner { log.learner() } else { log }.when_full(self.work.when_full(self.node));
+            let is_backup =
+                self.disk > 0 && self.truth.of(self.node, |it| it.has_backup && it.reached.is_none());
+            let opened = if is_backup { log.restore().await } else { log.open().await };
+            sometimes!(RESTORED, is_backup && opened.is_ok());
+            match opened {
                 Ok(log) => self.keeps(&mesh, &log).await,
                 Err(error) => self.fails(error),
             }
@@ -162,6 +188,9 @@ impl User {
         if self.work.trims {
             parts.push(rt::spawn(self.clone().compares(lists.clone())));
         }
+        if self.work.hunts {
+            parts.push(rt::spawn(self.clone().diverges(mesh.clone(), log.clone())));
+        }
         let mut rng = self.rng(0);
         loop {
             rt::sleep(LOOK).await;
@@ -193,13 +222,18 @@ impl User {
     fn voters(&self, rng: &mut Rng) -> Vec<EntityId> {
         let Work { nodes, least, .. } = self.work;
         let (first, count) = (rng.below(nodes.into()) as u32, rng.range(least.into(), nodes.into()) as u32);
-        self.ids(first..first + count)
+        let voters = self.ids(first..first + count);
+        self.truth.nominates(&voters);
+        voters
     }
 
     /// Moves the lead, changes the voters or ends an association. `false`: it is to close the log instead.
     async fn meddles(&self, mesh: &Mesh, log: &ReplicatedLog, rng: &mut Rng) -> bool {
         let other = self.truth.id(rng.below(self.work.nodes.into()) as u32);
         match rng.below(8) {
+            0 | 1 if self.work.is_tended => {
+                _ = rt::timeout(PATIENCE, log.prefer(rng.chance(800_000).then_some(other))).await;
+            }
             0..3 => {
                 sometimes!(ELECTS);
                 _ = rt::timeout(PATIENCE, log.elect(other)).await;
@@ -208,11 +242,7 @@ impl User {
                 sometimes!(CHANGES);
                 _ = rt::timeout(PATIENCE, log.members(self.voters(rng))).await;
             }
-            5 | 6 => {
-                if let Some(peer) = mesh.peers().into_iter().find(|peer| peer.id() == other) {
-                    peer.disconnect(0).await;
-                }
-            }
+            5 | 6 => disconnect(mesh, other).await,
             _ => return false,
         }
         true
@@ -224,11 +254,20 @@ impl User {
         let done = async {
             log.members(voters.iter().copied()).await?;
             // A leader that has lost its vote goes by itself.
-            let mut status = log.status();
-            while !status.voters().any(|voter| Some(voter) == status.leader) {
-                status = log.changed(&status).await?;
+            until(log, |status| status.voters().any(|voter| Some(voter) == status.leader)).await?;
+            if !self.work.ends_preferred() {
+                return log.elect(voters[0]).await;
             }
-            log.elect(voters[0]).await
+            // A wish of somebody else may come later, and undo this one.
+            loop {
+                log.prefer(voters[0]).await?;
+                let leads = until(log, |status| status.leader == Some(voters[0]));
+                let led = rt::timeout(hand_over(&self.work), leads).await;
+                sometimes!(PREFERRED, led.is_ok());
+                if let Ok(status) = led {
+                    return status.map(drop);
+                }
+            }
         };
         match done.await {
             Ok(()) => self.truth.enter(Phase::Over),
@@ -241,6 +280,9 @@ impl User {
     async fn watches(self, log: ReplicatedLog) -> Ended {
         let mut status = log.status();
         loop {
+            self.judge(self.truth.aims(&self.work, &status));
+            let mut leaving = status.members.iter().filter(|it| it.votes && !it.is_to_vote);
+            sometimes!(RELIEVED, leaving.any(|it| status.full.contains(&it.node)));
             match self.truth.sees(self.node, &status) {
                 Ok(true) => {
                     self.seat.note("leads", status.term);
@@ -250,6 +292,33 @@ impl User {
             }
             status = log.changed(&status).await?;
         }
+    }
+
+    /// When it is hit as the leader, it appends more than the next one will at first. Often it hangs up on that one as soon as it has told
+    /// it where their logs part.
+    async fn diverges(self, mesh: Mesh, log: ReplicatedLog) -> Ended {
+        let mut rng = self.rng(4);
+        while self.truth.is(Phase::Founding) {
+            rt::sleep(LOOK).await;
+        }
+        while self.truth.is(Phase::Errands) {
+            if self.truth.of(self.node, |it| std::mem::take(&mut it.is_hit)) {
+                let records = (0..rng.range(10, 40)).map(|_| self.truth.appends(self.node, None));
+                let bodies: Vec<_> = records.map(|record| body(record, 1)).collect();
+                drop(log.append_all(&bodies)?);
+                let term = log.status().term;
+                let next = until(&log, |status| status.term > term && status.leader.is_some()).await?.leader;
+                if let Some(next) = next.filter(|next| *next != mesh.id()) {
+                    sometimes!(DEPOSED);
+                    rt::sleep(ms(rng.range(1, 30))).await;
+                    if rng.chance(750_000) && self.truth.is(Phase::Errands) {
+                        disconnect(&mesh, next).await;
+                    }
+                }
+            }
+            rt::sleep(LOOK).await;
+        }
+        pending().await
     }
 
     /// Reads the log from its beginning. What was removed it takes from a state.
@@ -439,8 +508,14 @@ impl User {
         loop {
             let pause = if self.truth.is(Phase::Over) { 100 } else { 3 * self.work.pace };
             rt::sleep(ms(rng.below(pause))).await;
-            let call = self.truth.now();
+            let (call, read) = (self.truth.now(), self.truth.of(self.node, |it| it.read));
             let latest = log.latest().await?;
+            // Who begins behind removed records does not see what became of its own.
+            if !self.work.trims && !self.truth.is(Phase::Errands) {
+                let aside: BTreeSet<u64> = log.aside().iter().filter_map(|it| number(&it.value)).collect();
+                sometimes!(ASIDE, !aside.is_empty());
+                self.judge(self.truth.keeps_aside(read, &aside));
+            }
             self.truth.answers(call, Answer::Last(latest));
             if log.last() < latest {
                 self.judge(Err(format!("latest: it is {latest}, but this copy ends at {}", log.last())));

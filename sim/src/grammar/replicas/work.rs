@@ -1,6 +1,9 @@
 //! What a run of replicas is about, drawn from its seed: who votes, what they append, and how much they meddle.
 
+use std::ops::Range;
+
 use net_proto::time::Duration;
+use net_sdk::log::WhenFull;
 
 use crate::LinkConfig;
 use crate::grammar::work::{magnitude, ms};
@@ -91,6 +94,12 @@ pub(super) struct Work {
     pub has_spare: bool,
     /// Some appends have a name, and another member repeats each of them.
     pub repeats: bool,
+    /// Faults aim at the leaders, and those make the worst of it.
+    pub hunts: bool,
+    /// An operator prefers leaders, says what to do with a full disk, and has a backup for one that is lost.
+    pub is_tended: bool,
+    /// This node wants no vote.
+    pub learner: Option<u32>,
 }
 
 impl Work {
@@ -102,6 +111,8 @@ impl Work {
         let least = if rng.chance(150_000) && trial.is_none() { 1 } else { 3 }.min(nodes);
         let voters = if rng.chance(700_000) { least } else { rng.range(least.into(), nodes.into()) as u32 };
         let trims = seed % 5 == 2;
+        let is_among = |seeds: Range<u64>| seeds.contains(&(seed % 100)) && nodes >= 3 && trial.is_none();
+        let is_tended = is_among(70..95);
         Self {
             seed,
             nodes,
@@ -120,12 +131,29 @@ impl Work {
             trims,
             has_spare: trims && seed % 2 == 1,
             repeats: seed % 3 == 1,
+            hunts: is_among(60..80) && least >= 3,
+            is_tended,
+            learner: (is_tended && voters < nodes && rng.chance(500_000)).then(|| nodes - 1),
         }
     }
 
     /// The longest round trip of a link that is well.
     pub fn rtt(&self) -> Duration {
         (self.link.delay + self.link.jitter) * 2
+    }
+
+    /// What a node does when its disk is full.
+    pub fn when_full(&self, node: u32) -> WhenFull {
+        match (self.is_tended, self.trims && (self.seed + u64::from(node)) % 2 == 1) {
+            (false, _) => WhenFull::Wait,
+            (true, true) => WhenFull::Trim,
+            (true, false) => WhenFull::StepAside,
+        }
+    }
+
+    /// Whether the last leader is preferred instead of elected. That takes seconds, so it is rare.
+    pub const fn ends_preferred(&self) -> bool {
+        self.is_tended && self.seed % 3 == 2
     }
 
     /// Whether a damaged record is sure to be whole on another voter.
