@@ -902,3 +902,28 @@ fn small_batches_of_several_members_stay_together() {
     let lengths: Vec<_> = hosts.chunk_by(|a, b| a == b).map(<[u32]>::len).collect();
     assert!(lengths.iter().all(|len| len % 7 == 0), "{lengths:?}");
 }
+
+#[test]
+fn a_member_serves_nobody_while_it_lacks_the_snapshot_for_what_it_has_missed() {
+    let mut all = trimming();
+    let log = all.log(0);
+    all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
+    let _channels = [0, 2].map(|host| channel(&mut all, host));
+    all.run_for(secs(2));
+    let cut = |all: &mut Machines, is_cut: bool| {
+        for (a, b) in [(0, 2), (2, 0), (1, 2), (2, 1)] {
+            all.world.link(a, b).config.cut = is_cut;
+        }
+    };
+    cut(&mut all, true);
+    fill(&mut all, 0);
+    all.run_for(secs(2));
+    cut(&mut all, false);
+    for room in [0, u64::MAX] {
+        all.world.disk(2, "node/net-logs/orders/snapshots").resize(room);
+        all.run_for(secs(20));
+        let mesh = all.node(1);
+        let said = all.on(1, async move { mesh.caps_of(id(2)).expect("it is there") });
+        assert_eq!(said.get("chan:plant/*").is_some(), room > 0);
+    }
+}

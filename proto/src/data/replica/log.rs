@@ -326,7 +326,7 @@ impl Replicated {
         status.folds.extend(self.trimming.snapshots.known.iter().cloned());
         (status.unsure, status.aside) = (self.unsure, self.aside.records);
         status.is_full = status.full.contains(&self.me);
-        status.is_current &= !self.mending.is_renewed;
+        status.is_current &= !self.mending.is_renewed && !self.trimming.is_before_base();
         status
     }
 

@@ -33,7 +33,8 @@ pub struct Status {
     pub committed: u64,
     /// All nodes that keep the log or are about to; those that are to vote come first.
     pub members: Vec<MemberStatus>,
-    /// Whether this node has a leader, and all records of the leaders before it. Else what it appends waits.
+    /// Whether this node has a leader, and all records of the leaders before it, and is not making up for records that the leader has
+    /// removed. Else what it appends waits.
     pub is_current: bool,
     /// How many records that this node appended may be in the log or not, since it opened it: it had sent them, and then missed records
     /// that all have trimmed. Their receipts say so, too.

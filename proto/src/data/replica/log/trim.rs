@@ -68,6 +68,11 @@ impl Trimming {
         !self.open.is_empty()
     }
 
+    /// Whether the copy has put off a BASE. It takes no new records meanwhile, and does not hear how far the log is committed.
+    pub const fn is_before_base(&self) -> bool {
+        self.base.is_some()
+    }
+
     /// The link with a node has ended. No answer comes over it any more, so the node is asked again if it is back in time.
     pub fn down(&mut self, node: EntityId) {
         self.snapshots.away.extend(self.snapshots.heard.remove_entry(&node));
