@@ -927,3 +927,27 @@ fn a_member_serves_nobody_while_it_lacks_the_snapshot_for_what_it_has_missed() {
         assert_eq!(said.get("chan:plant/*").is_some(), room > 0);
     }
 }
+
+#[test]
+fn a_name_whose_first_opening_was_cut_short_opens_after_the_others_have_trimmed() {
+    let mut all = trimming();
+    all.append(0);
+    // Its first snapshot gets to nobody.
+    let disks = [0, 1].map(|host| all.world.disk(host, "node/net-logs/orders/snapshots"));
+    disks.iter().for_each(|disk| disk.resize(1));
+    let opening = all.node(2).channel("plant/*").on(&all.log(2));
+    all.begin(2, opening.open());
+    all.run_for(secs(1));
+    all.crash(2);
+    all.run_for(secs(60));
+    disks.iter().for_each(|disk| disk.resize(u64::MAX));
+    fill(&mut all, 0);
+    all.start(2);
+    all.open([2], |log| log.keep(256 << 10));
+    all.run_for(secs(5));
+    assert!(restart(&mut all, 1));
+    for host in [1, 2] {
+        let plant = channel(&mut all, host);
+        publish(&mut all, host, &plant, 0..1);
+    }
+}

@@ -53,6 +53,8 @@ struct Reading {
     /// Position of the last record.
     at: u64,
     pace: Pace,
+    /// It has gone on behind records that are gone, without a snapshot of them.
+    has_skipped: bool,
     /// The last snapshot, which may not be durable yet. It is tried again until the sender is dropped.
     saving: Option<(Sender<()>, rt::Task<()>)>,
 }
@@ -256,8 +258,13 @@ impl ReplicatedLog {
         hosting: Hosting,
     ) -> Result<(), Option<Why>> {
         let mut keeper = self.keeper(mesh, offers, name, hosting).await?;
-        let mut reading =
-            Reading { tail: self.tail(Start::At(1)), at: 0, pace: Pace::default(), saving: None };
+        let mut reading = Reading {
+            tail: self.tail(Start::At(1)),
+            at: 0,
+            pace: Pace::default(),
+            has_skipped: false,
+            saving: None,
+        };
         let is_told = rt::enter(mesh.rt(), Box::pin(keeper.open(&mut reading))).await;
         if !is_told.map_err(|why| keeper.complain(&why))? {
             return Err(Some(Why::Full));
@@ -292,7 +299,7 @@ impl Keeper {
         let age = if self.shelf.is_new(&self.fold).await { Age::Unused } else { Age::Old };
         let has_snapshot = self.load(reading, None).await?;
         self.catch_up(reading, age).await?;
-        if age == Age::Unused {
+        if age == Age::Unused || reading.has_skipped {
             // The first that other members hear of the name is where it begins: they may lack the records before that.
             self.save(reading).await?;
             reading.saved().await;
@@ -388,14 +395,42 @@ impl Keeper {
                 if self.load(reading, Some(positions.end - 1)).await? {
                     return Ok(());
                 }
-                if age != Age::Unused || why != Gone::Expired {
+                if why != Gone::Expired || !self.was_unused(age, reading.at).await? {
                     return Err(LogError::Value { position: positions.start, why: format!("it was {why}") });
                 }
-                reading.at = positions.end - 1;
+                (reading.at, reading.has_skipped) = (positions.end - 1, true);
                 reading.pace.hurry();
             }
         }
         Ok(())
+    }
+
+    /// Whether records that were removed behind the position `at`, and that no member has a snapshot of, had no events of the name.
+    ///
+    /// An opening that ended before a majority had its first snapshot leaves that behind, while the others trim on. Had the name been
+    /// served, they would have done so only behind a newer one.
+    async fn was_unused(&self, age: Age, at: u64) -> Result<bool, LogError> {
+        // One that serves it may have events, and no snapshot of them, in records whose files this copy has lost.
+        if age != Age::Old || !self.others().is_empty() {
+            return Ok(age == Age::Unused);
+        }
+        let is_empty = self.image().await?.bytes() == 0;
+        // Without a snapshot it may have been forgotten, or have lost that.
+        let held = self.shelf.load(&self.fold, None).await;
+        let was_unused = is_empty && held.is_some_and(|held| held.progress.through() <= at);
+        if was_unused {
+            tracing::warn!(name = %self.name, "a name has only an old snapshot without events, and begins anew behind the records that are gone");
+        }
+        Ok(was_unused)
+    }
+
+    /// What the records that the plane was given have come to.
+    async fn image(&self) -> Result<Box<Image>, LogError> {
+        let (call, name) = (self.feed.number(), self.name.clone());
+        let shown =
+            self.ports.call(|answer| Command::Replicated { call, name, what: Keeping::Show { answer } });
+        let Ok(Event::Image { image: Some(image), .. }) = shown.await else { return Err(LogError::Closed) };
+        Ok(image)
     }
 
     /// Goes on from a snapshot, which has to reach the last record that the copy lacks. Whether there is one.
@@ -422,10 +457,7 @@ impl Keeper {
             drop(wanted);
             _ = earlier.await;
         }
-        let (call, name) = (self.feed.number(), self.name.clone());
-        let shown =
-            self.ports.call(|answer| Command::Replicated { call, name, what: Keeping::Show { answer } });
-        let Ok(Event::Image { image: Some(image), .. }) = shown.await else { return Err(LogError::Closed) };
+        let image = self.image().await?;
         reading.pace = Pace::after(image.bytes());
         let (shelf, fold, mut progress) = (self.shelf.clone(), self.fold.clone(), Progress::default());
         progress.applied(reading.at);
