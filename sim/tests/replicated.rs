@@ -544,3 +544,15 @@ fn logs_at_rest_cost_no_more_than_one() {
     });
     assert!(datagrams[0] > 0 && 4 * datagrams[1] < 5 * datagrams[0], "{datagrams:?}");
 }
+
+#[test]
+fn nearby_gives_a_copy_that_is_being_opened_only_with_all_that_it_had_shown() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    let [.., last] = [(); 3].map(|()| all.append(2));
+    all.crash(2);
+    all.start(2);
+    all.open([2], |log| log);
+    let nearby = all.node(2).log("orders").nearby();
+    assert_eq!(all.on(2, async { nearby.await.expect("it opens").last() }), last);
+}

@@ -162,12 +162,12 @@ impl ReplicatedLogBuilder {
     /// All who ask share it, and it is closed when the last of them drops it; [`Log::close`] closes it for all. A program that is to vote
     /// calls [`Self::open`] first: that fails while there is a learner.
     ///
-    /// `Ok`: as for [`Self::open`], but a copy that is open and has records is given at once, also if it is cut off. It founds no log, and waits
-    /// while there is none, or while 16 other members are connected. Dropping the future has no effect on other readers.
+    /// `Ok`: as for [`Self::open`], but a copy that is open and has records, all that it ever showed, is given at once, also if it is cut off.
+    /// It founds no log, and waits while there is none, or while 16 other members are connected. Dropping the future has no effect on other readers.
     pub async fn nearby(self) -> Result<ReplicatedLog, LogError> {
         let turn = self.turn().await;
         let log = match operator::open(&self.mesh, &self.name) {
-            Some(log) if log.last() > 0 => return Ok(log),
+            Some(log) if log.last() > 0 && log.group.has_all_it_showed() => return Ok(log),
             Some(log) => log,
             None => {
                 let opening = Opening::Join(self.voters.clone());

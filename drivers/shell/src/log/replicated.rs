@@ -86,6 +86,8 @@ pub(super) struct Desk {
     voters_heard: (usize, usize),
     /// Position of the last record in the files, committed or not.
     end: u64,
+    /// Readers may have come so far before the copy was opened; 0 once it is known to have all that they saw.
+    shown_before: u64,
     /// How the log stands, and since when.
     status: Status,
     since: Instant,
@@ -207,6 +209,12 @@ impl Group {
     /// Position of the last record in the copy's files, committed or not.
     pub fn end(&self) -> u64 {
         lock(&self.0.state).desk.as_ref().map_or(0, |desk| desk.end)
+    }
+
+    /// Whether readers find all that they did before the copy was opened. After a crash its disk may not say that the last ones are committed.
+    pub fn has_all_it_showed(&self) -> bool {
+        let state = lock(&self.0.state);
+        state.desk.as_ref().is_some_and(|desk| state.tail.durable() >= desk.shown_before)
     }
 
     /// The log itself, unless all have dropped it.
@@ -406,6 +414,7 @@ impl Log {
             newer: Vec::new(),
             voters_heard: (0, 0),
             end: copy.end(),
+            shown_before: copy.end(),
             name: how.name.clone(),
             status: copy.status(),
             since: runtime.now(),
@@ -669,6 +678,9 @@ impl Task {
         }
         (desk.status, desk.last, desk.voters_heard) = (status, self.copy.last(), self.copy.voters_heard());
         desk.end = self.copy.end();
+        if desk.status.is_current || desk.status.is_jammed {
+            desk.shown_before = 0;
+        }
         if !self.copy.open_elsewhere().eq(&desk.open_elsewhere) {
             desk.open_elsewhere = self.copy.open_elsewhere().cloned().collect();
         }
