@@ -553,7 +553,7 @@ impl ReplicatedLog {
     /// does not choose its voters itself.
     ///
     /// `Ok`: exactly these vote, and that is committed. It waits for as long as one of them is missing; a later call takes this one's
-    /// place. If the future is dropped, the change may go on.
+    /// place. It fails, too, if the leader is replaced before it has passed the change on. If the future is dropped, the change may go on.
     pub async fn members(&self, voters: impl IntoIterator<Item = EntityId>) -> Result<(), LogError> {
         let voters: Vec<EntityId> = voters.into_iter().collect();
         check_voters(&voters)?;
@@ -569,13 +569,16 @@ impl ReplicatedLog {
         if is_aim(&status) && is_done(&status) {
             return Ok(());
         }
-        Err(LogError::Members("they were changed again meanwhile: look at the status, and call again".into()))
+        Err(LogError::Members(
+            "they were changed again meanwhile, or the leader was: look at the status, and call again".into(),
+        ))
     }
 
     /// Hands the lead to this voter, as before the leader's machine is taken away. Records wait until it has caught up, and none fails.
     /// It keeps the lead until it fails, or this or [`Self::prefer`] is called again.
     ///
-    /// `Ok`: it leads. It waits while that node cannot be reached, or its disk is full or hangs. If the future is dropped, the lead may still move.
+    /// `Ok`: it leads, as far as this node knows: one that was just cut off goes by its last leader until it misses that. It waits while that
+    /// node cannot be reached, or its disk is full or hangs. If the future is dropped, the lead may still move.
     pub async fn elect(&self, node: EntityId) -> Result<(), LogError> {
         let can = |status: &Status| status.voters().any(|voter| voter == node);
         let status =
