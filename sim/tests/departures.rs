@@ -877,3 +877,21 @@ fn a_leave_fails_if_its_node_ends_with_a_vote_that_waits_for_a_majority() {
     all.on(1, async move { mesh.shutdown().await });
     assert_eq!(all.end(&left), Err(DaemonError::Ended));
 }
+
+#[test]
+fn a_stop_does_not_end_the_committed_move_of_a_durable_daemon() {
+    let mut all = Machines::apart(&[""; 3], |_, b| if b == 2 { 100 * MS } else { MS });
+    let (_source, _before) = (hosts(&mut all, 1), hosts(&mut all, 2));
+    let like = all.node(1).host::<Count>("count").durable();
+    let count = all.on(1, async move {
+        let count = like.spawn().await.unwrap();
+        let mut moving = count.move_to(id(2));
+        while moving.next().await.unwrap() != Progress::Cutover {}
+        count
+    });
+    all.crash(2);
+    assert_eq!(all.on(1, async move { count.stop().await }), Err(DaemonError::Moved { to: id(2) }));
+    all.start(2);
+    let target = hosts(&mut all, 2);
+    all.world.eventually(secs(60), "it arrives", |_| target.daemons().len() == 1).unwrap();
+}

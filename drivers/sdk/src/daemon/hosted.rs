@@ -12,7 +12,7 @@ use async_channel::{Receiver, Sender};
 use bytes::Bytes;
 use futures_core::Stream;
 use net_proto::codec::Wire;
-use net_proto::handover::{DaemonId, Failure, Progress, Terms};
+use net_proto::handover::{DaemonId, Failure, Progress, Standing, Terms};
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::Predicate;
 use net_proto::placement::{place, spread, zone};
@@ -23,13 +23,17 @@ use super::life::Life;
 use super::shared::{Gate, Mail, Mover, Shared};
 use super::told::Draft;
 use super::{Aside, DaemonError, Event, Line, Result};
-use crate::Mesh;
 use crate::mesh::{Inner, News};
+use crate::{Mesh, rt};
 
 /// A daemon is offered to no more nodes when so many have not answered: each of them costs a wait, which a refusal does not.
 const SILENT: usize = 16;
 /// How long a node that has just started waits to hear of hosts.
 const HEARS: Duration = Duration::from_secs(10);
+/// How long a stop waits for the end of a move that is committed,
+const AWAITS: Duration = Duration::from_secs(60);
+/// and how often it looks.
+const LOOKS: Duration = Duration::from_millis(10);
 
 /// Each node of the mesh, the best host for a daemon first: with the smallest share that would stay free there of all that the daemon needs,
 /// in thousandths, or with why it is out.
@@ -229,14 +233,36 @@ impl Hosted {
     ///
     /// Fails if the daemon had ended by itself, and says why; or with [`DaemonError::Moved`] if it is elsewhere, where it runs on.
     /// After [`DaemonError::Hangs`] or [`DaemonError::Halted`] it has ended without dealing with all that it was told.
+    ///
+    /// From [`Progress::Cutover`] on this waits for the target of a move, for 60 s at most. The move of a durable daemon goes on after that, and
+    /// if the future is dropped. That of a volatile one is given up, with its image.
     pub async fn stop(&self) -> Result<()> {
-        self.handle.shared.state().is_stopped = true;
-        self.handle.life.close();
+        let runtime = &*self.handle.shared.runtime;
+        let until = runtime.now() + AWAITS;
+        while !self.close(true) {
+            if runtime.now() >= until {
+                return Err(self.ended().await);
+            }
+            rt::sleep_until(runtime, runtime.now() + LOOKS).await;
+        }
         self.handle.life.gone().await;
         match self.why_not_here() {
             DaemonError::Ended => Ok(()),
             why => Err(why),
         }
+    }
+
+    /// Has its seat end. `false`: that stays, as it has to bring a durable daemon to its new owner.
+    pub(super) fn close(&self, is_stop: bool) -> bool {
+        let mut state = self.handle.shared.state();
+        let title = state.title.get();
+        let is_given = state.is_giving || title.standing == Standing::Given;
+        if is_given && title.terms.is_durable && !state.is_over {
+            return false;
+        }
+        state.is_stopped |= is_stop;
+        self.handle.life.close();
+        true
     }
 
     /// Waits until it does not run here, and says why: [`DaemonError::Ended`] if it was stopped, or the mesh was; [`DaemonError::Moved`] if

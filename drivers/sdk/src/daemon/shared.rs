@@ -204,6 +204,8 @@ pub(super) struct State {
     pub(super) is_over: bool,
     /// It ends because somebody said so, and not only with its handles.
     pub(super) is_stopped: bool,
+    /// The commit of its move is being stored.
+    pub(super) is_giving: bool,
     /// Its code gets no thread, as too many of its kind hang. It keeps its image and the events that wait, and takes no calls.
     pub(super) is_stalled: bool,
     /// It may move without the events that wait.
@@ -319,6 +321,7 @@ impl Shared {
             refused: None,
             is_over: false,
             is_stopped: false,
+            is_giving: false,
             is_stalled: false,
             may_lose: false,
             events: 0,

@@ -295,7 +295,9 @@ impl<D: Daemon> Spawning<D> {
                 return Ok((same, false));
             }
             was_guest |= roster.kind(D::kind()).is_some_and(|it| it.guests().seats.contains_key(&same.id()));
-            same.handle.life.close();
+            if !same.close(false) {
+                same.handle.life.left().await;
+            }
         };
         let mut is_as_said = Ok(());
         // Only now nobody changes it.

@@ -138,7 +138,14 @@ impl<D: Daemon> Seat<D> {
         {
             tracing::warn!(daemon = %self.task.shared.name, owner = %from, %why, "a daemon waits for its new owner");
         }
-        self.handover.handle_answer(self.task.shared.runtime.now(), from, attempt, answer);
+        let (now, was_given) = (self.task.shared.runtime.now(), self.handover.is_given());
+        // Under this lock: a stop comes before the commit, or knows of it.
+        let mut state = self.task.shared.state();
+        if self.task.wanted.is_closed() {
+            self.handover.handle_cancel();
+        }
+        self.handover.handle_answer(now, from, attempt, answer);
+        state.is_giving = self.handover.is_given() && !was_given;
         Ok(())
     }
 
@@ -230,7 +237,7 @@ impl<D: Daemon> Seat<D> {
         {
             let mut state = self.task.shared.state();
             (state.cell, state.cuts, state.is_stalled) = (no_cell(), None, false);
-            (state.may_lose, state.is_passing) = (false, false);
+            (state.may_lose, state.is_passing, state.is_giving) = (false, false, false);
         }
         self.task.shared.set_gate(Gate::Moved(owner));
         self.task.end_stay();
