@@ -895,3 +895,22 @@ fn a_stop_does_not_end_the_committed_move_of_a_durable_daemon() {
     let target = hosts(&mut all, 2);
     all.world.eventually(secs(60), "it arrives", |_| target.daemons().len() == 1).unwrap();
 }
+
+#[test]
+fn a_forced_daemon_that_is_getting_new_settings_does_not_stay_behind_either() {
+    let mut all = Machines::new(&[""; 2]);
+    let (heir, leaving) = (hosts(&mut all, 0), hosts(&mut all, 1));
+    let like = all.node(1).host::<Count>("count").durable();
+    let daemon = all.on(1, like.clone().spawn_on(id(0))).unwrap();
+    let again = like.clone();
+    let forced = all.on(1, async move { again.force(&daemon).await.unwrap() });
+    all.run_for(secs(5));
+    all.world.disk(1, "node/net-daemons").worsen(0, &DiskFault::Slow(200 * MS));
+    let (left, _renewed) = all.on(1, async move {
+        forced.tell(&()).await.unwrap();
+        let renewed = rt::spawn(like.serves().spawn());
+        rt::sleep(20 * MS).await;
+        (leaving.leave().await, renewed.await.unwrap().unwrap())
+    });
+    assert_eq!((left, heir.daemons().len()), (Ok(()), 1));
+}

@@ -183,6 +183,17 @@ impl Kind {
         self.guests().recruits.get(id).filter(|it| !it.0.is_closed() && !it.0.is_gone()).cloned()
     }
 
+    /// Keeps the seat of a daemon that is about to end for other terms, so that a leave knows of it. Whether it was kept before.
+    pub(super) fn see_out(&self, seat: &Hosted) -> bool {
+        let mut guests = self.guests();
+        let was_kept = guests.seats.contains_key(&seat.id());
+        // Asked under this lock: one that ends later is dismissed.
+        if !was_kept && seat.is_here() {
+            guests.seats.insert(seat.id(), seat.clone());
+        }
+        was_kept
+    }
+
     /// Keeps room and seat again for a daemon that goes on with other terms, whether there is room or not.
     pub(super) fn keep(&self, seat: &Hosted) {
         self.change(|guests| {

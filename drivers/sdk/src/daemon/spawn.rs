@@ -294,7 +294,7 @@ impl<D: Daemon> Spawning<D> {
             if !is_renewed(&same, &terms, mesh.id())? {
                 return Ok((same, false));
             }
-            was_guest |= roster.kind(D::kind()).is_some_and(|it| it.guests().seats.contains_key(&same.id()));
+            was_guest |= roster.kind(D::kind()).is_some_and(|kind| kind.see_out(&same));
             if !same.close(false) {
                 same.handle.life.left().await;
             }
