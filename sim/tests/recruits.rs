@@ -1,6 +1,6 @@
 //! Hosts that are asked for a daemon or for a vote: those that refuse, come back, have no room, or give up as they join.
 
-use net_sdk::daemon::{Cx, Daemon, Event, Health, Host, Hosting, Spawning, Standby};
+use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Health, Host, Hosting, Spawning, Standby};
 use net_sdk::{Guard, Mesh, Right, rt};
 use serde::{Deserialize, Serialize};
 
@@ -187,4 +187,23 @@ fn calls_by_name_go_past_a_member_whose_disk_is_full() {
             rt::sleep(secs(1)).await;
         }
     });
+}
+
+#[test]
+fn a_recruit_that_was_halted_leaves_only_if_the_daemon_runs_without_it() {
+    let mut all = Machines::new(&[""; 3]);
+    let [host, _other] = [1, 2].map(|place| hosting(&mut all, place, |it| it));
+    let [count] = spawn(&mut all, [0], 3);
+    let mesh = all.node(1);
+    all.on(1, async move { mesh.guard("plant/*", Guard::new([Right::Read])).await.expect("it is guarded") });
+    all.run_for(secs(5));
+    all.crash(2);
+    all.run_for(secs(10));
+    let (left, host) = all.on(1, async { (host.leave().await, host) });
+    assert_eq!(left, Err(DaemonError::NotFound(count.id())));
+
+    all.start(2);
+    let _back = hosting(&mut all, 2, |it| it);
+    until(&mut all, &count, Health::Degraded(1));
+    assert_eq!(all.on(1, async move { host.leave().await }), Ok(()));
 }

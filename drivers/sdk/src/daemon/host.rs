@@ -275,8 +275,9 @@ impl Host {
     /// host that it recruits, and is a member no longer. If none takes the vote within 10 s it leaves all the same, unless the other voters that it
     /// hears are no majority without those that began to leave before it, or it has run the daemon last and none has taken over.
     /// A voter that is still joining, as after a restart, has 10 s to find a majority, and stays without one. A `spawn` that waits without a vote ends.
-    /// While the daemon is stopped it always leaves: a
-    /// vote that no host takes stays in its directory, and the next `spawn` may need it.
+    /// While the daemon is stopped a member always leaves: a
+    /// vote that no host takes stays in its directory, and the next `spawn` may need it. A recruit that has dropped out, as for want of a
+    /// right, cannot pass its vote on: this fails with [`DaemonError::NotFound`] unless the daemon runs without it.
     ///
     /// A [halted](super::Halt) daemon cannot move. A durable one ends here, with a warning in the log, and goes on when the kind is hosted again.
     /// If something would be lost by that, as it is volatile or has not dealt with all that it was told, it stays, and this fails with
@@ -301,6 +302,7 @@ impl Host {
         let both = future::join(self.give_up_votes(false), self.send_all_off(seats));
         let (handed, left) = rt::enter(mesh.rt(), Box::pin(both)).await;
         handed.and(left)?;
+        rt::enter(mesh.rt(), Box::pin(self.check_closed_logs())).await?;
         // This node may have been saying yes to another one.
         rt::enter(mesh.rt(), Box::pin(self.give_up_votes(true))).await?;
         // Daemons and members may only have ended with the node.
@@ -337,6 +339,26 @@ impl Host {
                 return Ok(());
             }
         }
+    }
+
+    /// Fails unless the daemons run from which this node has dropped out as a recruit: the others may need its vote. Their logs stay closed,
+    /// as one that was overruled could get a majority again.
+    async fn check_closed_logs(&self) -> Result<()> {
+        let mesh = &self.kind.mesh;
+        let mut closed = BTreeSet::new();
+        closed.extend(
+            self.kind.guests().recruits.iter().filter(|(_, it)| !it.0.is_closed()).map(|(id, _)| *id),
+        );
+        for applicant in mesh.inner.daemons.applicants() {
+            closed.remove(&applicant.id);
+        }
+        for member in mesh.inner.daemons.members() {
+            closed.remove(&member.id);
+        }
+        for id in closed {
+            mesh.daemon(id).host().await?;
+        }
+        Ok(())
     }
 
     /// Leaves the daemons of the kind with a standby, also those that this node is still joining. `Err`: the first, after all were tried.

@@ -157,7 +157,10 @@ pub(in crate::daemon) async fn withdraw(mesh: &Mesh, applicant: Arc<Applicant>) 
         }
         rt::sleep(LOOKS).await;
     }
-    applicant.life.close();
+    // A recruit that could not join is still wanted: it may have a vote.
+    if !applicant.life.is_gone() {
+        applicant.life.close();
+    }
     applicant.life.gone().await;
     Ok(())
 }
