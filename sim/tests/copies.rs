@@ -344,3 +344,22 @@ fn a_daemon_that_had_come_back_to_a_restored_node_moves_again_after_a_force_ther
     });
     assert_eq!(earlier.daemons().len(), 1);
 }
+
+/// The restored node cannot know that machine 3 does not run it.
+#[test]
+fn a_restored_copy_gives_way_while_nobody_knows_of_its_return_and_can_be_forced() {
+    let mut all = Machines::new(&[""; 4]);
+    let (last, between) = (host(&mut all, 3), restore_after(&mut all, &[2, 3, 1]));
+    all.world.partition(&[3], &[0, 1, 2], true);
+    let (sum, mesh) = (spawn(&mut all), all.node(1));
+    let daemon = mesh.daemon(sum.id());
+    assert_eq!(all.on(1, async move { sum.ended().await }), DaemonError::Moved { to: id(3) });
+    all.world.partition(&[3], &[0, 1, 2], false);
+    all.run_for(secs(30));
+    let forced = all.on(1, async move {
+        assert_eq!(daemon.host().await, Err(DaemonError::NotFound(daemon.id())));
+        like(&mesh, true).force(&daemon).await.unwrap()
+    });
+    all.run_for(secs(10));
+    assert_eq!((forced.is_here(), between.daemons().len(), last.daemons().len()), (true, 0, 0));
+}
