@@ -3,6 +3,7 @@
 use net_sdk::channel::{Cursor, Item};
 use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Host, Standby};
 use net_sdk::{Guard, Right, rt};
+use net_sim::plan::DiskFault;
 use serde::{Deserialize, Serialize};
 
 use crate::common::machines::{Machines, id, identity};
@@ -223,4 +224,25 @@ fn a_new_member_that_waits_for_its_majority_overrules_the_old_ones() {
     let _other = spawn(&mut all, [3]).map(Result::unwrap);
     let first = all.end(&first).unwrap();
     assert_eq!(all.on(0, async move { first.call::<u64>(&()).await }), Ok(1));
+}
+
+#[test]
+fn a_new_member_that_loses_its_majority_as_it_joins_overrules_the_old_ones() {
+    let mut all = Machines::new(&[""; 5]);
+    let [new, second, _third] = parted(&mut all);
+    let _joined = spawn(&mut all, [3, 4]).map(Result::unwrap);
+    all.run_for(secs(10));
+    all.on(0, async move { new.stop().await.unwrap() });
+    all.run_for(secs(5));
+    // The log opens at once, but commits nothing more.
+    for at in [3, 4] {
+        all.world.disk(at, "node/net-logs/count").worsen(0, &DiskFault::Slow(secs(2)));
+    }
+    let joined = all.begin(0, all.node(0).host::<Count>("count").serves().standby(3).spawn());
+    all.run_for(secs(1));
+    [3, 4].into_iter().for_each(|at| all.crash(at));
+    all.world.partition(&[1, 2], &[0, 3, 4], false);
+    all.run_for(secs(30));
+    assert!(joined.lock().unwrap().is_none(), "it does not wait");
+    assert_eq!(end_of(&mut all, 1, &second), Some(overruled()));
 }

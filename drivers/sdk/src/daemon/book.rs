@@ -56,9 +56,16 @@ pub(super) struct Book {
 }
 
 impl Book {
+    /// Reads this node's copy, which takes no majority.
     pub(super) async fn open(log: &Log, name: &str, runtime: Arc<dyn Runtime>) -> Result<Self> {
-        let ledger = log.fold::<Ledger>().await.map_err(|why| of_fold(name, why))?;
+        let ledger = log.fold_alone::<Ledger>().await.map_err(|why| of_fold(name, why))?;
+        ledger.read().await.map_err(|why| of_fold(name, why))?;
         Ok(Self { ledger, name: name.into(), runtime })
+    }
+
+    /// Waits until a majority keeps the records of its log that the ledger needs.
+    pub(super) async fn keep_records(&self, log: &Log) -> Result<()> {
+        log.keep_for(&self.ledger).await.map_err(|why| of_fold(&self.name, why))
     }
 
     /// The ledger as far as this member has read the log.

@@ -133,7 +133,8 @@ async fn recovered(mesh: &Mesh, daemon: DaemonId, number: u64) -> Result<Outcome
         member.book.read().await?.recovered_on(number)
     } else {
         let applicant = mesh.inner.daemons.applicants().into_iter().find(|it| it.id == daemon);
-        applicant.and_then(|it| it.ledger.get()?.recovered_on(number))
+        let Some(applicant) = applicant else { return Ok(Outcome::Elsewhere) };
+        applicant.look(move |ledger| ledger.recovered_on(number)).await.flatten()
     };
     Ok(by.map_or(Outcome::Elsewhere, |(node, grants)| Outcome::Recovered(node, grants)))
 }

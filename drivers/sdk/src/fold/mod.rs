@@ -305,13 +305,18 @@ impl Log {
     /// that this copy has not seen committed, not even for this node's own: go [through](Folded::through) the latest position for those.
     pub async fn fold<F: Fold>(&self) -> Result<Folded<F>, FoldError> {
         let fold = self.fold_alone().await?;
+        self.keep_for(&fold).await?;
+        Ok(fold)
+    }
+
+    /// The rest of [`Self::fold`], for one that has begun [alone](Self::fold_alone).
+    pub(crate) async fn keep_for<F: Fold>(&self, fold: &Folded<F>) -> Result<(), FoldError> {
         if let Some(shelf) = self.shelf() {
             // First: for a state that cannot be computed, all members would keep all records from now on.
             fold.read().await?;
             shelf.need(F::NAME).await?;
         }
-        fold.read().await?;
-        Ok(fold)
+        fold.read().await.map(drop)
     }
 
     /// Begins a fold of which no other member of a replicated log hears, so it needs no majority.

@@ -232,6 +232,7 @@ fn apply(joining: &Joining, claim: &Claim, is_recruit: bool) -> Arc<Applicant> {
         is_recruit,
         life: claim.life.clone(),
         ledger: OnceLock::new(),
+        book: OnceLock::new(),
     })
 }
 
@@ -261,6 +262,7 @@ async fn enter(
             return Err(why);
         }
     };
+    _ = applicant.book.set(book.clone());
     let member = Arc::new(Member {
         mesh: mesh.clone(),
         id: joining.id(),
@@ -310,6 +312,7 @@ fn part(id: DaemonId) -> String {
 /// Tells the other members of this one. Behind that record its ledger has all that was committed before.
 async fn join(member: &Arc<Member>) -> Result<Front> {
     let (name, own) = (&member.name, member.terms());
+    member.book.keep_records(&member.log).await?;
     recovery::check(&member.mesh, name, &member.log).await?;
     if let Some(why) = member.book.enter(&member.joined()).await? {
         let kind = member.book.read().await?.kind().map(String::from);

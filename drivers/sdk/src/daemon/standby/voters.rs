@@ -149,7 +149,7 @@ pub(in crate::daemon) async fn withdraw(mesh: &Mesh, applicant: Arc<Applicant>) 
             break;
         }
         if rt::now() >= until {
-            if applicant.ledger.get().is_some_and(Ledger::is_stopped) {
+            if applicant.look(Ledger::is_stopped).await == Some(true) {
                 break;
             }
             let silent = status.iter().flat_map(|it| &it.members).filter(|it| it.is_to_vote && !it.is_heard);
