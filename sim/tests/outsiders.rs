@@ -1,8 +1,8 @@
-//! A subscriber's own guard keeps out publishers wherever they are.
+//! A subscriber goes by the rights of publishers wherever they are.
 
 use net_sdk::channel::{Item, Subscription};
 use net_sdk::{Guard, Identity, Mesh, MeshBuilder, Right, rt};
-use net_sim::{EPOCH, LinkConfig, Sim, World};
+use net_sim::{EPOCH, LinkConfig, Sim, World, WorldConfig};
 
 use crate::common::script::{node, on};
 use crate::common::{MS, secs};
@@ -25,6 +25,42 @@ async fn count(items: &mut Subscription, seconds: u64) -> u32 {
     };
     _ = rt::timeout(secs(seconds), counting).await;
     events
+}
+
+/// The renewals are told only in the publisher's subnet, and it has left when its readers look at what it has sent.
+#[test]
+fn the_last_events_of_a_publisher_are_read_whose_grant_was_renewed_in_another_subnet() {
+    let config = WorldConfig { right_clocks: true, ..Sim::new(1).config().link(LinkConfig::delay(MS / 10)) };
+    let (world, root) = (&mut World::new(config), identity(9));
+    let (_, gateway) = node(world, placed(1, &["@eu", "@us"]).root(&root)).unwrap();
+    let long = root.grant(identity(2).id()).join().bear("@eu").issue(EPOCH).unwrap();
+    let short =
+        root.grant(identity(3).id()).join().bear("@us").host("plant").ttl(secs(60)).issue(EPOCH).unwrap();
+    let (here, reader) = node(world, placed(2, &["@eu"]).join(&gateway.invite()).grant(&long)).unwrap();
+    let (there, publisher) = node(world, placed(3, &["@us"]).join(&gateway.invite()).grant(&short)).unwrap();
+    world.start_task(there, move |runtime| {
+        rt::enter(runtime, async move {
+            publisher.guard_all(&root, "plant", Guard::new([Right::Host])).await.unwrap();
+            let plant = publisher.channel("plant").open().await.unwrap();
+            for _ in 0..8 {
+                let next = short.again(&root).unwrap().ttl(secs(60)).issue(rt::unix()).unwrap();
+                publisher.grant(&next).await.unwrap();
+                rt::sleep(secs(20)).await;
+            }
+            plant.publish_many("plant", 0..3).unwrap();
+            plant.flush().await.unwrap();
+            drop(plant);
+            publisher.shutdown().await;
+        })
+    });
+    world.run_for(secs(5)).unwrap();
+    let got = on(world, here, "it reads", async move {
+        let mut items = reader.subscribe("plant").await.unwrap();
+        let mut jobs = reader.subscribe("plant").group("workers").await.unwrap();
+        rt::sleep(secs(160)).await;
+        (count(&mut items, 1).await, rt::timeout(secs(1), jobs.next()).await.is_ok())
+    });
+    assert_eq!(got.unwrap(), (3, true));
 }
 
 /// Of a publisher in this subnet a reader in `@eu` gets events until it guards, and then neither those nor jobs.

@@ -7,7 +7,7 @@ mod tests;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
-use crate::authority::{Grant, Guard, MAX_SHOWN, No, Right, SHOWABLE};
+use crate::authority::{Grant, Guard, MAX_SHOWN, No, SHOWABLE};
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
 use crate::identity::EntityId;
 use crate::lane::{Effects, Job, Lane, LaneSpec, Verdict};
@@ -367,7 +367,7 @@ impl Proofs {
                     let answer = fx.authority().map_or(Ok(Micros::MAX), |authority| {
                         // Without a root nobody looked at who signed it.
                         let joined = joined.as_ref().filter(|_| authority.is_rooted());
-                        authority.may(wall, &who, Right::Host, &name, joined)
+                        authority.takes_from(wall, &who, &name, joined)
                     });
                     events.push_back(Event::May { call, answer });
                 }

@@ -12,7 +12,7 @@ mod orphans;
 mod tests;
 mod void;
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -44,6 +44,8 @@ const MAX_VOIDS: usize = MAX_ROOT / 112;
 const MAX_LEFT: usize = 512;
 /// Most grants that one node has shown at a time; what was revoked or renewed gives way, and then what ends first.
 pub const MAX_SHOWN: usize = 8;
+/// Most nodes whose renewed grants are remembered after they have left.
+const MAX_DEPARTED: usize = 64;
 /// Longest grant that can be shown beside the handshake, in bytes.
 pub const SHOWABLE: usize = 2 << 10;
 /// What a grant of the longest takes in memory.
@@ -180,6 +182,8 @@ pub struct Authority {
     told: BTreeMap<(EntityId, EntityId), Grant>,
     /// What connected nodes showed.
     shown: BTreeMap<EntityId, Vec<Grant>>,
+    /// The grants to join of the last nodes that had shown several when they left, the oldest node first.
+    departed: VecDeque<(EntityId, Vec<Grant>)>,
     /// No grant to host that was shown or told ends before.
     lapses: Micros,
     /// Answers of this turn may rest on a grant that was passed on, and is told no more.
@@ -206,6 +210,7 @@ impl Authority {
             heard: 0,
             told: BTreeMap::new(),
             shown: BTreeMap::new(),
+            departed: VecDeque::new(),
             lapses: Micros::MAX,
             untold: None,
             turn: 0,
@@ -224,7 +229,8 @@ impl Authority {
 
     /// Most bytes that it holds now of what nodes show.
     pub fn footprint(&self) -> usize {
-        (self.told.len() + self.shown.values().map(Vec::len).sum::<usize>()) * EACH
+        let shown = self.shown.values().chain(self.departed.iter().map(|(_, grants)| grants));
+        (self.told.len() + shown.map(Vec::len).sum::<usize>()) * EACH
     }
 
     /// Whoever asks this node is asked for this from now on, beside what the root of the mesh wants. Nobody else hears of it. Fails as
@@ -306,9 +312,18 @@ impl Authority {
         self.root.is_some()
     }
 
-    /// What a node showed does not count any more.
+    /// What a node showed does not count any more, except for the events that it has sent.
     pub fn leave(&mut self, who: &EntityId) {
-        self.shown.remove(who);
+        let mut all = self.shown.remove(who).unwrap_or_default();
+        all.retain(|grant| grant.says().next().is_some_and(|says| says.gives(Right::Join, "")));
+        // Its readers know the first one.
+        if all.len() > 1 && self.is_rooted() {
+            self.departed.retain(|(other, _)| other != who);
+            if self.departed.len() == MAX_DEPARTED {
+                self.departed.pop_front();
+            }
+            self.departed.push_back((*who, all));
+        }
     }
 
     /// A valid statement came: a void, a guard of the root, a grant that anybody tells, or something else, which changes nothing.

@@ -294,7 +294,7 @@ fn what_a_node_showed_counts_until_it_leaves() {
     assert_eq!((may(&authority), authority.may(NOW, &node, Right::Read, "0", None)), (8, Err(No::Narrow)));
     assert_eq!(authority.footprint(), 8 * EACH, "nobody shows what is for others");
     authority.leave(&node);
-    assert_eq!((may(&authority), authority.footprint()), (0, 0));
+    assert_eq!((may(&authority), authority.footprint()), (0, 8 * EACH), "kept only for what it has sent");
 }
 
 #[test]
