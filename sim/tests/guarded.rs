@@ -90,6 +90,28 @@ fn revoked_grants_leave_room_for_the_same_right() {
     run("room_for_the_same", || after_revoked_grants(|_| "plant/7".into()));
 }
 
+#[test]
+fn grants_that_are_over_give_way_before_one_that_a_wider_one_includes() {
+    run("over_before_narrow", || async {
+        let office = office().await;
+        office.guard("*", Guard::new([Right::Read]).by(id(1).id())).await.unwrap();
+        let (root, reader) = (id(1), member(&office, 2, &joins(2)).await);
+        let peer = reader.connect(office.id()).await.unwrap();
+        let narrow = root.grant(reader.id()).read("plant").ttl(secs(3600)).issue(rt::unix()).unwrap();
+        let wide = root.grant(reader.id()).like(&narrow).read("dock").issue(rt::unix()).unwrap();
+        reader.show(&narrow).await.unwrap();
+        reader.show(&wide).await.unwrap();
+        for n in 0..6 {
+            let brief = root.grant(reader.id()).read(&n.to_string()).ttl(secs(1));
+            reader.show(&brief.issue(rt::unix()).unwrap()).await.unwrap();
+            rt::sleep(secs(20)).await;
+        }
+        _ = office.revoke_grant(&root, &wide).await.unwrap();
+        let may = peer.may(Right::Read, "plant").await.unwrap();
+        holds(may.is_ok(), format!("{may:?}"))
+    });
+}
+
 /// Its peer sees the new grant to join when they next renew their keys.
 #[test]
 fn a_right_that_is_added_to_a_membership_pushes_out_no_grant_that_is_shown() {

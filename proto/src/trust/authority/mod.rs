@@ -32,6 +32,7 @@ use crate::codec::Wire;
 use crate::handshake::MAX_GRANT;
 use crate::identity::{EntityId, MeshId};
 use crate::statement::{GIVEN, GUARD, MAX_ROOT, Micros, SKEW, Statement, VOID};
+use crate::time::Duration;
 
 /// Kind of the statements that grants consist of. Nobody floods them: who wants them believed shows them.
 pub const GRANT: u8 = 4;
@@ -264,13 +265,16 @@ impl Authority {
         }
         self.lapses = host_ends(&grant).fold(self.lapses, Micros::min);
         let mut all = self.shown.remove(who).unwrap_or_default();
+        let began = Duration::from_micros(grant.since());
         all.push(grant);
         if all.len() > MAX_SHOWN {
             let stands: Vec<bool> = all.iter().map(|grant| !self.is_void(grant)).collect();
             // That by which it joined may end before all others.
             let renewed =
                 |old: &Grant| all.iter().zip(&stands).any(|(new, stands)| *stands && new.outdoes(old));
-            let first = (0..all.len()).min_by_key(|at| (stands[*at], !renewed(&all[*at]), all[*at].ends()));
+            // One that is over goes before one that is outdone: the wider grant may be revoked.
+            let is_spare = |old: &Grant| old.ends() + SKEW < began || renewed(old);
+            let first = (0..all.len()).min_by_key(|at| (stands[*at], !is_spare(&all[*at]), all[*at].ends()));
             let gone = first.map(|first| all.remove(first));
             // Whoever passed it on may revoke it later. Nobody would know then that an answer rests on it.
             self.turn += u64::from(gone.is_some_and(|gone| self.is_passed_on(&gone, |_| true)));
