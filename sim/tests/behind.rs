@@ -402,6 +402,33 @@ fn a_leader_keeps_nothing_for_a_member_whose_disk_refuses_snapshots() {
     assert_eq!(all.on(1, count(log)), 200);
 }
 
+/// The leader keeps more, so its snapshot is far ahead of its base, and the fold waits until the copy has come there.
+#[test]
+fn a_fold_that_waits_to_go_on_from_a_snapshot_does_not_fill_the_disk() {
+    let mut all = Machines::new(&[""; 2]);
+    all.open([0], |log| log.voters([id(0)]).keep(8 << 20));
+    all.open([1], |log| log.voters([id(0)]).keep(KEEP));
+    let [_first, second] = [0, 1].map(|host| {
+        let log = all.log(host);
+        all.on(host, async move { log.fold::<Count>().await.expect("there is a state") })
+    });
+    all.world.disk(1, "node/net-logs/orders").resize(4 << 20);
+    all.world.partition(&[0], &[1], true);
+    let log = all.log(0);
+    let last = all.on(0, async move {
+        for _ in 0..36 {
+            log.append(vec![7u8; 512 << 10]).expect("room").await.expect("it is committed");
+        }
+        log.last()
+    });
+    all.run_for(secs(2));
+    all.world.partition(&[0], &[1], false);
+    let log = all.log(1);
+    all.world.eventually(secs(120), "it catches up", |_| log.last() == last).unwrap();
+    let state = async move { Count::clone(&second.through(last).await.expect("there is a state")).0 };
+    assert_eq!(all.on(1, state), 36);
+}
+
 /// Such a leader sends no BASE, and its snapshot is ahead of the new member until that has nearly all records.
 #[test]
 fn a_new_member_needs_no_room_for_all_records_of_a_leader_that_keeps_everything() {

@@ -6,6 +6,7 @@ use net_proto::fold::{Pace, Snapshot};
 
 use super::{AGAIN, Stop, Task, state};
 use crate::fold::{Fold, files, restored};
+use crate::log::shelf::mark;
 use crate::log::{Entry, Start};
 use crate::rt;
 
@@ -35,6 +36,8 @@ impl<F: Fold> Task<F> {
             let Ok(Some(value)) = rt::blocking(move || files::revive::<F>(&state)).await else {
                 return Ok(None);
             };
+            // The copy may have no room for all the records up to there. After a crash it has this snapshot, or a newer one.
+            log.inner().hold(&mark(F::NAME), Some(progress.next()));
             // No state is ahead of its log: after a crash its own snapshot would be taken for a sign of damage.
             let mut tail = log.tail(Start::At(progress.through()));
             while log.inner().reached() < progress.through() {
