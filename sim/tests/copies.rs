@@ -74,13 +74,8 @@ fn ask(all: &mut Machines, to: u32, request: &Request) -> Answer {
     Answer::decode_exact(&answer.unwrap()).unwrap()
 }
 
-#[test]
-fn a_force_that_was_never_used_does_not_end_a_later_one_of_its_operator() {
-    let mut all = Machines::new(&[""; 4]);
-    let [source, _target] = [2, 3].map(|place| host(&mut all, place));
-    all.run_for(secs(2));
-    let sum = like(&all.node(1), true);
-    let daemon = all.on(1, async { sum.spawn_on(id(2)).await.unwrap().id() });
+/// Machine 2 gives its daemon to machine 3, which crashes before it hears of that.
+fn lose_the_target(all: &mut Machines, source: &Host) {
     let guest = source.daemons().remove(0);
     let given = all.begin(2, async move {
         let mut moving = guest.move_to(id(3));
@@ -91,6 +86,16 @@ fn a_force_that_was_never_used_does_not_end_a_later_one_of_its_operator() {
         all.run_for(MS / 2);
     }
     all.crash(3);
+}
+
+#[test]
+fn a_force_that_was_never_used_does_not_end_a_later_one_of_its_operator() {
+    let mut all = Machines::new(&[""; 4]);
+    let [source, _target] = [2, 3].map(|place| host(&mut all, place));
+    all.run_for(secs(2));
+    let sum = like(&all.node(1), true);
+    let daemon = all.on(1, async { sum.spawn_on(id(2)).await.unwrap().id() });
+    lose_the_target(&mut all, &source);
     let Answer::Kept { chain, memory } = ask(&mut all, 2, &Request::Where(daemon)) else { panic!() };
 
     // The source is lost after it has answered, while the operator still waits for the target.
@@ -191,6 +196,43 @@ fn a_restored_directory_does_not_give_a_daemon_away_again() {
         matches!(moved, Err(DaemonError::Move { why: Failure::Overruled, .. } | DaemonError::Moved { .. }));
     assert!(is_refused, "{moved:?}");
     assert_eq!((other.daemons().len(), heir.daemons().len()), (0, 1));
+}
+
+/// The true daemon is on its way from machine 2 to machine 3. While both are down, the restored copy goes to these machines. Machine 2
+/// comes back, and may be offered the copy; then machine 3. Answers how many daemons arrive there.
+fn arrivals_beside_a_second_chain(way: &'static [u32], is_offered: bool) -> usize {
+    let mut all = Machines::new(&[""; 5]);
+    let _hosts = [0, 3, 4].map(|place| host(&mut all, place));
+    let source = restore(&mut all);
+    lose_the_target(&mut all, &source);
+    all.crash(2);
+    let (stale, _home) = (spawn(&mut all), host(&mut all, 1));
+    let [copy, same] = [(); 2].map(|()| all.node(1).daemon(stale.id()));
+    all.on(1, async move {
+        for to in way {
+            copy.move_to(id(*to)).await.expect("nobody knows better");
+        }
+    });
+    all.start(2);
+    let _source = host(&mut all, 2);
+    all.run_for(secs(30));
+    if is_offered {
+        _ = all.on(1, async move { same.move_to(id(2)).await });
+    }
+    all.start(3);
+    let target = host(&mut all, 3);
+    all.run_for(secs(20));
+    target.daemons().len()
+}
+
+#[test]
+fn a_source_keeps_its_image_though_a_restored_copy_has_moved_further() {
+    assert_eq!([&[0, 4, 0], &[0, 1, 0]].map(|way| arrivals_beside_a_second_chain(way, false)), [1, 1]);
+}
+
+#[test]
+fn a_source_keeps_its_image_though_it_is_offered_a_restored_copy() {
+    assert_eq!(arrivals_beside_a_second_chain(&[0, 4], true), 1);
 }
 
 /// Answers the number with which it is called.

@@ -83,12 +83,13 @@ impl DaemonRef {
             self.runs_by(over);
             return Ok(host.node);
         }
-        let kept = words.iter().filter_map(|word| Some((word.chain.deed(), word.node, word.keeps?))).max();
+        let kept = words.iter().filter_map(|word| Some((&word.chain, word.node, word.keeps?)));
+        let kept = kept.max_by_key(|(given, node, _)| (given.deed(), *node));
         // That node has only missed the end of its move. Its image is old, and a force would have the owner forget the true one.
-        let kept = kept.filter(|(given, ..)| !has_gone_on(&words, given.epoch));
+        let kept = kept.filter(|(given, ..)| !has_gone_on(&words, given));
         let (given, to, memory) = kept.ok_or(DaemonError::NotFound(id))?;
         check_operator(mesh, &over)?;
-        let force = rt::enter(mesh.rt(), Box::pin(sign(mesh, &over, to, memory, given.root))).await?;
+        let force = rt::enter(mesh.rt(), Box::pin(sign(mesh, &over, to, memory, given.deed().root))).await?;
         let (epoch, request) = (force.deed().epoch, Request::Force(force));
         let failed = move |why: Failure| DaemonError::Move { to, why };
         if let Answer::Refused(why) = courier::ask(mesh, to, &request, PATIENCE).await.map_err(failed)? {

@@ -55,12 +55,13 @@ pub(super) async fn survey(mesh: &Mesh, daemon: DaemonId, also: Option<EntityId>
     words
 }
 
-/// Whether some node shows that the owner of this epoch has passed the daemon on, and so has run it.
-pub(super) fn has_gone_on(words: &[Word], epoch: u64) -> bool {
-    words
-        .iter()
-        .map(|word| word.chain.deed().epoch)
-        .any(|later| later > epoch && reign(later) == reign(epoch))
+/// Whether some node shows that the owner in this chain has passed the daemon on, and so has run it.
+pub(super) fn has_gone_on(words: &[Word], given: &Chain) -> bool {
+    let deed = given.deed();
+    words.iter().filter(|word| !word.chain.contradicts(given)).any(|word| {
+        let said = word.chain.deed();
+        said.epoch > deed.epoch && reign(said.epoch) == reign(deed.epoch)
+    })
 }
 
 /// The newest chain among these words which proves to the node `me` that it has given the daemon away since this epoch. If that names `me`,

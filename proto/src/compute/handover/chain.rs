@@ -227,6 +227,20 @@ impl Chain {
         later.any(|(statement, _)| statement.issuer == *node || self.may_force(&statement.issuer))
     }
 
+    /// Whether it cannot have come from an earlier chain of its reign: one of the two began in a directory that was restored. `false` proves
+    /// nothing, as the place where they part may lie in a loop that was left out.
+    pub fn contradicts(&self, earlier: &Self) -> bool {
+        let (last, own) = (earlier.deed(), self.deed().epoch);
+        let differs = |(at, (statement, deed)): (usize, &(Statement, Deed))| {
+            if deed.epoch <= last.epoch {
+                earlier.moves.get(at).is_none_or(|(_, other)| other != deed)
+            } else {
+                deed.epoch - 1 == last.epoch && statement.issuer != last.owner
+            }
+        };
+        own >= last.epoch && reign(own) == reign(last.epoch) && self.moves.iter().enumerate().any(differs)
+    }
+
     fn is_forced(&self) -> bool {
         reign(self.deed().epoch) > 0
     }

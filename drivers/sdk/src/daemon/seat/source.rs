@@ -102,6 +102,7 @@ impl<D: Daemon> Seat<D> {
             let answer = match (question, frozen) {
                 (Question::Offer, _) => courier::offer(&mesh, to, offer).await,
                 (Question::Own, _) => {
+                    let given = offer.chain.clone();
                     let answer = courier.ask(&mesh, to, &Request::Own(offer)).await;
                     // It may have passed the daemon on before it forgot, or went. Nobody is told that it is lost before the others were asked.
                     let is_lost = is_awaited && answer == Ok(Answer::Refused(Refusal::Forgotten));
@@ -110,7 +111,7 @@ impl<D: Daemon> Seat<D> {
                         answer => answer.is_err(),
                     };
                     let asks = is_lost || (is_in_vain && courier.is_overdue(shared.runtime.now()));
-                    if asks && has_gone_on(&survey(&mesh, shared.id, None).await, epoch) {
+                    if asks && has_gone_on(&survey(&mesh, shared.id, None).await, &given) {
                         Ok(Answer::Live)
                     } else {
                         answer

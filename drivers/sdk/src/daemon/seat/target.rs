@@ -62,6 +62,12 @@ impl<D: Daemon> Seat<D> {
             Request::Offer(_) if self.task.mesh.inner.daemons.is_closed() => {
                 return Ok(Answer::Refused(Refusal::Busy));
             }
+            // That is another copy. It does not show that the image which is kept here has arrived.
+            Request::Offer(offer) | Request::Own(offer)
+                if self.handover.is_given() && offer.chain.contradicts(&self.task.shared.title().chain) =>
+            {
+                return Ok(Answer::Refused(Refusal::NotOwner));
+            }
             Request::Offer(offer) => {
                 let answer = self.handover.handle_offer(now, from, offer.attempt, offer.chain.deed().epoch);
                 // The daemon has read on since an earlier attempt, and may have forgotten lives of which events wait here. It would
