@@ -19,7 +19,7 @@ use net_proto::fold::{Pace, Progress, Skipped, Slots};
 use net_shell::runtime::Runtime;
 
 use super::{Fold, FoldError, Held, Lock, Shared, files, last_words};
-use crate::log::shelf::{InUse, Shelf, mark};
+use crate::log::shelf::{InUse, Shelf, Shortage, mark};
 use crate::log::{Entry, LogError, Start};
 use crate::rt;
 
@@ -75,10 +75,10 @@ async fn written(
     }
 }
 
-/// See [`Shelf::hidden`]. A log of one machine has no such records.
-async fn hidden(shelf: Option<&Shelf>, through: u64, pace: Pace) -> u64 {
+/// See [`Shelf::due`]. In a log of one machine only records for readers make a snapshot due.
+async fn due(shelf: Option<&Shelf>, through: u64, pace: Pace, shortage: &mut Option<Shortage>) -> u64 {
     let Some(shelf) = shelf else { return pending().await };
-    shelf.hidden(through, pace).await
+    shelf.due(through, pace, shortage).await
 }
 
 pub(super) struct Task<F: Fold> {
@@ -199,7 +199,7 @@ impl<F: Fold> Task<F> {
         };
         let (mut through, mut is_shown) = (progress.through(), false);
         let mut tail = self.shared.log.tail(Start::At(progress.next()));
-        let mut tries = 0;
+        let (mut tries, mut shortage) = (0, None);
         loop {
             if !is_shown && through >= until {
                 is_shown = true;
@@ -214,7 +214,7 @@ impl<F: Fold> Task<F> {
             }
             let mut batch = VecDeque::new();
             let next = rt::first(tail.next(), self.life.recv());
-            let next = rt::first(next, hidden(self.shared.log.shelf(), through, self.pace));
+            let next = rt::first(next, due(self.shared.log.shelf(), through, self.pace, &mut shortage));
             let next = match rt::first(written(&mut self.saving, self.again, &*self.runtime), next).await {
                 // No record may come before the log has room again, and that takes this snapshot.
                 Ok(Some(result)) => {
@@ -239,7 +239,7 @@ impl<F: Fold> Task<F> {
                 Err(Err(further)) => {
                     self.change().await.progress.applied(further);
                     self.shared.tell(|_| {});
-                    self.pace.hidden(further - through);
+                    self.pace.hurry();
                     (through, tail) = (further, self.shared.log.tail(Start::At(further + 1)));
                     if self.is_due() {
                         self.save().await;
@@ -478,7 +478,10 @@ impl<F: Fold> Task<F> {
         match result {
             Ok(Ok(is_offered)) => {
                 self.slots.written(slot, through);
-                self.hold(Some(self.slots.hold()));
+                // A full disk cannot wait for a second one. Should this one be damaged, there is the one that members pass on.
+                let is_short =
+                    self.shared.log.shelf().is_some_and(|shelf| !shelf.group.status().full.is_empty());
+                self.hold(Some(if is_short { through + 1 } else { self.slots.hold() }));
                 if is_offered {
                     self.pause = PAUSES.0;
                 } else {

@@ -14,6 +14,8 @@ use crate::rt;
 
 /// After so long a fold says again that it is needed: the others may have had it as forgotten.
 const AGAIN: Duration = Duration::from_millis(500);
+/// Between the snapshots for a member that stays full: at first, and at most.
+const PAUSES: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(240));
 
 /// What a fold wants, beginning with its name; or an operator.
 #[derive(Debug)]
@@ -51,6 +53,15 @@ pub(crate) struct Shelf {
 /// Under which name a log keeps records for a fold.
 pub(crate) fn mark(name: &str) -> String {
     format!("fold/{name}")
+}
+
+/// A member's disk is full. It may need a snapshot to trim, and the records that would make one due may need its room.
+pub(crate) struct Shortage {
+    /// When the next snapshot is due, and the pause before that.
+    due: rt::Instant,
+    pause: Duration,
+    /// The first position that the last one lacks.
+    next: u64,
 }
 
 /// A fold counts as open on this node until this is dropped.
@@ -121,11 +132,37 @@ impl Shelf {
         }
     }
 
-    /// Waits until only records that no reader sees have come behind the position `through`, and so many that a snapshot is due; the
-    /// position of the last one. Dropping the future has no effect.
-    pub async fn hidden(&self, through: u64, pace: Pace) -> u64 {
+    /// Waits until a snapshot is due though no record for readers has come behind the position `through`: so many others have, or a
+    /// member stays full. The position of the last record. Cancel safe.
+    pub async fn due(&self, through: u64, pace: Pace, shortage: &mut Option<Shortage>) -> u64 {
         let Some(every) = self.every else { return pending().await };
-        self.group.hides(through, through.saturating_add(pace.hidden_until(every))).await
+        let hidden = self.group.hides(through, through.saturating_add(pace.hidden_until(every)));
+        rt::first(hidden, self.due_for_room(through, shortage)).await.unwrap_or_else(|last| last)
+    }
+
+    async fn due_for_room(&self, through: u64, shortage: &mut Option<Shortage>) -> u64 {
+        loop {
+            let Some(Shortage { due, pause, next }) = shortage else {
+                if self.group.until(|status| !status.full.is_empty()).await.is_err() {
+                    return pending().await;
+                }
+                *shortage = Some(Shortage { due: rt::now() + PAUSES.0, pause: PAUSES.0, next: 1 });
+                continue;
+            };
+            let lasts = async {
+                let now = rt::now();
+                if now < *due {
+                    rt::sleep(due.since(now)).await;
+                }
+                self.group.hides(through, through.max(*next)).await
+            };
+            if let Err(last) = rt::first(self.group.until(|status| status.full.is_empty()), lasts).await {
+                *pause = PAUSES.1.min(*pause * 2);
+                (*due, *next) = (rt::now() + *pause, last + 1);
+                return last;
+            }
+            *shortage = None;
+        }
     }
 
     /// False: the disk did not take it, or a member still needs the one before. It is to be offered again.

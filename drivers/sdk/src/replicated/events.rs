@@ -16,7 +16,7 @@ use net_proto::replica::Status;
 use net_shell::log::{record_value, value_record};
 
 use super::{ReplicatedLog, pause};
-use crate::log::shelf::{InUse, Shelf};
+use crate::log::shelf::{InUse, Shelf, Shortage};
 use crate::log::{Entry, Gone, LogError, Receipt, Start, Tail};
 use crate::offers::Offers;
 use crate::port::{Events, Port};
@@ -53,6 +53,7 @@ struct Reading {
     /// Position of the last record.
     at: u64,
     pace: Pace,
+    shortage: Option<Shortage>,
     /// It has gone on behind records that are gone, without a snapshot of them.
     has_skipped: bool,
     /// The last snapshot, which may not be durable yet. It is tried again until the sender is dropped.
@@ -262,6 +263,7 @@ impl ReplicatedLog {
             tail: self.tail(Start::At(1)),
             at: 0,
             pace: Pace::default(),
+            shortage: None,
             has_skipped: false,
             saving: None,
         };
@@ -366,9 +368,11 @@ impl Keeper {
 
     /// Gives the plane the next record of the log, or a snapshot that stands in for it.
     async fn apply(&self, reading: &mut Reading, age: Age) -> Result<(), LogError> {
-        let hidden = self.shelf.hidden(reading.at, reading.pace);
         let next = match age {
-            Age::New => rt::first(reading.tail.next(), hidden).await,
+            Age::New => {
+                let due = self.shelf.due(reading.at, reading.pace, &mut reading.shortage);
+                rt::first(reading.tail.next(), due).await
+            }
             Age::Unused | Age::Old => Ok(reading.tail.next().await),
         };
         let entry = match next {

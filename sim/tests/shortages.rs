@@ -1,0 +1,68 @@
+//! Disks of a replicated log are full, and only a snapshot lets them trim.
+
+use net_sdk::fold::Folded;
+use net_sdk::log::WhenFull;
+
+use crate::common::machines::{Machines, id};
+use crate::common::secs;
+use crate::common::tally::{KEEP, Tally};
+
+const LOG: &str = "node/net-logs/orders";
+
+fn fold(all: &mut Machines, host: u32) -> Folded<Tally<false>> {
+    let log = all.log(host);
+    all.on(host, async move { log.fold().await.expect("there is a state") })
+}
+
+fn elect(all: &mut Machines, host: u32) {
+    let log = all.log(host);
+    all.on(host, async move { log.elect(id(host)).await.expect("it leads") });
+}
+
+/// Appends so many records of 128 KiB.
+#[track_caller]
+fn write(all: &mut Machines, host: u32, count: u32) {
+    let log = all.log(host);
+    all.on(host, async move {
+        for _ in 0..count {
+            log.append(vec![7u8; 128 << 10]).expect("room").await.expect("it is committed");
+        }
+    });
+}
+
+/// Machine 0 keeps so much that the disks of the others are full before a snapshot is due there.
+fn unequal(leader: u32) -> Machines {
+    let mut all = Machines::new(&[""; 3]);
+    all.open([0], |log| log.voters([0, 1, 2].map(id)).keep(1 << 30));
+    all.open(1..3, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    elect(&mut all, leader);
+    (1..3).for_each(|host| all.world.disk(host, LOG).resize(4 << 20));
+    all
+}
+
+#[test]
+fn a_fold_makes_a_snapshot_for_full_members_that_keep_less() {
+    for leader in [0, 1] {
+        let mut all = unequal(leader);
+        let _fold = fold(&mut all, 0);
+        write(&mut all, 0, 40);
+    }
+}
+
+#[test]
+fn a_channel_makes_a_snapshot_for_full_members_that_keep_less() {
+    let mut all = unequal(0);
+    let (mesh, log) = (all.node(0), all.log(0));
+    let _plant = all.on(0, async move { mesh.channel("plant/*").on(&log).open().await.expect("it opens") });
+    write(&mut all, 0, 40);
+}
+
+/// The disk has room for a file and a half, and the older snapshot of the fold holds two.
+#[test]
+fn a_fold_lets_its_own_full_disk_trim() {
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.voters([id(0)]).keep(8 << 20).when_full(WhenFull::Trim));
+    let _fold = fold(&mut all, 0);
+    all.world.disk(0, LOG).resize(3 << 20);
+    write(&mut all, 0, 50);
+}
