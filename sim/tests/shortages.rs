@@ -66,3 +66,23 @@ fn a_fold_lets_its_own_full_disk_trim() {
     all.world.disk(0, LOG).resize(3 << 20);
     write(&mut all, 0, 50);
 }
+
+/// All that it gets of that leader is a BASE, so it cannot know that their records match.
+#[test]
+fn a_full_member_with_an_old_snapshot_goes_on_behind_the_base_of_a_new_leader() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    elect(&mut all, 0);
+    let first = fold(&mut all, 0);
+    all.on(0, async move { first.close().await });
+    all.world.disk(2, LOG).resize(4 << 20);
+    write(&mut all, 0, 48);
+    assert!(all.status(2).is_full);
+    all.world.partition(&[0, 1], &[2], true);
+    let _second = fold(&mut all, 0);
+    write(&mut all, 0, 8);
+    all.run_for(secs(2));
+    elect(&mut all, 1);
+    all.world.partition(&[0, 1], &[2], false);
+    all.append(2);
+}

@@ -388,7 +388,11 @@ impl Replicated {
     /// Whether it takes no records before a base until it has trimmed, and so needs the snapshots first. Those have to be ahead of all
     /// that its disk may hold: should it be recovered, it could not tell that they have other records.
     fn cannot_search(&self, now: Instant, base: &Base) -> bool {
-        self.cannot_trim(now) && self.disk.ends_before(base.at.position)
+        self.needs_room(now) && self.disk.ends_before(base.at.position)
+    }
+
+    fn needs_room(&self, now: Instant) -> bool {
+        self.cannot_trim(now) || self.has_too_much(now)
     }
 
     /// Whether it was told to trim, and stays full all the same.
@@ -411,7 +415,7 @@ impl Replicated {
     fn gives_room(&self, now: Instant) -> Option<EntityId> {
         let Phase::Keeping(replica, _) = &self.phase else { return None };
         let agrees = replica.matched >= replica.last().position && !self.disk.is_replacing;
-        replica.leader().filter(|_| agrees && (self.cannot_trim(now) || self.has_too_much(now)))
+        replica.leader().filter(|_| agrees && self.needs_room(now))
     }
 
     /// The leader gives the vote of a member that steps aside to the learner that has most, among those with room.
