@@ -9,6 +9,33 @@ use crate::common::tally::{KEEP, RECORD, Tally};
 
 type Count = Tally<false>;
 
+/// Records come while it is opened, so it waits for a second snapshot.
+#[test]
+fn a_channel_opens_on_a_leader_that_keeps_its_snapshots_for_a_member() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..2, |log| log.voters([0, 1].map(id)).keep(KEEP));
+    let log = all.log(0);
+    let _fold = all.on(0, async move {
+        log.elect(id(0)).await.expect("it leads");
+        let fold = log.fold::<Count>().await.expect("there is a state");
+        for _ in 0..100 {
+            log.append(RECORD).expect("room").await.expect("it is committed");
+        }
+        fold
+    });
+    all.run_for(secs(2));
+    all.world.disk(2, "node/net-logs/orders/snapshots").worsen(0, &DiskFault::Slow(secs(60_000)));
+    all.open([2], |log| log.voters([0, 1].map(id)).keep(KEEP));
+    all.run_for(secs(5));
+    let (mesh, log, writer) = (all.node(0), all.log(0), all.log(0));
+    all.begin(0, async move {
+        for _ in 0..100 {
+            writer.append("one").expect("room").await.expect("it is committed");
+        }
+    });
+    all.on(0, async move { mesh.channel("plant/*").on(&log).open().await.expect("it opens") });
+}
+
 /// Records come so slowly that snapshots are held back for minutes before the voter's disk is full.
 #[test]
 fn a_full_voter_soon_gets_the_snapshot_that_was_held_back() {

@@ -459,7 +459,7 @@ impl<F: Fold> Task<F> {
             let offer = shelf.map(|shelf| (shelf, snapshot.clone()));
             files::write(&*runtime, &folder, slot, files::checked::<F>(snapshot).await?).await?;
             let Some((shelf, snapshot)) = offer else { return Ok(true) };
-            Ok(shelf.offer(F::NAME, snapshot).await)
+            Ok(shelf.offer(F::NAME, snapshot, false).await)
         });
         self.saving = Some(Saving { slot, through, written });
     }

@@ -28,7 +28,8 @@ pub(crate) enum Ask {
     /// It needs none any more, unless another member has it open; the log ends at this position.
     Forget(String, u64),
     /// Others may have this snapshot. The channel is closed when it is durable, or of no use; a message says: not now.
-    Offer(String, Snapshot, Sender<()>),
+    /// True: a caller waits for it, so it is not held back for a member.
+    Offer(String, Snapshot, bool, Sender<()>),
     /// A snapshot that goes at least through this position, whose record the copy lacks. The channel is closed if no member has one.
     /// `None`: any will do, and no voter is waited for, as the records may be there.
     Load(String, Option<u64>, Sender<Snapshot>),
@@ -166,9 +167,9 @@ impl Shelf {
     }
 
     /// False: the disk did not take it, or a member still needs the one before. It is to be offered again.
-    pub async fn offer(&self, name: &str, snapshot: Snapshot) -> bool {
+    pub async fn offer(&self, name: &str, snapshot: Snapshot, is_awaited: bool) -> bool {
         let (done, is_done) = async_channel::bounded(1);
-        self.ask(Ask::Offer(name.into(), snapshot, done));
+        self.ask(Ask::Offer(name.into(), snapshot, is_awaited, done));
         is_done.recv().await.is_err()
     }
 

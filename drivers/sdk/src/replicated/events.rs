@@ -466,6 +466,7 @@ impl Keeper {
         let (shelf, fold, mut progress) = (self.shelf.clone(), self.fold.clone(), Progress::default());
         progress.applied(reading.at);
         let (image, (wanted, unwanted)) = (Arc::<Image>::from(image), async_channel::bounded::<()>(1));
+        let is_awaited = self.is_opening;
         let task = rt::spawn(async move {
             let mut wait = PAUSES.0;
             loop {
@@ -473,14 +474,14 @@ impl Keeper {
                 let Ok(Ok(state)) = rt::blocking(move || value_record(VERSION, &*image)).await else {
                     return;
                 };
-                let is_taken = shelf.offer(&fold, Snapshot { log: 0, progress, state }).await;
+                let is_taken = shelf.offer(&fold, Snapshot { log: 0, progress, state }, is_awaited).await;
                 // No record may come that makes the next one due.
                 if is_taken || rt::timeout(wait, unwanted.recv()).await.is_ok() {
                     return;
                 }
                 wait = PAUSES.1.min(wait * 2);
                 // It would be held back for a member. As soon as that ends, a full disk may wait for it.
-                while shelf.group.lends() {
+                while !is_awaited && shelf.group.lends() {
                     wait = PAUSES.0;
                     if rt::timeout(wait, unwanted.recv()).await.is_ok() {
                         return;

@@ -419,12 +419,12 @@ impl Keeper {
                     _ = answer.try_send((saved.through, piece));
                 }
             }
-            Ask::Offer(name, _, done)
+            Ask::Offer(name, _, false, done)
                 if self.group.lends() && self.held(&name).is_some_and(|held| held.covers() > 0) =>
             {
                 _ = done.try_send(());
             }
-            Ask::Offer(name, snapshot, done) => {
+            Ask::Offer(name, snapshot, _, done) => {
                 let (through, origin) = (snapshot.progress.through(), Origin::of(&snapshot));
                 let listed = rt::blocking(move || {
                     // Without the number of a copy, equal states are one blob on all members.
