@@ -112,6 +112,63 @@ fn grants_that_are_over_give_way_before_one_that_a_wider_one_includes() {
     });
 }
 
+/// Renews a grant to read `dock` for a year, until the peers of a node have no room for more.
+async fn renews_often(reader: &Mesh) {
+    for _ in 0..7 {
+        reader.show(&id(1).grant(reader.id()).read("dock").issue(rt::unix()).unwrap()).await.unwrap();
+        rt::sleep(secs(1)).await;
+    }
+}
+
+#[test]
+fn a_shorter_renewal_counts_when_the_older_grants_are_revoked() {
+    run("shorter_renewal", || async {
+        let (office, ops) = (office().await, id(9));
+        let dock = office.channel("dock").guarded_by(ops.id()).open().await.unwrap();
+        let reader = member(&office, 2, &joins(2)).await;
+        let heard = listen(reader.subscribe("dock").await.unwrap());
+        let reads = || ops.grant(reader.id()).in_mesh(office.mesh_id()).read("dock");
+        for _ in 0..7 {
+            reader.show(&reads().issue(rt::unix()).unwrap()).await.unwrap();
+            rt::sleep(secs(1)).await;
+        }
+        let short = reads().ttl(secs(86_400)).issue(rt::unix()).unwrap();
+        reader.show(&short).await.unwrap();
+        rt::sleep(secs(1)).await;
+        _ = office.revoke_older(&ops, &short).await.unwrap();
+        dock.publish("dock", &1).unwrap();
+        rt::sleep(secs(600)).await;
+        holds(heard.all() == ["1"], format!("{:?}", heard.all()))
+    });
+}
+
+/// A grant to read `plant` for an hour is shown, then one for `name` that is dated so far ahead, and revoked in the end.
+async fn beside_renewals(ahead: u64, name: &str) -> Verdict {
+    let office = office().await;
+    office.guard("*", Guard::new([Right::Read]).by(id(1).id())).await.unwrap();
+    let (root, reader) = (id(1), member(&office, 2, &joins(2)).await);
+    let peer = reader.connect(office.id()).await.unwrap();
+    let brief = root.grant(reader.id()).read("plant").ttl(secs(3600)).issue(rt::unix()).unwrap();
+    reader.show(&brief).await.unwrap();
+    renews_often(&reader).await;
+    let other = root.grant(reader.id()).read(name).read("yard").issue(rt::unix() + secs(ahead)).unwrap();
+    reader.show(&other).await.unwrap();
+    rt::sleep(secs(1)).await;
+    _ = office.revoke_grant(&root, &other).await.unwrap();
+    let may = peer.may(Right::Read, "plant").await.unwrap();
+    holds(may.is_ok(), format!("{may:?}"))
+}
+
+#[test]
+fn grants_that_were_renewed_give_way_before_one_that_a_wider_one_includes() {
+    run("renewed_before_narrow", || beside_renewals(0, "plant"));
+}
+
+#[test]
+fn a_grant_that_is_dated_ahead_pushes_out_none_that_still_holds() {
+    run("dated_ahead", || beside_renewals(7200, "gate"));
+}
+
 /// Its peer sees the new grant to join when they next renew their keys.
 #[test]
 fn a_right_that_is_added_to_a_membership_pushes_out_no_grant_that_is_shown() {

@@ -190,6 +190,11 @@ impl Grant {
             && self.rights().is_superset(&old.rights())
     }
 
+    /// Whether its first part names the right to join.
+    pub(super) fn is_to_join(&self) -> bool {
+        self.says().next().is_some_and(|says| says.gives(Right::Join, ""))
+    }
+
     fn issuers(&self) -> impl Iterator<Item = EntityId> {
         self.chain.iter().map(|(said, _)| said.issuer)
     }

@@ -265,21 +265,37 @@ impl Authority {
         }
         self.lapses = host_ends(&grant).fold(self.lapses, Micros::min);
         let mut all = self.shown.remove(who).unwrap_or_default();
-        let began = Duration::from_micros(grant.since());
         all.push(grant);
         if all.len() > MAX_SHOWN {
-            let stands: Vec<bool> = all.iter().map(|grant| !self.is_void(grant)).collect();
-            // That by which it joined may end before all others.
-            let renewed =
-                |old: &Grant| all.iter().zip(&stands).any(|(new, stands)| *stands && new.outdoes(old));
-            // One that is over goes before one that is outdone: the wider grant may be revoked.
-            let is_spare = |old: &Grant| old.ends() + SKEW < began || renewed(old);
-            let first = (0..all.len()).min_by_key(|at| (stands[*at], !is_spare(&all[*at]), all[*at].ends()));
-            let gone = first.map(|first| all.remove(first));
+            let gone = self.next_to_go(&all).map(|first| all.remove(first));
             // Whoever passed it on may revoke it later. Nobody would know then that an answer rests on it.
             self.turn += u64::from(gone.is_some_and(|gone| self.is_passed_on(&gone, |_| true)));
         }
         self.shown.insert(*who, all);
+    }
+
+    /// The place of the grant that gives way, of those that a node has shown in this order. It should be one that the node has dropped itself:
+    /// the others it does not show again, and whatever does for one of them may be revoked.
+    fn next_to_go(&self, all: &[Grant]) -> Option<usize> {
+        let began = Duration::from_micros(all.last()?.since());
+        let stands: Vec<bool> = all.iter().map(|grant| !self.is_void(grant)).collect();
+        let standing = || all.iter().enumerate().filter(|(at, _)| stands[*at]);
+        (0..all.len()).min_by_key(|&at| {
+            let old = &all[at];
+            // Of grants to join a node keeps the longest, of others the newest.
+            let is_later = |place: usize, new: &Grant| {
+                if old.is_to_join() {
+                    new.ends() > old.ends()
+                } else {
+                    (new.since(), place) > (old.since(), at)
+                }
+            };
+            let is_renewed = standing().any(|(place, new)| new.replaces(old) && is_later(place, new));
+            // That is less sure: the last one may be dated ahead.
+            let is_over = old.ends() + SKEW < began;
+            let is_outdone = !is_over && standing().any(|(_, new)| new.outdoes(old));
+            (stands[at], !is_renewed, !is_over, !(is_outdone && old.is_to_join()), !is_outdone, old.ends())
+        })
     }
 
     /// The [turn](Self::turn) rises if a grant to host has ended by now: nobody keeps a time with what others offer.
@@ -319,7 +335,7 @@ impl Authority {
     /// What a node showed does not count any more, except for the events that it has sent.
     pub fn leave(&mut self, who: &EntityId) {
         let mut all = self.shown.remove(who).unwrap_or_default();
-        all.retain(|grant| grant.says().next().is_some_and(|says| says.gives(Right::Join, "")));
+        all.retain(Grant::is_to_join);
         // Its readers know the first one.
         if all.len() > 1 && self.is_rooted() {
             self.departed.retain(|(other, _)| other != who);
