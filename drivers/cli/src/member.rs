@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use net_proto::authority::GrantSays;
 use net_proto::identity::{base32, unbase32};
-use net_sdk::{EntityId, Grant, Granting, Identity, Invite, Mesh, MeshBuilder, Resident, Revoked, Right, rt};
+use net_sdk::{
+    EntityId, Grant, Granting, Identity, Invite, Mesh, MeshBuilder, Resident, Revoked, Right, pred, rt,
+};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
@@ -175,7 +177,8 @@ pub async fn grant(args: args::Grant, config: &Config, output: Output) -> Result
     let (by, issue, days) = (&root, &issue, args.days);
     say(visitor, &door, config, |mesh| async move {
         let (mut rows, mut told, mut failed) = (Vec::new(), Vec::new(), Ok(()));
-        for id in mesh.nodes() {
+        let known = mesh.nodes();
+        for id in known.iter().copied() {
             let all = mesh.grants_of(id).await?;
             let (own, others): (Vec<_>, Vec<_>) = all.iter().partition(|grant| grant.by() == by.id());
             let looked_at = if own.is_empty() { &others } else { &own };
@@ -211,9 +214,31 @@ pub async fn grant(args: args::Grant, config: &Config, output: Output) -> Result
         let rows: Vec<_> = rows.iter().map(|(id, said)| (id.as_str(), said.clone())).collect();
         arrive(&mesh, told).await?;
         output.table(&several(rows.len() as u64, "grant"), &rows);
+        unreached(&mesh, &known, output).await;
         failed
     })
     .await
+}
+
+/// Says whom a renewal has left out that looked at these nodes, by id. It knows only the subnets that it hears, but a revocation reaches all.
+async fn unreached(mesh: &Mesh, known: &[EntityId], output: Output) {
+    let found = mesh.find_everywhere(pred!()).await;
+    let is_left_out = |id: &EntityId| *id != mesh.id() && known.binary_search(id).is_err();
+    let nodes: Vec<_> = found.nodes.iter().map(|node| node.id).filter(is_left_out).collect();
+    let subnets = [found.silent, found.cut].concat();
+    if nodes.is_empty() && subnets.is_empty() {
+        return;
+    }
+    let ids: Vec<_> = nodes.iter().map(ToString::to_string).collect();
+    output.emit(&json!({"event": "unreached", "nodes": ids, "subnets": subnets}));
+    let whole = subnets.iter().map(|name| format!("the nodes of {name:?}"));
+    let names: Vec<_> = whole.chain(nodes.iter().map(|id| format!("{id:?}"))).take(NAMED).collect();
+    let more = if subnets.len() + nodes.len() > NAMED { ", and others: --json has all of them" } else { "" };
+    output.note(format!(
+        "the mesh has subnets that this did not reach. Not renewed: {}{more}. Renew there, too, with --to and an invite from each, or \
+         `net revoke --older` shuts them out",
+        names.join(", ")
+    ));
 }
 
 /// Waits until others know these grants: this node is gone in a moment, and nobody else would tell them.

@@ -174,6 +174,31 @@ fn a_right_for_a_day_stays_so_until_the_operator_says_otherwise() {
     let renewed = all.done("first", &["grant", "--renew", "400", "--days", "366", "--root", &key]);
     let line = renewed.iter().find(|line| line["id"] == desk.as_str()).expect("it has a new grant");
     assert!(deploy(&line["lengthened"]).is_some(), "{line}");
+    assert!(renewed.iter().all(|line| line["event"] != "unreached"), "{renewed:?}");
+}
+
+#[test]
+fn a_renewal_says_whom_it_does_not_reach_in_other_subnets() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let all = Machines(dir.path());
+    let key = all.path("root.key");
+    let (_gateway, invite, _) =
+        start(&all, "first", &["node"], &["--root", &key, "--subnet", "@eu", "--subnet", "@us"]);
+    let join = |name: &str, subnet: &str| {
+        let id = all.done(name, &["id"])[0]["id"].clone();
+        let granted = all.done("operator", &["grant", text(&id), "--bear", subnet, "--root", &key]);
+        start(
+            &all,
+            name,
+            &["node"],
+            &["--join", &invite, "--grant", text(&granted[0]["grant"]), "--subnet", subnet],
+        )
+    };
+    let ((_desk, door, _), (_lab, _, lab)) = (join("desk", "@eu"), join("lab", "@us"));
+    until("it names the node of the other subnet", || {
+        let told = all.done("operator", &["grant", "--renew", "400", "--root", &key, "--to", &door]);
+        told.iter().any(|line| line["event"] == "unreached" && line["nodes"][0] == lab.as_str()).then_some(())
+    });
 }
 
 #[test]
