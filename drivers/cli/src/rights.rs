@@ -39,13 +39,33 @@ pub async fn guard(args: args::Guard, config: &Config, output: Output) -> Result
     let door = member::door(Some(&root), args.to.as_deref(), &dir, output).await?;
     let (by, name, visitor) = (&root, &args.name, Mesh::builder().root(&root));
     member::say(visitor, &door, config, |mesh| async move {
-        let says = words(&guard);
+        let (says, opens) = (words(&guard), opened(&mesh.guards(), name, &guard));
         mesh.guard_all(by, name, guard).await?;
-        output.emit(&json!({"event": "guard", "name": name, "says": says}));
+        output.emit(&json!({"event": "guard", "name": name, "says": says, "opens": opens}));
         output.say(format!("{}: {says}.", printable(name)));
+        if !opens.is_empty() {
+            output.note(format!(
+                "every member may now {} there, which the guard that this replaces did not allow",
+                opens.join(" and ")
+            ));
+        }
         Ok(())
     })
     .await
+}
+
+/// The rights that the guard on a name keeps from somebody, and that every member has once `new` takes its place among `all`.
+fn opened(all: &[(String, Guard)], name: &str, new: &Guard) -> Vec<&'static str> {
+    let Some((_, old)) = all.iter().find(|(on, _)| on == name) else { return Vec::new() };
+    let is_open = |guard: &Guard| guard.opens().iter().any(String::is_empty);
+    let opens = |right: Right| {
+        let wider =
+            all.iter().filter(|(on, guard)| on != name && covers(on, name) && guard.speaks_for(right));
+        let wider = wider.max_by_key(|(on, _)| on.len()).map(|(_, guard)| guard);
+        let decides = if new.speaks_for(right) { Some(new) } else { wider };
+        old.speaks_for(right) && !is_open(old) && decides.is_none_or(is_open)
+    };
+    RIGHTS.into_iter().filter(|(right, _)| opens(*right)).map(|(_, word)| word).collect()
 }
 
 /// What a guard says, for people.

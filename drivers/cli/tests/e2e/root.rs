@@ -4,7 +4,7 @@ use std::path::Path;
 
 use net_sdk::{Grant, Resident, rt};
 use net_tests::lab::until;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::common::{Running, last, net, told};
 
@@ -117,7 +117,12 @@ fn a_service_is_guarded_and_granted_in_a_terminal() {
         let told = all.done("desk", &["why", "two"]);
         (told.iter().any(|line| line["event"] == "guard") && may(&told) == true).then_some(())
     });
-    all.done("first", &["guard", "echo", "--off", "--root", &key]);
+    let opens = |name: &str, what: &str| {
+        all.done("first", &["guard", name, what, "--root", &key])[0]["opens"].clone()
+    };
+    assert_eq!(opens("two", "--host"), json!(["call"]));
+    assert_eq!(opens("*", "--call"), json!([]));
+    assert_eq!(opens("echo", "--off"), json!([]), "the wider guard decides now");
 }
 
 #[test]
