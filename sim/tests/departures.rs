@@ -845,6 +845,41 @@ fn a_daemon_that_has_gone_on_is_not_forced_back_to_a_node_that_missed_that() {
 }
 
 #[test]
+fn a_daemon_is_not_forced_back_from_a_target_that_shows_that_it_has_stopped_it() {
+    let mut all = Machines::apart(&[""; 3], |_, b| if b == 2 { 100 * MS } else { MS });
+    let target = hosts(&mut all, 2);
+    let like = all.node(1).host::<Count>("count").serves().durable();
+    all.begin(1, like.spawn_on(id(2)));
+    let until = all.world.now() + secs(10);
+    while target.daemons().is_empty() && all.world.now() < until {
+        all.run_for(10 * MS);
+    }
+    all.crash(1);
+    let count = target.daemons().remove(0);
+    let daemon = count.id();
+    all.on(2, async move { count.tell(&()).await.and(count.stop().await).unwrap() });
+    all.start(1);
+    all.run_for(secs(5));
+    let mesh = all.node(1);
+    all.crash(2);
+    let _source = hosts(&mut all, 1);
+    all.start(2);
+    all.run_for(secs(10));
+    let hosting = all.node(2).hosts::<Count>();
+    let _target = all.on(2, async { hosting.await.unwrap() });
+    // The source has heard that it is back, and has not told it again yet.
+    all.run_for(150 * MS);
+    let forced = all.on(1, async move { mesh.daemon(daemon).force().await });
+    all.run_for(secs(10));
+    let mesh = all.node(2);
+    let count = all.on(2, async move {
+        let _count = mesh.host::<Count>("count").serves().durable().operator(id(1)).spawn().await.unwrap();
+        mesh.daemon(daemon).call::<u64>(&()).await
+    });
+    assert_eq!((forced, count), (Err(DaemonError::NotFound(daemon)), Ok(1)));
+}
+
+#[test]
 fn a_host_leaves_though_the_target_of_its_move_has_passed_the_daemon_on_and_is_gone() {
     let (mut all, host, _) = misses_the_end_of_a_move();
     assert_eq!(all.on(1, async move { host.leave().await }), Ok(()));

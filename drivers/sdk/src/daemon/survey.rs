@@ -55,12 +55,13 @@ pub(super) async fn survey(mesh: &Mesh, daemon: DaemonId, also: Option<EntityId>
     words
 }
 
-/// Whether some node shows that the owner in this chain has passed the daemon on, and so has run it.
+/// Whether some node shows that the owner in this chain has taken the daemon: it has stored that itself, or has passed it on.
 pub(super) fn has_gone_on(words: &[Word], given: &Chain) -> bool {
     let deed = given.deed();
     words.iter().filter(|word| !word.chain.contradicts(given)).any(|word| {
         let said = word.chain.deed();
-        said.epoch > deed.epoch && reign(said.epoch) == reign(deed.epoch)
+        let is_later = said.epoch > deed.epoch && reign(said.epoch) == reign(deed.epoch);
+        is_later || (said == deed && word.node == deed.owner)
     })
 }
 
