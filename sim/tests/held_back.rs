@@ -33,7 +33,7 @@ fn a_channel_opens_on_a_leader_that_keeps_its_snapshots_for_a_member() {
             writer.append("one").expect("room").await.expect("it is committed");
         }
     });
-    all.on(0, async move { mesh.channel("plant/*").on(&log).open().await.expect("it opens") });
+    drop(all.on(0, async move { mesh.channel("plant/*").on(&log).open().await.expect("it opens") }));
 }
 
 /// Records come so slowly that snapshots are held back for minutes before the voter's disk is full.
