@@ -282,6 +282,10 @@ impl Disk {
         self.medium().faults.remove(&number);
     }
 
+    pub(crate) fn operations(&self) -> u64 {
+        self.medium().done
+    }
+
     /// How often a fault did something.
     pub fn injured(&self) -> u64 {
         self.medium().injured

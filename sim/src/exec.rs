@@ -453,6 +453,10 @@ impl Exec {
         }
     }
 
+    pub(crate) fn disk_operations(&self, host: u32) -> u64 {
+        self.state().disks.iter().filter(|((of, _), _)| *of == host).map(|(_, disk)| disk.operations()).sum()
+    }
+
     /// Whether a machine has a disk.
     pub(crate) fn has_disk(&self, host: u32) -> bool {
         self.state().disks.keys().any(|(of, _)| *of == host)

@@ -147,6 +147,11 @@ impl World {
         self.exec.disk(host, dir.as_ref())
     }
 
+    /// How many operations the disks of a machine have carried out. A test that [steps](Self::step) can crash it after each.
+    pub fn disk_operations(&self, host: u32) -> u64 {
+        self.exec.disk_operations(host)
+    }
+
     pub(crate) fn move_to(&mut self, place: u32, addr: SocketAddr) {
         if (place as usize) < self.places.len() {
             self.roam(place, addr);
