@@ -296,6 +296,11 @@ impl Disk {
         self.medium().files.get(name).map(|inode| inode.view.clone())
     }
 
+    /// Shows `look` the name of each file and what is synced of it, from the last name on, until it finds something. No fault hits that.
+    pub fn find_synced<T>(&self, mut look: impl FnMut(&str, &[u8]) -> Option<T>) -> Option<T> {
+        self.medium().files.iter().rev().find_map(|(name, inode)| look(name, &inode.medium))
+    }
+
     /// Puts a durable file there.
     pub fn put(&self, name: &str, bytes: &[u8]) {
         let inode =

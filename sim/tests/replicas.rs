@@ -57,6 +57,15 @@ at 8s disk 1 lost 100% for 100ms"#;
     }
 }
 
+/// In the second seed one member keeps everything, and all append through each other.
+#[test]
+fn a_partition_founds_one_log_and_an_archive_shows_only_what_is_committed() {
+    let away = "net-sim plan 1\nscenario replicas\nseed 47\nnodes 4\ntime 6s\nat 1s cut 1<->0,2,3 for 4s";
+    for plan in [Plan::quiet("replicas", 43, 4, Duration::ZERO), away.parse().expect("a plan")] {
+        live(&plan).unwrap_or_else(|failure| panic!("seed {}: {failure}", plan.seed));
+    }
+}
+
 #[test]
 fn a_leader_that_was_suspended_does_not_blame_its_disk() {
     let (me, begin, second) = (EntityId([1; 32]), Instant::ZERO, Duration::from_secs(1));

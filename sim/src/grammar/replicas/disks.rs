@@ -8,8 +8,8 @@ use net_proto::log::{Content, REPLICA};
 use net_proto::replica::Members;
 use net_proto::storage::{StoreOp, Stored};
 
-use super::truth::Truth;
-use super::work::Work;
+use super::truth::{Truth, Verdict};
+use super::work::{Work, number};
 use crate::disk::Disk;
 use crate::world::World;
 
@@ -27,17 +27,33 @@ struct Commit {
 }
 
 impl Commit {
-    fn at(file: &[u8], offset: usize) -> Option<(Self, usize)> {
+    /// The length of its content, its first position, and the offset of the next one.
+    fn header(file: &[u8], offset: usize) -> Option<(usize, u64, usize)> {
         let mut r = Reader::new(file.get(offset..)?.strip_prefix(b"nlg\x01")?);
         let (len, first) = (r.u32("length").ok()? as usize, r.u64("first").ok()?);
+        Some((len, first, offset + (HEADER + len).next_multiple_of(8)))
+    }
+
+    fn at(file: &[u8], offset: usize) -> Option<(Self, usize)> {
+        let (len, first, next) = Self::header(file, offset)?;
         let content = Content::decode_exact(file.get(offset + HEADER..offset + HEADER + len)?).ok()?;
         let end = first + content.runs.iter().map(|run| u64::from(run.len())).sum::<u64>();
-        Some((Self { offset, end, content }, offset + (HEADER + len).next_multiple_of(8)))
+        Some((Self { offset, end, content }, next))
     }
 
     /// The last position that its summary calls committed.
     fn applied(&self) -> Option<u64> {
         Reader::new(self.content.marks.get(SUMMARY)?.get(32..)?).u64("applied").ok()
+    }
+
+    /// It has a record at this position, and that is no list of members.
+    fn has_no_list(&self, position: u64) -> bool {
+        let mut first = self.end;
+        let run = self.content.runs.iter().rfind(|run| {
+            first -= u64::from(run.len());
+            (first..self.end).contains(&position)
+        });
+        run.is_some_and(|run| !run.is_hidden() || run.events().all(|event| event.body.is_empty()))
     }
 
     /// It has records for readers, and nothing that a later commit does not say again.
@@ -63,6 +79,27 @@ fn path(disk: u32) -> String {
 
 fn folder(world: &World, node: u32, disk: u32) -> Disk {
     world.disk(node, path(disk))
+}
+
+/// The folders of each node, on its first disk and on its second.
+pub(super) fn folders(world: &World, nodes: u32) -> Vec<[Disk; 2]> {
+    (0..nodes).map(|node| [0, 1].map(|disk| folder(world, node, disk))).collect()
+}
+
+/// The record that a copy would have at this position, if the power failed now.
+pub(super) fn synced(disk: &Disk, position: u64) -> Option<u64> {
+    let (first, commit) = disk.find_synced(|name, file| {
+        let (mut found, mut offset) = (None, 0);
+        while let Some((_, first, next)) = Commit::header(file, offset)
+            && first <= position
+        {
+            (found, offset) = (Some((first, offset)), next);
+        }
+        let (first, offset) = found.filter(|_| name.starts_with('0'))?;
+        Some((first, Commit::at(file, offset)?.0))
+    })?;
+    let event = commit.content.runs.iter().flat_map(|run| run.events()).nth((position - first) as usize)?;
+    number(event.body)
 }
 
 /// None if the disk fails just now.
@@ -128,39 +165,69 @@ pub(super) fn back_up(world: &World, truth: &Truth, node: u32) {
     truth.of(node, |it| it.has_backup = true);
 }
 
-/// What a mark `replica` says before the copy has a record of its term.
-struct Ballot {
+/// What a mark `replica` says.
+struct Mark {
     copy: u64,
     term: u64,
     vote: u64,
+    /// Term and position of the last record.
+    last: (u64, u64),
+    /// Position of the list of members that is not known to be committed.
+    listed: Option<u64>,
     voters: usize,
 }
 
-fn ballot(mark: &[u8]) -> Result<Option<Ballot>, DecodeError> {
-    let mut r = Reader::new(mark);
-    r.u8("version")?;
-    let (copy, term, vote) = (r.u64("copy")?, r.u64("term")?, r.u64("vote")?);
-    let mut last = (r.u64("term")?, r.u64("position")?);
-    for _ in 0..r.u16("terms")? {
-        last = (r.u64("term")?, r.u64("position")?);
+impl Mark {
+    fn of(commit: &Commit) -> Option<Self> {
+        Self::read(&mut Reader::new(commit.content.marks.get(REPLICA)?)).ok()
     }
-    r.u64("position")?;
-    let mut members = Members::decode(&mut r)?;
-    for _ in 0..r.u16("lists")? {
+
+    fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        r.u8("version")?;
+        let (copy, term, vote) = (r.u64("copy")?, r.u64("term")?, r.u64("vote")?);
+        let mut last = (r.u64("term")?, r.u64("position")?);
+        for _ in 0..r.u16("terms")? {
+            last = (r.u64("term")?, r.u64("position")?);
+        }
         r.u64("position")?;
-        members = Members::decode(&mut r)?;
+        let (mut listed, mut members) = (None, Members::decode(r)?);
+        for _ in 0..r.u16("lists")? {
+            (listed, members) = (Some(r.u64("position")?), Members::decode(r)?);
+        }
+        let voters = members.list.iter().filter(|member| member.votes).count();
+        Ok(Self { copy, term, vote, last, listed, voters })
     }
-    let voters = members.list.iter().filter(|member| member.votes).count();
-    Ok((last.0 < term).then_some(Ballot { copy, term, vote, voters }))
+}
+
+/// Whether each mark of a copy fits those before it, and its records. The last commit of a file may be torn.
+fn remembers(files: &[(String, Vec<u8>)]) -> Verdict {
+    let mut before: Option<Mark> = None;
+    for (_, bytes) in files {
+        let mut whole = commits(bytes);
+        whole.pop();
+        for (mark, commit) in whole.iter().filter_map(|commit| Some((Mark::of(commit)?, commit))) {
+            if let Some(Mark { term, vote, .. }) = before.filter(|it| it.copy == mark.copy)
+                && (mark.term < term || mark.term == term && ![0, mark.vote].contains(&vote))
+            {
+                return Err(format!("marks: it has forgotten term {term}, or its vote in it"));
+            }
+            if let Some(at) = mark.listed.filter(|at| *at > mark.last.1 || commit.has_no_list(*at)) {
+                return Err(format!("marks: it goes by a list of members at {at}, where its log has none"));
+            }
+            before = Some(mark);
+        }
+    }
+    Ok(())
 }
 
 /// Fails the run if somebody led before a majority had its vote on disk. Only where all commits can still be read.
 pub(super) fn recount(world: &mut World, nodes: u32, truth: &Truth) {
-    let mut all: Vec<(u32, Ballot)> = Vec::new();
+    let mut all: Vec<(u32, Mark)> = Vec::new();
     for node in 0..nodes {
         for disk in 0..=truth.of(node, |it| it.disk) {
             for (_, bytes) in files(&folder(world, node, disk)) {
-                let of = |it: &Commit| Some((node, ballot(it.content.marks.get(REPLICA)?).ok()??));
+                // Before the copy has a record of its term.
+                let of = |it: &Commit| Some((node, Mark::of(it).filter(|mark| mark.last.0 < mark.term)?));
                 all.extend(commits(&bytes).iter().filter_map(of));
             }
         }
@@ -216,6 +283,9 @@ pub(super) fn audit(world: &mut World, work: &Work, truth: &Truth) {
                 world.fail(Some(node), "renewed: a copy that has lost commits went on as the same one");
             } else if !is_cut_back && numbers > 1 {
                 world.fail(Some(node), "renewed: a copy that has lost nothing went on as a new one");
+            }
+            if let Err(what) = remembers(&all) {
+                world.fail(Some(node), what);
             }
             let mut written = all.iter().flat_map(|(_, bytes)| commits(bytes));
             let hasty = written.find_map(|commit| {

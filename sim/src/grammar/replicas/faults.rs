@@ -27,6 +27,7 @@ pub(super) const ASIDE: &str = "records are aside in the end";
 pub(super) const RESTORED: &str = "a backup is restored";
 pub(super) const PREFERRED: &str = "the preferred voter has got the lead";
 pub(super) const RELIEVED: &str = "a full member is to lose its vote";
+pub(super) const VISITED: &str = "a record is appended and read through another member";
 const LOST: &str = "a copy is lost";
 
 /// Marks that a campaign must reach.
@@ -90,7 +91,8 @@ fn shape(plan: &mut Plan) {
 
 /// Faults after which a copy needs others for more than the newest records, or may believe so.
 fn upkeep(rng: &mut Rng, work: &Work, at: Duration) -> Vec<Fault> {
-    let node = rng.below(work.nodes.into()) as u32;
+    let any = rng.below(work.nodes.into()) as u32;
+    let node = work.archive.unwrap_or(any);
     let alone = || What::partition(Nodes::one(node), all_but(node, work.nodes));
     if work.trims && work.is_tended {
         // Only after 5 s does it step aside, or fetch snapshots to trim by.

@@ -46,6 +46,9 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
         truth.allow_gaps();
         truth.enter(Phase::Founding);
     }
+    if work.is_split {
+        truth.enter(Phase::Joining);
+    }
     let config = WorldConfig { invariants_every: 64, ..WorldConfig::new(plan.seed).link(work.link.clone()) };
     let mut fleet = Sim::new(plan.seed).fleet_with::<()>(Topology::Full(plan.nodes), config);
     fleet.replay(&plan.with_faults(Vec::new()).shortened(Duration::ZERO));
@@ -62,6 +65,12 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
 }
 
 fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(), Failure> {
+    if !work.trims {
+        truth.watches(disks::folders(world, work.nodes));
+    }
+    if work.is_split {
+        trial::found_apart(world, work, truth)?;
+    }
     if let Some(trial) = work.trial {
         trial::stand(world, work, truth, trial)?;
     }

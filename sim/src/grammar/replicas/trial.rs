@@ -2,7 +2,7 @@
 
 use net_proto::time::Duration;
 
-use super::truth::Truth;
+use super::truth::{Phase, Truth};
 use super::work::{LARGE, Trial, Work};
 use crate::grammar::work::ms;
 use crate::plan::{DiskFault, Fault, LinkFault, Nodes, What};
@@ -53,6 +53,15 @@ fn steady(world: &mut World, truth: &Truth) -> Result<(u32, u64), Failure> {
         }
     }
     Err(Failure { at: world.now(), node: None, what: "steady: the lead keeps moving without a fault".into() })
+}
+
+/// Nodes that know each other are parted, and then all open the log. Each side has enough of them for one of its own.
+pub(super) fn found_apart(world: &mut World, work: &Work, truth: &Truth) -> Result<(), Failure> {
+    world.run_for(STEADY)?;
+    let apart = What::partition(Nodes::of(0..work.voters), Nodes::of(work.voters..work.nodes));
+    world.schedule_fault(Fault::new(Duration::ZERO, APART, apart));
+    truth.enter(Phase::Founding);
+    world.eventually(FOUNDED, "one: that all join the log of one side", |_| truth.all(|it| it.is_calm))
 }
 
 pub(super) fn stand(world: &mut World, work: &Work, truth: &Truth, trial: Trial) -> Result<(), Failure> {

@@ -5,12 +5,14 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use net_proto::identity::EntityId;
-use net_proto::time::Duration;
+use net_proto::time::{Duration, Instant};
 use net_sdk::log::{AppendName, Status};
 
+use super::disks::synced;
 use super::work::Work;
 use crate::checkers::history::Log;
 use crate::checkers::{Broken, Checker, Seen, Wants};
+use crate::disk::Disk;
 use crate::keyed::mix;
 
 /// A rule holds, or how it is broken.
@@ -19,6 +21,8 @@ pub(super) type Verdict = Result<(), String>;
 /// What everybody does now.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Phase {
+    /// They get to know each other, and open nothing yet.
+    Joining,
     /// They open the log and their states, and append nothing yet: a state that comes later might find its records removed.
     Founding,
     /// They append and read,
@@ -63,6 +67,8 @@ pub(super) struct Member {
     pub is_done: bool,
     /// A fault was aimed at it as the leader, and it has not acted on that yet.
     pub is_hit: bool,
+    /// When it began to close the log, by its own clock.
+    pub closing: Option<Instant>,
 }
 
 impl Member {
@@ -107,6 +113,9 @@ struct Book {
     ids: Vec<EntityId>,
     phase: Phase,
     members: Vec<Member>,
+    folders: Vec<[Disk; 2]>,
+    /// The number of the log.
+    log: Option<u64>,
     /// Rises with everything that begins or ends: the order in real time.
     clock: Duration,
     /// By a record's number: who appended it in which opening, when, and behind which position alone.
@@ -285,7 +294,10 @@ impl Truth {
 
     /// A node has another status. Answers whether it has just begun to lead.
     pub fn sees(&self, node: u32, status: &Status) -> Result<bool, String> {
-        let Book { ids, members, leaders, .. } = &mut *self.book();
+        let Book { ids, members, leaders, log, .. } = &mut *self.book();
+        if status.log.is_some_and(|number| *log.get_or_insert(number) != number) {
+            return Err("one: two logs were founded".into());
+        }
         let (member, term) = (&mut members[node as usize], status.term);
         member.status = status.clone();
         let Some(leader) = status.leader else { return Ok(false) };
@@ -320,6 +332,14 @@ impl Truth {
         named
     }
 
+    /// A node appends a record through another one. That has no order among its others either.
+    pub fn sends(&self) -> u64 {
+        let mut book = self.book();
+        let (record, call) = (book.calls.len() as u64, book.tick());
+        book.calls.push(((u32::MAX, record as u32), call, None));
+        record
+    }
+
     /// Takes the oldest of those that is of another node, whatever has become of it there.
     pub fn repeats(&self, node: u32) -> Option<Named> {
         let named = &mut self.book().named;
@@ -334,6 +354,36 @@ impl Truth {
         let (Answer::At(_, position) | Answer::Last(position)) = answer;
         book.told = book.told.max(position);
         book.answers.push((answer, call, now));
+    }
+
+    /// From now on it looks into these, which must not be trimmed.
+    pub fn watches(&self, folders: Vec<[Disk; 2]>) {
+        self.book().folders = folders;
+    }
+
+    /// Whether a record that a node shows for the first time would outlast a loss of power: there, and on a majority.
+    pub fn is_durable(&self, work: &Work, node: u32, position: u64, record: u64) -> Verdict {
+        let Book { members, folders, records, nominees, .. } = &*self.book();
+        let is_new = members[node as usize].reached < Some(position);
+        if folders.is_empty() || !is_new || members.iter().any(|it| it.is_damaged) {
+            return Ok(());
+        }
+        let has = |disks: &[Disk; 2]| disks.iter().any(|disk| synced(disk, position) == Some(record));
+        if !has(&folders[node as usize]) {
+            return Err(format!("durable: record {record} is read at {position}, and not on this disk"));
+        }
+        if records.contains_key(&position) {
+            return Ok(());
+        }
+        let is_as_founded = nominees.is_empty() && members.iter().all(|it| it.disk == 0);
+        let voters = if is_as_founded { work.voters } else { work.least };
+        let count = folders.iter().filter(|disks| has(disks)).count() as u32;
+        if 2 * count <= voters {
+            return Err(format!(
+                "durable: record {record} is read at {position}, and on {count} of {voters} disks"
+            ));
+        }
+        Ok(())
     }
 
     /// This record will never be in the log.

@@ -5,14 +5,15 @@ use std::fmt::Display;
 use std::future::pending;
 
 use net_proto::identity::EntityId;
+use net_proto::rpc::Ran;
 use net_proto::time::Duration;
 use net_sdk::fold::{Fold, Folded};
 use net_sdk::log::{Entry, Gone, LogError, Refused, Start, Status};
-use net_sdk::{Mesh, ReplicatedLog, rt};
+use net_sdk::{Mesh, RemoteLog, ReplicatedLog, rt};
 
 use super::faults::{
     ASIDE, CHANGES, CONFIRMED, DAMAGED, DEPOSED, ELECTS, LEADS, PREFERRED, REFUSED, RELIEVED, REPEATED,
-    RESTORED, TRIMMED, UNSURE,
+    RESTORED, TRIMMED, UNSURE, VISITED,
 };
 use super::healed::hand_over;
 use super::lists::Lists;
@@ -27,6 +28,8 @@ use crate::sometimes;
 const LOOK: Duration = ms(100);
 /// So long it waits for other voters or another leader, while things break.
 const PATIENCE: Duration = ms(600);
+/// So long `close` waits for what was appended.
+const LINGER: Duration = ms(5_000);
 
 /// The state that is computed from the log.
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
@@ -130,14 +133,16 @@ impl User {
             rt::sleep(LOOK).await;
         };
         let is_learner = self.work.learner == Some(self.node);
-        while !is_named && !is_learner && self.node >= voters && self.truth.all(|it| it.openings == 0) {
+        let is_late = !is_named && !is_learner && !self.work.is_split && self.node >= voters;
+        while self.truth.is(Phase::Joining) || is_late && self.truth.all(|it| it.openings == 0) {
             rt::sleep(LOOK).await;
         }
         loop {
             let log = mesh.log("orders").replicas(voters as usize);
             let log = if is_named { log.voters(self.ids(0..voters)) } else { log };
             let log = if let Some(time) = silence { log.silence(time) } else { log };
-            let log = if self.work.trims { log.keep(KEEP) } else { log };
+            let log =
+                if self.work.trims && self.work.archive != Some(self.node) { log.keep(KEEP) } else { log };
             let log = if is_learner { log.learner() } else { log }.when_full(self.work.when_full(self.node));
             let is_backup =
                 self.disk > 0 && self.truth.of(self.node, |it| it.has_backup && it.reached.is_none());
@@ -191,6 +196,12 @@ impl User {
         if self.work.hunts {
             parts.push(rt::spawn(self.clone().diverges(mesh.clone(), log.clone())));
         }
+        if self.work.visits {
+            parts.push(rt::spawn(self.clone().visits(mesh.clone())));
+        }
+        if self.work.archive == Some(self.node) && self.truth.is(Phase::Founding) {
+            _ = rt::timeout(PATIENCE, log.elect(mesh.id())).await;
+        }
         let mut rng = self.rng(0);
         loop {
             rt::sleep(LOOK).await;
@@ -211,6 +222,7 @@ impl User {
         self.truth.of(self.node, |it| it.is_calm = false);
         lists.close().await;
         fold.close().await;
+        self.truth.of(self.node, |it| it.closing = Some(rt::now()));
         log.close().await;
         // They hear that it is closed, and what became of their calls.
         rt::sleep(LOOK).await;
@@ -307,6 +319,9 @@ impl User {
                 let bodies: Vec<_> = records.map(|record| body(record, 1)).collect();
                 drop(log.append_all(&bodies)?);
                 let term = log.status().term;
+                if self.work.regroups {
+                    _ = rt::timeout(LOOK, log.members(self.voters(&mut rng))).await;
+                }
                 let next = until(&log, |status| status.term > term && status.leader.is_some()).await?.leader;
                 if let Some(next) = next.filter(|next| *next != mesh.id()) {
                     sometimes!(DEPOSED);
@@ -341,6 +356,7 @@ impl User {
                 if log.last() < position {
                     self.judge(Err(format!("kept: {position} is read, and the log ends at {}", log.last())));
                 }
+                self.judge(self.truth.is_durable(&self.work, self.node, position, record));
                 self.judge(self.truth.reads(before, position, record));
                 before = position;
                 self.truth.of(self.node, |it| {
@@ -443,6 +459,7 @@ impl User {
                     Err(error) => {
                         sometimes!(UNSURE, error == LogError::Unsure);
                         if !is_in_doubt(&log, &error) {
+                            self.gives_up(record);
                             return Err(error.into());
                         }
                     }
@@ -457,6 +474,14 @@ impl User {
         self.hangs_up(&mesh, &log).await?;
         self.truth.of(self.node, |it| it.is_done = true);
         pending().await
+    }
+
+    /// A receipt has failed. Closing is a reason for that only when its time is over.
+    fn gives_up(&self, record: u64) {
+        let closing = self.truth.of(self.node, |it| it.closing.filter(|_| !it.may_fail));
+        if let Some(waited) = closing.map(|since| rt::now().since(since)).filter(|time| *time < LINGER) {
+            self.judge(Err(format!("closed: record {record} is given up after {waited:?}")));
+        }
     }
 
     /// The records of a call that began then are said to end at this position.
@@ -486,6 +511,39 @@ impl User {
             Err(error) => return Err(error.into()),
         }
         Ok(())
+    }
+
+    /// Calls other members while things break, and does not wait for one call before the next.
+    async fn visits(self, mesh: Mesh) -> Ended {
+        let mut rng = self.rng(5);
+        while self.truth.is(Phase::Founding) {
+            rt::sleep(LOOK).await;
+        }
+        while self.truth.is(Phase::Errands) {
+            let other = self.truth.id(rng.below(self.work.nodes.into()) as u32);
+            if let Some(peer) = mesh.peers().into_iter().find(|peer| peer.id() == other) {
+                drop(rt::spawn(self.clone().calls(peer.log("orders"))));
+            }
+            rt::sleep(ms(rng.range(1, self.work.pace))).await;
+        }
+        pending().await
+    }
+
+    /// Appends a record at another member, and reads it there. After an error it may be in the log only if that says so.
+    async fn calls(self, log: RemoteLog) {
+        let (call, record) = (self.truth.now(), self.truth.sends());
+        let position = match log.append_all(&[body(record, 1)]).await {
+            Ok(position) => position,
+            Err(error) if error.ran() == Ran::Maybe => return,
+            Err(_) => return self.truth.refuses(record),
+        };
+        self.truth.answers(call, Answer::At(record, position));
+        if let Ok([Entry::Record(found), ..]) = log.read(position).await.as_deref() {
+            sometimes!(VISITED);
+            if (found.position, number(&found.value)) != (position, Some(record)) {
+                self.judge(Err(format!("same: a call for record {record} at {position} gets another one")));
+            }
+        }
     }
 
     /// The node before the leader loses its last record with their association. No election follows that would make up for it.

@@ -96,10 +96,18 @@ pub(super) struct Work {
     pub repeats: bool,
     /// Faults aim at the leaders, and those make the worst of it.
     pub hunts: bool,
+    /// Such a leader also begins to change the voters, which the next one takes back.
+    pub regroups: bool,
     /// An operator prefers leaders, says what to do with a full disk, and has a backup for one that is lost.
     pub is_tended: bool,
     /// This node wants no vote.
     pub learner: Option<u32>,
+    /// The log is founded during a partition.
+    pub is_split: bool,
+    /// This node keeps everything while the others trim. It is the first leader, and the one that is away.
+    pub archive: Option<u32>,
+    /// All append and read through other members, too, as nodes without a copy do.
+    pub visits: bool,
 }
 
 impl Work {
@@ -113,6 +121,9 @@ impl Work {
         let trims = seed % 5 == 2;
         let is_among = |seeds: Range<u64>| seeds.contains(&(seed % 100)) && nodes >= 3 && trial.is_none();
         let is_tended = is_among(70..95);
+        let regroups = is_among(55..60) && !trims;
+        let is_split = is_among(43..44) || is_among(98..99);
+        let (least, voters) = if is_split { (1, nodes / 2) } else { (least, voters) };
         Self {
             seed,
             nodes,
@@ -120,7 +131,7 @@ impl Work {
             trial,
             voters,
             // Nodes that take any number of voters would found two logs if twice as many began at once.
-            is_named: rng.chance(600_000) || 2 * voters <= nodes,
+            is_named: (rng.chance(600_000) || 2 * voters <= nodes) && !is_split,
             least,
             // Most faults are short, and the lead is to move often.
             silence: (trial.is_none() && seed % 5 != 3).then(|| ms(450)),
@@ -131,9 +142,13 @@ impl Work {
             trims,
             has_spare: trims && seed % 2 == 1,
             repeats: seed % 3 == 1,
-            hunts: is_among(60..80) && least >= 3,
+            hunts: (is_among(60..80) || regroups) && least >= 3,
+            regroups,
             is_tended,
             learner: (is_tended && voters < nodes && rng.chance(500_000)).then(|| nodes - 1),
+            is_split,
+            archive: (trims && is_among(46..60) && least >= 3).then_some(1),
+            visits: is_among(46..60),
         }
     }
 
