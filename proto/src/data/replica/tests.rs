@@ -253,6 +253,23 @@ fn a_learner_that_is_always_a_moment_behind_gets_its_vote() {
     assert_eq!(leader.members().voters().count(), 4);
 }
 
+/// The marks cannot show this: they take a list for committed as soon as another one follows.
+#[test]
+fn a_change_of_the_members_waits_until_the_term_and_the_last_change_are_committed() {
+    let [.., mut leader] = states();
+    let aim = members().aim;
+    assert!(leader.set_members(NOW, aim[..2].into(), &mut Vec::new()).is_err());
+    join(&mut leader, 4, &[(node(4), false)]);
+    let aim: Vec<_> = aim.into_iter().chain([(node(4), true)]).collect();
+    run(&mut leader, |it, out| it.set_members(NOW, aim.clone(), out).expect("it leads"));
+    let listed = leader.last().position;
+    ack(&mut leader, 4, listed);
+    assert!(leader.set_members(NOW, aim[..2].into(), &mut Vec::new()).is_err());
+    assert_eq!((leader.last().position, leader.members().voters().count()), (listed, 3));
+    ack(&mut leader, 2, listed);
+    assert_eq!(leader.members().voters().count(), 4);
+}
+
 #[test]
 fn learners_that_come_and_go_leave_room_for_more() {
     let [.., mut leader] = states();

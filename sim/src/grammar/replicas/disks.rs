@@ -242,36 +242,14 @@ pub(super) fn recount(world: &mut World, nodes: u32, truth: &Truth) {
     }
 }
 
-/// The term of a mark `replica`, if a list of members of that term stands there behind another one that is not committed.
-fn overlaps(mark: &[u8]) -> Result<Option<u64>, DecodeError> {
-    let mut r = Reader::new(mark);
-    r.take(9, "version and copy")?;
-    let term = r.u64("term")?;
-    r.u64("vote")?;
-    let mut last = (r.u64("term")?, r.u64("position")?);
-    let mut before = last;
-    for _ in 0..r.u16("terms")? {
-        before = last;
-        last = (r.u64("term")?, r.u64("position")?);
-    }
-    let mut newest = r.u64("position")?;
-    Members::decode(&mut r)?;
-    let open = r.u16("lists")?;
-    for _ in 0..open {
-        newest = r.u64("position")?;
-        Members::decode(&mut r)?;
-    }
-    Ok((open > 1 && last.0 == term && newest > before.1).then_some(term))
-}
-
 /// The numbers that a copy has had. The last commit of a file may be torn.
 fn numbers(files: &[(String, Vec<u8>)]) -> BTreeSet<u64> {
     let whole = files.iter().flat_map(|(_, bytes)| commits(bytes).into_iter().rev().skip(1));
     whole.filter_map(|it| Reader::new(it.content.marks.get(REPLICA)?.get(1..)?).u64("copy").ok()).collect()
 }
 
-/// Fails the run if a leader ever took a step to other members before the last one was committed, or a copy gave up its vote though its
-/// disk has kept all that was synced, or kept it though commits are lost. Each rarely does harm, but the marks show it.
+/// Fails the run if a copy gave up its vote though its disk has kept all that was synced, or kept it though commits are lost.
+/// Each rarely does harm, but the marks show it.
 pub(super) fn audit(world: &mut World, work: &Work, truth: &Truth) {
     for node in 0..work.nodes {
         for disk in 0..=truth.of(node, |it| it.disk) {
@@ -286,14 +264,6 @@ pub(super) fn audit(world: &mut World, work: &Work, truth: &Truth) {
             }
             if let Err(what) = remembers(&all) {
                 world.fail(Some(node), what);
-            }
-            let mut written = all.iter().flat_map(|(_, bytes)| commits(bytes));
-            let hasty = written.find_map(|commit| {
-                let term = overlaps(commit.content.marks.get(REPLICA)?).ok().flatten()?;
-                truth.has_led(node, term).then_some(term)
-            });
-            if let Some(term) = hasty {
-                world.fail(Some(node), format!("steps: two changes of the members at once in term {term}"));
             }
         }
     }
