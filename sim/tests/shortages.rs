@@ -49,6 +49,28 @@ fn a_fold_makes_a_snapshot_for_full_members_that_keep_less() {
     }
 }
 
+/// Their disks do not say that the last record in it is committed, and no leader can.
+#[test]
+fn full_members_that_restart_without_room_for_a_vote_take_the_snapshot() {
+    let mut all = unequal(0);
+    let _fold = fold(&mut all, 0);
+    let log = all.log(0);
+    let written = all.begin(0, async move {
+        for _ in 0..40 {
+            log.append(vec![7u8; 128 << 10]).expect("room").await.expect("it is committed");
+        }
+    });
+    all.run_for(secs(4));
+    assert_eq!(all.status(0).full.len(), 2);
+    for host in 1..3 {
+        all.crash(host);
+        all.world.disk(host, LOG).resize(3500 << 10);
+    }
+    (1..3).for_each(|host| all.start(host));
+    all.open(1..3, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    all.end(&written);
+}
+
 #[test]
 fn a_channel_makes_a_snapshot_for_full_members_that_keep_less() {
     let mut all = unequal(0);

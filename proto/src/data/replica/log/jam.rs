@@ -44,10 +44,23 @@ impl Replicated {
             && self.disk.summary.applied >= self.jam.opened_at.min(replica.last().position)
     }
 
+    /// If this copy is full and has no leader: who has a snapshot that it would take, if it knew that its own records are committed.
+    /// After a restart its disk does not say that of the last ones.
+    fn holders_ahead(&self, replica: &Replica) -> Vec<EntityId> {
+        if replica.hears_leader() || !self.full().contains(&self.me) {
+            return Vec::new();
+        }
+        let offers = self.trimming.snapshots.offers(replica.durable, 0);
+        let ahead = offers.into_iter().filter(|(saved, _)| saved.covers() > replica.committed);
+        ahead.flat_map(|(_, holders)| holders).filter(|node| replica.hears(node)).collect()
+    }
+
     /// Asks for the next records. Beyond those that it had, not before a fold is open: else they would only fill this disk, too.
     pub(super) fn pull_in_jam(&mut self, now: Instant) {
         let Phase::Keeping(replica, _) = &self.phase else { return };
-        if !self.is_jammed(replica) || self.has_all_it_showed(replica) && !self.trimming.has_open() {
+        let holders = self.holders_ahead(replica);
+        let has_enough = self.has_all_it_showed(replica) && !self.trimming.has_open();
+        if holders.is_empty() && (!self.is_jammed(replica) || has_enough) {
             self.jam.due = None;
             return;
         }
@@ -58,12 +71,12 @@ impl Replicated {
             }
             self.jam.turn = self.jam.turn.wrapping_add(1);
         }
-        // No faster than the disk takes them.
-        if self.jam.due.is_some() || !replica.writes.is_empty() {
+        // No faster than the disk takes them, unless it has them.
+        if self.jam.due.is_some() || holders.is_empty() && !replica.writes.is_empty() {
             return;
         }
-        let full: Vec<EntityId> = self.full_voters(replica).collect();
-        let Some(node) = full.get(self.jam.turn % full.len().max(1)).copied() else { return };
+        let sources = if holders.is_empty() { self.full_voters(replica).collect() } else { holders };
+        let Some(node) = sources.get(self.jam.turn % sources.len().max(1)).copied() else { return };
         let pull = Upkeep::Pull { from: replica.committed + 1, through: VARINT_MAX };
         self.jam.due = Some(now + REST);
         self.send(node, &Message::Upkeep(pull));
