@@ -1,7 +1,7 @@
 //! Disks of a replicated log are full, and only a snapshot lets them trim.
 
 use net_sdk::fold::Folded;
-use net_sdk::log::WhenFull;
+use net_sdk::log::{Entry, Start, WhenFull};
 
 use crate::common::machines::{Machines, id};
 use crate::common::secs;
@@ -87,6 +87,26 @@ fn a_fold_lets_its_own_full_disk_trim() {
     let _fold = fold(&mut all, 0);
     all.world.disk(0, LOG).resize(3 << 20);
     write(&mut all, 0, 50);
+}
+
+/// Each has a commit of its own, so they take more than the log keeps, though their bytes are few.
+#[test]
+fn small_records_make_a_snapshot_due_by_the_room_that_they_take() {
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    let _fold = fold(&mut all, 0);
+    let log = all.log(0);
+    all.on(0, async move {
+        for _ in 0..3000 {
+            log.append([1u8]).expect("room").await.expect("it is committed");
+        }
+    });
+    all.crash(0);
+    all.start(0);
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    let log = all.log(0);
+    let first = all.on(0, async move { log.tail(Start::At(1)).next().await });
+    assert!(matches!(first, Ok(Entry::Lost { .. })), "{first:?}");
 }
 
 /// All that it gets of that leader is a BASE, so it cannot know that their records match.

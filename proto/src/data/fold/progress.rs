@@ -159,6 +159,8 @@ pub(crate) fn shorten(why: &str) -> &str {
 pub struct Pace {
     /// Bytes of records since the last snapshot.
     since: u64,
+    /// What they take beside that in a replicated log, if each has a commit of its own.
+    around: u64,
     /// Bytes of that snapshot.
     size: u64,
 }
@@ -166,13 +168,14 @@ pub struct Pace {
 impl Pace {
     /// After a snapshot of so many bytes.
     pub const fn after(size: u64) -> Self {
-        Self { since: 0, size }
+        Self { since: 0, around: 0, size }
     }
 
     /// A record of so many bytes had its turn.
     pub fn record(&mut self, bytes: usize) {
         // Small ones cost something, too.
         self.since = self.since.saturating_add(bytes as u64 + 12);
+        self.around = self.around.saturating_add(HIDDEN);
     }
 
     /// So many records were passed that no reader sees. They take room, too, and go only behind a snapshot.
@@ -182,7 +185,7 @@ impl Pace {
 
     /// How many more of those make it [due](Self::is_due_after); at least one.
     pub fn hidden_until(&self, bytes: u64) -> u64 {
-        self.size.max(bytes).saturating_sub(self.since).div_ceil(HIDDEN).max(1)
+        self.left(bytes).div_ceil(HIDDEN).max(1)
     }
 
     /// The next snapshot is due now: what came so far would take long to repeat.
@@ -197,11 +200,16 @@ impl Pace {
 
     /// Whether it is time for a snapshot.
     pub fn is_due(&self) -> bool {
-        self.is_due_after(BETWEEN)
+        self.since >= self.size.max(BETWEEN)
     }
 
-    /// The same for a log that keeps little, so that one is needed after so many bytes of records.
+    /// The same for a log that keeps little, so that one is needed after records that may take so many bytes on disk.
     pub fn is_due_after(&self, bytes: u64) -> bool {
-        self.since >= self.size.max(bytes)
+        self.left(bytes) == 0
+    }
+
+    /// How many bytes of records are still to come before that.
+    fn left(&self, bytes: u64) -> u64 {
+        self.size.max(bytes.saturating_sub(self.around)).saturating_sub(self.since)
     }
 }
