@@ -169,27 +169,57 @@ fn a_grant_that_is_dated_ahead_pushes_out_none_that_still_holds() {
     run("dated_ahead", || beside_renewals(7200, "gate"));
 }
 
-/// Its peer sees the new grant to join when they next renew their keys.
+/// A member that may call `deploy` shows seven grants, and gets a grant to join and to call these. Its peer sees that when they next
+/// renew their keys.
+async fn beside_a_new_membership(services: &[&str]) -> Verdict {
+    let (root, office) = (id(1), office().await);
+    office.guard("*", Guard::new([Right::Read]).by(root.id())).await.unwrap();
+    let joins = || root.grant(id(2).id()).join();
+    let reader = member(&office, 2, &joins().call("deploy").issue(rt::unix()).unwrap()).await;
+    let peer = reader.connect(office.id()).await.unwrap();
+    for n in 0..7 {
+        let grant = root.grant(reader.id()).read(&n.to_string()).ttl(secs(3600));
+        reader.show(&grant.issue(rt::unix()).unwrap()).await.unwrap();
+    }
+    rt::sleep(secs(1)).await;
+    let wider = services.iter().fold(joins(), |all, service| all.call(service));
+    office.grant(&wider.issue(rt::unix()).unwrap()).await.unwrap();
+    for _ in 0..30 {
+        rt::sleep(secs(10)).await;
+        peer.may(Right::Read, "0").await.unwrap().map_err(|no| no.to_string())?;
+    }
+    Ok(())
+}
+
 #[test]
 fn a_right_that_is_added_to_a_membership_pushes_out_no_grant_that_is_shown() {
-    run("added_right", || async {
-        let office = office().await;
-        office.guard("*", Guard::new([Right::Read]).by(id(1).id())).await.unwrap();
-        let (root, joined) = (id(1), joins(2));
-        let reader = member(&office, 2, &joined).await;
+    run("added_right", || beside_a_new_membership(&["deploy", "stop"]));
+}
+
+#[test]
+fn a_membership_with_other_rights_pushes_out_no_grant_that_is_shown() {
+    run("other_rights", || beside_a_new_membership(&["*"]));
+}
+
+#[test]
+fn the_renewal_that_was_shown_last_counts_whatever_its_date() {
+    run("shown_last", || async {
+        let (root, office) = (id(1), office().await);
+        office.guard("*", Guard::new([Right::Read]).by(root.id())).await.unwrap();
+        let reader = member(&office, 2, &joins(2)).await;
         let peer = reader.connect(office.id()).await.unwrap();
-        for n in 0..7 {
-            let grant = root.grant(reader.id()).read(&n.to_string()).ttl(secs(3600));
-            reader.show(&grant.issue(rt::unix()).unwrap()).await.unwrap();
+        let reads = || root.grant(reader.id()).read("dock");
+        let long = reads().issue(rt::unix()).unwrap();
+        for n in 0..6 {
+            let other = root.grant(reader.id()).read(&n.to_string());
+            reader.show(&other.issue(rt::unix()).unwrap()).await.unwrap();
         }
         rt::sleep(secs(1)).await;
-        let wider = root.grant(reader.id()).like(&joined).call("deploy").issue(rt::unix()).unwrap();
-        office.grant(&wider).await.unwrap();
-        for _ in 0..30 {
-            rt::sleep(secs(10)).await;
-            peer.may(Right::Read, "0").await.unwrap().map_err(|no| no.to_string())?;
-        }
-        Ok(())
+        reader.show(&reads().ttl(secs(60)).issue(rt::unix()).unwrap()).await.unwrap();
+        rt::sleep(secs(100)).await;
+        reader.show(&long).await.unwrap();
+        let may = peer.may(Right::Read, "dock").await.unwrap();
+        holds(may.is_ok(), format!("{may:?}"))
     });
 }
 

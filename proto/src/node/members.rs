@@ -55,7 +55,7 @@ impl Members {
     /// This node shows this grant from now on, and has what it gives.
     fn prove(&mut self, grant: &[u8]) {
         (self.own, self.told) = (Grant::decode_exact(grant).ok(), false);
-        self.own.iter().for_each(|own| self.authority.show(&own.to(), own.clone()));
+        self.own.iter().for_each(|own| self.authority.show_joined(&own.to(), own.clone()));
     }
 
     fn wall(&self, now: Instant) -> Micros {
@@ -220,7 +220,7 @@ impl Node {
         };
         members.due = members.due.into_iter().chain(ends).min();
         members.peers.insert(peer);
-        grant.into_iter().for_each(|grant| members.authority.show(&peer, grant));
+        grant.into_iter().for_each(|grant| members.authority.show_joined(&peer, grant));
     }
 
     /// Disconnects who may not be in the mesh any more, if something was revoked or is over.

@@ -40,7 +40,7 @@ const MOST: usize = MAX_SHOWN - 1;
 /// What is said on their lanes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Frame {
-    /// A grant.
+    /// A grant, and behind it the digests of the others that its node shows.
     Show(Vec<u8>),
     /// What it is worth: until when, or why nothing.
     Seen([u8; 16], Result<Micros, No>),
@@ -52,7 +52,7 @@ impl Wire for Frame {
     fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         match r.u8("kind of a frame")? {
             1 => {
-                let (value, limit) = (r.rest().len() as u64, SHOWABLE as u64);
+                let (value, limit) = (r.rest().len() as u64, (SHOWABLE + (MOST - 1) * 16) as u64);
                 if value > limit {
                     return Err(DecodeError::TooLarge { what: "length of a grant", value, limit });
                 }
@@ -89,8 +89,13 @@ impl Wire for Frame {
     }
 }
 
-fn name(grant: &[u8]) -> [u8; 16] {
-    blake3::hash(grant).as_bytes().first_chunk().copied().unwrap_or_default()
+/// The grant in what is shown, and the digests behind it.
+fn split(shown: &[u8]) -> Option<(Grant, &[[u8; 16]])> {
+    let mut r = Reader::new(shown);
+    let grant = Grant::decode(&mut r).ok()?;
+    let len = shown.len() - r.rest().len();
+    let (others, rest) = shown[len..].as_chunks();
+    (len <= SHOWABLE && others.len() < MOST && rest.is_empty()).then_some((grant, others))
 }
 
 /// A connected peer.
@@ -250,7 +255,8 @@ impl Proofs {
             Ok(Frame::Seen(of, worth)) if known.mine == Some(lane) && known.asked > 0 => {
                 (known.asked, known.seen) = (known.asked - 1, now);
                 if worth == Err(No::Throttled)
-                    && let Some((number, _)) = self.own.iter().find(|(_, grant)| name(grant) == of)
+                    && let Some((number, _)) =
+                        self.own.iter().find(|(_, grant)| Grant::digest_of(grant) == of)
                 {
                     if known.late.is_none() {
                         self.late.push_back((now + AGAIN, peer));
@@ -332,6 +338,7 @@ impl Proofs {
                     let result = self.show(wall, grant);
                     // This node goes by it, too, when it is asked what it may.
                     if let (Some(shown), Some(authority), Ok(())) = (shown, fx.authority(), &result) {
+                        authority.hold(&shown.to(), self.own.iter().map(|(_, own)| Grant::digest_of(own)));
                         authority.show(&shown.to(), shown.clone());
                     }
                     events.push_back(Event::Said { call, result });
@@ -441,9 +448,14 @@ impl Proofs {
     /// A peer shows a grant.
     fn look(&mut self, now: Instant, fx: &mut dyn Effects, peer: Peer, bytes: &[u8]) {
         let Some(known) = self.peers.get_mut(&peer) else { return };
-        let (id, name) = (known.id, name(bytes));
+        let (grant, others) = split(bytes).unzip();
+        let bytes = &bytes[..bytes.len() - others.map_or(0, size_of_val)];
+        let (id, name) = (known.id, Grant::digest_of(bytes));
         let Some(authority) = fx.authority() else { return self.answer(peer, name, Err(No::Untrusted)) };
-        let (mesh, grant) = (authority.mesh(), Grant::decode_exact(bytes).ok());
+        if let Some(others) = others {
+            authority.hold(&id, others.iter().copied().chain([name]));
+        }
+        let mesh = authority.mesh();
         let is_known = grant.as_ref().is_some_and(|grant| authority.has(&id, grant));
         let asks = grant.as_ref().map_or(0, asks);
         let cost = if is_known { asks.max(1) } else { asks.max(BAD) };
@@ -491,7 +503,9 @@ impl Proofs {
             let Some(lane) = known.mine.or_else(|| fx.open(peer, &spec)) else { return };
             known.mine = Some(lane);
             self.lanes.insert(lane, peer);
-            if !put(fx, lane, &Frame::Show(grant.clone()).to_vec()) {
+            let others = self.own.iter().filter(|(other, _)| other != number);
+            let digests = others.flat_map(|(_, other)| Grant::digest_of(other));
+            if !put(fx, lane, &Frame::Show(grant.iter().copied().chain(digests).collect()).to_vec()) {
                 if fx.is_spent() {
                     self.fresh.insert(peer);
                 }

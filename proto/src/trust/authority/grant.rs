@@ -1,6 +1,5 @@
 //! A grant: statements in a row, the first about who shows it, the last from the root.
 
-use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
@@ -183,11 +182,14 @@ impl Grant {
         self.says().next() == old.says().next() && self.issuers().eq(old.issuers())
     }
 
-    /// Whether it names all rights of another one for the same node, by the same issuers, and ends later.
-    pub(super) fn outdoes(&self, old: &Self) -> bool {
-        self.ends() > old.ends()
-            && self.issuers().eq(old.issuers())
-            && self.rights().is_superset(&old.rights())
+    /// Names all of it, as it is shown.
+    pub(crate) fn digest(&self) -> [u8; 16] {
+        Self::digest_of(&self.to_vec())
+    }
+
+    /// The same of bytes that may be one.
+    pub(crate) fn digest_of(bytes: &[u8]) -> [u8; 16] {
+        blake3::hash(bytes).as_bytes().first_chunk().copied().unwrap_or_default()
     }
 
     /// Whether its first part names the right to join.
@@ -197,11 +199,6 @@ impl Grant {
 
     fn issuers(&self) -> impl Iterator<Item = EntityId> {
         self.chain.iter().map(|(said, _)| said.issuer)
-    }
-
-    /// What its first part names.
-    fn rights(&self) -> BTreeSet<&(u16, String)> {
-        self.says().take(1).flat_map(|says| &says.rights).collect()
     }
 
     /// What somebody had who passed this on, or something on which it rests. `None`: he did not.

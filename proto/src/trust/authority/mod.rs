@@ -32,7 +32,6 @@ use crate::codec::Wire;
 use crate::handshake::MAX_GRANT;
 use crate::identity::{EntityId, MeshId};
 use crate::statement::{GIVEN, GUARD, MAX_ROOT, Micros, SKEW, Statement, VOID};
-use crate::time::Duration;
 
 /// Kind of the statements that grants consist of. Nobody floods them: who wants them believed shows them.
 pub const GRANT: u8 = 4;
@@ -43,7 +42,7 @@ pub const LONGEST: u32 = 366 * 86_400;
 const MAX_VOIDS: usize = MAX_ROOT / 112;
 /// Most voids that stay when the grant that they bring is revoked, of one whom the root named and all below him. His own always fit.
 const MAX_LEFT: usize = 512;
-/// Most grants that one node has shown at a time; what was revoked or renewed gives way, and then what ends first.
+/// Most grants that one node has shown at a time: that of its handshake, and the others. Only one that it has dropped gives way.
 pub const MAX_SHOWN: usize = 8;
 /// Most nodes whose renewed grants are remembered after they have left.
 const MAX_DEPARTED: usize = 64;
@@ -161,6 +160,21 @@ fn host_ends(grant: &Grant) -> impl Iterator<Item = Micros> {
     ends.map(|end| end.saturating_add(SKEW.as_micros() as u64))
 }
 
+/// The [digests](Grant::digest) of the grants that a node still shows, by its own word.
+#[derive(Clone, Debug, Default)]
+struct Held {
+    /// That of its last handshake.
+    joined: Option<[u8; 16]>,
+    beside: Vec<[u8; 16]>,
+}
+
+impl Held {
+    fn has(&self, grant: &Grant) -> bool {
+        let digest = grant.digest();
+        self.joined == Some(digest) || self.beside.contains(&digest)
+    }
+}
+
 /// Answers who may do what in one mesh.
 #[derive(Clone, Debug)]
 pub struct Authority {
@@ -181,8 +195,9 @@ pub struct Authority {
     heard: Micros,
     /// Grants that were told, each by whom it is for and who told it: they count as if that node showed them.
     told: BTreeMap<(EntityId, EntityId), Grant>,
-    /// What connected nodes showed.
+    /// What connected nodes showed, the oldest first, and which of it has to stay.
     shown: BTreeMap<EntityId, Vec<Grant>>,
+    held: BTreeMap<EntityId, Held>,
     /// The grants to join of the last nodes that had shown several when they left, the oldest node first.
     departed: VecDeque<(EntityId, Vec<Grant>)>,
     /// No grant to host that was shown or told ends before.
@@ -211,6 +226,7 @@ impl Authority {
             heard: 0,
             told: BTreeMap::new(),
             shown: BTreeMap::new(),
+            held: BTreeMap::new(),
             departed: VecDeque::new(),
             lapses: Micros::MAX,
             untold: None,
@@ -258,7 +274,8 @@ impl Authority {
         guards
     }
 
-    /// A node shows a grant for itself, whose signatures [were checked](Grant::is_signed). It counts until the node [leaves](Self::leave).
+    /// A node shows a grant for itself, whose signatures [were checked](Grant::is_signed). It counts until the node [leaves](Self::leave),
+    /// or has dropped it and needs its place.
     pub fn show(&mut self, who: &EntityId, grant: Grant) {
         if grant.to() != *who || self.shown.get(who).is_some_and(|all| all.contains(&grant)) {
             return;
@@ -267,35 +284,26 @@ impl Authority {
         let mut all = self.shown.remove(who).unwrap_or_default();
         all.push(grant);
         if all.len() > MAX_SHOWN {
-            let gone = self.next_to_go(&all).map(|first| all.remove(first));
+            let is_held = |old: &Grant| self.held.get(who).is_some_and(|held| held.has(old));
+            // First one that the new one renews: the renewals of others may still be on their way.
+            let first = (0..all.len())
+                .min_by_key(|&at| (is_held(&all[at]), at == MAX_SHOWN, !all[MAX_SHOWN].replaces(&all[at])));
+            let gone = first.map(|first| all.remove(first));
             // Whoever passed it on may revoke it later. Nobody would know then that an answer rests on it.
             self.turn += u64::from(gone.is_some_and(|gone| self.is_passed_on(&gone, |_| true)));
         }
         self.shown.insert(*who, all);
     }
 
-    /// The place of the grant that gives way, of those that a node has shown in this order. It should be one that the node has dropped itself:
-    /// the others it does not show again, and whatever does for one of them may be revoked.
-    fn next_to_go(&self, all: &[Grant]) -> Option<usize> {
-        let began = Duration::from_micros(all.last()?.since());
-        let stands: Vec<bool> = all.iter().map(|grant| !self.is_void(grant)).collect();
-        let standing = || all.iter().enumerate().filter(|(at, _)| stands[*at]);
-        (0..all.len()).min_by_key(|&at| {
-            let old = &all[at];
-            // Of grants to join a node keeps the longest, of others the newest.
-            let is_later = |place: usize, new: &Grant| {
-                if old.is_to_join() {
-                    new.ends() > old.ends()
-                } else {
-                    (new.since(), place) > (old.since(), at)
-                }
-            };
-            let is_renewed = standing().any(|(place, new)| new.replaces(old) && is_later(place, new));
-            // That is less sure: the last one may be dated ahead.
-            let is_over = old.ends() + SKEW < began;
-            let is_outdone = !is_over && standing().any(|(_, new)| new.outdoes(old));
-            (stands[at], !is_renewed, !is_over, !(is_outdone && old.is_to_join()), !is_outdone, old.ends())
-        })
+    /// The same of the grant in a handshake. It stays until there is another such one.
+    pub(crate) fn show_joined(&mut self, who: &EntityId, grant: Grant) {
+        self.held.entry(*who).or_default().joined = Some(grant.digest());
+        self.show(who, grant);
+    }
+
+    /// A node says which grants it shows beside that of its handshake, by their [digests](Grant::digest). None of them gives way.
+    pub(crate) fn hold(&mut self, who: &EntityId, digests: impl Iterator<Item = [u8; 16]>) {
+        self.held.entry(*who).or_default().beside = digests.take(MAX_SHOWN - 1).collect();
     }
 
     /// The [turn](Self::turn) rises if a grant to host has ended by now: nobody keeps a time with what others offer.
@@ -334,6 +342,7 @@ impl Authority {
 
     /// What a node showed does not count any more, except for the events that it has sent.
     pub fn leave(&mut self, who: &EntityId) {
+        self.held.remove(who);
         let mut all = self.shown.remove(who).unwrap_or_default();
         all.retain(Grant::is_to_join);
         // Its readers know the first one.

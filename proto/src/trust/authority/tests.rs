@@ -265,7 +265,8 @@ fn who_guards_ends_what_it_granted_and_nothing_else() {
 fn who_renews_a_right_again_and_again_stays_a_member() {
     let mut authority = authority();
     let (root, node) = (who(1), who(2).id());
-    authority.show(&node, root.grant(node).join().ttl(Duration::from_secs(3600)).issue(at(NOW)).unwrap());
+    authority
+        .show_joined(&node, root.grant(node).join().ttl(Duration::from_secs(3600)).issue(at(NOW)).unwrap());
     for n in 0..20 {
         authority.show(&node, root.grant(node).call("deploy").issue(at(NOW + n * SECOND)).unwrap());
     }

@@ -103,7 +103,8 @@ fn asked() -> (Proofs, Line) {
 fn frames_look_as_their_page_says() {
     let grant = who(1).grant(who(3).id()).join().ttl(Duration::from_secs(3600)).issue(NOW).unwrap().to_vec();
     let until = (NOW + Duration::from_secs(3630)).as_micros() as u64;
-    let seen = [Ok(until), Err(No::Revoked)].map(|worth| Frame::Seen(name(&grant), worth).to_vec());
+    let seen =
+        [Ok(until), Err(No::Revoked)].map(|worth| Frame::Seen(Grant::digest_of(&grant), worth).to_vec());
     check(
         "Grants that are shown",
         &[("show", hex(&Frame::Show(grant).to_vec())), ("seen", hex(&seen[0])), ("no", hex(&seen[1]))],
@@ -176,7 +177,7 @@ fn a_node_shows_its_grants_once_and_closes_the_lane() {
     proofs.drain(at, WALL, &mut line, &mut events);
     assert_eq!(core::mem::take(&mut line.said), [Frame::Show(grant.to_vec()).to_vec()]);
     assert_eq!(events.len(), 1, "nothing was seen yet: {events:?}");
-    let seen = Frame::Seen(name(&grant.to_vec()), Ok(5)).to_vec();
+    let seen = Frame::Seen(Grant::digest_of(&grant.to_vec()), Ok(5)).to_vec();
     proofs.received(at, forge::lane(line.opened, 0, KIND), &seen);
     proofs.drain(at, WALL, &mut line, &mut events);
     assert_eq!(events.pop_back(), Some(Event::Seen { call: 2, at: Some(at) }));
@@ -196,7 +197,11 @@ fn a_grant_for_which_a_peer_had_no_time_is_shown_again_when_it_has() {
     proofs.drain(begin, WALL, &mut line, &mut events);
     assert_eq!(core::mem::take(&mut line.said).len(), 2);
     let seen = |proofs: &mut Proofs, line: &Line, at, of: &[u8], worth| {
-        proofs.received(at, forge::lane(line.opened, 0, KIND), &Frame::Seen(name(of), worth).to_vec());
+        proofs.received(
+            at,
+            forge::lane(line.opened, 0, KIND),
+            &Frame::Seen(Grant::digest_of(of), worth).to_vec(),
+        );
     };
     seen(&mut proofs, &line, begin, &grants[0], Ok(5));
     seen(&mut proofs, &line, begin, &grants[1], Err(No::Throttled));
@@ -204,7 +209,8 @@ fn a_grant_for_which_a_peer_had_no_time_is_shown_again_when_it_has() {
     assert_eq!((line.said.len(), &line.closed), (0, &vec![UNWANTED]));
     let again = proofs.poll_timeout().expect("it is shown again");
     proofs.drain(again, WALL, &mut line, &mut events);
-    assert_eq!(core::mem::take(&mut line.said), [Frame::Show(grants[1].clone()).to_vec()]);
+    let shown = [&grants[1][..], &Grant::digest_of(&grants[0])[..]].concat();
+    assert_eq!(core::mem::take(&mut line.said), [Frame::Show(shown).to_vec()]);
     seen(&mut proofs, &line, again, &grants[1], Ok(5));
     proofs.drain(again + AGAIN, WALL, &mut line, &mut events);
     assert_eq!((line.said.len(), proofs.poll_timeout(), proofs.is_busy()), (0, None, false));
