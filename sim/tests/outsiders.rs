@@ -27,9 +27,9 @@ async fn count(items: &mut Subscription, seconds: u64) -> u32 {
     events
 }
 
-/// The renewals are told only in the publisher's subnet, and it has left when its readers look at what it has sent.
-#[test]
-fn the_last_events_of_a_publisher_are_read_whose_grant_was_renewed_in_another_subnet() {
+/// The renewals are told only in the publisher's subnet, and it has left when its readers look at what it has sent. It shows so many
+/// other grants.
+fn is_read_after_renewals(shown: u32) {
     let config = WorldConfig { right_clocks: true, ..Sim::new(1).config().link(LinkConfig::delay(MS / 10)) };
     let (world, root) = (&mut World::new(config), identity(9));
     let (_, gateway) = node(world, placed(1, &["@eu", "@us"]).root(&root)).unwrap();
@@ -42,6 +42,10 @@ fn the_last_events_of_a_publisher_are_read_whose_grant_was_renewed_in_another_su
         rt::enter(runtime, async move {
             publisher.guard_all(&root, "plant", Guard::new([Right::Host])).await.unwrap();
             let plant = publisher.channel("plant").open().await.unwrap();
+            for n in 0..shown {
+                let other = root.grant(publisher.id()).call(&n.to_string()).issue(rt::unix()).unwrap();
+                publisher.show(&other).await.unwrap();
+            }
             for _ in 0..8 {
                 let next = short.again(&root).unwrap().ttl(secs(60)).issue(rt::unix()).unwrap();
                 publisher.grant(&next).await.unwrap();
@@ -61,6 +65,16 @@ fn the_last_events_of_a_publisher_are_read_whose_grant_was_renewed_in_another_su
         (count(&mut items, 1).await, rt::timeout(secs(1), jobs.next()).await.is_ok())
     });
     assert_eq!(got.unwrap(), (3, true));
+}
+
+#[test]
+fn the_last_events_of_a_publisher_are_read_whose_grant_was_renewed_in_another_subnet() {
+    is_read_after_renewals(0);
+}
+
+#[test]
+fn the_last_events_of_a_publisher_are_read_whose_first_grant_has_given_way() {
+    is_read_after_renewals(7);
 }
 
 /// Of a publisher in this subnet a reader in `@eu` gets events until it guards, and then neither those nor jobs.

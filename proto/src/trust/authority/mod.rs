@@ -198,7 +198,7 @@ pub struct Authority {
     /// What connected nodes showed, the oldest first, and which of it has to stay.
     shown: BTreeMap<EntityId, Vec<Grant>>,
     held: BTreeMap<EntityId, Held>,
-    /// The grants to join of the last nodes that had shown several when they left, the oldest node first.
+    /// The grants to join of the last nodes that may have shown several before they left, the oldest node first.
     departed: VecDeque<(EntityId, Vec<Grant>)>,
     /// No grant to host that was shown or told ends before.
     lapses: Micros,
@@ -344,9 +344,10 @@ impl Authority {
     pub fn leave(&mut self, who: &EntityId) {
         self.held.remove(who);
         let mut all = self.shown.remove(who).unwrap_or_default();
+        let is_full = all.len() == MAX_SHOWN;
         all.retain(Grant::is_to_join);
-        // Its readers know the first one.
-        if all.len() > 1 && self.is_rooted() {
+        // Its readers know the first one, but that may have given way.
+        if (all.len() > 1 || is_full) && self.is_rooted() {
             self.departed.retain(|(other, _)| other != who);
             if self.departed.len() == MAX_DEPARTED {
                 self.departed.pop_front();
