@@ -71,6 +71,33 @@ fn full_members_that_restart_without_room_for_a_vote_take_the_snapshot() {
     all.end(&written);
 }
 
+/// The snapshot that lets it trim is ahead of its records, and there is no next leader without its vote.
+#[test]
+fn a_member_that_fills_while_it_catches_up_helps_to_replace_its_leader() {
+    // The snapshot ends among the records that wait for its disk, or behind them.
+    for missed in [66, 120] {
+        let mut all = Machines::new(&[""; 3]);
+        all.open(0..2, |log| log.voters([0, 1, 2].map(id)).keep(16 << 20));
+        all.open([2], |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+        elect(&mut all, 0);
+        let _folds = [0, 1].map(|host| fold(&mut all, host));
+        all.append(2);
+        all.world.disk(2, LOG).resize(7600 << 10);
+        all.world.partition(&[0, 1], &[2], true);
+        write(&mut all, 0, missed);
+        all.world.partition(&[0, 1], &[2], false);
+        let log = all.log(2);
+        all.on(2, async move {
+            let mut status = log.status();
+            while !status.is_full {
+                status = log.changed(&status).await.expect("it is open");
+            }
+        });
+        all.crash(0);
+        all.append(1);
+    }
+}
+
 #[test]
 fn a_channel_makes_a_snapshot_for_full_members_that_keep_less() {
     let mut all = unequal(0);

@@ -151,10 +151,9 @@ impl Snapshots {
         offers
     }
 
-    /// The snapshots of `leader` that would let this copy remove more of its records up to `applied`, however far ahead they are.
-    pub fn for_room(&self, applied: u64, leader: EntityId) -> impl Iterator<Item = &Saved> {
-        let is_needed = move |saved: &&Saved| covered(self.own.as_ref(), &saved.name) < applied;
-        self.better().filter(move |(node, _)| *node == leader).map(|(_, saved)| saved).filter(is_needed)
+    /// The snapshots of others that would let this copy remove more of its records up to `applied`, however far ahead they are.
+    pub fn for_room(&self, applied: u64) -> impl Iterator<Item = (EntityId, &Saved)> {
+        self.better().filter(move |(_, saved)| covered(self.own.as_ref(), &saved.name) < applied)
     }
 
     /// Whether this copy has all that it can get to do without the records up to this position, which `leader` does not have.
@@ -319,10 +318,10 @@ mod tests {
     }
 
     #[test]
-    fn for_room_a_copy_takes_only_what_its_leader_holds_and_only_once() {
+    fn for_room_a_copy_takes_a_snapshot_that_is_ahead_only_once() {
         let old = known(&[blob(3, 1)], &[&[blob(8, 1)], &[blob(9, 1)]]);
-        assert!(old.for_room(4, NODES[1]).eq([&blob(8, 1)]));
-        assert_eq!(old.for_room(3, NODES[1]).count(), 0, "its own has all of its records");
+        assert!(old.for_room(4).eq([(NODES[1], &blob(8, 1)), (NODES[2], &blob(9, 1))]));
+        assert_eq!(old.for_room(3).count(), 0, "its own has all of its records");
     }
 
     #[test]

@@ -50,7 +50,7 @@ impl Replicated {
         if replica.hears_leader() || !self.full().contains(&self.me) {
             return Vec::new();
         }
-        let offers = self.trimming.snapshots.offers(replica.durable, 0);
+        let offers = self.trimming.snapshots.offers(replica.last().position, 0);
         let ahead = offers.into_iter().filter(|(saved, _)| saved.covers() > replica.committed);
         ahead.flat_map(|(_, holders)| holders).filter(|node| replica.hears(node)).collect()
     }

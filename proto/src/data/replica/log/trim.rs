@@ -259,9 +259,13 @@ impl Replicated {
         let base = base.filter(|base| base.search.is_over() || self.cannot_search(now, base));
         let lacks = base.map_or(gone, |base| base.at.position);
         let mut offers = self.trimming.snapshots.offers(applied, lacks);
-        if let Some(leader) = self.gives_room(now) {
-            for saved in self.trimming.snapshots.for_room(applied, leader) {
-                offers.entry(saved.clone()).or_insert_with(|| [leader].into());
+        if self.needs_room(now) {
+            let useful = self.trimming.snapshots.for_room(applied);
+            for (node, saved) in useful.filter(|(node, saved)| self.may_take_ahead(now, node, saved)) {
+                let holders = offers.entry(saved.clone()).or_default();
+                if !holders.contains(&node) {
+                    holders.push(node);
+                }
             }
         }
         pass_over(&mut offers, &mut self.trimming.stalled, lacks);
@@ -410,12 +414,17 @@ impl Replicated {
         self.trimming.keep.is_some_and(|keep| files.bytes_behind(files.oldest()) > keep.saturating_add(spare))
     }
 
-    /// The leader, if the copy needs its snapshots to trim, and may take them though they are ahead: all that its disk may hold are
-    /// records of that leader, so the snapshots have no others.
-    fn gives_room(&self, now: Instant) -> Option<EntityId> {
-        let Phase::Keeping(replica, _) = &self.phase else { return None };
-        let agrees = replica.matched >= replica.last().position && !self.disk.is_replacing;
-        replica.leader().filter(|_| agrees && self.needs_room(now))
+    /// Whether a copy that needs this node's snapshot to trim may take it, though it is ahead. Should the copy be recovered, it could not
+    /// tell that a snapshot which ends among its records has other ones.
+    fn may_take_ahead(&self, now: Instant, node: &EntityId, saved: &Saved) -> bool {
+        let Phase::Keeping(replica, _) = &self.phase else { return false };
+        if replica.leader() == Some(*node) {
+            return replica.matched >= replica.last().position && !self.disk.is_replacing;
+        }
+        // There may be no leader before it has room for its vote.
+        let is_awaited = !replica.hears_leader() && replica.hears_majority() && self.stays_full(now);
+        let agrees = saved.covers() <= replica.committed && !self.disk.is_replacing;
+        is_awaited && replica.hears(node) && (agrees || self.disk.ends_before(saved.covers()))
     }
 
     /// The leader gives the vote of a member that steps aside to the learner that has most, among those with room.
