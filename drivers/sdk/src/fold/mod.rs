@@ -344,6 +344,7 @@ impl Log {
     /// Keeps no more records for the fold with this [name](Fold::NAME), which is not used any more. Should it be opened again, it may find
     /// a [gap](FoldError::Gap). The other members of a replicated log hear of it, and drop its snapshots. But while one that this node can
     /// talk to has the fold open, only this node's own claim ends, with a warning: `status().folds` goes on showing the fold.
+    /// It also comes back if a member has a snapshot with records that this copy lacks, so wait for `latest` first.
     pub fn forget_fold(&self, name: &str) {
         self.shelf().inspect(|shelf| shelf.ask(Ask::Forget(name.into(), self.inner().reached())));
         self.inner().hold(&mark(name), None);
