@@ -153,5 +153,13 @@ fn a_full_member_with_an_old_snapshot_goes_on_behind_the_base_of_a_new_leader() 
     all.run_for(secs(2));
     elect(&mut all, 1);
     all.world.partition(&[0, 1], &[2], false);
+    // What it sent to its old leader would be in doubt behind the base.
+    let log = all.log(2);
+    all.on(2, async move {
+        let mut status = log.status();
+        while status.leader != Some(id(1)) {
+            status = log.changed(&status).await.expect("it is open");
+        }
+    });
     all.append(2);
 }
