@@ -7,6 +7,7 @@ use net_sim::Fault;
 use net_sim::plan::{LinkFault, Nodes, What};
 
 use crate::common::machines::{Machines, id};
+use crate::common::tally::{KEEP, RECORD};
 use crate::common::{MS, secs};
 
 /// Three voters, of which the first one leads, and a machine that is no member.
@@ -124,6 +125,31 @@ fn what_was_unsure_is_repeated_after_the_log_is_opened_again() {
     let log = all.log(1);
     let position = all.on(1, async move { log.append_once(name, &["a"]).await.expect("it is committed") });
     assert_eq!(positions(&mut all, 0, "a"), [position]);
+}
+
+#[test]
+fn a_member_that_has_removed_an_append_does_not_repeat_it() {
+    let mut all = Machines::new(&[""; 2]);
+    all.open([0], |log| log.voters([0, 1].map(id)).keep(KEEP));
+    all.open([1], |log| log.voters([0, 1].map(id)));
+    let log = all.log(0);
+    let (name, position) = all.on(0, async move {
+        let name = log.append_name();
+        let position = log.append_once(name, &["a"]).await.expect("it is committed");
+        for _ in 0..100 {
+            log.append(RECORD).expect("room").await.expect("it is committed");
+        }
+        (name, position)
+    });
+    // Else it reads from its memory.
+    all.crash(0);
+    all.start(0);
+    all.open([0], |log| log.keep(KEEP));
+    for (host, answer) in [(0, Err(LogError::Unsure)), (1, Ok(position))] {
+        let log = all.log(host);
+        assert_eq!(all.on(host, async move { log.append_once(name, &["a"]).await }), answer);
+    }
+    assert_eq!(positions(&mut all, 1, "a"), [position]);
 }
 
 #[test]
