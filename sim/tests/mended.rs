@@ -165,6 +165,25 @@ fn a_voter_gets_its_snapshot_while_its_program_fetches_as_many_files_as_it_may()
 }
 
 #[test]
+fn a_snapshot_that_is_fetched_again_after_a_failed_sync_is_durable() {
+    let mut all = Machines::new(&[""; 2]);
+    all.open(0..2, |log| log.voters([0, 1].map(id)).keep(KEEP));
+    let log = all.log(0);
+    let _fold = all.on(0, async move { log.fold::<Tally<false>>().await.expect("it opens") });
+    let disk = all.world.disk(1, format!("{LOG}/snapshots"));
+    for _ in 0..20 {
+        disk.worsen(0, &DiskFault::Errors(200_000));
+        write(&mut all, 0, 20);
+        disk.mend(0);
+        all.run_for(secs(3));
+        for file in names(&disk).into_iter().filter(|it| !it.ends_with(".part")) {
+            let synced = disk.find_synced(|name, bytes| (name == file).then(|| bytes.to_vec()));
+            assert!(synced == disk.content(&file), "a loss of power would damage {file}");
+        }
+    }
+}
+
+#[test]
 fn members_whose_disks_hang_do_not_keep_a_copy_from_asking_the_others() {
     let mut all = Machines::new(&[""; 5]);
     // They are asked in this order.

@@ -211,6 +211,13 @@ impl Store {
                 Event::Came { item: 0, bytes, .. } => {
                     let (Ok(came), len) = (List::decode_exact(&bytes), self.len(&file).await?) else { break };
                     list = came;
+                    // After a sync that failed, chunks can be read, but no later one brings them to the disk.
+                    for offset in (0..len.min(list.size())).step_by(CHUNK) {
+                        let data = self.read(&file, offset, (len - offset).min(CHUNK as u64)).await?;
+                        let write = StoreOp::Write { file: file.clone(), offset, data };
+                        self.run([open(&file), write, StoreOp::Sync { file: file.clone() }]).await?;
+                        has_moved.store(true, Ordering::Relaxed);
+                    }
                     // The exchange checks each before it counts.
                     let there =
                         Has::new(list.count(), |item| list.place(item).is_some_and(|at| at.end <= len));

@@ -248,6 +248,14 @@ fn numbers(files: &[(String, Vec<u8>)]) -> BTreeSet<u64> {
     whole.filter_map(|it| Reader::new(it.content.marks.get(REPLICA)?.get(1..)?).u64("copy").ok()).collect()
 }
 
+/// A snapshot that has its name, and so stands in for records, though a loss of power could still harm it.
+fn unsynced(snapshots: &Disk) -> Option<String> {
+    let mut named = names(snapshots).into_iter().filter(|it| !it.ends_with(".part") && !it.ends_with(".new"));
+    named.find(|name| {
+        snapshots.content(name) != snapshots.find_synced(|it, bytes| (it == name).then(|| bytes.to_vec()))
+    })
+}
+
 /// Fails the run if a copy gave up its vote though its disk has kept all that was synced, or kept it though commits are lost.
 /// Each rarely does harm, but the marks show it.
 pub(super) fn audit(world: &mut World, work: &Work, truth: &Truth) {
@@ -264,6 +272,9 @@ pub(super) fn audit(world: &mut World, work: &Work, truth: &Truth) {
             }
             if let Err(what) = remembers(&all) {
                 world.fail(Some(node), what);
+            }
+            if let Some(name) = unsynced(&world.disk(node, path(disk) + "/snapshots")) {
+                world.fail(Some(node), format!("durable: the snapshot {name} is not synced"));
             }
         }
     }
