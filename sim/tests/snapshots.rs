@@ -838,7 +838,7 @@ fn a_copy_that_does_not_know_how_far_it_had_come_is_a_new_one() {
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
-fn a_copy_with_damage_in_records_that_may_not_be_committed_is_a_new_one() {
+fn a_copy_with_damage_in_records_that_may_not_be_committed_opens_without_them() {
     let mut net = Net::new(1, [Setup::default(); 3]);
     net.elect(0);
     net.write(0, 0..5, 0);
