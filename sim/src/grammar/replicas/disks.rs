@@ -4,74 +4,18 @@
 use std::collections::BTreeSet;
 
 use net_proto::codec::{DecodeError, Reader, Wire};
-use net_proto::log::{Content, REPLICA};
+use net_proto::log::REPLICA;
 use net_proto::replica::Members;
 use net_proto::storage::{StoreOp, Stored};
 
+use super::commits::{Commit, HEADER, commits};
 use super::truth::{Truth, Verdict};
-use super::work::{Work, number};
+use super::work::Work;
 use crate::disk::Disk;
 use crate::world::World;
 
-/// Bytes of a commit before its content.
-const HEADER: usize = 40;
-const SUMMARY: &[u8] = b"replica:summary";
 /// The file that says how far the others have reached.
 const NOTE: &str = "reached";
-
-struct Commit {
-    offset: usize,
-    /// The position behind its records.
-    end: u64,
-    content: Content,
-}
-
-impl Commit {
-    /// The length of its content, its first position, and the offset of the next one.
-    fn header(file: &[u8], offset: usize) -> Option<(usize, u64, usize)> {
-        let mut r = Reader::new(file.get(offset..)?.strip_prefix(b"nlg\x01")?);
-        let (len, first) = (r.u32("length").ok()? as usize, r.u64("first").ok()?);
-        Some((len, first, offset + (HEADER + len).next_multiple_of(8)))
-    }
-
-    fn at(file: &[u8], offset: usize) -> Option<(Self, usize)> {
-        let (len, first, next) = Self::header(file, offset)?;
-        let content = Content::decode_exact(file.get(offset + HEADER..offset + HEADER + len)?).ok()?;
-        let end = first + content.runs.iter().map(|run| u64::from(run.len())).sum::<u64>();
-        Some((Self { offset, end, content }, next))
-    }
-
-    /// The last position that its summary calls committed.
-    fn applied(&self) -> Option<u64> {
-        Reader::new(self.content.marks.get(SUMMARY)?.get(32..)?).u64("applied").ok()
-    }
-
-    /// It has a record at this position, and that is no list of members.
-    fn has_no_list(&self, position: u64) -> bool {
-        let mut first = self.end;
-        let run = self.content.runs.iter().rfind(|run| {
-            first -= u64::from(run.len());
-            (first..self.end).contains(&position)
-        });
-        run.is_some_and(|run| !run.is_hidden() || run.events().all(|event| event.body.is_empty()))
-    }
-
-    /// It has records for readers, and nothing that a later commit does not say again.
-    fn is_plain(&self) -> bool {
-        self.content.runs.iter().any(|run| !run.is_hidden())
-            && self.content.marks.keys().all(|key| key.as_slice() == SUMMARY)
-    }
-}
-
-/// Those of a file, up to the first that cannot be decoded.
-fn commits(file: &[u8]) -> Vec<Commit> {
-    let (mut all, mut offset) = (Vec::new(), 0);
-    while let Some((commit, next)) = Commit::at(file, offset) {
-        all.push(commit);
-        offset = next;
-    }
-    all
-}
 
 fn path(disk: u32) -> String {
     format!("disk-{disk}/net-logs/orders")
@@ -84,22 +28,6 @@ fn folder(world: &World, node: u32, disk: u32) -> Disk {
 /// The folders of each node, on its first disk and on its second.
 pub(super) fn folders(world: &World, nodes: u32) -> Vec<[Disk; 2]> {
     (0..nodes).map(|node| [0, 1].map(|disk| folder(world, node, disk))).collect()
-}
-
-/// The record that a copy would have at this position, if the power failed now.
-pub(super) fn synced(disk: &Disk, position: u64) -> Option<u64> {
-    let (first, commit) = disk.find_synced(|name, file| {
-        let (mut found, mut offset) = (None, 0);
-        while let Some((_, first, next)) = Commit::header(file, offset)
-            && first <= position
-        {
-            (found, offset) = (Some((first, offset)), next);
-        }
-        let (first, offset) = found.filter(|_| name.starts_with('0'))?;
-        Some((first, Commit::at(file, offset)?.0))
-    })?;
-    let event = commit.content.runs.iter().flat_map(|run| run.events()).nth((position - first) as usize)?;
-    number(event.body)
 }
 
 /// None if the disk fails just now.

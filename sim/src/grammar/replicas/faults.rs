@@ -4,7 +4,7 @@
 use net_proto::time::{Duration, nanos};
 
 use super::disks;
-use super::hunt::{self, Aim};
+use super::hunt::{self, Aim, all_but};
 use super::truth::Truth;
 use super::work::Work;
 use crate::grammar::work::{magnitude, ms};
@@ -123,10 +123,6 @@ fn upkeep(rng: &mut Rng, work: &Work, at: Duration) -> Vec<Fault> {
         all.push(Fault::new(at, ms(2_000), alone()).on(Moment::Mark(DAMAGED.into(), 1)));
     }
     all
-}
-
-pub(super) fn all_but(node: u32, nodes: u32) -> Nodes {
-    Nodes::of((0..nodes).filter(|other| *other != node))
 }
 
 /// Faults that belong together.

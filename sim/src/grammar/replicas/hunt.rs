@@ -5,7 +5,6 @@
 
 use net_proto::time::Duration;
 
-use super::faults::all_but;
 use super::truth::{Phase, Truth};
 use crate::grammar::work::{magnitude, ms};
 use crate::keyed::Rng;
@@ -79,4 +78,8 @@ impl Aim {
         }
         world.at(world.now() + LOOK, move |world| self.wait(world, truth, hit));
     }
+}
+
+pub(super) fn all_but(node: u32, nodes: u32) -> Nodes {
+    Nodes::of((0..nodes).filter(|other| *other != node))
 }

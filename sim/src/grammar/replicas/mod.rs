@@ -5,6 +5,7 @@
 //! Some runs begin with a [trial](Trial): one fault in a group that is well, where it is known exactly what has to follow. When everything
 //! is healed all write again, the voters and the leader can be chosen, and the history of all calls has to be linearizable.
 
+mod commits;
 mod disks;
 mod faults;
 mod healed;

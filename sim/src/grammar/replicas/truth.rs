@@ -8,7 +8,7 @@ use net_proto::identity::EntityId;
 use net_proto::time::{Duration, Instant};
 use net_sdk::log::{AppendName, Status};
 
-use super::disks::synced;
+use super::commits::synced;
 use super::work::Work;
 use crate::checkers::history::Log;
 use crate::checkers::{Broken, Checker, Seen, Wants};

@@ -1,0 +1,81 @@
+//! The commits in the files of a copy, read from outside as `docs/protocol/log.md` describes them.
+
+use net_proto::codec::{Reader, Wire};
+use net_proto::log::Content;
+
+use super::work::number;
+use crate::disk::Disk;
+
+/// Bytes of a commit before its content.
+pub(super) const HEADER: usize = 40;
+const SUMMARY: &[u8] = b"replica:summary";
+
+pub(super) struct Commit {
+    pub offset: usize,
+    /// The position behind its records.
+    pub end: u64,
+    pub content: Content,
+}
+
+impl Commit {
+    /// The length of its content, its first position, and the offset of the next one.
+    fn header(file: &[u8], offset: usize) -> Option<(usize, u64, usize)> {
+        let mut r = Reader::new(file.get(offset..)?.strip_prefix(b"nlg\x01")?);
+        let (len, first) = (r.u32("length").ok()? as usize, r.u64("first").ok()?);
+        Some((len, first, offset + (HEADER + len).next_multiple_of(8)))
+    }
+
+    fn at(file: &[u8], offset: usize) -> Option<(Self, usize)> {
+        let (len, first, next) = Self::header(file, offset)?;
+        let content = Content::decode_exact(file.get(offset + HEADER..offset + HEADER + len)?).ok()?;
+        let end = first + content.runs.iter().map(|run| u64::from(run.len())).sum::<u64>();
+        Some((Self { offset, end, content }, next))
+    }
+
+    /// The last position that its summary calls committed.
+    pub fn applied(&self) -> Option<u64> {
+        Reader::new(self.content.marks.get(SUMMARY)?.get(32..)?).u64("applied").ok()
+    }
+
+    /// It has a record at this position, and that is no list of members.
+    pub fn has_no_list(&self, position: u64) -> bool {
+        let mut first = self.end;
+        let run = self.content.runs.iter().rfind(|run| {
+            first -= u64::from(run.len());
+            (first..self.end).contains(&position)
+        });
+        run.is_some_and(|run| !run.is_hidden() || run.events().all(|event| event.body.is_empty()))
+    }
+
+    /// It has records for readers, and nothing that a later commit does not say again.
+    pub fn is_plain(&self) -> bool {
+        self.content.runs.iter().any(|run| !run.is_hidden())
+            && self.content.marks.keys().all(|key| key.as_slice() == SUMMARY)
+    }
+}
+
+/// Those of a file, up to the first that cannot be decoded.
+pub(super) fn commits(file: &[u8]) -> Vec<Commit> {
+    let (mut all, mut offset) = (Vec::new(), 0);
+    while let Some((commit, next)) = Commit::at(file, offset) {
+        all.push(commit);
+        offset = next;
+    }
+    all
+}
+
+/// The record that a copy would have at this position, if the power failed now.
+pub(super) fn synced(disk: &Disk, position: u64) -> Option<u64> {
+    let (first, commit) = disk.find_synced(|name, file| {
+        let (mut found, mut offset) = (None, 0);
+        while let Some((_, first, next)) = Commit::header(file, offset)
+            && first <= position
+        {
+            (found, offset) = (Some((first, offset)), next);
+        }
+        let (first, offset) = found.filter(|_| name.starts_with('0'))?;
+        Some((first, Commit::at(file, offset)?.0))
+    })?;
+    let event = commit.content.runs.iter().flat_map(|run| run.events()).nth((position - first) as usize)?;
+    number(event.body)
+}
