@@ -202,6 +202,25 @@ fn a_membership_with_other_rights_pushes_out_no_grant_that_is_shown() {
 }
 
 #[test]
+fn a_grant_that_is_shown_again_and_again_holds_up_no_other() {
+    run("shown_again", || async {
+        let (root, office) = (id(1), office().await);
+        office.guard("*", Guard::new([Right::Read]).by(root.id())).await.unwrap();
+        let reader = member(&office, 2, &joins(2)).await;
+        let peer = reader.connect(office.id()).await.unwrap();
+        let [dock, plant] =
+            ["dock", "plant"].map(|name| root.grant(reader.id()).read(name).issue(rt::unix()).unwrap());
+        for _ in 0..100 {
+            reader.show(&dock).await.unwrap();
+            rt::sleep(MS * 100).await;
+        }
+        reader.show(&plant).await.unwrap();
+        let may = peer.may(Right::Read, "plant").await.unwrap();
+        holds(may.is_ok(), format!("{may:?}"))
+    });
+}
+
+#[test]
 fn the_renewal_that_was_shown_last_counts_whatever_its_date() {
     run("shown_last", || async {
         let (root, office) = (id(1), office().await);

@@ -153,6 +153,10 @@ pub(super) struct Proofs {
 impl Proofs {
     /// From now on this node shows this grant, in place of an older one that gives the same, and of those that are over.
     fn show(&mut self, wall: Micros, grant: Vec<u8>) -> Result<(), SayError> {
+        // Peers have it or will get it, and look at only so many a minute.
+        if self.own.iter().any(|(_, own)| *own == grant) {
+            return Ok(());
+        }
         let new = Grant::decode_exact(&grant).map_err(|_| SayError::NoStatement)?;
         let counts = |old: &Grant| !new.replaces(old) && old.ends() + SKEW > Duration::from_micros(wall);
         self.own.retain(|(_, old)| Grant::decode_exact(old).is_ok_and(|old| counts(&old)));
