@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use example::{Diaries, Papers, STAFF, place};
 use net_sdk::{Identity, MeshId, No, rt};
-use net_sim::plan::Kind;
-use net_sim::{EPOCH, LinkConfig, Seat, Topology, WorldConfig, check, ensure};
+use net_sim::plan::{Fault, Kind, LinkFault, Nodes, Plan, Swarm, What};
+use net_sim::{EPOCH, LinkConfig, Seat, Topology, World, WorldConfig, check, ensure};
 
 use crate::common::secs;
 
@@ -41,12 +41,26 @@ async fn live(seat: Seat, seen: Diaries, revoke: Arc<AtomicBool>) {
     pending().await
 }
 
+/// The faults under which the office revokes. Whatever else the seed brings, all links lose much, and the press can hear of it only from
+/// the contractor.
+fn afternoon(seed: u64) -> Plan {
+    let (nodes, time) = (STAFF.len() as u32 + 1, secs(10));
+    let apart = [machine("press"), machine("contractor")];
+    let others = Nodes::of((0..nodes).filter(|node| !apart.contains(node)));
+    let loss = What::Link { from: Nodes::All, to: Nodes::All, both: false, does: LinkFault::Lose(200_000) };
+    // With the seed itself the faults of the morning would come again.
+    Plan::random(!seed, &Swarm::new("afternoon", nodes, time).only(Kind::NET))
+        .with(Fault::new(secs(0), time, loss))
+        .with(Fault::new(secs(0), time, What::partition(Nodes::one(machine("press")), others)))
+}
+
 #[test]
 fn a_plant_works_whatever_its_links_do() {
     check::once_each("a_plant_works_whatever_its_links_do", 2, |s| {
         let link = LinkConfig::default().with_loss(10_000);
         // A grant for seconds means nothing where clocks are hours apart.
         let config = WorldConfig { right_clocks: true, ..s.config().link(link) };
+        let afternoon = afternoon(s.seed());
         let mut fleet = s.fleet_with(Topology::Full(STAFF.len() as u32 + 1), config);
         let (seen, revoke) = (Diaries::default(), Arc::<AtomicBool>::default());
         let all = (seen.clone(), revoke.clone());
@@ -57,8 +71,11 @@ fn a_plant_works_whatever_its_links_do() {
         fleet.eventually(secs(60), "noon", |_| seen.noon().is_some())?;
         let dies = seen.noon().expect("it is noon");
         fleet.world().crash(machine(dies));
+        fleet.world().schedule(&afternoon);
         revoke.store(true, Relaxed);
-        fleet.eventually(secs(60), "the contractor is out", |_| {
+        let heals = fleet.world().now() + afternoon.time;
+        fleet.world().at(heals, World::heal);
+        fleet.eventually(secs(70), "the contractor is out", |_| {
             seen.refused("contractor", No::Revoked) == 2
         })?;
         let (had, made) = (seen.of("contractor").heard.clone(), seen.pieces("manager"));
