@@ -617,7 +617,8 @@ impl Incoming {
     /// Gives the whole file this name, durable. What other fetches of this blob left is of no use any more.
     fn finish(&mut self, name: &OsStr) -> io::Result<()> {
         self.part.file.set_len(self.shelf.list.size())?;
-        self.part.file.sync_all()?;
+        // After a sync that failed, chunks can be read that no later one brings to the disk: the next fetch must not find them.
+        self.part.file.sync_all().inspect_err(|_| self.part.remove())?;
         straight::rename(&self.part.path, &self.part.path.with_file_name(name))?;
         let folder = self.part.path.parent().ok_or(io::ErrorKind::InvalidFilename)?;
         sync_names(folder)?;
