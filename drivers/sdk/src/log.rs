@@ -287,7 +287,7 @@ pub enum Entry<T = Bytes> {
 pub struct Record<T = Bytes> {
     /// Its position, from 1.
     pub position: u64,
-    /// When it was appended: time since 1970, by the clock of this machine.
+    /// When it was appended: time since 1970, by the clock of the machine that did so. A later record may have an earlier time.
     pub time: Duration,
     /// What was appended. [`Bytes`] share the memory of all that were written together, up to 1 MiB: copy what you keep for long.
     pub value: T,
