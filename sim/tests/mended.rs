@@ -415,6 +415,42 @@ fn remove(disk: &Disk, file: String) {
 }
 
 #[test]
+fn a_patch_from_before_a_recovery_does_not_stand_in_for_another_record() {
+    // Does this to the file with a record, at the place where that begins.
+    fn at_record(text: &'static str, harm: fn(&mut Vec<u8>, usize)) -> impl Fn(&Disk, String) {
+        move |disk, file| {
+            let mut bytes = disk.content(&file).expect("it is there");
+            if let Some(at) = bytes.windows(text.len()).position(|it| it == text.as_bytes()) {
+                harm(&mut bytes, at);
+                disk.put(&file, &bytes);
+            }
+        }
+    }
+    let put = |all: &mut Machines, text: &'static str| {
+        let log = all.log(0);
+        all.on(0, async move { log.append(text).expect("room").await.expect("it is committed") })
+    };
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    // Two leaders will begin their terms in the places of the second and the third.
+    let old = ["first", "second", "third", "patched", "last"].map(|text| put(&mut all, text));
+    start_harmed(&mut all, 0, at_record("patched", |bytes, at| bytes[at] ^= 1));
+    all.open([0], |log| log);
+    assert_eq!(read(&mut all, 0, &old), old);
+
+    (1..3).for_each(|host| all.crash(host));
+    start_harmed(&mut all, 0, at_record("second", Vec::truncate));
+    let log = all.node(0).log("orders");
+    all.on(0, async { log.recover().await.expect("it has records").close().await });
+    all.open([0], |log| log);
+    let new = ["another", "behind it"].map(|text| put(&mut all, text));
+    assert_eq!(new[0], old[3]);
+    start_harmed(&mut all, 0, at_record("another", |bytes, at| bytes[at] ^= 1));
+    all.open([0], |log| log);
+    assert_eq!(read(&mut all, 0, &new), new[1..], "nobody has the damaged one");
+}
+
+#[test]
 fn a_node_that_has_lost_its_records_helps_to_found_no_empty_log() {
     for (voter, other, count) in [(0, 1, 1), (0, 1, 2), (1, 0, 1), (1, 0, 2)] {
         let mut all = Machines::new(&[""; 2]);

@@ -232,6 +232,13 @@ impl Beside {
         }
     }
 
+    /// The copy has no records behind this position. If it has lost some and is recovered, others get their positions.
+    pub fn end_at(&mut self, last: u64) {
+        while let Some((&first, _)) = self.patches.iter().rfind(|(_, end)| **end > last + 1) {
+            self.remove(first);
+        }
+    }
+
     fn remove(&mut self, first: u64) {
         if let Some(end) = self.patches.remove(&first) {
             self.ask(What::Other, StoreOp::Remove { file: patch_name(first..end) });

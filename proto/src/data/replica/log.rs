@@ -556,6 +556,7 @@ impl Replicated {
         }
         let Phase::Loading(mut kept) = mem::replace(&mut self.phase, Phase::Opening) else { return Ok(()) };
         let is_new = self.renew(&mut kept)? || self.opening == Opening::Recover;
+        self.beside.end_at(self.disk.summary.end);
         if self.opening == Opening::Recover {
             // With another number it is another log: those who were lost cannot take part with what they remember.
             self.disk.summary.log = self.random;
