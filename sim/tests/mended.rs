@@ -414,23 +414,25 @@ fn remove(disk: &Disk, file: String) {
     disk.hold().run(StoreOp::Remove { file }).expect("it is there");
 }
 
-#[test]
-fn a_patch_from_before_a_recovery_does_not_stand_in_for_another_record() {
-    // Does this to the file with a record, at the place where that begins.
-    fn at_record(text: &'static str, harm: fn(&mut Vec<u8>, usize)) -> impl Fn(&Disk, String) {
-        move |disk, file| {
-            let mut bytes = disk.content(&file).expect("it is there");
-            if let Some(at) = bytes.windows(text.len()).position(|it| it == text.as_bytes()) {
-                harm(&mut bytes, at);
-                disk.put(&file, &bytes);
-            }
+/// Does this to the file with a record, at the place where that begins.
+fn at_record(text: &'static str, harm: fn(&mut Vec<u8>, usize)) -> impl Fn(&Disk, String) {
+    move |disk, file| {
+        let mut bytes = disk.content(&file).expect("it is there");
+        if let Some(at) = bytes.windows(text.len()).position(|it| it == text.as_bytes()) {
+            harm(&mut bytes, at);
+            disk.put(&file, &bytes);
         }
     }
-    let put = |all: &mut Machines, text: &'static str| {
-        let log = all.log(0);
-        all.on(0, async move { log.append(text).expect("room").await.expect("it is committed") })
-    };
-    let mut all = Machines::new(&[""; 3]);
+}
+
+fn put(all: &mut Machines, text: &'static str) -> u64 {
+    let log = all.log(0);
+    all.on(0, async move { log.append(text).expect("room").await.expect("it is committed") })
+}
+
+/// Only the first machine is left. It has lost all but the first of these records, and has a patch for the fourth.
+fn with_a_patch_beyond_the_end(seed: u64) -> (Machines, [u64; 5]) {
+    let mut all = Machines::seeded(seed, &[""; 3], |_, _| MS);
     all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
     // Two leaders will begin their terms in the places of the second and the third.
     let old = ["first", "second", "third", "patched", "last"].map(|text| put(&mut all, text));
@@ -440,6 +442,24 @@ fn a_patch_from_before_a_recovery_does_not_stand_in_for_another_record() {
 
     (1..3).for_each(|host| all.crash(host));
     start_harmed(&mut all, 0, at_record("second", Vec::truncate));
+    (all, old)
+}
+
+#[test]
+fn a_recovery_fails_rather_than_leave_a_patch_beyond_the_end() {
+    for seed in 10..14 {
+        let (mut all, _) = with_a_patch_beyond_the_end(seed);
+        let (log, disk) = (all.node(0).log("orders"), all.world.disk(0, LOG));
+        disk.worsen(0, &DiskFault::Errors(40_000));
+        let recovered = all.on(0, async { log.recover().await });
+        disk.mend(0);
+        assert!(recovered.is_err() || !names(&disk).iter().any(|it| it.starts_with("patch")), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_patch_from_before_a_recovery_does_not_stand_in_for_another_record() {
+    let (mut all, old) = with_a_patch_beyond_the_end(1);
     let log = all.node(0).log("orders");
     all.on(0, async { log.recover().await.expect("it has records").close().await });
     all.open([0], |log| log);

@@ -35,6 +35,8 @@ enum What {
     Anew(bool),
     /// The patch that begins at the first position, for the record at the second.
     Patch(u64, u64),
+    /// The removal of a patch that goes beyond the last record.
+    Beyond,
     Other,
 }
 
@@ -49,6 +51,8 @@ pub(super) enum Event {
     Patch { at: u64, first: u64, runs: Vec<Run> },
     /// The patch for the record at this position cannot be read now.
     Unread(u64),
+    /// Patches that go beyond the last record cannot be found, or not removed.
+    Failed(StoreError),
 }
 
 #[derive(Debug, Default)]
@@ -107,7 +111,8 @@ impl Beside {
         };
         match what {
             What::List => {
-                let is_there = error.is_some() || names.iter().any(|name| name == REACHED);
+                self.events.extend(error.map(Event::Failed));
+                let is_there = names.iter().any(|name| name == REACHED);
                 names.into_iter().for_each(|name| self.found(name));
                 self.read(What::Reached(is_there), REACHED.into());
             }
@@ -132,6 +137,7 @@ impl Beside {
                 }
                 self.events.push_back(Event::Patch { at, first, runs });
             }
+            What::Beyond => self.events.extend(error.map(Event::Failed)),
             What::Anew(false) => self.failed = self.failed.or(error),
             What::Anew(true) => {
                 let error = self.failed.take().or(error);
@@ -234,9 +240,15 @@ impl Beside {
 
     /// The copy has no records behind this position. If it has lost some and is recovered, others get their positions.
     pub fn end_at(&mut self, last: u64) {
-        while let Some((&first, _)) = self.patches.iter().rfind(|(_, end)| **end > last + 1) {
-            self.remove(first);
+        while let Some((&first, &end)) = self.patches.iter().rfind(|(_, end)| **end > last + 1) {
+            self.patches.remove(&first);
+            self.ask(What::Beyond, StoreOp::Remove { file: patch_name(first..end) });
         }
+    }
+
+    /// Whether a crash could still leave a patch that goes beyond [that](Self::end_at).
+    pub fn goes_beyond(&self) -> bool {
+        self.pending.values().any(|what| matches!(what, What::Beyond))
     }
 
     fn remove(&mut self, first: u64) {

@@ -211,6 +211,7 @@ impl Replicated {
                 return Err(Failure::Files(why.into()));
             }
             beside::Event::Opened(_) => return self.opened(),
+            beside::Event::Failed(why) => return Err(Failure::Files(why.into())),
             beside::Event::Made(result) => {
                 if mem::take(&mut self.mending.awaits_note) {
                     result.map_err(|why| Failure::Files(why.into()))?;
@@ -317,8 +318,9 @@ impl Replicated {
         let (listed, members) = &replica.kept.settled;
         let is_listed = || members.list.iter().any(|member| member.replica == replica.copy());
         *is_renewed = *is_renewed && !(*listed <= self.disk.summary.applied && is_listed());
-        let is_unfit =
-            *awaits_note || self.opening == Opening::Recover && self.trimming.snapshots.own.is_none();
+        let is_unfit = *awaits_note
+            || self.beside.goes_beyond()
+            || self.opening == Opening::Recover && self.trimming.snapshots.own.is_none();
         let is_news = replica.is_unfit != is_unfit;
         if is_news {
             self.raft(now, In::Unfit(is_unfit));
