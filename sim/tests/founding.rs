@@ -14,6 +14,25 @@ fn is_one(all: &mut Machines, hosts: impl IntoIterator<Item = u32>) -> bool {
 }
 
 #[test]
+fn who_waits_for_a_dead_node_gives_it_time_to_open_its_copy_after_a_restart() {
+    for (is_named, opens) in [(false, true), (true, true), (false, false)] {
+        let mut all = Machines::new(&[""; 3]);
+        all.open([2], |log| log.replicas(1));
+        all.append(2);
+        all.run_for(secs(10));
+        all.crash(2);
+        all.run_for(secs(10));
+        all.open(0..2, |log| if is_named { log.voters([0, 1].map(id)) } else { log.replicas(2) });
+        all.run_for(secs(20));
+        all.start(2);
+        all.run_for(secs(30));
+        assert!(!all.is_open(0), "they have founded a second log");
+        all.open(opens.then_some(2), |log| log.replicas(1));
+        assert!(is_one(&mut all, 0..2 + u32::from(opens)));
+    }
+}
+
+#[test]
 fn only_the_larger_side_of_a_partition_founds_and_the_other_one_joins_later() {
     // Before the mesh has noticed it, and after.
     for since in [MS, secs(10)] {

@@ -327,6 +327,7 @@ async fn tend(
             named.is_empty().then(|| Box::pin(founding::witnessed(&mesh, &name, &dead, !is_learner)));
         // Of whom the witnesses have told, and whose tags have not come.
         let mut rivals = BTreeSet::new();
+        let mut holders = founding::Holders::default();
         if !dead.is_empty() && group.status().log.is_none() {
             tracing::warn!(log = %name, ?dead, "a replicated log may be founded without these nodes, and without the records that they have");
         }
@@ -362,6 +363,7 @@ async fn tend(
                 let away = founding::away(&mesh, &name).into_iter().filter(|id| !dead.contains(id));
                 shown.extend(away.filter(|id| named.is_empty() || !is_blank(id)));
                 shown.extend(&rivals);
+                holders.complete(&mesh, &name, &dead, &mut shown);
             }
             let voters = status.members.iter().filter(|member| member.votes || member.is_to_vote);
             let mut wanted = shown.clone();

@@ -3,7 +3,7 @@
 //! Two nodes that have both heard a majority of the same *witnesses* have one of those in common. It has noted the one
 //! that asked first, and tells the other one, which waits for that as for everybody whose tag it knows.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -25,6 +25,8 @@ const FURTHER: Duration = Duration::from_secs(3);
 const WITNESSES: usize = 15;
 /// They have so long to answer.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// A node that restarts has so long to open its copy again.
+const REOPENS: Duration = Duration::from_secs(60);
 
 type Nodes = BTreeSet<EntityId>;
 
@@ -56,6 +58,21 @@ pub(super) fn away(mesh: &Mesh, name: &str) -> Vec<EntityId> {
             |id: &EntityId| known.index.has_lost(id) && known.index.value(id, &key).is_some_and(counts);
         known.nodes().map(|(id, _)| *id).filter(is_away).collect()
     })
+}
+
+/// The nodes that a founder has seen with a copy, and when last. A restart takes their tags away, but not their copies.
+#[derive(Default)]
+pub(super) struct Holders(BTreeMap<EntityId, rt::Instant>);
+
+impl Holders {
+    /// Notes those among `shown`, and adds those that may be about to open their copies again.
+    pub fn complete(&mut self, mesh: &Mesh, name: &str, dead: &[EntityId], shown: &mut Nodes) {
+        let now = mesh.inner.runtime.now();
+        let has_copy = |id: &&EntityId| mesh.is_marked(**id, &mesh.inner.replicas, name) == Some(true);
+        self.0.extend(shown.iter().filter(has_copy).map(|id| (*id, now)));
+        self.0.retain(|id, seen| *id != mesh.id() && !dead.contains(id) && now.since(*seen) < REOPENS);
+        shown.extend(self.0.keys());
+    }
 }
 
 /// Whether a member would be waited for if its tag were here, which it is not.
