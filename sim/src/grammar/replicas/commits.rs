@@ -64,6 +64,12 @@ pub(super) fn commits(file: &[u8]) -> Vec<Commit> {
     all
 }
 
+/// The same, and those behind one whose content is damaged.
+pub(super) fn readable(file: &[u8]) -> Vec<Commit> {
+    let offsets = std::iter::successors(Some(0), |offset| Some(Commit::header(file, *offset)?.2));
+    offsets.filter_map(|offset| Some(Commit::at(file, offset)?.0)).collect()
+}
+
 /// The record that a copy would have at this position, if the power failed now.
 pub(super) fn synced(disk: &Disk, position: u64) -> Option<u64> {
     let (first, commit) = disk.find_synced(|name, file| {

@@ -8,7 +8,7 @@ use net_proto::log::REPLICA;
 use net_proto::replica::Members;
 use net_proto::storage::{StoreOp, Stored};
 
-use super::commits::{Commit, HEADER, commits};
+use super::commits::{Commit, HEADER, commits, readable};
 use super::truth::{Truth, Verdict};
 use super::work::Work;
 use crate::disk::Disk;
@@ -160,10 +160,15 @@ pub(super) fn recount(world: &mut World, nodes: u32, truth: &Truth) {
             }
         }
     }
-    for (node, own) in all.iter().filter(|(node, it)| it.vote == it.copy && truth.has_led(*node, it.term)) {
+    let count = |own: &Mark| {
         let votes = all.iter().filter(|(_, it)| (it.term, it.vote) == (own.term, own.copy));
-        let votes = votes.map(|(_, it)| it.copy).collect::<BTreeSet<u64>>().len();
-        if 2 * votes <= own.voters {
+        votes.map(|(_, it)| it.copy).collect::<BTreeSet<u64>>().len()
+    };
+    let stood = || all.iter().filter(|(node, it)| it.vote == it.copy && truth.has_led(*node, it.term));
+    for (node, own) in stood() {
+        // A copy that stood in vain may be lost, and its successor be elected in the same term.
+        if !stood().any(|(of, it)| (of, it.term) == (node, own.term) && 2 * count(it) > it.voters) {
+            let votes = count(own);
             let what = format!("votes: it led in term {} with {votes} of {} on disk", own.term, own.voters);
             world.fail(Some(*node), what);
         }
@@ -172,7 +177,7 @@ pub(super) fn recount(world: &mut World, nodes: u32, truth: &Truth) {
 
 /// The numbers that a copy has had. The last commit of a file may be torn.
 fn numbers(files: &[(String, Vec<u8>)]) -> BTreeSet<u64> {
-    let whole = files.iter().flat_map(|(_, bytes)| commits(bytes).into_iter().rev().skip(1));
+    let whole = files.iter().flat_map(|(_, bytes)| readable(bytes).into_iter().rev().skip(1));
     whole.filter_map(|it| Reader::new(it.content.marks.get(REPLICA)?.get(1..)?).u64("copy").ok()).collect()
 }
 
