@@ -9,6 +9,7 @@ use net_sdk::channel::{Item, Subscription};
 use net_sdk::{Error, Grant, Guard, Identity, Mesh, No, Right, pred, rt};
 use net_sim::{LinkConfig, Sim, World, WorldConfig, check, ensure};
 
+use crate::common::machines::{self, Machines};
 use crate::common::script::{joined, node, on};
 use crate::common::secs;
 
@@ -589,4 +590,38 @@ fn an_answer_does_not_outlast_the_revocation_of_a_grant_that_is_told_no_more() {
         rt::sleep(secs(3)).await;
         holds(diary.all() == ["1"], format!("{:?}", diary.all()))
     });
+}
+
+/// It hears of that together with a grant for some node, which has it look at the offers of that one alone.
+#[test]
+fn who_was_away_when_the_last_guard_ended_finds_all_that_it_had_hidden() {
+    // With this key the two come in the order in which that matters.
+    const ROOT: u32 = 200;
+    let mut all = Machines::under(ROOT, 4);
+    async fn guard(office: &Mesh, guard: Guard) {
+        for on in ["plant/*", "dock/*"] {
+            office.guard_all(&machines::identity(ROOT), on, guard.clone()).await.unwrap();
+        }
+    }
+    let (publisher, reader, office) = (all.node(1), all.node(2), all.node(0));
+    let plant = all.on(1, async move { publisher.channel("plant/*").open().await.unwrap() });
+    let office = all.on(0, async move {
+        guard(&office, Guard::new([Right::Host])).await;
+        office
+    });
+    all.run_for(secs(5));
+    let diary = all.on(2, async move { listen(reader.subscribe("plant/*").await.unwrap()) });
+    all.world.partition(&[2], &[0, 1, 3], true);
+    all.run_for(secs(50));
+    all.on(0, async move {
+        guard(&office, Guard::default()).await;
+        let grant = machines::identity(ROOT).grant(machines::id(3)).join().issue(rt::unix()).unwrap();
+        office.grant(&grant).await.unwrap();
+    });
+    all.run_for(secs(2));
+    all.world.partition(&[2], &[0, 1, 3], false);
+    all.run_for(secs(30));
+    let _plant = all.on(1, async move { plant.publish("plant/7", &1).map(|()| plant).unwrap() });
+    all.run_for(secs(10));
+    assert_eq!(diary.all(), ["1"]);
 }

@@ -24,7 +24,7 @@ pub type Later<T> = Arc<Mutex<Option<T>>>;
 pub struct Machines {
     pub world: World,
     zones: Vec<&'static str>,
-    has_root: bool,
+    root: Option<u32>,
     invite: Option<Invite>,
     nodes: BTreeMap<u32, Mesh>,
     logs: BTreeMap<u32, Later<ReplicatedLog>>,
@@ -43,34 +43,39 @@ impl Machines {
 
     /// The same with other chances.
     pub fn seeded(seed: u64, zones: &[&'static str], delay: impl Fn(u32, u32) -> Duration) -> Self {
-        Self::within(Sim::new(seed).world(), zones, delay, false)
+        Self::within(Sim::new(seed).world(), zones, delay, None)
     }
 
     /// So many without a zone, in a mesh whose root has let each of them join.
     pub fn rooted(count: usize) -> Self {
+        Self::under(99, count)
+    }
+
+    /// The same with the root that has this [`identity`].
+    pub fn under(root: u32, count: usize) -> Self {
         let world = World::new(WorldConfig { right_clocks: true, ..Sim::new(1).config() });
-        Self::within(world, &vec![""; count], |_, _| MS, true)
+        Self::within(world, &vec![""; count], |_, _| MS, Some(root))
     }
 
     fn within(
         mut world: World,
         zones: &[&'static str],
         delay: impl Fn(u32, u32) -> Duration,
-        has_root: bool,
+        root: Option<u32>,
     ) -> Self {
         let hosts: Vec<u32> = zones.iter().map(|_| world.host()).collect();
         for (a, b) in hosts.iter().flat_map(|a| (0..*a).map(move |b| (b, *a))) {
             world.set_links(a, b, &LinkConfig::delay(delay(a, b)));
         }
         let (nodes, logs) = Default::default();
-        let mut all = Self { world, zones: zones.into(), has_root, invite: None, nodes, logs };
+        let mut all = Self { world, zones: zones.into(), root, invite: None, nodes, logs };
         hosts.into_iter().for_each(|host| all.start(host));
         all
     }
 
     pub fn start(&mut self, host: u32) {
         let mut builder = Mesh::builder().dir("node").identity(identity(host));
-        let root = self.has_root.then(|| identity(99));
+        let root = self.root.map(identity);
         builder = match &self.invite {
             Some(invite) if host > 0 => builder.join(invite),
             Some(invite) => builder.mesh(invite.mesh.clone()),

@@ -493,13 +493,12 @@ impl MeshPlane {
             self.bear_hidden(authority, wall);
         }
         let hides = authority.hides();
-        if !(hides || core::mem::replace(&mut self.hides_offers, hides)) {
+        if !core::mem::replace(&mut self.hides_offers, hides) && !hides {
             return;
         }
-        self.hides_offers = hides;
         let (me, book) = (self.me, self.flood.book());
-        // What this one may see is of all.
-        let who = who.filter(|who| *who != me);
+        // What this one may see is of all. So is the end of the last guard, after which nothing is looked at again.
+        let who = who.filter(|who| *who != me && hides);
         let said: Vec<_> = match who {
             Some(who) => book.of(&who).collect(),
             None => book.iter().map(|(_, said)| said).collect(),
