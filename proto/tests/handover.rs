@@ -7,13 +7,17 @@
 //! An operator may force at any moment, with or without a reason, and knows only what the node knows that it forces. A force, and the chain
 //! of each move that was committed, may be shown to anybody, however late.
 //!
+//! A directory may be restored to what it had at the birth. Then two copies may run, but none ends on the word of the other.
+//!
 //! Two things keep the search small. What a node does with an input is worked out once, and nodes are known by a number from then on. And a
 //! state is left out if the same [`World`] was there with more [`Mail`]: no request has to arrive, so all that can follow was looked at then.
 
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 use net_proto::exchange::BlobId;
-use net_proto::handover::{Answer, Deed, Effect, Failure, Handover, Question, Refusal, Standing, reign};
+use net_proto::handover::{
+    Answer, Deed, Effect, Failure, Handover, Question, Refusal, Standing, Trail, reign,
+};
 use net_proto::identity::EntityId;
 use net_proto::time::Instant;
 
@@ -29,6 +33,7 @@ struct Budget {
     forces: u8,
     /// Of whatever kinds.
     faults: u8,
+    restores: u8,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,9 +61,9 @@ const STAGES: [&str; 10] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Body {
     /// With the epoch of the source.
-    Offer(u64),
+    Offer(u64, &'static Trail),
     Image(u8),
-    Own(Deed),
+    Own(Deed, &'static Trail),
     Cancel,
 }
 
@@ -86,6 +91,7 @@ enum Input {
     Step(u8),
     Move(usize),
     Fault(Fault),
+    Restore,
     /// An operator starts it by this force, from an image that somebody kept.
     Forced(usize),
     ForceShown(usize),
@@ -95,14 +101,17 @@ enum Input {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Node {
     at: usize,
-    /// These three survive a crash.
+    /// These four survive a crash.
     memory: u64,
     title: Option<(Deed, Standing)>,
+    trail: Trail,
     image: Option<u8>,
     machine: Handover,
     ready: Option<u8>,
     /// On its way to the disk.
     storing: Option<(Deed, Standing)>,
+    /// The trail of a deed that it was shown, until that is stored.
+    shown: Trail,
     /// The question for whose answer it waits.
     asked: Option<Message>,
 }
@@ -121,6 +130,9 @@ struct Facts {
     newest: BTreeMap<u32, u8>,
     /// Those that were signed, and whether the node that they name has taken them: before that no other sees them.
     forces: BTreeMap<Deed, bool>,
+    /// Titles whose image is needed no more: their owner has given the daemon away, or their target has taken it. `None`: no directory is
+    /// restored in this search.
+    spent: Option<BTreeSet<(Deed, Standing)>>,
 }
 
 /// A state without its requests, in numbers.
@@ -172,6 +184,11 @@ fn id(node: usize) -> EntityId {
 
 fn root(image: u8) -> BlobId {
     BlobId([image; 32])
+}
+
+/// So that messages can be copied. There are few.
+fn kept(trail: Trail) -> &'static Trail {
+    Box::leak(Box::new(trail))
 }
 
 impl<T: Clone + Ord> Numbered<T> {
@@ -226,7 +243,19 @@ impl Mail {
 impl Node {
     fn start(at: usize, memory: u64, title: Option<(Deed, Standing)>, image: Option<u8>) -> Self {
         let machine = Handover::new(memory, title);
-        Self { at, memory, title, image, machine, ready: None, storing: None, asked: None }
+        let (trail, shown) = Default::default();
+        Self { at, memory, title, trail, image, machine, ready: None, storing: None, shown, asked: None }
+    }
+
+    /// As it is when the daemon is born.
+    fn first(at: usize) -> Self {
+        let born = (Deed { epoch: 1, owner: id(0), memory: 0, root: root(0) }, Standing::Here);
+        Self::start(at, 0, (at == 0).then_some(born), (at == 0).then_some(0))
+    }
+
+    /// The trail with which it gives the daemon away by this deed.
+    fn trail_with(&self, deed: &Deed) -> Trail {
+        self.trail.after(&self.title.expect("it owns it").0, deed)
     }
 
     fn reign(&self) -> u32 {
@@ -239,7 +268,7 @@ impl Node {
             (Some(_), ..) => "taking",
             _ if self.machine.is_given() => "given",
             _ if self.machine.is_away() => "away",
-            (_, Some(Body::Offer(_)), _) => "offering",
+            (_, Some(Body::Offer(..)), _) => "offering",
             (_, Some(_), true) => "copying",
             (_, Some(_), false) => "frozen",
             (.., true) if self.machine.poll_timeout().is_some() => "freezing",
@@ -259,11 +288,12 @@ impl Node {
                     if let Some(Effect::Give(deed)) = later.poll_effect() {
                         self.storing = Some((deed, Standing::Given));
                     }
+                    let trail = kept(self.trail.clone());
                     let body = match (question, self.storing) {
-                        (Question::Offer, _) => Body::Offer(self.title.expect("it owns it").0.epoch),
+                        (Question::Offer, _) => Body::Offer(self.title.expect("it owns it").0.epoch, trail),
                         (Question::Image, _) => Body::Image(self.image.expect("it has the image")),
-                        (Question::Own, Some((deed, _))) => Body::Own(deed),
-                        (Question::Own, _) => Body::Own(self.title.expect("it gave it").0),
+                        (Question::Own, Some((deed, _))) => Body::Own(deed, kept(self.trail_with(&deed))),
+                        (Question::Own, _) => Body::Own(self.title.expect("it gave it").0, trail),
                     };
                     self.asked = Some(Message { from, to: to.0[0].into(), attempt, body });
                     sent.extend(self.asked);
@@ -278,18 +308,35 @@ impl Node {
                     (self.title, self.image) = (self.title.map(|(deed, _)| (deed, Standing::Gone)), None);
                     self.asked = None;
                 }
-                Effect::Yield(later) => (self.title, self.image) = (Some((later, Standing::Gone)), None),
+                Effect::Yield(later) => {
+                    (self.title, self.image) = (Some((later, Standing::Gone)), None);
+                    self.trail = std::mem::take(&mut self.shown);
+                }
                 Effect::Start | Effect::Discard => self.ready = None,
                 Effect::Freeze | Effect::Thaw | Effect::Progress(_) | Effect::Failed(..) => {}
             }
         }
+        if self.storing.is_none() {
+            self.shown = Trail::default();
+        }
         sent
+    }
+
+    fn show(&mut self, trail: &Trail) {
+        if self.storing.is_none() {
+            self.shown = trail.clone();
+        }
     }
 
     fn answer(&mut self, Message { from, attempt, body, .. }: Message) -> Option<Answer> {
         match body {
-            Body::Offer(epoch) => Some(self.machine.handle_offer(NOW, id(from), attempt, epoch)),
-            Body::Own(deed) => self.machine.handle_own(NOW, id(from), attempt, deed),
+            Body::Offer(epoch, trail) => {
+                Some(self.machine.handle_offer(NOW, id(from), attempt, (epoch, trail)))
+            }
+            Body::Own(deed, trail) => {
+                self.show(trail);
+                self.machine.handle_own(NOW, id(from), attempt, (deed, trail), &self.trail)
+            }
             Body::Image(image) => Some(match self.machine.handle_image(NOW, id(from), attempt) {
                 Ok(()) => {
                     self.ready = Some(image);
@@ -321,8 +368,10 @@ impl Node {
             Input::Refusal => self.hear(Some(Answer::Refused(Refusal::Busy))),
             Input::Silence => self.hear(None),
             Input::Stored => {
-                let (_, standing) = self.storing?;
-                self.image = if standing == Standing::Here { self.ready } else { self.image };
+                (self.image, self.trail) = match self.storing? {
+                    (_, Standing::Here) => (self.ready, self.shown.clone()),
+                    (deed, _) => (self.image, self.trail_with(&deed)),
+                };
                 self.title = self.storing.take();
                 self.machine.handle_stored();
             }
@@ -332,7 +381,13 @@ impl Node {
             Input::Frozen => self.machine.handle_frozen(NOW, root(self.image?)),
             Input::Step(image) => self.image = Some(image),
             Input::Move(to) => self.machine.handle_move(id(to)).ok()?,
-            Input::Fault(Fault::Crash) => *self = Self::start(at, self.memory, self.title, self.image),
+            Input::Fault(Fault::Crash) => {
+                *self = Self {
+                    trail: self.trail.clone(),
+                    ..Self::start(at, self.memory, self.title, self.image)
+                };
+            }
+            Input::Restore => *self = Self::first(at),
             Input::Fault(Fault::Wipe) => *self = Self::start(at, self.memory + 1, None, None),
             Input::Forced(force) => {
                 *self = Self::start(at, self.memory, Some((deeds[force], Standing::Here)), Some(0));
@@ -345,8 +400,12 @@ impl Node {
                 }
             }
             Input::ChainShown(message) => {
-                let Body::Own(deed) = model.messages.values[message].body else { return None };
-                self.machine.handle_outrun(deed);
+                let Body::Own(deed, trail) = model.messages.values[message].body else { return None };
+                // As `Chain::outruns` has it, whoever has signed.
+                if reign(deed.epoch) > self.reign() || trail.has(&self.title?.0) {
+                    self.show(trail);
+                    self.machine.handle_outrun(deed);
+                }
             }
         }
         None
@@ -376,11 +435,10 @@ impl Model {
             met: BTreeSet::new(),
             has_chain_ended_a_copy: false,
         };
-        let born = (Deed { epoch: 1, owner: id(0), memory: 0, root: root(0) }, Standing::Here);
-        let node = |at| Node::start(at, 0, (at == 0).then_some(born), (at == 0).then_some(0));
-        let nodes = std::array::from_fn(|at| model.nodes.number(node(at)));
+        let nodes = std::array::from_fn(|at| model.nodes.number(Node::first(at)));
+        let spent = (left.restores > 0).then(BTreeSet::new);
         let (newest, forces) = (BTreeMap::from([(0, 0)]), BTreeMap::new());
-        let facts = Facts { left, fault: None, may_be_lost: false, steps: 0, newest, forces };
+        let facts = Facts { left, fault: None, may_be_lost: false, steps: 0, newest, forces, spent };
         let facts = model.facts.number(facts);
         (model, World { nodes, facts })
     }
@@ -449,7 +507,7 @@ impl Model {
                     self.after(arrived, &sent, from, Input::Answer(answer)).unwrap_or((arrived, sent));
                 all.push((heard, sent, is_fresh));
             }
-            for at in (0..self.size).filter(|at| *at != to && matches!(body, Body::Own(_))) {
+            for at in (0..self.size).filter(|at| *at != to && matches!(body, Body::Own(..))) {
                 let shown = self.after(world, mail, at, Input::ChainShown(number));
                 all.extend(shown.map(|(world, mail)| (world, mail, false)));
             }
@@ -497,19 +555,21 @@ impl Model {
     fn next_at(&mut self, world: World, mail: &Mail, at: usize, all: &mut Vec<Next>) {
         let Facts { left, fault: before, steps, .. } = self.facts.values[world.facts];
         let node = &self.nodes.values[world.nodes[at]];
-        let (storing, ready, stage) = (node.storing, node.ready, node.stage());
+        let (title, storing, ready, stage) = (node.title, node.storing, node.ready, node.stage());
         let (may_run, own_reign) = (node.machine.may_run(), node.reign());
         for input in
             [Input::Refusal, Input::Silence, Input::Timeout, Input::Cancel, Input::Stall, Input::Frozen]
         {
             all.extend(self.after(world, mail, at, input).map(|(world, mail)| (world, mail, true)));
         }
-        if let Some((deed, _)) = storing
+        if let Some((deed, standing)) = storing
             && let Some((mut world, mail)) = self.after(world, mail, at, Input::Stored)
         {
             if let Some(image) = ready.filter(|_| deed.moves() == 0) {
                 world = self.noted(world, |facts| facts.begin_reign(deed, image));
             }
+            let spent = if standing == Standing::Here { Some((deed, Standing::Given)) } else { title };
+            let world = self.noted(world, |facts| facts.spent.iter_mut().for_each(|all| all.extend(spent)));
             all.push((world, mail, true));
         }
         if may_run
@@ -535,6 +595,10 @@ impl Model {
             });
             all.push(self.restarted(world, *mail, at, Input::Fault(fault)));
         }
+        if left.restores > 0 && title.is_some() {
+            let world = self.noted(world, |facts| facts.left.restores -= 1);
+            all.push(self.restarted(world, *mail, at, Input::Restore));
+        }
     }
 
     /// All that can happen next.
@@ -548,7 +612,31 @@ impl Model {
         all
     }
 
+    /// Where a directory is restored: whether each node that gives up an image between these two worlds is right to.
+    fn judge_ends(&self, before: &World, world: &World) -> Result<(), &'static str> {
+        let [earlier, facts] = [before, world].map(|world| &self.facts.values[world.facts]);
+        let Some(spent) = facts.spent.as_ref().filter(|_| facts.left.restores == earlier.left.restores)
+        else {
+            return Ok(());
+        };
+        for (was, is) in self.nodes_of(before).zip(self.nodes_of(world)) {
+            if was.image.is_some() && is.image.is_none() && was.title.is_some_and(|it| !spent.contains(&it)) {
+                return Err("an image is lost");
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a directory was restored on the way to this world.
+    fn is_restored(&self, world: &World) -> bool {
+        let facts = &self.facts.values[world.facts];
+        facts.spent.is_some() && facts.left.restores == 0
+    }
+
     fn judge(&self, world: &World) -> Result<(), &'static str> {
+        if self.is_restored(world) {
+            return Ok(());
+        }
         let mut reigns = BTreeSet::new();
         for node in self.nodes_of(world).filter(|node| node.machine.may_run()) {
             if !reigns.insert(node.reign()) {
@@ -564,11 +652,15 @@ impl Model {
     /// Whether the daemon runs and nobody waits for anything, or that cannot be asked for.
     fn is_settled(&self, world: &World) -> bool {
         let count = |stage| self.nodes_of(world).filter(|node| node.stage() == stage).count();
-        self.facts.values[world.facts].may_be_lost || (count("running"), count("away")) == (1, self.size - 1)
+        let is_excused = self.facts.values[world.facts].may_be_lost || self.is_restored(world);
+        is_excused || (count("running"), count("away")) == (1, self.size - 1)
     }
 
     /// Each fault has struck in each stage, alone and behind each other one, before and behind each force.
     fn assert_all_was_met(&self, budget: Budget) {
+        if budget.restores > 0 {
+            return assert!(self.has_chain_ended_a_copy, "{budget:?}");
+        }
         let firsts = FAULTS.into_iter().map(Some).chain([None]);
         for (before, fault) in firsts.flat_map(|before| FAULTS.map(|fault| (before, fault))) {
             for (forces, stage) in (0..=budget.forces).flat_map(|left| STAGES.map(|stage| (left, stage))) {
@@ -585,7 +677,8 @@ impl Model {
 
 /// Goes through all states: nothing ends it early but a defect. `Ok`: how many worlds there are. In none do two copies of one reign run, or
 /// one without all steps of its reign; and unless a memory was lost and no force has overruled all others since, each leads to one in which
-/// one copy runs and all is over, without another move, fault or force.
+/// one copy runs and all is over, without another move, fault or force. Behind a restored directory only this holds: no image is given up
+/// before the daemon has gone on with it.
 fn explore(size: usize, budget: Budget) -> Result<usize, &'static str> {
     let ((mut model, first), mut worlds) = (Model::new(size, budget), Numbered::new());
     // The fullest mail first: it spares the most.
@@ -597,6 +690,7 @@ fn explore(size: usize, budget: Budget) -> Result<usize, &'static str> {
             continue;
         }
         for (world, mail, is_sure) in model.next(worlds.values[number], &mail) {
+            model.judge_ends(&worlds.values[number], &world)?;
             let other = worlds.number(world);
             if other == mails.len() {
                 model.judge(&world)?;
@@ -626,7 +720,12 @@ fn explore(size: usize, budget: Budget) -> Result<usize, &'static str> {
 
 /// So many nodes, and any two faults.
 const fn among(nodes: usize, moves: u8, steps: u8, forces: u8) -> (usize, Budget) {
-    (nodes, Budget { moves, steps, forces, faults: 2 })
+    (nodes, Budget { moves, steps, forces, faults: 2, restores: 0 })
+}
+
+/// Three nodes, one of which is restored, and no other fault.
+const fn restored(moves: u8, steps: u8) -> (usize, Budget) {
+    (3, Budget { moves, steps, forces: 0, faults: 0, restores: 1 })
 }
 
 /// A move there, back and there again; and one further on.
@@ -634,6 +733,8 @@ const WORLDS: [(usize, Budget); 2] = [among(2, 3, 1, 0), among(3, 2, 1, 0)];
 /// A force before, in, between and after moves; one that a third node hears of late; and two that need not know of each other.
 const FORCED: [(usize, Budget); 4] =
     [among(2, 2, 1, 1), among(3, 1, 1, 1), among(2, 1, 1, 2), among(3, 1, 0, 2)];
+/// The restored copy comes further than the true one.
+const RESTORED: [(usize, Budget); 1] = [restored(3, 1)];
 
 fn holds_in(worlds: &[(usize, Budget)]) {
     for &(nodes, budget) in worlds {
@@ -654,6 +755,11 @@ fn after_a_force_and_any_two_faults_one_copy_is_left() {
     holds_in(&FORCED);
 }
 
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_restored_copy_never_ends_the_true_one() {
+    holds_in(&RESTORED);
+}
+
 #[cfg(not(feature = "planted"))]
 #[test]
 #[ignore = "takes half a minute: cargo test -p net-proto --test handover -- --ignored"]
@@ -668,9 +774,14 @@ fn planted_bugs_are_found() {
 
     one_copy_runs_with_all_steps_after_any_two_faults();
     after_a_force_and_any_two_faults_one_copy_is_left();
+    a_restored_copy_never_ends_the_true_one();
     for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_moves() && !bug.of_placement()) {
         choose(*bug);
-        let worlds = if matches!(bug, Bug::ForcedTwice | Bug::ForceUnheard) { &FORCED[..] } else { &WORLDS };
+        let worlds = match bug {
+            Bug::ForcedTwice | Bug::ForceUnheard => &FORCED[..],
+            Bug::ForksMixed => &RESTORED,
+            _ => &WORLDS,
+        };
         let found = worlds.iter().find_map(|&(nodes, budget)| explore(nodes, budget).err());
         choose(Bug::None);
         println!("{name}: {found:?}");

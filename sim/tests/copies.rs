@@ -4,9 +4,10 @@ use std::future::poll_fn;
 use std::task::Poll;
 
 use net_proto::codec::Wire;
+use net_proto::daemon::Image;
 use net_proto::handover::{Answer, Deed, Request, SERVICE};
 use net_sdk::channel::Item;
-use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Failure, Host, Hosted, Progress, Spawning};
+use net_sdk::daemon::{Cx, Daemon, DaemonError, DaemonRef, Event, Failure, Host, Hosted, Progress, Spawning};
 use net_sdk::log::{Entry, Start};
 use net_sdk::{Log, Mesh, rt};
 use net_sim::plan::DiskFault;
@@ -119,6 +120,37 @@ fn a_force_that_was_never_used_does_not_end_a_later_one_of_its_operator() {
     assert!(chain.deed().epoch >> 48 > unused.epoch >> 48);
 }
 
+/// Crashes a machine, and reads the records of its daemons.
+fn back_up(all: &mut Machines, place: u32) -> Vec<Vec<u8>> {
+    all.crash(place);
+    all.on(place, async {
+        let log = Log::folder(DAEMONS).open().await.expect("it is free");
+        let (mut tail, mut records, mut at) = (log.tail(Start::Oldest), Vec::new(), 0);
+        while at < log.last() {
+            let Ok(Entry::Record(record)) = tail.next().await else { panic!("a record is lost") };
+            at = record.position;
+            records.push(record.value.to_vec());
+        }
+        log.close().await;
+        records
+    })
+}
+
+/// Crashes a machine, and starts it from a backup.
+fn put_back(all: &mut Machines, place: u32, backup: Vec<Vec<u8>>) {
+    all.crash(place);
+    // The newest records count, so this is as good as the old files.
+    all.on(place, async {
+        let log = Log::folder(DAEMONS).open().await.expect("it is free");
+        for record in backup {
+            log.append(record).expect("it has room").await.expect("it is durable");
+        }
+        log.close().await;
+    });
+    all.start(place);
+    all.run_for(secs(5));
+}
+
 /// Machine 1 spawns the daemon, is backed up, gives it to machine 2, and starts again from its backup. Answers the host on machine 2.
 fn restore(all: &mut Machines) -> Host {
     restore_after(all, &[2])
@@ -130,18 +162,7 @@ fn restore_after(all: &mut Machines, way: &'static [u32]) -> Host {
     all.run_for(secs(2));
     let sum = like(&all.node(1), true);
     all.on(1, async { sum.spawn().await.expect("it is new").stop().await.expect("it was well") });
-    all.crash(1);
-    let backup = all.on(1, async {
-        let log = Log::folder(DAEMONS).open().await.expect("it is free");
-        let (mut tail, mut records, mut at) = (log.tail(Start::Oldest), Vec::new(), 0);
-        while at < log.last() {
-            let Ok(Entry::Record(record)) = tail.next().await else { panic!("a record is lost") };
-            at = record.position;
-            records.push(record.value.to_vec());
-        }
-        log.close().await;
-        records
-    });
+    let backup = back_up(all, 1);
 
     all.start(1);
     all.run_for(secs(5));
@@ -152,17 +173,7 @@ fn restore_after(all: &mut Machines, way: &'static [u32]) -> Host {
             daemon.move_to(id(*to)).await.expect("it moves");
         }
     });
-    all.crash(1);
-    // The newest records count, so this is as good as the old files.
-    all.on(1, async {
-        let log = Log::folder(DAEMONS).open().await.expect("it is free");
-        for record in backup {
-            log.append(record).expect("it has room").await.expect("it is durable");
-        }
-        log.close().await;
-    });
-    all.start(1);
-    all.run_for(secs(5));
+    put_back(all, 1, backup);
     heir
 }
 
@@ -206,18 +217,12 @@ fn arrivals_beside_a_second_chain(way: &'static [u32], is_offered: bool) -> usiz
     let source = restore(&mut all);
     lose_the_target(&mut all, &source);
     all.crash(2);
-    let (stale, _home) = (spawn(&mut all), host(&mut all, 1));
-    let [copy, same] = [(); 2].map(|()| all.node(1).daemon(stale.id()));
-    all.on(1, async move {
-        for to in way {
-            copy.move_to(id(*to)).await.expect("nobody knows better");
-        }
-    });
+    let (_home, copy) = move_the_copy(&mut all, way);
     all.start(2);
     let _source = host(&mut all, 2);
     all.run_for(secs(30));
     if is_offered {
-        _ = all.on(1, async move { same.move_to(id(2)).await });
+        _ = all.on(1, async move { copy.move_to(id(2)).await });
     }
     all.start(3);
     let target = host(&mut all, 3);
@@ -227,12 +232,91 @@ fn arrivals_beside_a_second_chain(way: &'static [u32], is_offered: bool) -> usiz
 
 #[test]
 fn a_source_keeps_its_image_though_a_restored_copy_has_moved_further() {
-    assert_eq!([&[0, 4, 0], &[0, 1, 0]].map(|way| arrivals_beside_a_second_chain(way, false)), [1, 1]);
+    // Of the last way all is left out but one statement.
+    let ways: [&[u32]; 3] = [&[0, 4, 0], &[0, 1, 0], &[0, 4, 1, 0]];
+    assert_eq!(ways.map(|way| arrivals_beside_a_second_chain(way, false)), [1; 3]);
 }
 
 #[test]
 fn a_source_keeps_its_image_though_it_is_offered_a_restored_copy() {
     assert_eq!(arrivals_beside_a_second_chain(&[0, 4], true), 1);
+    assert_eq!(arrivals_beside_a_second_chain(&[0, 4, 1, 0], true), 1);
+}
+
+/// Machine 1 runs its restored copy, and moves it to these machines. Answers its host, and the daemon.
+fn move_the_copy(all: &mut Machines, way: &'static [u32]) -> (Host, DaemonRef) {
+    let (stale, home) = (spawn(all), host(all, 1));
+    let copy = all.node(1).daemon(stale.id());
+    all.on(1, async move {
+        for to in way {
+            copy.move_to(id(*to)).await.expect("nobody knows better");
+        }
+        (home, copy)
+    })
+}
+
+#[test]
+fn an_owner_that_restarts_does_not_give_way_to_a_restored_copy_that_has_moved_further() {
+    let mut all = Machines::new(&[""; 3]);
+    let (other, _before) = (host(&mut all, 0), restore(&mut all));
+    all.crash(2);
+    let _copy = move_the_copy(&mut all, &[0, 1, 0]);
+    all.start(2);
+    let owner = host(&mut all, 2);
+    all.run_for(secs(30));
+    assert_eq!((owner.daemons().len(), other.daemons().len()), (1, 1));
+
+    // Nor when it is to move, for which it asks again.
+    let sum = owner.daemons().remove(0);
+    assert!(all.on(2, async move { sum.move_to(id(0)).await }).is_err());
+    assert_eq!(owner.daemons().len(), 1);
+}
+
+#[test]
+fn a_target_that_has_had_a_restored_copy_does_not_say_that_it_has_run_the_true_one() {
+    for restarts in [false, true] {
+        let mut all = Machines::new(&[""; 4]);
+        let (other, _first) = (host(&mut all, 0), host(&mut all, 3));
+        let source = restore(&mut all);
+        let sum = source.daemons().remove(0);
+        let told = all.on(2, async move {
+            sum.tell(&7).await.unwrap();
+            rt::sleep(secs(1)).await;
+            Image::decode_exact(&sum.image().unwrap()).unwrap()
+        });
+        lose_the_target(&mut all, &source);
+        all.crash(2);
+        all.start(3);
+        let _target = host(&mut all, 3);
+        all.run_for(secs(10));
+        let (_home, daemon) = move_the_copy(&mut all, &[3, 0]);
+        // Then it answers without a seat.
+        let _target = restarts.then(|| {
+            all.run_for(secs(700));
+            all.crash(3);
+            all.start(3);
+            host(&mut all, 3)
+        });
+        all.start(2);
+        let source = host(&mut all, 2);
+        all.run_for(secs(30));
+        let forced = all.on(1, async move {
+            daemon.stop().await.unwrap();
+            daemon.force().await
+        });
+        assert_eq!(forced, Ok(id(2)), "restarts: {restarts}");
+        let kept = Image::decode_exact(&source.daemons()[0].image().unwrap()).unwrap();
+        assert_eq!((kept.state, other.daemons().len()), (told.state, 0));
+    }
+}
+
+#[test]
+fn a_restored_copy_ends_though_the_daemon_has_been_back_since_the_backup() {
+    let mut all = Machines::new(&[""; 3]);
+    let heir = restore_after(&mut all, &[2, 1, 2, 1, 2]);
+    let stale = spawn(&mut all);
+    assert_eq!(all.on(1, async move { stale.ended().await }), DaemonError::Moved { to: id(2) });
+    assert_eq!(heir.daemons().len(), 1);
 }
 
 /// Answers the number with which it is called.
@@ -404,4 +488,105 @@ fn a_restored_copy_gives_way_while_nobody_knows_of_its_return_and_can_be_forced(
     });
     all.run_for(secs(10));
     assert_eq!((forced.is_here(), between.daemons().len(), last.daemons().len()), (true, 0, 0));
+}
+
+/// Machine 1 has a daemon go to these machines; the last one is backed up.
+fn backed_up_behind(all: &mut Machines, way: &'static [u32]) -> (DaemonRef, Vec<Vec<u8>>) {
+    all.run_for(secs(2));
+    let (sum, last) = (like(&all.node(1), true), way[way.len() - 1]);
+    let daemon = all.on(1, sum.spawn_on(id(way[0]))).unwrap();
+    send(all, &daemon, &way[1..]);
+    let backup = back_up(all, last);
+    all.start(last);
+    all.run_for(secs(5));
+    (daemon, backup)
+}
+
+/// Machine 1 moves a daemon to each of these machines.
+fn send(all: &mut Machines, daemon: &DaemonRef, way: &[u32]) {
+    for to in way {
+        let (daemon, to) = (daemon.clone(), id(*to));
+        all.on(1, async move { daemon.move_to(to).await }).expect("it moves");
+    }
+}
+
+/// Machine 4 shows that it has given the daemon to machine 2, by a chain that leaves out all that machine 3 has signed.
+#[test]
+fn a_restored_copy_goes_on_if_its_daemon_had_come_back_by_an_earlier_host() {
+    let mut all = Machines::new(&[""; 5]);
+    let [_first, between, last] = [2, 3, 4].map(|place| host(&mut all, place));
+    let (daemon, backup) = backed_up_behind(&mut all, &[4, 2]);
+    let _second = host(&mut all, 2);
+    send(&mut all, &daemon, &[3, 4, 2]);
+    put_back(&mut all, 2, backup);
+    let restored = host(&mut all, 2);
+    all.run_for(secs(30));
+    assert_eq!([restored, between, last].map(|host| host.daemons().len()), [1, 0, 0]);
+}
+
+/// Only the trail of machine 3, which had it once, still has the statement in the backup.
+#[test]
+fn a_restored_copy_goes_on_however_often_its_daemon_had_come_back() {
+    let mut all = Machines::new(&[""; 4]);
+    let once = host(&mut all, 3);
+    let other = restore_after(&mut all, &[3, 2, 1, 2, 1, 2, 1, 2, 1, 2, 1, 2, 1, 2, 1, 2, 1, 2, 1]);
+    let sum = spawn(&mut all);
+    all.run_for(secs(30));
+    assert_eq!((sum.is_here(), other.daemons().len(), once.daemons().len()), (true, 0, 0));
+}
+
+#[test]
+fn the_copy_that_is_to_stay_can_be_forced_on_the_node_where_it_is() {
+    let mut all = Machines::new(&[""; 4]);
+    let [home, _first, other] = [1, 2, 3].map(|place| host(&mut all, place));
+    let (daemon, backup) = backed_up_behind(&mut all, &[2]);
+    let _second = host(&mut all, 2);
+    send(&mut all, &daemon, &[1]);
+    all.world.partition(&[1], &[0, 2, 3], true);
+    put_back(&mut all, 2, backup);
+    let restored = host(&mut all, 2);
+    all.on(2, async move { restored.leave().await }).unwrap();
+    all.world.partition(&[1], &[0, 2, 3], false);
+    all.run_for(secs(30));
+    assert_eq!((home.daemons().len(), other.daemons().len()), (1, 1));
+
+    let (sum, again) = (home.daemons().remove(0), like(&all.node(1), true));
+    let forced = all.on(1, async move {
+        sum.stop().await.unwrap();
+        again.starting_from(sum.image().unwrap()).force(&daemon).await
+    });
+    all.run_for(secs(30));
+    assert_eq!((forced.map(|sum| sum.is_here()), other.daemons().len()), (Ok(true), 0));
+}
+
+/// Machine 1 has missed the end of its move, and machine 2 has forgotten that it has passed the daemon on.
+#[test]
+fn a_restored_target_does_not_take_a_daemon_for_a_second_time() {
+    let mut all = Machines::apart(&[""; 4], |a, b| if a == 1 || b == 1 { 100 * MS } else { MS });
+    let [_first, last] = [2, 3].map(|place| host(&mut all, place));
+    all.run_for(secs(2));
+    let sum = like(&all.node(1), true);
+    let daemon = all.on(1, sum.spawn_on(id(2))).unwrap();
+    let _home = host(&mut all, 1);
+    send(&mut all, &daemon, &[1]);
+    let backup = back_up(&mut all, 2);
+    all.start(2);
+    let between = host(&mut all, 2);
+    all.run_for(secs(5));
+    all.begin(1, async move { daemon.move_to(id(2)).await });
+    let until = all.world.now() + secs(10);
+    while between.daemons().is_empty() && all.world.now() < until {
+        all.run_for(10 * MS);
+    }
+    all.crash(1);
+    let sum = between.daemons().remove(0);
+    all.on(2, async move { sum.move_to(id(3)).await }).unwrap();
+
+    put_back(&mut all, 2, backup);
+    let restored = host(&mut all, 2);
+    all.start(1);
+    all.run_for(secs(5));
+    let _source = host(&mut all, 1);
+    all.run_for(secs(100));
+    assert_eq!((restored.daemons().len(), last.daemons().len()), (0, 1));
 }

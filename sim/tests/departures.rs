@@ -743,6 +743,55 @@ fn a_voter_that_waits_for_a_majority_does_not_leave() {
 }
 
 #[test]
+fn a_host_leaves_with_the_vote_of_a_member_that_was_stopped_only_while_the_daemon_runs() {
+    for is_recruit in [false, true] {
+        let mut all = Machines::new(&[""; 3]);
+        let [first, second, _third] = [0, 1, 2].map(|at| hosts(&mut all, at));
+        let like = |all: &Machines, at| all.node(at).host::<Count>("count").serves().standby(3);
+        let founder = all.on(0, like(&all, 0).spawn()).unwrap();
+        all.run_for(secs(5));
+        let recruit = all.on(1, like(&all, 1).spawn()).unwrap();
+        let (at, host, member, _other) = if is_recruit {
+            (1, second, recruit, (first, founder))
+        } else {
+            (0, first, founder, (second, recruit))
+        };
+        all.crash(2);
+        let daemon = member.id();
+        let (left, host) = all.on(at, async move {
+            member.stop().await.unwrap();
+            (host.leave().await, host)
+        });
+        assert_eq!(left, Err(DaemonError::NotFound(daemon)), "machine {at}");
+
+        all.start(2);
+        let _back = hosts(&mut all, 2);
+        all.run_for(secs(10));
+        assert_eq!(all.on(at, async move { host.leave().await }), Ok(()), "machine {at}");
+    }
+}
+
+/// Its log takes a while to close, and confirms records until then.
+#[test]
+fn a_host_does_not_leave_with_the_vote_of_a_member_that_is_still_ending() {
+    let left = [1, 2, 3, 4, 5, 6, 7, 56].map(|seed| {
+        let mut all = Machines::seeded(seed, &[""; 3], |_, _| MS);
+        let [host, _second, _third] = [0, 1, 2].map(|at| hosts(&mut all, at));
+        let member = all.on(0, all.node(0).host::<Count>("count").serves().standby(3).spawn()).unwrap();
+        all.run_for(secs(5));
+        let member = all.on(0, async move { member.move_to(id(1)).await.map(|()| member).unwrap() });
+        all.crash(2);
+        all.run_for(secs(5));
+        all.on(0, async move {
+            drop(member);
+            rt::sleep(MS).await;
+            host.leave().await.is_ok()
+        })
+    });
+    assert_eq!(left, [false; 8], "one voter of three is left");
+}
+
+#[test]
 fn a_voter_of_a_stopped_daemon_leaves_without_a_majority() {
     let mut all = after_a_power_failure(true);
     let host = hosts(&mut all, 1);

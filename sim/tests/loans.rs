@@ -252,6 +252,40 @@ fn a_renewed_grant_outlasts_a_restart_of_the_host() {
     });
 }
 
+/// The revoked one ends later, so it looks like a renewal of the one that has taken its place.
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_valid_grant_does_not_give_way_to_a_revoked_one() {
+    check("a_valid_grant_does_not_give_way_to_a_revoked_one", 1, |s: Sim| {
+        let mut all = Plant::new(s)?;
+        let _first = all.host()?;
+        let (mesh, too_long) = all.creator(secs(100_000))?;
+        let like = mesh.host::<Count>("count").reads("plant/*").serves().durable();
+        let same = mesh.clone();
+        all.on(CREATOR, async move {
+            like.spawn_on(id(HOST)).await.unwrap();
+            same.revoke_grant(&root(), &too_long).await.unwrap();
+            let reads =
+                root().grant(id(CREATOR)).read("plant/*").ttl(secs(10_000)).issue(rt::unix()).unwrap();
+            same.show(&reads).await.unwrap();
+        })?;
+        // With the last of these there is one too many.
+        for _ in 0..Terms::MAX_GRANTS - 2 {
+            let mesh = mesh.clone();
+            all.on(CREATOR, async move {
+                mesh.show(&root().grant(id(CREATOR)).read("dock/*").issue(rt::unix()).unwrap())
+                    .await
+                    .unwrap();
+            })?;
+            all.world.run_for(secs(70))?;
+        }
+        all.crash(CREATOR);
+        all.crash(HOST);
+        let _second = all.host()?;
+        let about = all.publish(HOST)?;
+        ensure(&all.world, about.halt.is_none(), || format!("{about:?}"))
+    });
+}
+
 #[cfg_attr(not(feature = "planted"), test)]
 fn idle_guests_do_not_wake_and_yet_are_halted_when_the_clock_is_set_behind_their_grant() {
     const GUESTS: u64 = 20;

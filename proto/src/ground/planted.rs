@@ -173,6 +173,7 @@ bugs! {
     TrimmedAlone: "a copy removes records because it has a snapshot of them, and nobody else",
     BaseBare: "a copy begins behind records that are gone, and counts before it has the snapshots",
     ForgetfulVotes: "a copy whose files have lost their end votes as if they had not",
+    NoReserve: "records take the room that the snapshot needs without which they cannot be removed",
     // From here on of what stands between a replica and its files, lanes and callers: see `of_copies`.
     WrittenEarly: "a replica takes the first answer of its disk for the last",
     OlderForgotten: "a copy relies on what a failed sync forgot, if an empty file follows it",
@@ -243,6 +244,7 @@ bugs! {
     StartsGiven: "a node that restarts runs a daemon which it has given away",
     ForgetsEarly: "a node forgets a daemon before its new owner runs it",
     TakenTwice: "a node takes a daemon again by a statement that it has used",
+    ForksMixed: "a node takes another copy of a daemon for its own, if that has moved as often",
     ForcedTwice: "a node takes a daemon back by a force that it has used",
     ForceUnheard: "a node runs a daemon on though it was shown a force",
     UnknownIsFree: "a node that does not say how much it has free counts as empty",

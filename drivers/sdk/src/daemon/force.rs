@@ -86,7 +86,7 @@ impl DaemonRef {
         let kept = words.iter().filter_map(|word| Some((&word.chain, word.node, word.keeps?)));
         let kept = kept.max_by_key(|(given, node, _)| (given.deed(), *node));
         // That node has only missed the end of its move. Its image is old, and a force would have the owner forget the true one.
-        let kept = kept.filter(|(given, ..)| !has_gone_on(&words, given));
+        let kept = kept.filter(|(given, ..)| !has_gone_on(&words, &given.deed()));
         let (given, to, memory) = kept.ok_or(DaemonError::NotFound(id))?;
         check_operator(mesh, &over)?;
         let force = rt::enter(mesh.rt(), Box::pin(sign(mesh, &over, to, memory, given.deed().root))).await?;
@@ -146,8 +146,11 @@ impl<D: Daemon> Spawning<D> {
         let memory = store.as_ref().map_or_else(|| roster.memory(), |store| store.memory);
         check_operator(&mesh, &over)?;
         let claim = roster.claim(&name, None).await.map_err(|_| DaemonError::InUse { name: name.clone() })?;
-        // As in a directory that was restored.
-        let is_behind = |it: &Title| it.chain.id() == id && it.chain.deed().epoch < over.deed().epoch;
+        // As in a directory that was restored; or another node runs the copy that came of one.
+        let has_rival =
+            |it: &Title| it.standing.owns() && words.iter().any(|word| word.runs && word.node != mesh.id());
+        let is_behind =
+            |it: &Title| it.chain.id() == id && (it.chain.deed().epoch < over.deed().epoch || has_rival(it));
         // Only now nobody changes what is stored under this name.
         let is_in_the_way =
             |it: &Title| it.chain.name() == name && it.standing != Standing::Gone && !is_behind(it);

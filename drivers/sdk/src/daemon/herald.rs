@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
 use futures_util::{FutureExt, StreamExt, stream};
-use net_proto::handover::{Answer, Chain, DaemonId, Failure, Request, Title, reign};
+use net_proto::handover::{Answer, Chain, DaemonId, Deed, Failure, Request, Title, reign};
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::Change;
 use net_proto::pred;
@@ -198,27 +198,28 @@ async fn show(mesh: &Mesh, node: EntityId, forces: &[Chain], withheld: &mut Vec<
 /// Asks a node of which daemons in the directory it knows a later owner, and ends those of which that is proved. `None`: ask it again.
 async fn compare(mesh: &Mesh, node: EntityId) -> Option<()> {
     let found = mesh.inner.daemons.herald.found.get()?;
-    let mut epochs: Vec<(DaemonId, u64)> = Vec::new();
+    let mut deeds: Vec<(DaemonId, Deed)> = Vec::new();
     for (&daemon, &epoch) in found {
         if let Some(own) = title(mesh, daemon).await
             && own.chain.deed().epoch == epoch
             && mesh.lets_host(node, own.chain.name()).await
         {
-            epochs.push((daemon, epoch));
+            deeds.push((daemon, own.chain.deed()));
         }
     }
     let mut is_settled = true;
-    for some in epochs.chunks(MAX_COMPARED) {
-        let (host, order) = (Callee::node(mesh, node, SOON).await?, Order::Later(some.to_vec()));
+    for some in deeds.chunks(MAX_COMPARED) {
+        let epochs = some.iter().map(|(daemon, deed)| (*daemon, deed.epoch)).collect();
+        let (host, order) = (Callee::node(mesh, node, SOON).await?, Order::Later(epochs));
         let answer = host.call::<Outcome>(ORDERS, &order).within(SOON).await.ok()?;
         let Outcome::Later(later) = answer else { return None };
-        for &(daemon, epoch) in some {
+        for &(daemon, deed) in some {
             if !later.contains(&daemon) {
                 continue;
             }
             let words = survey(mesh, daemon, Some(node)).await;
             is_settled &= words.iter().any(|word| word.node == node);
-            if let Some(chain) = heir(&words, mesh.id(), epoch).filter(|it| it.deed().owner != mesh.id()) {
+            if let Some(chain) = heir(&words, &deed).filter(|it| it.deed().owner != mesh.id()) {
                 // The next visit finds another title, unless something has come between.
                 is_settled = false;
                 give_way(mesh, chain).await;
@@ -231,8 +232,7 @@ async fn compare(mesh: &Mesh, node: EntityId) -> Option<()> {
 /// Has the copy of this node end, with a seat or without.
 async fn give_way(mesh: &Mesh, later: Chain) {
     fn is_outrun(title: &Title, later: &Chain) -> bool {
-        let own = title.chain.deed();
-        title.standing.owns() && later.outruns(&own.owner, own.epoch)
+        title.standing.owns() && later.outruns(&title.chain.deed())
     }
     let mut seat = mesh.inner.daemons.find(later.id());
     if seat.is_none() {

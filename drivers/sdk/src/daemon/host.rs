@@ -277,7 +277,8 @@ impl Host {
     /// A voter that is still joining, as after a restart, has 10 s to find a majority, and stays without one. A `spawn` that waits without a vote ends.
     /// While the daemon is stopped a member always leaves: a
     /// vote that no host takes stays in its directory, and the next `spawn` may need it. A recruit that has dropped out, as for want of a
-    /// right, cannot pass its vote on: this fails with [`DaemonError::NotFound`] unless the daemon runs without it.
+    /// right, cannot pass its vote on, nor can a member that was [stopped](super::Standby::stop) or has ended: this fails with
+    /// [`DaemonError::NotFound`] unless the daemon runs without it.
     ///
     /// A [halted](super::Halt) daemon cannot move. A durable one ends here, with a warning in the log, and goes on when the kind is hosted again.
     /// If something would be lost by that, as it is volatile or has not dealt with all that it was told, it stays, and this fails with
@@ -341,11 +342,15 @@ impl Host {
         }
     }
 
-    /// Fails unless the daemons run from which this node has dropped out as a recruit: the others may need its vote. Their logs stay closed,
+    /// Fails unless the daemons run from which this node has dropped out: the others may need its vote. Their logs stay closed,
     /// as one that was overruled could get a majority again.
     async fn check_closed_logs(&self) -> Result<()> {
         let mesh = &self.kind.mesh;
-        let mut closed = BTreeSet::new();
+        // Else the vote of this node would be part of the majority that answers.
+        for life in mesh.inner.daemons.ending(self.kind.name) {
+            life.gone().await;
+        }
+        let mut closed = BTreeSet::from_iter(mesh.inner.daemons.votes(self.kind.name));
         closed.extend(
             self.kind.guests().recruits.iter().filter(|(_, it)| !it.0.is_closed()).map(|(id, _)| *id),
         );
@@ -356,7 +361,7 @@ impl Host {
             closed.remove(&member.id);
         }
         for id in closed {
-            mesh.daemon(id).host().await?;
+            mesh.daemon(id).confirm().await?;
         }
         Ok(())
     }
@@ -367,7 +372,8 @@ impl Host {
         let is_meant = |kind: &str, is_recruit| kind == self.kind.name && (is_recruit || !only_as_recruit);
         // In this order: one that joins between the two is in both.
         let (mut applicants, mut members) = (mesh.inner.daemons.applicants(), mesh.inner.daemons.members());
-        members.retain(|it| is_meant(&it.kind, it.is_recruit));
+        // One that was stopped cannot pass its vote on any more.
+        members.retain(|it| is_meant(&it.kind, it.is_recruit) && !it.life.is_closed());
         applicants.retain(|it| {
             is_meant(&it.kind, it.is_recruit) && members.iter().all(|member| member.id != it.id)
         });

@@ -37,28 +37,32 @@ pub(super) fn rights(name: &str, terms: &Terms) -> Vec<(Right, String)> {
     offered.chain(terms.reads.iter().map(|names| (Right::Read, names.clone()))).collect()
 }
 
-/// The grants that were kept, and the first of those that are known now. Only one that is over or renewed makes room: a patron that is away
-/// cannot show its own again, and others can tell any number for it.
-fn keep(kept: &[Vec<u8>], known: &[Vec<u8>], unix: Duration) -> Vec<Vec<u8>> {
-    let offered = kept.iter().chain(known.iter().take(Terms::MAX_GRANTS)).filter(|it| it.len() <= SHOWABLE);
-    let mut all: Vec<Grant> = Vec::new();
-    for grant in offered.filter_map(|it| Grant::decode_exact(it).ok()) {
-        if !all.contains(&grant) {
-            all.push(grant);
-        }
-        if all.len() > Terms::MAX_GRANTS {
-            let is_renewed = |old: &Grant| all.iter().any(|new| new.ends() > old.ends() && new.replaces(old));
-            let spent = all.iter().position(|old| old.ends() < unix || is_renewed(old));
-            all.remove(spent.unwrap_or(Terms::MAX_GRANTS));
+/// The grants that were kept, and the first of those that are known now.
+fn gather(kept: &[Vec<u8>], known: &[Vec<u8>]) -> Vec<Vec<u8>> {
+    let mut all = Vec::new();
+    for grant in kept.iter().chain(known.iter().take(Terms::MAX_GRANTS)) {
+        if grant.len() <= SHOWABLE && !all.contains(grant) {
+            all.push(grant.clone());
         }
     }
-    all.iter().map(|grant| grant.to_vec()).collect()
+    all
+}
+
+/// As many of these grants as terms have room for. Only the authority knows which ones count. `Err`: the node has ended.
+async fn keep(mesh: &Mesh, all: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, DaemonError> {
+    if all.len() <= Terms::MAX_GRANTS {
+        return Ok(all);
+    }
+    match mesh.inner.ask_rights(Ask::Keep(all, Terms::MAX_GRANTS)).await {
+        Ok(Event::Joins { grants, .. }) => Ok(grants),
+        _ => Err(DaemonError::Ended),
+    }
 }
 
 /// The grants of this node, for others to keep. `Err`: it has ended.
 pub(super) async fn own_grants(mesh: &Mesh) -> Result<Vec<Vec<u8>>, DaemonError> {
     let grounds = Grounds::of(mesh, mesh.id()).await?;
-    Ok(keep(&[], &grounds.grants, grounds.unix))
+    Ok(gather(&[], &grounds.grants))
 }
 
 /// What a yes rests on, and can change without a word: the grants that are known of a patron, and the clock.
@@ -219,19 +223,22 @@ impl Loan {
         Ok(())
     }
 
-    /// [Adds](keep) the grants that are known of the patron now.
+    /// Adds the grants that are known of the patron now, as far as there is [room](keep).
     async fn refresh(&mut self, grounds: &Grounds) -> Result<(), DaemonError> {
-        let mut all = keep(&self.grants, &grounds.grants, grounds.unix);
+        let mut all = gather(&self.grants, &grounds.grants);
         if !all.iter().all(|grant| self.grants[..self.checked].contains(grant)) {
+            let checked = self.grants[..self.checked].to_vec();
             let (mesh, patron) = (self.mesh.mesh_id(), self.patron);
             let checking = rt::blocking(move || {
                 all.retain(|it| {
-                    Grant::decode_exact(it).is_ok_and(|it| it.to() == patron && it.is_signed(&mesh))
+                    checked.contains(it)
+                        || Grant::decode_exact(it).is_ok_and(|it| it.to() == patron && it.is_signed(&mesh))
                 });
                 all
             });
             all = checking.await.map_err(|rt::Gone| DaemonError::Ended)?;
         }
+        let all = keep(&self.mesh, all).await?;
         self.is_renewed |= all.iter().any(|grant| !self.grants.contains(grant));
         self.checked = all.len();
         self.grants = all;
@@ -274,39 +281,5 @@ impl Loan {
     /// The grants of the patron, as of the last answer.
     pub(super) fn known(&self) -> &[Vec<u8>] {
         &self.grants
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use net_proto::identity::Identity;
-
-    use super::*;
-
-    #[test]
-    fn neither_renewals_nor_grants_of_others_push_out_what_the_patron_has_shown() {
-        let (root, patron) = (Identity::from_seed(&[1; 32]), Identity::from_seed(&[2; 32]).id());
-        let at = |minute: u64| Duration::from_secs(1_800_000_000 + 60 * minute);
-        let hour = Duration::from_secs(3600);
-        let joins = |minute| root.grant(patron).join().ttl(hour).issue(at(minute)).unwrap().to_vec();
-        let reads = |names: &str| root.grant(patron).read(names).issue(at(0)).unwrap().to_vec();
-        let mut kept = vec![joins(0), reads("plant/*")];
-        for minute in 1..=20 {
-            kept = keep(&kept, &[joins(minute)], at(minute));
-        }
-        assert!(kept.contains(&reads("plant/*")) && kept.contains(&joins(20)));
-
-        let told =
-            |seed| Identity::from_seed(&[seed; 32]).grant(patron).join().issue(at(20)).unwrap().to_vec();
-        let others: Vec<_> = (10..30).map(told).collect();
-        kept = keep(&kept, &others, at(20));
-        assert!(kept.contains(&reads("plant/*")) && kept.contains(&joins(20)));
-
-        // It is full. A renewal has room all the same, and anything else when one is over.
-        kept = keep(&kept, &[joins(21), reads("dock/*")], at(21));
-        assert!(kept.contains(&joins(21)) && !kept.contains(&reads("dock/*")));
-        kept = keep(&kept, &[reads("dock/*")], at(90));
-        assert!(kept.contains(&reads("plant/*")) && kept.contains(&reads("dock/*")));
-        assert_eq!(kept.len(), Terms::MAX_GRANTS);
     }
 }

@@ -24,6 +24,8 @@ pub(super) enum Order {
     Lines(DaemonId),
     /// Whether this node runs a daemon that has a standby.
     Find(DaemonId),
+    /// The same once a majority has answered: a leader takes a moment to notice that it has none.
+    Confirm(DaemonId),
     /// Become a member of such a daemon.
     Enlist(Posting),
     /// Whether this node is a member of such a daemon whose log had this number before a recovery.

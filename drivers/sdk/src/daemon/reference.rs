@@ -186,6 +186,11 @@ impl DaemonRef {
         self.order(Order::Stop(self.id)).await.map(drop)
     }
 
+    /// `Ok`: it has a standby and runs, and a majority of its voters has answered since this call began.
+    pub(super) async fn confirm(&self) -> Result<()> {
+        self.order(Order::Confirm(self.id)).await.map(drop)
+    }
+
     async fn order(&self, order: Order) -> Result<Outcome> {
         let outcome =
             self.at_host(|_, host, _, _| {

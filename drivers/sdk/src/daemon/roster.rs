@@ -49,7 +49,9 @@ struct Lists {
     kinds: BTreeMap<String, Weak<Kind>>,
     /// Of daemons with a standby. Their names are among the tenants, without a handle.
     members: BTreeMap<DaemonId, Weak<Member>>,
-    /// Likewise, while the node is joining.
+    /// Those in whose logs this node may have a vote that the others count on, with their kinds. That outlasts a member which just ends.
+    votes: BTreeMap<DaemonId, String>,
+    /// Those that the node is joining.
     applicants: Vec<Weak<Applicant>>,
     /// So that none is taken twice.
     titles: BTreeMap<DaemonId, Arc<Title>>,
@@ -185,9 +187,27 @@ impl Roster {
 
     /// Notes that this node is a member of a daemon with a standby.
     pub(super) fn enter_member(&self, member: &Arc<Member>) {
-        let members = &mut self.lists().members;
+        let Lists { members, votes, .. } = &mut *self.lists();
+        votes.insert(member.id, member.kind.clone());
         members.retain(|_, member| member.strong_count() > 0);
         members.insert(member.id, Arc::downgrade(member));
+    }
+
+    /// The other members of this daemon do not need the vote of this node.
+    pub(super) fn release_vote(&self, id: &DaemonId) {
+        self.lists().votes.remove(id);
+    }
+
+    /// The daemons of a kind of which it has been a member in this run, and whose other members may still need its vote.
+    pub(super) fn votes(&self, kind: &str) -> Vec<DaemonId> {
+        self.lists().votes.iter().filter(|(_, of)| *of == kind).map(|(id, _)| *id).collect()
+    }
+
+    /// The lives of members of a kind that are ending. Their logs may still be open.
+    pub(super) fn ending(&self, kind: &str) -> Vec<Arc<Life>> {
+        let all: Vec<_> = self.lists().members.values().filter_map(Weak::upgrade).collect();
+        let is_ending = |it: &&Arc<Member>| it.life.is_closed() || it.end.get().is_some();
+        all.iter().filter(|it| it.kind == kind).filter(is_ending).map(|it| it.life.clone()).collect()
     }
 
     /// All of which it still is one, wherever they run.

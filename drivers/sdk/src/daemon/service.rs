@@ -10,6 +10,7 @@ use net_proto::handover::{
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::caps;
 
+use super::courier::QUICKLY;
 use super::loan::Loan;
 use super::member::Member;
 use super::orders::{MAX_COMPARED, ORDERS, Order, Outcome};
@@ -79,9 +80,9 @@ async fn answer(mesh: &Mesh, from: EntityId, request: Request) -> Result<Answer,
             let store = if offer.terms.is_durable { mesh.inner.hosts.store().await } else { Ok(None) };
             store.map_err(|why| Refusal::Cannot(why.to_string()))?;
             // That is owed whether the daemon can run here now or not.
-            let epoch = title(mesh, daemon).await.map_or(0, |title| title.chain.deed().epoch);
             if matches!(request, Request::Own(_))
-                && let Some(answer) = Answer::if_past(epoch, offer.chain.deed().epoch)
+                && let Some(Title { chain, .. }) = title(mesh, daemon).await.as_deref()
+                && let Some(answer) = Answer::if_past(chain.deed().epoch, chain.trail(), &offer.chain.deed())
             {
                 return Ok(answer);
             }
@@ -248,7 +249,8 @@ async fn obey(node: Weak<Inner>, from: EntityId, order: Order) -> Result<Outcome
     | Order::Move(daemon, _)
     | Order::Stop(daemon)
     | Order::Lines(daemon)
-    | Order::Find(daemon)) = order
+    | Order::Find(daemon)
+    | Order::Confirm(daemon)) = order
     else {
         let mut all = Vec::new();
         for seat in mesh.inner.daemons.all() {
@@ -280,7 +282,9 @@ async fn obey(node: Weak<Inner>, from: EntityId, order: Order) -> Result<Outcome
         Order::Stop(_) => seat.stop().await.map(|()| Outcome::Stopped),
         Order::Lines(_) => Ok(Outcome::Lines(seat.lines())),
         Order::Why(_) | Order::List | Order::Kept => seat.why().await.map(Outcome::Verdicts),
-        Order::Find(_) | Order::Enlist(_) | Order::Recovered(..) | Order::Later(_) => Ok(Outcome::Elsewhere),
+        Order::Find(_) | Order::Confirm(_) | Order::Enlist(_) | Order::Recovered(..) | Order::Later(_) => {
+            Ok(Outcome::Elsewhere)
+        }
     };
     outcome(done)
 }
@@ -294,12 +298,16 @@ async fn obey_as(member: &Member, from: EntityId, order: Order) -> Result<Outcom
     if member.about().is_none() {
         return Ok(Outcome::Elsewhere);
     }
-    let only_looks = matches!(order, Order::Why(_) | Order::Find(_));
+    let only_looks = matches!(order, Order::Why(_) | Order::Find(_) | Order::Confirm(_));
     if !(member.is_operator(from).await || only_looks && shows(member, from).await) {
         return Ok(Outcome::NotOperator);
     }
     outcome(match order {
         Order::Find(_) => Ok(Outcome::Leads(member.name.clone(), member.log.last())),
+        Order::Confirm(_) => match rt::timeout(QUICKLY, member.log.latest()).await {
+            Ok(Ok(position)) => Ok(Outcome::Leads(member.name.clone(), position)),
+            _ => Ok(Outcome::Elsewhere),
+        },
         Order::Why(_) => Ok(Outcome::Verdicts(member.why())),
         Order::Lines(_) => Ok(Outcome::Lines(member.lines())),
         Order::Move(_, Some(to)) => member.move_to(to).await.map(|()| Outcome::Moved(to)),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, stream};
-use net_proto::handover::{Answer, Chain, DaemonId, Request, reign};
+use net_proto::handover::{Answer, Chain, DaemonId, Deed, Request};
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::Want;
 use net_proto::pred;
@@ -55,22 +55,27 @@ pub(super) async fn survey(mesh: &Mesh, daemon: DaemonId, also: Option<EntityId>
     words
 }
 
-/// Whether some node shows that the owner in this chain has taken the daemon: it has stored that itself, or has passed it on.
-pub(super) fn has_gone_on(words: &[Word], given: &Chain) -> bool {
-    let deed = given.deed();
-    words.iter().filter(|word| !word.chain.contradicts(given)).any(|word| {
-        let said = word.chain.deed();
-        let is_later = said.epoch > deed.epoch && reign(said.epoch) == reign(deed.epoch);
-        is_later || (said == deed && word.node == deed.owner)
-    })
+/// Whether some node shows that the owner in this deed has taken the daemon: it has stored that itself, or has passed it on.
+pub(super) fn has_gone_on(words: &[Word], given: &Deed) -> bool {
+    let has_stored = |word: &Word| word.node == given.owner && word.chain.deed() == *given;
+    words.iter().any(|word| has_stored(word) || word.chain.comes_from(given))
 }
 
-/// The newest chain among these words which proves to the node `me` that it has given the daemon away since this epoch. If that names `me`,
-/// the daemon had come back: then no other node has a copy, and people are told what to do.
-pub(super) fn heir(words: &[Word], me: EntityId, epoch: u64) -> Option<Chain> {
-    let later = words.iter().map(|word| &word.chain).filter(|chain| chain.outruns(&me, epoch));
-    let newest = later.max_by_key(|chain| chain.deed().epoch)?;
-    if newest.deed().owner == me {
+/// The newest chain among these words which proves to the owner in this deed that it has given the daemon away since. If that names the same
+/// node, the daemon had come back: then no other node has a copy. People are told of that, and of a later chain that proves nothing.
+pub(super) fn heir(words: &[Word], own: &Deed) -> Option<Chain> {
+    let chains = || words.iter().map(|word| &word.chain);
+    let Some(newest) = chains().filter(|it| it.outruns(own)).max_by_key(|it| it.deed().epoch) else {
+        let other = chains().max_by_key(|it| it.deed().epoch).filter(|it| it.deed().epoch > own.epoch)?;
+        tracing::warn!(daemon = %other.name(), owner = %other.deed().owner, "a daemon may have another copy, as from a backup: both run until one of them is forced, with its image");
+        return None;
+    };
+    // Its return counts also in a chain that proves nothing by itself: that ends no copy. If the giver still has the image, that is the
+    // newer one, and comes when this copy has given way.
+    let returns = words.iter().filter(|word| word.keeps.is_none()).map(|word| &word.chain);
+    let last = returns.filter(|it| it.comes_from(&newest.deed())).max_by_key(|it| it.deed().epoch);
+    let newest = last.filter(|it| it.deed().owner == own.owner).unwrap_or(newest);
+    if newest.deed().owner == own.owner {
         tracing::warn!(daemon = %newest.name(), "a daemon goes on from a backup that is older than its last move: it cannot move until it is forced, with its image");
     }
     Some(newest.clone())

@@ -7,6 +7,7 @@ use core::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use super::trail::Trail;
 use crate::bus::mesh::MAX_NAME;
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
 use crate::daemon::{count, text};
@@ -101,7 +102,7 @@ impl Deed {
         Ok(Self { epoch, owner, memory: r.u64("memory")?, root: BlobId(r.array("root")?) })
     }
 
-    fn body(&self) -> Vec<u8> {
+    pub(super) fn body(&self) -> Vec<u8> {
         [&self.epoch.to_le_bytes()[..], &self.owner.0, &self.memory.to_le_bytes(), &self.root.0].concat()
     }
 }
@@ -156,6 +157,8 @@ pub struct Chain {
     said: Birth,
     birth: (Statement, Deed),
     moves: Vec<(Statement, Deed)>,
+    /// The last statement has its digest. It is empty unless that is a move.
+    trail: Trail,
 }
 
 fn state(mesh: &MeshId, by: &Identity, now: Micros, key: Vec<u8>, body: Vec<u8>) -> Statement {
@@ -194,14 +197,14 @@ impl Chain {
         let mut body = deed.body();
         said.append_to(&mut body);
         let birth = state(mesh, creator, now, Vec::new(), body);
-        Self { id: id_of(&birth), said, birth: (birth, deed), moves: Vec::new() }
+        Self { id: id_of(&birth), said, birth: (birth, deed), moves: Vec::new(), trail: Trail::default() }
     }
 
     /// The chain after an operator has overruled all owners with a deed from [`Deed::forced`]. Ask [`Self::may_force`] before.
     #[must_use]
     pub fn force(&self, mesh: &MeshId, operator: &Identity, now: Micros, deed: Deed) -> Self {
         let force = (state(mesh, operator, now, self.id.0.into(), deed.body()), deed);
-        Self { moves: [force].into(), ..self.clone() }
+        Self { moves: [force].into(), trail: Trail::default(), ..self.clone() }
     }
 
     /// Whether this node may do that: the creator, and those whom the birth names. Only these can sign its terms.
@@ -212,7 +215,7 @@ impl Chain {
     /// The chain up to its force, if it has one.
     pub fn until_force(&self) -> Option<Self> {
         let force = self.moves.first().filter(|_| self.is_forced())?;
-        Some(Self { moves: [force.clone()].into(), ..self.clone() })
+        Some(Self { moves: [force.clone()].into(), trail: Trail::default(), ..self.clone() })
     }
 
     /// Whether its newest statement is a force.
@@ -220,25 +223,24 @@ impl Chain {
         self.is_forced() && self.moves.len() == 1
     }
 
-    /// Whether it proves to a node which owns the daemon in this epoch that the daemon has gone on since, as when the node's directory was
-    /// restored. Only a later statement of that node does, or of one that may force: any other past owner could make one up.
-    pub fn outruns(&self, node: &EntityId, epoch: u64) -> bool {
-        let mut later = self.moves.iter().filter(|(_, deed)| deed.epoch > epoch);
-        later.any(|(statement, _)| statement.issuer == *node || self.may_force(&statement.issuer))
+    /// Whether it proves to the owner in this deed that the daemon has gone on since, as when that node's directory was restored. It has to
+    /// come from that deed, or from a later force. And only a later statement of that node counts, or of one that may force: any other past
+    /// owner could make one up.
+    pub fn outruns(&self, own: &Deed) -> bool {
+        let mut later = self.moves.iter().filter(|(_, deed)| deed.epoch > own.epoch);
+        later.any(|(statement, _)| statement.issuer == own.owner || self.may_force(&statement.issuer))
+            && (reign(self.deed().epoch) > reign(own.epoch) || self.comes_from(own))
     }
 
-    /// Whether it cannot have come from an earlier chain of its reign: one of the two began in a directory that was restored. `false` proves
-    /// nothing, as the place where they part may lie in a loop that was left out.
-    pub fn contradicts(&self, earlier: &Self) -> bool {
-        let (last, own) = (earlier.deed(), self.deed().epoch);
-        let differs = |(at, (statement, deed)): (usize, &(Statement, Deed))| {
-            if deed.epoch <= last.epoch {
-                earlier.moves.get(at).is_none_or(|(_, other)| other != deed)
-            } else {
-                deed.epoch - 1 == last.epoch && statement.issuer != last.owner
-            }
-        };
-        own >= last.epoch && reign(own) == reign(last.epoch) && self.moves.iter().enumerate().any(differs)
+    /// Whether the owner in this deed has passed the daemon on, and this chain is what has become of that. A higher epoch does not show that:
+    /// it may be that of another copy.
+    pub fn comes_from(&self, earlier: &Deed) -> bool {
+        self.deed().epoch > earlier.epoch && self.trail.has(earlier)
+    }
+
+    /// Which way the daemon has come, loops included.
+    pub const fn trail(&self) -> &Trail {
+        &self.trail
     }
 
     fn is_forced(&self) -> bool {
@@ -248,9 +250,10 @@ impl Chain {
     /// The chain after its owner has given the daemon to another node. Ask [`Self::may_grow`] before.
     #[must_use]
     pub fn give(&self, mesh: &MeshId, owner: &Identity, now: Micros, deed: Deed) -> Self {
-        let mut next = self.clone();
+        let mut next = Self { trail: self.trail.after(&self.deed(), &deed), ..self.clone() };
+        let body = [&deed.body()[..], &next.trail.digest()].concat();
         next.moves.truncate(self.since_first(&owner.id()));
-        next.moves.push((state(mesh, owner, now, self.id.0.into(), deed.body()), deed));
+        next.moves.push((state(mesh, owner, now, self.id.0.into(), body), deed));
         next
     }
 
@@ -348,21 +351,35 @@ impl Chain {
         if !is_birth || deed.epoch != 1 || said.name.is_empty() {
             return Err(wrong);
         }
-        let mut chain = Self { id: id_of(&birth), said, birth: (birth, deed), moves: Vec::new() };
+        let mut chain = Self {
+            id: id_of(&birth),
+            said,
+            birth: (birth, deed),
+            moves: Vec::new(),
+            trail: Trail::default(),
+        };
+        let mut digest = None;
         for _ in 0..count(r, MAX_OWNERS - 1, "moves")? {
             let (next, last) = (Statement::decode(r)?, chain.deed());
             let mut body = Reader::new(&next.body);
             let deed = Deed::read(&mut body)?;
-            body.end()?;
             let may_sign = if reign(deed.epoch) == reign(last.epoch) {
+                digest = Some(body.array("trail")?);
                 next.issuer == last.owner
             } else {
                 chain.moves.is_empty() && chain.may_force(&next.issuer) && deed.epoch as u32 == 1
             };
+            body.end()?;
             if next.kind != OWNER || next.key != chain.id.0 || !may_sign || deed.epoch <= last.epoch {
                 return Err(wrong);
             }
             chain.moves.push((next, deed));
+        }
+        if let Some(digest) = digest {
+            chain.trail = Trail::read(r)?;
+            if chain.trail.digest() != digest {
+                return Err(DecodeError::Invalid("trail"));
+            }
         }
         Ok(chain)
     }
@@ -370,6 +387,7 @@ impl Chain {
     pub(super) fn write(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
         self.birth.0.encode(w)?;
         w.varint(self.moves.len() as u64)?;
-        self.moves.iter().try_for_each(|(statement, _)| statement.encode(w))
+        self.moves.iter().try_for_each(|(statement, _)| statement.encode(w))?;
+        if self.moves.is_empty() || self.ends_with_force() { Ok(()) } else { self.trail.write(w) }
     }
 }

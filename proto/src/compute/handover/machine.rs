@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::chain::{Deed, reign};
 use super::refusal::{Failure, Refusal};
 use super::terms::Standing;
+use super::trail::Trail;
 use super::wire::Answer;
 use crate::daemon::Seed;
 use crate::exchange::BlobId;
@@ -297,17 +298,30 @@ impl Handover {
         }
     }
 
-    /// A node has proved that it owns the daemon in this epoch, and offers it. If this node does not want it after [`Answer::Take`], call
-    /// [`Self::handle_withdrawn`].
-    pub fn handle_offer(&mut self, now: Instant, from: EntityId, attempt: u64, epoch: u64) -> Answer {
-        self.look_for(now, from, attempt, epoch + 1)
+    /// A node has proved that it owns the daemon in this epoch and with this trail, and offers it. If this node does not want it after
+    /// [`Answer::Take`], call [`Self::handle_withdrawn`].
+    pub fn handle_offer(
+        &mut self,
+        now: Instant,
+        from: EntityId,
+        attempt: u64,
+        (epoch, trail): (u64, &Trail),
+    ) -> Answer {
+        self.look_for(now, from, attempt, epoch + 1, trail)
     }
 
-    /// A node has proved that it gave the daemon to this one. `None`: call again when that is stored. After [`Answer::Take`] the image
-    /// is not here, and all is as after an offer.
-    pub fn handle_own(&mut self, now: Instant, from: EntityId, attempt: u64, deed: Deed) -> Option<Answer> {
+    /// A node has proved that it gave the daemon to this one, by this deed and with this trail. `stored` is the trail of what is stored here.
+    /// `None`: call again when the deed is stored. After [`Answer::Take`] the image is not here, and all is as after an offer.
+    pub fn handle_own(
+        &mut self,
+        now: Instant,
+        from: EntityId,
+        attempt: u64,
+        (deed, trail): (Deed, &Trail),
+        stored: &Trail,
+    ) -> Option<Answer> {
         let forgets = planted!(TakenTwice) && matches!(self.phase, Phase::Away | Phase::Expecting { .. });
-        if let Some(answer) = Answer::if_past(self.epoch, deed.epoch).filter(|_| !forgets) {
+        if let Some(answer) = Answer::if_past(self.epoch, stored, &deed).filter(|_| !forgets) {
             return Some(answer);
         }
         if deed.memory != self.memory && !planted!(MemoryIgnored) {
@@ -320,7 +334,7 @@ impl Handover {
                 None
             }
             Phase::Taking(_) => None,
-            _ => Some(self.look_for(now, from, attempt, deed.epoch)),
+            _ => Some(self.look_for(now, from, attempt, deed.epoch, trail)),
         }
     }
 
@@ -455,12 +469,16 @@ impl Handover {
         self.effects.push_back(Effect::Discard);
     }
 
-    /// The daemon may come, to run here in this epoch.
-    fn look_for(&mut self, now: Instant, from: EntityId, attempt: u64, epoch: u64) -> Answer {
+    /// The daemon may come, to run here in this epoch. It has come this way so far.
+    fn look_for(&mut self, now: Instant, from: EntityId, attempt: u64, epoch: u64, trail: &Trail) -> Answer {
         let is_news = epoch > self.epoch || planted!(TakenTwice);
         match self.phase {
             Phase::Away if is_news => {}
             Phase::Given(given) if reign(epoch) > reign(self.epoch) => self.abandon(given.owner),
+            // That does not show that the image which is kept here has arrived.
+            Phase::Given(given) if epoch > self.epoch && !trail.has(&given) => {
+                return Answer::Refused(Refusal::OtherCopy);
+            }
             // So the node to which it was given has run it.
             Phase::Given(_) if epoch > self.epoch => self.complete(),
             Phase::Expecting { from: before, epoch: same, .. } if (before, same) == (from, epoch) => {}

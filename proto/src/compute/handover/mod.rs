@@ -8,8 +8,8 @@
 //! target  expects ───────────────▶ ready ───▶ ■ taken ──▶ runs         ■ durable
 //! ```
 //!
-//! A [`Chain`] proves who owns a daemon. Each node has one [`Handover`] for it, which is source and target in turn. Whoever drives that
-//! checks signatures, carries images, and keeps [`Title`]s.
+//! A [`Chain`] proves who owns a daemon, and its [`Trail`] which way that has come. Each node has one [`Handover`] for it, which is source
+//! and target in turn. Whoever drives that checks signatures, carries images, and keeps [`Title`]s.
 
 mod chain;
 mod machine;
@@ -19,6 +19,7 @@ mod signed;
 mod terms;
 #[cfg(test)]
 mod tests;
+mod trail;
 mod wire;
 
 pub use chain::{Birth, Chain, DaemonId, Deed, MAX_OWNERS, OWNER, reign};
@@ -26,6 +27,7 @@ pub use machine::{AGAIN, Effect, FREEZE, Handover, Progress, Question, RESERVED,
 pub use parts::{MAX_BATCH, Parts, batch, changed};
 pub use refusal::{Failure, Refusal};
 pub use terms::{Signed, Standing, Terms, Title, channel_of, republished};
+pub use trail::Trail;
 pub use wire::{Answer, Offer, Request, SERVICE};
 
 /// Titles, requests and answers for tests and fuzzers: one of each kind.

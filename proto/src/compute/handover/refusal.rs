@@ -40,6 +40,9 @@ pub enum Refusal {
     /// It knows of a force that has overruled whoever gave it the daemon.
     #[error("it knows that an operator has forced another owner")]
     Overruled,
+    /// What it has stored of the daemon and what it is shown do not come from each other: there are two copies, as after a directory was restored.
+    #[error("it has had another copy of the daemon, as from a backup: force the one that is to stay")]
+    OtherCopy,
     /// It does not say of itself what the daemon asks for: this clause.
     #[error("it does not fit `{0}`")]
     Unfit(String),
@@ -59,7 +62,7 @@ pub enum Refusal {
 
 impl Refusal {
     /// Those without a text, by their numbers from 1.
-    const PLAIN: [Self; 9] = [
+    const PLAIN: [Self; 10] = [
         Self::NoKind,
         Self::OlderVersion,
         Self::NoDirectory,
@@ -69,6 +72,7 @@ impl Refusal {
         Self::Unknown,
         Self::Forgotten,
         Self::Overruled,
+        Self::OtherCopy,
     ];
 
     pub(super) fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {

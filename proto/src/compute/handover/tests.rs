@@ -29,6 +29,15 @@ fn shown(chain: &Chain) -> Option<Chain> {
     Chain::read(&mut Reader::new(&Answer::Owned { chain: chain.clone(), runs: true }.to_vec()[1..])).ok()
 }
 
+fn len(chain: &Chain) -> usize {
+    Answer::Owned { chain: chain.clone(), runs: true }.to_vec().len()
+}
+
+/// Its owner gives it to another node and gets it back, so often.
+fn to_and_fro(chain: &Chain, owner: u8, other: u8, times: usize) -> Chain {
+    (0..times).fold(chain.clone(), |chain, _| pass(&pass(&chain, owner, other), other, owner))
+}
+
 #[test]
 fn a_chain_does_not_grow_while_its_daemon_goes_round() {
     let born = Chain::born(&MESH, &node(1), 5, "total", 0, [3; 32]);
@@ -37,9 +46,13 @@ fn a_chain_does_not_grow_while_its_daemon_goes_round() {
         chain = pass(&chain, from, to);
         assert_eq!((shown(&chain).as_ref(), chain.check(&MESH)), (Some(&chain), Ok(())));
         assert_eq!((chain.id(), chain.giver(), chain.creator()), (born.id(), node(from).id(), node(1).id()));
-        lens.push(Answer::Owned { chain: chain.clone(), runs: true }.to_vec().len());
+        lens.push(len(&chain));
     }
+    // Until its trail is full, that takes 24 bytes with each move.
+    let lens: Vec<_> = lens.iter().zip(1..).map(|(len, moves)| len - 24 * moves).collect();
     assert_eq!((chain.deed().epoch, &lens[1..4], lens[8]), (10, &lens[4..7], lens[0]));
+    let chain = to_and_fro(&chain, 2, 3, 8);
+    assert_eq!(len(&to_and_fro(&chain, 2, 3, 20)), len(&chain));
     assert_eq!(born.id().to_string().parse(), Ok(born.id()));
     assert_ne!(born.id(), Chain::born(&MESH, &node(1), 5, "total", 0, [4; 32]).id());
 }
@@ -348,32 +361,32 @@ fn a_move_that_a_force_has_overruled_does_not_end_well() {
         effects(&mut machine);
         machine
     };
-    let overruled = [Effect::Release, Effect::Failed(to, Failure::Overruled)];
+    let (overruled, none) = ([Effect::Release, Effect::Failed(to, Failure::Overruled)], Trail::default());
 
     // The target hears of the force first.
     let (mut told, mut target) = (source(), Handover::new(8, None));
     assert_eq!(target.handle_force(to, force), Some(Answer::Live));
-    let answer = target.handle_own(NOW, from, 0, given).unwrap();
+    let answer = target.handle_own(NOW, from, 0, (given, &none), &none).unwrap();
     told.handle_answer(NOW, to, 0, Answer::decode_exact(&answer.to_vec()).unwrap());
     assert_eq!(effects(&mut told), overruled);
 
     // The forced owner offers it.
     let mut asked = source();
-    assert_eq!(asked.handle_offer(NOW, third, 1, force.epoch), Answer::Take { memory: 0 });
+    assert_eq!(asked.handle_offer(NOW, third, 1, (force.epoch, &none)), Answer::Take { memory: 0 });
     assert_eq!(effects(&mut asked), overruled);
 }
 
 #[test]
 fn an_owner_believes_only_itself_and_operators_that_the_daemon_has_gone_on() {
     let at_three = operated();
-    let (three, epoch) = (node(3).id(), at_three.deed().epoch);
-    assert!(!at_three.outruns(&three, epoch));
-    assert!(pass(&at_three, 3, 4).outruns(&three, epoch));
+    let own = at_three.deed();
+    assert!(!at_three.outruns(&own));
+    assert!(pass(&at_three, 3, 4).outruns(&own) && force(&at_three, 8, 4).outruns(&own));
     // The loop through node 3 is left out of these.
     let again =
         |by| at_three.give(&MESH, &node(by), 8, Deed { epoch: 9, owner: node(4).id(), ..at_three.deed() });
-    assert!(shown(&again(1)).unwrap().outruns(&three, epoch), "the creator");
-    assert!(!shown(&again(2)).unwrap().outruns(&three, epoch), "a past owner could end any copy");
+    assert!(shown(&again(1)).unwrap().outruns(&own), "the creator");
+    assert!(!shown(&again(2)).unwrap().outruns(&own), "a past owner could end any copy");
 
     let (to, later) = (node(5).id(), again(1).deed());
     let mut machine = copying(to);
@@ -382,6 +395,54 @@ fn an_owner_believes_only_itself_and_operators_that_the_daemon_has_gone_on() {
     machine.handle_outrun(later);
     let ends = [Effect::Yield(later), Effect::Cancel(to, 1), Effect::Failed(to, Failure::Overruled)];
     assert!(effects(&mut machine) == ends && machine.is_away());
+}
+
+#[test]
+fn the_chain_of_another_copy_proves_nothing_however_far_it_has_come() {
+    let born = Chain::born(&MESH, &node(1), 5, "total", 0, [3; 32]);
+    let given = pass(&pass(&born, 1, 2), 2, 3);
+    let deed = given.deed();
+    // Both have been back at the creator, so their statements are alike: one, which that has signed.
+    let later = pass(&pass(&pass(&pass(&given, 3, 4), 4, 5), 5, 1), 1, 4);
+    let other = pass(&to_and_fro(&born, 1, 4, 3), 1, 4);
+    let offered = |chain: &Chain| {
+        let mut source = Handover::new(0, Some((deed, Standing::Given)));
+        let answer = source.handle_offer(NOW, node(4).id(), 1, (chain.deed().epoch, chain.trail()));
+        (answer, effects(&mut source).contains(&Effect::Release))
+    };
+    let asked = |chain: &Chain| Answer::if_past(chain.deed().epoch, chain.trail(), &deed);
+
+    let later = shown(&later).unwrap();
+    assert!(later.comes_from(&deed) && later.outruns(&deed) && !given.comes_from(&deed));
+    assert_eq!((offered(&later), asked(&later)), ((Answer::Take { memory: 0 }, true), Some(Answer::Live)));
+
+    let (other, no) = (shown(&other).unwrap(), Answer::Refused(Refusal::OtherCopy));
+    assert!(other.deed().epoch > deed.epoch && !other.comes_from(&deed) && !other.outruns(&deed));
+    assert_eq!((offered(&other), asked(&other)), ((no.clone(), false), Some(no.clone())));
+    assert_eq!(Answer::decode_exact(&no.to_vec()), Ok(no));
+}
+
+#[test]
+fn only_its_own_moves_push_a_node_out_of_a_trail() {
+    let owned = pass(&Chain::born(&MESH, &node(1), 5, "total", 0, [3; 32]), 1, 2);
+    let given = pass(&owned, 2, 1);
+    let later = to_and_fro(&given, 1, 3, 20);
+    let is_known = |returns| {
+        let chain = to_and_fro(&later, 1, 2, returns);
+        [&owned, &given].map(|earlier| chain.comes_from(&earlier.deed()))
+    };
+    assert_eq!([0, 7, 8].map(is_known), [[true; 2], [true; 2], [false; 2]]);
+}
+
+#[test]
+fn a_full_trail_forgets_its_oldest_stay() {
+    let deed = |epoch: u64| {
+        let owner = EntityId(*blake3::hash(&epoch.to_le_bytes()).as_bytes());
+        Deed { epoch, owner, memory: 0, root: ROOT }
+    };
+    let full = (1..=1024).fold(Trail::default(), |trail, at| trail.after(&deed(at), &deed(at + 1)));
+    let next = full.after(&deed(1025), &deed(1026));
+    assert!(full.has(&deed(1)) && !next.has(&deed(1)) && next.has(&deed(2)) && next.has(&deed(1026)));
 }
 
 #[test]

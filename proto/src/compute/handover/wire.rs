@@ -4,10 +4,11 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::chain::{Chain, DaemonId, reign};
+use super::chain::{Chain, DaemonId, Deed, reign};
 use super::parts::MAX_ITEMS;
 use super::refusal::Refusal;
 use super::terms::Terms;
+use super::trail::Trail;
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
 use crate::daemon::count;
 use crate::exchange::{BlobId, List, MAX_CHUNK};
@@ -108,7 +109,7 @@ impl Request {
 pub enum Answer {
     /// Send the image.
     Take {
-        /// See [`Deed::memory`](super::Deed::memory).
+        /// See [`Deed::memory`].
         memory: u64,
     },
     /// Send these chunks of it, too.
@@ -136,12 +137,13 @@ pub enum Answer {
 }
 
 impl Answer {
-    /// What a node that has stored an epoch says when it is given the daemon in another one. `None`: that one is news.
-    pub fn if_past(stored: u64, given: u64) -> Option<Self> {
-        if reign(given) < reign(stored) {
+    /// What a node that has stored an epoch, with this trail, says when it is given the daemon by a deed. `None`: that is news.
+    pub fn if_past(stored: u64, trail: &Trail, given: &Deed) -> Option<Self> {
+        if reign(given.epoch) < reign(stored) {
             return Some(Self::Refused(Refusal::Overruled));
         }
-        (given <= stored).then_some(Self::Live)
+        (given.epoch <= stored)
+            .then(|| if trail.has(given) { Self::Live } else { Self::Refused(Refusal::OtherCopy) })
     }
 }
 

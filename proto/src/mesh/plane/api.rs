@@ -105,7 +105,7 @@ impl Command {
                 Ask::Show(bytes) | Ask::Guard(_, bytes) | Ask::Joins(_, bytes) | Ask::End(bytes) => {
                     bytes.len()
                 }
-                Ask::MayBy(.., grants) => grants.iter().map(Vec::len).sum(),
+                Ask::MayBy(.., grants) | Ask::Keep(grants, _) => grants.iter().map(Vec::len).sum(),
                 Ask::Seen(_) | Ask::May(..) | Ask::Offer(..) | Ask::Host(..) => 0,
                 Ask::Grants(_) | Ask::Doubt => 0,
             },
@@ -185,6 +185,9 @@ pub enum Ask {
     MayBy(EntityId, Right, String, Vec<Vec<u8>>),
     /// Answered by [`Event::Said`] as soon as an answer may be wrong that was given before, or is given meanwhile.
     Doubt,
+    /// Which of these grants to [keep](crate::authority::Authority::keep) for a node that may be away, if there is room for so many: their
+    /// bytes, whose signatures were checked. Answered by [`Event::Joins`].
+    Keep(Vec<Vec<u8>>, usize),
 }
 
 /// Why nothing is said.

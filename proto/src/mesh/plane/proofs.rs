@@ -400,6 +400,14 @@ impl Proofs {
                     });
                     events.push_back(Event::May { call, answer });
                 }
+                Ask::Keep(all, most) => {
+                    let mut all: Vec<_> = all.iter().filter_map(|it| Grant::decode_exact(it).ok()).collect();
+                    if let Some(authority) = fx.authority() {
+                        all = authority.keep(wall, all, most);
+                    }
+                    let grants = all.iter().take(most).map(Grant::to_vec).collect();
+                    events.push_back(Event::Joins { call, grants });
+                }
                 Ask::Doubt => self.doubts.push((call, Some(fx.rights()))),
             }
         }

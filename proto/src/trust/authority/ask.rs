@@ -236,12 +236,16 @@ impl Authority {
 
     /// Whether a grant was revoked, for all guards that are known here.
     pub(crate) fn is_void(&self, grant: &Grant) -> bool {
-        let shortest = grant.chain().split_inclusive(|(said, _)| self.decides(&said.issuer)).next();
-        shortest.is_some_and(|chain| self.is_revoked(chain))
+        self.is_revoked(self.shortest(grant))
+    }
+
+    /// The statements of a grant on which all that it proves here rests.
+    pub(super) fn shortest<'g>(&self, grant: &'g Grant) -> &'g [Part] {
+        grant.chain().split_inclusive(|(said, _)| self.decides(&said.issuer)).next().unwrap_or_default()
     }
 
     /// Whether one of these statements was revoked: by the root, or by who signed it or one on which it rests.
-    fn is_revoked(&self, chain: &[Part]) -> bool {
+    pub(super) fn is_revoked(&self, chain: &[Part]) -> bool {
         // Who passes on what the root gave brings that with his voids: they are never among the orphans.
         let in_doubt = |((top, _), below): (&Part, &[Part])| {
             Some(top.issuer) != self.root && below.iter().any(|(said, _)| self.orphans.doubts(said.serial))

@@ -36,7 +36,7 @@ impl<D: Daemon> Seat<D> {
 
     /// Gives way if a chain proves that this node has given the daemon away already. `Err`: the seat is over.
     pub(super) async fn outrun(&mut self, later: Box<Chain>) -> Result<()> {
-        if later.outruns(&self.me(), self.task.shared.title().chain.deed().epoch) {
+        if later.outruns(&self.task.shared.title().chain.deed()) {
             self.handover.handle_outrun(later.deed());
             self.shown = Some(later);
             self.drive().await?;

@@ -83,14 +83,14 @@ impl<D: Daemon> Seat<D> {
         if question != Question::Image {
             terms.sign(&mesh.mesh_id(), shared.id, &mesh.inner.daemons.identity);
         }
-        let (epoch, is_awaited) = (chain.deed().epoch, self.mover.is_some());
+        let (deed, is_awaited) = (chain.deed(), self.mover.is_some());
         let errand = async move {
             // Else a directory that was restored would begin a second chain.
-            if question == Question::Offer && mesh.inner.daemons.herald.doubts(&shared.id, epoch) {
+            if question == Question::Offer && mesh.inner.daemons.herald.doubts(&shared.id, deed.epoch) {
                 let words = survey(&mesh, shared.id, None).await;
-                if let Some(later) = heir(&words, mesh.id(), epoch) {
+                if let Some(later) = heir(&words, &deed) {
                     shared.post(if later.deed().owner == mesh.id() {
-                        // Its next host would give way to that chain, and no copy would be left.
+                        // The nodes that it has passed would not take it, nor callers believe its next host.
                         Mail::Answered(to, attempt, Box::new(Err(Refusal::NotOwner.into())))
                     } else {
                         Mail::Outrun(Box::new(later))
@@ -102,7 +102,6 @@ impl<D: Daemon> Seat<D> {
             let answer = match (question, frozen) {
                 (Question::Offer, _) => courier::offer(&mesh, to, offer).await,
                 (Question::Own, _) => {
-                    let given = offer.chain.clone();
                     let answer = courier.ask(&mesh, to, &Request::Own(offer)).await;
                     // It may have passed the daemon on before it forgot, or went. Nobody is told that it is lost before the others were asked.
                     let is_lost = is_awaited && answer == Ok(Answer::Refused(Refusal::Forgotten));
@@ -110,8 +109,10 @@ impl<D: Daemon> Seat<D> {
                         Ok(Answer::Refused(why)) => *why != Refusal::Overruled,
                         answer => answer.is_err(),
                     };
-                    let asks = is_lost || (is_in_vain && courier.is_overdue(shared.runtime.now()));
-                    if asks && has_gone_on(&survey(&mesh, shared.id, None).await, &given) {
+                    // A target that asks for the image again has restarted, perhaps from a backup that does not know that it had it.
+                    let is_back = matches!(answer, Ok(Answer::Take { .. }));
+                    let asks = is_lost || is_back || (is_in_vain && courier.is_overdue(shared.runtime.now()));
+                    if asks && has_gone_on(&survey(&mesh, shared.id, None).await, &deed) {
                         Ok(Answer::Live)
                     } else {
                         answer

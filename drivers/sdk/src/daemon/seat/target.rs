@@ -62,14 +62,9 @@ impl<D: Daemon> Seat<D> {
             Request::Offer(_) if self.task.mesh.inner.daemons.is_closed() => {
                 return Ok(Answer::Refused(Refusal::Busy));
             }
-            // That is another copy. It does not show that the image which is kept here has arrived.
-            Request::Offer(offer) | Request::Own(offer)
-                if self.handover.is_given() && offer.chain.contradicts(&self.task.shared.title().chain) =>
-            {
-                return Ok(Answer::Refused(Refusal::NotOwner));
-            }
             Request::Offer(offer) => {
-                let answer = self.handover.handle_offer(now, from, offer.attempt, offer.chain.deed().epoch);
+                let shown = (offer.chain.deed().epoch, offer.chain.trail());
+                let answer = self.handover.handle_offer(now, from, offer.attempt, shown);
                 // The daemon has read on since an earlier attempt, and may have forgotten lives of which events wait here. It would
                 // take those again, so the next image subscribes anew.
                 if matches!(answer, Answer::Take { .. })
@@ -81,7 +76,9 @@ impl<D: Daemon> Seat<D> {
                 (offer, answer)
             }
             Request::Own(offer) => loop {
-                if let Some(answer) = self.handover.handle_own(now, from, offer.attempt, offer.chain.deed()) {
+                let (shown, own) = ((offer.chain.deed(), offer.chain.trail()), self.task.shared.title());
+                let answer = self.handover.handle_own(now, from, offer.attempt, shown, own.chain.trail());
+                if let Some(answer) = answer {
                     break (offer, answer);
                 }
                 self.stage.iter_mut().for_each(|stage| stage.offer.chain = offer.chain.clone());

@@ -387,6 +387,7 @@ async fn run<D: Daemon>(member: Arc<Member>, first: Image, front: Front, claim: 
             why
         }
     };
+    voters::note_end(&member).await;
     _ = member.end.set(why);
     announce(&member.mesh, &part(member.id), &caps());
     member.close().await;

@@ -136,6 +136,14 @@ fn has_say(status: &Status, node: EntityId) -> bool {
     status.members.iter().any(|it| it.node == node && (it.votes || it.is_to_vote))
 }
 
+/// A member ends, in whichever way. Its vote is not missed if it has none, or the daemon is stopped.
+pub(super) async fn note_end(member: &Member) {
+    let has_vote = has_say(&member.log.status(), member.mesh.id());
+    if !has_vote || member.book.read().await.is_ok_and(|ledger| ledger.is_stopped()) {
+        member.mesh.inner.daemons.release_vote(&member.id);
+    }
+}
+
 /// As [`leave`], for a node that is still joining. With a vote it has to be a member first: only the log can give that to another one.
 pub(in crate::daemon) async fn withdraw(mesh: &Mesh, applicant: Arc<Applicant>) -> Result<()> {
     let (me, until) = (mesh.id(), rt::now() + PASSES);
@@ -159,6 +167,7 @@ pub(in crate::daemon) async fn withdraw(mesh: &Mesh, applicant: Arc<Applicant>) 
     }
     // A recruit that could not join is still wanted: it may have a vote.
     if !applicant.life.is_gone() {
+        mesh.inner.daemons.release_vote(&applicant.id);
         applicant.life.close();
     }
     applicant.life.gone().await;
@@ -176,6 +185,7 @@ pub(in crate::daemon) async fn leave(member: Arc<Member>) -> Result<()> {
     if runs {
         may_go(&member, word.is_some()).await?;
     }
+    member.mesh.inner.daemons.release_vote(&member.id);
     member.life.close();
     drop(word);
     member.life.gone().await;
