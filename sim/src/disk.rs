@@ -6,6 +6,7 @@
 //! subset of unsynced changes show only after a crash.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll};
 
@@ -77,8 +78,8 @@ struct Medium {
     injured: u64,
     /// Most bytes in files.
     size: u64,
-    /// Another one whose files take the same room.
-    beside: Weak<Mutex<Self>>,
+    /// Others whose files take the same room.
+    beside: Vec<Weak<Mutex<Self>>>,
 }
 
 impl Medium {
@@ -87,7 +88,8 @@ impl Medium {
     }
 
     fn free(&self) -> u64 {
-        let beside = self.beside.upgrade().map(Disk).map_or(0, |other| other.medium().used());
+        let beside: u64 =
+            self.beside.iter().filter_map(Weak::upgrade).map(|it| Disk(it).medium().used()).sum();
         self.size.saturating_sub(self.used() + beside)
     }
 
@@ -148,7 +150,7 @@ impl Disk {
             faults: BTreeMap::new(),
             injured: 0,
             size: u64::MAX,
-            beside: Weak::new(),
+            beside: Vec::new(),
         })))
     }
 
@@ -191,15 +193,12 @@ impl Disk {
         self.medium().size = bytes;
     }
 
-    /// From now on its files and those of another disk take at most so many bytes together, as two folders of one device do.
-    ///
-    /// # Panics
-    /// If both are the same disk.
-    pub fn share(&self, other: &Self, bytes: u64) {
-        assert!(!Arc::ptr_eq(&self.0, &other.0), "it takes two disks");
-        for (disk, beside) in [(self, other), (other, self)] {
+    /// From now on the files of these disks take at most so many bytes together, as the folders of one device do.
+    pub fn share(disks: &[&Self], bytes: u64) {
+        for disk in disks {
+            let others = disks.iter().filter(|other| !Arc::ptr_eq(&other.0, &disk.0));
             let mut medium = disk.medium();
-            (medium.size, medium.beside) = (bytes, Arc::downgrade(&beside.0));
+            (medium.size, medium.beside) = (bytes, others.map(|other| Arc::downgrade(&other.0)).collect());
         }
     }
 
@@ -307,6 +306,12 @@ impl Disk {
             Inode { medium: bytes.to_vec(), view: bytes.to_vec(), changes: Vec::new(), room: bytes.len() };
         self.medium().files.insert(name.into(), inode);
     }
+}
+
+/// The names of the folders in a directory of a machine: each is a disk of its own.
+pub(crate) fn folders(disks: &BTreeMap<(u32, PathBuf), Disk>, host: u32, dir: &Path) -> Vec<String> {
+    let within = disks.keys().filter(|(of, path)| *of == host && path.parent() == Some(dir));
+    within.filter_map(|(_, path)| Some(path.file_name()?.to_str()?.into())).collect()
 }
 
 /// The time that 64 uniform bits are worth.

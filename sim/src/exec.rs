@@ -728,6 +728,10 @@ impl Runtime for HostRuntime {
         Ok(Box::new(disk.open(move || clock.now(), self.timer())))
     }
 
+    fn folders(&self, dir: &Path) -> io::Result<Vec<String>> {
+        Ok(crate::disk::folders(&self.exec.state().disks, self.host, dir))
+    }
+
     fn now(&self) -> Instant {
         let mut state = self.exec.state();
         let now = state.now;

@@ -4,6 +4,8 @@
 #[path = "calls.rs"]
 mod calls;
 mod common;
+#[path = "cramped.rs"]
+mod cramped;
 #[path = "durable.rs"]
 mod durable;
 #[path = "exchange.rs"]
@@ -92,7 +94,9 @@ fn planted_bugs_are_found() {
         find(*bug, name, |seed| check::caught(|| live(&Plan::random(seed, &swarm))).is_err());
     }
     for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_upkeep()) {
-        find(*bug, name, |_| snapshots::BREAKERS.into_iter().any(|test| catch_unwind(test).is_err()));
+        let cramped: fn() = cramped::disks_that_fill_while_nobody_makes_snapshots_have_room_for_the_next_one;
+        let tests = || snapshots::BREAKERS.into_iter().chain([cramped]);
+        find(*bug, name, |_| tests().any(|test| catch_unwind(test).is_err()));
     }
     loans::BREAKERS.into_iter().for_each(|test| test());
     for (bug, name, _) in ALL.iter().filter(|(bug, ..)| bug.of_loans()) {

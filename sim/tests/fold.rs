@@ -11,6 +11,7 @@ use net_sdk::db::{NetDb, Status};
 use net_sdk::fold::{Fold, FoldError};
 use net_sdk::log::{Entry, Log, Start};
 use net_sdk::rt;
+use net_sim::disk::Disk;
 use net_sim::plan::{DiskFault, Moment, What};
 use net_sim::{Fault, Plan, Sim, World};
 use serde::{Deserialize, Serialize};
@@ -280,7 +281,7 @@ fn a_device_that_is_full_under_a_log_and_its_snapshots_costs_no_task() {
         let mut world = Sim::new(seed).world();
         let (host, over) = (world.host(), is_over.clone());
         let (disk, snapshots) = (world.disk(host, "db"), world.disk(host, "db/fold-netdb"));
-        disk.share(&snapshots, 128 << 10);
+        Disk::share(&[&disk, &snapshots], 128 << 10);
         let work = async move {
             let mut confirmed = Vec::new();
             for _ in 0..2 {
@@ -299,7 +300,7 @@ fn a_device_that_is_full_under_a_log_and_its_snapshots_costs_no_task() {
 
             // It opens without any room, and goes on once there is some.
             let db = fill(&mut confirmed, 200).await?;
-            disk.share(&snapshots, u64::MAX);
+            Disk::share(&[&disk, &snapshots], u64::MAX);
             rt::sleep(millis(2_000)).await;
             confirmed.push(db.tasks().create("on it goes").await?);
             db.close().await;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use net_proto::storage::{StoreOp, Stored};
 use net_sdk::{Guard, Mesh, ReplicatedLog, Right, pred, rt};
 use net_sim::plan::DiskFault;
 
@@ -13,23 +14,94 @@ fn is_one(all: &mut Machines, hosts: impl IntoIterator<Item = u32>) -> bool {
     hosts.into_iter().map(|host| all.status(host).log).collect::<BTreeSet<_>>().len() == 1
 }
 
+/// Node 2 has the only copy of a log with a record, and all know that.
+fn with_one_copy() -> Machines {
+    let mut all = Machines::new(&[""; 3]);
+    all.open([2], |log| log.replicas(1));
+    all.append(2);
+    all.run_for(secs(10));
+    all
+}
+
 #[test]
-fn who_waits_for_a_dead_node_gives_it_time_to_open_its_copy_after_a_restart() {
-    for (is_named, opens) in [(false, true), (true, true), (false, false)] {
-        let mut all = Machines::new(&[""; 3]);
-        all.open([2], |log| log.replicas(1));
-        all.append(2);
-        all.run_for(secs(10));
+fn who_waits_for_a_dead_node_waits_until_it_has_opened_its_copy_after_a_restart() {
+    for is_named in [false, true] {
+        let mut all = with_one_copy();
         all.crash(2);
         all.run_for(secs(10));
         all.open(0..2, |log| if is_named { log.voters([0, 1].map(id)) } else { log.replicas(2) });
         all.run_for(secs(20));
         all.start(2);
+        all.run_for(secs(90));
+        assert!(!all.is_open(0), "they have founded a second log");
+        all.open([2], |log| log.replicas(1));
+        assert!(is_one(&mut all, 0..3));
+    }
+}
+
+#[test]
+fn nobody_founds_a_log_while_a_copy_of_it_is_closed() {
+    for (restarts, is_named) in [(false, false), (true, false), (true, true)] {
+        let mut all = with_one_copy();
+        if restarts {
+            all.crash(2);
+            all.start(2);
+        } else {
+            let log = all.log(2);
+            all.on(2, async move { log.close().await });
+        }
+        all.run_for(secs(5));
+        all.open(0..2, |log| if is_named { log.voters([0, 1].map(id)) } else { log.replicas(2) });
         all.run_for(secs(30));
         assert!(!all.is_open(0), "they have founded a second log");
-        all.open(opens.then_some(2), |log| log.replicas(1));
-        assert!(is_one(&mut all, 0..2 + u32::from(opens)));
+        all.open([2], |log| log.replicas(1));
+        assert!(is_one(&mut all, 0..3));
     }
+}
+
+#[test]
+fn nobody_founds_a_log_while_a_copy_of_it_has_ended_with_an_error() {
+    let mut all = with_one_copy();
+    let (log, disk) = (all.log(2), all.world.disk(2, "node/net-logs/orders"));
+    disk.worsen(0, &DiskFault::Errors(1_000_000));
+    assert!(all.on(2, async move { log.append("two").expect("room").await }).is_err());
+    disk.mend(0);
+    all.run_for(secs(5));
+    all.open(0..2, |log| log.replicas(2));
+    all.run_for(secs(30));
+    assert!(!all.is_open(0), "they have founded a second log");
+    all.open([2], |log| log.replicas(1));
+    assert!(is_one(&mut all, 0..3));
+}
+
+#[test]
+fn a_closed_copy_holds_up_nobody_once_it_is_removed_or_said_to_be_of_no_use() {
+    for is_removed in [false, true] {
+        let mut all = with_one_copy();
+        all.crash(2);
+        all.start(2);
+        all.run_for(secs(5));
+        if is_removed {
+            let mut folder = all.world.disk(2, "node/net-logs/orders").hold();
+            let Ok(Stored::Names(names)) = folder.run(StoreOp::List) else { panic!("the disk is well") };
+            names.into_iter().for_each(|file| _ = folder.run(StoreOp::Remove { file }));
+        }
+        all.open(0..2, |log| log.replicas(2).without((!is_removed).then(|| id(2))));
+        assert!(is_one(&mut all, 0..2));
+    }
+}
+
+#[test]
+fn a_node_that_has_only_waited_for_a_log_holds_up_nobody_after_a_restart() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open([2], |log| log.replicas(2));
+    all.run_for(secs(5));
+    all.crash(2);
+    all.start(2);
+    all.run_for(secs(5));
+    all.open(0..2, |log| log.replicas(2));
+    all.run_for(secs(5));
+    assert!(all.is_open(0));
 }
 
 #[test]
@@ -256,20 +328,25 @@ fn witnesses_tell_of_a_founder_whose_tag_says_that_it_only_reads() {
 }
 
 #[test]
-fn a_founder_of_which_only_witnesses_know_holds_up_nobody_once_it_has_closed_or_is_said_to_be_dead() {
-    for is_dead in [false, true] {
-        let (mut all, first) = with_a_tag_held_back();
-        if is_dead {
-            all.crash(0);
-            all.run_for(secs(15));
-        } else {
-            let first = all.end(&first);
-            all.on(0, async move { first.close().await });
-        }
-        all.open([1], |log| log.replicas(1).without(is_dead.then(|| id(0))));
-        all.run_for(secs(1));
-        assert!(all.is_open(1), "dead: {is_dead}");
-    }
+fn a_founder_of_which_only_witnesses_know_holds_up_nobody_once_it_is_said_to_be_dead() {
+    let (mut all, _first) = with_a_tag_held_back();
+    all.crash(0);
+    all.run_for(secs(15));
+    all.open([1], |log| log.replicas(1).without([id(0)]));
+    all.run_for(secs(1));
+    assert!(all.is_open(1));
+}
+
+#[test]
+fn a_founder_of_which_only_witnesses_know_is_waited_for_though_it_has_closed_its_copy() {
+    let (mut all, first) = with_a_tag_held_back();
+    let first = all.end(&first);
+    all.on(0, async move { first.close().await });
+    all.open([1], |log| log.replicas(1));
+    all.run_for(secs(15));
+    assert!(!all.is_open(1));
+    all.open([0], |log| log.replicas(1));
+    assert!(is_one(&mut all, 0..2));
 }
 
 #[test]

@@ -41,7 +41,7 @@ use crate::mesh::{Inner, Interests, Spot, Ties};
 use crate::offers::{Offers, Sight, What};
 use crate::places::{self, IntoPlace, Need, Place};
 use crate::port::Port;
-use crate::replicated::witness;
+use crate::replicated::{copies, witness};
 use crate::starting::Starting;
 use crate::trace::{Tracer, Watch};
 use crate::wary::Wary;
@@ -565,6 +565,7 @@ impl MeshBuilder {
             mesh.tell_rights().await?;
         }
         if has_dir {
+            copies::announce(&mesh).await;
             witness::serve(&mesh).await?;
         }
         if mesh.inner.subnets.len() > 1 && discovers && !self.hidden {

@@ -19,6 +19,10 @@ const PARTS: usize = 8;
 const CHANNEL: &str = "chan";
 /// The kind of those that say which replicated logs it has open.
 const REPLICA: &str = "replica";
+/// Their mark for a copy that is not open.
+pub(crate) const CLOSED: u32 = 2;
+/// No such copy is said once there are so many names: a node has 1,024 tags in all.
+const CROWD: usize = 512;
 
 /// What is offered.
 #[derive(Clone, Copy, Debug)]
@@ -100,6 +104,8 @@ type Tags = BTreeMap<Tag, Option<u32>>;
 struct Said {
     /// By name and number, with their marks: the next one of a name may begin before the last one is over.
     names: BTreeMap<(String, u64), Option<u32>>,
+    /// Copies of replicated logs that are not open. They give way to those that are.
+    closed: BTreeSet<String>,
     parts: Vec<Part>,
     /// What no part has room for.
     waiting: Tags,
@@ -135,7 +141,9 @@ impl Said {
     fn update(&mut self, kind: &str, sight: &Sight, name: &str) {
         let newest = self.names.range((String::from(name), 0)..=(String::from(name), u64::MAX)).next_back();
         let mut wanted = Tags::new();
-        if let Some((_, &mark)) = newest {
+        if let Some(mark) =
+            newest.map(|(_, mark)| *mark).or(self.closed.contains(name).then_some(Some(CLOSED)))
+        {
             let told = sight.of(name).into_iter();
             let told = told.filter(|to| tell(caps(), to, kind, name, mark).check().is_ok());
             wanted.extend(told.map(|to| ((String::from(name), to), mark)));
@@ -152,8 +160,7 @@ impl Said {
         self.waiting.extend(wanted);
     }
 
-    /// Finds room for what waits. The parts that say something else now, by their numbers.
-    fn settle(&mut self, kind: &str) -> Vec<(usize, Vec<u8>)> {
+    fn place(&mut self, kind: &str) {
         let Self { parts, waiting, .. } = self;
         waiting.retain(|tag, mark| {
             !(0..PARTS).any(|at| {
@@ -161,8 +168,19 @@ impl Said {
                 parts.get_mut(at).is_some_and(|part| part.put(kind, tag, *mark))
             })
         });
+    }
+
+    /// Finds room for what waits. The parts that say something else now, by their numbers.
+    fn settle(&mut self, kind: &str, sight: &Sight) -> Vec<(usize, Vec<u8>)> {
+        self.place(kind);
+        while (!self.waiting.is_empty() || self.names.len() + self.closed.len() > CROWD)
+            && let Some(name) = self.closed.pop_last()
+        {
+            self.update(kind, sight, &name);
+            self.place(kind);
+        }
         let mut changed = Vec::new();
-        for (at, part) in parts.iter_mut().enumerate().filter(|(_, part)| part.is_touched) {
+        for (at, part) in self.parts.iter_mut().enumerate().filter(|(_, part)| part.is_touched) {
             part.is_touched = false;
             let body =
                 if part.tags.is_empty() { Vec::new() } else { part.caps(kind).check().unwrap_or_default() };
@@ -205,6 +223,7 @@ impl Offers {
         self.say(|said| {
             let key = (String::from(name), number);
             _ = if begins { said.names.insert(key, None) } else { said.names.remove(&key) };
+            said.closed.remove(name);
             BTreeSet::from([name.into()])
         })
     }
@@ -214,8 +233,36 @@ impl Offers {
     pub(crate) fn mark(&self, name: &str, number: u64, mark: u32) -> bool {
         self.say(|said| {
             said.names.insert((name.into(), number), Some(mark));
+            said.closed.remove(name);
             BTreeSet::from([name.into()])
         })
+    }
+
+    /// The replicated log with this name and number ends, and leaves its copy.
+    pub(crate) fn close(&self, name: &str, number: u64) {
+        self.say(|said| {
+            said.names.remove(&(name.into(), number));
+            said.closed.insert(name.into());
+            BTreeSet::from([name.into()])
+        });
+    }
+
+    /// The node begins with copies of these replicated logs.
+    pub(crate) fn find_closed(&self, names: BTreeSet<String>) {
+        self.say(|said| {
+            said.closed.extend(names.into_iter().take(CROWD));
+            said.closed.clone()
+        });
+    }
+
+    /// Whether it says that it has a copy of this name which is not open.
+    pub(crate) fn has_closed(&self, name: &str) -> bool {
+        self.said.lock().unwrap_or_else(PoisonError::into_inner).closed.contains(name)
+    }
+
+    /// That copy is gone.
+    pub(crate) fn lose_closed(&self, name: &str) {
+        self.say(|said| said.closed.take(name).into_iter().collect());
     }
 
     /// The key under which nodes say this name.
@@ -234,13 +281,13 @@ impl Offers {
             What::Calls => servers(name),
             What::Events => keepers(name),
             What::Channels => publishers(),
-            What::Replicas => replicas(name),
+            What::Replicas => copies(name),
         }
     }
 
     /// Says everything again after a guard changed: it may be for others now.
     pub(crate) fn again(&self) {
-        self.say(|said| said.names.keys().map(|(name, _)| name.clone()).collect());
+        self.say(|said| said.names.keys().map(|(name, _)| name).chain(&said.closed).cloned().collect());
     }
 
     /// `change` answers of which names something else may have to be said.
@@ -251,7 +298,7 @@ impl Offers {
             said.update(kind, &self.sight, &name);
         }
         // In the order of the changes: what is told last holds.
-        for (at, body) in said.settle(kind) {
+        for (at, body) in said.settle(kind, &self.sight) {
             self.port.tell(Command::Say { call: UNASKED, part: format!("{speaker} {at}").into(), body });
         }
         said.waiting.is_empty()
@@ -281,6 +328,11 @@ pub(crate) fn keepers(name: &str) -> Predicate {
 
 /// Who says that it has opened the replicated log of this name.
 pub(crate) fn replicas(name: &str) -> Predicate {
+    pred!(replica({ name }) && replica({ name }) != { CLOSED })
+}
+
+/// Those, and who says that it has a copy which is not open.
+pub(crate) fn copies(name: &str) -> Predicate {
     pred!(replica({ name }))
 }
 
@@ -309,7 +361,7 @@ mod tests {
             said.names.insert((name.into(), 0), mark);
             said.update(kind, sight, name);
         }
-        said.settle(kind);
+        said.settle(kind, sight);
         said.parts.iter().map(|part| part.caps(kind)).collect()
     }
 
@@ -319,8 +371,9 @@ mod tests {
             Some(mark) => said.names.insert((name.into(), 0), mark),
             None => said.names.remove(&(name.into(), 0)),
         };
-        said.update(REPLICA, &Sight::new(&MeshId([7; 32])), name);
-        said.settle(REPLICA).into_iter().map(|(at, _)| at).collect()
+        let sight = Sight::new(&MeshId([7; 32]));
+        said.update(REPLICA, &sight, name);
+        said.settle(REPLICA, &sight).into_iter().map(|(at, _)| at).collect()
     }
 
     #[test]
@@ -339,6 +392,22 @@ mod tests {
         assert_eq!(set(&mut said, &name(each), None), [1]);
         assert!(said.waiting.is_empty());
         assert!(said.parts[1].caps(REPLICA).get(&format!("{REPLICA}:{}", name(999))).is_some());
+    }
+
+    #[test]
+    fn closed_copies_give_way_to_open_ones() {
+        // Long names use up the bytes, and short ones the number.
+        for (len, most) in [(64, PARTS * (MOST / 74)), (3, CROWD)] {
+            let (mut said, name) = (Said::default(), |n: usize| format!("{n:0len$}"));
+            for n in 0..most {
+                said.closed.insert(name(n));
+                set(&mut said, &name(n), None);
+            }
+            assert_eq!(said.closed.len(), most);
+            set(&mut said, &name(999), Some(Some(1)));
+            let tags: usize = said.parts.iter().map(|part| part.tags.len()).sum();
+            assert_eq!((said.waiting.len(), said.closed.len(), tags), (0, most - 1, most));
+        }
     }
 
     #[test]

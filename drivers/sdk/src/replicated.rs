@@ -1,5 +1,6 @@
 //! A log that several nodes keep: it goes on, and loses nothing, while a majority of its voters is there.
 
+pub(crate) mod copies;
 mod events;
 mod founding;
 mod operator;
@@ -12,7 +13,6 @@ mod versions;
 pub(crate) mod witness;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
 use std::future::pending;
 use std::ops::Deref;
 use std::sync::{Arc, PoisonError, Weak};
@@ -32,8 +32,6 @@ pub(crate) use events::Outlet;
 pub use operator::RemoteLog;
 pub(crate) use operator::open as open_copy;
 
-/// Where a node's directory has its copies.
-const FOLDER: &str = "net-logs";
 /// Longest name, in bytes.
 const MAX_NAME: usize = 64;
 /// A member of which nothing is heard for so long counts as gone, unless the application says otherwise.
@@ -97,7 +95,8 @@ impl ReplicatedLogBuilder {
     /// Of the two sides of a partition only one founds: a node waits until most of the nodes that have a directory answer it, and for every
     /// node that had the name open and cannot be reached. The mesh forgets a node that has died only after four to six hours; [`Self::voters`]
     /// need no majority of it, and [`Self::without`] says who is not to be waited for.
-    /// Nobody can know of a log that no member has open, or whose members the mesh has forgotten, and new nodes would found a second one.
+    /// It also waits for a node that has a copy in its directory, until that opens it. But nobody can know of a log whose members have all
+    /// been shut down, or whom the mesh has forgotten, and new nodes would found a second one.
     /// [`Self::voters`] rules that out, as long as one of those that it names has its copy.
     pub fn replicas(mut self, count: usize) -> Self {
         self.voters = Voters::Any(count);
@@ -148,7 +147,9 @@ impl ReplicatedLogBuilder {
     /// This copy has all records that it ever showed. Those that came while it was closed may still be on their way here:
     /// [`ReplicatedLog::latest`] waits for them.
     ///
-    /// If the log [is jammed](Status::is_jammed), it opens after 10 s without a leader: a fold that is opened then lets the others trim.
+    /// If the log [is jammed](Status::is_jammed), it opens after 10 s all the same: a fold that is opened then lets the others trim.
+    /// After 20 s it does so even if no member knows whether its last records are committed. Should it have shown some of those before a
+    /// crash, they come again when the log goes on.
     pub async fn open(self) -> Result<ReplicatedLog, LogError> {
         match &self.voters {
             Voters::Any(count) => check_count(*count)?,
@@ -230,7 +231,7 @@ impl ReplicatedLogBuilder {
             .hosts
             .dir()
             .ok_or_else(|| refuse("the node has no directory: start it with `dir`".into()))?;
-        let folder = dir.join(FOLDER).join(folder_name(&name));
+        let folder = copies::folder_of(dir, &name);
         let named = match &opening {
             Opening::Join(Voters::These(nodes)) => nodes.clone(),
             _ => Vec::new(),
@@ -289,17 +290,6 @@ fn check_voters(nodes: &[EntityId]) -> Result<(), LogError> {
     }
 }
 
-/// A name as every file system keeps it apart from all others.
-fn folder_name(name: &str) -> String {
-    name.bytes().fold(String::new(), |mut folder, byte| {
-        match byte {
-            b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' => folder.push(byte.into()),
-            _ => _ = write!(folder, "%{byte:02x}"),
-        }
-        folder
-    })
-}
-
 async fn pause(mesh: &Mesh, time: Duration) {
     let runtime = &*mesh.inner.runtime;
     rt::sleep_until(runtime, runtime.now() + time).await;
@@ -355,7 +345,7 @@ async fn tend(
             }
             let mut shown: BTreeSet<EntityId> =
                 mesh.find_nodes(&query).iter().map(|found| found.id).collect();
-            let mut blank = BTreeSet::new();
+            let (mut blank, mut closed) = (BTreeSet::new(), BTreeSet::new());
             if status.log.is_none() {
                 let is_blank = |id: &EntityId| mesh.is_marked(*id, &node.replicas, &name) == Some(false);
                 blank.extend(shown.difference(&rivals).copied().filter(is_blank));
@@ -363,6 +353,8 @@ async fn tend(
                 let away = founding::away(&mesh, &name).into_iter().filter(|id| !dead.contains(id));
                 shown.extend(away.filter(|id| named.is_empty() || !is_blank(id)));
                 shown.extend(&rivals);
+                closed = founding::closed(&mesh, &name, &dead);
+                shown.extend(&closed);
                 holders.complete(&mesh, &name, &dead, &mut shown);
             }
             let voters = status.members.iter().filter(|member| member.votes || member.is_to_vote);
@@ -396,11 +388,11 @@ async fn tend(
                         rivals = asking.as_mut().await;
                         witnessed = None;
                     }
-                    // No tag tells that one of them has closed the log.
-                    _ if !rivals.is_empty() => {
+                    // No tag tells that a rival has closed the log, and a node looks for a closed copy only when it is asked.
+                    _ if !rivals.is_empty() || !closed.is_empty() => {
                         pause(&mesh, AGAIN).await;
-                        let (open, silent) = founding::check(&mesh, &name, rivals.clone()).await;
-                        rivals = &open | &silent;
+                        let (open, silent) = founding::check(&mesh, &name, &rivals | &closed).await;
+                        rivals.retain(|id| open.contains(id) || silent.contains(id));
                     }
                     // Nothing tells it of a new peer.
                     _ if seeks => pause(&mesh, AGAIN).await,
@@ -414,7 +406,12 @@ async fn tend(
         }
     };
     _ = rt::first(group.closed(), connect).await;
-    node.replicas.change(&name, number, false);
+    // The status of a copy that has failed names no log.
+    if group.status().log.is_some() || group.end() > 0 {
+        node.replicas.close(&name, number);
+    } else {
+        node.replicas.change(&name, number, false);
+    }
 }
 
 /// Whether nothing differs but how far the records go.
@@ -455,6 +452,7 @@ impl Deref for ReplicatedLog {
 impl ReplicatedLog {
     /// Waits until this node is a member, and has reached a leader; or there will be none before a fold is opened.
     async fn led(&self) -> Result<(), LogError> {
+        let mut was_jammed = false;
         loop {
             if let Ok(status) =
                 rt::first(self.group.until(|status| status.is_current), pause(&self.mesh, LONG)).await
@@ -462,10 +460,12 @@ impl ReplicatedLog {
                 return status.map(drop);
             }
             let status = self.status();
-            if status.is_jammed {
-                tracing::warn!(log = %self.group.name(), full = ?status.full, "a replicated log has no leader until full disks have room: open its folds, so that they can be trimmed");
+            // It has had the time to hear of all that is known to be committed. Nobody may know that of its last records.
+            if status.is_jammed && (was_jammed || self.group.has_all_it_showed()) {
+                tracing::warn!(log = %self.group.name(), full = ?status.full, "a replicated log stands until full disks have room: open its folds, so that they can be trimmed");
                 return Ok(());
             }
+            was_jammed = status.is_jammed;
             if let Some(node) = in_the_way(&status) {
                 return Err(LogError::Another { node });
             }
@@ -475,7 +475,7 @@ impl ReplicatedLog {
             if mute.is_empty() {
                 tracing::warn!(log = %name, heard, voters, "a replicated log waits for more nodes to open it");
             } else {
-                tracing::warn!(log = %name, ?mute, "a replicated log waits for nodes that may have a copy: if those are gone for good, name them in `without`");
+                tracing::warn!(log = %name, ?mute, "a replicated log waits for nodes that may have a copy: open it there, or name them in `without` if they are gone for good, or their copies are of no use");
             }
         }
     }

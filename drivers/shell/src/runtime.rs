@@ -45,6 +45,10 @@ pub trait Runtime: Send + Sync + 'static {
     }
     /// Opens a directory for durable files; creates it, with mode 0700, if it is missing.
     fn storage(&self, dir: &Path) -> io::Result<Box<dyn Storage>>;
+    /// The names of the folders in a directory; none if it is missing. Only a runtime whose files are not the system's has to say this.
+    fn folders(&self, dir: &Path) -> io::Result<Vec<String>> {
+        crate::storage::folders(dir)
+    }
     /// The monotonic clock.
     fn now(&self) -> Instant;
     /// The wall clock and how wrong it may be.

@@ -8,6 +8,7 @@ mod forgetting;
 pub mod state;
 
 pub use conformance::{Reopen, conformance, conforms};
+pub(crate) use file::folders;
 pub use file::{FileStorage, sync_names};
 pub use forgetting::{Change, Disk, Forgetting};
 

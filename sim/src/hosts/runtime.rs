@@ -114,6 +114,10 @@ impl Runtime for HostRuntime {
         Ok(Box::new(disk.open(move || clock.now(), self.timer())))
     }
 
+    fn folders(&self, dir: &Path) -> io::Result<Vec<String>> {
+        Ok(with(|net| crate::disk::folders(&net.disks, self.host, dir)))
+    }
+
     fn now(&self) -> Instant {
         with(|net| net.local(self.host))
     }

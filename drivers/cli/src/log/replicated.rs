@@ -100,7 +100,8 @@ pub fn refused(error: net_sdk::CallError) -> Failure {
 /// Asks all who have the log open. At least one has answered.
 async fn survey(mesh: &Mesh, name: &str) -> Result<Answers> {
     let mut asking = JoinSet::new();
-    for found in mesh.find_nodes(pred!(replica({ name }))).into_iter().take(ASKED) {
+    // With the value 2 a node has a copy that is not open.
+    for found in mesh.find_nodes(pred!(replica({ name }) && replica({ name }) != 2)).into_iter().take(ASKED) {
         let (mesh, name) = (mesh.clone(), name.to_string());
         asking.spawn(tokio::time::timeout(PATIENCE, async move {
             let status = mesh.connect(found.id).await?.log(&name).status().await.map_err(refused)?;

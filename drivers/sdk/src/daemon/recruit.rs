@@ -25,6 +25,7 @@ use super::plan::Joining;
 use crate::call::Callee;
 use crate::hosts::Store;
 use crate::log::{LogError, WhenFull};
+use crate::replicated::copies;
 use crate::replicated::open_copy;
 use crate::rt::{self, Instant};
 use crate::{Mesh, ReplicatedLog, offers};
@@ -128,12 +129,15 @@ async fn ask(joining: &Joining, node: EntityId) -> bool {
     matches!(answer, Ok(Outcome::Enlisted))
 }
 
-/// The other nodes that have said that they have a copy of the daemon's log, also those that cannot be reached now, unless they are said to be dead.
+/// The other nodes that have said that they have a copy of the daemon's log, also those that have not opened it or cannot be reached now, unless they are said to be dead.
 fn keepers(Joining { mesh, name, dead, .. }: &Joining) -> Vec<EntityId> {
     let mut nodes = mesh.nodes();
     nodes
         .retain(|node| *node != mesh.id() && mesh.is_marked(*node, &mesh.inner.replicas, name) == Some(true));
-    nodes.retain(|node| !(dead.contains(node) && mesh.inner.known.read(|known| known.index.has_lost(node))));
+    let is_away = |node: &EntityId| {
+        copies::is_closed(mesh, name, *node) || mesh.inner.known.read(|known| known.index.has_lost(node))
+    };
+    nodes.retain(|node| !(dead.contains(node) && is_away(node)));
     nodes
 }
 

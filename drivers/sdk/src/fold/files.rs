@@ -170,6 +170,12 @@ pub(super) async fn load<F: Fold>(
     let (number, mut last) = (log.inner().number(), log.inner().reached());
     let of_log = move |bytes: Vec<u8>| Snapshot::decode_exact(&bytes).ok().filter(|it| it.log == number);
     let mut found = rt::blocking(move || files.map(of_log)).await.map_err(|rt::Gone| LogError::Closed)?;
+    // A copy that was opened in a jam may not have all that it has shown yet.
+    if let Some(shelf) = log.shelf().filter(|shelf| !shelf.group.has_all_it_showed()) {
+        let newest = found.iter().flatten().map(|it| it.progress.through()).max().unwrap_or(0);
+        shelf.group.until_shown(newest).await?;
+        last = log.inner().reached();
+    }
     let is_updated = found.iter().flatten().any(restored::is_older::<F>);
     if found.iter().flatten().all(|snapshot| snapshot.belongs(number, last)) {
         restored::take_over::<F>(&mut found, log).await?;

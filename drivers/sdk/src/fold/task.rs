@@ -50,7 +50,8 @@ enum Stop {
 
 /// A snapshot that is being written.
 struct Saving {
-    slot: usize,
+    /// `None`: it is only passed on.
+    slot: Option<usize>,
     through: u64,
     /// `Ok(false)`: it is durable, but the one for other members was not taken.
     written: rt::Task<Result<bool, FoldError>>,
@@ -453,11 +454,17 @@ impl<F: Fold> Task<F> {
             snapshot.progress.applied(self.shared.log.last());
         }
         self.pace = Pace::after(snapshot.state.len() as u64);
-        let (slot, runtime) = (self.slots.begin(), self.runtime.clone());
         let shelf = self.shared.log.shelf().filter(|shelf| shelf.every.is_some()).cloned();
+        // A full disk may have room for one more file only, and trims behind the snapshot that members pass on.
+        let is_full = shelf.as_ref().is_some_and(|shelf| shelf.group.status().is_full);
+        let slot = (!is_full || self.slots.hold() > 1).then(|| self.slots.begin());
+        let runtime = self.runtime.clone();
         let written = rt::spawn(async move {
             let offer = shelf.map(|shelf| (shelf, snapshot.clone()));
-            files::write(&*runtime, &folder, slot, files::checked::<F>(snapshot).await?).await?;
+            let bytes = files::checked::<F>(snapshot).await?;
+            if let Some(slot) = slot {
+                files::write(&*runtime, &folder, slot, bytes).await?;
+            }
             let Some((shelf, snapshot)) = offer else { return Ok(true) };
             Ok(shelf.offer(F::NAME, snapshot, false).await)
         });
@@ -477,7 +484,9 @@ impl<F: Fold> Task<F> {
         let Some(Saving { slot, through, .. }) = self.saving.take() else { return };
         match result {
             Ok(Ok(is_offered)) => {
-                self.slots.written(slot, through);
+                if let Some(slot) = slot {
+                    self.slots.written(slot, through);
+                }
                 // A full disk cannot wait for a second one. Should this one be damaged, there is the one that members pass on.
                 let is_short =
                     self.shared.log.shelf().is_some_and(|shelf| !shelf.group.status().full.is_empty());

@@ -13,7 +13,7 @@ use net_proto::identity::EntityId;
 use net_proto::mesh::index::{Number, Value};
 
 use super::witness::{self, Word, is_announced};
-use super::{AGAIN, ReplicatedLogBuilder, pause};
+use super::{AGAIN, ReplicatedLogBuilder, copies, pause};
 use crate::{Mesh, offers, rt};
 
 /// Within this time a tag reaches all of a small mesh that is near, also if they are only told of it and have to ask;
@@ -25,7 +25,7 @@ const FURTHER: Duration = Duration::from_secs(3);
 const WITNESSES: usize = 15;
 /// They have so long to answer.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// A node that restarts has so long to open its copy again.
+/// A node that restarts has so long to tell of its copy again.
 const REOPENS: Duration = Duration::from_secs(60);
 
 type Nodes = BTreeSet<EntityId>;
@@ -33,7 +33,8 @@ type Nodes = BTreeSet<EntityId>;
 impl ReplicatedLogBuilder {
     /// The way out when dead nodes hold up a founding: these are gone for good, with their copies. While they cannot be reached, this node waits
     /// for none of them, and does not count them among those of which most have to answer; it logs that as a warning. Say it on all nodes
-    /// that open the log. It changes nothing where a copy exists here or in reach.
+    /// that open the log. Nor does it wait for one of them that has a copy, but not the log open. It changes nothing where a copy exists here,
+    /// or is open in reach.
     ///
     /// The new log is empty: if a copy is left anywhere, [`Self::recover`] that instead. Should one of these nodes come back with a copy, there
     /// are two logs of this name, which never mix.
@@ -60,12 +61,18 @@ pub(super) fn away(mesh: &Mesh, name: &str) -> Vec<EntityId> {
     })
 }
 
-/// The nodes that a founder has seen with a copy, and when last. A restart takes their tags away, but not their copies.
+/// Other nodes in reach that have a copy, but not the log open.
+pub(super) fn closed(mesh: &Mesh, name: &str, dead: &[EntityId]) -> Nodes {
+    let all = mesh.find_nodes(offers::copies(name)).into_iter().map(|found| found.id);
+    all.filter(|id| *id != mesh.id() && !dead.contains(id) && copies::is_closed(mesh, name, *id)).collect()
+}
+
+/// The nodes that a founder has seen with a copy, and when last. A restart takes their tags away for a while, but not their copies.
 #[derive(Default)]
 pub(super) struct Holders(BTreeMap<EntityId, rt::Instant>);
 
 impl Holders {
-    /// Notes those among `shown`, and adds those that may be about to open their copies again.
+    /// Notes those among `shown`, and adds those that may be about to tell of their copies again.
     pub fn complete(&mut self, mesh: &Mesh, name: &str, dead: &[EntityId], shown: &mut Nodes) {
         let now = mesh.inner.runtime.now();
         let has_copy = |id: &&EntityId| mesh.is_marked(**id, &mesh.inner.replicas, name) == Some(true);
@@ -84,13 +91,13 @@ pub(super) fn is_untold(mesh: &Mesh, name: &str, dead: &[EntityId], id: EntityId
     counts && id != mesh.id() && !is_announced(mesh, name, id)
 }
 
-/// Asks nodes that are said to have opened the name. Those that have, and those that do not answer.
+/// Asks nodes that are said to have opened the name. Those that have it open or keep a copy, and those that do not answer.
 pub(super) async fn check(mesh: &Mesh, name: &str, nodes: Nodes) -> (Nodes, Nodes) {
     let words = join_all(nodes.iter().map(|id| answer(mesh, name, *id, false))).await;
     let (mut open, mut silent) = (Nodes::new(), Nodes::new());
     for (id, word) in nodes.into_iter().zip(words) {
         match word {
-            Some(word) if word.is_open && mesh.lets_host(id, name).await => _ = open.insert(id),
+            Some(word) if word.takes_part && mesh.lets_host(id, name).await => _ = open.insert(id),
             Some(_) => {}
             None => _ = silent.insert(id),
         }

@@ -73,32 +73,36 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
 
 /// Sets aside what folds have computed of records behind the `end` of the copy in this folder, whose files have the number `log`. That has
 /// lost them, and may get others at their positions: it may be the only voter, or be recovered, now or while it is open. If the disk does not
-/// let it, only a recovery fails; as it does if it would [cost a fold its records](check_recovery).
+/// let it, only a recovery fails; as it does if it would [cost a fold its records](check_recovery). `Ok`: the bytes of the copy's snapshots.
 pub(super) async fn set_aside(
     runtime: Arc<dyn Runtime>,
     folder: PathBuf,
     log: u64,
     end: u64,
     is_recovery: bool,
-) -> Result<(), LogError> {
+) -> Result<u64, LogError> {
     let store = Store::new(runtime.clone(), &folder, log);
     let all = async {
         let mut folds = store.list().await?;
         // The newest of each counts.
         folds.reverse();
         folds.dedup_by(|one, other| one.name == other.name);
+        let mut bytes = 0;
         for saved in &folds {
             fold::set_aside(&*runtime, &folder, &saved.name, log, end).await?;
+            bytes += store.len(&store.file(saved)).await.unwrap_or(0);
         }
-        Ok::<_, StateError>(folds)
+        Ok::<_, StateError>((folds, bytes))
     };
     let all = all.await;
     let folder = folder.display().to_string();
     let why = match all {
-        Ok(folds) if is_recovery => {
-            return check_recovery(&store, &folds, end).map_err(|why| LogError::Open { folder, why });
+        Ok((folds, bytes)) if is_recovery => {
+            return check_recovery(&store, &folds, end)
+                .map(|()| bytes)
+                .map_err(|why| LogError::Open { folder, why });
         }
-        Ok(_) => return Ok(()),
+        Ok((_, bytes)) => return Ok(bytes),
         Err(why) => why,
     };
     let why =
@@ -107,7 +111,7 @@ pub(super) async fn set_aside(
         return Err(LogError::Open { folder, why });
     }
     tracing::warn!(%folder, %why, "open this copy again before it is recovered");
-    Ok(())
+    Ok(0)
 }
 
 /// A copy that is recovered goes on behind a snapshot that is ahead of its `end`, and gives up all its records for that. `Err`: another of

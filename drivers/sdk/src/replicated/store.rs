@@ -104,7 +104,7 @@ impl Store {
         _ = self.run([StoreOp::Remove { file }]).await;
     }
 
-    async fn len(&self, file: &str) -> Result<u64, StateError> {
+    pub async fn len(&self, file: &str) -> Result<u64, StateError> {
         let Stored::Opened { len } = self.run([open(file)]).await? else { return Ok(0) };
         Ok(len)
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::Number;
 
-use super::{ASKED, MAX_NAME, operator};
+use super::{ASKED, MAX_NAME, copies, operator};
 use crate::call::Cause;
 use crate::founders::{Note, Notes};
 use crate::mesh::Inner;
@@ -22,8 +22,8 @@ const LOOK: Duration = Duration::from_secs(1);
 /// What a node says of a name.
 #[derive(Default)]
 pub(super) struct Word {
-    /// It has that log open itself.
-    pub(super) is_open: bool,
+    /// It has that log open itself, or a copy of it.
+    pub(super) takes_part: bool,
     /// Others that it has noted.
     pub(super) noted: Vec<EntityId>,
 }
@@ -38,7 +38,7 @@ pub(crate) async fn serve(mesh: &Mesh) -> Result<()> {
             let (founds, name) = read(&asked).ok_or_else(|| Refused::new("no name of a log"))?;
             let word = say(&mesh, caller.id(), name, founds).await;
             let noted = word.noted.iter().flat_map(|id| id.0);
-            Ok([u8::from(word.is_open)].into_iter().chain(noted).collect::<Vec<u8>>())
+            Ok([u8::from(word.takes_part)].into_iter().chain(noted).collect::<Vec<u8>>())
         }
     };
     let served = mesh.serve_bytes(SERVICE, answer).limit(ROOM).repeatable().own().await?;
@@ -72,9 +72,9 @@ pub(super) async fn ask(mesh: &Mesh, id: EntityId, name: &str, founds: bool) -> 
         Err(error) if *error.cause() == Cause::NotFound => return Some(Word::default()),
         answer => answer.ok()?,
     };
-    let (is_open, noted) = answer.split_first()?;
+    let (takes_part, noted) = answer.split_first()?;
     let noted = noted.as_chunks().0.iter().take(ASKED).copied().map(EntityId).collect();
-    Some(Word { is_open: *is_open == 1, noted })
+    Some(Word { takes_part: *takes_part == 1, noted })
 }
 
 /// Who may not host the name is not noted, and learns nothing.
@@ -82,7 +82,8 @@ async fn say(mesh: &Mesh, by: EntityId, name: &str, founds: bool) -> Word {
     if !mesh.lets_host(by, name).await {
         return Word::default();
     }
-    let is_open = operator::open(mesh, name).is_some();
+    copies::look_again(mesh, name).await;
+    let takes_part = operator::open(mesh, name).is_some() || mesh.inner.replicas.has_closed(name);
     let has_tag = is_announced(mesh, name, by);
     let mut notes = notes(mesh);
     if founds {
@@ -92,7 +93,7 @@ async fn say(mesh: &Mesh, by: EntityId, name: &str, founds: bool) -> Word {
         notes.add(by, name, Note::new(has_tag));
     }
     let noted = notes.0.iter().filter(|(id, names)| **id != by && names.contains_key(name));
-    Word { is_open, noted: noted.map(|(id, _)| *id).take(ASKED).collect() }
+    Word { takes_part, noted: noted.map(|(id, _)| *id).take(ASKED).collect() }
 }
 
 /// Removes the notes that are not needed any more, until there is none.

@@ -217,6 +217,28 @@ impl Group {
         state.desk.as_ref().is_some_and(|desk| state.tail.durable() >= desk.shown_before)
     }
 
+    /// Waits until they do, or find all up to this position. Fails when the log has ended. Dropping the future has no effect.
+    pub async fn until_shown(&self, position: u64) -> Result<(), LogError> {
+        self.when(|state, desk| (state.tail.durable() >= desk.shown_before.min(position)).then_some(())).await
+    }
+
+    /// Waits until `look` finds something. Fails when the log has ended.
+    async fn when<T>(&self, look: impl Fn(&State, &Desk) -> Option<T>) -> Result<T, LogError> {
+        let mut waiting = Waiting { shared: &self.0, ticket: None };
+        poll_fn(|cx| {
+            let mut state = lock(&waiting.shared.state);
+            if let Some(error) = state.end() {
+                return Poll::Ready(Err(error));
+            }
+            if let Some(found) = state.desk.as_deref().and_then(|desk| look(&state, desk)) {
+                return Poll::Ready(Ok(found));
+            }
+            state.waiters.enter(&mut waiting.ticket, cx);
+            Poll::Pending
+        })
+        .await
+    }
+
     /// The log itself, unless all have dropped it.
     pub fn log(&self) -> Option<Log> {
         self.1.upgrade().map(Log)
@@ -240,19 +262,7 @@ impl Group {
 
     /// Waits until the status is so. Fails when the log has ended. Dropping the future has no effect.
     pub async fn until(&self, is: impl Fn(&Status) -> bool) -> Result<Status, LogError> {
-        let mut waiting = Waiting { shared: &self.0, ticket: None };
-        poll_fn(|cx| {
-            let mut state = lock(&waiting.shared.state);
-            if let Some(error) = state.end() {
-                return Poll::Ready(Err(error));
-            }
-            if let Some(desk) = state.desk.as_ref().filter(|desk| is(&desk.status)) {
-                return Poll::Ready(Ok(desk.status(self.0.runtime.now())));
-            }
-            state.waiters.enter(&mut waiting.ticket, cx);
-            Poll::Pending
-        })
-        .await
+        self.when(move |_, desk| is(&desk.status).then(|| desk.status(self.0.runtime.now()))).await
     }
 
     /// Waits until the log has [reached](Log::reached) the position `until` with no record for readers behind `last`; how far it is then.
@@ -328,19 +338,7 @@ impl Group {
     }
 
     async fn offers_when(&self, is: impl Fn(&Desk) -> bool) -> Result<(Offers, (usize, usize)), LogError> {
-        let mut waiting = Waiting { shared: &self.0, ticket: None };
-        poll_fn(|cx| {
-            let mut state = lock(&waiting.shared.state);
-            if let Some(error) = state.end() {
-                return Poll::Ready(Err(error));
-            }
-            if let Some(desk) = state.desk.as_deref().filter(|desk| is(desk)) {
-                return Poll::Ready(Ok((desk.offers.clone(), desk.voters_heard)));
-            }
-            state.waiters.enter(&mut waiting.ticket, cx);
-            Poll::Pending
-        })
-        .await
+        self.when(move |_, desk| is(desk).then(|| (desk.offers.clone(), desk.voters_heard))).await
     }
 
     /// Waits until the log has let go of its files.
@@ -364,9 +362,9 @@ impl Log {
     /// Opens this node's copy of a replicated log, and makes the folder if there is none. `Ok`: it is locked, and takes part as soon as
     /// the [`Group`] is told with whom. Dropping the future opens nothing.
     ///
-    /// If there are files already, `found` gets their number and the position of their last record. The copy adds nothing to them before
-    /// that is done, and is not opened if it fails.
-    pub async fn open_replicated<F: Future<Output = Result<(), LogError>>>(
+    /// If there are files already, `found` gets their number and the position of their last record, and answers with the bytes of the
+    /// snapshots beside them. The copy adds nothing to them before that is done, and is not opened if it fails.
+    pub async fn open_replicated<F: Future<Output = Result<u64, LogError>>>(
         runtime: Arc<dyn Runtime>,
         planes: Arc<Planes<Builtin>>,
         folder: &Path,
@@ -383,7 +381,7 @@ impl Log {
         copy = copy.at(how.site.clone(), how.timeouts);
         let number = loop {
             if let Some((number, end)) = copy.found() {
-                found(number, end).await?;
+                copy.found_snapshots(found(number, end).await?);
             }
             while let Some((ticket, op)) = copy.poll_store() {
                 storage.submit(ticket, op);
@@ -678,7 +676,7 @@ impl Task {
         }
         (desk.status, desk.last, desk.voters_heard) = (status, self.copy.last(), self.copy.voters_heard());
         desk.end = self.copy.end();
-        if desk.status.is_current || desk.status.is_jammed {
+        if desk.status.is_current {
             desk.shown_before = 0;
         }
         if !self.copy.open_elsewhere().eq(&desk.open_elsewhere) {

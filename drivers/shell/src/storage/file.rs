@@ -128,6 +128,21 @@ fn make_dir(dir: &Path) -> io::Result<()> {
     sync_above(dir).inspect_err(|_| _ = fs::remove_dir(dir))
 }
 
+/// The names of the folders in a directory, also of links to some, sorted. None if it is missing.
+pub fn folders(dir: &Path) -> io::Result<Vec<String>> {
+    let entries = match fs::read_dir(dir) {
+        Err(why) if why.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let mut names = Vec::new();
+    for entry in entries {
+        let entry = entry?;
+        names.extend(entry.file_name().into_string().ok().filter(|_| entry.path().is_dir()));
+    }
+    names.sort_unstable();
+    Ok(names)
+}
+
 /// The folder that has the name of this one.
 fn above(dir: &Path) -> &Path {
     match dir.parent() {
@@ -239,7 +254,8 @@ fn write_at(mut file: &File, offset: u64, data: &[u8]) -> io::Result<()> {
 #[cfg(any(target_os = "linux", target_os = "android"))]
 fn space(dir: &Path) -> io::Result<u64> {
     let device = rustix::fs::statvfs(dir)?;
-    Ok(device.f_bavail.saturating_mul(device.f_frsize))
+    // A file system without a size, as some in user space, has zeros for all of it.
+    Ok(if device.f_blocks == 0 { u64::MAX } else { device.f_bavail.saturating_mul(device.f_frsize) })
 }
 
 #[cfg(not(any(target_os = "linux", target_os = "android")))]

@@ -228,6 +228,8 @@ pub struct Files {
     is_full: bool,
     /// The last attempt failed, and this one goes to a new file.
     is_moving: bool,
+    /// The disk has little room, so no zeros are written ahead.
+    is_tight: bool,
     /// No record stands at the very end, where damage looks like a torn write.
     is_sealed: bool,
     events: VecDeque<Event>,
@@ -261,6 +263,7 @@ impl Files {
             trouble: None,
             is_full: false,
             is_moving: false,
+            is_tight: false,
             is_sealed: true,
             events: VecDeque::new(),
         };
@@ -624,7 +627,7 @@ impl Files {
         };
         commit.end = offset + data.len() as u64;
         // Zeros are written twice, which costs a large commit more than a new length.
-        if commit.end > file.size && !self.is_full && (data.len() as u64) < GROW.0 {
+        if commit.end > file.size && !self.is_full && !self.is_tight && (data.len() as u64) < GROW.0 {
             let step = if commit.end < GROW.1 { GROW.0 } else { GROW.1 };
             data.resize((commit.end.next_multiple_of(step) - offset) as usize, 0);
         }
@@ -715,6 +718,23 @@ impl Files {
         }
     }
 
+    /// So many bytes of the disk are left for records. Where that is little, a commit takes no more than it needs.
+    pub const fn may_take(&mut self, bytes: u64) {
+        self.is_tight = bytes < 2 * GROW.1;
+    }
+
+    /// If the newest file has so many bytes, the next commit begins another one: only older ones can be removed. Whether it has.
+    pub fn end_file_above(&mut self, bytes: u64) -> bool {
+        let ends = self.is_free() && self.can_end() && self.used >= bytes;
+        self.begins |= ends;
+        ends
+    }
+
+    /// Whether the newest file is large enough for that.
+    pub const fn can_end(&self) -> bool {
+        self.used >= GROW.0
+    }
+
     /// The number of the file with the last commit, and where that ends in it. No crash makes that less. A newer file without a commit does
     /// not count: it does not show that those before it are whole.
     pub const fn reached(&self) -> (u32, u64) {
@@ -772,12 +792,8 @@ impl Files {
         if self.removing.is_some() {
             return;
         }
-        // The newest whose first commit is whole stays: it says where the log ends, and has the marks.
-        let Some(newest) = self.files.iter().rposition(|file| file.has_head) else { return };
-        let later = self.files.iter().take(newest + 1).skip(1).map(|file| file.name.first);
-        let Some(end) = later.min() else { return };
-        let others: u64 = self.files.iter().skip(1).map(|file| file.size).sum();
-        if others < self.sizes.all && end > self.released || end > self.protected {
+        let Some(end) = self.oldest_ends() else { return };
+        if !self.has_too_much() && end > self.released || end > self.protected {
             return;
         }
         // A hold that moved on counts when that is durable, a new one at once.
@@ -787,6 +803,23 @@ impl Files {
             self.ask(What::Remove, StoreOp::Remove { file: file.name.to_string() });
             self.removing = Some(file);
         }
+    }
+
+    /// The position behind the records of the oldest file, unless that has to stay. The newest whose first commit is whole does: it says
+    /// where the log ends, and has the marks.
+    pub fn oldest_ends(&self) -> Option<u64> {
+        let newest = self.files.iter().rposition(|file| file.has_head)?;
+        self.files.iter().take(newest + 1).skip(1).map(|file| file.name.first).min()
+    }
+
+    /// Whether it has all that it is to keep without the oldest file.
+    pub fn has_too_much(&self) -> bool {
+        self.files.iter().skip(1).map(|file| file.size).sum::<u64>() >= self.sizes.all
+    }
+
+    /// Bytes that its files take on the disk.
+    pub fn size(&self) -> u64 {
+        self.files.iter().chain(&self.removing).map(|file| file.size).sum()
     }
 
     /// The first position that somebody needs.

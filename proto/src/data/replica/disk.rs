@@ -6,9 +6,12 @@ use core::mem;
 use core::ops::Range;
 
 use super::message::MAX_RUNS;
+use super::reserve::{MARKS, Outlook, Reserve};
+use super::wire::is_own;
 use super::{Kept, Write};
 use crate::codec::Wire;
 use crate::log::{Files, REPLICA, Run};
+use crate::time::Instant;
 
 /// The key of the mark with the [`Summary`]; that with the [`Kept`] is [`REPLICA`].
 const SUMMARY: &[u8] = b"replica:summary";
@@ -23,6 +26,8 @@ const RECENT: usize = 4 << 20;
 const QUEUED: usize = 4 << 20;
 /// What a run takes in memory beside its records.
 const EACH: usize = 128;
+/// What a commit takes on the disk beside its records, with the summary.
+const AROUND: u64 = 160;
 
 /// How a copy stands. Each commit has it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -95,6 +100,9 @@ pub(super) struct Disk {
     pub summary: Summary,
     /// It never removes records, so it may be the only one that has the old ones.
     pub keeps_all: bool,
+    /// It removes them for room, also those that it is to keep.
+    pub gives_way: bool,
+    pub reserve: Reserve,
     queue: VecDeque<Write>,
     /// What their records take.
     queued: usize,
@@ -128,6 +136,8 @@ impl Disk {
             files,
             summary,
             keeps_all: false,
+            gives_way: false,
+            reserve: Reserve::new(),
             queue,
             queued: 0,
             writing: 0,
@@ -160,6 +170,9 @@ impl Disk {
             return Err(Unsound);
         }
         self.files.go_on_at(end + 1);
+        if !self.keeps_all {
+            self.files.may_take(0);
+        }
         kept.take_back(end);
         (self.marked, self.settled) = (summary.applied, summary.applied);
         (self.summary, self.start) = (Summary { end, ..summary }, summary.applied + 1);
@@ -199,13 +212,52 @@ impl Disk {
         }
         let mut at = write.after + 1;
         for run in &write.runs {
-            self.queued += run.bytes() + EACH;
             recent.push_back((at, run.clone()));
             at += u64::from(run.len());
         }
-        self.is_replacing |= !self.ends_before(write.after + 1);
+        self.queued += in_memory(&write.runs);
+        let replaces = !self.ends_before(write.after + 1);
+        if replaces && write.anew.is_none() {
+            self.cancel_behind(write.after);
+        }
+        self.is_replacing |= replaces;
         self.reach = self.reach.max(self.summary.end).max(at - 1);
         self.queue.push_back(write);
+        self.review();
+    }
+
+    /// Records behind this position that still wait for a commit are not written any more: there may be no room for them before they are
+    /// gone. The replica counts none of them, and each write leaves what a crash in the one that replaces them could.
+    fn cancel_behind(&mut self, last: u64) {
+        for write in self.queue.iter_mut().rev().take_while(|write| write.anew.is_none()) {
+            write.after = write.after.min(last);
+            write.kept.iter_mut().for_each(|kept| kept.take_back(last));
+            let mut left = last - write.after;
+            self.queued -= in_memory(&write.runs);
+            write.runs.retain_mut(|run| {
+                let count = left.min(run.len().into());
+                if (1..run.len().into()).contains(&count) {
+                    *run = run.part(0, count as u32, usize::MAX);
+                }
+                left -= count;
+                count > 0
+            });
+            self.queued += in_memory(&write.runs);
+        }
+    }
+
+    /// Between commits it is known exactly what a crash may leave.
+    fn review(&mut self) {
+        if !self.files.is_settled() || !self.is_replacing && !self.queue.is_empty() {
+            return;
+        }
+        (self.reach, self.is_replacing) = (0, false);
+        let mut end = self.summary.end;
+        for write in &self.queue {
+            self.is_replacing |= write.after < end;
+            end = write.after + write.runs.iter().map(|run| u64::from(run.len())).sum::<u64>();
+            self.reach = self.reach.max(end);
+        }
     }
 
     /// Whether a leader may append more. The others commit without its disk, so nothing else limits what waits for that.
@@ -216,6 +268,66 @@ impl Disk {
     /// Whether the records end before this position, whenever it crashes.
     pub fn ends_before(&self, position: u64) -> bool {
         self.reach.max(self.summary.end) < position
+    }
+
+    /// Whether the next write waits for room. Then [`Self::retry`] now and then.
+    pub fn is_full(&self) -> bool {
+        self.files.is_full() || self.reserve.waits(|| self.outlook())
+    }
+
+    /// Whether no write has to.
+    pub fn is_past_full(&self) -> bool {
+        self.files.is_free() && !self.reserve.is_short()
+    }
+
+    pub fn retry(&mut self) {
+        self.files.make_room();
+        self.files.retry();
+        self.reserve.retry();
+    }
+
+    /// Whether its oldest file has only applied records, so that snapshots could stand in for it. It may have to be ended first.
+    fn has_old_file(&self) -> bool {
+        let only = || self.files.can_end().then(|| self.files.next());
+        self.files.oldest_ends().or_else(only).is_some_and(|end| end <= self.summary.applied + 1)
+    }
+
+    /// Records that wait for nothing but room take that of the snapshots: without them no snapshot would make any.
+    fn outlook(&self) -> Outlook {
+        let would_trim = self.has_old_file() && (self.gives_way || self.files.has_too_much());
+        Outlook {
+            floor: MARKS + if would_trim { self.reserve.snapshots } else { 0 },
+            size: self.files.size(),
+        }
+    }
+
+    /// Finds out whether the next records leave the [reserve](Reserve) free. Whether there is news of that.
+    pub fn weigh(&mut self, now: Instant) -> Result<bool, Unsound> {
+        let first = self.queue.front().map_or(0, |write| need(write, self.keeps_all));
+        // They were replaced before there was room.
+        if self.reserve.is_short() && self.queue.iter().all(|write| need(write, self.keeps_all) == 0) {
+            self.reserve.give_up();
+            return Ok(true);
+        }
+        if first == 0 || self.writing > 0 || !self.files.is_free() {
+            return Ok(false);
+        }
+        let all = self.queued.min(MAX_RUNS) as u64;
+        let free = self.reserve.weigh(now, first, all, self.outlook());
+        let mut begins = false;
+        if let Some(free) = free {
+            let spare = free.saturating_sub(MARKS + self.reserve.snapshots);
+            self.files.may_take(spare);
+            // So it has a file to remove when the room is used up. Without any room, only the zeros of the last one can take a note.
+            let has_older = self.files.oldest_ends().is_some_and(|end| end <= self.summary.applied + 1);
+            let most = if self.reserve.is_short() { 0 } else { spare };
+            begins = !has_older && free >= MARKS / 2 && self.files.end_file_above(most);
+        }
+        // No record goes before a commit says that it is committed.
+        if self.reserve.is_short() && (begins || self.marked < self.summary.applied) {
+            self.mark_summary()?;
+        }
+        Ok(free.is_some())
     }
 
     /// Begins a commit with as many writes as follow each other and fit, if none is under way.
@@ -236,6 +348,15 @@ impl Disk {
             self.mark_summary()?;
             return self.files.commit(Vec::new()).map_err(|_| Unsound);
         }
+        if !self.reserve.allows(need(first, self.keeps_all)) {
+            // The file that hides replaced records does not wait for room: the one that has them can go only behind it.
+            if self.reserve.is_short() && first.after + 1 < self.files.next() {
+                (self.summary.end, self.is_marked) = (first.after, false);
+                self.files.go_on_at(first.after + 1);
+                return self.mark_summary();
+            }
+            return if self.files.is_settled() { Ok(()) } else { self.mark_summary() };
+        }
         (self.summary.end, self.is_marked) = (first.after, false);
         if let Some(visible) = first.anew {
             self.mark_earlier()?;
@@ -246,11 +367,14 @@ impl Disk {
         while let Some(write) = self.queue.front_mut() {
             size += write.runs.iter().map(Run::size).sum::<usize>();
             let fits = size <= MAX_RUNS && runs.len() + write.runs.len() <= RUNS;
+            let need = need(write, self.keeps_all);
+            let fits = fits && self.reserve.allows(need);
             if self.writing > 0 && (write.anew.is_some() || write.after != self.summary.end || !fits) {
                 break;
             }
+            self.reserve.spend(need);
             self.summary.end += write.runs.iter().map(|run| u64::from(run.len())).sum::<u64>();
-            self.queued -= write.runs.iter().map(|run| run.bytes() + EACH).sum::<usize>();
+            self.queued -= in_memory(&write.runs);
             runs.append(&mut write.runs);
             kept = write.kept.take().or(kept);
             self.queue.pop_front();
@@ -315,9 +439,7 @@ impl Disk {
             return 0;
         }
         self.settled = self.marked;
-        if self.queue.is_empty() {
-            (self.reach, self.is_replacing) = (0, false);
-        }
+        self.review();
         if self.summary.gone > 0 && self.earlier().next().is_none() {
             self.files.release(self.summary.gone + 1);
         }
@@ -364,6 +486,20 @@ impl Disk {
         }
         Some(run)
     }
+}
+
+/// What runs take there.
+fn in_memory(runs: &[Run]) -> usize {
+    runs.iter().map(|run| run.bytes() + EACH).sum()
+}
+
+/// The room that a write needs beside the reserve. None for the log's own records: there is no leader without them. And a copy that
+/// keeps everything has no reserve, as it could make no room with it.
+fn need(write: &Write, keeps_all: bool) -> u64 {
+    if keeps_all || write.runs.iter().all(is_own) || planted!(NoReserve) {
+        return 0;
+    }
+    write.runs.iter().map(|run| run.size() as u64).sum::<u64>() + AROUND
 }
 
 #[cfg(test)]
@@ -433,10 +569,24 @@ mod tests {
         for (after, term) in [(0, 1), (2, 2), (1, 3)] {
             disk.write(write(&mut kept, after, term, false));
             assert_eq!(disk.is_replacing, term == 3);
+            run(&mut disk, &mut folder, &mut if term == 3 { 1 } else { usize::MAX });
         }
         assert!(!disk.ends_before(4) && disk.ends_before(5));
         run(&mut disk, &mut folder, &mut { usize::MAX });
         assert!(!disk.ends_before(3) && disk.ends_before(4) && !disk.is_replacing);
+    }
+
+    #[test]
+    fn records_that_are_replaced_while_they_wait_for_a_commit_are_not_written() {
+        let (mut folder, mut kept) = (Folder::new(), Kept::new(7));
+        let (mut disk, _) = open(&mut folder);
+        for (after, term) in [(0, 1), (2, 2), (1, 3)] {
+            disk.write(write(&mut kept, after, term, false));
+        }
+        assert!(disk.ends_before(4) && !disk.is_replacing);
+        run(&mut disk, &mut folder, &mut { usize::MAX });
+        assert_eq!((disk.queued, disk.files.oldest_ends()), (0, None), "no second file hides any");
+        assert_eq!(open(&mut folder).1, Some(kept));
     }
 
     #[test]

@@ -302,18 +302,20 @@ impl Replicated {
 
     /// Whether the storage has answered everything.
     pub fn is_idle(&self) -> bool {
-        self.disk.files.is_idle() && self.beside.is_idle()
+        self.disk.files.is_idle() && self.disk.reserve.is_idle() && self.beside.is_idle()
     }
 
     /// Who leads, who keeps the log, and how far they are.
     pub fn status(&self) -> Status {
         let mut status = Status::default();
-        if let Phase::Keeping(replica, _) = &self.phase {
+        if let Phase::Keeping(replica, stand) = &self.phase {
             status = Status::of(replica);
             self.steering.complete(&mut status, replica.is_leader());
             let is_member = replica.members().list.iter().any(|member| member.replica == replica.copy());
             status.is_current = is_member && status.leader.is_some() && self.is_current(replica);
-            status.is_jammed = is_member && self.is_jammed(replica) && self.has_all_it_showed(replica);
+            // Who opens it is not told so before a recovery is durable.
+            let is_opened = matches!(stand, Stand::Keeps(_)) && !replica.is_unfit && !self.mending.is_renewed;
+            status.is_jammed = is_member && is_opened && self.waits_for_snapshot(replica);
             let is_stranger =
                 |other: &Other| matches!(other.stand, Some(Stand::Keeps(log)) if log != replica.log);
             status
@@ -418,7 +420,10 @@ impl Replicated {
 
     /// The result of the operation under `ticket`.
     pub fn handle_stored(&mut self, now: Instant, ticket: Ticket, result: StoreResult) {
-        let Some(result) = self.beside.handle_stored(ticket, result) else { return self.settle(now) };
+        let result = self.beside.handle_stored(ticket, result);
+        let Some(result) = result.and_then(|result| self.disk.reserve.handle_stored(ticket, result)) else {
+            return self.settle(now);
+        };
         self.disk.files.handle_stored(ticket, result);
         for _ in 0..self.disk.written() {
             self.due = None;
@@ -441,8 +446,7 @@ impl Replicated {
             replica.handle_timeout(now, &mut self.out);
         }
         if self.due.take_if(|due| *due <= now).is_some() {
-            self.disk.files.make_room();
-            self.disk.files.retry();
+            self.disk.retry();
             self.seal();
         }
         self.trimming.rest(now);
@@ -484,7 +488,11 @@ impl Replicated {
             self.phase = Phase::Failed(why.into());
             return None;
         }
-        self.disk.files.poll_store().or_else(|| self.beside.poll_store())
+        self.disk
+            .files
+            .poll_store()
+            .or_else(|| self.disk.reserve.poll_store())
+            .or_else(|| self.beside.poll_store())
     }
 
     /// What happened.
@@ -921,11 +929,11 @@ impl Replicated {
             self.steer(now);
             moved |= !self.out.is_empty();
             self.carry_out();
-            if !(self.feed(now) || moved || self.disk.files.has_event()) {
+            if !(self.feed(now) || self.disk.weigh(now)? || moved || self.disk.files.has_event()) {
                 break;
             }
         }
-        let waits = self.disk.files.is_full() && !planted!(FullStays) || self.disk.is_open_ended();
+        let waits = self.disk.is_full() && !planted!(FullStays) || self.disk.is_open_ended();
         self.due = self.due.or(Some(now + REST)).filter(|_| waits);
         let is_writing = matches!(&self.phase, Phase::Keeping(replica, _) if replica.hangs_at().is_some());
         self.look = self.look.or(Some(now + LOOK)).filter(|_| is_writing);

@@ -23,6 +23,7 @@ mod message;
 mod pace;
 mod placement;
 pub mod plane;
+mod reserve;
 mod saved;
 mod status;
 #[cfg(test)]

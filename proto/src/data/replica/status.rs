@@ -46,8 +46,8 @@ pub struct Status {
     pub is_full: bool,
     /// The members of which that is so, among this one and those that it can talk to.
     pub full: Vec<EntityId>,
-    /// Whether nobody can be elected before full disks have room, which a snapshot of a fold on this node may give them. This copy has all
-    /// records that it ever showed, and gets further ones while a fold is open.
+    /// Whether the log, or only this copy, stands until full disks have room, which a snapshot of a fold on this node may give them. While
+    /// a fold is open, this copy gets what is committed already, as far as it has room.
     pub is_jammed: bool,
     /// Positions whose records its disk has lost, and for which somebody waits until another member has sent them.
     pub damaged: Vec<Range<u64>>,

@@ -1,4 +1,4 @@
-//! A log that has no leader because too many disks are full, and those wait for a snapshot that only this node can make. The copy takes the
+//! A log that stands because too many disks are full, and those wait for a snapshot that only this node can make. The copy takes the
 //! committed records for it from the full ones.
 
 use alloc::vec::Vec;
@@ -28,18 +28,24 @@ impl Replicated {
         heard.filter(|node| self.others.get(node).is_some_and(|other| other.room.is_full()))
     }
 
-    /// Whether it hears a majority only with voters that could not write their vote, and a snapshot from here may change that.
-    pub(super) fn is_jammed(&self, replica: &Replica) -> bool {
-        if replica.hears_leader() || !replica.hears_majority() || !self.trimming.may_offer() {
+    /// Whether it hears a majority only with voters that can write nothing, and a snapshot from here may change that.
+    fn is_jammed(&self, replica: &Replica) -> bool {
+        if !replica.hears_majority() || !self.trimming.may_offer() {
             return false;
         }
-        let voters = || replica.members().voters();
-        let heard = voters().filter(|voter| voter.node == self.me || replica.hears(&voter.node)).count();
-        2 * heard.saturating_sub(self.full_voters(replica).count()) <= voters().count()
+        let (voters, full) = (|| replica.members().voters(), self.full());
+        let heard = voters().filter(|voter| voter.node == self.me || replica.hears(&voter.node));
+        2 * heard.filter(|voter| !full.contains(&voter.node)).count() <= voters().count()
+    }
+
+    /// The same, or it is this copy that can write nothing: the others go on without it, and may compute no fold.
+    pub(super) fn waits_for_snapshot(&self, replica: &Replica) -> bool {
+        let is_full = replica.hears_leader() && self.full().contains(&self.me);
+        self.is_jammed(replica) || is_full && self.trimming.may_offer()
     }
 
     /// Whether readers find all that they did before the copy was opened. What has been replaced since, they have never seen.
-    pub(super) fn has_all_it_showed(&self, replica: &Replica) -> bool {
+    fn has_all_it_showed(&self, replica: &Replica) -> bool {
         !self.mending.is_renewed
             && self.disk.summary.applied >= self.jam.opened_at.min(replica.last().position)
     }
@@ -55,12 +61,21 @@ impl Replicated {
         ahead.flat_map(|(_, holders)| holders).filter(|node| replica.hears(node)).collect()
     }
 
+    /// Whether it leads, has committed nothing yet, and hears full voters. After a restart it may know of fewer committed records than they
+    /// do, and their room may take a snapshot with all of those.
+    fn may_know_less(&self, replica: &Replica) -> bool {
+        replica.is_leader()
+            && replica.committed < replica.lead.begins
+            && self.full_voters(replica).next().is_some()
+    }
+
     /// Asks for the next records. Beyond those that it had, not before a fold is open: else they would only fill this disk, too.
     pub(super) fn pull_in_jam(&mut self, now: Instant) {
         let Phase::Keeping(replica, _) = &self.phase else { return };
         let holders = self.holders_ahead(replica);
         let has_enough = self.has_all_it_showed(replica) && !self.trimming.has_open();
-        if holders.is_empty() && (!self.is_jammed(replica) || has_enough) {
+        let lacks = !replica.hears_leader() && !has_enough && self.is_jammed(replica);
+        if holders.is_empty() && !lacks && !self.may_know_less(replica) {
             self.jam.due = None;
             return;
         }
@@ -96,10 +111,18 @@ impl Replicated {
     /// An answer to a PULL. Gives the records back unless they are the ones that it waits for.
     pub(super) fn pulled_in_jam(&mut self, now: Instant, from: u64, runs: Vec<Run>) -> Option<Vec<Run>> {
         let Phase::Keeping(replica, _) = &mut self.phase else { return Some(runs) };
-        if self.jam.due.is_none() || replica.hears_leader() || from != replica.committed + 1 {
+        let follows = replica.hears_leader() && !replica.is_leader();
+        if self.jam.due.is_none() || follows || from != replica.committed + 1 {
             return Some(runs);
         }
-        replica.learn(now, runs, &mut self.out);
+        if replica.is_leader() {
+            // It has all that was committed up to its term, and has been told of a later one.
+            let end = replica.committed + runs.iter().map(|run| u64::from(run.len())).sum::<u64>();
+            replica.commit(end.min(replica.lead.begins - 1), &mut self.out);
+            replica.settle(now, &mut self.out);
+        } else {
+            replica.learn(now, runs, &mut self.out);
+        }
         if replica.committed >= from {
             self.jam.due = None;
         }

@@ -273,7 +273,7 @@ impl Replicated {
 
     /// The round trip within which a majority would answer this node. `None`: none would, or its disk is not fit for it to lead.
     fn distance(&self, now: Instant, replica: &Replica) -> Option<Duration> {
-        if hangs(now, replica) || self.disk.files.is_full() {
+        if hangs(now, replica) || self.disk.is_full() {
             return None;
         }
         let rtts = || self.standings(replica).filter(|it| !it.hangs).filter_map(|it| it.rtt);

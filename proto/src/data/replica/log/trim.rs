@@ -142,8 +142,13 @@ impl Replicated {
     #[must_use]
     pub fn when_full(mut self, what: WhenFull) -> Self {
         self.trimming.when_full = what;
-        self.disk.keeps_all = !self.trimming.trims();
+        (self.disk.keeps_all, self.disk.gives_way) = (!self.trimming.trims(), what == WhenFull::Trim);
         self
+    }
+
+    /// The snapshots in its folder have so many bytes. It keeps room for the next ones before it is [told](Self::handle_saved) which they are.
+    pub const fn found_snapshots(&mut self, bytes: u64) {
+        self.trimming.bytes = bytes;
     }
 
     /// This is durable here of each fold, in the place of what was before; [`Told::Offers`] says what should be. Until it is told for the
@@ -331,7 +336,8 @@ impl Replicated {
             trimming.keep.unwrap_or(0).saturating_mul(2).saturating_add(HEAD_START + 4 * trimming.bytes);
         let held = trimming.snapshots.own.iter().flatten().map(Saved::covers).filter(|through| *through > 0);
         let oldest = held.min();
-        let can_keep = |from: u64| !files.is_full() && !is_voter_full && files.bytes_behind(from) <= most;
+        let has_room = !self.disk.is_full() && !self.disk.reserve.is_short() && !is_voter_full;
+        let can_keep = |from: u64| has_room && files.bytes_behind(from) <= most;
         let lends = (needed.is_some() || is_missed) && oldest.is_some_and(can_keep);
         if core::mem::replace(&mut trimming.lends, lends) != lends {
             self.told.push_back(Told::Lends(lends));
@@ -358,13 +364,15 @@ impl Replicated {
     // --- a full disk
 
     fn make_room(&mut self, now: Instant) {
-        let (files, trimming) = (&mut self.disk.files, &mut self.trimming);
-        if files.is_full() {
+        let (disk, trimming) = (&mut self.disk, &mut self.trimming);
+        // The next ones may be larger, and a fold that is computed here writes one for itself first.
+        disk.reserve.snapshots = trimming.bytes * (1 + u64::from(trimming.has_open())) + trimming.bytes / 4;
+        if disk.is_full() {
             trimming.full_since.get_or_insert(now);
             if trimming.when_full == WhenFull::Trim {
-                files.release_oldest();
+                disk.files.release_oldest();
             }
-        } else if files.is_free() {
+        } else if disk.is_past_full() {
             trimming.full_since = None;
         }
         let room = match trimming.full_since {

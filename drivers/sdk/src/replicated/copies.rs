@@ -1,0 +1,104 @@
+//! The copies in a node's directory that are not open. The mesh is told of them from the start: who did not know of one would found a
+//! second log of its name.
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+use std::path::{Path, PathBuf};
+
+use net_proto::identity::EntityId;
+use net_proto::log::Inspector;
+use net_proto::mesh::index::Number;
+use net_proto::storage::StoreOp;
+use net_shell::storage::state::Files;
+
+use crate::Mesh;
+use crate::offers::CLOSED;
+
+/// Where a node's directory has its copies.
+const FOLDER: &str = "net-logs";
+
+/// The folder of a copy in this directory. Every file system keeps its name apart from all others.
+pub(super) fn folder_of(dir: &Path, name: &str) -> PathBuf {
+    dir.join(FOLDER).join(escaped(name))
+}
+
+fn escaped(name: &str) -> String {
+    name.bytes().fold(String::new(), |mut folder, byte| {
+        match byte {
+            b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' => folder.push(byte.into()),
+            _ => _ = write!(folder, "%{byte:02x}"),
+        }
+        folder
+    })
+}
+
+/// The log whose copy a folder is for. None for `orders.old`, or whatever else an operator has put there.
+fn name_of(folder: &str) -> Option<String> {
+    let mut parts = folder.split('%');
+    let mut bytes = Vec::from(parts.next()?);
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        bytes.push(u8::from_str_radix(digits, 16).ok()?);
+        bytes.extend(rest.bytes());
+    }
+    String::from_utf8(bytes).ok().filter(|name| escaped(name) == folder)
+}
+
+/// The names of the logs that have a folder; `None` if the disk does not say.
+fn names(mesh: &Mesh, dir: &Path) -> Option<Vec<String>> {
+    let folders = mesh.inner.runtime.folders(&dir.join(FOLDER));
+    let folders =
+        folders.inspect_err(|why| tracing::warn!(%why, "the copies of replicated logs cannot be listed"));
+    Some(folders.ok()?.iter().filter_map(|folder| name_of(folder)).collect())
+}
+
+/// Whether a folder has files of a log, or may have. One in which a node has only waited for the others has none.
+async fn has_records(mesh: &Mesh, folder: &Path) -> bool {
+    let Ok(mut storage) = mesh.inner.runtime.storage(folder) else { return true };
+    let Ok(names) = Files::new(&mut *storage).run(FOLDER, StoreOp::List).await else { return true };
+    let mut inspector = Inspector::new(None, false);
+    inspector.handle(Ok(names)).is_err() || inspector.files().next().is_some()
+}
+
+/// Tells the mesh of the copies that a node starts with.
+pub(crate) async fn announce(mesh: &Mesh) {
+    let Some(dir) = mesh.inner.hosts.dir() else { return };
+    let mut found = BTreeSet::new();
+    for name in names(mesh, dir).unwrap_or_default() {
+        if has_records(mesh, &folder_of(dir, &name)).await {
+            found.insert(name);
+        }
+    }
+    mesh.inner.replicas.find_closed(found);
+}
+
+/// Takes back what this node says of a closed copy if that has been removed.
+pub(super) async fn look_again(mesh: &Mesh, name: &str) {
+    let Some(dir) = mesh.inner.hosts.dir().filter(|_| mesh.inner.replicas.has_closed(name)) else { return };
+    // To open the folder would make it.
+    let Some(names) = names(mesh, dir) else { return };
+    if !names.iter().any(|other| other == name) || !has_records(mesh, &folder_of(dir, name)).await {
+        mesh.inner.replicas.lose_closed(name);
+    }
+}
+
+/// Whether a node says that it has a copy which is not open.
+pub(crate) fn is_closed(mesh: &Mesh, name: &str, node: EntityId) -> bool {
+    let closed = Number::from_thousandths(1_000 * i64::from(CLOSED));
+    mesh.offer_of(node, &mesh.inner.replicas, name).and_then(|value| value.number()) == Some(closed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_folder_of_a_name_counts_for_it() {
+        for name in ["orders", "Plant/7", "100 %", "größe"] {
+            assert_eq!(name_of(&escaped(name)).as_deref(), Some(name));
+        }
+        for other in ["orders.old", "Orders", "%61", "a%2", "%2F", "%ff", "%ä1"] {
+            assert_eq!(name_of(other), None);
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! The room that a copy which trims keeps free on its disk.
+//!
+//! To remove records takes room: for the snapshot that stands in for them, and for the commit which notes that they are committed. So
+//! records wait before they take that, as if the disk were full. `docs/protocol/replica.md` has the rules.
+
+use crate::storage::{StoreOp, StoreResult, Stored, Ticket};
+use crate::time::{Duration, Instant};
+
+/// That of its question. Those of the log's files, and of the files beside them, are lower.
+const TICKET: Ticket = Ticket(u64::MAX);
+/// Bytes that stay free for votes, lists of members and other marks.
+pub(super) const MARKS: u64 = 128 << 10;
+/// Before it asks again, a copy writes at most this part of what it could: others may use the same disk.
+const PART: u64 = 8;
+/// And at most so many bytes, within this time.
+const MOST: u64 = 4 << 20;
+const LASTS: Duration = Duration::from_millis(100);
+
+/// What decides whether records fit, beside the free room.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Outlook {
+    /// Bytes that have to stay free.
+    pub floor: u64,
+    /// Bytes that the log's files take.
+    pub size: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    /// So many bytes of records may be written. `is_fresh`: none has been since the disk has answered.
+    Credit { bytes: u64, is_fresh: bool },
+    /// The disk is to be asked how much room it has,
+    Due,
+    /// has been,
+    Asked,
+    /// and has said so.
+    Free(u64),
+    /// The next records did not fit.
+    Waits(Outlook),
+}
+
+#[derive(Debug)]
+pub(super) struct Reserve {
+    /// Bytes that stay free for the next snapshots, while those would let the copy remove a file.
+    pub snapshots: u64,
+    state: State,
+    /// Until when its credit holds.
+    until: Instant,
+    /// Records have not fitted, and none has since.
+    is_short: bool,
+}
+
+impl Reserve {
+    pub const fn new() -> Self {
+        Self {
+            snapshots: 0,
+            state: State::Credit { bytes: 0, is_fresh: false },
+            until: Instant::ZERO,
+            is_short: false,
+        }
+    }
+
+    /// Records wait for a commit: `first` bytes that go together, of `all` that could share it. How much the disk has free, if that is news.
+    pub fn weigh(&mut self, now: Instant, first: u64, all: u64, outlook: Outlook) -> Option<u64> {
+        match self.state {
+            State::Credit { bytes, is_fresh }
+                if bytes < first || !is_fresh && (bytes < all || self.until <= now) =>
+            {
+                self.state = State::Due
+            }
+            State::Waits(before) if before != outlook => self.state = State::Due,
+            State::Free(free) => {
+                let spare = free.saturating_sub(outlook.floor);
+                (self.is_short, self.until) = (spare < first, now + LASTS);
+                let bytes = (spare / PART).min(MOST).max(first);
+                self.state = if self.is_short {
+                    State::Waits(outlook)
+                } else {
+                    State::Credit { bytes, is_fresh: true }
+                };
+                return Some(free);
+            }
+            State::Credit { .. } | State::Due | State::Asked | State::Waits(_) => {}
+        }
+        None
+    }
+
+    /// Whether so many bytes of records may be written now.
+    pub const fn allows(&self, size: u64) -> bool {
+        size == 0 || matches!(self.state, State::Credit { bytes, .. } if size <= bytes)
+    }
+
+    /// They are.
+    pub fn spend(&mut self, size: u64) {
+        if let State::Credit { bytes, .. } = self.state
+            && size > 0
+        {
+            self.state = State::Credit { bytes: bytes.saturating_sub(size), is_fresh: false };
+        }
+    }
+
+    /// Whether records wait for room, and nothing has changed since they began to.
+    pub fn waits(&self, outlook: impl FnOnce() -> Outlook) -> bool {
+        matches!(self.state, State::Waits(before) if before == outlook())
+    }
+
+    /// Whether they have, and still do not know that there is some.
+    pub const fn is_short(&self) -> bool {
+        self.is_short
+    }
+
+    /// No records are left to wait.
+    pub fn give_up(&mut self) {
+        self.is_short = false;
+        if let State::Waits(_) | State::Free(_) = self.state {
+            self.state = Self::new().state;
+        }
+    }
+
+    /// Somebody else may have made room.
+    pub fn retry(&mut self) {
+        if let State::Waits(_) = self.state {
+            self.state = State::Due;
+        }
+    }
+
+    pub fn poll_store(&mut self) -> Option<(Ticket, StoreOp)> {
+        (self.state == State::Due).then(|| {
+            self.state = State::Asked;
+            (TICKET, StoreOp::Space)
+        })
+    }
+
+    pub const fn is_idle(&self) -> bool {
+        !matches!(self.state, State::Due | State::Asked)
+    }
+
+    /// Takes the result of an operation, or gives it back if that is not its own. A disk that does not tell its room is simply tried.
+    pub fn handle_stored(&mut self, ticket: Ticket, result: StoreResult) -> Option<StoreResult> {
+        if ticket != TICKET {
+            return Some(result);
+        }
+        self.state = State::Free(match result {
+            Ok(Stored::Space { free }) => free,
+            // One question that fails must not give away what was kept.
+            _ if self.is_short => 0,
+            _ => u64::MAX,
+        });
+        None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::StoreError;
+
+    const OUTLOOK: Outlook = Outlook { floor: 1_000, size: 50 };
+
+    /// Whether 100 bytes may be written after this answer.
+    fn after(reserve: &mut Reserve, outlook: Outlook, answer: StoreResult) -> bool {
+        reserve.weigh(Instant::ZERO, 100, 100, outlook);
+        let (ticket, _) = reserve.poll_store().expect("it asks");
+        assert!(!reserve.allows(100) && reserve.allows(0));
+        assert!(reserve.handle_stored(ticket, answer).is_none());
+        reserve.weigh(Instant::ZERO, 100, 100, outlook);
+        reserve.allows(100)
+    }
+
+    #[test]
+    fn records_leave_the_floor_free_and_ask_again_only_when_something_has_changed() {
+        let mut reserve = Reserve::new();
+        assert!(!after(&mut reserve, OUTLOOK, Ok(Stored::Space { free: 1_099 })));
+        reserve.weigh(Instant::ZERO, 100, 100, OUTLOOK);
+        assert!(reserve.waits(|| OUTLOOK) && reserve.poll_store().is_none());
+        reserve.retry();
+        assert!(!after(&mut reserve, OUTLOOK, Err(StoreError::Io)));
+        assert!(after(&mut reserve, Outlook { size: 49, ..OUTLOOK }, Ok(Stored::Space { free: 1_100 })));
+        assert!(!reserve.is_short());
+    }
+
+    #[test]
+    fn a_disk_with_much_room_or_that_does_not_tell_is_asked_once_for_many_records() {
+        for answer in [Ok(Stored::Space { free: 1 << 40 }), Err(StoreError::Io)] {
+            let mut reserve = Reserve::new();
+            assert!(after(&mut reserve, OUTLOOK, answer));
+            reserve.spend(MOST - 100);
+            reserve.weigh(Instant::ZERO, 100, 100, OUTLOOK);
+            assert!(reserve.allows(100) && !reserve.allows(101));
+            reserve.weigh(Instant::ZERO + LASTS, 100, 100, OUTLOOK);
+            assert!(reserve.poll_store().is_some(), "others may have taken the room by now");
+        }
+    }
+}
