@@ -2,6 +2,10 @@
 
 use std::time::Duration;
 
+use net_proto::log::{Sizes, Tail};
+use net_proto::replica::{Opening, Replicated, Submission, Voters};
+use net_proto::storage::{StoreOp, Stored};
+use net_proto::time::Instant;
 use net_sdk::fold::{Fold, Folded};
 use net_sdk::log::{LogError, WhenFull};
 use net_sdk::rt;
@@ -72,6 +76,13 @@ impl Cramped {
         let disks =
             ["", "/snapshots", "/fold-large"].map(|it| self.all.world.disk(host, LOG.to_owned() + it));
         Disk::share(&disks.each_ref(), bytes);
+    }
+
+    fn free(&self, host: u32) -> u64 {
+        let Ok(Stored::Space { free }) = self.all.world.disk(host, LOG).hold().run(StoreOp::Space) else {
+            panic!("it tells its room")
+        };
+        free
     }
 
     fn open(&mut self, host: u32) {
@@ -155,6 +166,29 @@ fn a_member_that_is_full_when_it_first_computes_the_state_lets_the_log_go_on() {
     let log = it.all.log(1);
     let _fold = it.all.on(1, async move { log.fold::<Large>().await.expect("there is a state") });
     it.all.end(&written);
+}
+
+/// No record waits, so it does not count as full. Its own first snapshot must not take the room of the one that it passes on.
+#[test]
+fn a_member_that_is_nearly_full_when_it_first_computes_the_state_lets_the_log_go_on() {
+    for keep in [256 << 10, u64::MAX] {
+        let mut it = Cramped::new(1, keep, [0, 3 * STATE, 1 << 30]);
+        it.all.crash(0);
+        while it.free(1) > STATE * 19 / 10 {
+            let writes = it.writes(1, 1, RECORD / 2);
+            it.all.on(1, writes);
+        }
+        assert!(it.all.status(1).full.is_empty());
+        let log = it.all.log(1);
+        // Closing makes a snapshot, if none was due before.
+        it.all.on(1, async move { log.fold::<Large>().await.expect("there is a state").close().await });
+        let log = it.all.log(1);
+        let _fold = it.all.on(1, async move { log.fold::<Large>().await.expect("there is a state") });
+        let writes = it.writes(1, 20, RECORD);
+        let written = it.all.begin(1, writes);
+        it.all.run_for(secs(600));
+        assert!(written.lock().unwrap().is_some(), "keep {keep}: it stands with {} bytes free", it.free(1));
+    }
 }
 
 /// The oldest file of the others ends with a record of which only their disks say that it is committed.
@@ -247,6 +281,42 @@ fn a_copy_that_is_short_of_room_removes_its_only_file_though_its_last_record_is_
     all.world.disk(0, LOG).resize(100 * RECORD + (1 << 20));
     all.world.partition(&[0], &[1, 2], false);
     all.end(&replaced).expect("it is committed");
+}
+
+/// A file system may show the room of a file only some time after it was removed.
+#[test]
+fn a_disk_that_shows_freed_room_late_does_not_cost_a_copy_all_its_files() {
+    const LATE: Duration = Duration::from_millis(500);
+    let disk = Disk::new(1, 1);
+    disk.resize(20 * RECORD * 4);
+    let sizes = Sizes { file: 4 * RECORD, all: u64::MAX };
+    let opening = Opening::Join(Voters::These(vec![id(0)]));
+    let mut copy = Replicated::new(id(0), opening, sizes, 7).when_full(WhenFull::Trim);
+    let (mut holder, mut now, mut freed) = (disk.hold(), Instant::ZERO, Vec::<(Instant, u64)>::new());
+    copy.handle_saved(now, Vec::new(), 0);
+    copy.handle_shown(now, [id(0)].into());
+    for seq in 1..=85 {
+        let mut tail = Tail::new(1, 1, seq, 0);
+        tail.append(&[vec![7u8; RECORD as usize]], None, 0).unwrap();
+        copy.submit(now, Submission { run: tail.take().unwrap().finish(), last: None, is_named: false });
+        while !copy.is_settled() {
+            now += MS;
+            assert!(now < Instant::ZERO + secs(60), "record {seq} waits");
+            copy.handle_timeout(now);
+            while let Some((ticket, op)) = copy.poll_store() {
+                if let StoreOp::Remove { file } = &op {
+                    freed.push((now + LATE, disk.content(file).map_or(0, |it| it.len() as u64)));
+                }
+                let mut result = holder.run(op);
+                if let Ok(Stored::Space { free }) = &mut result {
+                    let unseen = freed.iter().filter(|(shown, _)| now < *shown).map(|(_, len)| len).sum();
+                    *free = free.saturating_sub(unseen);
+                }
+                copy.handle_stored(now, ticket, result);
+            }
+        }
+    }
+    assert!((1..=3).contains(&freed.len()), "{} files of 20 were removed, for the room of two", freed.len());
 }
 
 /// Members write, restart and are cut off, and the state is computed only now and then.

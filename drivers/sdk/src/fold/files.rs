@@ -56,6 +56,13 @@ fn unfit(why: &str) -> LogError {
     LogError::Value { position: 0, why: why.into() }
 }
 
+/// Whether the disk with this folder has so many bytes free. One that does not tell is simply tried.
+pub(super) async fn has_room(runtime: &dyn Runtime, folder: &Path, bytes: u64) -> bool {
+    let Ok(mut storage) = runtime.storage(folder) else { return true };
+    let space = Files::new(&mut *storage).run(".", StoreOp::Space).await;
+    !matches!(space, Ok(Stored::Space { free }) if free < bytes)
+}
+
 /// Writes a snapshot to one of the two files. `Ok`: it is durable.
 pub(super) async fn write(
     runtime: &dyn Runtime,

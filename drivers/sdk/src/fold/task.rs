@@ -455,10 +455,14 @@ impl<F: Fold> Task<F> {
         }
         self.pace = Pace::after(snapshot.state.len() as u64);
         let shelf = self.shared.log.shelf().filter(|shelf| shelf.every.is_some()).cloned();
-        // A full disk may have room for one more file only, and trims behind the snapshot that members pass on.
-        let is_full = shelf.as_ref().is_some_and(|shelf| shelf.group.status().is_full);
-        let slot = (!is_full || self.slots.hold() > 1).then(|| self.slots.begin());
         let runtime = self.runtime.clone();
+        // The log trims behind the snapshot that members pass on, so its own one leaves the room for that.
+        let both = snapshot.state.len() as u64 * 9 / 4;
+        let fits = match self.shared.log.path().filter(|_| shelf.is_some()) {
+            Some(log) => files::has_room(&*runtime, log, both).await,
+            None => true,
+        };
+        let slot = fits.then(|| self.slots.begin());
         let written = rt::spawn(async move {
             let offer = shelf.map(|shelf| (shelf, snapshot.clone()));
             let bytes = files::checked::<F>(snapshot).await?;
@@ -488,8 +492,8 @@ impl<F: Fold> Task<F> {
                     self.slots.written(slot, through);
                 }
                 // A full disk cannot wait for a second one. Should this one be damaged, there is the one that members pass on.
-                let is_short =
-                    self.shared.log.shelf().is_some_and(|shelf| !shelf.group.status().full.is_empty());
+                let is_short = slot.is_none() && is_offered
+                    || self.shared.log.shelf().is_some_and(|shelf| !shelf.group.status().full.is_empty());
                 self.hold(Some(if is_short { through + 1 } else { self.slots.hold() }));
                 if is_offered {
                     self.pause = PAUSES.0;

@@ -578,6 +578,11 @@ impl Files {
         self.marks.get(key).map(Vec::as_slice)
     }
 
+    /// Whether a mark was set that no commit has yet.
+    pub fn has_changed(&self, key: &[u8]) -> bool {
+        self.changed.contains_key(key)
+    }
+
     /// All marks.
     pub const fn marks(&self) -> &Marks {
         &self.marks

@@ -438,7 +438,10 @@ impl Disk {
         if !self.files.is_free() && !planted!(WrittenEarly) {
             return 0;
         }
-        self.settled = self.marked;
+        // A summary may have been marked since the last commit, and this be the answer to a read.
+        if !self.files.has_changed(SUMMARY) {
+            self.settled = self.marked;
+        }
         self.review();
         if self.summary.gone > 0 && self.earlier().next().is_none() {
             self.files.release(self.summary.gone + 1);

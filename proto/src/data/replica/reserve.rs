@@ -15,6 +15,8 @@ const PART: u64 = 8;
 /// And at most so many bytes, within this time.
 const MOST: u64 = 4 << 20;
 const LASTS: Duration = Duration::from_millis(100);
+/// For so long it waits for the room of a removed file to show: some file systems give that back only with their next transaction.
+const LATE: Duration = Duration::from_secs(10);
 
 /// What decides whether records fit, beside the free room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +41,23 @@ enum State {
     Waits(Outlook),
 }
 
+/// How the disk stood when records did not fit.
+#[derive(Clone, Copy, Debug)]
+struct Shortage {
+    free: u64,
+    size: u64,
+    /// Since when files are gone whose room does not show.
+    unseen: Option<Instant>,
+}
+
+impl Shortage {
+    fn then(self, now: Instant, next: Self) -> Self {
+        let (removed, since) = (self.size.saturating_sub(next.size), self.unseen.unwrap_or(now));
+        let is_unseen = next.free.saturating_sub(self.free) < removed / 2 && now < since + LATE;
+        if is_unseen { Self { unseen: Some(since), ..self } } else { next }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Reserve {
     /// Bytes that stay free for the next snapshots, while those would let the copy remove a file.
@@ -47,7 +66,7 @@ pub(super) struct Reserve {
     /// Until when its credit holds.
     until: Instant,
     /// Records have not fitted, and none has since.
-    is_short: bool,
+    shortage: Option<Shortage>,
 }
 
 impl Reserve {
@@ -56,7 +75,7 @@ impl Reserve {
             snapshots: 0,
             state: State::Credit { bytes: 0, is_fresh: false },
             until: Instant::ZERO,
-            is_short: false,
+            shortage: None,
         }
     }
 
@@ -71,9 +90,11 @@ impl Reserve {
             State::Waits(before) if before != outlook => self.state = State::Due,
             State::Free(free) => {
                 let spare = free.saturating_sub(outlook.floor);
-                (self.is_short, self.until) = (spare < first, now + LASTS);
+                let short = (spare < first).then_some(Shortage { free, size: outlook.size, unseen: None });
+                self.shortage = short.map(|next| self.shortage.map_or(next, |last| last.then(now, next)));
+                self.until = now + LASTS;
                 let bytes = (spare / PART).min(MOST).max(first);
-                self.state = if self.is_short {
+                self.state = if self.is_short() {
                     State::Waits(outlook)
                 } else {
                     State::Credit { bytes, is_fresh: true }
@@ -106,12 +127,17 @@ impl Reserve {
 
     /// Whether they have, and still do not know that there is some.
     pub const fn is_short(&self) -> bool {
-        self.is_short
+        self.shortage.is_some()
+    }
+
+    /// Whether the room of a file that was removed for them may still come.
+    pub fn expects_room(&self) -> bool {
+        self.shortage.is_some_and(|it| it.unseen.is_some())
     }
 
     /// No records are left to wait.
     pub fn give_up(&mut self) {
-        self.is_short = false;
+        self.shortage = None;
         if let State::Waits(_) | State::Free(_) = self.state {
             self.state = Self::new().state;
         }
@@ -143,7 +169,7 @@ impl Reserve {
         self.state = State::Free(match result {
             Ok(Stored::Space { free }) => free,
             // One question that fails must not give away what was kept.
-            _ if self.is_short => 0,
+            _ if self.is_short() => 0,
             _ => u64::MAX,
         });
         None

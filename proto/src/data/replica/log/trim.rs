@@ -369,7 +369,8 @@ impl Replicated {
         disk.reserve.snapshots = trimming.bytes * (1 + u64::from(trimming.has_open())) + trimming.bytes / 4;
         if disk.is_full() {
             trimming.full_since.get_or_insert(now);
-            if trimming.when_full == WhenFull::Trim {
+            if trimming.when_full == WhenFull::Trim && (disk.files.is_full() || !disk.reserve.expects_room())
+            {
                 disk.files.release_oldest();
             }
         } else if disk.is_past_full() {
