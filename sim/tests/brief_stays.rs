@@ -181,3 +181,30 @@ fn a_leave_that_is_made_again_waits_for_the_subscribers_of_daemons_that_went_wit
     });
     assert_eq!((heir.daemons().len(), took.as_secs()), (1, 10));
 }
+
+/// Machine 2 hosts the kind again and again, and has the daemon for a moment each time. No link loses anything.
+#[test]
+fn a_daemon_is_heard_on_a_host_that_has_left_just_before() {
+    let mut missed = Vec::new();
+    for pause in [0, 50, 200, 400, 800] {
+        let (mut all, counts) = with_a_subscriber();
+        let (mesh, hosting) = (all.node(2), all.node(3).hosts::<Count>());
+        let _heir = all.on(3, async { hosting.await.unwrap() });
+        let like = all.node(1).host::<Count>("count").publishes("count").operator(id(2));
+        let daemon = all.on(1, like.spawn_on(id(3))).unwrap().id();
+        all.on(2, async move {
+            for _ in 0..6 {
+                let host = mesh.hosts::<Count>().await.unwrap();
+                rt::sleep(pause * MS).await;
+                mesh.daemon(daemon).move_to(id(2)).await.unwrap();
+                host.arrival().await.tell(&()).await.unwrap();
+                host.leave().await.unwrap();
+            }
+        });
+        let heard = heard(&mut all, counts);
+        if heard != [1, 2, 3, 4, 5, 6] {
+            missed.push((pause, heard));
+        }
+    }
+    assert_eq!(missed, []);
+}

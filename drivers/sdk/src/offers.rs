@@ -6,10 +6,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use net_proto::authority::{Authority, GrantError, Guard, Right};
 use net_proto::identity::MeshId;
 use net_proto::mesh::index::{Capabilities, Predicate, caps};
-use net_proto::mesh::{Command, MeshPlane, UNASKED};
+use net_proto::mesh::{Command, Event, MeshPlane, UNASKED};
 use net_proto::pred;
 
 use crate::port::Port;
+use crate::rt::Instant;
 
 /// Bytes of names that one part of the node says: they fit into a statement.
 const MOST: usize = 3 << 10;
@@ -283,6 +284,14 @@ impl Offers {
             What::Channels => publishers(),
             What::Replicas => copies(name),
         }
+    }
+
+    /// Until when the mesh holds back what this node has said by now. `None`: it has left, or the node has ended.
+    pub(crate) async fn held_until(&self) -> Option<Instant> {
+        let Ok(Event::Held { until, .. }) = self.port.call(|call| Command::Held { call }).await else {
+            return None;
+        };
+        until
     }
 
     /// Says everything again after a guard changed: it may be for others now.

@@ -30,8 +30,10 @@ const LIMITS: Limits = Limits { shards: 1, events: 1 << 20, bytes: 64 << 20 };
 /// The same of one that may lose some.
 const FEW: Limits = Limits { shards: 1, events: 1 << 10, bytes: 4 << 20 };
 /// How long subscribers that wait for a channel are given to find it; its publisher knows nothing of them before they ask. The mesh may
-/// hold the news, or that of a new node's links, for a second; then come its way, a dial and the question.
+/// hold the news of a new node's links for a second; then come its way, a dial and the question.
 const FINDING: Duration = Duration::from_secs(2);
+/// What they are given at least after the news has left this node, where it waits if that has said much.
+const WAY: Duration = Duration::from_secs(1);
 
 impl Mesh {
     /// Opens a channel on which this node publishes: a name, or all names of a pattern such as `plant/*`, up to 64 bytes.
@@ -219,7 +221,7 @@ impl Opening {
         let producer = producer.unwrap_or(ProducerId(u64::from_le_bytes([a, b, c, d, e, f, g, h])));
         let state = Mutex::new(State { incarnation: 1, next: 1, ..State::default() });
         let (watch, runtime) = (OnceLock::new(), mesh.inner.runtime.clone());
-        let found = runtime.now() + finding;
+        let found = Mutex::new(runtime.now() + finding);
         let shared =
             Arc::new(Shared { mesh, ports, name, link, producer, is_replicated, log, found, state, watch });
         let weak = Arc::downgrade(&shared);
@@ -227,11 +229,19 @@ impl Opening {
         _ = shared.watch.set(rt::spawn_on(runtime, watch_link(Arc::downgrade(&shared), told)));
         let channel = Channel { open: Arc::new(Open { shared, turn: Turn::default() }) };
         let shared = &channel.open.shared;
-        if is_replicated || shared.mesh.inner.channels.change(&shared.name, link, true) {
+        if is_replicated {
             return Ok(channel);
         }
-        // Nobody would find it, or another one.
-        Err(ChannelError::Open { name: shared.name.clone(), why: Why::Full })
+        let offers = &shared.mesh.inner.channels;
+        if !offers.change(&shared.name, link, true) {
+            // Nobody would find it, or another one.
+            return Err(ChannelError::Open { name: shared.name.clone(), why: Why::Full });
+        }
+        if let Some(leaves) = offers.held_until().await {
+            let mut found = shared.found.lock().unwrap_or_else(PoisonError::into_inner);
+            *found = (*found).max(leaves + WAY);
+        }
+        Ok(channel)
     }
 }
 
@@ -274,7 +284,7 @@ struct Shared {
     /// The name of that log.
     log: Option<String>,
     /// Until then subscribers that were waiting may be on their way.
-    found: rt::Instant,
+    found: Mutex<rt::Instant>,
     state: Mutex<State>,
     /// Waits for the end of the link.
     watch: OnceLock<rt::Task<()>>,
@@ -565,7 +575,8 @@ impl Channel {
     /// delays it. Dropping the future only ends the waiting.
     ///
     /// Subscribers that were waiting for the channel have to find it first. So this does not end before it has been open for 2 s, unless it is
-    /// in a replicated log; one that takes longer is not waited for. [`Channel::delivered`] does without that time.
+    /// in a replicated log, nor before its announcement has been on its way for 1 s; one that takes longer is not waited for.
+    /// [`Channel::delivered`] does without that time.
     ///
     /// `Ok`: the events are in the memory of these nodes, or [`Item::Lost`](super::Item::Lost) is, for those that were no longer
     /// [kept](Opening::keep). Their programs may not have read them yet. Those of a
@@ -581,8 +592,9 @@ impl Channel {
     pub async fn flush(&self) -> Result<()> {
         let shared = &self.open.shared;
         let runtime = &*shared.mesh.inner.runtime;
-        if runtime.now() < shared.found {
-            rt::sleep_until(runtime, shared.found).await;
+        let found = *shared.found.lock().unwrap_or_else(PoisonError::into_inner);
+        if runtime.now() < found {
+            rt::sleep_until(runtime, found).await;
         }
         self.delivered().await
     }

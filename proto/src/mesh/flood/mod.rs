@@ -905,6 +905,12 @@ impl Flood {
         }
     }
 
+    /// When the last statement of this issuer and kind that waits is passed on.
+    pub fn held_until(&self, issuer: &EntityId, kind: u8) -> Option<Instant> {
+        let is_one = |slot| self.book.get(slot).is_some_and(|it| (it.issuer, it.kind) == (*issuer, kind));
+        self.release.iter().rfind(|(_, slot)| is_one(slot)).map(|(at, _)| *at)
+    }
+
     /// Passes on what was held until then.
     fn release(&mut self, now: Instant, until: Instant) {
         while let Some((_, slot)) = self.release.first().copied().filter(|(at, _)| *at <= until) {

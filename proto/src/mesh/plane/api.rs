@@ -92,6 +92,11 @@ pub enum Command {
         /// Which neighbour.
         with: EntityId,
     },
+    /// For how long the tags that this node has said by now wait here, as it may say only so much. Answered at once, by [`Event::Held`].
+    Held {
+        /// The number of the call.
+        call: u64,
+    },
 }
 
 impl Command {
@@ -113,6 +118,7 @@ impl Command {
                 came.iter().map(Told::weight).sum()
             }
             Self::Join { .. } | Self::Here { .. } | Self::Across { .. } | Self::CatchUp { .. } => 0,
+            Self::Held { .. } => 0,
         }
     }
 }
@@ -262,6 +268,13 @@ pub enum Event {
         /// `None`: that node is no neighbour now, or is silent.
         has_all: Option<bool>,
     },
+    /// Until when tags of this node wait.
+    Held {
+        /// The number of the call.
+        call: u64,
+        /// `None`: all have left.
+        until: Option<Instant>,
+    },
 }
 
 impl Event {
@@ -273,6 +286,7 @@ impl Event {
             | Self::May { call, .. }
             | Self::Told { call, .. }
             | Self::Compared { call, .. }
+            | Self::Held { call, .. }
             | Self::Joins { call, .. } => *call,
         }
     }

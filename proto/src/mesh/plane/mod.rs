@@ -378,6 +378,8 @@ impl MeshPlane {
         let is_judged = if said.kind == TAGS { self.judges_offers } else { self.rooted };
         if let Some(authority) = members::judge(is_judged, said.kind, fx).filter(|_| stands) {
             authority.hear(wall, &said);
+            // The guard may end before all offers were looked at for its sake.
+            self.hides_offers |= said.kind == TAGS && authority.hides();
             let was_here = was_here || said.issuer == self.me;
             let admit = |wall| members::admit(authority, wall, self.flood.book(), &self.me, &said, was_here);
             match members::times(wall, &self.clock).find_map(admit) {
@@ -865,6 +867,7 @@ impl Plane for MeshPlane {
             }
             Command::Across { call, ask } => self.bridge.ask(call, ask),
             Command::Rights { call, ask } => self.ask_rights(call, ask),
+            Command::Held { call } => self.own.ask(call),
             Command::CatchUp { call, with } => {
                 let is_heard = |peer: &Peer| self.peers.get(peer).is_some_and(|neighbour| !neighbour.silent);
                 let peer = self.ids.get(&with).copied().filter(is_heard);
@@ -892,6 +895,7 @@ impl Plane for MeshPlane {
         if self.bound.is_some() {
             self.speak(fx, wall);
         }
+        self.tell_what_is_held();
         self.proofs.early = self.revoked.as_ref().is_some_and(File::is_coming);
         self.proofs.drain(self.now, wall, fx, &mut self.events);
         self.close(fx);

@@ -45,6 +45,8 @@ pub(super) struct Own {
     hidden: bool,
     links: OwnLinks,
     says: VecDeque<(u64, Vec<u8>, Vec<u8>)>,
+    /// Calls that want to know when those will have left.
+    asks: Vec<u64>,
     /// What the clocks said last.
     clock: (Instant, Micros),
     /// What it says holds for so many seconds longer.
@@ -73,6 +75,7 @@ impl Own {
             hidden: false,
             links: OwnLinks::default(),
             says: VecDeque::new(),
+            asks: Vec::new(),
             clock: (Instant::ZERO, 0),
             lead: 0,
             soon: None,
@@ -177,6 +180,10 @@ impl Own {
             Some((UNASKED, _, earlier)) if call == UNASKED => *earlier = body,
             _ => self.says.push_back((call, part, body)),
         }
+    }
+
+    pub(super) fn ask(&mut self, call: u64) {
+        self.asks.push(call);
     }
 
     /// A link has this round trip now, or is gone. `soon`: others need to know if that is news.
@@ -311,6 +318,13 @@ impl Own {
 }
 
 impl MeshPlane {
+    /// Answers [`Command::Held`](super::Command::Held), after what was said before it has come to the flood.
+    pub(super) fn tell_what_is_held(&mut self) {
+        for call in self.own.asks.drain(..) {
+            self.events.push_back(Event::Held { call, until: self.flood.held_until(&self.me, TAGS) });
+        }
+    }
+
     /// Tells others of a link. One that neither end wants is gone in a minute: nobody has to know, and it mends little. Nor does
     /// one count whose other end says nothing.
     pub(super) fn name(&mut self, peer: Peer) {
