@@ -3,15 +3,17 @@
 use std::future::Future;
 use std::sync::{Arc, Mutex};
 
+use net_proto::authority::void;
 use net_proto::codec::Wire;
-use net_proto::statement::{Slot, VOID};
+use net_proto::identity::MeshId;
+use net_proto::statement::{Book, Slot, VOID};
 use net_sdk::channel::{Item, Subscription};
 use net_sdk::{Error, Grant, Guard, Identity, Mesh, No, Right, pred, rt};
 use net_sim::{LinkConfig, Sim, World, WorldConfig, check, ensure};
 
 use crate::common::machines::{self, Machines};
 use crate::common::script::{joined, node, on};
-use crate::common::secs;
+use crate::common::{MS, secs};
 
 pub type Verdict = Result<(), String>;
 
@@ -624,4 +626,110 @@ fn who_was_away_when_the_last_guard_ended_finds_all_that_it_had_hidden() {
     let _plant = all.on(1, async move { plant.publish("plant/7", &1).map(|()| plant).unwrap() });
     all.run_for(secs(10));
     assert_eq!(diary.all(), ["1"]);
+}
+
+/// All members are looked at again only after a pause, which is 0.1 s here. The guard comes and goes within that.
+#[test]
+fn an_offer_that_came_under_a_brief_guard_is_found_when_that_has_ended() {
+    run("brief_guard", || async {
+        let (office, root) = (office().await, id(1));
+        let (b, a) = (member(&office, 2, &joins(2)).await, member(&office, 4, &joins(4)).await);
+        for n in 0..1000 {
+            office.guard_all(&root, &format!("other/{n}"), Guard::new([Right::Call])).await.unwrap();
+        }
+        let diary = listen(a.subscribe("plant/*").await.unwrap());
+        rt::sleep(secs(10)).await;
+        for (on, right) in [("deploy", Right::Call), ("plant/*", Right::See)] {
+            office.guard_all(&root, on, Guard::new([right])).await.unwrap();
+            rt::sleep(10 * MS).await;
+        }
+        let plant = b.channel("plant/*").open().await.unwrap();
+        rt::sleep(30 * MS).await;
+        office.guard_all(&root, "plant/*", Guard::default()).await.unwrap();
+        rt::sleep(secs(300)).await;
+        plant.publish("plant/7", &1).unwrap();
+        rt::sleep(secs(10)).await;
+        holds(diary.all() == ["1"], format!("{:?}", diary.all()))
+    });
+}
+
+/// The mesh was founded by a node with the root's own key. The visitor, which does what `net grant --to` does, takes back the `node` of that.
+#[test]
+fn newcomers_know_what_is_guarded_although_the_node_of_the_root_was_taken_back() {
+    run("root_taken_back", || async {
+        let first = Mesh::builder().root(&id(1)).identity(id(1)).start().await.unwrap();
+        let mut all = vec![member(&first, 2, &joins(2)).await];
+        first.guard_all(&id(1), "plant/*", Guard::new([Right::Read])).await.unwrap();
+        drop(first.revoke(&id(1), id(4).id()).await.unwrap());
+        rt::sleep(secs(120)).await;
+        _ = first.shutdown().await;
+        rt::sleep(secs(10)).await;
+        for n in [8, 9] {
+            all.push(member(&all[0], n, &joins(n)).await);
+        }
+        rt::sleep(secs(10)).await;
+        let visitor = Mesh::builder().identity(id(1)).accept(false).join(&all[0].invite());
+        let visitor = visitor.start().await.unwrap();
+        visitor.grant(&joins(6)).await.unwrap();
+        rt::sleep(secs(1)).await;
+        _ = visitor.shutdown().await;
+
+        for n in 10..30 {
+            let newcomer = member(&all[all.len() - 1], n, &joins(n)).await;
+            let may = newcomer.may(id(2).id(), Right::Read, "plant/7").await.unwrap();
+            holds(may.is_err(), format!("node {n} lets a member read without a grant: {may:?}"))?;
+            all.push(newcomer);
+            rt::sleep(secs(20)).await;
+        }
+        Ok(())
+    });
+}
+
+/// The node with the root's own key (0) is dead when a member (2) fills the memory of all, and those that nobody reaches are forgotten.
+#[test]
+#[ignore = "it signs 64 MiB of voids, which takes a minute"]
+fn what_the_root_guards_and_has_revoked_is_not_forgotten_with_its_node() {
+    let mut all = Machines::under(0, 3);
+    let (first, stays, liar) = (all.node(0), all.node(1), all.node(2));
+    let revoked = all.on(0, async move {
+        let revoked = joins(4);
+        first.guard_all(&id(1), "plant/*", Guard::new([Right::Read])).await.unwrap();
+        drop(first.revoke(&id(1), id(4).id()).await.unwrap());
+        revoked
+    });
+    all.run_for(secs(10));
+    all.crash(0);
+    all.run_for(secs(20));
+    all.on(2, async move {
+        let (name, own) = (format!("x/{}", "y".repeat(60)), machines::identity(2));
+        let top = id(1).grant(own.id()).read("x/*").hops(2).issue(rt::unix()).unwrap();
+        for key in (0..950).map(made_up) {
+            let held = (0..23).fold(own.grant(key.id()).hops(1), |all, _| all.read(&name));
+            let held = held.under(&top).issue(rt::unix()).unwrap();
+            for ttl in (100..127).map(secs) {
+                let given = key.grant(own.id()).read(&name).ttl(ttl).under(&held).issue(rt::unix()).unwrap();
+                drop(liar.revoke_grant(&key, &given).await.unwrap());
+            }
+        }
+    });
+    all.run_for(secs(20));
+    all.crash(2);
+    all.run_for(secs(20));
+    assert_eq!(stays.guards().len(), 1, "it has forgotten the guard");
+    let may = all.on(2, async move {
+        let newcomer = member(&stays, 9, &joins(9)).await;
+        let _back = member(&newcomer, 4, &revoked).await;
+        newcomer.may(id(4).id(), Right::Read, "plant/7").await.unwrap()
+    });
+    assert!(may.is_err(), "the revoked node is a member, and may read: {may:?}");
+}
+
+#[test]
+fn a_book_that_forgets_the_root_keeps_its_guards_and_voids() {
+    let (root, now) = (id(1), 1_800_000_000_000_000);
+    let mut book = Book::new(MeshId(root.id().0));
+    book.tell(Guard::new([Right::Read]).issue(&root, now, "plant/*").unwrap());
+    book.tell(void(&root, now, Some(id(4).id())).unwrap());
+    book.forget(&root.id());
+    assert_eq!(book.count(), 2);
 }

@@ -286,6 +286,44 @@ fn a_valid_grant_does_not_give_way_to_a_revoked_one() {
     });
 }
 
+/// Any member can tell the grant by which the creator joined, with a statement of its own behind that of the root.
+#[cfg_attr(not(feature = "planted"), test)]
+fn padded_copies_of_a_grant_take_no_room_from_a_new_one() {
+    check("padded_copies_of_a_grant_take_no_room_from_a_new_one", 1, |s: Sim| {
+        let mut all = Plant::new(s)?;
+        let _first = all.host()?;
+        let (mesh, old) = all.creator(secs(100_000))?;
+        let like = mesh.host::<Count>("count").reads("plant/*").serves().durable();
+        all.on(CREATOR, async move { _ = like.spawn_on(id(HOST)).await.unwrap() })?;
+        for n in 0..Terms::MAX_GRANTS {
+            let liar = all.publisher.clone();
+            all.on(PUBLISHER, async move {
+                let own = identity(PUBLISHER);
+                let junk = own.grant(own.id()).in_mesh(liar.mesh_id()).read(&n.to_string());
+                let junk = junk.issue(rt::unix()).unwrap();
+                let joined = liar.grant_of(id(CREATOR)).unwrap();
+                let padded = [&[2][..], &joined.to_vec()[1..], &junk.to_vec()[1..]].concat();
+                liar.grant(&Grant::decode_exact(&padded).unwrap()).await.unwrap();
+            })?;
+            all.world.run_for(secs(70))?;
+        }
+        all.on(CREATOR, async move {
+            let wider = root().grant(id(CREATOR)).read("plant/*").read("dock/*").issue(rt::unix()).unwrap();
+            mesh.revoke_grant(&root(), &old).await.unwrap();
+            rt::sleep(secs(5)).await;
+            mesh.show(&wider).await.unwrap();
+            rt::sleep(secs(70)).await;
+        })?;
+        let about = all.publish(HOST)?;
+        ensure(&all.world, about.halt.is_none(), || format!("while its creator is there: {about:?}"))?;
+        all.crash(CREATOR);
+        all.crash(HOST);
+        let _second = all.host()?;
+        let about = all.publish(HOST)?;
+        ensure(&all.world, about.halt.is_none(), || format!("{about:?}"))
+    });
+}
+
 #[cfg_attr(not(feature = "planted"), test)]
 fn idle_guests_do_not_wake_and_yet_are_halted_when_the_clock_is_set_behind_their_grant() {
     const GUESTS: u64 = 20;

@@ -30,14 +30,17 @@ impl Authority {
     /// At most so many of these grants, in their order. Their signatures [have to be checked](Grant::is_signed) before.
     ///
     /// A node that is away cannot show its own again, and others can tell any number for it. So a grant makes room only if no right is lost
-    /// by that: it is over or revoked, or another one does all that it does. If none does, the last ones have no room.
+    /// by that: it is over or revoked, or another one does all that it does. If none does, the last one has no room that its node does not
+    /// show now.
     pub fn keep(&self, now: Micros, mut all: Vec<Grant>, most: usize) -> Vec<Grant> {
         while all.len() > most {
             let is_renewed = |at: &usize| {
                 all.iter().enumerate().any(|(other, new)| other != *at && self.does_for(now, new, &all[*at]))
             };
             let spent = all.iter().position(|grant| self.is_spent(now, grant));
-            all.remove(spent.or_else(|| (0..all.len()).find(is_renewed)).unwrap_or(all.len() - 1));
+            let useless = spent.or_else(|| (0..all.len()).find(is_renewed));
+            let unshown = || all.iter().rposition(|grant| !self.has(&grant.to(), grant));
+            all.remove(useless.or_else(unshown).unwrap_or(all.len() - 1));
         }
         all
     }
@@ -117,6 +120,14 @@ mod tests {
         assert!(keep(21, &full, reads("dock/*", 21)).contains(&reads("dock/*", 21)));
         assert_eq!(keep(60, &full, reads("yard/*", 60)), full, "it still counts for some seconds");
         assert_eq!(keep(61, &full, reads("yard/*", 61))[..2], full[1..]);
+    }
+
+    #[test]
+    fn what_others_have_told_leaves_room_for_what_a_node_shows() {
+        let told = |by| who(by).grant(who(2).id()).join().issue(time(0)).unwrap();
+        let (shown, mut authority) = (reads("plant/*", 1), authority());
+        authority.show(&who(2).id(), shown.clone());
+        assert_eq!(authority.keep(at(2), vec![told(7), told(8), shown.clone()], 2), [told(7), shown]);
     }
 
     #[test]

@@ -427,13 +427,18 @@ impl Authority {
     /// Of what somebody tells for a node the grant counts that lets it join for longest.
     fn remember(&mut self, now: Micros, told: (EntityId, EntityId), grant: &[u8]) {
         let grant = Some(grant).filter(|grant| grant.len() <= MAX_GRANT);
-        let Some(grant) = grant.and_then(|grant| Grant::decode_exact(grant).ok()) else { return };
+        let Some(grant) = grant.and_then(|grant| self.read_told(grant)) else { return };
         let until = |grant: &Grant| self.proves(now, &told.0, Right::Join, "", Some(grant)).ok();
         if until(&grant) > self.told.get(&told).and_then(until) {
             self.lapses = host_ends(&grant).fold(self.lapses, Micros::min);
             self.untell(&told);
             self.told.insert(told, grant);
         }
+    }
+
+    /// A grant that is told, up to the root's statement. By what he puts behind that, any member could make any number of grants of one.
+    fn read_told(&self, grant: &[u8]) -> Option<Grant> {
+        Some(Grant::decode_exact(grant).ok()?.up_to(&EntityId(self.mesh.0)))
     }
 
     /// Whoever passed it on may revoke it later, and nobody would know then that an answer rests on it. The turn does not rise now, as it
@@ -449,7 +454,7 @@ impl Authority {
     /// within limits.
     pub fn forget(&mut self, said: &Statement) {
         if said.kind == GIVEN
-            && let Ok(grant) = Grant::decode_exact(&said.body)
+            && let Some(grant) = self.read_told(&said.body)
         {
             let told = (grant.to(), said.issuer);
             if self.told.get(&told) == Some(&grant) {

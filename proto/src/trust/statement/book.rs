@@ -4,7 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use super::carriers::{Carried, Carriers};
-use super::{GUARD, LINKS, Micros, NODE, SKEW, Slot, Statement, StatementError, VOID};
+use super::{GIVEN, GUARD, LINKS, Micros, NODE, SKEW, Slot, Statement, StatementError, VOID};
 use crate::codec::{Reader, Wire};
 use crate::identity::{EntityId, MeshId};
 
@@ -455,9 +455,13 @@ impl Book {
         self.ends.first().map(|(end, slot)| (end.saturating_add(SKEW.as_micros() as u64), *slot))
     }
 
-    /// Forgets one issuer: it lost its place, or others need the room. What [lasts](Self::lasts) stays.
+    /// Forgets one issuer: it lost its place, or others need the room. What [lasts](Self::lasts) stays, and so does what the root has
+    /// decided: that needs no node of the root, and has room of its own.
     pub fn forget(&mut self, issuer: &EntityId) -> Vec<Change> {
-        let gone = self.of(issuer).filter(|said| !self.lasts(said));
+        let is_root = self.rooted && issuer.0 == self.mesh.0;
+        let stays =
+            |said: &Statement| self.lasts(said) || is_root && matches!(said.kind, VOID | GUARD | GIVEN);
+        let gone = self.of(issuer).filter(|said| !stays(said));
         let slots: Vec<_> = gone.map(Statement::slot).collect();
         slots.into_iter().map(|slot| Change { slot, old: self.remove(&slot), stands: false }).collect()
     }
