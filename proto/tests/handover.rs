@@ -334,6 +334,14 @@ impl Node {
                 Some(self.machine.handle_offer(NOW, id(from), attempt, (epoch, trail)))
             }
             Body::Own(deed, trail) => {
+                if let Some((own, _)) = self.title.filter(|(own, _)| trail.has(own)) {
+                    let before = self.machine.clone();
+                    self.machine.handle_return(own, deed);
+                    if self.machine != before {
+                        self.shown = self.trail.clone();
+                        return Some(Answer::Refused(Refusal::Busy));
+                    }
+                }
                 self.show(trail);
                 self.machine.handle_own(NOW, id(from), attempt, (deed, trail), &self.trail)
             }

@@ -590,3 +590,70 @@ fn a_restored_target_does_not_take_a_daemon_for_a_second_time() {
     all.run_for(secs(100));
     assert_eq!((restored.daemons().len(), last.daemons().len()), (0, 1));
 }
+
+/// The daemon is on its way back to machine 3 when that is lost, with its disk. Machine 2 has the only image with all that it was told.
+#[test]
+fn a_restored_copy_gives_way_to_the_daemon_that_is_on_its_way_back_to_its_node() {
+    let mut all = Machines::new(&[""; 4]);
+    let [source, _first] = [2, 3].map(|place| host(&mut all, place));
+    let (daemon, backup) = backed_up_behind(&mut all, &[3]);
+    let _second = host(&mut all, 3);
+    send(&mut all, &daemon, &[2]);
+    let sum = source.daemons().remove(0);
+    let told = all.on(2, async move {
+        sum.tell(&7).await.unwrap();
+        rt::sleep(secs(1)).await;
+        Image::decode_exact(&sum.image().unwrap()).unwrap()
+    });
+    lose_the_target(&mut all, &source);
+    put_back(&mut all, 3, backup);
+    let restored = host(&mut all, 3);
+    all.run_for(secs(100));
+    let runs = Image::decode_exact(&restored.daemons()[0].image().unwrap()).unwrap();
+    assert_eq!(runs.state, told.state);
+}
+
+/// Machine 2 has missed the end of its move. The operator has seen the daemon two moves later, on machines that are down just now.
+#[test]
+fn a_daemon_is_not_forced_back_by_who_has_seen_that_it_has_gone_on() {
+    let mut all = Machines::apart(&[""; 4], |a, b| if a == 2 || b == 2 { 100 * MS } else { MS });
+    let [_last, _source, between] = [0, 2, 3].map(|place| host(&mut all, place));
+    let _own = host(&mut all, 1);
+    all.run_for(secs(2));
+    let daemon = all.on(1, like(&all.node(1), true).spawn_on(id(2))).unwrap();
+    let same = daemon.clone();
+    all.begin(1, async move { same.move_to(id(3)).await });
+    let until = all.world.now() + secs(10);
+    while between.daemons().is_empty() && all.world.now() < until {
+        all.run_for(10 * MS);
+    }
+    all.crash(2);
+    let sum = between.daemons().remove(0);
+    all.on(3, async move { sum.move_to(id(0)).await }).unwrap();
+    let same = daemon.clone();
+    assert_eq!(all.on(1, async move { same.host().await }), Ok(id(0)));
+
+    all.start(2);
+    all.run_for(secs(5));
+    all.crash(3);
+    all.crash(0);
+    let _source = host(&mut all, 2);
+    all.run_for(secs(30));
+    let lost = DaemonError::NotFound(daemon.id());
+    assert_eq!(all.on(1, async move { daemon.force().await }), Err(lost));
+}
+
+/// As a program that spawns its own daemon at each start does.
+#[test]
+fn a_move_is_lost_also_if_its_target_has_another_daemon_of_that_name_by_then() {
+    let mut all = Machines::new(&[""; 4]);
+    let [source, _target] = [2, 3].map(|place| host(&mut all, place));
+    all.run_for(secs(2));
+    all.on(1, like(&all.node(1), false).spawn_on(id(2))).unwrap();
+    lose_the_target(&mut all, &source);
+    all.start(3);
+    let _own = all.on(3, like(&all.node(3), false).spawn()).unwrap();
+    let _again = host(&mut all, 3);
+    let left = all.on(2, async move { rt::timeout(secs(100), source.leave()).await.ok() });
+    assert_eq!(left, Some(Err(DaemonError::Move { to: id(3), why: Failure::Lost })));
+}

@@ -86,7 +86,8 @@ impl DaemonRef {
         let kept = words.iter().filter_map(|word| Some((&word.chain, word.node, word.keeps?)));
         let kept = kept.max_by_key(|(given, node, _)| (given.deed(), *node));
         // That node has only missed the end of its move. Its image is old, and a force would have the owner forget the true one.
-        let kept = kept.filter(|(given, ..)| !has_gone_on(&words, &given.deed()));
+        let is_old = |given: Deed| has_gone_on(&words, &given) || over.comes_from(&given);
+        let kept = kept.filter(|(given, ..)| !is_old(given.deed()));
         let (given, to, memory) = kept.ok_or(DaemonError::NotFound(id))?;
         check_operator(mesh, &over)?;
         let force = rt::enter(mesh.rt(), Box::pin(sign(mesh, &over, to, memory, given.deed().root))).await?;

@@ -16,7 +16,7 @@ use net_proto::placement::{DAEMONS, Room};
 use super::kind::{Arrival, Guests, Kind, Rule};
 use super::plan::{Past, Plan, Serve, Start};
 use super::shared::Mail;
-use super::{Daemon, DaemonError, Hosted, Result, recruit, seat, service, standby};
+use super::{Daemon, DaemonError, Hosted, Result, recruit, seat, service, standby, titles};
 use crate::{Mesh, rt};
 
 /// Daemons of a kind that a node takes, unless it says otherwise.
@@ -137,6 +137,7 @@ impl Hosting {
             room,
             seats: BTreeMap::new(),
             recruits: BTreeMap::new(),
+            failed: BTreeMap::new(),
             is_announced: false,
             is_closed: false,
         });
@@ -209,6 +210,7 @@ impl Hosting {
                     tracing::error!(daemon = %chain.name(), %why, "a daemon of this node does not go on");
                     kind.give_back(&chain.id());
                     kind.dismiss(&chain.id());
+                    kind.guests().failed.insert(chain.id(), why);
                 }
             }
         }
@@ -284,6 +286,9 @@ impl Host {
     /// If something would be lost by that, as it is volatile or has not dealt with all that it was told, it stays, and this fails with
     /// [`DaemonError::Halted`]. To give that up, [stop](Hosted::stop) it; its [image](Hosted::image) can be kept.
     ///
+    /// Nor can a durable one move that has ended by itself, or has not gone on when the kind was hosted: this fails as that did, until it is
+    /// spawned again or forced.
+    ///
     /// If the other end of a move has died, this waits [as that does](super::Moving), or 60 s for a daemon that
     /// was coming. The others go meanwhile. While a move is [lost](Failure::Lost) this fails so, whoever began it.
     ///
@@ -303,6 +308,7 @@ impl Host {
         let both = future::join(self.give_up_votes(false), self.send_all_off(seats));
         let (handed, left) = rt::enter(mesh.rt(), Box::pin(both)).await;
         handed.and(left)?;
+        rt::enter(mesh.rt(), Box::pin(self.check_failed())).await?;
         rt::enter(mesh.rt(), Box::pin(self.check_closed_logs())).await?;
         // This node may have been saying yes to another one.
         rt::enter(mesh.rt(), Box::pin(self.give_up_votes(true))).await?;
@@ -340,6 +346,17 @@ impl Host {
                 return Ok(());
             }
         }
+    }
+
+    /// Fails if the directory has a daemon that cannot move, as it has ended by itself or has not gone on.
+    async fn check_failed(&self) -> Result<()> {
+        let failed = self.kind.guests().failed.clone();
+        for (id, why) in failed {
+            if titles::title(&self.kind.mesh, id).await.is_some_and(|it| it.standing != Standing::Gone) {
+                return Err(why);
+            }
+        }
+        Ok(())
     }
 
     /// Fails unless the daemons run from which this node has dropped out: the others may need its vote. Their logs stay closed,

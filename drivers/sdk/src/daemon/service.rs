@@ -78,13 +78,18 @@ async fn answer(mesh: &Mesh, from: EntityId, request: Request) -> Result<Answer,
         (_, Some(seat)) => (seat, false),
         (Request::Offer(offer) | Request::Own(offer), None) => {
             let store = if offer.terms.is_durable { mesh.inner.hosts.store().await } else { Ok(None) };
-            store.map_err(|why| Refusal::Cannot(why.to_string()))?;
+            let store = store.map_err(|why| Refusal::Cannot(why.to_string()))?;
             // That is owed whether the daemon can run here now or not.
             if matches!(request, Request::Own(_))
                 && let Some(Title { chain, .. }) = title(mesh, daemon).await.as_deref()
                 && let Some(answer) = Answer::if_past(chain.deed().epoch, chain.trail(), &offer.chain.deed())
             {
                 return Ok(answer);
+            }
+            // So is this: after any other refusal the source would wait for good.
+            let memory = store.map_or_else(|| roster.memory(), |store| store.memory);
+            if matches!(request, Request::Own(_)) && offer.chain.deed().memory != memory {
+                return Err(Refusal::Forgotten);
             }
             (seat_for(mesh, from, offer).await?, true)
         }

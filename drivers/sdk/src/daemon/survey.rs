@@ -75,7 +75,8 @@ pub(super) fn heir(words: &[Word], own: &Deed) -> Option<Chain> {
     let returns = words.iter().filter(|word| word.keeps.is_none()).map(|word| &word.chain);
     let last = returns.filter(|it| it.comes_from(&newest.deed())).max_by_key(|it| it.deed().epoch);
     let newest = last.filter(|it| it.deed().owner == own.owner).unwrap_or(newest);
-    if newest.deed().owner == own.owner {
+    let is_coming = words.iter().any(|word| word.keeps.is_some() && word.chain == *newest);
+    if newest.deed().owner == own.owner && !is_coming {
         tracing::warn!(daemon = %newest.name(), "a daemon goes on from a backup that is older than its last move: it cannot move until it is forced, with its image");
     }
     Some(newest.clone())

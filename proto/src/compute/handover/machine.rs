@@ -81,7 +81,7 @@ pub enum Effect {
     Start,
     /// Store [`Standing::Gone`], and forget the image.
     Release,
-    /// End the daemon at once if it is here, store this force or later deed as [`Standing::Gone`], and forget the image.
+    /// End the daemon at once if it is here, store this deed as [`Standing::Gone`], and forget the image.
     Yield(Deed),
     /// The daemon that was expected does not come: give back what it was to have.
     Discard,
@@ -366,9 +366,16 @@ impl Handover {
     /// A chain that ends with this deed [outruns](super::Chain::outruns) what is stored here. If this node takes itself for the owner, it is
     /// wrong.
     pub fn handle_outrun(&mut self, later: Deed) {
-        let owns = self.phase == Phase::Running || (self.target().is_some() && !self.is_given());
-        if owns && later.epoch > self.epoch {
+        if self.owns() && later.epoch > self.epoch {
             self.give_way(later);
+        }
+    }
+
+    /// The same of a chain that comes with OWN: the daemon is on its way back, and its giver has the newer image. This node gives way with
+    /// the deed that it has stored, `own`, so that it can take that one.
+    pub fn handle_return(&mut self, own: Deed, later: Deed) {
+        if self.owns() && later.epoch > self.epoch && later.memory == self.memory {
+            self.give_way(own);
         }
     }
 
@@ -417,6 +424,10 @@ impl Handover {
     /// When to call [`Self::handle_timeout`].
     pub const fn poll_timeout(&self) -> Option<Instant> {
         self.due
+    }
+
+    fn owns(&self) -> bool {
+        self.phase == Phase::Running || (self.target().is_some() && !self.is_given())
     }
 
     /// To whom the daemon is going.

@@ -45,6 +45,19 @@ impl<D: Daemon> Seat<D> {
         Ok(())
     }
 
+    /// The same for a chain by which the daemon is given back to this node. Whether this copy has given way: then its seat is over, and
+    /// the giver asks again.
+    pub(super) async fn returns(&mut self, later: &Chain) -> Result<bool> {
+        let own = self.task.shared.title().chain.clone();
+        if self.handover.is_away() || !later.outruns(&own.deed()) {
+            return Ok(false);
+        }
+        self.handover.handle_return(own.deed(), later.deed());
+        self.shown = Some(Box::new(own));
+        self.drive().await?;
+        Ok(self.shown.take().is_none())
+    }
+
     /// Another node has the daemon by the chain that was shown. What this copy has not committed counts for nothing.
     pub(super) async fn give_way(&mut self) -> Result<()> {
         let chain = *self.shown.take().ok_or(DaemonError::Ended)?;

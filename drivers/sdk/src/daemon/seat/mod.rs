@@ -149,6 +149,7 @@ impl<D: Daemon> Seat<D> {
         if let Some(past) = past {
             done = Box::pin(self.begin(past)).await;
             if done.is_ok() {
+                self.note_failure(None);
                 self.task.wanted.begin();
                 self.proclaim();
             }
@@ -175,6 +176,7 @@ impl<D: Daemon> Seat<D> {
             Err(why) => {
                 if has_begun {
                     tracing::error!(daemon = %self.task.shared.name, %why, "a daemon has ended");
+                    self.note_failure(Some(why.clone()));
                 }
                 self.task.shared.state().end = Some(Box::new(why));
             }
@@ -425,6 +427,17 @@ impl<D: Daemon> Seat<D> {
         if let Some(kind) = self.task.mesh.inner.daemons.kind(D::kind()) {
             kind.give_back(&id);
         }
+    }
+
+    /// The host of its kind does not leave with a durable daemon that has failed.
+    fn note_failure(&self, why: Option<DaemonError>) {
+        let kind = self.task.mesh.inner.daemons.kind(D::kind());
+        let Some(kind) = kind.filter(|_| self.task.store.is_some()) else { return };
+        let mut guests = kind.guests();
+        _ = match why {
+            Some(why) => guests.failed.insert(self.task.shared.id, why),
+            None => guests.failed.remove(&self.task.shared.id),
+        };
     }
 
     /// The host of its kind keeps this seat no longer.

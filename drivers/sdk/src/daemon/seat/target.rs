@@ -75,6 +75,9 @@ impl<D: Daemon> Seat<D> {
                 }
                 (offer, answer)
             }
+            Request::Own(offer) if Box::pin(self.returns(&offer.chain)).await? => {
+                return Ok(Answer::Refused(Refusal::Busy));
+            }
             Request::Own(offer) => loop {
                 let (shown, own) = ((offer.chain.deed(), offer.chain.trail()), self.task.shared.title());
                 let answer = self.handover.handle_own(now, from, offer.attempt, shown, own.chain.trail());

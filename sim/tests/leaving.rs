@@ -1,0 +1,68 @@
+//! What `leave` does about durable daemons that are only in the directory.
+
+use net_sdk::daemon::{Cx, Daemon, Event, Host};
+use net_sdk::rt;
+use net_sim::plan::DiskFault;
+use serde::{Deserialize, Serialize};
+
+use crate::common::machines::{Machines, id};
+use crate::common::secs;
+
+/// Counts its events.
+#[derive(Default, Serialize, Deserialize)]
+struct Count(u64);
+
+impl Daemon for Count {
+    fn handle(&mut self, cx: &mut Cx, _: Event) {
+        self.0 += 1;
+        cx.answer(&self.0);
+    }
+}
+
+/// Its next version, whose author has forgotten `migrate`.
+#[derive(Default, Serialize, Deserialize)]
+struct Newer(u64);
+
+impl Daemon for Newer {
+    const VERSION: u8 = Count::VERSION + 1;
+
+    fn kind() -> &'static str {
+        Count::kind()
+    }
+
+    fn handle(&mut self, _: &mut Cx, _: Event) {}
+}
+
+fn hosts<D: Daemon>(all: &mut Machines, at: u32) -> Host {
+    let hosting = all.node(at).hosts::<D>();
+    let host = all.on(at, async { hosting.await.unwrap() });
+    all.run_for(secs(4));
+    host
+}
+
+#[test]
+fn a_host_does_not_leave_with_a_durable_daemon_that_has_ended_with_its_disk() {
+    let mut all = Machines::new(&[""; 3]);
+    let [host, heir] = [1, 2].map(|at| hosts::<Count>(&mut all, at));
+    all.on(0, all.node(0).host::<Count>("count").durable().spawn_on(id(1))).unwrap();
+    all.world.disk(1, "node/net-daemons").worsen(0, &DiskFault::Errors(1_000_000));
+    let left = all.on(1, async move {
+        let first = host.leave().await;
+        rt::sleep(secs(1)).await;
+        [first, host.leave().await]
+    });
+    assert!(left.iter().all(Result::is_err) || heir.daemons().len() == 1, "it runs nowhere: {left:?}");
+}
+
+#[test]
+fn a_host_does_not_leave_with_a_durable_daemon_that_has_not_gone_on_after_its_restart() {
+    let mut all = Machines::new(&[""; 3]);
+    let [_before, heir] = [1, 2].map(|at| hosts::<Count>(&mut all, at));
+    let like = all.node(0).host::<Count>("count").serves().durable();
+    all.on(0, async { like.spawn_on(id(1)).await.unwrap().call::<u64>(&()).await.unwrap() });
+    all.crash(1);
+    all.start(1);
+    let host = hosts::<Newer>(&mut all, 1);
+    let left = all.on(1, async move { host.leave().await });
+    assert!(left.is_err() || heir.daemons().len() == 1, "it runs nowhere: {left:?}");
+}
