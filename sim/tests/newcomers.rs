@@ -4,11 +4,12 @@ use std::sync::{Arc, Mutex};
 
 use net_proto::authority::No;
 use net_sdk::{Guard, Identity, Mesh, MeshBuilder, Reliable, Right, Ticket, rt};
+use net_sim::plan::DiskFault;
 use net_sim::world::default_addr;
 use net_sim::{EPOCH, Failure, LinkConfig, Sim, World, WorldConfig, check, ensure};
 
 use crate::common::script::{node, on};
-use crate::common::secs;
+use crate::common::{MS, secs};
 
 fn identity(n: u8) -> Identity {
     Identity::from_seed(&[n; 32])
@@ -134,5 +135,88 @@ fn a_new_node_serves_although_the_sender_of_its_invite_is_away() {
             mesh.serve("plant/7", |_, (): ()| async { Ok(1u8) }).await.is_ok()
         })?;
         ensure(&world, serves, || "it still waits".into())
+    });
+}
+
+/// It has founded the mesh, so it has nobody to wait for: its directory tells it who is revoked.
+#[test]
+fn who_is_revoked_gets_no_stream_into_a_node_that_still_reads_its_directory() {
+    check("who_is_revoked_gets_no_stream_into_a_node_that_still_reads_its_directory", 1, |s: Sim| {
+        let config = s.config().link(LinkConfig::delay(MS));
+        let mut world = World::new(WorldConfig { right_clocks: true, ..config });
+        let host = world.spawn_task(|_| std::future::pending());
+        let builder = || Mesh::builder().root(&root()).dir("node").bind(default_addr(host));
+        let (first, again, out) = (builder(), builder(), identity(2).id());
+        let (ticket, invite) = on(&mut world, host, "the root revokes", async move {
+            let first = first.start().await.unwrap();
+            drop(first.revoke(&root(), out).await.unwrap());
+            let known = (first.ticket(), first.invite());
+            _ = first.shutdown().await;
+            known
+        })?;
+        let grant = root().grant(out).join().issue(EPOCH).unwrap();
+        let visits = Mesh::builder().mesh(invite.mesh).identity(identity(2)).grant(&grant);
+        let (place, visitor) = node(&mut world, visits.accept(false).discover(false))?;
+        world.start_task(place, move |runtime| {
+            rt::enter(runtime, async move {
+                loop {
+                    if let Ok(Ok(peer)) = rt::timeout(5 * MS, visitor.connect(ticket.clone())).await
+                        && let Ok(stream) = peer.open_stream("orders", Reliable).await
+                    {
+                        _ = stream.send(b"stop").await;
+                        _ = stream.flush().await;
+                        return std::future::pending().await;
+                    }
+                    rt::sleep(MS).await;
+                }
+            })
+        });
+        world.disk(host, "node").worsen(0, &DiskFault::Slow(100 * MS));
+        let came = on(&mut world, host, "it starts again", async move {
+            let mesh = again.start().await.unwrap();
+            let stream = rt::timeout(secs(5), mesh.accept_stream()).await.ok()?.unwrap();
+            Some((mesh.may(stream.peer(), Right::Join, "").await.unwrap(), stream.recv().await))
+        })?;
+        ensure(&world, came.is_none(), || format!("a stream of the revoked node: {came:?}"))
+    });
+}
+
+/// That sender is there all the time.
+#[test]
+fn a_node_whose_disk_stalls_still_waits_for_the_sender_of_its_invite() {
+    check("a_node_whose_disk_stalls_still_waits_for_the_sender_of_its_invite", 1, |s: Sim| {
+        let (mut world, host, first) = founded(&s)?;
+        let says = first.clone();
+        on(&mut world, host, "the root guards", async move {
+            says.guard_all(&root(), "plant/*", Guard::new([Right::Read])).await.unwrap();
+        })?;
+        let (place, builder) = newcomer(&mut world, &first);
+        world.disk(place, "node").worsen(0, &DiskFault::Slow(3100 * MS));
+        let guards = on(&mut world, place, "it starts", async move {
+            builder.dir("node").start().await.unwrap().guards().len()
+        })?;
+        ensure(&world, guards == 1, || "it began without the guard".into())
+    });
+}
+
+#[test]
+fn a_node_does_not_start_with_all_names_open_because_one_bit_has_turned() {
+    check("a_node_does_not_start_with_all_names_open_because_one_bit_has_turned", 1, |s: Sim| {
+        let mut world = World::new(WorldConfig { right_clocks: true, ..s.config() });
+        let builder = || Mesh::builder().root(&root()).dir("node");
+        let ((host, first), again) = (node(&mut world, builder())?, builder());
+        on(&mut world, host, "the root guards", async move {
+            first.guard_all(&root(), "plant/*", Guard::new([Right::Read])).await.unwrap();
+            _ = first.shutdown().await;
+        })?;
+        let disk = world.disk(host, "node");
+        let mut file = disk.content("net-revoked").unwrap();
+        file[0] ^= 1;
+        disk.put("net-revoked", &file);
+        let guards = on(&mut world, host, "it starts again", async move {
+            again.start().await.map(|mesh| mesh.guards().len()).map_err(|why| why.to_string())
+        })?;
+        let is_refused = guards.as_ref().is_err_and(|why| why.contains("`net-revoked` is damaged"));
+        ensure(&world, is_refused, || format!("{guards:?}"))
     });
 }

@@ -409,6 +409,9 @@ impl MeshBuilder {
         let identity = Identity::from_seed(&seed);
         let entity = identity.id();
         let grant = self.member.settle(&mesh.id, entity, wall.unix, storage.as_mut()).await?;
+        if let Some(storage) = storage.as_mut().filter(|_| !is_new && mesh.id.root().is_some()) {
+            crate::member::check_revoked(&mut Files::new(&mut **storage)).await?;
+        }
         // Now that it may join: a directory belongs to one mesh.
         if let Some(storage) = storage.as_mut().filter(|_| is_new) {
             Files::new(&mut **storage).save("mesh", &[mesh.id.0, mesh.key.0].concat()).await?;
@@ -498,7 +501,7 @@ impl MeshBuilder {
         }
         let sight = Sight::new(&mesh.id);
         let inviter = self.contact.as_ref().map(|contact| contact.entity);
-        let inviter = inviter.filter(|id| *id != entity && hears).map(|id| Inviter::new(id, runtime.now()));
+        let inviter = inviter.filter(|id| *id != entity && hears).map(Inviter::new);
         let inner = Inner {
             hub,
             offers: Offers::new(port.clone(), What::Calls, &sight),
@@ -556,10 +559,12 @@ impl MeshBuilder {
         for grant in &self.shows {
             mesh.show(grant).await?;
         }
+        let mut by_directory = None;
         if mesh.mesh_id().root().is_some() {
             if has_dir {
                 // The answer comes when the node goes by what it kept: nothing is to be offered before.
                 _ = mesh.may(entity, crate::Right::Join, "").await?;
+                by_directory = Some(mesh.members_at(runtime.now()).await?);
             }
             revoked::tell(&mesh).await?;
             mesh.tell_rights().await?;
@@ -583,6 +588,7 @@ impl MeshBuilder {
         }
         if let Some(contact) = self.contact.take().filter(|contact| contact.entity != entity) {
             let node = Arc::downgrade(&mesh.inner);
+            mesh.inner.inviter.iter().for_each(|inviter| inviter.begin(runtime.now()));
             let join = join(node, runtime.clone(), contact, discovers, joining);
             runtime.spawn("net join", Box::pin(join));
         }
@@ -591,6 +597,10 @@ impl MeshBuilder {
         }
         if mesh.mesh_id().root().is_some() {
             mesh.catch_up().await?;
+        }
+        if let Some(then) = by_directory {
+            // Unless the sender of its invite has told it more.
+            _ = mesh.inner.caught_up.set(then);
         }
         starting.into_iter().for_each(Starting::succeed);
         Ok((mesh, ports))

@@ -9,8 +9,8 @@ use net_proto::codec::Wire;
 use net_proto::identity::{EntityId, Identity, MeshId};
 use net_proto::mesh::says::{MAX_SUBNETS, subnet};
 use net_proto::mesh::{Ask, Command, Event, Granted, MeshPlane, held as held_in};
-use net_proto::statement::Statement;
-use net_proto::storage::Storage;
+use net_proto::statement::{MAX_ROOT, Statement};
+use net_proto::storage::{Storage, StoreOp, Stored};
 use net_shell::storage::state::{Files, StateError};
 
 use crate::mesh::Inner;
@@ -137,6 +137,18 @@ async fn started_with(files: &mut Files<'_>) -> Result<Option<Grant>> {
 async fn given_later(files: &mut Files<'_>) -> Result<Granted> {
     let later = files.read(LATER).await?;
     Ok(later.and_then(|file| held_in(&file).map(Granted::read)).unwrap_or_default())
+}
+
+/// Fails if the file with guards and revocations is damaged: the node would begin with all names open, and write over it.
+pub(crate) async fn check_revoked(files: &mut Files<'_>) -> Result<()> {
+    const REVOKED: &str = "net-revoked";
+    // What cannot be read now the plane tries again.
+    let Ok(Some(_)) = files.read(REVOKED).await else { return Ok(()) };
+    let whole = StoreOp::Read { file: REVOKED.into(), offset: 0, len: 2 * MAX_ROOT as u64 };
+    match files.run(REVOKED, whole).await {
+        Ok(Stored::Data(file)) if held_in(&file).is_none() => Err(StateError::Damaged(REVOKED.into()).into()),
+        _ => Ok(()),
+    }
 }
 
 /// The grants in a directory: those that its node joins by, and those that count beside them.

@@ -102,7 +102,7 @@ pub(crate) struct Inner {
     pub(crate) joined: async_channel::Receiver<()>,
     /// That sender, if this node hears of others.
     pub(crate) inviter: Option<inviter::Inviter>,
-    /// In a mesh with a root: set if that sender told all that it knows while this node started.
+    /// In a mesh with a root: set if that sender told all that it knows while this node started, or else its directory did.
     pub(crate) caught_up: OnceLock<inviter::CaughtUp>,
     /// Since when it hears of others; `None`: it takes no part in finding nodes.
     pub(crate) hears: Option<Instant>,

@@ -3,6 +3,7 @@
 //! Without a root only the node's own guards make revocations matter, so it is the first of them that waits.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use net_proto::authority::Right;
@@ -15,7 +16,7 @@ use super::{Inner, Mesh};
 use crate::port::Port;
 use crate::{Result, rt};
 
-/// If the sender is no neighbour so long after the start, it is taken to be away.
+/// If the sender is no neighbour so long after it was dialled, it is taken to be away.
 const AWAY: Duration = Duration::from_secs(3);
 /// If it is one, it has so long.
 const MOST: Duration = Duration::from_secs(60);
@@ -25,15 +26,20 @@ const LOOK: Duration = Duration::from_millis(20);
 /// The sender of a node's invite.
 pub(crate) struct Inviter {
     id: EntityId,
-    /// When the node started.
-    began: Instant,
+    /// When it was first dialled. The node reads its directory before, which may take any time.
+    began: OnceLock<Instant>,
     /// It has told all, or is not waited for any longer.
     is_settled: AtomicBool,
 }
 
 impl Inviter {
-    pub(crate) const fn new(id: EntityId, began: Instant) -> Self {
-        Self { id, began, is_settled: AtomicBool::new(false) }
+    pub(crate) const fn new(id: EntityId) -> Self {
+        Self { id, began: OnceLock::new(), is_settled: AtomicBool::new(false) }
+    }
+
+    /// It is dialled from now on.
+    pub(crate) fn begin(&self, now: Instant) {
+        _ = self.began.set(now);
     }
 }
 
@@ -48,7 +54,7 @@ impl Mesh {
     pub(crate) async fn catch_up(&self) -> Result<()> {
         let (node, port) = (&self.inner, Port::<MeshPlane>::new(&self.inner.builtin));
         let Some(Inviter { id, began, is_settled }) = &node.inviter else { return Ok(()) };
-        let (with, began) = (*id, *began);
+        let (with, began) = (*id, *began.get_or_init(|| node.runtime.now()));
         if is_settled.load(Ordering::Relaxed) || node.runtime.now() >= began + MOST {
             return Ok(());
         }
@@ -71,13 +77,18 @@ impl Mesh {
         if self.mesh_id().root().is_none() {
             return Ok(());
         }
-        let peers: Vec<_> = node.hub.peers().iter().map(|peer| peer.entity).collect();
+        _ = node.caught_up.set(self.members_at(at).await?);
+        Ok(())
+    }
+
+    /// Which peers are members, by what this node has known since then.
+    pub(crate) async fn members_at(&self, at: Instant) -> Result<CaughtUp> {
+        let peers: Vec<_> = self.inner.hub.peers().iter().map(|peer| peer.entity).collect();
         let mut members = BTreeMap::new();
         for id in peers {
             members.insert(id, self.may(id, Right::Join, "").await?.is_ok());
         }
-        _ = node.caught_up.set(CaughtUp { at, members });
-        Ok(())
+        Ok(CaughtUp { at, members })
     }
 }
 
