@@ -6,7 +6,7 @@ use net_proto::log::{Sizes, Tail};
 use net_proto::replica::{Opening, Replicated, Submission, Voters};
 use net_proto::storage::{StoreOp, Stored};
 use net_proto::time::Instant;
-use net_sdk::fold::{Fold, Folded};
+use net_sdk::fold::{Fold, Folded, Old};
 use net_sdk::log::{LogError, WhenFull};
 use net_sdk::rt;
 use net_sim::disk::Disk;
@@ -44,6 +44,28 @@ impl Fold for Large {
 
     fn decode(_: &[u8]) -> Result<(), String> {
         Ok(())
+    }
+}
+
+/// Its next version.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Newer(Large);
+
+impl Fold for Newer {
+    type Record = ();
+    const NAME: &'static str = Large::NAME;
+    const VERSION: u8 = 2;
+
+    fn apply(&mut self, position: u64, time: Duration, (): ()) -> Result<(), String> {
+        self.0.apply(position, time, ())
+    }
+
+    fn decode(_: &[u8]) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn migrate(old: Old<'_>) -> Option<Self> {
+        old.read().map(Self)
     }
 }
 
@@ -188,6 +210,28 @@ fn a_member_that_is_nearly_full_when_it_first_computes_the_state_lets_the_log_go
         let written = it.all.begin(1, writes);
         it.all.run_for(secs(600));
         assert!(written.lock().unwrap().is_some(), "keep {keep}: it stands with {} bytes free", it.free(1));
+    }
+}
+
+/// It cannot read the snapshot that members pass on, so its own ones are all that it has. One more of those takes no room.
+#[test]
+fn a_member_that_is_short_of_room_and_not_updated_yet_has_its_state_after_a_restart() {
+    let mut it = Cramped::new(1, 256 << 10, [1 << 30; 3]);
+    let log = it.all.log(1);
+    let _newer = it.all.on(1, async move { log.fold::<Newer>().await.expect("there is a state") });
+    for round in 0..20 {
+        let writes = it.writes(1, 1, RECORD);
+        it.all.on(1, writes);
+        it.all.run_for(secs(8));
+        if round == 8 {
+            it.resize(0, 1 << 30);
+            it.resize(0, (1 << 30) - it.free(0) + 2 * STATE);
+        } else if round > 8 {
+            it.restart(0);
+            let log = it.all.log(0);
+            let state = it.all.on(0, async move { log.fold().await });
+            it.fold = Some(state.unwrap_or_else(|why| panic!("round {round}: {why}")));
+        }
     }
 }
 

@@ -456,9 +456,10 @@ impl<F: Fold> Task<F> {
         self.pace = Pace::after(snapshot.state.len() as u64);
         let shelf = self.shared.log.shelf().filter(|shelf| shelf.every.is_some()).cloned();
         let runtime = self.runtime.clone();
-        // The log trims behind the snapshot that members pass on, so its own one leaves the room for that.
+        // The log trims behind the snapshot that members pass on, so its own one leaves the room for that. One that replaces another
+        // takes none, and may be all that this program can read.
         let both = snapshot.state.len() as u64 * 9 / 4;
-        let fits = match self.shared.log.path().filter(|_| shelf.is_some()) {
+        let fits = match self.shared.log.path().filter(|_| shelf.is_some() && self.slots.hold() <= 1) {
             Some(log) => files::has_room(&*runtime, log, both).await,
             None => true,
         };
