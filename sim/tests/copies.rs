@@ -657,3 +657,44 @@ fn a_move_is_lost_also_if_its_target_has_another_daemon_of_that_name_by_then() {
     let left = all.on(2, async move { rt::timeout(secs(100), source.leave()).await.ok() });
     assert_eq!(left, Some(Err(DaemonError::Move { to: id(3), why: Failure::Lost })));
 }
+
+/// Machine 1 has missed the end of its move. Machine 2 has passed the daemon on to machine 3, which is cut off when machine 2 is back from a
+/// backup: one in which it has the daemon, or one in which that has left.
+#[test]
+fn a_daemon_that_a_restored_target_has_taken_for_a_second_time_ends_when_its_host_is_back() {
+    let copies = [true, false].map(|has_it| {
+        let mut all = Machines::apart(&[""; 4], |a, b| if a == 1 || b == 1 { 100 * MS } else { MS });
+        let [_first, last, _home] = [2, 3, 1].map(|place| host(&mut all, place));
+        all.run_for(secs(2));
+        let daemon = all.on(1, like(&all.node(1), true).spawn_on(id(2))).unwrap();
+        if !has_it {
+            send(&mut all, &daemon, &[1]);
+        }
+        let backup = back_up(&mut all, 2);
+        all.start(2);
+        let between = host(&mut all, 2);
+        all.run_for(secs(5));
+        send(&mut all, &daemon, &[1]);
+        all.begin(1, async move { daemon.move_to(id(2)).await });
+        let until = all.world.now() + secs(10);
+        while between.daemons().is_empty() && all.world.now() < until {
+            all.run_for(10 * MS);
+        }
+        all.crash(1);
+        let sum = between.daemons().remove(0);
+        all.on(2, async move { sum.move_to(id(3)).await }).unwrap();
+
+        all.world.partition(&[3], &[0, 1, 2], true);
+        put_back(&mut all, 2, backup);
+        let restored = host(&mut all, 2);
+        all.start(1);
+        all.run_for(secs(5));
+        let _source = host(&mut all, 1);
+        all.run_for(secs(20));
+        all.world.partition(&[3], &[0, 1, 2], false);
+        all.run_for(secs(300));
+        assert!(all.node(2).nodes().contains(&id(3)), "they have met");
+        (restored.daemons().len(), last.daemons().len())
+    });
+    assert_eq!(copies, [(0, 1); 2]);
+}

@@ -66,3 +66,53 @@ fn a_host_does_not_leave_with_a_durable_daemon_that_has_not_gone_on_after_its_re
     let left = all.on(1, async move { host.leave().await });
     assert!(left.is_err() || heir.daemons().len() == 1, "it runs nowhere: {left:?}");
 }
+
+/// As a program does that spawns its daemon, and only then takes those of others.
+#[test]
+fn a_host_does_not_leave_with_a_durable_daemon_that_had_ended_before_the_kind_was_hosted() {
+    let mut all = Machines::new(&[""; 3]);
+    let heir = hosts::<Count>(&mut all, 2);
+    let own = all.on(1, all.node(1).host::<Count>("count").durable().spawn()).unwrap();
+    all.world.disk(1, "node/net-daemons").worsen(0, &DiskFault::Errors(1_000_000));
+    all.on(1, async move {
+        own.tell(&()).await.unwrap();
+        own.ended().await
+    });
+    let host = hosts::<Count>(&mut all, 1);
+    let left = all.on(1, async move { host.leave().await });
+    assert!(left.is_err() || heir.daemons().len() == 1, "it runs nowhere: {left:?}");
+}
+
+/// Its new settings name a channel that the program has open itself.
+#[test]
+fn a_host_does_not_leave_with_a_durable_daemon_that_has_not_begun_with_its_new_settings() {
+    let mut all = Machines::new(&[""; 3]);
+    let [host, heir] = [1, 2].map(|at| hosts::<Count>(&mut all, at));
+    all.on(0, all.node(0).host::<Count>("count").durable().operator(id(1)).spawn_on(id(1))).unwrap();
+    let mesh = all.node(1);
+    let left = all.on(1, async move {
+        let _taken = mesh.channel("counts").open().await.unwrap();
+        let anew = mesh.host::<Count>("count").durable().operator(id(0)).publishes("counts");
+        anew.spawn().await.unwrap_err();
+        assert!(host.daemons().is_empty());
+        host.leave().await
+    });
+    assert!(left.is_err() || heir.daemons().len() == 1, "it runs nowhere: {left:?}");
+}
+
+#[test]
+fn a_host_whose_disk_has_failed_leaves_once_its_daemon_was_forced_elsewhere() {
+    let mut all = Machines::new(&[""; 3]);
+    let host = hosts::<Count>(&mut all, 1);
+    let like = all.node(0).host::<Count>("count").durable();
+    let daemon = all.on(0, like.clone().spawn_on(id(1))).unwrap();
+    all.world.disk(1, "node/net-daemons").worsen(0, &DiskFault::Errors(1_000_000));
+    let guest = host.daemons().remove(0);
+    all.on(1, async move {
+        guest.tell(&()).await.unwrap();
+        guest.ended().await
+    });
+    let _forced = all.on(0, async move { like.force(&daemon).await }).unwrap();
+    all.run_for(secs(30));
+    assert_eq!(all.on(1, async move { host.leave().await }), Ok(()));
+}

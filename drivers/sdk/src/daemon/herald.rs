@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::mem;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
@@ -36,15 +36,29 @@ const LOOKS: Duration = Duration::from_secs(60);
 pub(super) struct Herald {
     /// Has its task read the titles again. There is none before it has something to do.
     bell: OnceLock<Sender<()>>,
-    /// The daemons that the directory said this node owns, with their epochs. It may have been restored from a backup.
-    found: OnceLock<BTreeMap<DaemonId, u64>>,
+    /// The daemons that the directory said this node owns, with their epochs, and those of which it did not say that the node has had them.
+    /// It may have been restored from a backup.
+    found: OnceLock<Mutex<BTreeMap<DaemonId, u64>>>,
 }
 
 impl Herald {
     /// Whether this node has only its directory's word that it owns the daemon in this epoch.
     pub(super) fn doubts(&self, daemon: &DaemonId, epoch: u64) -> bool {
-        self.found.get().and_then(|found| found.get(daemon)) == Some(&epoch)
+        self.found().is_some_and(|found| found.get(daemon) == Some(&epoch))
     }
+
+    /// `None`: the directory was not read.
+    fn found(&self) -> Option<MutexGuard<'_, BTreeMap<DaemonId, u64>>> {
+        self.found.get().map(|found| found.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// This node has taken a durable daemon that it did not expect. Only its directory says that it has not had that in this epoch before.
+pub(super) fn doubt(mesh: &Mesh, daemon: DaemonId, epoch: u64) {
+    if let Some(mut found) = mesh.inner.daemons.herald.found() {
+        found.insert(daemon, epoch);
+    }
+    rouse(mesh);
 }
 
 fn is_forced(title: &Title) -> bool {
@@ -61,7 +75,7 @@ pub(super) async fn resume(mesh: &Mesh) {
     let titles = store.titles(|it| it.standing.owns() || is_forced(it));
     let owned =
         titles.iter().filter(|it| it.standing.owns()).map(|it| (it.chain.id(), it.chain.deed().epoch));
-    if found.set(owned.collect()).is_ok() && !titles.is_empty() {
+    if found.set(Mutex::new(owned.collect())).is_ok() && !titles.is_empty() {
         rouse(mesh);
     }
 }
@@ -81,8 +95,8 @@ pub(super) fn rouse(mesh: &Mesh) {
 #[derive(Default, PartialEq)]
 struct Errands {
     forces: Vec<Chain>,
-    /// The directory was read.
-    has_found: bool,
+    /// What is doubted, once the directory was read.
+    found: Option<BTreeMap<DaemonId, u64>>,
     /// How often a group was stopped.
     stops: u64,
 }
@@ -95,7 +109,8 @@ impl Errands {
         }
         let forces = titles.iter().filter_map(|title| title.chain.until_force()).collect();
         let roster = &mesh.inner.daemons;
-        Self { forces, has_found: roster.herald.found.get().is_some(), stops: roster.unwanted.stops() }
+        let found = roster.herald.found().as_deref().cloned();
+        Self { forces, found, stops: roster.unwanted.stops() }
     }
 }
 
@@ -141,6 +156,9 @@ async fn rounds(own: Weak<Inner>, mut hosts: NodeWatch, rings: Receiver<()>) {
         let mesh = Mesh { inner };
         if has_rung {
             let now = Errands::of(&mesh).await;
+            if now.found != errands.found {
+                compared.clear();
+            }
             if now != errands {
                 (errands, due) = (now, there.clone());
             }
@@ -155,13 +173,13 @@ async fn rounds(own: Weak<Inner>, mut hosts: NodeWatch, rings: Receiver<()>) {
         }
         let visits: Vec<(EntityId, bool)> = mem::take(&mut due)
             .into_iter()
-            .map(|node| (node, errands.has_found && node != mesh.id() && !compared.contains(&node)))
+            .map(|node| (node, errands.found.is_some() && node != mesh.id() && !compared.contains(&node)))
             .collect();
-        let (mesh, forces) = (&mesh, errands.forces.as_slice());
+        let (mesh, forces, found) = (&mesh, errands.forces.as_slice(), errands.found.as_ref());
         let visit = |(node, compares): (EntityId, bool)| async move {
             let mut withheld = Vec::new();
             let is_shown = node == mesh.id() || show(mesh, node, forces, &mut withheld).await;
-            let is_compared = compares && compare(mesh, node).await.is_some();
+            let is_compared = compares && compare(mesh, node, found).await.is_some();
             let unwanted = &mesh.inner.daemons.unwanted;
             let is_swept = unwanted.is_empty()
                 || Box::pin(sweep(mesh, node, |it| unwanted.is_left(it), SOON)).await.is_ok();
@@ -196,10 +214,9 @@ async fn show(mesh: &Mesh, node: EntityId, forces: &[Chain], withheld: &mut Vec<
 }
 
 /// Asks a node of which daemons in the directory it knows a later owner, and ends those of which that is proved. `None`: ask it again.
-async fn compare(mesh: &Mesh, node: EntityId) -> Option<()> {
-    let found = mesh.inner.daemons.herald.found.get()?;
+async fn compare(mesh: &Mesh, node: EntityId, found: Option<&BTreeMap<DaemonId, u64>>) -> Option<()> {
     let mut deeds: Vec<(DaemonId, Deed)> = Vec::new();
-    for (&daemon, &epoch) in found {
+    for (&daemon, &epoch) in found? {
         if let Some(own) = title(mesh, daemon).await
             && own.chain.deed().epoch == epoch
             && mesh.lets_host(node, own.chain.name()).await

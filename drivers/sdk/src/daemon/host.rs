@@ -16,6 +16,7 @@ use net_proto::placement::{DAEMONS, Room};
 use super::kind::{Arrival, Guests, Kind, Rule};
 use super::plan::{Past, Plan, Serve, Start};
 use super::shared::Mail;
+use super::survey::{Word, survey};
 use super::{Daemon, DaemonError, Hosted, Result, recruit, seat, service, standby, titles};
 use crate::{Mesh, rt};
 
@@ -137,7 +138,6 @@ impl Hosting {
             room,
             seats: BTreeMap::new(),
             recruits: BTreeMap::new(),
-            failed: BTreeMap::new(),
             is_announced: false,
             is_closed: false,
         });
@@ -210,7 +210,7 @@ impl Hosting {
                     tracing::error!(daemon = %chain.name(), %why, "a daemon of this node does not go on");
                     kind.give_back(&chain.id());
                     kind.dismiss(&chain.id());
-                    kind.guests().failed.insert(chain.id(), why);
+                    mesh.inner.daemons.note_failure(chain.id(), Some(why));
                 }
             }
         }
@@ -286,7 +286,7 @@ impl Host {
     /// If something would be lost by that, as it is volatile or has not dealt with all that it was told, it stays, and this fails with
     /// [`DaemonError::Halted`]. To give that up, [stop](Hosted::stop) it; its [image](Hosted::image) can be kept.
     ///
-    /// Nor can a durable one move that has ended by itself, or has not gone on when the kind was hosted: this fails as that did, until it is
+    /// Nor can a durable one move that has ended by itself, or has not gone on when it was spawned or the kind was hosted: this fails as that did, until it is
     /// spawned again or forced.
     ///
     /// If the other end of a move has died, this waits [as that does](super::Moving), or 60 s for a daemon that
@@ -350,9 +350,17 @@ impl Host {
 
     /// Fails if the directory has a daemon that cannot move, as it has ended by itself or has not gone on.
     async fn check_failed(&self) -> Result<()> {
-        let failed = self.kind.guests().failed.clone();
-        for (id, why) in failed {
-            if titles::title(&self.kind.mesh, id).await.is_some_and(|it| it.standing != Standing::Gone) {
+        let mesh = &self.kind.mesh;
+        for (id, why) in mesh.inner.daemons.failed() {
+            let Some(title) = titles::title(mesh, id).await else { continue };
+            let is_due = matches!(title.standing, Standing::Here | Standing::Given);
+            if !is_due || title.terms.kind != self.kind.name {
+                continue;
+            }
+            // A disk that has failed cannot store that it runs elsewhere by now.
+            let own = title.chain.deed();
+            let goes_on = |word: &Word| word.runs && (word.chain.deed() == own || word.chain.outruns(&own));
+            if !survey(mesh, id, None).await.iter().any(goes_on) {
                 return Err(why);
             }
         }

@@ -49,8 +49,6 @@ pub(super) struct Guests {
     pub(super) seats: BTreeMap<DaemonId, Hosted>,
     /// Keep this node a member of the daemons with a standby for which it was recruited.
     pub(super) recruits: BTreeMap<DaemonId, Arc<Wanted>>,
-    /// Why daemons have ended by themselves, or have not gone on. The directory may still have them.
-    pub(super) failed: BTreeMap<DaemonId, DaemonError>,
     pub(super) is_announced: bool,
     /// No more come.
     pub(super) is_closed: bool,

@@ -8,6 +8,7 @@ use net_proto::codec::Wire;
 use net_proto::handover::{Chain, DaemonId, Deed, Standing, Title};
 use net_proto::identity::Identity;
 
+use super::DaemonError;
 use super::applicant::Applicant;
 use super::herald::Herald;
 use super::hosted::{Handle, Hosted};
@@ -53,6 +54,8 @@ struct Lists {
     votes: BTreeMap<DaemonId, String>,
     /// Those that the node is joining.
     applicants: Vec<Weak<Applicant>>,
+    /// Why durable daemons have ended by themselves, or have not gone on. The directory may still have them.
+    failed: BTreeMap<DaemonId, DaemonError>,
     /// So that none is taken twice.
     titles: BTreeMap<DaemonId, Arc<Title>>,
     /// Their bytes.
@@ -215,6 +218,19 @@ impl Roster {
         let mut all: Vec<_> = self.lists().members.values().filter_map(Weak::upgrade).collect();
         all.retain(|member| member.end.get().is_none());
         all
+    }
+
+    /// Notes why a daemon in the directory does not run. `None`: it has begun.
+    pub(super) fn note_failure(&self, id: DaemonId, why: Option<DaemonError>) {
+        let failed = &mut self.lists().failed;
+        _ = match why {
+            Some(why) => failed.insert(id, why),
+            None => failed.remove(&id),
+        };
+    }
+
+    pub(super) fn failed(&self) -> BTreeMap<DaemonId, DaemonError> {
+        self.lists().failed.clone()
     }
 
     pub(super) fn kind(&self, name: &str) -> Option<Arc<Kind>> {

@@ -176,8 +176,8 @@ impl<D: Daemon> Seat<D> {
             Err(why) => {
                 if has_begun {
                     tracing::error!(daemon = %self.task.shared.name, %why, "a daemon has ended");
-                    self.note_failure(Some(why.clone()));
                 }
+                self.note_failure(Some(why.clone()));
                 self.task.shared.state().end = Some(Box::new(why));
             }
         }
@@ -431,13 +431,10 @@ impl<D: Daemon> Seat<D> {
 
     /// The host of its kind does not leave with a durable daemon that has failed.
     fn note_failure(&self, why: Option<DaemonError>) {
-        let kind = self.task.mesh.inner.daemons.kind(D::kind());
-        let Some(kind) = kind.filter(|_| self.task.store.is_some()) else { return };
-        let mut guests = kind.guests();
-        _ = match why {
-            Some(why) => guests.failed.insert(self.task.shared.id, why),
-            None => guests.failed.remove(&self.task.shared.id),
-        };
+        let id = self.task.shared.id;
+        if self.task.store.as_ref().is_some_and(|store| store.title(&id).is_some()) {
+            self.task.mesh.inner.daemons.note_failure(id, why);
+        }
     }
 
     /// The host of its kind keeps this seat no longer.

@@ -14,7 +14,7 @@ use super::Seat;
 use crate::channel::ChannelError;
 use crate::daemon::loan::Loan;
 use crate::daemon::task::{read_state, revive};
-use crate::daemon::{Daemon, DaemonError, Result};
+use crate::daemon::{Daemon, DaemonError, Result, herald};
 use crate::hosts::Blob;
 
 /// A daemon that is on its way here.
@@ -24,6 +24,8 @@ pub(super) struct Stage<D> {
     parts: Parts,
     /// The last image that came, and the value that was made of it. Nothing runs it.
     ready: Option<(Blob, Image, D)>,
+    /// It was given to this node before that had its image, so the node has restarted since: perhaps from a backup.
+    is_resent: bool,
     /// Counts those that are on their way.
     _place: Arc<()>,
 }
@@ -56,6 +58,7 @@ impl<D: Daemon> Seat<D> {
             state.is_away = false;
             !self.task.wanted.is_closed()
         };
+        let is_given = matches!(request, Request::Own(_));
         let (offer, answer) = match request {
             _ if !is_wanted => return Ok(Answer::Refused(Refusal::Busy)),
             // The node is shutting down, and only waits for its durable daemons: this one would end with it.
@@ -115,6 +118,9 @@ impl<D: Daemon> Seat<D> {
             self.drive().await?;
             return Ok(Answer::Refused(why));
         }
+        if let (Answer::Take { .. }, Some(stage)) = (&answer, &mut self.stage) {
+            stage.is_resent = is_given;
+        }
         Ok(answer)
     }
 
@@ -148,7 +154,8 @@ impl<D: Daemon> Seat<D> {
         self.task.serve(terms).await.map_err(cannot)?;
         self.task.is_paused = true;
         offer.terms.grants = grants;
-        self.stage = Some(Box::new(Stage { offer, parts: Parts::default(), ready: None, _place: place }));
+        let stage = Stage { offer, parts: Parts::default(), ready: None, is_resent: false, _place: place };
+        self.stage = Some(Box::new(stage));
         Ok(())
     }
 
@@ -216,7 +223,8 @@ impl<D: Daemon> Seat<D> {
         self.task.serve(&terms).await.map_err(cannot)?;
         self.task.subscribe(&terms, &image).await.map_err(cannot)?;
         let (offer, ready) = (Offer { attempt: 0, chain, terms }, Some((blob, image, value)));
-        self.stage = Some(Box::new(Stage { offer, parts: Parts::default(), ready, _place: Arc::new(()) }));
+        let stage = Stage { offer, parts: Parts::default(), ready, is_resent: false, _place: Arc::new(()) };
+        self.stage = Some(Box::new(stage));
         Ok(())
     }
 
@@ -237,6 +245,9 @@ impl<D: Daemon> Seat<D> {
 
     /// Runs it.
     pub(super) async fn arrive(&mut self) -> Result<()> {
+        if self.task.store.is_some() && self.stage.as_ref().is_some_and(|stage| stage.is_resent) {
+            herald::doubt(&self.task.mesh, self.task.shared.id, self.task.shared.title().chain.deed().epoch);
+        }
         let (_, image, value) = self.stage.take().and_then(|stage| stage.ready).ok_or(DaemonError::Ended)?;
         let id = self.task.shared.id;
         self.task.store.iter().for_each(|store| store.unstage(&id));
