@@ -251,7 +251,7 @@ impl Disk {
         if !self.files.is_settled() || !self.is_replacing && !self.queue.is_empty() {
             return;
         }
-        (self.reach, self.is_replacing) = (0, false);
+        (self.reach, self.is_replacing) = (self.summary.end, false);
         let mut end = self.summary.end;
         for write in &self.queue {
             self.is_replacing |= write.after < end;
