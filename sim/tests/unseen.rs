@@ -372,7 +372,7 @@ fn a_loss_is_told_of_a_channel_that_is_opened_again_during_the_first_question() 
     let _plant = all.on(1, async move {
         let plant = publisher.channel("plant").open().await.unwrap();
         plant.publish("plant", &1).unwrap();
-        rt::sleep(190 * MS).await;
+        rt::sleep(150 * MS).await;
         drop(plant);
         let plant = publisher.channel("plant").open().await.unwrap();
         plant.publish("plant", &2).unwrap();
