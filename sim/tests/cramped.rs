@@ -69,6 +69,24 @@ impl Fold for Newer {
     }
 }
 
+/// Another fold of the same size.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Second(Large);
+
+impl Fold for Second {
+    type Record = ();
+    const NAME: &'static str = "second";
+    const VERSION: u8 = 1;
+
+    fn apply(&mut self, position: u64, time: Duration, (): ()) -> Result<(), String> {
+        self.0.apply(position, time, ())
+    }
+
+    fn decode(_: &[u8]) -> Result<(), String> {
+        Ok(())
+    }
+}
+
 /// Three voters that trim when they are full. The first one computes the state.
 struct Cramped {
     all: Machines,
@@ -95,8 +113,8 @@ impl Cramped {
     }
 
     fn resize(&mut self, host: u32, bytes: u64) {
-        let disks =
-            ["", "/snapshots", "/fold-large"].map(|it| self.all.world.disk(host, LOG.to_owned() + it));
+        let folders = ["", "/snapshots", "/fold-large", "/fold-second"];
+        let disks = folders.map(|it| self.all.world.disk(host, LOG.to_owned() + it));
         Disk::share(&disks.each_ref(), bytes);
     }
 
@@ -105,6 +123,19 @@ impl Cramped {
             panic!("it tells its room")
         };
         free
+    }
+
+    fn files(&self, host: u32, folder: &str) -> Vec<String> {
+        let disk = self.all.world.disk(host, LOG.to_owned() + folder);
+        let Ok(Stored::Names(files)) = disk.hold().run(StoreOp::List) else { panic!("it lists its files") };
+        files
+    }
+
+    fn wipe(&self, host: u32, folder: &str) {
+        let disk = self.all.world.disk(host, LOG.to_owned() + folder);
+        for file in self.files(host, folder) {
+            disk.hold().run(StoreOp::Remove { file }).expect("it is there");
+        }
     }
 
     fn open(&mut self, host: u32) {
@@ -233,6 +264,112 @@ fn a_member_that_is_short_of_room_and_not_updated_yet_has_its_state_after_a_rest
             it.fold = Some(state.unwrap_or_else(|why| panic!("round {round}: {why}")));
         }
     }
+}
+
+/// The same with only one snapshot of its own so far. What it offers is of no use to the others, and stands in for no record.
+#[test]
+fn a_member_that_is_short_of_room_for_its_second_snapshot_and_not_updated_yet_keeps_its_state() {
+    let mut it = Cramped::new(1, 256 << 10, [1 << 30; 3]);
+    it.resize(0, 1 << 30);
+    it.resize(0, (1 << 30) - it.free(0) + 22 * STATE / 10);
+    let log = it.all.log(1);
+    let _newer = it.all.on(1, async move { log.fold::<Newer>().await.expect("there is a state") });
+    for _ in 0..8 {
+        let writes = it.writes(1, 1, RECORD);
+        it.all.on(1, writes);
+        it.all.run_for(secs(8));
+    }
+    it.restart(0);
+    it.compute();
+}
+
+/// Its disk has what the guide asks for. The snapshot that it has passed on gives way to one that it cannot read.
+#[test]
+fn a_member_that_was_full_when_it_first_computed_the_state_keeps_it_when_another_is_updated() {
+    let mut it = Cramped::new(1, u64::MAX, [1 << 30, 3 * STATE, 1 << 30]);
+    it.rest();
+    while it.all.status(0).full.is_empty() {
+        let writes = it.writes(0, 1, RECORD / 2);
+        it.all.on(0, writes);
+        it.all.run_for(secs(1));
+    }
+    let log = it.all.log(1);
+    let _fold = it.all.on(1, async move { log.fold::<Large>().await.expect("there is a state") });
+    it.all.run_for(secs(60));
+    assert!(it.all.status(1).full.is_empty());
+    let log = it.all.log(0);
+    it.all.on(0, async move { log.fold::<Newer>().await.expect("there is a state").close().await });
+    it.all.run_for(secs(10));
+    it.restart(1);
+    let log = it.all.log(1);
+    it.all.on(1, async move { log.fold::<Large>().await.map(drop) }).expect("there is a state");
+}
+
+/// Each of them finds room for a snapshot of its own and for the one that it passes on, but it is the same room.
+#[test]
+fn a_member_that_is_full_when_it_first_computes_two_states_lets_the_log_go_on() {
+    let mut it = Cramped::new(1, u64::MAX, [1 << 30; 3]);
+    let log = it.all.log(0);
+    it.all.on(0, async move { log.fold::<Second>().await.expect("there is a state").close().await });
+    it.all.run_for(secs(5));
+    it.resize(1, 2 * STATE * 21 / 4 + 2 * BURST + (256 << 10));
+    it.all.crash(0);
+    let writes = it.writes(1, 30, RECORD);
+    let written = it.all.begin(1, writes);
+    it.all.run_for(secs(10));
+    assert_eq!(it.all.status(1).full, [id(1)]);
+    let (log, same) = (it.all.log(1), it.all.log(1));
+    let _large = it.all.begin(1, async move { log.fold::<Large>().await.expect("there is a state") });
+    let _second = it.all.begin(1, async move { same.fold::<Second>().await.expect("there is a state") });
+    it.all.run_for(secs(600));
+    assert!(written.lock().unwrap().is_some(), "it stands with {} bytes free", it.free(1));
+}
+
+/// Each snapshot makes room, but the next member is full before the last one has any.
+#[test]
+fn members_that_are_full_by_turns_do_not_wait_ever_longer_for_snapshots() {
+    let mut it = Cramped::new(1, u64::MAX, [0, BURST, 0]);
+    for burst in 0..16 {
+        let (writes, began) = (it.writes(1, 1, RECORD), it.all.world.now());
+        it.all.on(1, writes);
+        let waited = it.all.world.now() - began;
+        assert!(waited < secs(30), "burst {burst} has waited {waited:?}");
+    }
+}
+
+/// The others have not removed any record yet, so it is sent no BASE; and their snapshot is ahead of all that fit on its disk.
+#[test]
+fn a_member_that_is_filled_again_leaves_room_for_its_first_snapshot() {
+    let mut it = Cramped::new(1, 16 << 20, [1 << 30, 3 * STATE, 1 << 30]);
+    it.all.crash(1);
+    let writes = it.writes(0, 25, RECORD);
+    it.all.on(0, writes);
+    it.all.run_for(secs(5));
+    it.wipe(1, "");
+    it.wipe(1, "/snapshots");
+    it.all.start(1);
+    it.all.open([1], |log| log.voters([0, 1, 2].map(id)).keep(256 << 10).when_full(WhenFull::Trim));
+    it.all.run_for(secs(300));
+    assert!(it.all.status(0).full.is_empty(), "it stays full with {} bytes free", it.free(1));
+    it.all.append(1);
+}
+
+/// The records that it has missed take the room of the snapshot that it has to fetch again.
+#[test]
+fn a_member_whose_snapshot_is_damaged_leaves_room_for_the_next_one() {
+    let mut it = Cramped::new(1, 16 << 20, [1 << 30, 3 * STATE, 1 << 30]);
+    it.all.crash(1);
+    let writes = it.writes(0, 25, RECORD);
+    it.all.on(0, writes);
+    it.all.run_for(secs(5));
+    for file in it.files(1, "/snapshots") {
+        it.all.world.disk(1, LOG.to_owned() + "/snapshots").put(&file, &vec![7; STATE as usize]);
+    }
+    it.all.start(1);
+    it.open(1);
+    it.all.run_for(secs(300));
+    assert!(it.all.status(0).full.is_empty(), "it stays full with {} bytes free", it.free(1));
+    it.all.append(1);
 }
 
 /// The oldest file of the others ends with a record of which only their disks say that it is committed.

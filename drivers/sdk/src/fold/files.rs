@@ -74,6 +74,13 @@ pub(super) async fn write(
     write_to(&mut *storage, slot, snapshot).await.map_err(|why| wrong(folder, why))
 }
 
+/// Removes one of the two files. Should it stay, it only takes room.
+pub(super) async fn remove(runtime: &dyn Runtime, folder: &Path, slot: usize) {
+    let Ok(mut storage) = runtime.storage(folder) else { return };
+    let file = slot.to_string();
+    _ = Files::new(&mut *storage).run(&file, StoreOp::Remove { file: file.clone() }).await;
+}
+
 async fn write_to(storage: &mut dyn Storage, slot: usize, snapshot: Vec<u8>) -> Result<(), StateError> {
     let (mut files, file) = (Files::new(storage), slot.to_string());
     files.run(LOCK, open(LOCK, true)).await?;

@@ -8,6 +8,7 @@ use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -52,6 +53,8 @@ enum Stop {
 struct Saving {
     /// `None`: it is only passed on.
     slot: Option<usize>,
+    /// Whether there is room for one more. Else the other file goes.
+    fits: bool,
     through: u64,
     /// `Ok(false)`: it is durable, but the one for other members was not taken.
     written: rt::Task<Result<bool, FoldError>>,
@@ -456,24 +459,29 @@ impl<F: Fold> Task<F> {
         self.pace = Pace::after(snapshot.state.len() as u64);
         let shelf = self.shared.log.shelf().filter(|shelf| shelf.every.is_some()).cloned();
         let runtime = self.runtime.clone();
-        // The log trims behind the snapshot that members pass on, so its own one leaves the room for that. One that replaces another
-        // takes none, and may be all that this program can read.
-        let both = snapshot.state.len() as u64 * 9 / 4;
+        // The log trims behind the snapshots that members pass on, so its own one leaves the room for those of all folds: the others may
+        // be looking at the same room. One that replaces another takes none, and may be all that this program can read.
+        let size = snapshot.state.len() as u64;
+        let passed_on = shelf.as_ref().map_or(0, |shelf| shelf.bytes.load(Ordering::Relaxed));
+        let both = size + passed_on.max(size) * 5 / 4;
         let fits = match self.shared.log.path().filter(|_| shelf.is_some() && self.slots.hold() <= 1) {
             Some(log) => files::has_room(&*runtime, log, both).await,
             None => true,
         };
-        let slot = fits.then(|| self.slots.begin());
+        let slot = (fits || self.slots != Slots::default()).then(|| self.slots.begin());
         let written = rt::spawn(async move {
             let offer = shelf.map(|shelf| (shelf, snapshot.clone()));
             let bytes = files::checked::<F>(snapshot).await?;
             if let Some(slot) = slot {
                 files::write(&*runtime, &folder, slot, bytes).await?;
+                if !fits {
+                    files::remove(&*runtime, &folder, 1 - slot).await;
+                }
             }
             let Some((shelf, snapshot)) = offer else { return Ok(true) };
             Ok(shelf.offer(F::NAME, snapshot, false).await)
         });
-        self.saving = Some(Saving { slot, through, written });
+        self.saving = Some(Saving { slot, fits, through, written });
     }
 
     /// Waits for the snapshot that is being written.
@@ -486,17 +494,21 @@ impl<F: Fold> Task<F> {
 
     /// Once a snapshot is durable, the log need not keep what is in both.
     fn saved(&mut self, result: Written) {
-        let Some(Saving { slot, through, .. }) = self.saving.take() else { return };
+        let Some(Saving { slot, fits, through, .. }) = self.saving.take() else { return };
         match result {
             Ok(Ok(is_offered)) => {
                 if let Some(slot) = slot {
+                    if !fits {
+                        self.slots = Slots::default();
+                    }
                     self.slots.written(slot, through);
                 }
                 // A full disk cannot wait for a second one. Should this one be damaged, there is the one that members pass on.
-                let is_short = slot.is_none() && is_offered
+                let is_short = !fits && (slot.is_some() || is_offered)
                     || self.shared.log.shelf().is_some_and(|shelf| !shelf.group.status().full.is_empty());
                 self.hold(Some(if is_short { through + 1 } else { self.slots.hold() }));
-                if is_offered {
+                // A newer program may replace that at any time, so it writes one of its own as soon as the log has made room.
+                if is_offered && slot.is_some() {
                     self.pause = PAUSES.0;
                 } else {
                     self.again = Some(self.runtime.now() + self.pause);

@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::ops::Range;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -49,6 +50,8 @@ pub(crate) struct Shelf {
     pub every: Option<u64>,
     /// The folds that are open on this node, each as often as it is.
     pub open: Arc<Mutex<Vec<String>>>,
+    /// Bytes of the snapshots that this copy holds, of all folds.
+    pub bytes: Arc<AtomicU64>,
 }
 
 /// Under which name a log keeps records for a fold.
@@ -58,11 +61,18 @@ pub(crate) fn mark(name: &str) -> String {
 
 /// A member's disk is full. It may need a snapshot to trim, and the records that would make one due may need its room.
 pub(crate) struct Shortage {
-    /// When the next snapshot is due, and the pause before that.
-    due: rt::Instant,
+    /// When it began, or the last snapshot was due; and the pause before the next one.
+    since: rt::Instant,
     pause: Duration,
     /// The first position that the last one lacks.
     next: u64,
+}
+
+async fn not_before(at: rt::Instant) {
+    let now = rt::now();
+    if now < at {
+        rt::sleep(at.since(now)).await;
+    }
 }
 
 /// A fold counts as open on this node until this is dropped.
@@ -143,23 +153,22 @@ impl Shelf {
 
     async fn due_for_room(&self, through: u64, shortage: &mut Option<Shortage>) -> u64 {
         loop {
-            let Some(Shortage { due, pause, next }) = shortage else {
+            let Some(Shortage { since, pause, next }) = shortage else {
                 if self.group.until(|status| !status.full.is_empty()).await.is_err() {
                     return pending().await;
                 }
-                *shortage = Some(Shortage { due: rt::now() + PAUSES.0, pause: PAUSES.0, next: 1 });
+                *shortage = Some(Shortage { since: rt::now(), pause: PAUSES.0, next: 1 });
                 continue;
             };
             let lasts = async {
-                let now = rt::now();
-                if now < *due {
-                    rt::sleep(due.since(now)).await;
-                }
+                not_before(*since + PAUSES.0).await;
+                // A log that stands has no records for snapshots in vain, and whoever is full now may not have been at the last one.
+                _ = rt::first(not_before(*since + *pause), self.group.until(|status| status.is_jammed)).await;
                 self.group.hides(through, through.max(*next)).await
             };
             if let Err(last) = rt::first(self.group.until(|status| status.full.is_empty()), lasts).await {
                 *pause = PAUSES.1.min(*pause * 2);
-                (*due, *next) = (rt::now() + *pause, last + 1);
+                (*since, *next) = (rt::now(), last + 1);
                 return last;
             }
             *shortage = None;

@@ -41,7 +41,7 @@ const GRACE: Duration = Duration::from_secs(60);
 pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping: Keeping) -> Shelf {
     let ((asks, asked), (tells, told)) = (async_channel::unbounded(), async_channel::unbounded());
     let every = keeping.trims().then(|| keeping.sizes().file);
-    let shelf = Shelf { asks, group: group.clone(), every, open: Arc::default() };
+    let shelf = Shelf { asks, group: group.clone(), every, open: Arc::default(), bytes: Arc::default() };
     let grace = grace(tells.clone());
     let keeper = Keeper {
         store: Store::new(mesh.rt(), folder, log),
@@ -278,8 +278,9 @@ impl Keeper {
     }
 
     fn say(&self) {
-        self.group
-            .saved(self.held.values().map(|(saved, _)| saved.clone()).collect(), self.sizes.values().sum());
+        let bytes: u64 = self.sizes.values().sum();
+        self.shelf.bytes.store(bytes, Ordering::Relaxed);
+        self.group.saved(self.held.values().map(|(saved, _)| saved.clone()).collect(), bytes);
     }
 
     fn refused(&mut self, is_refused: bool) {

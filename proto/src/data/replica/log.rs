@@ -150,6 +150,9 @@ struct Other {
     /// What it said of its disk, and which word of this node's it has had.
     room: Room,
     said: u64,
+    /// Bytes of its snapshots, and what it was told of those here.
+    bytes: u64,
+    told_bytes: u64,
     /// The folds that it has open.
     open: Vec<String>,
     /// The last answer to its records was an ACK.

@@ -13,7 +13,8 @@ pub(super) const HOLDS: u8 = 13;
 const PULL: u8 = 14;
 const PULLED: u8 = 15;
 const FORGOT: u8 = 16;
-pub(super) const COMING: u8 = 17;
+const COMING: u8 = 17;
+pub(super) const SIZE: u8 = 18;
 
 /// What a member of a replicated log does when its disk is full. In any case it says so, gives up the lead, and goes on when there is room.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -103,6 +104,8 @@ pub enum Upkeep {
     Forgot(u64),
     /// The disk has given the records of the PULLED that follows. On a slow link that takes long to arrive.
     Coming,
+    /// The sender's snapshots have so many bytes. Said when it changes; a new link begins with 0.
+    Size(u64),
 }
 
 impl Upkeep {
@@ -128,6 +131,7 @@ impl Upkeep {
             }
             FORGOT => Self::Forgot(r.u64("copy")?),
             COMING => Self::Coming,
+            SIZE => Self::Size(number(r, "bytes")?),
             kind => return Err(DecodeError::UnknownCritical(kind.into())),
         })
     }
@@ -159,6 +163,10 @@ impl Upkeep {
                 runs.iter().try_for_each(|run| run.encode(w))
             }
             Self::Coming => w.u8(COMING),
+            Self::Size(bytes) => {
+                w.u8(SIZE)?;
+                w.u64(*bytes)
+            }
             Self::Forgot(copy) => {
                 w.u8(FORGOT)?;
                 w.u64(*copy)
@@ -167,7 +175,7 @@ impl Upkeep {
     }
 
     /// One of each kind, with its name.
-    pub(super) fn samples(run: Run) -> [(&'static str, Self); 5] {
+    pub(super) fn samples(run: Run) -> [(&'static str, Self); 6] {
         let saved = |name: &str, through, form| Saved { name: name.into(), through, form };
         let blob = Form::Blob { version: 1, id: BlobId([7; 32]) };
         let list = [saved("new", 0, Form::Needed), saved("old", 3, Form::Forgotten), saved("sum", 7, blob)];
@@ -177,6 +185,7 @@ impl Upkeep {
             ("PULLED", Self::Pulled { from: 3, applied: 9, runs: [run].into() }),
             ("FORGOT", Self::Forgot(0x22)),
             ("COMING", Self::Coming),
+            ("SIZE", Self::Size(1 << 16)),
         ]
     }
 }

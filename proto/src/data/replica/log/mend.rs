@@ -110,6 +110,7 @@ impl Replicated {
                 self.send(node, &Message::Upkeep(Upkeep::Pulled { from, applied, runs: Vec::new() }));
             }
             Upkeep::Coming => other.is_coming = true,
+            Upkeep::Size(bytes) => other.bytes = bytes,
             Upkeep::Pulled { from, applied, runs } => {
                 other.is_coming = false;
                 other.owes.take_if(|first| *first == from);

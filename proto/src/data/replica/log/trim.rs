@@ -356,6 +356,10 @@ impl Replicated {
         };
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up && other.said != *said) {
             other.said = *said;
+            if core::mem::replace(&mut other.told_bytes, self.trimming.bytes) != self.trimming.bytes {
+                let message = Message::Upkeep(Upkeep::Size(self.trimming.bytes)).bytes().into();
+                self.told.push_back(Told::Send { to: *node, link: other.link, message });
+            }
             let message = Message::Upkeep(Upkeep::Holds(*room, own.clone(), open.clone())).bytes().into();
             self.told.push_back(Told::Send { to: *node, link: other.link, message });
         }
@@ -363,10 +367,19 @@ impl Replicated {
 
     // --- a full disk
 
+    /// Bytes of the snapshots that this copy needs room for. One that is new, or whose own one is damaged, has to fetch what the voters
+    /// hold before it can remove anything. What a learner says does not count: it could have all voters wait.
+    fn snapshot_bytes(&self) -> u64 {
+        let Phase::Keeping(replica, _) = &self.phase else { return self.trimming.bytes };
+        let voters = replica.members().voters().filter_map(|voter| self.others.get(&voter.node));
+        voters.filter(|other| other.is_up).map(|other| other.bytes).fold(self.trimming.bytes, u64::max)
+    }
+
     fn make_room(&mut self, now: Instant) {
+        let bytes = self.snapshot_bytes();
         let (disk, trimming) = (&mut self.disk, &mut self.trimming);
         // The next ones may be larger, and a fold that is computed here writes one for itself first.
-        disk.reserve.snapshots = trimming.bytes * (1 + u64::from(trimming.has_open())) + trimming.bytes / 4;
+        disk.reserve.snapshots = bytes * (1 + u64::from(trimming.has_open())) + bytes / 4;
         if disk.is_full() {
             trimming.full_since.get_or_insert(now);
             if trimming.when_full == WhenFull::Trim && (disk.files.is_full() || !disk.reserve.expects_room())
