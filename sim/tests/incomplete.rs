@@ -4,7 +4,7 @@ use std::future::pending;
 
 use net_proto::mesh::index::Predicate;
 use net_sdk::channel::Item;
-use net_sdk::{Identity, Mesh, MeshBuilder, caps, pred, rt};
+use net_sdk::{Channel, Identity, Mesh, MeshBuilder, caps, pred, rt};
 use net_sim::{EPOCH, LinkConfig, Sim, World};
 
 use crate::common::script::{on, start};
@@ -197,4 +197,103 @@ fn gateways_that_are_linked_only_to_each_other_in_a_subnet_do_not_answer_for_it(
         });
         assert_eq!(seen.unwrap(), (true, Vec::new(), true), "machine {here}");
     }
+}
+
+/// Has a node tell grants of others until it has no room for more, and waits until these have left it.
+fn tells_all_that_it_may(world: &mut World, (host, mesh): &Node) {
+    let mesh = mesh.clone();
+    let tells = async move {
+        for n in 10..=u8::MAX {
+            if mesh.grant(&identity(9).grant(identity(n).id()).join().issue(EPOCH).unwrap()).await.is_err() {
+                break;
+            }
+        }
+    };
+    on(world, *host, "it tells grants", tells).unwrap();
+    world.run_for(secs(250)).unwrap();
+}
+
+/// Whether a subscriber on this node is admitted within two minutes, or told that a subnet is missing.
+fn finds_or_misses(world: &mut World, (host, mesh): &Node, name: String) -> bool {
+    let mesh = mesh.clone();
+    let looks = async move {
+        let mut items = mesh.subscribe(name).await.unwrap();
+        rt::timeout(secs(120), items.next()).await.is_ok() || !items.missing().is_empty()
+    };
+    on(world, *host, "it subscribes", looks).unwrap()
+}
+
+#[test]
+fn a_gateway_without_room_for_a_longer_summary_hides_no_channel() {
+    let (mut world, [eu, gateway, us]) = row();
+    world.run_for(secs(5)).unwrap();
+    tells_all_that_it_may(&mut world, &gateway);
+    let mesh = us.1.clone();
+    let opens = async move {
+        mesh.announce((0..300).fold(caps(), |all, n| all.tag(&format!("tag{n}")))).await.unwrap();
+        mesh.channel("news").open().await.unwrap()
+    };
+    let _news = on(&mut world, us.0, "it opens a channel", opens).unwrap();
+    assert!(finds_or_misses(&mut world, &eu, "news".into()), "nothing is found, and nothing is missing");
+}
+
+#[test]
+fn a_node_that_has_told_many_grants_opens_no_channel_of_which_nobody_hears() {
+    let (mut world, [_eu, gateway, us]) = row();
+    world.run_for(secs(5)).unwrap();
+    tells_all_that_it_may(&mut world, &us);
+    let all = opens_while_it_can(&mut world, &us);
+    let is_found = all.last().is_none_or(|last| finds_or_misses(&mut world, &gateway, last.name().into()));
+    assert!(is_found, "nobody finds the last of {} channels", all.len());
+}
+
+#[test]
+fn a_node_with_many_tags_opens_no_channel_of_which_nobody_hears() {
+    let (mut world, [_eu, gateway, us]) = row();
+    let mesh = us.1.clone();
+    let tags = (0..1_000).fold(caps(), |all, n| all.tag(&format!("{n:03}")));
+    on(&mut world, us.0, "it says much", async move { mesh.announce(tags).await.unwrap() }).unwrap();
+    let all = opens_while_it_can(&mut world, &us);
+    let last = all.last().expect("there is room for some");
+    let is_found = finds_or_misses(&mut world, &gateway, last.name().into());
+    assert!(is_found, "nobody finds the last of {} channels", all.len());
+}
+
+/// Up to forty channels, in the order of the alphabet.
+fn opens_while_it_can(world: &mut World, (host, mesh): &Node) -> Vec<Channel> {
+    let mesh = mesh.clone();
+    let opens = async move {
+        let mut all = Vec::new();
+        while all.len() < 40
+            && let Ok(channel) = mesh.channel(format!("sensor/{:02}", all.len())).open().await
+        {
+            all.push(channel);
+        }
+        all
+    };
+    on(world, *host, "it opens channels", opens).unwrap()
+}
+
+/// Each of the two is within its limit, and together they are more than others keep of one node.
+#[test]
+fn a_channel_stays_known_whose_node_revokes_and_tells_all_that_it_may() {
+    let (mut world, [_eu, gateway, _us]) = row();
+    let own = identity(9).grant(identity(4).id()).join().bear("@us").hops(1).issue(EPOCH).unwrap();
+    let host = machine(&mut world);
+    let deputy = start(&mut world, host, placed(4, &["@us"]).grant(&own).join(&gateway.1.invite())).unwrap();
+    let works = async move {
+        let (news, by) = (deputy.channel("news").open().await.unwrap(), identity(4));
+        rt::sleep(secs(5)).await;
+        for n in 10..=u8::MAX {
+            let other = Identity::from_seed(&std::array::from_fn(|at| n ^ at as u8));
+            _ = deputy.revoke(&by, other.id()).await;
+        }
+        for n in 10..=u8::MAX {
+            _ = deputy.grant(&by.grant(identity(n).id()).join().under(&own).issue(rt::unix()).unwrap()).await;
+        }
+        news
+    };
+    let _news = on(&mut world, host, "it opens a channel, revokes and grants", works).unwrap();
+    world.run_for(secs(250)).unwrap();
+    assert!(finds_or_misses(&mut world, &gateway, "news".into()), "nobody finds it any more");
 }

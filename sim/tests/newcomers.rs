@@ -220,3 +220,94 @@ fn a_node_does_not_start_with_all_names_open_because_one_bit_has_turned() {
         ensure(&world, is_refused, || format!("{guards:?}"))
     });
 }
+
+/// Its first message is answered before the directory is read, and its first packet of data, with the stream in it, comes afterwards.
+#[test]
+fn who_is_revoked_gets_no_stream_into_a_starting_node_by_a_late_first_packet() {
+    check("who_is_revoked_gets_no_stream_into_a_starting_node_by_a_late_first_packet", 1, |s: Sim| {
+        let link = LinkConfig::delay(10 * MS);
+        let mut world = World::new(WorldConfig { right_clocks: true, ..s.config().link(link.clone()) });
+        let host = world.spawn_task(|_| std::future::pending());
+        let builder = || Mesh::builder().root(&root()).dir("node").bind(default_addr(host));
+        let (first, again, out) = (builder(), builder(), identity(2).id());
+        let (ticket, invite) = on(&mut world, host, "the root revokes", async move {
+            let first = first.start().await.unwrap();
+            drop(first.revoke(&root(), out).await.unwrap());
+            let known = (first.ticket(), first.invite());
+            _ = first.shutdown().await;
+            known
+        })?;
+        let grant = root().grant(out).join().issue(EPOCH).unwrap();
+        let visits = Mesh::builder().mesh(invite.mesh).identity(identity(2)).grant(&grant);
+        let (place, visitor) = node(&mut world, visits.accept(false).discover(false))?;
+        let (sent, started) = (Arc::new(Mutex::new(false)), Arc::<Mutex<Option<Mesh>>>::default());
+        let (sends, starts) = (sent.clone(), started.clone());
+        world.start_task(place, move |runtime| {
+            rt::enter(runtime, async move {
+                loop {
+                    if let Ok(Ok(peer)) = rt::timeout(25 * MS, visitor.connect(ticket.clone())).await {
+                        *sends.lock().unwrap() = true;
+                        let stream = peer.open_stream("orders", Reliable).await.unwrap();
+                        _ = stream.send(b"stop").await;
+                        return std::future::pending().await;
+                    }
+                }
+            })
+        });
+        world.disk(host, "node").worsen(0, &DiskFault::Slow(20 * MS));
+        world.start_task(host, move |runtime| {
+            rt::enter(runtime, async move {
+                let mesh = again.start().await.unwrap();
+                *starts.lock().unwrap() = Some(mesh);
+            })
+        });
+        let answers = |world: &World| world.stats_between(host, place).offered;
+        let before = answers(&world);
+        world.eventually(secs(10), "its first message is answered", |world| answers(world) > before)?;
+        world.link(place, host).config = LinkConfig { cut: true, ..link.clone() }.into();
+        world.eventually(secs(10), "the node has started", |_| started.lock().unwrap().is_some())?;
+        world.link(place, host).config = link.into();
+        let mesh = started.lock().unwrap().take().unwrap();
+        let came = on(&mut world, host, "it waits for streams", async move {
+            let stream = rt::timeout(secs(25), mesh.accept_stream()).await.ok()?.unwrap();
+            Some((mesh.may(stream.peer(), Right::Join, "").await.unwrap(), stream.recv().await))
+        })?;
+        ensure(&world, *sent.lock().unwrap(), || "the handshake was refused: this tries nothing".into())?;
+        ensure(&world, came.is_none(), || format!("a stream of the revoked node: {came:?}"))
+    });
+}
+
+/// Its handshake was under way: its first packet of data comes when the revocation has been confirmed.
+#[test]
+fn who_is_revoked_amid_its_handshake_gets_no_stream_in() {
+    check("who_is_revoked_amid_its_handshake_gets_no_stream_in", 1, |s: Sim| {
+        let link = LinkConfig::delay(10 * MS);
+        let mut world = World::new(WorldConfig { right_clocks: true, ..s.config().link(link.clone()) });
+        let (host, first) = node(&mut world, Mesh::builder().root(&root()))?;
+        let (out, ticket, says) = (identity(2).id(), first.ticket(), first.clone());
+        let grant = root().grant(out).join().issue(EPOCH).unwrap();
+        let visits = Mesh::builder().mesh(first.invite().mesh).identity(identity(2)).grant(&grant);
+        let (place, visitor) = node(&mut world, visits.accept(false).discover(false))?;
+        world.start_task(place, move |runtime| {
+            rt::enter(runtime, async move {
+                let peer = visitor.connect(ticket).await.unwrap();
+                let stream = peer.open_stream("orders", Reliable).await.unwrap();
+                _ = stream.send(b"stop").await;
+                std::future::pending().await
+            })
+        });
+        world.run_for(15 * MS)?;
+        world.link(place, host).config = LinkConfig { cut: true, ..link.clone() }.into();
+        on(&mut world, host, "the root revokes", async move {
+            let mut revoked = says.revoke(&root(), out).await.unwrap();
+            while revoked.next().await.is_some() {}
+        })?;
+        world.run_for(500 * MS)?;
+        world.link(place, host).config = link.into();
+        let came = on(&mut world, host, "it waits for streams", async move {
+            let stream = rt::timeout(secs(25), first.accept_stream()).await.ok()?.unwrap();
+            Some((first.may(stream.peer(), Right::Join, "").await.unwrap(), stream.recv().await))
+        })?;
+        ensure(&world, came.is_none(), || format!("a stream of the revoked node: {came:?}"))
+    });
+}

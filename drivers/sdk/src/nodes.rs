@@ -96,6 +96,11 @@ impl Mesh {
         self.inner.known.read(|known| known.index.value(&node, &offers.key(name)))
     }
 
+    /// Whether the mesh, which has dealt with an offer of this node, had room for it: that is shared with all else that the node says.
+    pub(crate) fn has_said(&self, offers: &Offers, name: &str) -> bool {
+        offers.is_for_nobody(name) || self.offer_of(self.id(), offers, name).is_some()
+    }
+
     /// Whether it says the name with a mark other than 0; `None`: it does not say it.
     pub(crate) fn is_marked(&self, node: EntityId, offers: &Offers, name: &str) -> Option<bool> {
         self.offer_of(node, offers, name)

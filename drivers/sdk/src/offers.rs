@@ -271,6 +271,11 @@ impl Offers {
         format!("{}:{name}", self.what.said_as().1)
     }
 
+    /// Whether this node's guards let nobody hear of this name.
+    pub(crate) fn is_for_nobody(&self, name: &str) -> bool {
+        self.sight.of(name).is_empty()
+    }
+
     /// The name that such a key says, if it is one.
     pub(crate) fn name_in<'a>(&self, key: &'a str) -> Option<&'a str> {
         key.strip_prefix(self.what.said_as().1)?.strip_prefix(':')

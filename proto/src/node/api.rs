@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::authority::No;
+use crate::handshake::{DialFailure, DialRefused};
 use crate::identity::{EntityId, Mesh, MeshId};
 use crate::lane::Trouble;
 use crate::path::{Ecn, Path};
@@ -20,6 +21,7 @@ pub use crate::session::{Batch as Transmit, DownReason, Violation};
 pub use crate::stream::MAX_LABEL;
 
 use super::job::JobDone;
+use super::members::REFUSED_MEMBERSHIP;
 
 /// Everything that can happen to a node. One value per step; recorded, it replays.
 #[derive(Debug, Serialize)]
@@ -462,6 +464,29 @@ pub enum DialError {
     /// The node shuts down.
     #[error("the node shuts down")]
     Shutdown,
+}
+
+impl DialError {
+    /// Why no handshake began.
+    pub(super) const fn of_refusal(error: DialRefused) -> Self {
+        match error {
+            DialRefused::NoPath => Self::NoAddress,
+            DialRefused::TooManyPaths(limit) | DialRefused::TooMany(limit) => Self::TooMany(limit),
+            _ => Self::BadEntity,
+        }
+    }
+
+    /// Why one failed.
+    pub(super) fn of_failure(error: DialFailure) -> Self {
+        match error {
+            DialFailure::TimedOut(after) => Self::TimedOut(after),
+            DialFailure::Version { ours, theirs } => Self::Version { ours, theirs },
+            DialFailure::Refused(code) => No::from_number(code.wrapping_sub(REFUSED_MEMBERSHIP))
+                .map_or(Self::Refused(code), Self::NotAdmitted),
+            DialFailure::BadKey => Self::BadEntity,
+            DialFailure::Unknown => Self::Unknown,
+        }
+    }
 }
 
 /// Why a stream command was refused.

@@ -7,12 +7,11 @@ use alloc::vec::Vec;
 use super::host::OWN_ID;
 use super::index::Target;
 use super::lives;
-use super::members::REFUSED_MEMBERSHIP;
+use super::members::{MEMBERSHIP_OVER, REFUSED_MEMBERSHIP};
 use super::{DialError, DownReason, Event, Node, Slot};
-use crate::authority::No;
 use crate::codec::Wire;
 use crate::handshake::{
-    Answer, DialFailure, DialId, DialRefused, DialRequest, Event as Handshake, HalfOpenId, MAX_PATHS, Secrets,
+    Answer, DialFailure, DialId, DialRequest, Event as Handshake, HalfOpenId, MAX_PATHS, Secrets,
 };
 use crate::identity::{EntityId, Incarnation};
 use crate::path::{Path, Remote};
@@ -363,7 +362,7 @@ impl Node {
             }
             Err(error) => {
                 self.indices.release(index);
-                Err(refused(error))
+                Err(DialError::of_refusal(error))
             }
         }
     }
@@ -665,10 +664,13 @@ impl Node {
         let with = Associated { peer, incarnation, life, path, validated, quiet };
         let slot = self.begin(now, with, limits, epoch)?;
         self.admitted(peer, &grant);
-        if self.stopping {
-            // This node answered just before it was shut down. Without a goodbye the peer would take it for connected.
+        let is_out = self.admits(&peer, &grant).is_err();
+        if self.stopping || is_out {
+            // This node answered just before it was shut down, or learnt that the peer is no member: nothing in this packet counts.
+            // Without a goodbye the peer would take it for connected.
+            let reason = if is_out { DownReason::ClosedHere(MEMBERSHIP_OVER) } else { DownReason::Shutdown };
             let session = self.slots[slot as usize].session.as_deref_mut();
-            session.into_iter().for_each(|session| session.close(now, DownReason::Shutdown));
+            session.into_iter().for_each(|session| session.close(now, reason));
             return Some(slot);
         }
         let wanted = self.slots[slot as usize].session.as_deref().is_some_and(|session| !session.is_quiet());
@@ -806,7 +808,7 @@ impl Node {
     fn handshake_failed(&mut self, now: Instant, id: DialId, error: DialFailure) {
         let Some(peer) = self.dials.iter().find(|(_, d)| d.handshake == id).map(|(e, _)| *e) else { return };
         let Some(dial) = self.dials.remove(&peer) else { return };
-        self.drop_dial(dial, failed(error));
+        self.drop_dial(dial, DialError::of_failure(error));
         if let Some(slot) = self.by_entity.get(&peer).copied()
             && let Some(session) = self.slots[slot as usize].session.as_deref_mut()
         {
@@ -976,24 +978,5 @@ fn connected(session: &Session, dial: Option<u64>) -> Event {
         path: session.path(),
         cipher: session.cipher(),
         quiet: session.is_quiet(),
-    }
-}
-
-fn refused(error: DialRefused) -> DialError {
-    match error {
-        DialRefused::NoPath => DialError::NoAddress,
-        DialRefused::TooManyPaths(limit) | DialRefused::TooMany(limit) => DialError::TooMany(limit),
-        _ => DialError::BadEntity,
-    }
-}
-
-fn failed(error: DialFailure) -> DialError {
-    match error {
-        DialFailure::TimedOut(after) => DialError::TimedOut(after),
-        DialFailure::Version { ours, theirs } => DialError::Version { ours, theirs },
-        DialFailure::Refused(code) => No::from_number(code.wrapping_sub(REFUSED_MEMBERSHIP))
-            .map_or(DialError::Refused(code), DialError::NotAdmitted),
-        DialFailure::BadKey => DialError::BadEntity,
-        DialFailure::Unknown => DialError::Unknown,
     }
 }

@@ -241,6 +241,9 @@ impl Opening {
             let mut found = shared.found.lock().unwrap_or_else(PoisonError::into_inner);
             *found = (*found).max(leaves + WAY);
         }
+        if !shared.mesh.has_said(offers, &shared.name) {
+            return Err(ChannelError::Open { name: shared.name.clone(), why: Why::Full });
+        }
         Ok(channel)
     }
 }

@@ -183,6 +183,12 @@ pub(crate) fn summary(marks: &BTreeSet<Mark>) -> Vec<u8> {
     summary
 }
 
+/// A summary of the same marks that is half as long, so more questions are in vain. `None`: none is shorter.
+pub(crate) fn halved(summary: &[u8]) -> Option<Vec<u8>> {
+    let (first, second) = summary.split_at(summary.len() / 2);
+    (!first.is_empty()).then(|| first.iter().zip(second).map(|(one, other)| one | other).collect())
+}
+
 /// The marks of one node, each list in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Marks {

@@ -217,6 +217,12 @@ pub enum SayError {
     /// What was to be spread is no statement.
     #[error("what is to be told is no statement, and no grant")]
     NoStatement,
+    /// Its parts would have more tags together than a node may.
+    #[error("this node would have {tags} tags, and may have {limit}: announce fewer", limit = crate::mesh::index::MAX_TAGS)]
+    TooManyTags {
+        /// So many.
+        tags: usize,
+    },
     /// All that it says is too much.
     #[error(transparent)]
     Statement(#[from] StatementError),

@@ -13,7 +13,7 @@ use crate::authority::{Authority, Grant, Right, covers};
 use crate::codec::Wire;
 use crate::identity::EntityId;
 use crate::lane::Effects;
-use crate::mesh::index::summary::{CHANNEL, Mark, Marks, Parts, channel, summary, top};
+use crate::mesh::index::summary::{CHANNEL, Mark, Marks, Parts, channel, halved, summary, top};
 use crate::mesh::index::{BEARS, Capabilities, Index, SUMMARY, Sieve, TAGS};
 use crate::mesh::inquiry::Told;
 use crate::mesh::says::{NODE, NodeSays};
@@ -330,11 +330,15 @@ impl MeshPlane {
         for (subnet, said) in &mut self.bridge.subnets {
             let mut new = Vec::new();
             self.view.with(&mut |known| new = summary_of(known, subnet));
-            let is_due = new != *said || renew && !new.is_empty();
-            // Without room it is tried again with the next change.
-            if is_due && let Ok(statement) = self.own.issue(wall, SUMMARY, subnet.as_bytes(), &new) {
-                self.flood.tell(self.now, wall, statement);
-                *said = new;
+            while new != *said || renew && !new.is_empty() {
+                if let Ok(statement) = self.own.issue(wall, SUMMARY, subnet.as_bytes(), &new) {
+                    self.flood.tell(self.now, wall, statement);
+                    *said = new;
+                    break;
+                }
+                // There is room for one as long as the last, and that must not stay: nobody would ask for what is new.
+                let Some(shorter) = halved(&new) else { break };
+                new = shorter;
             }
         }
     }

@@ -13,7 +13,7 @@ use crate::codec::Wire;
 use crate::identity::{EntityId, Incarnation};
 use crate::lane::Trouble;
 use crate::mesh::flood::Notes;
-use crate::mesh::index::TAGS;
+use crate::mesh::index::{Capabilities, MAX_TAGS, TAGS};
 use crate::mesh::route::OwnLinks;
 use crate::mesh::says::{LINKS, NODE, NodeSays, RENEWAL, TTL};
 use crate::session::Peer;
@@ -59,6 +59,8 @@ pub(super) struct Own {
     /// When it has saved up again how often it may do that for another time.
     saved: Instant,
     parts: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// How many tags each of them has.
+    counts: BTreeMap<Vec<u8>, usize>,
     /// Parts that found no room and nobody waits for, and when they are tried again.
     refused: BTreeMap<Vec<u8>, Vec<u8>>,
     again: Option<Instant>,
@@ -83,6 +85,7 @@ impl Own {
             renew: None,
             saved: Instant::ZERO,
             parts: BTreeMap::new(),
+            counts: BTreeMap::new(),
             refused: BTreeMap::new(),
             again: None,
             twin: Twin::new(life),
@@ -287,21 +290,33 @@ impl Own {
             self.says.extend(refused.into_iter().map(|(part, body)| (UNASKED, part, body)));
         }
         while let Some((call, part, body)) = self.says.pop_front() {
-            let said = self.issuer.replace(wall, TAGS, &part, ttl, &body);
+            let count = Capabilities::decode_exact(&body).map_or(0, |caps| caps.len());
+            let others = self.counts.iter().filter(|(other, _)| **other != part).map(|(_, count)| count);
+            let said = match count + others.sum::<usize>() {
+                // Else others would drop some that were said before.
+                tags if tags > MAX_TAGS => Err(SayError::TooManyTags { tags }),
+                _ => self.issuer.replace(wall, TAGS, &part, ttl, &body).map_err(SayError::from),
+            };
             self.refused.remove(&part);
-            if call == UNASKED && matches!(said, Err(StatementError::TooMuch { .. })) {
+            let lacks_room = matches!(
+                said,
+                Err(SayError::TooManyTags { .. } | SayError::Statement(StatementError::TooMuch { .. }))
+            );
+            if call == UNASKED && lacks_room {
                 self.refused.insert(part.clone(), body.clone());
                 self.again.get_or_insert(now + AGAIN);
             }
             let result = said.map(|said| {
                 due.push(said);
                 if body.is_empty() {
-                    self.parts.remove(&part)
+                    self.counts.remove(&part);
+                    self.parts.remove(&part);
                 } else {
-                    self.parts.insert(part, body)
-                };
+                    self.counts.insert(part.clone(), count);
+                    self.parts.insert(part, body);
+                }
             });
-            events.push_back(Event::Said { call, result: result.map_err(SayError::from) });
+            events.push_back(Event::Said { call, result });
         }
         due
     }

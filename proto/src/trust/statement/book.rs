@@ -97,6 +97,8 @@ struct Account {
 /// What of one issuer gives way to other things that it says, the first first; of equals the oldest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Stays {
+    /// Grants that it told: their nodes have taken them, or can be told again. Nobody would notice that its offers are gone.
+    Least,
     Briefly,
     /// What it revoked.
     Long,
@@ -109,6 +111,7 @@ enum Stays {
 /// The place of a statement in the line of those that give way.
 fn place(slot: Slot, said: &Statement) -> (Stays, Micros, Slot) {
     let stays = match said.kind {
+        GIVEN => Stays::Least,
         VOID => Stays::Long,
         GUARD => Stays::Longer,
         kind if is_mesh(kind) => Stays::Longest,
@@ -301,7 +304,7 @@ impl Book {
         self.slots.range(first..).map(|(slot, entry)| (*slot, entry.rank))
     }
 
-    /// Everything that one issuer says, the oldest first, but what it revoked later, then what it guards, and last who it is and its links.
+    /// Everything that one issuer says, the oldest first, but the grants that it told before all else, what it revoked later, then what it guards, and last who it is and its links.
     pub fn of(&self, issuer: &EntityId) -> impl Iterator<Item = &Statement> {
         let slots = self.issuers.get(issuer).into_iter().flat_map(|account| &account.slots);
         slots.filter_map(|(.., slot)| self.get(slot))
