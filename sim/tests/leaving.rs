@@ -6,7 +6,7 @@ use net_sim::plan::DiskFault;
 use serde::{Deserialize, Serialize};
 
 use crate::common::machines::{Machines, id};
-use crate::common::secs;
+use crate::common::{MS, secs};
 
 /// Counts its events.
 #[derive(Default, Serialize, Deserialize)]
@@ -115,4 +115,22 @@ fn a_host_whose_disk_has_failed_leaves_once_its_daemon_was_forced_elsewhere() {
     let _forced = all.on(0, async move { like.force(&daemon).await }).unwrap();
     all.run_for(secs(30));
     assert_eq!(all.on(1, async move { host.leave().await }), Ok(()));
+}
+
+/// The spawn is given up while the daemon ends for it, and while it begins again.
+#[test]
+fn a_host_does_not_leave_with_a_durable_daemon_whose_new_settings_were_given_up_half_way() {
+    let stranded = [0, 1, 2, 5, 10, 20].map(|millis| {
+        let mut all = Machines::new(&[""; 3]);
+        let [host, heir] = [1, 2].map(|at| hosts::<Count>(&mut all, at));
+        all.on(0, all.node(0).host::<Count>("count").durable().operator(id(1)).spawn_on(id(1))).unwrap();
+        let anew = all.node(1).host::<Count>("count").durable().operator(id(0)).publishes("counts");
+        let left = all.on(1, async move {
+            let _spawned = rt::timeout(millis * MS, anew.spawn()).await;
+            rt::sleep(secs(5)).await;
+            host.leave().await
+        });
+        left.is_ok() && heir.daemons().is_empty()
+    });
+    assert_eq!(stranded, [false; 6], "it runs nowhere");
 }

@@ -1,5 +1,6 @@
 //! What a daemon has published stays there for subscribers, and none gets it twice.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use net_sdk::channel::{Cursor, Item};
@@ -144,4 +145,45 @@ fn a_standby_that_is_recovered_while_it_runs_goes_on_with_its_state() {
     all.on(4, async move { same.tell(&2).await.unwrap() });
     all.run_for(secs(20));
     assert_eq!(*heard.lock().unwrap(), [Some(1), None, Some(2)]);
+}
+
+/// How often the code of each [`Fans`] has run, whether that counted or not.
+static RUNS: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
+
+/// Says as many short things as it is told, under the name that it is told.
+#[derive(Default, Serialize, Deserialize)]
+struct Fans<const TEST: usize>;
+
+impl<const TEST: usize> Daemon for Fans<TEST> {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        let Ok((name, count)) = event.json::<(String, u64)>() else { return cx.answer(&()) };
+        RUNS[TEST].fetch_add(1, Ordering::Relaxed);
+        (0..count).for_each(|_| cx.emit_bytes(&name, &b"1"[..]));
+    }
+}
+
+/// How often the code runs for these events, if they wait together.
+fn runs<const TEST: usize>(events: Vec<(String, u64)>) -> u64 {
+    let mut all = Machines::new(&[""]);
+    let mesh = all.node(0);
+    all.on(0, async move {
+        let fans = mesh.host::<Fans<TEST>>("fans").publishes("to/*").serves().spawn().await.unwrap();
+        for event in &events {
+            fans.tell(event).await.unwrap();
+        }
+        mesh.call::<()>("fans", &()).await.unwrap();
+    });
+    RUNS[TEST].load(Ordering::Relaxed)
+}
+
+#[test]
+fn no_step_is_undone_because_its_events_have_many_short_outputs_together() {
+    assert_eq!(runs::<0>(vec![("to/all".into(), 2_000); 36]), 36);
+}
+
+#[test]
+fn a_name_that_is_too_long_is_blamed_on_its_own_event() {
+    let mut events = vec![(String::from("to/all"), 1); 50];
+    events[1].0 = format!("to/{}", "x".repeat(64));
+    assert_eq!(runs::<1>(events), 49 + 3);
 }

@@ -12,7 +12,7 @@ struct Count(u64);
 
 impl Daemon for Count {
     fn handle(&mut self, cx: &mut Cx, event: Event) {
-        if let Event::Told(_) = event {
+        if let Event::Told(_) | Event::Published(_) = event {
             self.0 += 1;
         }
         cx.answer(&self.0);
@@ -206,4 +206,66 @@ fn a_recruit_that_was_halted_leaves_only_if_the_daemon_runs_without_it() {
     let _back = hosting(&mut all, 2, |it| it);
     until(&mut all, &count, Health::Degraded(1));
     assert_eq!(all.on(1, async move { host.leave().await }), Ok(()));
+}
+
+/// The root gives a right to these nodes alone.
+fn guard_all(all: &mut Machines, name: &'static str, right: Right, by: &[u32]) {
+    let (mesh, guard) = (all.node(0), by.iter().fold(Guard::new([right]), |it, by| it.by(id(*by))));
+    all.on(0, async move { mesh.guard_all(&identity(99), name, guard).await.expect("it is the root") });
+    all.run_for(secs(1));
+}
+
+#[test]
+fn no_voter_runs_it_without_the_right_to_read_its_events() {
+    let mut all = Machines::rooted(5);
+    guard_all(&mut all, "count", Right::Host, &[1, 2, 3, 4]);
+    guard_all(&mut all, "plant/*", Right::Read, &[1, 3, 4]);
+    let _hosts = [2, 3, 4].map(|place| hosting(&mut all, place, |it| it));
+    let [count] = spawn(&mut all, [1], 3);
+    let mesh = all.node(0);
+    let plant = all.on(0, async move { mesh.channel("plant/*").open().await.expect("it opens") });
+    let voters: Vec<_> = count.status().voters().collect();
+    for (published, voter) in (1..).zip(voters) {
+        let (count, same, plant) = (count.clone(), count.clone(), plant.clone());
+        all.on(1, async move { same.move_to(voter).await.expect("it votes") });
+        all.run_for(secs(3));
+        all.on(0, async move {
+            plant.publish("plant/7", &()).expect("there is room");
+            plant.flush().await.expect("all that read have it");
+        });
+        all.run_for(secs(20));
+        all.on(1, async move {
+            assert_eq!((count.health(), count.call::<u64>(&()).await), (Health::Healthy, Ok(published)));
+        });
+    }
+}
+
+#[test]
+fn it_is_not_founded_with_hosts_that_may_not_publish_on_its_channel() {
+    let mut all = Machines::rooted(6);
+    guard_all(&mut all, "count", Right::Host, &[1, 2, 3, 4, 5]);
+    guard_all(&mut all, "total", Right::Host, &[1, 4, 5]);
+    let _hosts = [2, 3, 4, 5].map(|place| hosting(&mut all, place, |it| it));
+    let like = all.node(1).host::<Count>("count").publishes("total").serves().standby(3);
+    let count = all.on(1, async { like.spawn().await.expect("it is a member") });
+    all.run_for(secs(70));
+    all.on(1, async move {
+        assert_eq!((count.health(), count.call::<u64>(&()).await), (Health::Healthy, Ok(0)));
+    });
+}
+
+#[test]
+fn a_leader_that_loses_the_right_to_read_its_events_hands_it_over() {
+    let mut all = Machines::rooted(4);
+    guard_all(&mut all, "count", Right::Host, &[1, 2, 3]);
+    let _hosts = [2, 3].map(|place| hosting(&mut all, place, |it| it));
+    let [count] = spawn(&mut all, [1], 3);
+    let (mesh, same) = (all.node(0), count.clone());
+    let plant = all.on(0, async move { mesh.channel("plant/*").open().await.expect("it opens") });
+    all.on(1, async move { same.move_to(id(2)).await.expect("it votes") });
+    guard_all(&mut all, "plant/*", Right::Read, &[1, 3]);
+    plant.publish("plant/7", &()).expect("there is room");
+    all.run_for(secs(20));
+    assert_ne!(count.status().leader, Some(id(2)));
+    assert_eq!(all.on(1, async move { count.call::<u64>(&()).await }), Ok(1));
 }

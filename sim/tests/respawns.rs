@@ -685,3 +685,53 @@ fn a_daemon_that_is_being_stopped_does_not_go_on_when_its_kind_is_hosted_anew() 
     let again = hosts(&mut all, 0);
     assert_eq!((all.end(&stopped), again.daemons().len()), (Ok(()), 0));
 }
+
+fn worker(all: &mut Machines, name: &str) -> Spawning<Echo> {
+    all.node(1).host::<Echo>(name).serves().publishes("said/a").durable()
+}
+
+/// Both publish under one name, each on its own node.
+#[test]
+fn a_daemon_that_was_spawned_for_another_node_does_not_keep_a_guest_from_going_on() {
+    let mut all = Machines::new(&[""; 3]);
+    let _hosts = [1, 2].map(|at| hosts(&mut all, at));
+    let (guest, other) = (echo(&mut all, 0), worker(&mut all, "other"));
+    all.on(0, guest.spawn_on(id(1))).unwrap();
+    all.on(1, other.spawn_on(id(2))).unwrap();
+    restart(&mut all, 1);
+    let host = hosts(&mut all, 1);
+    all.run_for(secs(700));
+    assert_eq!(host.daemons().len(), 1, "it runs nowhere");
+}
+
+#[test]
+fn a_program_that_has_spawned_one_worker_here_and_one_elsewhere_does_the_same_after_a_restart() {
+    let spawned = [false, true].map(|is_host| {
+        let mut all = Machines::new(&[""; 3]);
+        let _other = hosts(&mut all, 2);
+        [(); 3].map(|()| {
+            restart(&mut all, 1);
+            let _host = is_host.then(|| hosts(&mut all, 1));
+            let (far, near) = (worker(&mut all, "far"), worker(&mut all, "near"));
+            all.on(1, async move {
+                far.spawn_on(id(2)).await.unwrap();
+                near.spawn().await.map(drop)
+            })
+        })
+    });
+    assert_eq!(spawned, [[Ok(()), Ok(()), Ok(())], [Ok(()), Ok(()), Ok(())]]);
+}
+
+#[test]
+fn a_daemon_whose_kind_is_hosted_anew_at_once_still_takes_its_room() {
+    let mut all = Machines::new(&[""; 2]);
+    let (host, mesh) = (hosts(&mut all, 1), all.node(1));
+    let first = echo(&mut all, 0);
+    all.on(0, first.spawn_on(id(1))).unwrap();
+    let host = all.on(1, async move {
+        drop(host);
+        mesh.hosts::<Echo>().room(1).await.unwrap()
+    });
+    let second = all.on(0, all.node(0).host::<Echo>("second").spawn_on(id(1)));
+    assert_eq!(host.daemons().len(), 1, "{second:?}");
+}

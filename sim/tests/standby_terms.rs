@@ -2,6 +2,7 @@
 
 use net_sdk::channel::{Cursor, Item};
 use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Health, Host, Spawning, Standby};
+use net_sdk::fold::Old;
 use net_sdk::{Guard, Right, rt};
 use serde::{Deserialize, Serialize};
 
@@ -309,4 +310,80 @@ fn an_old_member_that_alone_denies_the_patron_a_right_does_not_undo_an_update() 
     let _count = respawn(&mut all, 0, count, |it| it);
     all.run_for(secs(20));
     assert_eq!(second.terms().reads, ["plant/*"]);
+}
+
+/// The next version of its code.
+#[derive(Default, Serialize, Deserialize)]
+struct Newer(Count);
+
+impl Daemon for Newer {
+    const VERSION: u8 = 2;
+
+    fn kind() -> &'static str {
+        Count::kind()
+    }
+
+    fn migrate(old: Old<'_>) -> Option<Self> {
+        old.read().map(Self)
+    }
+
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        self.0.handle(cx, event);
+    }
+}
+
+#[test]
+fn members_with_older_code_keep_their_votes_for_the_one_that_can_read_the_state() {
+    let mut all = Machines::new(&[""; 4]);
+    let _hosts = [1, 2].map(|place| hosting(&mut all, place));
+    let [count] = spawn(&mut all, [3], |it| it);
+    let newer = all.node(3).host::<Newer>("count").serves().standby(3);
+    let count = all.on(3, async move {
+        count.stop().await.expect("it was well");
+        let count = newer.spawn().await.expect("it is a member");
+        count.move_to(id(3)).await.expect("it votes");
+        count.tell(&()).await.expect("it is committed");
+        assert_eq!(count.call::<u64>(&()).await, Ok(1));
+        count
+    });
+    all.world.pause(3);
+    all.run_for(secs(3));
+    all.world.resume(3);
+    all.run_for(secs(60));
+    all.on(3, async move {
+        assert_eq!((count.health(), count.call::<u64>(&()).await), (Health::Healthy, Ok(1)));
+    });
+}
+
+#[test]
+fn spawns_that_are_refused_take_no_votes_with_them() {
+    let mut all = Machines::new(&["@eu/1", "@eu/2", "@eu/3", "@us/1", "@asia/1"]);
+    let [count, _second, _third] = spawn(&mut all, [0, 1, 2], |it| it.publishes("count/a"));
+    all.run_for(secs(3));
+    let begun = [3, 4].map(|place| {
+        let like = all.node(place).host::<Count>("count").publishes("count/*").standby(3);
+        all.begin(place, async { like.spawn().await.map(drop) })
+    });
+    for later in begun {
+        let spawned = all.end(&later);
+        assert!(matches!(spawned, Err(DaemonError::Republishes { .. })), "{spawned:?}");
+    }
+    all.run_for(secs(60));
+    all.on(0, async move {
+        assert_eq!((count.health(), count.call::<u64>(&()).await), (Health::Healthy, Ok(0)));
+    });
+}
+
+#[test]
+fn a_spare_gets_a_vote_if_it_alone_can_go_by_the_settings() {
+    let mut all = Machines::new(&[""; 4]);
+    let _hosts = [0, 1, 2].map(|place| {
+        let hosting = all.node(place).hosts::<Count>();
+        let hosting = hosting.rule(|it| if it.creator == id(0) { Ok(()) } else { Err("no".into()) });
+        all.on(place, async { hosting.await.expect("it hosts") })
+    });
+    let _first = spawn(&mut all, [0], |it| it);
+    let [count] = spawn(&mut all, [3], |it| it.publishes("new"));
+    all.run_for(secs(60));
+    assert_eq!(all.on(3, async move { count.call::<u64>(&()).await }), Ok(0));
 }

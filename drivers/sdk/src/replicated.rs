@@ -65,6 +65,7 @@ impl Mesh {
             timeouts: Timeouts::default(),
             near: None,
             is_learner: false,
+            is_on_trial: false,
             dead: Vec::new(),
         }
     }
@@ -82,6 +83,7 @@ pub struct ReplicatedLogBuilder {
     timeouts: Timeouts,
     near: Option<String>,
     is_learner: bool,
+    is_on_trial: bool,
     /// No founding waits for these.
     dead: Vec<EntityId>,
 }
@@ -121,6 +123,12 @@ impl ReplicatedLogBuilder {
     /// it is, no other member waits for it. It founds no log.
     pub fn learner(mut self) -> Self {
         self.is_learner = true;
+        self
+    }
+
+    /// This node takes the vote of no other one before [`ReplicatedLog::end_trial`].
+    pub(crate) fn on_trial(mut self) -> Self {
+        self.is_on_trial = true;
         self
     }
 
@@ -218,7 +226,7 @@ impl ReplicatedLogBuilder {
 
     /// Opens this node's copy, which then looks for the others.
     async fn begin(self, opening: Opening) -> Result<ReplicatedLog, LogError> {
-        let Self { mesh, name, keeping, silence, timeouts, near, is_learner, dead, .. } = self;
+        let Self { mesh, name, keeping, silence, timeouts, near, is_learner, is_on_trial, dead, .. } = self;
         let node = &mesh.inner;
         let refuse = |why: String| LogError::Open { folder: format!("the mesh as `{name}`"), why };
         if !(1..=MAX_NAME).contains(&name.len()) || name.contains(|c: char| c == '*' || c.is_control()) {
@@ -248,8 +256,16 @@ impl ReplicatedLogBuilder {
         let site = Site { is_learner, is_near, zone: node.zone.clone() };
         let is_recovery = opening == Opening::Recover;
         let found = |number, end| snapshots::set_aside(mesh.rt(), folder.clone(), number, end, is_recovery);
-        let how =
-            Replicating { me: mesh.id(), name: name.clone(), opening, keeping, silence, timeouts, site };
+        let how = Replicating {
+            me: mesh.id(),
+            name: name.clone(),
+            opening,
+            keeping,
+            silence,
+            timeouts,
+            site,
+            is_on_trial,
+        };
         let (inner, group) =
             net_shell::log::Log::open_replicated(mesh.rt(), node.builtin.clone(), &folder, how, found)
                 .await?;
@@ -450,6 +466,11 @@ impl Deref for ReplicatedLog {
 }
 
 impl ReplicatedLog {
+    /// See [`ReplicatedLogBuilder::on_trial`].
+    pub(crate) fn end_trial(&self) {
+        self.group.end_trial();
+    }
+
     /// Waits until this node is a member, and has reached a leader; or there will be none before a fold is opened.
     async fn led(&self) -> Result<(), LogError> {
         let mut was_jammed = false;

@@ -182,6 +182,10 @@ impl Hosting {
             }
             let seat = match claimed {
                 Ok(claim) => stored.map(|title| {
+                    // An earlier seat that was still ending has given the room back.
+                    if title.standing.owns() {
+                        kind.guests().room.keep(chain.id(), &title.terms);
+                    }
                     let (past, store) = (Past::Known, store.clone());
                     start(&mesh, claim, Plan { title, past, store, is_passing: false, is_said: false })
                 }),
@@ -287,7 +291,8 @@ impl Host {
     /// [`DaemonError::Halted`]. To give that up, [stop](Hosted::stop) it; its [image](Hosted::image) can be kept.
     ///
     /// Nor can a durable one move that has ended by itself, or has not gone on when it was spawned or the kind was hosted: this fails as that did, until it is
-    /// spawned again or forced.
+    /// spawned again or forced. For one that has come here and has ended without a stop, as for a `spawn` that was dropped, it fails with
+    /// [`DaemonError::Ended`].
     ///
     /// If the other end of a move has died, this waits [as that does](super::Moving), or 60 s for a daemon that
     /// was coming. The others go meanwhile. While a move is [lost](Failure::Lost) this fails so, whoever began it.

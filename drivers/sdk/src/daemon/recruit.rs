@@ -5,6 +5,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use net_proto::authority::Right;
 use net_proto::codec::Wire;
 use net_proto::handover::{Chain, DaemonId, Refusal, Standing, Terms, Title};
 use net_proto::identity::EntityId;
@@ -153,6 +154,8 @@ fn absent_keeper(joining: &Joining) -> Option<EntityId> {
 pub(super) async fn open(joining: &Joining) -> Result<ReplicatedLog, LogError> {
     let Joining { mesh, name, voters, founders, dead, keep, .. } = joining;
     let opening = mesh.log(name).keep(*keep).when_full(WhenFull::StepAside).without(dead.iter().copied());
+    // One that is refused would take its vote along.
+    let opening = opening.on_trial();
     if let Some(nodes) = founders {
         return opening.voters(nodes.clone()).open().await;
     }
@@ -248,6 +251,7 @@ pub(super) async fn enlist(mesh: &Mesh, from: EntityId, posting: &Posting) -> Re
         return Ok(());
     }
     joining.check_guards().map_err(Refusal::Cannot)?;
+    check_own_rights(&kind, terms).await?;
     let grants = Loan::grants(mesh, name, terms).await;
     joining.terms.grants = grants.map_err(|why| Refusal::Cannot(why.to_string()))?;
     let Joining { name, terms, .. } = &joining;
@@ -271,6 +275,21 @@ pub(super) async fn enlist(mesh: &Mesh, from: EntityId, posting: &Posting) -> Re
         return Err(Refusal::Cannot(why.to_string()));
     }
     (kind.serve)(joining, claim);
+    Ok(())
+}
+
+/// Fails if this node itself may not publish or read what a daemon does. It would have a vote before it finds that out.
+async fn check_own_rights(kind: &Kind, terms: &Terms) -> Result<(), Refusal> {
+    let mesh = &kind.mesh;
+    for names in &terms.publishes {
+        mesh.channel(names).hosting().await.map_err(|why| Refusal::Cannot(why.to_string()))?;
+    }
+    for names in &terms.reads {
+        // What it lends it may publish itself, behind a guard that does not name it.
+        if !kind.lends(names) && !matches!(mesh.may(mesh.id(), Right::Read, names).await, Ok(Ok(_))) {
+            return Err(Refusal::Cannot(format!("it may not read `{names}` itself")));
+        }
+    }
     Ok(())
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use net_proto::authority::covers;
+use net_proto::bus::mesh::MAX_NAME;
 use net_proto::daemon::{self, Origin, Ran};
 use net_proto::standby;
 use net_shell::log::sized_record;
@@ -21,6 +22,10 @@ use crate::fold::last_words;
 
 /// A step that said so much ends there.
 const MUCH: usize = 1 << 20;
+/// What an output counts beside its name and its bytes, as in the outbox of the cell.
+const AROUND: usize = 64;
+/// The cell looks for that, too, but cannot tell at which event it came about.
+const TOO_LONG: &str = "a name has more than 64 bytes";
 /// A step reads the clock after each of its first so many events, and then after every so many: it costs more than a small event.
 const STRIDE: usize = 16;
 
@@ -58,7 +63,7 @@ pub struct Cx {
     /// Names and patterns under which it may say something.
     publishes: Arc<[String]>,
     ran: Ran,
-    /// Bytes of what it said.
+    /// What it said takes so much of the outbox.
     said: usize,
     answer: Option<Answer>,
     /// The first mistake. The event counts as failed.
@@ -93,8 +98,11 @@ impl Cx {
             self.progress.lacks_name.store(true, Ordering::Relaxed);
             return self.fails(format!("it does not publish under `{name}`: say so with `publishes`"));
         }
+        if name.len() > MAX_NAME {
+            return self.fails(TOO_LONG.into());
+        }
         let bytes = bytes.into();
-        self.said += bytes.len();
+        self.said += AROUND + name.len() + bytes.len();
         self.ran.outputs.push((name.into(), bytes));
     }
 
@@ -105,8 +113,12 @@ impl Cx {
     /// pause of a move. How long a machine was off, or an [image](super::Hosted::image) was kept, only the time of day can tell: if that is
     /// ahead by then the timer rings so much sooner, and if it is behind that time does not count.
     pub fn ring(&mut self, name: impl Into<String>, after: Duration) {
+        let name: String = name.into();
+        if name.len() > MAX_NAME {
+            return self.fails(TOO_LONG.into());
+        }
         let due = self.time.saturating_add(u64::try_from(after.as_micros()).unwrap_or(u64::MAX));
-        self.ran.timers.push((name.into(), Some(due)));
+        self.ran.timers.push((name, Some(due)));
     }
 
     /// Stops a timer, if there is one of this name.

@@ -51,6 +51,8 @@ pub struct Replicating {
     pub timeouts: Timeouts,
     /// What this node tells the others of itself.
     pub site: Site,
+    /// It gets no vote by its zone before [`Group::end_trial`].
+    pub is_on_trial: bool,
 }
 
 /// By the first sequence: how many records depend on which last position, and the name of that append if it has one.
@@ -95,6 +97,8 @@ pub(super) struct Desk {
     /// Who has opened it, and who of them has no copy.
     shown: Option<[BTreeSet<EntityId>; 2]>,
     wishes: Vec<Wish>,
+    /// Whether its trial is over, if that is news.
+    stays: bool,
     /// The number of the log that is to be given up.
     recovery: Option<u64>,
     /// How often somebody has waited for the copy to deal with what it was told, and how many of those it has answered.
@@ -190,6 +194,11 @@ impl Group {
     /// voters are not named.
     pub fn show(&self, nodes: BTreeSet<EntityId>, blank: BTreeSet<EntityId>) {
         self.tell(|desk| desk.shown = Some([nodes, blank]));
+    }
+
+    /// This node stays, and may be given a vote.
+    pub fn end_trial(&self) {
+        self.tell(|desk| desk.stays = true);
     }
 
     /// Asks the leader for something, once. The status shows whether it was done.
@@ -378,7 +387,7 @@ impl Log {
         let random = || runtime.entropy().first_chunk().copied().map_or(0, u64::from_le_bytes);
         let mut copy = Replicated::new(how.me, how.opening.clone(), how.keeping.sizes(), random())
             .when_full(how.keeping.when_full);
-        copy = copy.at(how.site.clone(), how.timeouts);
+        copy = copy.at(how.site.clone(), how.timeouts).on_trial(how.is_on_trial);
         let number = loop {
             if let Some((number, end)) = copy.found() {
                 copy.found_snapshots(found(number, end).await?);
@@ -419,6 +428,7 @@ impl Log {
             wanted: None,
             shown: None,
             wishes: Vec::new(),
+            stays: false,
             recovery: None,
             asked: 0,
             answered: 0,
@@ -597,6 +607,7 @@ impl Task {
         let Some(desk) = state.desk.as_deref_mut() else { return (false, true) };
         let (saved, refused, open) = (desk.saved.take(), desk.refused.take(), desk.open.take());
         self.asked = desk.asked;
+        let stays = mem::take(&mut desk.stays);
         let submissions = if self.copy.has_room() { desk.take() } else { Vec::new() };
         let (wanted, shown, recovery) = (desk.wanted.take(), desk.shown.take(), desk.recovery.take());
         let (wishes, stalled) = (mem::take(&mut desk.wishes), mem::take(&mut desk.stalled));
@@ -621,6 +632,9 @@ impl Task {
         stalled.into_iter().for_each(|saved| self.copy.handle_stalled(now, saved));
         open.into_iter().for_each(|folds| self.copy.handle_open(now, folds));
         recovery.into_iter().for_each(|log| self.copy.recover(now, log));
+        if stays {
+            self.copy.end_trial(now);
+        }
         wishes.into_iter().for_each(|wish| self.copy.wish(now, wish));
         asked.into_iter().for_each(|(reader, cursor)| self.copy.read(now, reader, cursor));
         submissions.into_iter().for_each(|submission| self.copy.submit(now, submission));

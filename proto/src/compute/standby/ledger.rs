@@ -247,6 +247,11 @@ impl Ledger {
         self.time
     }
 
+    /// The version of the code that wrote its state, if it has one.
+    pub fn version(&self) -> Option<u8> {
+        self.chunks.get(self.state.first()?)?.first().copied()
+    }
+
     /// Whether the next input is taken.
     pub const fn has_room(&self) -> bool {
         self.waiting < MAX_INBOX

@@ -200,11 +200,18 @@ impl<D: Daemon> Seat<D> {
         }
     }
 
-    /// A daemon that came from elsewhere and was told to stop does not begin again with its node.
+    /// A daemon that came from elsewhere and was told to stop does not begin again with its node. Any other one is still to run, so the
+    /// host of its kind does not leave with it, unless it is halted.
     async fn note_stop(&mut self) -> Result<()> {
         let (title, is_stopped) = (self.task.shared.title(), self.task.shared.state().is_stopped);
-        if is_stopped && title.standing == Standing::Here && title.chain.deed().epoch > 1 {
+        if title.standing != Standing::Here || title.chain.deed().epoch == 1 {
+            return Ok(());
+        }
+        let is_halted = self.task.shared.state().halt.is_some();
+        if is_stopped {
             self.entitle(Title { standing: Standing::Stopped, ..(*title).clone() }, None).await?;
+        } else if !is_halted {
+            self.note_failure(Some(DaemonError::Ended));
         }
         Ok(())
     }
@@ -223,8 +230,13 @@ impl<D: Daemon> Seat<D> {
         if !self.handover.may_run() {
             shared.state().frozen = blob.map(Arc::new);
             self.left = Some(shared.runtime.now());
+            // Channels on which nobody is owed anything stay closed: a daemon that runs here may have their names.
+            let is_owed = match title.standing {
+                Standing::Gone => store.as_ref().is_some_and(|store| store.lingers(&title)),
+                _ => image.sequence > 0,
+            };
             // Nothing else depends on that.
-            if let Err(why) = self.task.open(&title.terms).await {
+            if is_owed && let Err(why) = self.task.open(&title.terms).await {
                 tracing::warn!(daemon = %shared.name, %why, "what a daemon said before it left cannot be read");
             }
             return Ok(());

@@ -250,6 +250,10 @@ impl<D: Daemon> Seat<D> {
     pub(super) async fn release(&mut self) -> Result<()> {
         self.errand.take().iter().for_each(rt::Task::abort);
         let gone = Title { standing: Standing::Gone, ..(*self.task.shared.title()).clone() };
+        // A restart is not to open channels that are not open now. Before the title, so that it is durable with that.
+        if !self.task.has_channels() {
+            self.task.store.iter().for_each(|store| store.end_lingering(&gone));
+        }
         self.entitle(gone, None).await?;
         self.forget();
         Ok(())

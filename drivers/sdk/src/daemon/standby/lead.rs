@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use net_proto::authority::Right;
 use net_proto::bus::MAX_EVENT;
 use net_proto::daemon::{Cell, Image};
 use net_proto::mesh::index::{Capabilities, caps};
@@ -13,17 +14,18 @@ use net_proto::standby::{self, Ledger};
 
 use super::front::Front;
 use super::terms::{Edition, change_patron, is_refusal};
-use super::voters::fit_to_lead;
+use super::voters::{fit_to_lead, has_say};
+use crate::channel::ChannelError;
 use crate::daemon::book::{Pen, of_log};
 use crate::daemon::clock::{self, Clock};
 use crate::daemon::life::Claim;
 use crate::daemon::member::Member;
 use crate::daemon::shared::Shared;
 use crate::daemon::tags::announce;
-use crate::daemon::task::Task;
+use crate::daemon::task::{Task, read_state, revive};
 use crate::daemon::{Daemon, DaemonError, Event, Result, recruit};
 use crate::log::LogError;
-use crate::rt;
+use crate::rt::{self, Instant};
 
 /// A leader whose record did not count takes over again after so long, if it still leads.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -35,6 +37,8 @@ const YIELDS: Duration = Duration::from_secs(2);
 const PASSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(64));
 /// A member that cannot adopt the terms tries again after so long.
 const ASIDE: Duration = Duration::from_secs(2);
+/// A spare takes a vote when nobody has run the daemon for so long: voters that stand aside have passed the lead round by then.
+const VACANT: Duration = Duration::from_secs(20);
 /// What an input counts in a cell beside its bytes.
 const AROUND: usize = 64;
 
@@ -145,13 +149,28 @@ async fn lead<D: Daemon>(
     heard: &Heard,
     task: &mut Option<Task<D>>,
 ) -> Result<()> {
-    let (me, mut passes) = (Some(member.mesh.id()), Passes::default());
+    let (me, mut passes, mut deafness) = (Some(member.mesh.id()), Passes::default(), Deafness::default());
     loop {
         member.book.until(|ledger| (!ledger.is_stopped()).then_some(())).await?;
-        let term = member.until(move |status| status.leader == me).await?.term;
+        let elected = member.until(move |status| status.leader == me);
+        let term = match rt::first(elected, Box::pin(step_in::<D>(member))).await {
+            Ok(status) => status?.term,
+            Err(ended) => return ended,
+        };
+        deafness.due = None;
         if member.mesh.inner.hosts.hangs(D::kind()) {
             let epoch = member.book.read().await?.leader().map(|(epoch, _)| epoch);
             pass_the_lead(member, passes.pause(epoch)).await;
+            continue;
+        }
+        // Before its LEAD: who hands over believes that.
+        if Box::pin(is_outgrown::<D>(member)).await? {
+            let epoch = member.book.read().await?.leader().map(|(epoch, _)| epoch);
+            let deposed = member.until(move |status| status.leader != me);
+            match rt::timeout(passes.pause(epoch), deposed).await {
+                Ok(deposed) => _ = deposed?,
+                Err(rt::Elapsed) => hand_over(member, "its code is too old for the state").await,
+            }
             continue;
         }
         let stopped = member.book.until(|ledger| ledger.is_stopped().then_some(()));
@@ -159,7 +178,7 @@ async fn lead<D: Daemon>(
         // A step that is given up half-way counts, or does not, as the log decides.
         let ended = rt::first(
             rt::first(deposed, stopped),
-            Box::pin(reign::<D>(member, term, edition, first, claim, heard, task)),
+            Box::pin(reign::<D>(member, (term, edition), first, claim, heard, task, &mut deafness)),
         )
         .await;
         resign(task);
@@ -169,7 +188,96 @@ async fn lead<D: Daemon>(
             Err(Err(DaemonError::Moved { .. } | DaemonError::Hangs | DaemonError::Log(LogError::Unsure))) => {
                 rt::sleep(PAUSE).await
             }
+            Err(Err(why @ DaemonError::State { .. })) => {
+                // The ledger may have got that state only with the LEAD of this node.
+                if !Box::pin(is_outgrown::<D>(member)).await? {
+                    return Err(why);
+                }
+            }
             Err(ended) => return ended,
+        }
+    }
+}
+
+/// Whether newer code has written a state that this cannot read. The member that has that code needs the vote of this one.
+async fn is_outgrown<D: Daemon>(member: &Member) -> Result<bool> {
+    let ledger = member.book.read().await?;
+    let image = ledger.version().filter(|version| *version > D::VERSION).and_then(|_| ledger.image());
+    drop(ledger);
+    let Some(Image { state, .. }) = image else { return Ok(false) };
+    let crews = member.mesh.inner.hosts.crews(D::kind(), D::THREADS);
+    let reads = move |name: &str| revive::<D>(name, &state).is_ok();
+    Ok(read_state(crews, member.name.as_str().into(), reads).await != Ok(true))
+}
+
+/// A spare that could run the daemon takes the place of a voter if none of those does. It ends only with an error.
+async fn step_in<D: Daemon>(member: &Member) -> Result<()> {
+    let me = member.mesh.id();
+    loop {
+        let status = member.until(move |status| status.leader.is_some() && !has_say(status, me)).await?;
+        let term = status.term;
+        let ledger = member.book.read().await?;
+        let (last, is_vacant) = (ledger.leader(), ledger.is_vacant(term));
+        drop(ledger);
+        if !is_vacant {
+            let vacated = member.book.until(move |ledger| ledger.is_vacant(term).then_some(()));
+            match rt::first(member.until(move |status| status.term != term), vacated).await {
+                Ok(changed) => _ = changed?,
+                Err(vacated) => vacated?,
+            }
+            continue;
+        }
+        let taken = member.book.until(move |ledger| (ledger.leader() != last).then_some(()));
+        if let Ok(taken) = rt::timeout(VACANT, taken).await {
+            taken?;
+            continue;
+        }
+        if member.mesh.inner.hosts.hangs(D::kind()) || Box::pin(is_outgrown::<D>(member)).await? {
+            continue;
+        }
+        // This copy may only be behind.
+        let Ok(latest) = member.log.latest().await else { continue };
+        let (ledger, status) = (member.book.through(latest).await?, member.log.status());
+        let (voters, fit): (Vec<_>, _) = (status.voters().collect(), fit_to_lead(&status));
+        let others = voters.iter().copied().filter(|node| Some(*node) != status.leader);
+        let next = ledger.replace(&voters, others.min_by_key(|node| fit.contains(node)), &[me]);
+        let is_needed = ledger.leader() == last && ledger.is_vacant(status.term) && !has_say(&status, me);
+        drop(ledger);
+        if let Some(next) = next.filter(|_| is_needed) {
+            tracing::warn!(daemon = %member.name, "no voter runs a daemon: this spare takes the place of one");
+            // The next look shows what came of it.
+            _ = rt::timeout(YIELDS, member.log.members(next)).await;
+        }
+    }
+}
+
+/// What the daemon reads, and a publisher does not let this node.
+fn denied<D: Daemon>(task: &Task<D>) -> Option<String> {
+    task.sources.iter().find_map(|(names, source)| match source.refusal()? {
+        ChannelError::Refused { why, .. } if why.is_denied() => Some(names.to_string()),
+        _ => None,
+    })
+}
+
+/// A leader that lacks the right to read the daemon's events hands it over. It runs it until then, and for longer each time: all may lack that.
+#[derive(Default)]
+struct Deafness {
+    /// When it does so next, and how long it has waited for that.
+    due: Option<Instant>,
+    pause: Duration,
+}
+
+impl Deafness {
+    async fn look(&mut self, member: &Member, denied: Option<String>) {
+        let Some(names) = denied else { return self.due = None };
+        if self.due.take_if(|due| *due <= rt::now()).is_some()
+            && matches!(member.mesh.may(member.mesh.id(), Right::Read, &names).await, Ok(Err(_)))
+        {
+            hand_over(member, "it may not read its events").await;
+        }
+        if self.due.is_none() {
+            self.pause = (self.pause * 2).clamp(PASSES.0, PASSES.1);
+            self.due = Some(rt::now() + self.pause);
         }
     }
 }
@@ -276,12 +384,12 @@ impl Drop for Shown<'_> {
 /// Takes the daemon over in this term, and runs it until something fails. Its `task` outlasts the future, with all that waits in it.
 async fn reign<D: Daemon>(
     member: &Member,
-    term: u64,
-    edition: u64,
+    (term, edition): (u64, u64),
     first: &Image,
     claim: &Claim,
     heard: &Heard,
     task: &mut Option<Task<D>>,
+    deafness: &mut Deafness,
 ) -> Result<()> {
     let (Member { mesh, book, .. }, adopted) = (member, member.terms());
     let terms = &*adopted;
@@ -314,6 +422,7 @@ async fn reign<D: Daemon>(
         if shared.state().cell.is_held() {
             return pending().await;
         }
+        deafness.look(member, denied(task)).await;
         let ledger = book.read().await?;
         let is_full = fed.feed(&ledger, &mut shared.state().cell, shared.now())?;
         drop(ledger);
@@ -321,7 +430,7 @@ async fn reign<D: Daemon>(
         if !task.work().await? && !is_full {
             let through = fed.through;
             let more = book.until(move |ledger| ledger.inputs(through).next().map(drop));
-            let (Ok(woken) | Err(woken)) = rt::first(task.wait(None), more).await;
+            let (Ok(woken) | Err(woken)) = rt::first(task.wait(deafness.due), more).await;
             woken?;
         }
     }

@@ -293,6 +293,7 @@ async fn enter(
             return Err(why);
         }
     };
+    member.log.end_trial();
     mesh.inner.daemons.enter_member(&member);
     announce(mesh, &part(member.id), &sighting::tags(member.id));
     claim.life.begin();
@@ -517,7 +518,7 @@ impl Standby {
     }
 
     /// Waits until this node has left, and says why: [`DaemonError::Ended`] if it was stopped, or the mesh was. A leader that cannot run the
-    /// daemon leaves, so that another one can; if its kind [hangs](DaemonError::Hangs) it only hands over the lead.
+    /// daemon leaves, so that another one can; if its kind [hangs](DaemonError::Hangs), or its code is too old for the state, it only hands over the lead.
     /// On a recruit this also returns when the daemon was stopped, though the node keeps its vote for
     /// the next `spawn`. Dropping the future has no effect.
     pub async fn ended(&self) -> DaemonError {

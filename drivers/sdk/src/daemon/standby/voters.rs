@@ -132,7 +132,7 @@ async fn replace(member: &Member, status: &Status, lost: Option<EntityId>) -> Re
 }
 
 /// Whether a node votes, or is to.
-fn has_say(status: &Status, node: EntityId) -> bool {
+pub(super) fn has_say(status: &Status, node: EntityId) -> bool {
     status.members.iter().any(|it| it.node == node && (it.votes || it.is_to_vote))
 }
 

@@ -60,6 +60,8 @@ struct Attempt {
 pub(super) struct Steering {
     pub site: Site,
     timeouts: Timeouts,
+    /// See [`Replicated::on_trial`].
+    is_on_trial: bool,
     /// Who the mesh says has opened the name, and has no copy.
     blank: BTreeSet<EntityId>,
     /// The distance that a leader was told: in which term, over which link.
@@ -114,6 +116,20 @@ impl Replicated {
     pub fn at(mut self, site: Site, timeouts: Timeouts) -> Self {
         (self.steering.site, self.steering.timeouts) = (site, timeouts);
         self
+    }
+
+    /// While it is on trial, it gets no vote for being in a better place: whoever has opened it may close it again at once. It may found the log, and
+    /// be named for a vote.
+    #[must_use]
+    pub fn on_trial(mut self, is_on_trial: bool) -> Self {
+        self.steering.is_on_trial = is_on_trial;
+        self
+    }
+
+    /// It stays.
+    pub fn end_trial(&mut self, now: Instant) {
+        self.steering.is_on_trial = false;
+        self.settle(now);
     }
 
     /// Of the nodes that are [shown](Self::handle_shown) next, these say that they have no copy.
@@ -271,9 +287,10 @@ impl Replicated {
         heard.filter_map(|voter| Some(&self.others.get(&voter.node)?.standing))
     }
 
-    /// The round trip within which a majority would answer this node. `None`: none would, or its disk is not fit for it to lead.
+    /// The round trip within which a majority would answer this node. `None`: none would, its disk is not fit for it to lead, or it wants no vote yet.
     fn distance(&self, now: Instant, replica: &Replica) -> Option<Duration> {
-        if hangs(now, replica) || self.disk.is_full() {
+        let wants_none = self.steering.is_on_trial && !replica.members().aim.contains(&(self.me, true));
+        if wants_none || hangs(now, replica) || self.disk.is_full() {
             return None;
         }
         let rtts = || self.standings(replica).filter(|it| !it.hangs).filter_map(|it| it.rtt);
