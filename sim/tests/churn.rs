@@ -102,9 +102,8 @@ impl Board {
     async fn reference(self) {
         let mesh = Mesh::builder().identity(identity(0)).start().await.unwrap();
         let plant = mesh.channel("plant/*").open().await.unwrap();
-        for which in 0..2 {
-            let mut items =
-                mesh.subscribe(format!("out/{}", NAMES[which])).after(Cursor::default()).await.unwrap();
+        for (which, name) in NAMES.iter().enumerate() {
+            let mut items = mesh.subscribe(format!("out/{name}")).after(Cursor::default()).await.unwrap();
             let board = self.clone();
             drop(rt::spawn(async move {
                 while let Some(item) = items.next().await {
@@ -209,7 +208,7 @@ fn run(seed: u64, steps: u64) -> Result<String, (Vec<String>, Vec<String>)> {
         draw = mix(draw.wrapping_add(1));
         (draw >> 8) % n
     };
-    let (mut world, board, is_durable) = (Sim::new(seed).world(), Board::default(), seed % 5 != 0);
+    let (mut world, board, is_durable) = (Sim::new(seed).world(), Board::default(), !seed.is_multiple_of(5));
     (0..4).for_each(|_| _ = world.host());
     for (a, b) in (0..4).flat_map(|a| (0..a).map(move |b| (a, b))) {
         let link = LinkConfig::delay([1, 1, 5, 40][below(4) as usize] * MS);
@@ -236,7 +235,7 @@ fn run(seed: u64, steps: u64) -> Result<String, (Vec<String>, Vec<String>)> {
         let (op, soon) = (below(20), Duration::from_micros(below(40).pow(3) * 5));
         let is_free = !board.get().busy.contains(&at);
         let node = board.get().up.get(&at).cloned().filter(|_| is_free);
-        let mut note = |what: &str| {
+        let note = |what: &str| {
             let line = format!("{:?} {what} at {at} to {to} {} {soon:?}", world.now(), NAMES[which]);
             board.get().log.push(line)
         };
@@ -296,13 +295,15 @@ fn run(seed: u64, steps: u64) -> Result<String, (Vec<String>, Vec<String>)> {
                 let (mesh, host) = node.unwrap();
                 board.get().busy.insert(at);
                 on(&mut world, at, async move {
-                    while op == 9 {
-                        let left = rt::timeout(secs(20), host.as_ref().unwrap().leave()).await;
-                        b.say(format!("leave {at}: {left:?}"));
-                        if left == Ok(Ok(())) || is_durable {
-                            break;
+                    if op == 9 {
+                        loop {
+                            let left = rt::timeout(secs(20), host.as_ref().unwrap().leave()).await;
+                            b.say(format!("leave {at}: {left:?}"));
+                            if left == Ok(Ok(())) || is_durable {
+                                break;
+                            }
+                            rt::sleep(secs(1)).await;
                         }
-                        rt::sleep(secs(1)).await;
                     }
                     b.get().up.get_mut(&at).unwrap().1 = None;
                     drop(host);
@@ -409,7 +410,8 @@ fn run(seed: u64, steps: u64) -> Result<String, (Vec<String>, Vec<String>)> {
             world.run_for(secs(1)).unwrap();
         }
     }
-    let states: Arc<Mutex<Vec<(usize, Result<Relay, DaemonError>)>>> = Arc::default();
+    type Answers = Vec<(usize, Result<Relay, DaemonError>)>;
+    let states: Arc<Mutex<Answers>> = Arc::default();
     let (put, b) = (states.clone(), board.clone());
     on(&mut world, 0, async move {
         for which in [0, 1, 0, 1] {

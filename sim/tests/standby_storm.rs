@@ -358,7 +358,7 @@ impl Storm {
 
 fn storm(seed: u64) -> Result<String, String> {
     let draw = mix(seed);
-    let hosts = draw % 4 != 0;
+    let hosts = !draw.is_multiple_of(4);
     let voters = if draw >> 4 & 3 == 0 { 5 } else { 3 };
     let machines = voters as u32 + (draw >> 8) as u32 % 3;
     let spawners = if hosts { [1, 1, 2, 3][(draw >> 12) as usize % 4] } else { machines };
