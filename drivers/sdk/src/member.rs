@@ -8,7 +8,7 @@ use net_proto::authority::{Authority, Grant, GrantSays, No, Over, Right};
 use net_proto::codec::Wire;
 use net_proto::identity::{EntityId, Identity, MeshId};
 use net_proto::mesh::says::{MAX_SUBNETS, subnet};
-use net_proto::mesh::{Ask, Command, Event, Granted, MeshPlane, held as held_in};
+use net_proto::mesh::{Ask, Command, Event, Granted, MeshPlane, SayError, held as held_in};
 use net_proto::statement::{MAX_ROOT, Statement};
 use net_proto::storage::{Storage, StoreOp, Stored};
 use net_shell::storage::state::{Files, StateError};
@@ -163,15 +163,15 @@ impl Mesh {
     /// disconnected. So the grants of nodes that run are renewed, also of some that are away just now, and one for a minute is as good as one for a year
     /// as long as somebody gives the next one in time. Anybody who has the text of a grant may do this.
     ///
-    /// A node that bears names goes on with its old grant if the new one does not give them all. One that was made before
-    /// the node was [revoked](Mesh::revoke) changes nothing.
+    /// A node that bears names goes on with its old grant if the new one does not give them all. So does any node if the one that is
+    /// told was made earlier, and lacks one of its rights.
     ///
     /// `Ok`: this node acts on it, and its neighbours are being told. Dropping the future has no effect.
     ///
     /// # Errors
     ///
-    /// [`Error::Config`] if it is of another mesh, [`Error::NoGrant`] if it does not let that node join now, [`Error::Say`] if it is
-    /// for another node and this one takes no part in the mesh.
+    /// [`Error::Config`] if it is of another mesh, [`Error::NoGrant`] if it does not let that node join now, as when it is revoked.
+    /// [`Error::Say`] if it is for another node, and this one takes no part in the mesh, or has told a later grant for that which gives more.
     pub async fn grant(&self, grant: &Grant) -> Result<()> {
         let (id, mesh) = (grant.to(), self.mesh_id());
         let Some(authority) =
@@ -182,7 +182,12 @@ impl Mesh {
         let now = micros(self.inner.runtime.wall().unix);
         let may = authority.may(now, &id, Right::Join, "", Some(grant));
         may.map_err(|why| Error::NoGrant { id, name: String::new(), why })?;
-        self.say(|call| Command::Give { call, grant: grant.to_vec() }).await
+        match self.say(|call| Command::Give { call, grant: grant.to_vec() }).await {
+            Err(Error::Say(SayError::Revoked)) => {
+                Err(Error::NoGrant { id, name: String::new(), why: No::Revoked })
+            }
+            told => told,
+        }
     }
 
     /// The grant that a node shows in a mesh with a root, as far as it is known here; `None` for the root itself. It may be a

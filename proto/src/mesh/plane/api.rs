@@ -226,6 +226,12 @@ pub enum SayError {
     /// All that it says is too much.
     #[error(transparent)]
     Statement(#[from] StatementError),
+    /// The grant that was to be told is revoked.
+    #[error("the grant was revoked")]
+    Revoked,
+    /// The grant that was to be told would leave its node with less.
+    #[error("the grant would take the place of a later one that gives more: make a new one, or revoke that")]
+    Earlier,
 }
 
 /// What the mesh plane tells.

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::iter::once;
 
-use crate::authority::{Authority, Grant, Guard, Right, is_carried};
+use crate::authority::{Authority, Grant, Guard, No, Right, is_carried};
 use crate::codec::{Reader, Wire};
 use crate::handshake::MAX_GRANT;
 use crate::identity::EntityId;
@@ -21,7 +21,7 @@ use crate::time::Duration;
 
 use super::clock::Clock;
 use super::file::{self, File};
-use super::{Ask, MeshPlane, SayError};
+use super::{Ask, Event, MeshPlane, SayError};
 
 /// Kinds of tags by which nodes offer something under a name: calls, events, channels.
 const OFFERS: [&str; 3] = ["nrpc", "log", "chan"];
@@ -352,24 +352,48 @@ impl MeshPlane {
         }
     }
 
+    /// Answers [`Command::Give`](super::Command::Give).
+    pub(super) fn give_all(&mut self, fx: &mut dyn Effects, wall: Micros) {
+        for (call, grant) in core::mem::take(&mut self.gives) {
+            let result = self.give(fx, wall, &grant);
+            self.events.push_back(Event::Said { call, result });
+        }
+    }
+
     /// Tells all of a grant; one for this node counts here at once.
-    pub(super) fn give(&mut self, grant: Vec<u8>) -> Result<(), SayError> {
-        let said = Grant::decode_exact(&grant).map_err(|_| SayError::NoStatement)?;
-        let (mine, hidden) = (said.to() == self.me, self.own.is_hidden() && !self.is_root());
+    fn give(&mut self, fx: &mut dyn Effects, wall: Micros, grant: &[u8]) -> Result<(), SayError> {
+        let said = Grant::decode_exact(grant).map_err(|_| SayError::NoStatement)?;
+        let (to, root) = (said.to(), EntityId(self.flood.book().mesh().0));
+        let authority = judge(self.rooted, GIVEN, fx).map(|authority| &*authority);
+        let joins = |grant: &Grant| authority.map(|it| it.proves(wall, &to, Right::Join, "", Some(grant)));
+        if joins(&said) == Some(Err(No::Revoked)) {
+            return Err(SayError::Revoked);
+        }
+        // It would take the place of this one everywhere.
+        let old = self.flood.book().get(&Slot::of(&self.me, GIVEN, &to.0));
+        let old = old.and_then(|old| Grant::decode_exact(&old.body).ok()).map(|old| old.up_to(&root));
+        let is_less = old.filter(|old| matches!(joins(old), Some(Ok(_)))).is_some_and(|old| {
+            let new = said.clone().up_to(&root);
+            let is_safer = new.deputies().count() < old.deputies().count();
+            !is_safer && (new.takes_from(&old) || new.is_outdone_by(&old))
+        });
+        let (mine, hidden) = (to == self.me, self.own.is_hidden() && !self.is_root());
         if mine {
-            self.get(&grant);
+            self.get(grant);
         }
-        match self.wall().filter(|_| self.bound.is_some() && !hidden) {
-            Some(wall) => {
-                let said = self.own.give(wall, &said)?;
-                self.flood.tell(self.now, wall, said);
-                self.spread = true;
-                Ok(())
-            }
+        let refusal = [
+            (hidden, SayError::Hidden),
+            (self.bound.is_none(), SayError::Alone),
+            (is_less, SayError::Earlier),
+        ];
+        if let Some((_, why)) = refusal.into_iter().find(|(holds, _)| *holds) {
             // Whoever agrees on keys with it sees it.
-            None if mine => Ok(()),
-            None => Err(if hidden { SayError::Hidden } else { SayError::Alone }),
+            return if mine { Ok(()) } else { Err(why) };
         }
+        let said = self.own.give(wall, &said)?;
+        self.flood.tell(self.now, wall, said);
+        self.spread = true;
+        Ok(())
     }
 
     pub(super) fn is_root(&self) -> bool {
@@ -413,7 +437,7 @@ impl MeshPlane {
     }
 
     /// Which of its grants this node shows: the next one of those that let it in now. Somebody else's takes their place only when
-    /// they are over: any member that may pass on its grant can tell a longer one, and revoke it.
+    /// they are over: any member that may pass on its grant can tell a longer one, and revoke it. And any member can tell an earlier one.
     pub(super) fn choose_grant(&mut self, fx: &mut dyn Effects, wall: Micros) {
         if self.proofs.take_more() {
             self.offer_again(fx, wall, None);
@@ -431,7 +455,8 @@ impl MeshPlane {
         let follows = |next: &&Grant| match &shown {
             Some(shown) if until(shown) > Some(wall) => {
                 let same = next.deputies().all(|by| shown.deputies().any(|other| other == by));
-                same && next.hops() >= shown.hops() && until(next) > until(shown)
+                let has_all = next.hops() >= shown.hops() && !next.takes_from(shown);
+                same && has_all && until(next) > until(shown)
             }
             shown => until(next) > shown.as_ref().and_then(until),
         };

@@ -204,6 +204,8 @@ pub struct MeshPlane {
     choose: bool,
     /// When the one that it shows is over.
     shows_until: Micros,
+    /// Grants that an application wants told, each with its call.
+    gives: Vec<(u64, Vec<u8>)>,
     /// An application had a statement told.
     spread: bool,
     events: VecDeque<Event>,
@@ -258,6 +260,7 @@ impl MeshPlane {
             given: Vec::new(),
             choose: true,
             shows_until: Micros::MAX,
+            gives: Vec::new(),
             spread: false,
             events: VecDeque::new(),
             troubles: Vec::new(),
@@ -847,10 +850,7 @@ impl Plane for MeshPlane {
                     self.peers.values_mut().for_each(|neighbour| neighbour.from_before = true);
                 }
             }
-            Command::Give { call, grant } => {
-                let result = self.give(grant);
-                self.events.push_back(Event::Said { call, result });
-            }
+            Command::Give { call, grant } => self.gives.push((call, grant)),
             Command::Spread { call, statement } => {
                 let wall = self.wall().filter(|_| self.bound.is_some());
                 let result = match (Statement::decode_exact(&statement), wall) {
@@ -892,6 +892,7 @@ impl Plane for MeshPlane {
         self.weigh_clocks(fx);
         let Some(wall) = self.wall() else { return };
         self.open_files(fx);
+        self.give_all(fx, wall);
         if self.bound.is_some() {
             self.speak(fx, wall);
         }
@@ -919,7 +920,7 @@ impl Plane for MeshPlane {
             return Some((self.now, Reason::Output));
         }
         self.wall()?;
-        if !self.closing.is_empty() || self.proofs.is_busy() {
+        if !self.closing.is_empty() || !self.gives.is_empty() || self.proofs.is_busy() {
             return Some((self.now, Reason::Output));
         }
         let files = [&self.revoked, &self.granted].into_iter().flatten().filter_map(File::poll_timeout);

@@ -182,6 +182,26 @@ impl Grant {
         self.says().next() == old.says().next() && self.issuers().eq(old.issuers())
     }
 
+    /// The rights that another one gives, and this one does not.
+    fn lacks<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = (Right, &'a str)> {
+        let gives = |grant: &Self, right, on: &str| grant.says().all(|says| says.gives(right, on));
+        let named = other.says().flat_map(GrantSays::all);
+        named.filter(move |(right, on)| gives(other, *right, on) && !gives(self, *right, on))
+    }
+
+    /// Whether a right would be lost with it in place of another one, which its issuer has not left out since: it is the earlier one, or
+    /// somebody has put it below a grant that gives less.
+    pub(crate) fn takes_from(&self, old: &Self) -> bool {
+        let names = |right, on: &str| self.says().next().is_some_and(|says| says.gives(right, on));
+        self.lacks(old).any(|(right, on)| self.since() < old.since() || names(right, on))
+    }
+
+    /// Whether another one was given later, and does all that this one does for longer.
+    pub(crate) fn is_outdone_by(&self, other: &Self) -> bool {
+        let is_later = self.since() < other.since() && self.ends() < other.ends();
+        is_later && self.hops() <= other.hops() && other.lacks(self).next().is_none()
+    }
+
     /// Names all of it, as it is shown.
     pub(crate) fn digest(&self) -> [u8; 16] {
         Self::digest_of(&self.to_vec())

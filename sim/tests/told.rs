@@ -1,0 +1,98 @@
+//! A grant that is told leaves its node with no less than it had.
+
+use std::time::Duration;
+
+use net_proto::authority::Authority;
+use net_proto::codec::Wire;
+use net_proto::identity::MeshId;
+use net_proto::statement::{GIVEN, Issuer};
+use net_sdk::{Error, Grant, Guard, Mesh, No, Resident, Right, rt};
+use net_sim::{EPOCH, LinkConfig, Sim, World, WorldConfig, check, ensure};
+
+use crate::common::script::{node, on, start};
+use crate::common::secs;
+use crate::lapses::{Verdict, holds, id, joins, listen, member, office, run};
+
+const DAY: Duration = Duration::from_secs(86_400);
+
+async fn guarded() -> Mesh {
+    let office = office().await;
+    office.guard_all(&id(1), "deploy", Guard::new([Right::Call])).await.unwrap();
+    office
+}
+
+/// The root lets a node join and deploy, from now on for a day.
+fn deploys(n: u8, hops: u8) -> Grant {
+    id(1).grant(id(n).id()).join().call("deploy").hops(hops).ttl(DAY).issue(rt::unix()).unwrap()
+}
+
+/// Whether a node that starts now lets another one deploy.
+async fn may_deploy(office: &Mesh, who: &Mesh) -> Verdict {
+    rt::sleep(secs(3)).await;
+    let newcomer = member(office, 9, &joins(9)).await;
+    let may = who.connect(newcomer.ticket()).await.unwrap().may(Right::Call, "deploy").await.unwrap();
+    holds(may.is_ok(), format!("{may:?}"))
+}
+
+#[test]
+fn a_member_takes_no_right_from_a_node_by_telling_its_earlier_grant() {
+    run("earlier_told", || async {
+        let (office, earlier) = (guarded().await, joins(3));
+        let liar = member(&office, 5, &joins(5)).await;
+        rt::sleep(secs(1)).await;
+        let a = member(&office, 3, &deploys(3, 0)).await;
+        liar.grant(&earlier).await.unwrap();
+        may_deploy(&office, &a).await
+    });
+}
+
+#[test]
+fn nor_by_putting_its_grant_below_another_one_of_its_deputy() {
+    run("rechained_told", || async {
+        let (office, held) = (guarded().await, deploys(2, 1));
+        let liar = member(&office, 5, &joins(5)).await;
+        let own = id(2).grant(id(3).id()).join().call("deploy").under(&held).issue(rt::unix()).unwrap();
+        let a = member(&office, 3, &own).await;
+        let other = id(1).grant(id(2).id()).join().hops(1).issue(rt::unix()).unwrap();
+        let (own, above) = (own.to_vec(), held.to_vec().len() - 1);
+        let below = [&own[..own.len() - above], &other.to_vec()[1..]].concat();
+        liar.grant(&Grant::decode_exact(&below).unwrap()).await.unwrap();
+        may_deploy(&office, &a).await
+    });
+}
+
+#[test]
+fn an_earlier_grant_takes_the_place_of_a_told_one_only_when_that_is_revoked() {
+    run("earlier_in_its_place", || async {
+        let office = guarded().await;
+        let a = member(&office, 3, &joins(3)).await;
+        let narrow = id(1).grant(a.id()).join().ttl(DAY * 2).issue(rt::unix()).unwrap();
+        let short = deploys(3, 0);
+        rt::sleep(secs(1)).await;
+        let later = deploys(3, 0);
+        office.grant(&later).await.unwrap();
+        for earlier in [&narrow, &short] {
+            let told = office.grant(earlier).await;
+            holds(matches!(told, Err(Error::Say(_))), format!("{told:?}"))?;
+        }
+        assert!(office.grants_of(a.id()).await.unwrap().contains(&later));
+        drop(office.revoke_grant(&id(1), &later).await.unwrap());
+        office.grant(&short).await.unwrap();
+        may_deploy(&office, &a).await
+    });
+}
+
+#[test]
+fn a_revoked_grant_takes_the_place_of_no_valid_one() {
+    run("revoked_told", || async {
+        let office = guarded().await;
+        let a = member(&office, 3, &joins(3)).await;
+        office.grant(&deploys(3, 0)).await.unwrap();
+        rt::sleep(secs(1)).await;
+        let revoked = deploys(3, 0);
+        drop(office.revoke_grant(&id(1), &revoked).await.unwrap());
+        let told = office.grant(&revoked).await;
+        may_deploy(&office, &a).await?;
+        holds(matches!(told, Err(Error::NoGrant { why: No::Revoked, .. })), format!("{told:?}"))
+    });
+}
