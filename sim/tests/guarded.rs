@@ -1,7 +1,7 @@
 //! A node's own guards and the grants that it shows: whom they keep out, and whom they must not.
 
 use net_sdk::channel::Item;
-use net_sdk::{Error, Guard, Mesh, Right, rt};
+use net_sdk::{ChannelError, Error, Guard, Mesh, Right, rt};
 
 use crate::common::{MS, secs};
 use crate::lapses::{Verdict, holds, id, joins, listen, member, office, run};
@@ -260,5 +260,31 @@ fn a_guard_that_is_too_long_changes_nothing() {
         let refused = node.guard("plant", long).await;
         let opened = node.channel("plant").guarded_by(node.id()).open().await;
         holds(matches!(refused, Err(Error::Config(_))) && opened.is_ok(), format!("{refused:?}, {opened:?}"))
+    });
+}
+
+/// A channel is announced once for each name to which it is open.
+#[test]
+fn flush_fails_while_a_later_guard_leaves_no_room_to_announce_the_channel() {
+    run("no_room_to_announce", || async {
+        let (b, mut channels) = (office().await, Vec::new());
+        for n in 0..10 {
+            channels.push(b.channel(format!("{n:064}")).open().await.unwrap());
+        }
+        let to = (0..20).map(|n| format!("{n:064}"));
+        b.guard("*", to.fold(Guard::new([Right::See]), |guard, to| guard.open_to(&to))).await.unwrap();
+        let mut fits = 0;
+        for channel in &channels {
+            match channel.flush().await {
+                Ok(()) => fits += 1,
+                Err(error) => assert!(matches!(error, ChannelError::Open { .. }), "{error}"),
+            }
+        }
+        for guard in [Guard::new([Right::See]), Guard::new([Right::See]).open_to("@eu"), Guard::default()] {
+            b.guard("*", guard).await.unwrap();
+            channels[9].flush().await.unwrap();
+        }
+        // The sixth is announced to some of the names only.
+        holds(fits == 5, format!("{fits} are flushed"))
     });
 }

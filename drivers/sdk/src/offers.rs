@@ -276,6 +276,12 @@ impl Offers {
         self.sight.of(name).is_empty()
     }
 
+    /// Whether some who are to hear of this name do not, as no part has room for it.
+    pub(crate) fn waits(&self, name: &str) -> bool {
+        let said = self.said.lock().unwrap_or_else(PoisonError::into_inner);
+        said.waiting.range((String::from(name), String::new())..).next().is_some_and(|(tag, _)| tag.0 == name)
+    }
+
     /// The name that such a key says, if it is one.
     pub(crate) fn name_in<'a>(&self, key: &'a str) -> Option<&'a str> {
         key.strip_prefix(self.what.said_as().1)?.strip_prefix(':')

@@ -335,6 +335,21 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Fails if some who may see the channel would not find it: a guard on that has it announced anew, once for each name.
+    async fn is_announced(&self) -> Result<()> {
+        let Self { mesh, name, .. } = self;
+        let offers = &mesh.inner.channels;
+        let is_left_out =
+            || offers.waits(name) || !mesh.inner.sight.has_all(name) && !mesh.has_said(offers, name);
+        // Other members of its log may be found.
+        if self.is_replicated || !is_left_out() {
+            return Ok(());
+        }
+        // The mesh may not have dealt with all that this node says.
+        offers.held_until().await;
+        if is_left_out() { Err(ChannelError::Open { name: name.clone(), why: Why::Full }) } else { Ok(()) }
+    }
+
     /// Gives the node what waits.
     fn give(&self, state: &mut State) {
         let open = state.open.take().map(RunBuilder::finish);
@@ -591,7 +606,8 @@ impl Channel {
     /// [`ChannelError::NoGrant`] if this node may no longer publish there, or has only now learnt that it may not, so that nobody finds the
     /// channel. Its events are kept, and read if it gets the right back. [`ChannelError::Disk`] if the disk of a durable channel fails.
     /// [`ChannelError::Unguarded`] if the channel is guarded by now, and its replicated log is not: the events are committed, and every member
-    /// can get them.
+    /// can get them. [`ChannelError::Open`] while a later [guard](Mesh::guard) on [`See`](Right::See) leaves this node no room to announce the
+    /// channel to all who may see it.
     pub async fn flush(&self) -> Result<()> {
         let shared = &self.open.shared;
         let runtime = &*shared.mesh.inner.runtime;
@@ -617,7 +633,10 @@ impl Channel {
         let asking = Asking { ports: &shared.ports, told: shared.ports.subscribe(1) };
         shared.ports.tell(Command::Flush { call: asking.told.number(), name: shared.name.clone() });
         match asking.told.next().await {
-            Some(Event::Flushed { .. }) => may_publish(&shared.mesh, &shared.name).await,
+            Some(Event::Flushed { .. }) => {
+                may_publish(&shared.mesh, &shared.name).await?;
+                shared.is_announced().await
+            }
             Some(Event::Refused { why: Why::Disk, .. }) => {
                 Err(ChannelError::Disk { name: shared.name.clone() })
             }
