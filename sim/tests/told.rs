@@ -96,3 +96,36 @@ fn a_revoked_grant_takes_the_place_of_no_valid_one() {
         holds(matches!(told, Err(Error::NoGrant { why: No::Revoked, .. })), format!("{told:?}"))
     });
 }
+
+/// The deputy (2) renews the grant of the late node (3), and gives a right to another one (4).
+#[test]
+fn a_grant_that_is_told_to_a_node_whose_clock_is_behind_counts_when_it_has_begun_there() {
+    check("told_early", 1, |s: Sim| {
+        let world =
+            &mut World::new(WorldConfig { right_clocks: true, ..s.config().link(LinkConfig::default()) });
+        let (there, office) = node(world, Mesh::builder().root(&id(1)))?;
+        let held = id(1).grant(id(2).id()).join().call("deploy").hops(1).issue(EPOCH - DAY).unwrap();
+        let given = move |n: u8, at| {
+            id(2).grant(id(n).id()).join().call("deploy").ttl(DAY * 2).under(&held).issue(at).unwrap()
+        };
+        let here = world.spawn_task(|_| std::future::pending());
+        world.set_wall(here, -120_000_000_000);
+        let late = Mesh::builder().identity(id(3)).join(&office.invite()).grant(&given(3, EPOCH - DAY));
+        let late = start(world, here, late)?;
+        let tells = office.clone();
+        let renewal = on(world, there, "it tells", async move {
+            let renewal = given(3, rt::unix());
+            tells.grant(&renewal).await.unwrap();
+            tells.grant(&given(4, rt::unix())).await.unwrap();
+            renewal
+        })?;
+        let may = on(world, here, "it asks", async move {
+            rt::sleep(secs(10)).await;
+            assert!(late.may(id(4).id(), Right::Join, "").await.unwrap().is_err());
+            rt::sleep(secs(160)).await;
+            late.may(id(4).id(), Right::Join, "").await.unwrap()
+        })?;
+        let is_shown = office.grant_of(id(3).id()) == Some(renewal);
+        ensure(world, may.is_ok() && is_shown, || format!("{may:?}; the renewal is shown: {is_shown}"))
+    });
+}

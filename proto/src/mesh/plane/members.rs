@@ -461,10 +461,8 @@ impl MeshPlane {
             shown => until(next) > shown.as_ref().and_then(until),
         };
         let (mut all, told) = (core::mem::take(&mut self.given), told(authority, wall, &me));
-        if shown.is_none() {
-            // The revoked one may have outlasted these, so that they were not kept at hand.
-            all.extend(told.iter().filter(|grant| grant.to_vec().len() <= MAX_GRANT).cloned());
-        }
+        // Not all were kept at hand: one had not begun, or was outlasted by one that is revoked by now.
+        all.extend(told.iter().filter(|grant| grant.to_vec().len() <= MAX_GRANT).cloned());
         if let Some(shown) = shown.as_ref().filter(|shown| !all.contains(shown)) {
             all.push(shown.clone());
         }

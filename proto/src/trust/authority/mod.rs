@@ -428,7 +428,11 @@ impl Authority {
     fn remember(&mut self, now: Micros, told: (EntityId, EntityId), grant: &[u8]) {
         let grant = Some(grant).filter(|grant| grant.len() <= MAX_GRANT);
         let Some(grant) = grant.and_then(|grant| self.read_told(grant)) else { return };
-        let until = |grant: &Grant| self.proves(now, &told.0, Right::Join, "", Some(grant)).ok();
+        let until = |grant: &Grant| match self.proves(now, &told.0, Right::Join, "", Some(grant)) {
+            // This node's clock may be behind, and nobody tells it again.
+            Err(No::Early | No::NoClock) => Some(0),
+            until => until.ok(),
+        };
         if until(&grant) > self.told.get(&told).and_then(until) {
             self.lapses = host_ends(&grant).fold(self.lapses, Micros::min);
             self.untell(&told);
