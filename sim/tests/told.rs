@@ -129,3 +129,50 @@ fn a_grant_that_is_told_to_a_node_whose_clock_is_behind_counts_when_it_has_begun
         ensure(world, may.is_ok() && is_shown, || format!("{may:?}; the renewal is shown: {is_shown}"))
     });
 }
+
+/// The deputy (5) may give no name, and has as many members to tell its grants as it likes.
+#[test]
+fn names_that_a_deputy_makes_up_hide_none_that_a_node_bears() {
+    let (mesh, now, node) = (MeshId(id(1).id().0), EPOCH.as_micros() as u64, id(3).id());
+    let mut authority = Authority::of(&mesh);
+    authority.guard("deploy", Guard::new([Right::Call]).open_to("@/*")).unwrap();
+    let top = id(1).grant(id(5).id()).join().hops(1).issue(EPOCH).unwrap();
+    let deputy = id(5);
+    let names = (0..30).fold(deputy.grant(node).in_mesh(mesh).join(), |all, _| all.bear("@/x"));
+    let made_up = [&[2][..], &names.issue(EPOCH).unwrap().to_vec()[1..], &top.to_vec()[1..]].concat();
+    let borne = id(1).grant(node).join().bear("@/plant").issue(EPOCH).unwrap().to_vec();
+    let mut tellers: Vec<_> = (10..20).map(id).collect();
+    tellers.sort_by_key(|teller| std::cmp::Reverse(teller.id()));
+    for (n, teller) in tellers.into_iter().enumerate() {
+        let grant = if n == 0 { &borne } else { &made_up };
+        authority.hear(now, &Issuer::new(mesh, teller).issue(now, GIVEN, &node.0, 60, grant).unwrap());
+        assert_eq!(authority.grants_of(&node).len(), n + 1);
+        assert!(authority.may(now, &node, Right::Call, "deploy", None).is_ok(), "beside {n} others");
+    }
+}
+
+/// One deputy (2) has given a right to a node (3). Another one (5) has four members tell later grants.
+#[test]
+fn one_deputy_does_not_keep_what_another_one_gave_from_programs_beside_a_node() {
+    run("crowded_directory", || async {
+        let office = guarded().await;
+        let own = id(1).grant(id(3).id()).join().hops(1).issue(rt::unix()).unwrap();
+        let node = Mesh::builder().identity(id(3)).dir("node").join(&office.invite());
+        let _node = node.grant(&own).start().await.unwrap();
+        let (honest, held) = (id(2), deploys(2, 2));
+        let given = honest.grant(id(3).id()).join().call("deploy").hops(1).under(&held);
+        office.grant(&given.issue(rt::unix()).unwrap()).await.unwrap();
+        let top = id(1).grant(id(5).id()).join().hops(2).issue(rt::unix()).unwrap();
+        let mut liars = Vec::new();
+        for n in 10..14 {
+            let below = id(5).grant(id(n).id()).join().under(&top).issue(rt::unix()).unwrap();
+            let liar = member(&office, n, &below).await;
+            let junk = id(5).grant(id(3).id()).join().hops(1).under(&top).issue(rt::unix()).unwrap();
+            liar.grant(&junk).await.unwrap();
+            liars.push(liar);
+        }
+        rt::sleep(secs(5)).await;
+        let program = Mesh::builder().beside(&Resident::of("node").await.unwrap()).start().await.unwrap();
+        may_deploy(&office, &program).await
+    });
+}

@@ -1,7 +1,7 @@
 //! Who may say something, in a mesh with a root: the `node` of a member shows the grant by which it joined, and bears the
 //! names that this gives.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -251,10 +251,19 @@ fn told(authority: &Authority, wall: Micros, me: &EntityId) -> Vec<Grant> {
 /// Those of them that are for [`Granted::told`].
 fn to_pass_on(mut all: Vec<Grant>) -> Vec<Grant> {
     all.retain(|grant| grant.hops() > 0);
-    all.sort_by_key(|grant| (grant.deputies().count(), Reverse(grant.serial())));
+    let order = |grant: &Grant| (grant.deputies().count(), Reverse(grant.serial()));
+    all.sort_by_key(order);
     all.dedup();
-    all.truncate(MAX_GIVEN);
-    all
+    // A deputy can have any number told. So those whom the root named take turns, after the root.
+    let (mut turns, mut line) = (BTreeMap::<EntityId, usize>::new(), Vec::new());
+    for grant in all {
+        let turn = grant.deputies().last().map(|top| *turns.entry(top).and_modify(|n| *n += 1).or_default());
+        line.push((turn, grant));
+    }
+    line.sort_by_key(|(turn, _)| *turn);
+    let mut kept: Vec<_> = line.into_iter().take(MAX_GIVEN).map(|(_, grant)| grant).collect();
+    kept.sort_by_key(order);
+    kept
 }
 
 impl MeshPlane {

@@ -1,6 +1,7 @@
 //! Somebody asks, and shows what it has: the tests of `docs/protocol/authority.md`, in their order.
 
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use super::guard::{Guard, covers};
 use super::{Authority, Grant, GrantSays, MAX_LEFT, No, Over, Right, grant, void};
@@ -94,10 +95,18 @@ impl Asker<'_> {
         // Anybody can make grants with hundreds of names, and each costs a look at all that he shows.
         let is_guarded = self.authority.rooted.speak_for(Right::Bear);
         let counts = |grant: &&&Grant| is_guarded || self.chain(grant, &|id| self.is_root(id)).is_ok();
-        let named = self.shown.iter().filter(counts).flat_map(|grant| grant.says());
-        let named = named.flat_map(|says| says.on(Right::Bear));
+        let named = self.shown.iter().filter(counts).flat_map(|grant| {
+            grant.says().flat_map(|says| says.on(Right::Bear)).map(move |name| (*grant, name))
+        });
         // What all statements of a grant and the guard have in common is the narrowest of their patterns.
-        let common = named.filter(|name| open_to.iter().any(|open| covers(open, name))).take(MAX_NAMES);
+        let mut common: Vec<_> =
+            named.filter(|(_, name)| open_to.iter().any(|open| covers(open, name))).collect();
+        if common.len() > MAX_NAMES {
+            // A deputy can tell grants for anybody, with names that they do not give.
+            let gives = |id: &EntityId| self.is_root(id) || is_guarded && self.authority.rooted.name(id);
+            common.sort_by_cached_key(|(grant, name)| self.proves(grant, Right::Bear, name, &gives).is_err());
+        }
+        let common = common.into_iter().take(MAX_NAMES).map(|(_, name)| name);
         let all = open_to.iter().map(String::as_str).chain(common);
         all.filter_map(|name| self.may(Right::Bear, name).ok()).max()
     }
