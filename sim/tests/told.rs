@@ -176,3 +176,28 @@ fn one_deputy_does_not_keep_what_another_one_gave_from_programs_beside_a_node() 
         may_deploy(&office, &program).await
     });
 }
+
+/// The publisher is out for a while. Its new grant lacks a name that it bears, so it does not show that.
+async fn comes_back(is_revoked: bool) -> Verdict {
+    let office = office().await;
+    let first = id(1).grant(id(3).id()).join().bear("acme").ttl(secs(20)).issue(rt::unix()).unwrap();
+    let b = Mesh::builder().identity(id(3)).bear("acme").join(&office.invite()).grant(&first);
+    let (b, a) = (b.start().await.unwrap(), member(&office, 4, &joins(4)).await);
+    let plant = b.channel("plant").open().await.unwrap();
+    rt::sleep(secs(2)).await;
+    let diary = listen(a.subscribe("plant").await.unwrap());
+    if is_revoked {
+        drop(office.revoke_grant(&id(1), &first).await.unwrap());
+    }
+    rt::sleep(secs(150)).await;
+    office.grant(&joins(3)).await.unwrap();
+    plant.publish("plant", &1).unwrap();
+    rt::sleep(secs(400)).await;
+    holds(diary.all() == ["1"], format!("{:?}, of {} nodes", diary.all(), a.nodes().len()))
+}
+
+#[test]
+fn a_publisher_is_read_again_that_is_a_member_by_a_told_grant_alone() {
+    run("told_after_expiry", || comes_back(false));
+    run("told_after_revocation", || comes_back(true));
+}

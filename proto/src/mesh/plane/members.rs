@@ -485,12 +485,14 @@ impl MeshPlane {
         all.retain(|grant| chains.insert(grant.deputies().collect::<Vec<_>>()));
         all.truncate(MAX_GIVEN);
         self.given = all;
-        self.keep_grants(next.as_ref(), to_pass_on(told));
-        let Some(next) = next.map(|next| next.to_vec()) else { return };
-        if shown.is_none() {
+        // It may be a member by a grant that it does not show, as that lacks one of its names.
+        let is_missing = !told.is_empty() && self.flood.book().get(&Slot::of(&me, NODE, b"")).is_none();
+        if shown.is_none() && (next.is_some() || is_missing) {
             // It was none for a while, and all that it said is forgotten.
             self.own.renew();
         }
+        self.keep_grants(next.as_ref(), to_pass_on(told));
+        let Some(next) = next.map(|next| next.to_vec()) else { return };
         self.own.prove(next.clone());
         fx.show(next);
         self.offer_again(fx, wall, None);
