@@ -135,21 +135,22 @@ pub async fn grant(args: args::Grant, config: &Config, output: Output) -> Result
             // It takes the place of the one that was told before, and the node shows one of its grants: this has to give what it had, too,
             // for as long.
             let (had, shown, now) = (mesh.grants_of(node).await?, mesh.grant_of(node), rt::unix());
-            let told = had.iter().filter(|old| Some(*old) != shown.as_ref());
+            // What a deputy has told stays in a grant of its own, and has no say in this one.
+            let replaced: Vec<_> = had.iter().filter(|old| old.by() == by || Some(*old) == shown.as_ref()).collect();
+            let told = replaced.iter().copied().filter(|old| Some(*old) != shown.as_ref());
             if let Some(ends) = told.map(Grant::ends).max().filter(|ends| *ends > now + day(args.days)) {
                 let left = (ends - now).as_secs().div_ceil(86_400);
                 let what = "the node was given something else that ends later, and this grant would take its place";
                 return Err(Failure::usage(what).remedy(format_args!("give it for as long, with --days {left}")));
             }
             let is_said = args.alone || args.pass_on;
-            if had.is_empty() && !is_said {
-                let what = "no valid grant of that node is known, so it is not known whether it may pass on its rights";
+            if replaced.is_empty() && !is_said {
+                let what = "no valid grant is known that the node shows or the root gave it, so it is not known whether it may pass on its rights";
                 return Err(Failure::usage(what).remedy("say so, with --pass-on or --alone"));
             }
-            let stays_alone = !is_said && hops(by, &had.iter().collect::<Vec<_>>()) == 0;
-            let granting = if stays_alone { granting.hops(0) } else { granting };
-            // What a deputy has told stays in a grant of its own.
-            let replaced: Vec<_> = had.iter().filter(|old| old.by() == by || Some(*old) == shown.as_ref()).collect();
+            let most = hops(by, &replaced);
+            let stays_alone = !is_said && most == 0;
+            let granting = granting.hops(if args.alone { 0 } else { most.max(u8::from(args.pass_on)) });
             if !args.reissue {
                 check(by, &replaced, &asked, now, args.days)?;
             }
@@ -161,6 +162,9 @@ pub async fn grant(args: args::Grant, config: &Config, output: Output) -> Result
             }
             if stays_alone {
                 output.note(format!("it is {ALONE}"));
+            }
+            if shown.is_none() {
+                output.note("the grant that the node shows is not known here, so its rights are not included");
             }
             if shown.is_some_and(|shown| shown.ends() > grant.ends() && shown.hops() == 0 && grant.hops() > 0) {
                 output.note(
@@ -203,7 +207,11 @@ pub async fn grant(args: args::Grant, config: &Config, output: Output) -> Result
                     continue;
                 }
             };
-            mesh.grant(&again).await?;
+            if let Err(why) = mesh.grant(&again).await {
+                rows.push((format!("{id:?}"), why.to_string()));
+                failed = Err(why.into());
+                continue;
+            }
             let loses_hop = again.hops() == 0 && most.is_some_and(|old| old.hops() > 0);
             let alone = if loses_hop { format!(", {ALONE}") } else { String::new() };
             told.push(again);
@@ -214,31 +222,31 @@ pub async fn grant(args: args::Grant, config: &Config, output: Output) -> Result
         let rows: Vec<_> = rows.iter().map(|(id, said)| (id.as_str(), said.clone())).collect();
         arrive(&mesh, told).await?;
         output.table(&several(rows.len() as u64, "grant"), &rows);
-        unreached(&mesh, &known, output).await;
-        failed
+        let reached = unreached(&mesh, &known, output).await;
+        failed.and(reached)
     })
     .await
 }
 
-/// Says whom a renewal has left out that looked at these nodes, by id. It knows only the subnets that it hears, but a revocation reaches all.
-async fn unreached(mesh: &Mesh, known: &[EntityId], output: Output) {
+/// Fails if a renewal that looked at these nodes, by id, has left out some. It knows only the subnets that it hears, but a revocation reaches all.
+async fn unreached(mesh: &Mesh, known: &[EntityId], output: Output) -> Result<()> {
     let found = mesh.find_everywhere(pred!()).await;
     let is_left_out = |id: &EntityId| *id != mesh.id() && known.binary_search(id).is_err();
     let nodes: Vec<_> = found.nodes.iter().map(|node| node.id).filter(is_left_out).collect();
     let subnets = [found.silent, found.cut].concat();
     if nodes.is_empty() && subnets.is_empty() {
-        return;
+        return Ok(());
     }
     let ids: Vec<_> = nodes.iter().map(ToString::to_string).collect();
     output.emit(&json!({"event": "unreached", "nodes": ids, "subnets": subnets}));
     let whole = subnets.iter().map(|name| format!("the nodes of {name:?}"));
     let names: Vec<_> = whole.chain(nodes.iter().map(|id| format!("{id:?}"))).take(NAMED).collect();
     let more = if subnets.len() + nodes.len() > NAMED { ", and others: --json has all of them" } else { "" };
-    output.note(format!(
-        "the mesh has subnets that this did not reach. Not renewed: {}{more}. Renew there, too, with --to and an invite from each, or \
-         `net revoke --older` shuts them out",
-        names.join(", ")
-    ));
+    let what =
+        format!("the mesh has subnets that this did not reach. Not renewed: {}{more}", names.join(", "));
+    Err(Failure::new(Code::Partial, what).remedy(
+        "renew there, too, with --to and an invite from each, or `net revoke --older` shuts them out",
+    ))
 }
 
 /// Waits until others know these grants: this node is gone in a moment, and nobody else would tell them.

@@ -143,7 +143,7 @@ pub struct Grant {
     #[arg(value_name = "ID", required_unless_present = "renew")]
     pub node: Option<EntityId>,
     /// Instead of admitting a node, renew all grants that end within so many days; running nodes receive them
-    #[arg(long, value_name = "DAYS", conflicts_with_all = ["node", "bear", "alone", "read", "write", "call", "host", "see"])]
+    #[arg(long, value_name = "DAYS", conflicts_with_all = ["node", "bear", "alone", "read", "write", "call", "host", "see", "force"])]
     pub renew: Option<u32>,
     /// Also deliver the grant to the node, which has to be a member of the mesh of this invite already; `-` reads it from the standard
     /// input. --renew needs no invite if NET_INVITE has one, or a node runs here

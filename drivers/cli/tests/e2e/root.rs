@@ -201,8 +201,10 @@ fn a_renewal_says_whom_it_does_not_reach_in_other_subnets() {
     };
     let ((_desk, door, _), (_lab, _, lab)) = (join("desk", "@eu"), join("lab", "@us"));
     until("it names the node of the other subnet", || {
-        let told = all.done("operator", &["grant", "--renew", "400", "--root", &key, "--to", &door]);
-        told.iter().any(|line| line["event"] == "unreached" && line["nodes"][0] == lab.as_str()).then_some(())
+        let (code, told) =
+            all.run("operator", &["grant", "--renew", "400", "--root", &key, "--to", &door], &[]);
+        let names = told.iter().any(|line| line["event"] == "unreached" && line["nodes"][0] == lab.as_str());
+        (code == Some(9) && names).then_some(())
     });
 }
 
