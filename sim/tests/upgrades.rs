@@ -355,3 +355,43 @@ fn a_new_member_is_told_of_an_unreadable_record_however_many_were_skipped_since(
         assert_eq!((count, named), (1_180, Some(missing)));
     }
 }
+
+/// The first version, in a program that cannot read the snapshots of a later one.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct First(u64);
+
+impl Fold for First {
+    type Record = ();
+    const NAME: &'static str = "count";
+    const VERSION: u8 = 1;
+    fn apply(&mut self, _: u64, _: Duration, (): ()) -> Result<(), String> {
+        self.0 += 1;
+        Ok(())
+    }
+    fn decode(_: &[u8]) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+/// No record comes behind that snapshot, so none makes one of its own due.
+#[test]
+fn an_old_program_that_went_on_from_a_snapshot_has_its_state_when_that_was_replaced_and_it_crashes() {
+    let mut all = three(Machines::new(&[""; 3]));
+    let (first, _second) = (fold::<First>(&mut all, 0), fold::<First>(&mut all, 2));
+    all.crash(2);
+    write(&mut all, 0, 100);
+    all.start(2);
+    open(&mut all, 2..3);
+    all.run_for(secs(5));
+    write(&mut all, 0, 1);
+    all.on(0, async move { first.close().await });
+    all.run_for(secs(5));
+    let _old = fold::<First>(&mut all, 2);
+    let _new = fold::<Count<2, false>>(&mut all, 0);
+    all.run_for(secs(5));
+    all.crash(2);
+    all.start(2);
+    open(&mut all, 2..3);
+    let again = fold::<First>(&mut all, 2);
+    assert_eq!(all.on(2, async move { again.read().await.map(|it| First::clone(&it).0) }), Ok(104));
+}

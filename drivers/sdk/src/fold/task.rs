@@ -273,6 +273,10 @@ impl<F: Fold> Task<F> {
             match self.leap(&batch).await {
                 Ok(Some(further)) => {
                     (through, tail) = (further, self.shared.log.tail(Start::At(further + 1)));
+                    // Not only with the next record: a newer program may replace that snapshot with one that this cannot read.
+                    if self.is_due() {
+                        self.save().await;
+                    }
                     continue;
                 }
                 Ok(None) => {}
