@@ -546,3 +546,22 @@ fn the_same_with_many_seeds() {
         (4..200).filter(|seed| std::panic::catch_unwind(|| storm(*seed)).is_err()).collect();
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }
+
+/// It gets the log from its first record on, and so begins with lists whose voters it never hears.
+#[test]
+fn a_new_member_trims_while_it_catches_up_though_the_voters_of_those_records_are_gone() {
+    let mut it = Cramped { all: Machines::new(&[""; 3]), keep: 16 << 20, fold: None };
+    it.all.open([1, 0], |log| log.voters([id(1)]).keep(16 << 20));
+    it.compute();
+    let writes = it.writes(0, 20, RECORD);
+    it.all.on(0, writes);
+    let log = it.all.log(0);
+    it.all.on(0, async move { log.members([id(0)]).await.expect("it votes") });
+    it.all.run_for(secs(5));
+    it.all.crash(1);
+    it.resize(2, STATE * 9 / 4 + 2 * BURST + (2 << 20) + (256 << 10));
+    it.all.open([2], |log| log.voters([id(0)]).keep(256 << 10).when_full(WhenFull::Trim));
+    it.all.run_for(secs(120));
+    assert!(it.all.status(0).full.is_empty(), "it stays full with {} bytes free", it.free(2));
+    it.all.append(2);
+}

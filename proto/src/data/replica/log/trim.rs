@@ -237,7 +237,8 @@ impl Replicated {
         let (base, committed) = (replica.kept.outline.base.position, replica.committed);
         // One that has taken a new number hears nobody before that is written.
         let may_trim = self.knows_folds(replica) || self.mending.is_renewed && self.cannot_trim(now);
-        let bound = if may_trim { self.trimming.snapshots.bound(self.me, &voters) } else { 0 };
+        let holders = self.holders(replica, &voters);
+        let bound = if may_trim { self.trimming.snapshots.bound(self.me, &holders) } else { 0 };
         // After a crash the copy reads all records again of which its disk does not say that they are committed.
         let unneeded = bound.max(self.disk.summary.gone);
         self.trimming.snapshots.count(self.me, &voters);
@@ -283,6 +284,19 @@ impl Replicated {
         }
         self.relieve(now);
         is_trimmed || has_begun
+    }
+
+    /// Those of whom a majority has to hold a snapshot before this copy does without its records. One that catches up may have a list
+    /// whose `voters` are long gone, and no room for the records up to the next one: it goes by its leader.
+    fn holders(&self, replica: &Replica, voters: &[EntityId]) -> Vec<EntityId> {
+        let has_said =
+            |node: &&EntityId| **node == self.me || self.trimming.snapshots.heard.contains_key(node);
+        let are_gone = 2 * voters.iter().filter(has_said).count() <= voters.len();
+        let may_lag = |leader: &EntityId| !replica.is_voter(replica.copy()) || !voters.contains(leader);
+        match replica.leader().filter(|leader| *leader != self.me && are_gone && may_lag(leader)) {
+            Some(leader) => [leader].into(),
+            None => voters.into(),
+        }
     }
 
     /// Whether its leader or a majority of the voters has said which folds there are. Its own disk may not have all of them: a new copy
@@ -368,10 +382,12 @@ impl Replicated {
     // --- a full disk
 
     /// Bytes of the snapshots that this copy needs room for. One that is new, or whose own one is damaged, has to fetch what the voters
-    /// hold before it can remove anything. What a learner says does not count: it could have all voters wait.
+    /// hold before it can remove anything; its list may be too old to have the leader among them. What a learner says does not count: it
+    /// could have all voters wait.
     fn snapshot_bytes(&self) -> u64 {
         let Phase::Keeping(replica, _) = &self.phase else { return self.trimming.bytes };
-        let voters = replica.members().voters().filter_map(|voter| self.others.get(&voter.node));
+        let voters = replica.members().voters().map(|voter| voter.node).chain(replica.leader());
+        let voters = voters.filter_map(|node| self.others.get(&node));
         voters.filter(|other| other.is_up).map(|other| other.bytes).fold(self.trimming.bytes, u64::max)
     }
 
