@@ -159,6 +159,29 @@ fn a_host_is_recruited_for_a_voter_whose_disk_is_full() {
     });
 }
 
+/// It would take the vote along, and leave the daemon without a majority when the next member is lost.
+#[test]
+fn a_node_that_is_refused_does_not_get_the_vote_of_a_member_whose_disk_is_full() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Other;
+
+    impl Daemon for Other {
+        fn handle(&mut self, _: &mut Cx, _: Event) {}
+    }
+
+    let mut all = Machines::new(&[""; 4]);
+    let [count, _second, _third] = spawn(&mut all, [0, 1, 2], 3);
+    until(&mut all, &count, Health::Healthy);
+    fill(&mut all, &count, 1);
+    all.run_for(secs(10));
+    let other = all.node(3).host::<Other>("count").standby(3);
+    let refused = all.on(3, async { other.spawn().await.err() });
+    assert!(matches!(refused, Some(DaemonError::OtherKind { .. })), "{refused:?}");
+    all.run_for(secs(2));
+    let members = all.on(0, async move { count.status().members });
+    assert!(members.iter().all(|it| it.is_to_vote == (it.node != id(3))), "{members:?}");
+}
+
 #[test]
 fn a_spawn_that_is_dropped_as_it_joins_is_not_in_the_way_of_the_next() {
     for limit in [1, 5, 12, 25, 40, 60, 80, 100] {

@@ -51,7 +51,7 @@ pub struct Replicating {
     pub timeouts: Timeouts,
     /// What this node tells the others of itself.
     pub site: Site,
-    /// It gets no vote by its zone before [`Group::end_trial`].
+    /// It takes the vote of no other node before [`Group::end_trial`].
     pub is_on_trial: bool,
 }
 

@@ -118,7 +118,7 @@ impl Replicated {
         self
     }
 
-    /// While it is on trial, it gets no vote for being in a better place: whoever has opened it may close it again at once. It may found the log, and
+    /// While it is on trial, it gets no vote for being in a better place, nor that of a member which steps aside: whoever has opened it may close it again at once. It may found the log, and
     /// be named for a vote.
     #[must_use]
     pub fn on_trial(mut self, is_on_trial: bool) -> Self {
@@ -299,7 +299,7 @@ impl Replicated {
     }
 
     /// What a node said of its distance, if it is heard.
-    fn distance_of(&self, replica: &Replica, node: &EntityId) -> Option<Duration> {
+    pub(super) fn distance_of(&self, replica: &Replica, node: &EntityId) -> Option<Duration> {
         self.others.get(node).filter(|_| replica.hears(node))?.standing.distance
     }
 
@@ -463,6 +463,7 @@ mod tests {
             copy.raft(NOW, In::Written);
             copy.raft(NOW, In::Written);
             assert!(replica_of(&copy).is_leader());
+            copy.reported(OTHER, Some(Duration::ZERO));
             copy.others.get_mut(&full).expect("it has a link").room = Room::StepsAside;
             copy.settle(NOW);
             assert!(replica_of(&copy).members().aim.contains(&(OTHER, !is_learner)));

@@ -465,9 +465,9 @@ impl Replicated {
         is_awaited && replica.hears(node) && (agrees || self.disk.ends_before(saved.covers()))
     }
 
-    /// The leader gives the vote of a member that steps aside to the learner that has most, among those with room.
+    /// The leader gives the vote of a member that steps aside to the learner that has most, among those that are fit and have room.
     fn relieve(&mut self, now: Instant) {
-        let Phase::Keeping(replica, _) = &mut self.phase else { return };
+        let Phase::Keeping(replica, _) = &self.phase else { return };
         let room =
             |node: &EntityId| self.others.get(node).filter(|_| replica.hears(node)).map(|other| other.room);
         let aim = &replica.members().aim;
@@ -477,13 +477,16 @@ impl Replicated {
             aim.iter().enumerate().filter(|(_, (node, votes))| !votes && room(node) == Some(Room::Enough));
         let is_willing =
             |node: &EntityId| self.others.get(node).is_some_and(|it| !it.standing.site.is_learner);
-        let able = able.filter(|(_, (node, _))| is_willing(node));
+        // One that is on trial is not.
+        let is_fit = |node: &EntityId| self.distance_of(replica, node).is_some();
+        let able = able.filter(|(_, (node, _))| is_willing(node) && is_fit(node));
         let Some((other, _)) = able.max_by_key(|(_, (node, _))| replica.lead.matched(node)) else { return };
         let mut aim = aim.clone();
         aim.swap(full, other);
         for (_, (_, votes)) in aim.iter_mut().enumerate().filter(|(n, _)| [full, other].contains(n)) {
             *votes = !*votes;
         }
+        let Phase::Keeping(replica, _) = &mut self.phase else { return };
         // If not now, then when the step before is committed.
         _ = replica.set_members(now, aim, &mut self.out);
     }
