@@ -386,3 +386,36 @@ fn who_asks_once_goes_by_rights_and_not_by_the_word_of_the_gateway() {
         ensure(world, found == [1, 0, 0], || format!("{found:?}"))
     });
 }
+
+/// Both run the same program, and neither hears of the other's log.
+#[test]
+fn a_reader_gets_the_events_of_two_subnets_that_keep_a_name_in_a_log_each() {
+    check("a_reader_gets_the_events_of_two_subnets_that_keep_a_name_in_a_log_each", 1, |s: Sim| {
+        let world = &mut world(&s);
+        let (host, gateway) = node(world, placed(1, &["@eu", "@us"]))?;
+        let mut open = Vec::new();
+        for (n, subnet) in [(2, "@eu"), (3, "@us")] {
+            let (host, mesh) = node(world, placed(n, &[subnet]).dir("node").join(&gateway.invite()))?;
+            open.push(on(world, host, "it publishes", async move {
+                let log = mesh.log("plant").voters([mesh.id()]).open().await.unwrap();
+                let plant = mesh.channel("plant/*").on(&log).open().await.unwrap();
+                plant.publish("plant/7", &n).unwrap();
+                plant
+            })?);
+        }
+        world.run_for(secs(5))?;
+        let mut heard = on(world, host, "it reads", async move {
+            let (mut items, mut heard) = (gateway.subscribe("plant/7").last(1).await.unwrap(), Vec::new());
+            while let Ok(Some(item)) = rt::timeout(secs(2), items.next()).await {
+                match item {
+                    Item::Event(event) => heard.push(event.json::<u8>().ok()),
+                    Item::Joined { .. } => {}
+                    _ => heard.push(None),
+                }
+            }
+            heard
+        })?;
+        heard.sort_unstable();
+        ensure(world, heard == [Some(2), Some(3)], || format!("{heard:?}"))
+    });
+}

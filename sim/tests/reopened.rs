@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use net_proto::storage::{StoreOp, Stored};
-use net_sdk::channel::{Item, REPLICATED, Subscription};
+use net_sdk::channel::{Item, Subscription};
 use net_sdk::{EntityId, Guard, Right, rt};
 use net_sim::LinkConfig;
 
@@ -118,7 +118,7 @@ fn a_channel_that_changes_its_kind_is_read_once() {
         all.open([1], |log| log.voters([id(1)]));
         let (mesh, log) = (all.node(1), all.log(1));
         let heard = all.begin(0, read(items, secs(20)));
-        let mut kinds = [(id(1), mesh.channel("plant")), (REPLICATED, mesh.channel("plant").on(&log))];
+        let mut kinds = [(id(1), mesh.channel("plant")), (log.publisher(), mesh.channel("plant").on(&log))];
         if !into_log {
             kinds.reverse();
         }
@@ -168,7 +168,7 @@ fn a_replicated_channel_that_nobody_served_for_a_while_goes_on_where_it_was() {
     let (mut all, items) = subscribed("plant");
     all.open([1], |log| log.voters([id(1)]));
     let (mesh, log) = (all.node(1), all.log(1));
-    let heard = all.begin(0, read(items, secs(30)));
+    let (heard, publisher) = (all.begin(0, read(items, secs(30))), log.publisher());
     all.on(1, async move {
         for (number, pause) in [(1, 10), (2, 1_000), (3, 10_000), (4, 0)] {
             let plant = mesh.channel("plant").on(&log).open().await.unwrap();
@@ -179,7 +179,7 @@ fn a_replicated_channel_that_nobody_served_for_a_while_goes_on_where_it_was() {
         }
     });
     let heard = all.end(&heard);
-    assert_eq!((events(&heard), heard.len()), ([1, 2, 3, 4].map(|it| (REPLICATED, it)).to_vec(), 4));
+    assert_eq!((events(&heard), heard.len()), ([1, 2, 3, 4].map(|it| (publisher, it)).to_vec(), 4));
 }
 
 /// One subscriber stays, and another one resumes from the cursor that the first had while the channel was in memory.
@@ -291,4 +291,60 @@ fn a_lossy_channel_reaches_a_subscription_that_follows_a_brief_one() {
         None
     });
     assert_eq!(silent, None);
+}
+
+/// The stranger may not write there, and has no part in the log. It takes the name while no member has that open.
+#[test]
+fn a_log_of_a_stranger_does_not_take_the_place_of_a_replicated_channel() {
+    let mut all = Machines::apart(&[""; 3], |_, b| if b == 2 { MS } else { 5 * MS });
+    all.open([1], |log| log.voters([id(1)]));
+    let (reader, mesh, log, stranger) = (all.node(0), all.node(1), all.log(1), all.node(2));
+    let items = all.on(0, async move { reader.subscribe("plant").await.unwrap() });
+    let heard = all.begin(0, read(items, secs(20)));
+    let false_one = all.on(2, async move {
+        let log = stranger.log("other").voters([id(2)]).open().await.unwrap();
+        stranger.channel("plant").on(&log).open().await.unwrap()
+    });
+    all.run_for(secs(5));
+    let _true_one = all.on(1, async move {
+        mesh.guard("orders", Guard::new([Right::Host])).await.unwrap();
+        mesh.guard("plant", Guard::new([Right::Write])).await.unwrap();
+        let plant = mesh.channel("plant").on(&log).open().await.expect("its members open it");
+        plant.publish("plant", &1).unwrap();
+        plant
+    });
+    all.run_for(secs(5));
+    let same = false_one.clone();
+    all.on(2, async move { same.publish("plant", &2).unwrap() });
+    let heard = events(&all.end(&heard));
+    assert!(matches!(heard[..], [(one, 1), (other, 2)] if one != other), "{heard:?}");
+}
+
+/// After a short pause the subscriber asks again before the mesh has told it of the new log.
+#[test]
+fn a_channel_whose_log_was_recovered_comes_once_more_behind_a_loss() {
+    for pause in [0, 10_000] {
+        let (mut all, items) = subscribed("plant");
+        all.open([1], |log| log.voters([id(1)]));
+        let (mesh, log) = (all.node(1), all.log(1));
+        let heard = all.begin(0, read(items, secs(30)));
+        let _plant = all.on(1, async move {
+            let plant = mesh.channel("plant").on(&log).open().await.unwrap();
+            plant.publish("plant", &1).unwrap();
+            rt::sleep(secs(5)).await;
+            // What it says next is held back for a while.
+            let _other = mesh.channel("other").open().await.unwrap();
+            drop(plant);
+            log.close().await;
+            rt::sleep(MS * pause).await;
+            let log = mesh.log("orders").recover().await.unwrap();
+            let plant = mesh.channel("plant").on(&log).open().await.unwrap();
+            rt::sleep(secs(5)).await;
+            plant.publish("plant", &2).unwrap();
+            plant
+        });
+        let number = |item: Item| if let Item::Event(event) = item { event.json::<u32>().ok() } else { None };
+        let heard: Vec<_> = all.end(&heard).into_iter().map(number).collect();
+        assert_eq!(heard, [Some(1), None, Some(1), Some(2)], "after {pause} ms");
+    }
 }

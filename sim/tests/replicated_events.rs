@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use net_sdk::channel::{Cursor, Item, REPLICATED, Why};
+use net_sdk::channel::{Cursor, Item, Why};
 use net_sdk::log::{Entry, Start};
 use net_sdk::net::{self, Hosting};
 use net_sdk::{Channel, ChannelError, Net, rt};
@@ -67,7 +67,7 @@ fn a_subscriber_goes_on_at_another_member_without_a_gap_or_a_repetition() {
         all.world.eventually(secs(15), "all events come", |_| got.lock().unwrap().len() >= 302).unwrap();
         all.run_for(secs(2));
         let got = got.lock().unwrap().clone();
-        assert_eq!(got[0], Item::Joined { publisher: REPLICATED, channel: "plant/*".into() });
+        assert_eq!(got[0], Item::Joined { publisher: all.log(1).publisher(), channel: "plant/*".into() });
         let event = |item: &Item| match item {
             Item::Event(event) => event.clone(),
             other => panic!("{other:?}"),
@@ -797,15 +797,16 @@ fn a_subscriber_that_all_members_refused_comes_back_to_one_that_lets_it_read() {
 }
 
 #[test]
-fn a_name_is_not_opened_on_a_second_log() {
+fn a_name_of_the_bus_is_not_opened_on_a_second_log() {
     let mut all = machines();
-    let _first = channel(&mut all, 0);
+    let (mesh, log) = (all.node(0), all.log(0));
+    let _first = all.on(0, async move { mesh.host_events_on(&log, "readings", Hosting::default()).await });
     all.run_for(secs(4));
     let mesh = all.node(3);
     all.on(3, async move {
         let log = mesh.log("other").voters([id(3)]).open().await.expect("it opens");
-        let second = mesh.channel("plant/*").on(&log).open().await;
-        assert!(matches!(second, Err(ChannelError::Open { why: Why::Exists, .. })));
+        let second = mesh.host_events_on(&log, "readings", Hosting::default()).await;
+        assert!(matches!(second, Err(net::SdkError::Host(Why::Exists))));
     });
 }
 

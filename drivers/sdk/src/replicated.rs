@@ -3,6 +3,7 @@
 pub(crate) mod copies;
 mod events;
 mod founding;
+pub(crate) mod mark;
 mod operator;
 mod records;
 

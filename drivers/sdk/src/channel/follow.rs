@@ -282,8 +282,8 @@ pub(super) struct Follower {
     unread: Arc<Unread>,
     /// Since when its subscription has known the channel.
     pub met: Option<Instant>,
-    /// Whether it reads a member of a replicated log. If its node opens the name as the other kind, that is another reader's channel.
-    pub is_replicated: bool,
+    /// That node, or the replicated log of which it is a member. If it opens the name in another way, that is another reader's channel.
+    pub publisher: EntityId,
     /// The mesh may not know the channel any more. As a stream it goes on listening from one part to the next.
     news: Pin<Box<Receiver<()>>>,
     /// By which its publisher joined, as was known last.
@@ -356,7 +356,7 @@ impl Follower {
             stands,
             unread,
             met: None,
-            is_replicated: false,
+            publisher: to,
             news: Box::pin(news),
             grant: None,
             reading: None,
@@ -455,7 +455,7 @@ impl Follower {
                 Some(Event::Lent { group, lent, lost, came, part, .. }) => {
                     reading.dealt += part.cost();
                     let (line, feed) = (self.line.clone(), Arc::downgrade(&reading.feed));
-                    let is_replicated = self.is_replicated;
+                    let is_replicated = self.is_replicated();
                     let lease = Lease { line, group, lent, lost, came, feed, is_replicated };
                     self.told.push_back(Told::Lent(lease));
                     // Where it stands is the group's affair.
@@ -533,7 +533,7 @@ impl Follower {
         let (call, to, name, mut names) =
             (feed.number(), self.to, String::from(&*self.channel), self.names.clone());
         // What the mesh says of its kind may be out of date.
-        names.push(String::from(if self.is_replicated { IN_LOG } else { IN_NO_LOG }));
+        names.push(String::from(if self.is_replicated() { IN_LOG } else { IN_NO_LOG }));
         self.ports.tell(match &self.start {
             Start::Group(member) => {
                 let (group, events) = (member.group().into(), member.prefetch);
@@ -590,7 +590,11 @@ impl Follower {
 
     /// Whether its publisher still says that it has the channel, also if there is no way to it now.
     fn is_announced(&self) -> bool {
-        self.mesh.is_marked(self.to, &self.mesh.inner.channels, &self.channel) == Some(self.is_replicated)
+        self.mesh.publisher_at(self.to, &self.channel) == Some(self.publisher)
+    }
+
+    fn is_replicated(&self) -> bool {
+        self.publisher != self.to
     }
 
     /// Whether the mesh knows the channel, and a way to its publisher.
@@ -638,7 +642,7 @@ impl Follower {
 
     fn broke(&mut self, why: Why, was_admitted: bool) {
         // So a durable channel tells its workers that it is closed.
-        let why = if why == Why::Taken && !self.is_replicated { Why::NoTopic } else { why };
+        let why = if why == Why::Taken && !self.is_replicated() { Why::NoTopic } else { why };
         match why {
             Why::Down | Why::NotConnected => {}
             // Closed. Its node may open it again.
@@ -654,7 +658,7 @@ impl Follower {
                     self.joined = false;
                     self.told.push_back(Told::Refused(why));
                     // A member of a log only lags behind.
-                    if why == Why::Ahead && !self.is_replicated {
+                    if why == Why::Ahead && !self.is_replicated() {
                         self.rewind();
                     }
                 }
@@ -725,11 +729,13 @@ fn waited(stand: Stand, known: Duration) -> Stand {
 
 /// Whether an answer is of another opening of the channel than the late one before it.
 fn passes_over(answer: &Part, late: &Part) -> bool {
-    let opening = |part: &Part| {
-        let first = part.runs.first().map(|(at, _)| at.major);
-        first.or(part.lost.map(|(_, upto)| upto.major))
-    };
     opening(answer) != opening(late)
+}
+
+/// The major part of the positions that a part comes to.
+pub(super) fn opening(part: &Part) -> Option<u64> {
+    let first = part.runs.first().map(|(at, _)| at.major);
+    first.or(part.lost.map(|(_, upto)| upto.major))
 }
 
 /// What a reader lost that stands there, by what a part says of it. Of a lossy channel each part says behind which event it follows, and a

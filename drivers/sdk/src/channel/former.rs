@@ -41,6 +41,10 @@ impl Former {
         self.all.contains_key(key)
     }
 
+    pub fn iter(&self) -> impl Iterator<Item = (&Key, &Progress)> {
+        self.all.iter().map(|(key, (_, progress))| (key, progress))
+    }
+
     /// A channel is read, again or for the first time.
     pub fn take(&mut self, key: &Key) -> Progress {
         self.all.remove(key).map(|(_, progress)| progress).unwrap_or_default()

@@ -44,7 +44,6 @@ pub use group::{DeadLetter, DeadLetters, Job, Jobs, Joining};
 pub use net_proto::bus::mesh::Why;
 pub use publish::{Channel, Opening};
 pub use refusals::Refusal;
-pub use replicated::REPLICATED;
 pub use subscribe::{Cursor, Event, Item, Subscribing, Subscription};
 
 use net_proto::identity::EntityId;

@@ -106,7 +106,7 @@ impl Opening {
     }
 
     /// Keeps the events in a replicated log, so that they outlive the loss of a machine. All nodes that open the channel so are one publisher,
-    /// [`REPLICATED`](super::REPLICATED): each may publish, and a subscriber reads one of them and goes on at another one, without a gap
+    /// [that of the log](ReplicatedLog::publisher): each may publish, and a subscriber reads one of them and goes on at another one, without a gap
     /// or a repetition. Nobody receives an event before a majority has it on disk; [`Channel::stored`] proves that.
     ///
     /// ```

@@ -10,12 +10,9 @@ use futures_util::stream::{BoxStream, unfold};
 use net_proto::bus::mesh::Why;
 use net_proto::identity::EntityId;
 
-use super::follow::{Follower, Key, Stands, Start, Told, Unread};
-use crate::{Mesh, NodeWatch, offers, rt};
-
-/// The publisher of all channels that are [in a replicated log](super::Opening::on): it stands for their members, of which a subscriber
-/// may read any. No node has this id.
-pub const REPLICATED: EntityId = EntityId([0; 32]);
+use super::follow::{Follower, Key, Stands, Start, Told, Unread, opening};
+use crate::replicated::mark::Mark;
+use crate::{Mesh, NodeWatch, rt};
 
 /// After a member was given up, before the next one is asked.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -24,6 +21,7 @@ const AGAIN: Duration = Duration::from_secs(5);
 
 struct Reader {
     mesh: Mesh,
+    log: Mark,
     channel: Arc<str>,
     names: Vec<String>,
     /// As a follower takes it, with where the reader stands by now.
@@ -49,7 +47,7 @@ struct Reader {
 pub(super) fn follow(
     mesh: &Mesh,
     watch: NodeWatch,
-    channel: Arc<str>,
+    (log, channel): (Mark, Arc<str>),
     names: Vec<String>,
     begins: (Start, Duration, Stands),
     stood: Arc<OnceLock<Duration>>,
@@ -59,6 +57,7 @@ pub(super) fn follow(
     let reader = Reader {
         met: mesh.inner.runtime.now(),
         mesh,
+        log,
         channel,
         names,
         begins,
@@ -74,17 +73,14 @@ pub(super) fn follow(
     Box::pin(unfold(Some(reader), |reader| async move {
         let mut reader = reader?;
         let told = reader.next().await;
-        let (key, goes_on) = ((REPLICATED, reader.channel.clone()), told.is_some());
+        let (key, goes_on) = ((reader.log.publisher(), reader.channel.clone()), told.is_some());
         Some(((key, told), goes_on.then_some(reader)))
     }))
 }
 
-/// The members that serve a channel now, the nearest first.
-pub(super) fn members(mesh: &Mesh, channel: &str) -> Vec<EntityId> {
-    if mesh.has_several_logs(&mesh.inner.channels, channel) {
-        tracing::warn!(channel, "several replicated logs serve this channel, and only one is read");
-    }
-    mesh.marked(&mesh.inner.channels, &offers::publishers(), channel)
+/// The members of a log that serve a channel now, the nearest first.
+pub(super) fn members(mesh: &Mesh, log: Mark, channel: &str) -> Vec<EntityId> {
+    mesh.servers_of(&mesh.inner.channels, channel, log)
 }
 
 impl Reader {
@@ -100,7 +96,7 @@ impl Reader {
             let replaced = async {
                 loop {
                     self.watch.next().await?;
-                    match &members(&self.mesh, &self.channel)[..] {
+                    match &members(&self.mesh, self.log, &self.channel)[..] {
                         // What it has sent is still read.
                         [] => _ = news.try_send(()),
                         all if !all.contains(&to) => return Some(()),
@@ -108,7 +104,7 @@ impl Reader {
                     }
                 }
             };
-            let (mesh, channel, is_stuck) = (&self.mesh, &self.channel, self.is_stuck);
+            let (mesh, log, channel, is_stuck) = (&self.mesh, self.log, &self.channel, self.is_stuck);
             let others = async move {
                 if !is_stuck {
                     return pending::<()>().await;
@@ -116,7 +112,7 @@ impl Reader {
                 let runtime = &*mesh.inner.runtime;
                 loop {
                     rt::sleep_until(runtime, runtime.now() + AGAIN).await;
-                    if members(mesh, channel).iter().any(|member| *member != to) {
+                    if members(mesh, log, channel).iter().any(|member| *member != to) {
                         return;
                     }
                 }
@@ -132,7 +128,9 @@ impl Reader {
                     continue;
                 }
             };
-            match told {
+            // Its node has the name in another log by now, and the mesh does not show that yet.
+            let is_of_another = |told: &Told| matches!(told, Told::Joined(part, _) | Told::Part(part, _) if opening(part).is_some_and(|major| !log.fits(major)));
+            match told.filter(|told| !is_of_another(told)) {
                 Some(Told::Part(part, stands)) => {
                     self.begins.2 = stands;
                     return Some(Told::Part(part, stands));
@@ -146,8 +144,9 @@ impl Reader {
                 }
                 trouble => {
                     self.failed.insert(to);
-                    let is_last =
-                        members(&self.mesh, &self.channel).iter().all(|it| self.failed.contains(it));
+                    let is_last = members(&self.mesh, self.log, &self.channel)
+                        .iter()
+                        .all(|it| self.failed.contains(it));
                     if is_last && trouble.is_some() {
                         // This one is asked on, until it is the turn of the others again.
                         self.failed.clear();
@@ -173,7 +172,7 @@ impl Reader {
 
     /// Begins to read the nearest member, if possible one that has not failed. Whether there is any.
     fn choose(&mut self) -> bool {
-        let all = members(&self.mesh, &self.channel);
+        let all = members(&self.mesh, self.log, &self.channel);
         let Some(to) = all.into_iter().min_by_key(|member| self.failed.contains(member)) else {
             return false;
         };
@@ -181,7 +180,7 @@ impl Reader {
         let (key, names) = ((to, self.channel.clone()), self.names.clone());
         let (stood, unread) = (self.stood.clone(), self.unread.clone());
         let mut follower = Follower::new(&self.mesh, key, names, self.begins, news, stood, unread);
-        (follower.is_replicated, follower.met) = (true, Some(self.met));
+        (follower.publisher, follower.met) = (self.log.publisher(), Some(self.met));
         self.reading = Some((follower, tells));
         true
     }

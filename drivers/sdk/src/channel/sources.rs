@@ -20,7 +20,8 @@ use super::backlog::Backlog;
 use super::bell::{Bell, IndexBell};
 use super::follow::{Follower, Key, SLACK, Stands, Start, Told, Unread, channels_of};
 use super::former::{Former, Progress};
-use super::{ChannelError, REPLICATED, Result, replicated};
+use super::{ChannelError, Result, replicated};
+use crate::replicated::mark::Mark;
 use crate::wary::Wanting;
 use crate::{Mesh, NodeWatch, offers, rt};
 
@@ -274,9 +275,8 @@ impl Sources {
                 self.former.put(key.clone(), followed.progress);
             }
             // It may be back by now, and that was told before.
-            let publishers =
-                if key.0 == REPLICATED { replicated::members(&self.mesh, &key.1) } else { vec![key.0] };
-            for publisher in publishers {
+            let members = Mark::behind(&key.0).map(|log| replicated::members(&self.mesh, log, &key.1));
+            for publisher in members.unwrap_or_else(|| vec![key.0]) {
                 self.meet(publisher);
             }
             return;
@@ -313,11 +313,8 @@ impl Sources {
         }
         for channel in channels {
             let all = covers(&self.names, &channel);
-            let Some(is_replicated) = self.mesh.is_marked(publisher, &self.mesh.inner.channels, &channel)
-            else {
-                continue;
-            };
-            let key: Key = (if is_replicated { REPLICATED } else { publisher }, channel.into());
+            let Some(whose) = self.mesh.publisher_at(publisher, &channel) else { continue };
+            let (key, log): (Key, _) = ((whose, channel.into()), Mark::behind(&whose));
             if !all && !covers(&key.1, &self.names) || self.followed.contains_key(&key) {
                 continue;
             }
@@ -326,6 +323,9 @@ impl Sources {
             let mut names = if is_plain { Vec::new() } else { vec![self.names.clone()] };
             names.extend(self.is_for_guest.then(|| String::from(FOR_GUEST)));
             let mut progress = self.former.take(&key);
+            if let Some(log) = log.filter(|_| progress.stands.at.is_none()) {
+                progress.stands = self.before_recovery(log, &key.1).unwrap_or(progress.stands);
+            }
             progress.met = progress.met.or(Some(self.mesh.inner.runtime.now()));
             let begins = (self.start, self.slack, progress.stands);
             let (tells, news) = async_channel::bounded(1);
@@ -333,13 +333,13 @@ impl Sources {
             let followed =
                 Followed { news: tells, lets: None, has_left: false, unread: unread.clone(), progress };
             self.followed.insert(key.clone(), followed);
-            if is_replicated {
+            if let Some(log) = log {
                 // Gateways get no other question than that of the subscription.
                 let watch = self.mesh.watch_with(offers::publishers(), || Want::Channels(self.names.clone()));
                 self.followers.push(replicated::follow(
                     &self.mesh,
                     watch,
-                    key.1,
+                    (log, key.1),
                     names,
                     begins,
                     self.stood.clone(),
@@ -352,6 +352,15 @@ impl Sources {
             follower.met = progress.met;
             self.follow(follower);
         }
+    }
+
+    /// Where it stands in this channel of another log with the same name. That may have been recovered as this one, which then says that
+    /// something is lost, and gives all that it keeps.
+    fn before_recovery(&self, log: Mark, channel: &str) -> Option<Stands> {
+        let all = self.followed.iter().map(|(key, it)| (key, &it.progress)).chain(self.former.iter());
+        let is_namesake = |of: &EntityId| Mark::behind(of).is_some_and(|other| other.is_namesake(log));
+        let mut same = all.filter(|((of, name), _)| **name == *channel && is_namesake(of));
+        same.find_map(|(_, progress)| progress.stands.at).map(Stands::behind)
     }
 
     fn follow(&mut self, follower: Follower) {

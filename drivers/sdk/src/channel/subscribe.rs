@@ -21,7 +21,8 @@ use serde::{Deserialize, Serialize};
 use super::earlier::Earlier;
 use super::follow::{Key, Lease, Member, PATIENCE, Stands, Start, Told};
 use super::sources::{News, Sources, lock};
-use super::{ChannelError, REPLICATED, Result};
+use super::{ChannelError, Result};
+use crate::replicated::mark::Mark;
 use crate::rt::{self, Instant};
 use crate::{Mesh, offers};
 
@@ -191,7 +192,7 @@ pub enum Item {
 pub struct Event {
     /// The name under which it was published.
     pub name: Arc<str>,
-    /// Who published it: proven. [`REPLICATED`](super::REPLICATED) if its channel is in a replicated log.
+    /// Who published it: proven. If its channel is in a replicated log, [that](crate::ReplicatedLog::publisher), as a member says.
     pub publisher: EntityId,
     /// Where it lies in what the channel keeps: rises with each event.
     pub position: Position,
@@ -435,7 +436,7 @@ impl Subscription {
             Some(Told::Left(complete)) => self.items.push_back(Item::Left { publisher, channel, complete }),
             Some(Told::Unreachable) => self.items.push_back(Item::Unreachable { publisher, channel }),
             Some(Told::Refused(why)) => {
-                if why == Why::Ahead && publisher != REPLICATED {
+                if why == Why::Ahead && Mark::behind(&publisher).is_none() {
                     // The positions that it had are given to other events.
                     self.earlier.remove(&key);
                 }

@@ -82,6 +82,10 @@ impl Mesh {
                 crate::ChannelError::Unguarded { name: name.into(), log }.to_string(),
             ));
         }
+        // A bus has one keeper, where a subscriber reads all publishers.
+        if log.is_taken(self, &self.inner.keeps, name) {
+            return Err(SdkError::Host(Why::Exists));
+        }
         let kept = log.keep_events(self, &self.inner.keeps, name, hosting).await;
         kept.map_err(|why| why.map_or(SdkError::Shutdown, SdkError::Host))?;
         Ok(EventHost { mesh: self.clone(), ports: Ports::new(&self.inner.builtin), name: name.into() })

@@ -9,12 +9,12 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use net_proto::authority::{No, Right, covers};
-use net_proto::bus::crc32c;
 use net_proto::bus::mesh::{BusPlane, Command, Event, Hosting, Image, Keeping, Run, Why};
 use net_proto::fold::{Pace, Progress, Snapshot};
 use net_proto::replica::Status;
 use net_shell::log::{record_value, value_record};
 
+use super::mark::{Mark, major};
 use super::{ReplicatedLog, pause};
 use crate::log::shelf::{InUse, Shelf, Shortage};
 use crate::log::{Entry, Gone, LogError, Receipt, Start, Tail};
@@ -77,8 +77,8 @@ struct Keeper {
     _in_use: InUse,
     /// The log's number: positions mean nothing in another one.
     number: Option<u64>,
-    /// Tells the mesh in which log the events are. It stays when that is recovered.
-    mark: u32,
+    /// Tells the mesh in which log the events are.
+    mark: Mark,
     name: String,
     ports: Port<BusPlane>,
     feed: Events<BusPlane>,
@@ -106,11 +106,12 @@ impl Mesh {
         for (tag, value) in said.iter() {
             let on = [&self.inner.channels, &self.inner.keeps].into_iter().find_map(|it| it.name_in(tag));
             if on.is_some_and(|on| covers(on, name) || covers(name, on)) {
-                marks.extend(value.number().map(|mark| mark.to_string()));
+                marks.extend(Mark::of(&value));
             }
         }
         let logs = said.iter().filter_map(|(tag, _)| self.inner.replicas.name_in(tag));
-        logs.filter(|log| marks.contains(&crc32c(log.as_bytes()).to_string())).map(String::from).collect()
+        let is_marked = |log: &&str| marks.iter().any(|mark| mark.is_namesake(Mark::new(log, None)));
+        logs.filter(is_marked).map(String::from).collect()
     }
 
     /// Whether events of a name are guarded in vain in this log, for reading, writing or hosting.
@@ -124,13 +125,7 @@ impl Mesh {
         self.find_nodes(query).into_iter().map(|found| found.id).filter(serves).collect()
     }
 
-    /// The nodes that serve the events of this name from a replicated log, each with the mark of its log.
-    fn marks(&self, offers: &Offers, name: &str) -> Vec<(EntityId, String)> {
-        let mark = |id: EntityId| Some((id, self.offer_of(id, offers, name)?.number()?.to_string()));
-        self.find_nodes(offers.query(name)).into_iter().filter_map(|found| mark(found.id)).collect()
-    }
-
-    /// Whether they are not all of one log.
+    /// Whether the nodes that serve the events of this name are not all of one log.
     pub(crate) fn has_several_logs(&self, offers: &Offers, name: &str) -> bool {
         let marks = self.marks(offers, name);
         marks.iter().any(|(_, mark)| *mark != marks[0].1)
@@ -199,11 +194,20 @@ impl ReplicatedLog {
         Ok(Outlet(keeper))
     }
 
-    /// Whether another node keeps a name in another log: users would read only one of the two. What this node said itself may be over, and else
-    /// the plane refuses.
-    pub(crate) fn is_taken(&self, mesh: &Mesh, offers: &Arc<Offers>, name: &str) -> bool {
-        let mark = crc32c(self.group.name().as_bytes()).to_string();
-        mesh.marks(offers, name).iter().any(|(id, other)| *id != mesh.id() && *other != mark)
+    /// Who [publishes](crate::channel::Event::publisher) the channels that are [kept in it](crate::channel::Opening::on), whichever member
+    /// does. Ask while it is open. No node has this id, and after a recovery it is another one.
+    pub fn publisher(&self) -> EntityId {
+        self.mark().publisher()
+    }
+
+    fn mark(&self) -> Mark {
+        Mark::new(&self.group.name(), self.status().log)
+    }
+
+    /// Whether another node keeps a name in a log that is called otherwise. What this node said itself may be over, and else the plane refuses.
+    pub(crate) fn is_taken(&self, mesh: &Mesh, offers: &Offers, name: &str) -> bool {
+        let mark = self.mark();
+        mesh.marks(offers, name).iter().any(|(id, other)| *id != mesh.id() && !other.is_namesake(mark))
     }
 
     /// Has the plane keep a name for this log.
@@ -214,10 +218,6 @@ impl ReplicatedLog {
         name: &str,
         hosting: Hosting,
     ) -> Result<Keeper, Option<Why>> {
-        let mark = crc32c(self.group.name().as_bytes());
-        if self.is_taken(mesh, offers, name) {
-            return Err(Some(Why::Exists));
-        }
         let ports = Port::<BusPlane>::new(&mesh.inner.builtin);
         let (log, number, feed) = (self.clone(), self.status().log, ports.subscribe(4));
         let (name, offers) = (name.to_string(), offers.clone());
@@ -228,7 +228,7 @@ impl ReplicatedLog {
             fold,
             shelf,
             number,
-            mark,
+            mark: Mark::new(&self.group.name(), number),
             name,
             ports,
             feed,
@@ -236,9 +236,8 @@ impl ReplicatedLog {
             is_opening: true,
         };
         let random = mesh.inner.runtime.entropy().first_chunk().copied().map_or(0, u64::from_le_bytes);
-        let major = (number.unwrap_or_default() >> 2).max(1);
         keeper
-            .tell(Keeping::Begin { hosting, major, keeper: random, node: mesh.id() })
+            .tell(Keeping::Begin { hosting, major: major(number), keeper: random, node: mesh.id() })
             .await
             .map_err(|_| None)?;
         let hosted = keeper.feed.next().await;
@@ -293,7 +292,7 @@ impl Keeper {
     /// Others may use the events here. Whether the mesh is told so.
     async fn serve(&self) -> Result<bool, LogError> {
         self.tell(Keeping::Serve(true)).await?;
-        Ok(self.offers.mark(&self.name, self.feed.number(), self.mark))
+        Ok(self.offers.mark(&self.name, self.feed.number(), self.mark.0))
     }
 
     /// Gives the plane all that was confirmed, and then as [`Self::serve`]. False, too, if the log trims and has no room for its fold.
@@ -571,7 +570,7 @@ impl Keeper {
 
     fn others(&self) -> Vec<EntityId> {
         let mesh = &self.log.mesh;
-        let all = mesh.marked(&self.offers, &self.offers.query(&self.name), &self.name);
+        let all = mesh.servers_of(&self.offers, &self.name, self.mark);
         all.into_iter().filter(|id| *id != mesh.id()).collect()
     }
 

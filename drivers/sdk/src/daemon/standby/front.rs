@@ -64,14 +64,17 @@ impl Front {
 
 /// Fails if this node could not serve one of these channels, as far as that is known without opening it.
 pub(super) async fn check(member: &Member, publishes: &[String]) -> Result<()> {
-    let Member { mesh, log, .. } = member;
     for names in publishes {
-        mesh.channel(names).hosting().await?;
-        if log.is_taken(mesh, &mesh.inner.channels, names) {
-            return Err(taken(member, names));
-        }
+        member.mesh.channel(names).hosting().await?;
     }
     Ok(())
+}
+
+/// Fails if another log has one of these channels, which are new to the daemon: no node could be a member of both.
+pub(super) fn check_new(member: &Member, channels: &[&String]) -> Result<()> {
+    let Member { mesh, log, .. } = member;
+    let other = channels.iter().find(|names| log.is_taken(mesh, &mesh.inner.channels, names));
+    other.map_or(Ok(()), |names| Err(taken(member, names)))
 }
 
 fn taken(member: &Member, names: &str) -> DaemonError {

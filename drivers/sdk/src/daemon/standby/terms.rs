@@ -100,8 +100,13 @@ async fn say(member: &Arc<Member>, terms: &Terms, front: Option<&mut Front>) -> 
     Title::decode_exact(&draft.title).map_err(|why| {
         DaemonError::Settings(format!("the settings of `{name}` are beyond a limit: {why}"))
     })?;
-    let would_count = member.book.read().await?.judge(&draft).is_ok();
+    let ledger = member.book.read().await?;
+    let would_count = ledger.judge(&draft).is_ok();
+    let is_new = |names: &&String| !ledger.drafts().any(|it| it.publishes.contains(names));
+    let new: Vec<_> = terms.publishes.iter().filter(is_new).collect();
+    drop(ledger);
     if would_count {
+        front::check_new(member, &new)?;
         match front {
             Some(front) => front.fit(member, terms).await?,
             None => front::check(member, &terms.publishes).await?,
