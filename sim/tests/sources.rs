@@ -74,6 +74,27 @@ fn a_channel_too_many_is_lost_and_the_daemon_goes_on() {
 }
 
 #[test]
+fn a_standby_that_reads_as_many_channels_as_it_can_still_takes_calls() {
+    let mut all = Machines::new(&[""; 3]);
+    let source = |n| Source { by: id(9), name: format!("plant/{n}"), part: "plant/*".into() };
+    let cursors = (0..MAX_SOURCES).map(|n| (source(n), Position::new(1, 1))).collect();
+    let image = Image { cursors, ..Image::default() }.to_vec();
+    let begun = [0, 1, 2].map(|at| {
+        let like = all.node(at).host::<Notes>("notes").serves().reads("plant/*").starting_from(image.clone());
+        all.begin(at, async { like.standby(3).spawn().await.unwrap() })
+    });
+    let members = begun.map(|later| all.end(&later));
+    for at in 0..3 {
+        let daemon = members[0].clone();
+        let notes: Notes = all.on(0, async move {
+            daemon.move_to(id(at)).await.unwrap();
+            daemon.call(&()).await.unwrap()
+        });
+        assert_eq!((notes.lost, notes.left), (0, 0));
+    }
+}
+
+#[test]
 fn sources_that_have_left_make_room_for_others() {
     let mut all = Machines::new(&[""; 2]);
     let source = |n| Source { by: id(9), name: format!("plant/{n}"), part: "plant/*".into() };

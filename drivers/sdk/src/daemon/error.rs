@@ -99,7 +99,7 @@ pub enum DaemonError {
         "four threads of this kind of daemons hang on the node: move its daemons away, start the program again, and find out what they wait for"
     )]
     Hangs,
-    /// A standby reads 1,024 channels at once, and its first call or `tell` came: these count as one more.
+    /// It reads 1,024 channels at once, and gets `Lost` for the events of any other one. Its lines say so.
     #[error("the daemon reads 1,024 channels, and can have no more: let several publish on one")]
     Sources,
     /// What it is to be told is above the limit.

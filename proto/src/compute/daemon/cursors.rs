@@ -13,7 +13,7 @@ use crate::bus::mesh::MAX_NAME;
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Writer};
 use crate::identity::EntityId;
 
-/// Sources that a daemon remembers. Those that have left make room for others.
+/// Sources that a daemon remembers. Those that have left make room for others. The inputs of a standby come on top.
 pub const MAX_SOURCES: usize = 1024;
 /// Lives of one source that it remembers: its positions have another major part in each.
 pub const MAX_LIVES: usize = 8;
@@ -176,9 +176,18 @@ impl Cursors {
 
     /// Whether it remembers a source, or could.
     pub fn has_room(&self, source: &Source) -> bool {
-        self.places.len() < MAX_SOURCES
+        !self.is_full_for(source)
             || self.places.contains_key(source)
             || self.places.values().any(|place| !place.is_open)
+    }
+
+    /// Whether a new source would need the place of another one. The inputs never do: no channel is to keep calls out.
+    fn is_full_for(&self, source: &Source) -> bool {
+        self.channels() >= MAX_SOURCES && *source != Source::INPUTS
+    }
+
+    fn channels(&self) -> usize {
+        self.places.len() - usize::from(self.places.contains_key(&Source::INPUTS))
     }
 
     /// Goes on as if it never had that source.
@@ -211,7 +220,7 @@ impl Cursors {
     /// Gives a source a place: if need be, that of the one with the oldest events among those that have left.
     fn admit(&mut self, source: &Source) {
         let place = Place { floor: self.horizon, ..Place::default() };
-        if self.places.len() >= MAX_SOURCES {
+        if self.is_full_for(source) {
             let left = self.places.iter().filter(|(_, place)| !place.is_open);
             let Some((oldest, gone)) = left.min_by_key(|(_, place)| place.stamp) else { return };
             self.horizon = self.horizon.max(gone.stamp);
@@ -223,8 +232,11 @@ impl Cursors {
 
     pub(super) fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let mut all = Self { horizon: r.u64("horizon")?, places: BTreeMap::new() };
-        for _ in 0..count(r, MAX_SOURCES, "sources")? {
+        for _ in 0..count(r, MAX_SOURCES + 1, "sources")? {
             let source = Source::read(r)?;
+            if all.is_full_for(&source) {
+                return Err(DecodeError::Invalid("sources"));
+            }
             if all.places.last_key_value().is_some_and(|(last, _)| *last >= source) {
                 return Err(DecodeError::NotCanonical("sources"));
             }
@@ -281,6 +293,9 @@ impl FromIterator<(Source, Position)> for Cursors {
 }
 
 impl Source {
+    /// What a daemon with a [standby](crate::standby) is told and asked.
+    pub(crate) const INPUTS: Self = Self { by: EntityId([0; 32]), name: String::new(), part: String::new() };
+
     pub(super) fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let (by, name) = (EntityId(r.array("source")?), text(r, MAX_NAME, "source")?);
         Ok(Self { by, name, part: text(r, MAX_NAME, "source")? })

@@ -141,7 +141,7 @@ pub struct Call {
 /// To a cell the inputs are a source without a name, so an image says how far it has them. This is where the one at a position of the log
 /// comes from.
 pub fn origin(position: u64) -> (Source, Position) {
-    (Source { by: EntityId([0; 32]), name: String::new(), part: String::new() }, Position::new(1, position))
+    (Source::INPUTS, Position::new(1, position))
 }
 
 /// The position in the log of the input that came from there; `None`: that is no input.
