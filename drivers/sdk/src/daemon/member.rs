@@ -27,6 +27,8 @@ pub(super) struct Member {
     pub(super) id: DaemonId,
     pub(super) name: String,
     pub(super) kind: String,
+    /// That of its code. The one in its terms is of whoever said or passed on those.
+    pub(super) version: u8,
     /// The terms that it has adopted last; at first those with which it joins.
     pub(super) adopted: Mutex<Arc<Terms>>,
     /// Those that the program of this node has said last, if it has spawned the daemon.
@@ -182,13 +184,16 @@ impl Member {
         }
     }
 
-    /// The same to the first voter that does not lead now; which that is.
+    /// The same to the first voter that does not lead now, and takes it; which that is.
     pub(super) async fn move_away(&self) -> Result<EntityId> {
         let (leader, mut out) = (self.log.status().leader, Vec::new());
         for (node, verdict) in self.why() {
             match verdict {
                 _ if leader == Some(node) => {}
-                Ok(_) => return self.move_to(node).await.map(|()| node),
+                Ok(_) => match self.move_to(node).await {
+                    Err(DaemonError::Move { to, why }) => out.push((to, why)),
+                    moved => return moved.map(|()| node),
+                },
                 Err(why) => out.push((node, why)),
             }
         }

@@ -9,6 +9,7 @@ use net_proto::authority::Right;
 use net_proto::codec::Wire;
 use net_proto::handover::{Chain, DaemonId, Refusal, Standing, Terms, Title};
 use net_proto::identity::EntityId;
+use net_proto::mesh::index::Value;
 use net_proto::placement::{spread, zone};
 use net_proto::pred;
 use net_proto::replica::MAX_VOTERS;
@@ -90,6 +91,12 @@ pub(super) fn signed(mesh: &Mesh, name: &str, terms: &Terms) -> Title {
 /// The nodes that host a kind.
 pub(super) fn hosts(mesh: &Mesh, kind: &str) -> Vec<EntityId> {
     mesh.find_nodes(pred!(host({ kind }))).iter().map(|it| it.id).collect()
+}
+
+/// Whether a node hosts a kind with this version of the code, or a higher one.
+pub(super) fn has_version(mesh: &Mesh, node: EntityId, kind: &str, version: u8) -> bool {
+    let said = mesh.caps_of(node).unwrap_or_default();
+    said.get(&format!("host:{kind}")).and_then(Value::number).is_some_and(|it| it.whole() >= version.into())
 }
 
 /// Asks hosts until one joins so, first those that are farthest from the `siblings`, and none of `out`. Voters that are `lost` come

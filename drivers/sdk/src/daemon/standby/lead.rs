@@ -6,16 +6,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use net_proto::authority::Right;
 use net_proto::bus::MAX_EVENT;
 use net_proto::daemon::{Cell, Image};
 use net_proto::mesh::index::{Capabilities, caps};
 use net_proto::standby::{self, Ledger};
 
+use super::cede::{Ceding, Denials};
 use super::front::Front;
 use super::terms::{Edition, change_patron, is_refusal};
-use super::voters::{fit_to_lead, has_say};
-use crate::channel::ChannelError;
+use super::voters::{fit_to_lead, has_say, seek_newer, with_spare};
 use crate::daemon::book::{Pen, of_log};
 use crate::daemon::clock::{self, Clock};
 use crate::daemon::life::Claim;
@@ -25,16 +24,16 @@ use crate::daemon::tags::announce;
 use crate::daemon::task::{Task, read_state, revive};
 use crate::daemon::{Daemon, DaemonError, Event, Result, recruit};
 use crate::log::LogError;
-use crate::rt::{self, Instant};
+use crate::rt;
 
 /// A leader whose record did not count takes over again after so long, if it still leads.
 const PAUSE: Duration = Duration::from_millis(100);
 /// A leader that has not taken the daemon over after so long is asked for the lead,
 const IDLE: Duration = Duration::from_secs(10);
 /// and has so long to hand it over.
-const YIELDS: Duration = Duration::from_secs(2);
+pub(super) const YIELDS: Duration = Duration::from_secs(2);
 /// A leader whose kind hangs waits so long before it passes the lead on, at first and at most: it may hang on all members.
-const PASSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(64));
+pub(super) const PASSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(64));
 /// A member that cannot adopt the terms tries again after so long.
 const ASIDE: Duration = Duration::from_secs(2);
 /// A spare takes a vote when nobody has run the daemon for so long: voters that stand aside have passed the lead round by then.
@@ -149,15 +148,16 @@ async fn lead<D: Daemon>(
     heard: &Heard,
     task: &mut Option<Task<D>>,
 ) -> Result<()> {
-    let (me, mut passes, mut deafness) = (Some(member.mesh.id()), Passes::default(), Deafness::default());
+    let (me, mut passes, mut ceding) = (Some(member.mesh.id()), Passes::default(), Ceding::default());
+    let mut promises = recruit::Promises::new();
     loop {
         member.book.until(|ledger| (!ledger.is_stopped()).then_some(())).await?;
         let elected = member.until(move |status| status.leader == me);
-        let term = match rt::first(elected, Box::pin(step_in::<D>(member))).await {
+        let follows = rt::first(step_in::<D>(member), relieve::<D>(member));
+        let term = match rt::first(elected, Box::pin(follows)).await {
             Ok(status) => status?.term,
-            Err(ended) => return ended,
+            Err(Ok(ended) | Err(ended)) => return ended,
         };
-        deafness.due = None;
         if member.mesh.inner.hosts.hangs(D::kind()) {
             let epoch = member.book.read().await?.leader().map(|(epoch, _)| epoch);
             pass_the_lead(member, passes.pause(epoch)).await;
@@ -165,9 +165,17 @@ async fn lead<D: Daemon>(
         }
         // Before its LEAD: who hands over believes that.
         if Box::pin(is_outgrown::<D>(member)).await? {
-            let epoch = member.book.read().await?.leader().map(|(epoch, _)| epoch);
-            let deposed = member.until(move |status| status.leader != me);
-            match rt::timeout(passes.pause(epoch), deposed).await {
+            let ledger = member.book.read().await?;
+            let (pause, version) = (passes.pause(ledger.leader().map(|(epoch, _)| epoch)), ledger.version());
+            drop(ledger);
+            // The lead has gone round in vain.
+            let seeks = async {
+                if let Some(version) = version.filter(|_| pause > PASSES.0) {
+                    seek_newer(member, version, &mut promises).await;
+                }
+                member.until(move |status| status.leader != me).await
+            };
+            match rt::timeout(pause, Box::pin(seeks)).await {
                 Ok(deposed) => _ = deposed?,
                 Err(rt::Elapsed) => hand_over(member, "its code is too old for the state").await,
             }
@@ -178,7 +186,7 @@ async fn lead<D: Daemon>(
         // A step that is given up half-way counts, or does not, as the log decides.
         let ended = rt::first(
             rt::first(deposed, stopped),
-            Box::pin(reign::<D>(member, (term, edition), first, claim, heard, task, &mut deafness)),
+            Box::pin(reign::<D>(member, (term, edition), first, claim, heard, task, &mut ceding)),
         )
         .await;
         resign(task);
@@ -210,6 +218,11 @@ async fn is_outgrown<D: Daemon>(member: &Member) -> Result<bool> {
     Ok(read_state(crews, member.name.as_str().into(), reads).await != Ok(true))
 }
 
+/// Whether the code of this node could run the daemon now.
+async fn could_run<D: Daemon>(member: &Member) -> Result<bool> {
+    Ok(!member.mesh.inner.hosts.hangs(D::kind()) && !Box::pin(is_outgrown::<D>(member)).await?)
+}
+
 /// A spare that could run the daemon takes the place of a voter if none of those does. It ends only with an error.
 async fn step_in<D: Daemon>(member: &Member) -> Result<()> {
     let me = member.mesh.id();
@@ -232,52 +245,19 @@ async fn step_in<D: Daemon>(member: &Member) -> Result<()> {
             taken?;
             continue;
         }
-        if member.mesh.inner.hosts.hangs(D::kind()) || Box::pin(is_outgrown::<D>(member)).await? {
+        if !could_run::<D>(member).await? {
             continue;
         }
         // This copy may only be behind.
         let Ok(latest) = member.log.latest().await else { continue };
         let (ledger, status) = (member.book.through(latest).await?, member.log.status());
-        let (voters, fit): (Vec<_>, _) = (status.voters().collect(), fit_to_lead(&status));
-        let others = voters.iter().copied().filter(|node| Some(*node) != status.leader);
-        let next = ledger.replace(&voters, others.min_by_key(|node| fit.contains(node)), &[me]);
+        let next = with_spare(&ledger, &status, &[me]);
         let is_needed = ledger.leader() == last && ledger.is_vacant(status.term) && !has_say(&status, me);
         drop(ledger);
         if let Some(next) = next.filter(|_| is_needed) {
             tracing::warn!(daemon = %member.name, "no voter runs a daemon: this spare takes the place of one");
             // The next look shows what came of it.
             _ = rt::timeout(YIELDS, member.log.members(next)).await;
-        }
-    }
-}
-
-/// What the daemon reads, and a publisher does not let this node.
-fn denied<D: Daemon>(task: &Task<D>) -> Option<String> {
-    task.sources.iter().find_map(|(names, source)| match source.refusal()? {
-        ChannelError::Refused { why, .. } if why.is_denied() => Some(names.to_string()),
-        _ => None,
-    })
-}
-
-/// A leader that lacks the right to read the daemon's events hands it over. It runs it until then, and for longer each time: all may lack that.
-#[derive(Default)]
-struct Deafness {
-    /// When it does so next, and how long it has waited for that.
-    due: Option<Instant>,
-    pause: Duration,
-}
-
-impl Deafness {
-    async fn look(&mut self, member: &Member, denied: Option<String>) {
-        let Some(names) = denied else { return self.due = None };
-        if self.due.take_if(|due| *due <= rt::now()).is_some()
-            && matches!(member.mesh.may(member.mesh.id(), Right::Read, &names).await, Ok(Err(_)))
-        {
-            hand_over(member, "it may not read its events").await;
-        }
-        if self.due.is_none() {
-            self.pause = (self.pause * 2).clamp(PASSES.0, PASSES.1);
-            self.due = Some(rt::now() + self.pause);
         }
     }
 }
@@ -320,14 +300,15 @@ async fn hand_over(member: &Member, why: &str) {
     }
 }
 
-/// Asks for the lead when a node has it that does not run the daemon, as one that has only opened the log. It ends only with an error.
-pub(super) async fn relieve(member: &Member) -> Result<()> {
+/// Asks for the lead when a node has it that does not run the daemon, as one that has only opened the log. Only who could run it asks: others
+/// might take the lead from each other for ever. It ends only with an error.
+async fn relieve<D: Daemon>(member: &Member) -> Result<()> {
     let me = member.mesh.id();
     loop {
         let status = member.log.status();
         let follows = status.leader.is_some_and(|leader| leader != me) && status.voters().any(|it| it == me);
         let term = status.term;
-        let step = async move { if follows { relieve_in(member, term).await } else { pending().await } };
+        let step = async move { if follows { relieve_in::<D>(member, term).await } else { pending().await } };
         let woken = rt::first(member.log.changed(&status), step).await;
         match woken {
             Ok(changed) => _ = changed.map_err(of_log)?,
@@ -336,7 +317,7 @@ pub(super) async fn relieve(member: &Member) -> Result<()> {
     }
 }
 
-async fn relieve_in(member: &Member, term: u64) -> Result<()> {
+async fn relieve_in<D: Daemon>(member: &Member, term: u64) -> Result<()> {
     let Member { mesh, log, book, .. } = member;
     book.until(move |ledger| ledger.is_vacant(term).then_some(())).await?;
     let taken = rt::timeout(IDLE, book.until(move |ledger| (!ledger.is_vacant(term)).then_some(()))).await;
@@ -346,7 +327,7 @@ async fn relieve_in(member: &Member, term: u64) -> Result<()> {
     // This copy may only be behind.
     let Ok(last) = log.latest().await else { return Ok(()) };
     let is_vacant = book.through(last).await?.is_vacant(term);
-    if is_vacant && !mesh.inner.hosts.hangs(&member.kind) {
+    if is_vacant && could_run::<D>(member).await? {
         tracing::warn!(daemon = %member.name, "the leader of its log does not run a daemon: this node asks for the lead");
         _ = rt::timeout(YIELDS, log.elect(mesh.id())).await;
     }
@@ -389,7 +370,7 @@ async fn reign<D: Daemon>(
     claim: &Claim,
     heard: &Heard,
     task: &mut Option<Task<D>>,
-    deafness: &mut Deafness,
+    ceding: &mut Ceding,
 ) -> Result<()> {
     let (Member { mesh, book, .. }, adopted) = (member, member.terms());
     let terms = &*adopted;
@@ -413,16 +394,25 @@ async fn reign<D: Daemon>(
     task.begin().await?;
     let _shown = Shown::new(member, shared.clone(), moves, &terms.tags);
     tracing::info!(daemon = %member.name, epoch = term, "this node has taken a daemon over");
-    let mut fed = Fed::default();
+    let (denials, denied) = Denials::new(terms);
+    match rt::first(work(member, task, denials), Box::pin(ceding.when_deaf(member, denied))).await {
+        Ok(held) => held?,
+        Err(ended) => return ended,
+    }
+    ceding.when_held(member).await
+}
+
+/// Runs the daemon. `Ok`: it is held, and all waits for other terms or another leader.
+async fn work<D: Daemon>(member: &Member, task: &mut Task<D>, mut denials: Denials) -> Result<()> {
+    let (book, shared, mut fed) = (&member.book, task.shared.clone(), Fed::default());
     loop {
         if shared.state().is_stalled {
             return Err(DaemonError::Hangs);
         }
-        // All waits for other terms, or another leader.
         if shared.state().cell.is_held() {
-            return pending().await;
+            return Ok(());
         }
-        deafness.look(member, denied(task)).await;
+        denials.note(&task.sources);
         let ledger = book.read().await?;
         let is_full = fed.feed(&ledger, &mut shared.state().cell, shared.now())?;
         drop(ledger);
@@ -430,7 +420,7 @@ async fn reign<D: Daemon>(
         if !task.work().await? && !is_full {
             let through = fed.through;
             let more = book.until(move |ledger| ledger.inputs(through).next().map(drop));
-            let (Ok(woken) | Err(woken)) = rt::first(task.wait(deafness.due), more).await;
+            let (Ok(woken) | Err(woken)) = rt::first(task.wait(None), more).await;
             woken?;
         }
     }

@@ -1,7 +1,8 @@
 //! Daemons with a standby: several nodes keep one in a replicated log, and whichever leads that runs it. `lead` has what the leader does,
-//! `front` what all members do, `terms` by which settings, `voters` how votes are passed on, and `recovery` how a log that was
+//! `cede` when it gives way, `front` what all members do, `terms` by which settings, `voters` how votes are passed on, and `recovery` how a log that was
 //! recovered ends the old one.
 
+mod cede;
 mod front;
 mod lead;
 mod recovery;
@@ -173,7 +174,7 @@ async fn own<D: Daemon>(joining: &Joining, first: Image) -> Result<(Arc<Member>,
     let (joining, (tells, told)) = (joining.clone(), async_channel::bounded(1));
     // In a task: if this future is dropped, the name stays taken until the log is closed, and the next `spawn` waits for that.
     drop(rt::spawn(Box::pin(async move {
-        match enter(&joining, &claim, applicant, Some(&first)).await {
+        match enter(D::VERSION, &joining, &claim, applicant, Some(&first)).await {
             Ok((member, front)) => {
                 _ = tells.try_send(Ok(member.clone()));
                 run::<D>(member, first, front, &claim).await;
@@ -193,7 +194,8 @@ pub(super) fn serve<D: Daemon>(mut joining: Joining, claim: Claim) {
     let (runtime, applicant) = (joining.mesh.rt(), apply(&joining, &claim, true));
     let life = async move {
         let entered =
-            rt::first(recruit::until_in_vain(&joining), enter(&joining, &claim, applicant, None)).await;
+            rt::first(recruit::until_in_vain(&joining), enter(D::VERSION, &joining, &claim, applicant, None))
+                .await;
         let is_halted = match entered {
             Err(Err(DaemonError::Ended)) => false,
             Ok(()) => {
@@ -239,6 +241,7 @@ fn apply(joining: &Joining, claim: &Claim, is_recruit: bool) -> Arc<Applicant> {
 /// Opens the daemon's log, and joins. `Ok`: this node is a member, and the mesh is being told. `first` is the image that its program
 /// starts the daemon from; a recruit has none. It gives up when the life of the claim is closed. After an error the log can be opened again.
 async fn enter(
+    version: u8,
     joining: &Joining,
     claim: &Claim,
     applicant: Arc<Applicant>,
@@ -268,6 +271,7 @@ async fn enter(
         id: joining.id(),
         name: name.clone(),
         kind: terms.kind.clone(),
+        version,
         adopted: Mutex::new(Arc::new(terms.clone())),
         said: Mutex::new(None),
         voters: *voters,
@@ -368,14 +372,13 @@ type Duty<'a> = Pin<Box<dyn Future<Output = Result<()>> + Send + 'a>>;
 async fn run<D: Daemon>(member: Arc<Member>, first: Image, front: Front, claim: &Claim) {
     // Nobody would ask a recruit again when the daemon is to go on.
     let stopped = async { if member.is_recruit { pending().await } else { retire(&member).await } };
-    let duties: [Duty<'_>; 8] = [
+    let duties: [Duty<'_>; 7] = [
         Box::pin(report(&member)),
         Box::pin(stopped),
         Box::pin(recovery::keep_number(&member)),
         Box::pin(recovery::watch(&member)),
         Box::pin(voters::keep_voters(&member)),
         Box::pin(voters::serve_out(&member)),
-        Box::pin(lead::relieve(&member)),
         Box::pin(lead::run::<D>(&member, front, &first, claim)),
     ];
     let mut duties = FuturesUnordered::from_iter(duties);
@@ -488,7 +491,8 @@ impl Standby {
         self.member.move_to(node).await
     }
 
-    /// The same to another voter than the one that leads; which that is.
+    /// The same to another voter than the one that leads; which that is. It tries one after the other: [`DaemonError::Unplaced`] has the
+    /// reason of each.
     pub async fn move_away(&self) -> Result<EntityId> {
         self.member.move_away().await
     }

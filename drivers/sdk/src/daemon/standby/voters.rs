@@ -87,6 +87,31 @@ fn note_silence(
 
 /// Asks a host of the daemon's kind to become a spare, for a voter that is lost or for one more. Whether one does.
 async fn seek(member: &Member, status: &Status, lost: &[EntityId], promises: &mut Promises) -> bool {
+    // Its terms may be from before an update, or of one that was undone.
+    let (own, said) = (member.version, member.terms().version);
+    seek_with(own, member, status, lost, promises).await
+        || said < own && seek_with(said, member, status, lost, promises).await
+}
+
+/// No voter can read a state of this version: asks a host that can, unless one is a spare. That takes a vote by itself.
+pub(super) async fn seek_newer(member: &Member, version: u8, promises: &mut Promises) {
+    let status = member.log.status();
+    let is_new = |node: &EntityId| recruit::has_version(&member.mesh, *node, &member.kind, version);
+    if !spares(&status).iter().any(is_new) {
+        let silent = status.members.iter().filter(|it| it.is_to_vote && !it.is_heard);
+        let lost: Vec<EntityId> = silent.map(|it| it.node).collect();
+        seek_with(version, member, &status, &lost, promises).await;
+    }
+}
+
+/// As [`seek`], among those whose code has this version at least.
+async fn seek_with(
+    version: u8,
+    member: &Member,
+    status: &Status,
+    lost: &[EntityId],
+    promises: &mut Promises,
+) -> bool {
     let Ok(ledger) = member.book.read().await else { return false };
     let is_me = lost.contains(&member.mesh.id());
     // Those that have spawned a daemon are away while it is stopped, and come back to start it.
@@ -105,7 +130,8 @@ async fn seek(member: &Member, status: &Status, lost: &[EntityId], promises: &mu
             out.push(other.node);
         }
     }
-    let (mesh, name, terms) = (member.mesh.clone(), member.name.clone(), Terms::clone(&member.terms()));
+    let (mesh, name) = (member.mesh.clone(), member.name.clone());
+    let terms = Terms { version, ..Terms::clone(&member.terms()) };
     // A node that is not named never founds a log.
     let founders = Some(vec![mesh.id()]);
     let joining =
@@ -115,20 +141,25 @@ async fn seek(member: &Member, status: &Status, lost: &[EntityId], promises: &mu
 
 /// Gives a spare the vote of one that is lost, or one more vote. `false`: there is no spare.
 async fn replace(member: &Member, status: &Status, lost: Option<EntityId>) -> Result<bool> {
-    let (mut voters, mut spares) = (Vec::new(), Vec::new());
-    for other in &status.members {
-        if other.is_to_vote {
-            voters.push(other.node);
-        } else if takes_part(status, other) {
-            spares.push(other.node);
-        }
-    }
-    let next = member.book.read().await?.replace(&voters, lost, &spares);
+    let voters: Vec<EntityId> = status.members.iter().filter(|it| it.is_to_vote).map(|it| it.node).collect();
+    let next = member.book.read().await?.replace(&voters, lost, &spares(status));
     let Some(next) = next else { return Ok(false) };
     tracing::info!(daemon = %member.name, ?lost, "a spare takes the place of a voter that lacks, or leaves");
     // The next look shows what came of it: a spare that dies meanwhile is lost in its turn.
     _ = rt::timeout(AGAIN, member.log.members(next)).await;
     Ok(true)
+}
+
+/// The members that could get a vote.
+pub(super) fn spares(status: &Status) -> Vec<EntityId> {
+    status.members.iter().filter(|it| !it.is_to_vote && takes_part(status, it)).map(|it| it.node).collect()
+}
+
+/// Who is to vote if one of these spares takes the place of a voter that does not lead, of one that lacks if there is such a one.
+pub(super) fn with_spare(ledger: &Ledger, status: &Status, spares: &[EntityId]) -> Option<Vec<EntityId>> {
+    let (voters, fit): (Vec<_>, _) = (status.voters().collect(), fit_to_lead(status));
+    let others = voters.iter().copied().filter(|node| Some(*node) != status.leader);
+    ledger.replace(&voters, others.min_by_key(|node| fit.contains(node)), spares)
 }
 
 /// Whether a node votes, or is to.
@@ -243,18 +274,22 @@ async fn may_go(member: &Member, has_word: bool) -> Result<()> {
 /// Says that this node leaves, hands over the lead whenever it has that, and gives its vote to a spare, which is recruited if there is none.
 /// `Ok`: it has no vote, or no host wants it.
 async fn pass_on(member: &Member) -> Result<()> {
-    let (me, mut promises) = (member.mesh.id(), Promises::new());
+    let (me, mut promises, mut tried) = (member.mesh.id(), Promises::new(), Vec::new());
     member.book.enter(&Record::Leaves { node: me }).await?;
     loop {
         let ledger = member.book.read().await?;
         let (status, before) = (member.log.status(), ledger.leaving_before(&me).unwrap_or_default());
-        let heir = ledger.heir(&me, &fit_to_lead(&status));
+        // One that cannot run the daemon may pass the lead back.
+        let mut fit = fit_to_lead(&status);
+        fit.sort_by_key(|node| tried.iter().rposition(|other| other == node));
+        let heir = ledger.heir(&me, &fit);
         let has_run_last = !ledger.is_stopped() && ledger.leader().is_some_and(|(_, node)| node == me);
         drop(ledger);
         let is_to_vote = status.members.iter().any(|it| it.node == me && it.is_to_vote);
         // One after the other: the list of voters that this node names would give them their votes back.
         let waits = status.members.iter().any(|it| it.is_to_vote && it.is_heard && before.contains(&it.node));
         if let Some(heir) = heir.filter(|_| status.leader == Some(me)) {
+            tried.push(heir);
             // The next look shows what came of it.
             _ = rt::timeout(AGAIN, member.log.elect(heir)).await;
         } else if heir.is_some() && has_run_last {
