@@ -178,6 +178,20 @@ fn a_leader_hands_over_by_a_guard_that_all_have_set_for_themselves() {
 }
 
 #[test]
+fn a_recruit_that_a_publisher_refuses_as_a_guest_hands_over_to_the_patron() {
+    let mut all = Machines::rooted(4);
+    guard_all(&mut all, "count", &[Right::Host], &[1, 2, 3]);
+    let _hosts = [2, 3].map(|place| hosting::<1>(&mut all, place));
+    let [count] = spawn::<1, 1>(&mut all, [1], |it| it.reads("plant/*"));
+    lead(&mut all, 1, &count, 2);
+    let (mesh, guard) = (all.node(0), Guard::new([Right::Read]).by(id(1)));
+    all.on(0, async move { mesh.guard("plant/*", guard).await.expect("a name") });
+    publish(&mut all, "plant/7", secs(100));
+    all.run_for(secs(20));
+    assert_eq!(ask(&mut all, 1, &count), Ok(1));
+}
+
+#[test]
 fn the_lead_stays_while_no_member_may_read_and_then_goes_to_a_spare_that_may() {
     let (mut all, members) = reading(|it| it.reads("plant/*"));
     guard_all(&mut all, "plant/*", &[Right::Read], &[4]);

@@ -50,7 +50,7 @@ pub(super) struct Ceding {
 }
 
 impl Ceding {
-    /// Gives way whenever this node lacks a right to find or read the daemon's events. It ends only with an error.
+    /// Gives way whenever this node lacks a right to find or read the daemon's events, or was refused as a guest. It ends only with an error.
     pub(super) async fn when_deaf(&mut self, member: &Member, denied: Receiver<String>) -> Result<()> {
         let (mesh, terms, mut refused) = (&member.mesh, member.terms(), BTreeSet::new());
         if terms.reads.is_empty() {
@@ -64,19 +64,26 @@ impl Ceding {
             rights
                 .retain(|(right, names)| mesh.inner.sight.is_open(*right, names) || refused.contains(names));
             let mut own = Loan::of(mesh, mesh.id(), rights.clone(), Vec::new());
-            match own.ask().await {
-                Ok(()) => {
-                    if let Err(names) = rt::first(own.doubted(), denied.recv()).await {
-                        refused.insert(names.map_err(|_| DaemonError::Ended)?);
-                    }
+            let is_entitled = match own.ask().await {
+                Err(DaemonError::Halted(_)) => false,
+                asked => asked.map(|()| true)?,
+            };
+            let patrons: Vec<EntityId> = member.book.read().await?.drafts().map(|it| it.patron).collect();
+            let kind = mesh.inner.daemons.kind(&member.kind);
+            let is_lent = |names: &String| kind.as_ref().is_some_and(|kind| kind.lends(names));
+            // What a publisher guards by itself no guest gets.
+            let is_served = patrons.contains(&mesh.id()) || refused.iter().all(is_lent);
+            drop(kind);
+            if is_entitled && is_served {
+                if let Err(names) = rt::first(own.doubted(), denied.recv()).await {
+                    refused.insert(names.map_err(|_| DaemonError::Ended)?);
                 }
-                Err(DaemonError::Halted(_)) => {
-                    self.wait().await;
-                    let able = entitled(member, &rights).await;
-                    self.give_way(member, &able, "it may not read its events").await?;
-                }
-                Err(why) => return Err(why),
+                continue;
             }
+            self.wait().await;
+            let mut able = entitled(member, &rights).await;
+            able.retain(|node| !is_entitled || patrons.contains(node));
+            self.give_way(member, &able, "it may not read its events").await?;
         }
     }
 
