@@ -719,3 +719,45 @@ fn a_fork_of_a_guest_has_neither_its_names_nor_its_operators() {
         assert!(bare.stop().await.is_err());
     });
 }
+
+/// What the creator's daemon has counted of one guarded event, after its hosts have restarted with `lends` and a rule that trusts this node.
+fn lent_after_a_restart(has_standby: bool, trusted: u32) -> Result<u64, DaemonError> {
+    let mut all = Machines::new(&[""; 4]);
+    let _before = [HOST, 3].map(|place| hosting(&mut all, place));
+    all.run_for(secs(4));
+    let like = all.node(CREATOR).host::<Count>("count").reads("vault").serves().durable();
+    let (daemon, _member) = all.on(CREATOR, async move {
+        if !has_standby {
+            return (like.spawn_on(id(HOST)).await.unwrap().id(), None);
+        }
+        let member = like.standby(3).spawn().await.unwrap();
+        rt::sleep(secs(5)).await;
+        (member.id(), Some(member))
+    });
+    all.crash(CREATOR);
+    let _after = [HOST, 3].map(|place| {
+        all.crash(place);
+        all.start(place);
+        let hosting = all.node(place).hosts::<Count>().lends("vault");
+        let hosting =
+            hosting.rule(move |it| if it.creator == id(trusted) { Ok(()) } else { Err("no".into()) });
+        all.on(place, async { hosting.await.unwrap() })
+    });
+    let mesh = all.node(PUBLISHER);
+    all.on(PUBLISHER, async move {
+        let vault = mesh.channel("vault").guarded_by(id(HOST)).guarded_by(id(3)).open().await.unwrap();
+        vault.publish("vault", &1).unwrap();
+        rt::sleep(secs(20)).await;
+        mesh.daemon(daemon).call(&()).await
+    })
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_host_lends_nothing_to_a_daemon_in_its_directory_that_its_rule_refuses() {
+    assert_eq!([PUBLISHER, CREATOR].map(|trusted| lent_after_a_restart(false, trusted)), [Ok(0), Ok(1)]);
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn nor_does_a_recruit() {
+    assert_eq!([PUBLISHER, CREATOR].map(|trusted| lent_after_a_restart(true, trusted)), [Ok(0), Ok(1)]);
+}

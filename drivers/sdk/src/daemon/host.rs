@@ -108,6 +108,8 @@ impl Hosting {
     /// Daemons of others may read this name, or the names of this pattern, also where a publisher [guards](Mesh::guard) it by itself and lets
     /// this node in. Without this they are refused there: the publisher does not know for whom they read, and this node does not know its guard.
     /// So whoever may bring a daemon gets these events: say who that is with a [rule](Self::rule). Call it again for other names.
+    ///
+    /// Before anything is lent to a daemon that goes on here, as after a restart, the rule is asked again. If it refuses, the daemon runs without.
     pub fn lends(mut self, names: impl Into<String>) -> Self {
         self.lent.push(names.into());
         self

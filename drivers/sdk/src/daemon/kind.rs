@@ -37,7 +37,7 @@ pub struct Arrival<'a> {
     /// The node that brings it,
     pub from: EntityId,
     /// and the one that spawned it: both proven. For a daemon with a standby, these are the member that asks and the one that has
-    /// spawned it with these terms; when its terms change, the latter is both.
+    /// spawned it with these terms; when its terms change, or something is to be lent to it, the latter is both.
     pub creator: EntityId,
     /// What it would read, publish, announce and need here.
     pub terms: &'a Terms,

@@ -11,12 +11,14 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use net_proto::bus::{MAX_EVENT, Position, ProducerId};
 use net_proto::daemon::{Aside, Change, Effect, Image, Lazy, Origin, Output, Phase, Source};
-use net_proto::handover::{Terms, channel_of};
+use net_proto::handover::{Chain, Terms, channel_of};
+use net_proto::standby;
 use net_proto::storage::Ticket;
 use net_shell::log::record_value;
 
 use super::book::Pen;
 use super::intake::{self, News, RollCall};
+use super::kind::Arrival;
 use super::life::Life;
 use super::lines::Lines;
 use super::shared::Shared;
@@ -186,10 +188,36 @@ impl<D: Daemon> Task<D> {
 
     /// Subscribes to what it reads, behind what an image has. It may go on with a later image: the cell takes no event twice.
     pub(super) async fn subscribe(&mut self, terms: &Terms, image: &Image) -> Result<(), DaemonError> {
+        let is_admitted = self.is_admitted(&self.shared.title().chain, terms);
+        self.subscribe_as(is_admitted, terms, image).await
+    }
+
+    /// Whether the host lends to a daemon that is not offered just now, as after a restart: its rule may never have seen that.
+    pub(super) fn is_admitted(&self, chain: &Chain, terms: &Terms) -> bool {
+        let Some(kind) = self.mesh.inner.daemons.kind(D::kind()) else { return false };
+        if !self.is_guest || !terms.reads.iter().any(|names| kind.lends(names)) {
+            return false;
+        }
+        let (name, patron) = (chain.name(), terms.patron().unwrap_or(self.mesh.id()));
+        let (id, from, creator) = match self.pen {
+            Some(_) => (standby::id(&self.mesh.mesh_id(), name), patron, patron),
+            None => (chain.id(), chain.giver(), chain.creator()),
+        };
+        self.is_said || kind.agrees(&Arrival { id, name, from, creator, terms }).is_ok()
+    }
+
+    /// As [`Self::subscribe`], if it is known whether the host's rule agrees.
+    pub(super) async fn subscribe_as(
+        &mut self,
+        is_admitted: bool,
+        terms: &Terms,
+        image: &Image,
+    ) -> Result<(), DaemonError> {
         for part in terms.reads.iter().skip(self.sources.len()) {
             let own = image.cursors.positions().filter(|(source, _)| source.part == *part);
             let last = Cursor::behind(own.map(|(source, at)| (source.by, source.name.clone(), at)));
-            let is_lent = self.mesh.inner.daemons.kind(D::kind()).is_some_and(|kind| kind.lends(part));
+            let is_lent =
+                is_admitted && self.mesh.inner.daemons.kind(D::kind()).is_some_and(|kind| kind.lends(part));
             let source = self.mesh.subscribe(part.clone()).for_guest(self.is_guest && !is_lent);
             let source = source.after(last).await?;
             self.sources.push((part.clone(), source));

@@ -199,7 +199,7 @@ impl<D: Daemon> Seat<D> {
             store.stage(self.task.shared.id, &blob).await.map_err(cannot)?;
         }
         // From now on a publisher that flushes waits for this node, too.
-        self.task.subscribe(&stage.offer.terms, &image).await.map_err(cannot)?;
+        self.task.subscribe_as(true, &stage.offer.terms, &image).await.map_err(cannot)?;
         for (_, source) in &self.task.sources {
             if let Err(why @ ChannelError::Refused { .. }) = source.admitted() {
                 return Err(cannot(why));
@@ -221,7 +221,8 @@ impl<D: Daemon> Seat<D> {
         self.task.patron(&terms);
         self.task.open(&terms).await.map_err(cannot)?;
         self.task.serve(&terms).await.map_err(cannot)?;
-        self.task.subscribe(&terms, &image).await.map_err(cannot)?;
+        let is_admitted = self.task.is_admitted(&chain, &terms);
+        self.task.subscribe_as(is_admitted, &terms, &image).await.map_err(cannot)?;
         let (offer, ready) = (Offer { attempt: 0, chain, terms }, Some((blob, image, value)));
         let stage = Stage { offer, parts: Parts::default(), ready, is_resent: false, _place: Arc::new(()) };
         self.stage = Some(Box::new(stage));
