@@ -761,3 +761,25 @@ fn a_host_lends_nothing_to_a_daemon_in_its_directory_that_its_rule_refuses() {
 fn nor_does_a_recruit() {
     assert_eq!([PUBLISHER, CREATOR].map(|trusted| lent_after_a_restart(true, trusted)), [Ok(0), Ok(1)]);
 }
+
+/// No other host would take the daemon from it.
+#[cfg_attr(not(feature = "planted"), test)]
+fn a_host_takes_no_daemon_whose_sources_it_may_not_read_also_while_nobody_publishes() {
+    let mut all = Machines::under(9, 3);
+    let _host = hosting(&mut all, HOST);
+    let reads = |node| root().grant(id(node)).join().read("plant/*").issue(rt::unix()).unwrap();
+    let (mesh, host) = (all.node(CREATOR), all.node(HOST));
+    let daemon = all.on(CREATOR, async move {
+        mesh.guard_all(&root(), "plant/*", Guard::new([Right::Read])).await.unwrap();
+        mesh.grant(&reads(CREATOR)).await.unwrap();
+        rt::sleep(secs(5)).await;
+        let daemon = mesh.host::<Count>("count").reads("plant/*").spawn().await.unwrap();
+        let moved = daemon.move_to(id(HOST)).await;
+        let is_refused =
+            matches!(moved, Err(DaemonError::Move { why: Unmoved::Refused(Refusal::Cannot(_)), .. }));
+        assert!(is_refused && daemon.is_here(), "{moved:?}");
+        daemon
+    });
+    all.on(HOST, async move { host.show(&reads(HOST)).await.unwrap() });
+    assert_eq!(all.on(CREATOR, async move { daemon.move_to(id(HOST)).await }), Ok(()));
+}

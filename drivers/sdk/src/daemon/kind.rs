@@ -14,9 +14,10 @@ use net_proto::placement::{Room, judge};
 use net_proto::rpc::services::OWN;
 
 use super::life::Wanted;
+use super::loan::Loan;
 use super::plan::{Serve, Start};
 use super::tags::announce;
-use super::{DaemonError, Hosted, loan};
+use super::{DaemonError, Halt, Hosted, loan};
 use crate::Mesh;
 
 /// Daemons of a kind that are on their way to a node at a time.
@@ -134,6 +135,7 @@ impl Kind {
                 return Err(Refusal::NoRight(name));
             }
         }
+        self.check_rights(name, terms).await?;
         if self.mesh.inner.hosts.hangs(self.name) {
             return Err(Refusal::Cannot(DaemonError::Hangs.to_string()));
         }
@@ -141,6 +143,24 @@ impl Kind {
             return judge(terms, &self.guests().room.tags()).and(Err(Refusal::NoDirectory));
         }
         self.agrees(&arrival)
+    }
+
+    /// Fails if the root does not give this node a right that the daemon uses. It would get no events here, and no other host would take it from here.
+    async fn check_rights(&self, name: &str, terms: &Terms) -> Result<(), Refusal> {
+        let (mesh, mut rights) = (&self.mesh, loan::rights(name, terms));
+        // A node does not guard against itself, and a no would not say whose guard it is.
+        rights.retain(|(right, on)| mesh.inner.sight.is_open(*right, on) && !mesh.is_open(*right, on));
+        if rights.is_empty() {
+            return Ok(());
+        }
+        Box::pin(Loan::of(mesh, mesh.id(), rights, Vec::new()).ask()).await.map_err(|why| {
+            Refusal::Cannot(match why {
+                DaemonError::Halted(Halt { right, name, why, .. }) => {
+                    format!("it lacks `Right::{right:?}` on `{name}` itself: {why}")
+                }
+                why => why.to_string(),
+            })
+        })
     }
 
     /// What the host's own rule says.
