@@ -1,6 +1,6 @@
 //! A subscriber that was waiting gets what a daemon said, however briefly that ran on a host.
 
-use net_sdk::channel::{Item, Subscription};
+use net_sdk::channel::{Cursor, Item, Subscription};
 use net_sdk::daemon::{Cx, Daemon, Event};
 use net_sdk::rt;
 use serde::{Deserialize, Serialize};
@@ -207,4 +207,63 @@ fn a_daemon_is_heard_on_a_host_that_has_left_just_before() {
         }
     }
     assert_eq!(missed, []);
+}
+
+/// Says nothing but what it is told.
+#[derive(Default, Serialize, Deserialize)]
+struct Says;
+
+impl Daemon for Says {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        if let Ok(number) = event.json::<u64>() {
+            cx.emit("count", &number);
+        }
+    }
+}
+
+/// The host crashes before the subscriber has found the channel, opens that again, and leaves.
+fn is_heard_from_a_reopened_channel(has_left: bool) {
+    let mut all = Machines::apart(&[""; 3], |a, _| if a == 0 { 20 * MS } else { MS });
+    let subscribing = all.node(0).subscribe("count").after(Cursor::default());
+    let counts = all.on(0, async { subscribing.await.unwrap() });
+    let hosting = all.node(2).hosts::<Says>();
+    let _heir = all.on(2, async { hosting.await.unwrap() });
+    all.run_for(secs(3));
+    all.world.partition(&[0], &[1], true);
+    let like = |all: &Machines| all.node(1).host::<Says>("count").publishes("count").durable();
+    let it = like(&all);
+    let _first = all.on(1, async move {
+        let daemon = it.spawn().await.unwrap();
+        daemon.tell(&1).await.unwrap();
+        rt::sleep(100 * MS).await;
+        daemon.tell(&()).await.unwrap();
+        rt::sleep(100 * MS).await;
+        if has_left {
+            daemon.move_to(id(2)).await.unwrap();
+        }
+        daemon
+    });
+    all.crash(1);
+    all.world.partition(&[0], &[1], false);
+    all.start(1);
+    all.run_for(secs(15));
+    let (it, mesh) = (like(&all), all.node(1));
+    all.on(1, async move {
+        if has_left {
+            mesh.hosts::<Says>().await.unwrap().leave().await.unwrap();
+        } else {
+            it.spawn().await.unwrap().stop().await.unwrap();
+        }
+    });
+    assert_eq!(heard(&mut all, counts), [1]);
+}
+
+#[test]
+fn a_durable_daemon_that_goes_on_and_is_stopped_at_once_is_heard() {
+    is_heard_from_a_reopened_channel(false);
+}
+
+#[test]
+fn a_daemon_that_has_left_is_heard_on_a_host_that_restarts_and_leaves_at_once() {
+    is_heard_from_a_reopened_channel(true);
 }

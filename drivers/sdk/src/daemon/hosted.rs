@@ -228,7 +228,7 @@ impl Hosted {
     }
 
     /// Ends it, once it has dealt with what it was told. `Ok`: its name is free, and a durable one can be spawned again and goes on. Subscribers
-    /// have 10 s to get what it published last; if it has published, its channels stay open for 2 s from its start here, so that they find them.
+    /// have 10 s to get what it published last; if it has ever published, its channels stay open for 2 s from its start here, so that they find them.
     /// Dropping the future leaves it ending.
     ///
     /// Fails if the daemon had ended by itself, and says why; or with [`DaemonError::Moved`] if it is elsewhere, where it runs on.

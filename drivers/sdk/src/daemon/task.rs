@@ -104,6 +104,8 @@ pub(super) struct Task<D: Daemon> {
     is_crowded: bool,
     /// Where it says something.
     channels: Vec<Channel>,
+    /// They may have what it said before they were opened.
+    pub(super) has_said: bool,
     /// Takes the calls of others.
     pub(super) served: Option<Box<Served>>,
 }
@@ -144,6 +146,7 @@ impl<D: Daemon> Task<D> {
             is_said: false,
             is_crowded: false,
             channels: Vec::new(),
+            has_said: false,
             served: None,
         }
     }
@@ -251,11 +254,15 @@ impl<D: Daemon> Task<D> {
 
     /// Waits a while for subscribers to get what the daemon said.
     pub(super) async fn flush(&mut self) {
-        let channels = &self.channels;
+        let (channels, has_said) = (&self.channels, self.has_said);
         let read = async {
             for channel in channels {
                 // Nobody has to find one on which it said nothing, as after a move that failed.
-                _ = if channel.has_published() { channel.flush().await } else { channel.delivered().await };
+                _ = if has_said || channel.has_published() {
+                    channel.flush().await
+                } else {
+                    channel.delivered().await
+                };
             }
         };
         // Of a channel that is closed nobody reads the rest.

@@ -235,6 +235,7 @@ impl<D: Daemon> Seat<D> {
                 Standing::Gone => store.as_ref().is_some_and(|store| store.lingers(&title)),
                 _ => image.sequence > 0,
             };
+            self.task.has_said = is_owed;
             // Nothing else depends on that.
             if is_owed && let Err(why) = self.task.open(&title.terms).await {
                 tracing::warn!(daemon = %shared.name, %why, "what a daemon said before it left cannot be read");
@@ -247,6 +248,7 @@ impl<D: Daemon> Seat<D> {
         }
         // What it has said here leaves from here, and is read here.
         shared.state().is_passing &= image.sequence == 0;
+        self.task.has_said = image.sequence > 0;
         if !self.is_passing() {
             self.task.patron(&title.terms);
             self.task.open(&title.terms).await?;
