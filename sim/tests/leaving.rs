@@ -1,7 +1,8 @@
-//! What `leave` does about durable daemons that are only in the directory.
+//! What `leave` does about durable daemons that are only in the directory, and about slow hosts.
 
 use net_sdk::daemon::{Cx, Daemon, Event, Host};
 use net_sdk::rt;
+use net_sim::LinkConfig;
 use net_sim::plan::DiskFault;
 use serde::{Deserialize, Serialize};
 
@@ -133,4 +134,46 @@ fn a_host_does_not_leave_with_a_durable_daemon_whose_new_settings_were_given_up_
         left.is_ok() && heir.daemons().is_empty()
     });
     assert_eq!(stranded, [false; 6], "it runs nowhere");
+}
+
+/// Hosts on machines 1 to 3. The second has the most seats, and answers too late for the pause of a move.
+fn with_a_slow_host() -> (Machines, [Host; 3]) {
+    let mut all = Machines::new(&[""; 4]);
+    let hosts = [(1, 0), (2, 100_000), (3, 80)].map(|(at, seats)| {
+        let hosting = all.node(at).hosts::<Count>().offers("seats", seats);
+        all.on(at, async { hosting.await.unwrap() })
+    });
+    all.run_for(secs(4));
+    for other in [0, 1, 3] {
+        all.world.set_links(2, other, &LinkConfig::delay(1_100 * MS));
+    }
+    (all, hosts)
+}
+
+#[test]
+fn a_slow_host_keeps_no_daemon_from_going_to_another_one() {
+    let (mut all, [host, slow, heir]) = with_a_slow_host();
+    let mesh = all.node(1);
+    let _own = all.on(1, async move {
+        let own = mesh.host::<Count>("count").needs("seats", 40).spawn().await.unwrap();
+        assert_eq!(host.leave().await, Ok(()));
+        own
+    });
+    assert_eq!([slow, heir].map(|host| host.daemons().len()), [0, 1]);
+}
+
+#[test]
+fn a_host_that_leaves_waits_for_a_slow_one_once_and_not_for_each_daemon() {
+    let (mut all, [host, _slow, heir]) = with_a_slow_host();
+    let mesh = all.node(1);
+    let (_own, took) = all.on(1, async move {
+        let mut own = Vec::new();
+        for n in 0..80 {
+            own.push(mesh.host::<Count>(format!("count/{n}")).needs("seats", 1).spawn().await.unwrap());
+        }
+        let begin = rt::now();
+        host.leave().await.unwrap();
+        (own, rt::now().since(begin))
+    });
+    assert!(heir.daemons().len() == 80 && took < secs(20), "{took:?}");
 }

@@ -13,6 +13,7 @@ use futures_util::{StreamExt, future, stream};
 use net_proto::handover::{DaemonId, Failure, Standing};
 use net_proto::placement::{DAEMONS, Room};
 
+use super::hosted::Slow;
 use super::kind::{Arrival, Guests, Kind, Rule};
 use super::plan::{Past, Plan, Serve, Start};
 use super::shared::Mail;
@@ -332,11 +333,12 @@ impl Host {
     /// Moves these daemons away, and waits for their subscribers. `Err`: the first, after all were tried.
     async fn send_all_off(&self, mut seats: Vec<Hosted>) -> Result<()> {
         let (roster, turns) = (&self.kind.mesh.inner.daemons, async_channel::bounded(LEAVING));
+        let slow = Slow::default();
         let mut meant: BTreeSet<_> = seats.iter().map(Hosted::id).collect();
         // One that is ending for new settings is not listed.
         meant.extend(self.kind.guests().seats.keys().copied());
         loop {
-            let left = FuturesUnordered::from_iter(seats.iter().map(|seat| send_off(seat, &turns)));
+            let left = FuturesUnordered::from_iter(seats.iter().map(|seat| send_off(seat, &turns, &slow)));
             let left = left.collect::<Vec<_>>().await;
             // A call that was dropped may have ended others, which are not listed any more.
             seats.extend(self.kind.guests().seats.values().cloned());
@@ -417,7 +419,7 @@ impl Host {
 }
 
 /// Moves a daemon away if it is here or comes, and has its seat end. One that is halted only ends, if nothing is lost by that.
-async fn send_off(seat: &Hosted, turns: &Turns) -> Result<()> {
+async fn send_off(seat: &Hosted, turns: &Turns, slow: &Slow) -> Result<()> {
     let is_done = || {
         let state = seat.handle.shared.state();
         state.is_away || state.is_over
@@ -433,7 +435,7 @@ async fn send_off(seat: &Hosted, turns: &Turns) -> Result<()> {
                 tracing::warn!(daemon = %seat.name(), %why, "a daemon ends with its host, as it cannot move");
                 break;
             }
-            match move_in_turn(seat, turns).await {
+            match move_in_turn(seat, turns, slow).await {
                 Ok(true) => break,
                 Ok(false)
                 | Err(DaemonError::Moved { .. } | DaemonError::Move { why: Failure::Moving, .. }) => {}
@@ -455,10 +457,11 @@ async fn send_off(seat: &Hosted, turns: &Turns) -> Result<()> {
 }
 
 /// Moves a daemon away when few others move. `false`: it is not here by then.
-async fn move_in_turn(seat: &Hosted, (begins, ends): &Turns) -> Result<bool> {
+async fn move_in_turn(seat: &Hosted, (begins, ends): &Turns, slow: &Slow) -> Result<bool> {
     _ = begins.send(()).await;
-    let mut moved =
-        Box::pin(async { if seat.is_here() { seat.move_away().await.map(|_| true) } else { Ok(false) } });
+    let mut moved = Box::pin(async {
+        if seat.is_here() { seat.move_apart(&[], slow).await.map(|_| true) } else { Ok(false) }
+    });
     let overdue = async {
         seat.handle.life.left().await;
         rt::sleep(AWAITED).await;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::future::{Future, IntoFuture, poll_fn};
 use std::pin::Pin;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ use super::{Aside, DaemonError, Event, Line, Result};
 use crate::mesh::{Inner, News};
 use crate::{Mesh, rt};
 
-/// A daemon is offered to no more nodes when so many have not answered: each of them costs a wait, which a refusal does not.
+/// A daemon is offered to no more nodes when so many have not answered in time: each of them costs a wait, which a refusal does not.
 const SILENT: usize = 16;
 /// How long a node that has just started waits to hear of hosts.
 const HEARS: Duration = Duration::from_secs(10);
@@ -48,6 +48,16 @@ pub(super) async fn verdicts(mesh: &Mesh, key: u64, name: &str, terms: &Terms) -
         nodes.push((node, if is_barred { Err(Failure::Barred) } else { said.ok_or(Failure::Unreachable) }));
     }
     place(key, terms, nodes)
+}
+
+/// Nodes that have not answered in time. Daemons that move together ask them last.
+#[derive(Default)]
+pub(super) struct Slow(Mutex<BTreeSet<EntityId>>);
+
+impl Slow {
+    fn nodes(&self) -> MutexGuard<'_, BTreeSet<EntityId>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 pub(super) struct Handle {
@@ -187,11 +197,11 @@ impl Hosted {
     ///
     /// [`DaemonError::Unplaced`] has the reason of each node. The daemon runs on here.
     pub async fn move_away(&self) -> Result<EntityId> {
-        self.move_apart(&[]).await
+        self.move_apart(&[], &Slow::default()).await
     }
 
     /// The same as far from these nodes as possible.
-    pub(super) async fn move_apart(&self, siblings: &[EntityId]) -> Result<EntityId> {
+    pub(super) async fn move_apart(&self, siblings: &[EntityId], slow: &Slow) -> Result<EntityId> {
         let (mesh, title) = (self.mesh()?, self.handle.shared.title());
         let (mut news, until) = (News::of(&mesh.inner), mesh.inner.runtime.now() + HEARS);
         let (mut out, mut tried, mut silent) = (Vec::new(), BTreeSet::from([mesh.id()]), 0);
@@ -201,22 +211,29 @@ impl Hosted {
             spread(&mut nodes, siblings, |node| {
                 zone(&title.terms.kind, &mesh.caps_of(*node).unwrap_or_default())
             });
+            nodes.sort_by_key(|(node, verdict)| (verdict.is_err(), slow.nodes().contains(node)));
             let before = out.len();
             for (node, verdict) in &nodes {
                 if verdict.is_err() || silent == SILENT {
                     break;
                 }
-                match self.move_to(*node).await {
-                    Err(DaemonError::Move {
-                        to,
-                        why: why @ (Failure::Refused(_) | Failure::Unreachable | Failure::Barred),
-                    }) => {
-                        silent += usize::from(why == Failure::Unreachable);
-                        tried.insert(*node);
-                        out.push((to, why));
-                    }
-                    moved => return moved.map(|()| *node),
+                let (mut moving, mut has_paused) = (self.move_to(*node), false);
+                while let Some(progress) = moving.next().await {
+                    has_paused |= progress == Progress::Replay;
                 }
+                let (why, is_slow) = match moving.await {
+                    Err(DaemonError::Move { why: why @ (Failure::Refused(_) | Failure::Barred), .. }) => {
+                        (why, false)
+                    }
+                    Err(DaemonError::Move { why: why @ Failure::Unreachable, .. }) => (why, true),
+                    // Before its pause the daemon itself was too slow, and would be for any node.
+                    Err(DaemonError::Move { why: why @ Failure::TooSlow, .. }) if has_paused => (why, true),
+                    moved => return moved.map(|()| *node),
+                };
+                silent += usize::from(is_slow);
+                slow.nodes().extend(is_slow.then_some(*node));
+                tried.insert(*node);
+                out.push((*node, why));
             }
             // Others may have come meanwhile.
             let looks_again = out.len() > before || out.is_empty() && news.wait(&mesh.inner, until).await;

@@ -16,7 +16,7 @@ use net_proto::identity::EntityId;
 use net_proto::mesh::index::{Capabilities, Predicate};
 use net_proto::rpc::services::OWN;
 
-use super::hosted::verdicts;
+use super::hosted::{Slow, verdicts};
 use super::plan::{Past, Plan};
 use super::shared::Gate;
 use super::sweep::stamp;
@@ -238,7 +238,7 @@ impl<D: Daemon> Spawning<D> {
         if is_started && title().standing.owns() {
             match to {
                 Some(node) => hosted.move_to(node).await?,
-                None => _ = hosted.move_apart(siblings).await?,
+                None => _ = hosted.move_apart(siblings, &Slow::default()).await?,
             }
         }
         Ok(DaemonRef::at(&mesh, title().chain.clone()))
