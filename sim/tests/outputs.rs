@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use net_proto::daemon::{MAX_TIMERS, Origin};
 use net_sdk::channel::{Cursor, Item};
 use net_sdk::daemon::{Cx, Daemon, Event, Spawning, Standby};
 use net_sdk::rt;
@@ -186,4 +187,56 @@ fn a_name_that_is_too_long_is_blamed_on_its_own_event() {
     let mut events = vec![(String::from("to/all"), 1); 50];
     events[1].0 = format!("to/{}", "x".repeat(64));
     assert_eq!(runs::<1>(events), 49 + 3);
+}
+
+/// How often the code of each [`Spoils`] has run.
+static SPOILS: [AtomicU64; 2] = [const { AtomicU64::new(0) }; 2];
+
+/// Behind an event that says `true` its step cannot be committed: it has too many timers, or with `STATE` 1 a state that cannot be written.
+#[derive(Default, Deserialize)]
+struct Spoils<const STATE: usize>(bool);
+
+impl<const STATE: usize> Serialize for Spoils<STATE> {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        if self.0 { Err(serde::ser::Error::custom("it is spoilt")) } else { to.serialize_bool(false) }
+    }
+}
+
+impl<const STATE: usize> Daemon for Spoils<STATE> {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        let Ok(spoils) = event.json::<bool>() else { return cx.answer(&()) };
+        SPOILS[STATE].fetch_add(1, Ordering::Relaxed);
+        if STATE == 1 {
+            self.0 |= spoils;
+        } else if spoils {
+            (0..=MAX_TIMERS).for_each(|n| cx.ring(n.to_string(), secs(60)));
+        }
+    }
+}
+
+fn only_one_event_is_blamed<const STATE: usize>() {
+    let mut all = Machines::new(&[""]);
+    let mesh = all.node(0);
+    let aside = all.on(0, async move {
+        let daemon = mesh.host::<Spoils<STATE>>("spoils").serves().spawn().await.unwrap();
+        for at in 0..50 {
+            daemon.tell(&(at == 2)).await.unwrap();
+        }
+        mesh.call::<()>("spoils", &()).await.unwrap();
+        daemon.aside()
+    });
+    assert_eq!(aside.into_iter().map(|it| it.from).collect::<Vec<_>>(), [Origin::Told(3)]);
+    // Once together, and then each alone.
+    let runs = SPOILS[STATE].load(Ordering::Relaxed);
+    assert!(runs <= 50 + 49 + 3, "{runs}");
+}
+
+#[test]
+fn too_many_timers_are_not_blamed_on_the_last_event_of_the_step() {
+    only_one_event_is_blamed::<0>();
+}
+
+#[test]
+fn nor_is_a_state_that_cannot_be_written() {
+    only_one_event_is_blamed::<1>();
 }

@@ -157,6 +157,8 @@ impl Cx {
 pub(super) struct Progress {
     /// Which event it is at.
     at: AtomicUsize,
+    /// How many it has dealt with, once it writes the state behind several that the code got. Else 0.
+    behind: AtomicUsize,
     /// At that one it emitted under a name that only other settings would allow.
     lacks_name: AtomicBool,
     /// What it has written. They are here, as a step that hangs gives nothing back.
@@ -166,6 +168,10 @@ pub(super) struct Progress {
 impl Progress {
     pub(super) fn at(&self) -> usize {
         self.at.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn behind(&self) -> usize {
+        self.behind.load(Ordering::Relaxed)
     }
 
     pub(super) fn lacks_name(&self) -> bool {
@@ -202,7 +208,7 @@ pub(super) struct Done<D> {
 }
 
 impl<D: Daemon> Step<D> {
-    /// Runs the daemon's code. `Err`: it failed at the event where [`Progress::at`] is, and the value is not to be trusted.
+    /// Runs the daemon's code. `Err`: it failed at the event where [`Progress::at`] is, or [behind](Progress::behind) several, and the value is not to be trusted.
     /// Once the step `is_long`, it reads the clock after each event, so that none is blamed for the time of those before it.
     pub(super) fn run(self, is_long: impl Fn() -> bool) -> Result<Done<D>, String> {
         let Self { mut value, size, events, publishes, slice, runtime, clock, progress } = self;
@@ -247,6 +253,9 @@ impl<D: Daemon> Step<D> {
             if cx.said >= MUCH || looks && runtime.now().since(begin) >= slice {
                 break;
             }
+        }
+        if heard > 1 {
+            progress.behind.store(cx.ran.events, Ordering::Relaxed);
         }
         let state =
             catch_unwind(AssertUnwindSafe(|| sized_record(D::VERSION, &value, size + size / 1024 + 8)));

@@ -475,7 +475,9 @@ impl<D: Daemon> Task<D> {
         self.write(|all| all.write(self.shared.wall(), &format!("a step failed: {why}")));
         let mut state = self.shared.state();
         state.errors += 1;
-        if has_hung {
+        if seen.behind() > 0 {
+            state.cell.handle_spoilt(now, ticket, seen.behind());
+        } else if has_hung {
             state.cell.handle_hung(now, ticket, seen.at(), &why);
         } else {
             state.cell.handle_failed(now, ticket, seen.at(), &why);

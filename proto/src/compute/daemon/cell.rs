@@ -147,7 +147,7 @@ pub struct Cell<E> {
     told: u64,
     /// The last step began with a timer.
     was_timer: bool,
-    /// Events at which the code failed: how often, and how the last time.
+    /// Events at which the code failed, or may have: how often, and how the last time.
     failed: Lazy<BTreeMap<Origin, (u32, String)>>,
     /// The newest one that is durable,
     image: Arc<Image>,
@@ -316,6 +316,13 @@ impl<E: Clone> Cell<E> {
     pub fn handle_hung(&mut self, now: u64, ticket: Ticket, event: usize, why: &str) {
         if self.awaits(ticket, Phase::Running) {
             self.fail(now, event, why, TRIES);
+        }
+    }
+
+    /// The step failed behind so many events, more than one, as its state was written. Any of them may be to blame: each comes again alone.
+    pub fn handle_spoilt(&mut self, now: u64, ticket: Ticket, events: usize) {
+        if self.awaits(ticket, Phase::Running) {
+            self.suspect(now, events);
         }
     }
 
@@ -534,7 +541,7 @@ impl<E: Clone> Cell<E> {
         let events = ran.events.clamp(1, self.step().len().max(1));
         let next = self.after(now, events, ran);
         if let Some(why) = next.excess(self.image.sequence + 1) {
-            return self.fail(now, events - 1, why, 1);
+            return if events > 1 { self.suspect(now, events) } else { self.fail(now, 0, why, 1) };
         }
         if let Some(step) = self.step.as_mut().filter(|step| events < step.len()) {
             self.inbox.put_back(Arc::make_mut(step).split_off(events));
@@ -610,6 +617,18 @@ impl<E: Clone> Cell<E> {
             *times += tries;
             *last = shorten(why).into();
         }
+        self.undo(now);
+    }
+
+    /// Nothing of the step counts, and nobody knows which of its first so many events is to blame. None loses a try.
+    fn suspect(&mut self, now: u64, events: usize) {
+        for event in self.step.iter().flat_map(|step| step.iter()).take(events) {
+            self.failed.entry(event.from.clone()).or_default();
+        }
+        self.undo(now);
+    }
+
+    fn undo(&mut self, now: u64) {
         self.put_back();
         self.turn(Turn::Fails);
         if planted!(PanicKeepsState) {
