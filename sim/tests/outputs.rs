@@ -240,3 +240,17 @@ fn too_many_timers_are_not_blamed_on_the_last_event_of_the_step() {
 fn nor_is_a_state_that_cannot_be_written() {
     only_one_event_is_blamed::<1>();
 }
+
+#[test]
+fn a_daemon_that_was_stopped_has_nothing_unsent() {
+    let mut all = Machines::new(&[""; 2]);
+    let (heard, it) = (listen(&mut all, 0), like(&all, 1).durable());
+    all.on(1, async move {
+        let first = it.clone().publishes("said").spawn().await.unwrap();
+        first.tell(&7).await.unwrap();
+        first.stop().await.unwrap();
+        assert_eq!(it.spawn().await.err(), None);
+    });
+    all.run_for(secs(1));
+    assert_eq!(*heard.lock().unwrap(), [Some(7)]);
+}

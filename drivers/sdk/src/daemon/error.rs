@@ -54,8 +54,10 @@ pub enum DaemonError {
         /// and what, too.
         other: String,
     },
-    /// What an earlier run of the daemon said has not left, and goes to a name on which it is not to publish any more.
-    #[error("`{name}` still has something to say under `{to}`: let it publish there, too")]
+    /// What an earlier run of the daemon said may not have left, as after a crash, and goes to a name on which it is not to publish any more.
+    #[error(
+        "`{name}` may still have something to say under `{to}`: let it publish there, too, until it has been stopped once"
+    )]
     Unsent {
         /// The daemon.
         name: String,

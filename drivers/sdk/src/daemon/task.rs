@@ -376,6 +376,19 @@ impl<D: Daemon> Task<D> {
         Some(Arc::new(image))
     }
 
+    /// Waits until its channels keep what they were given. Answers an image without those outputs, if it has any.
+    pub(super) async fn without_kept(&mut self, image: &Image) -> Option<Arc<Image>> {
+        while let Some((number, at)) = self.pace.leaving.pop_front() {
+            _ = self.channels[at].kept(number).await;
+        }
+        let is_kept = |output: &Output| {
+            let name = channel_of(&self.publishes, &output.to);
+            self.channels.iter().any(|it| Some(it.name()) == name && it.is_kept(output.sequence))
+        };
+        let outbox: VecDeque<_> = image.outbox.iter().filter(|output| !is_kept(output)).cloned().collect();
+        (outbox.len() < image.outbox.len()).then(|| Arc::new(Image { outbox, ..image.clone() }))
+    }
+
     /// Ends the task of a daemon with a standby. Its log gets those sources without an image, which would not count any more.
     pub(super) fn resign(self) {
         if let Some(pen) = &self.pen {

@@ -42,6 +42,8 @@ const REDIRECTS: Duration = Duration::from_secs(5);
 const LINGERS: Duration = Duration::from_secs(600);
 /// For so long a seat without handles goes on telling the new owner.
 const OWES: Duration = Duration::from_secs(60);
+/// For so long a durable daemon that ends tries to note that its outputs have left.
+const NOTES: Duration = Duration::from_secs(1);
 
 /// Starts the seat of a daemon. [`Hosted::begun`] says how that went.
 pub(super) fn start<D: Daemon>(mesh: &Mesh, claim: Claim, plan: Plan) -> Hosted {
@@ -184,20 +186,33 @@ impl<D: Daemon> Seat<D> {
         None
     }
 
-    /// A durable daemon that ends while events wait hears of them when it goes on, also if they do not come again.
+    /// A durable daemon that ends while events wait hears of them when it goes on, also if they do not come again. And what has left
+    /// is not [unsent](DaemonError::Unsent) then.
     async fn note_rest(&mut self) -> Result<()> {
         let (shared, store) = (self.task.shared.clone(), self.task.store.clone());
         let Some(store) = store.filter(|_| self.stay.is_some()) else { return Ok(()) };
-        let Some(image) = self.task.put_off() else { return Ok(()) };
-        let stored = async {
-            let blob = shared.blob(shared.dated(image)).await?;
-            store.commit(shared.id, &blob).await
+        let commit = |image: Arc<Image>| {
+            let (shared, store) = (&shared, &store);
+            async move { store.commit(shared.id, &shared.blob(shared.dated(image)).await?).await }
         };
-        match stored.await {
-            // The mesh has ended.
-            Ok(()) | Err(LogError::Closed) => Ok(()),
-            Err(why) => Err(why.into()),
+        let put_off = self.task.put_off();
+        if let Some(image) = put_off.clone() {
+            match commit(image).await {
+                Ok(()) => {}
+                // The mesh has ended.
+                Err(LogError::Closed) => return Ok(()),
+                Err(why) => return Err(why.into()),
+            }
         }
+        let last = put_off.unwrap_or_else(|| shared.state().cell.image().clone());
+        // Nothing is lost without that, so a disk that is full does not hold the end up.
+        let sent = async {
+            if let Some(image) = self.task.without_kept(&last).await {
+                _ = commit(image).await;
+            }
+        };
+        _ = rt::timeout(NOTES, sent).await;
+        Ok(())
     }
 
     /// A daemon that came from elsewhere and was told to stop does not begin again with its node. Any other one is still to run, so the
