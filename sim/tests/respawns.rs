@@ -735,3 +735,17 @@ fn a_daemon_whose_kind_is_hosted_anew_at_once_still_takes_its_room() {
     let second = all.on(0, all.node(0).host::<Echo>("second").spawn_on(id(1)));
     assert_eq!(host.daemons().len(), 1, "{second:?}");
 }
+
+#[test]
+fn an_earlier_handle_does_not_say_that_it_has_stopped_a_daemon_which_runs_on() {
+    let mut all = Machines::new(&[""; 3]);
+    let ((_heir, daemon), home) = (sent_away(&mut all), hosts(&mut all, 1));
+    bring_home(&mut all, daemon);
+    let earlier = home.daemons().remove(0);
+    let own = spawn(&mut all, 1, |it| it.reads("plant/*"));
+    all.on(1, async move {
+        assert_eq!(earlier.stop().await, Err(DaemonError::InUse { name: "echo".into() }));
+        own.move_to(id(0)).await.unwrap();
+        assert_eq!(earlier.stop().await, Err(DaemonError::Moved { to: id(0) }));
+    });
+}

@@ -22,7 +22,7 @@ use serde::Serialize;
 use super::life::Life;
 use super::shared::{Gate, Mail, Mover, Shared};
 use super::told::Draft;
-use super::{Aside, DaemonError, Event, Line, Result};
+use super::{Aside, DaemonError, Event, Line, Result, titles};
 use crate::mesh::{Inner, News};
 use crate::{Mesh, rt};
 
@@ -249,13 +249,14 @@ impl Hosted {
     /// Dropping the future leaves it ending.
     ///
     /// Fails if the daemon had ended by itself, and says why; or with [`DaemonError::Moved`] if it is elsewhere, where it runs on.
+    /// A handle that has ended stops nothing: if the daemon was spawned here again since, this fails with [`DaemonError::InUse`].
     /// After [`DaemonError::Hangs`] or [`DaemonError::Halted`] it has ended without dealing with all that it was told.
     ///
     /// From [`Progress::Cutover`] on this waits for the target of a move, for 60 s at most. The move of a durable daemon goes on after that, and
     /// if the future is dropped. That of a volatile one is given up, with its image.
     pub async fn stop(&self) -> Result<()> {
         let runtime = &*self.handle.shared.runtime;
-        let until = runtime.now() + AWAITS;
+        let (until, had_ended) = (runtime.now() + AWAITS, self.handle.life.is_closed());
         while !self.close(true) {
             if runtime.now() >= until {
                 return Err(self.ended().await);
@@ -264,9 +265,20 @@ impl Hosted {
         }
         self.handle.life.gone().await;
         match self.why_not_here() {
+            DaemonError::Ended if had_ended => self.check_later().await,
             DaemonError::Ended => Ok(()),
             why => Err(why),
         }
+    }
+
+    /// Fails if the daemon has gone on behind this seat, as a durable one does with new settings.
+    async fn check_later(&self) -> Result<()> {
+        let Ok(mesh) = self.mesh() else { return Ok(()) };
+        if mesh.inner.daemons.find(self.id()).is_some_and(|later| later.is_here()) {
+            return Err(DaemonError::InUse { name: self.name().into() });
+        }
+        let owner = titles::title(&mesh, self.id()).await.map(|title| title.chain.deed().owner);
+        owner.filter(|to| *to != mesh.id()).map_or(Ok(()), |to| Err(DaemonError::Moved { to }))
     }
 
     /// Has its seat end. `false`: that stays, as it has to bring a durable daemon to its new owner.
