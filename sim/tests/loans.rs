@@ -10,7 +10,7 @@ use net_sdk::channel::Item;
 use net_sdk::daemon::{
     About, Cx, Daemon, DaemonError, DaemonId, Event, Failure as Unmoved, Health, Host, Refusal,
 };
-use net_sdk::{Channel, Grant, Guard, Identity, Mesh, No, Right, rt};
+use net_sdk::{Channel, Grant, Guard, Identity, Mesh, No, Right, caps, rt};
 use net_sim::{Failure, Sim, World, WorldConfig, check, ensure};
 use serde::{Deserialize, Serialize};
 
@@ -782,4 +782,30 @@ fn a_host_takes_no_daemon_whose_sources_it_may_not_read_also_while_nobody_publis
     });
     all.on(HOST, async move { host.show(&reads(HOST)).await.unwrap() });
     assert_eq!(all.on(CREATOR, async move { daemon.move_to(id(HOST)).await }), Ok(()));
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
+fn guests_leave_their_host_tags_of_its_own() {
+    let mut all = Machines::new(&[""; 3]);
+    let _host = hosting(&mut all, HOST);
+    all.run_for(secs(4));
+    let tags = |name: char| (0..250).fold(caps(), |all, n| all.tag(&format!("{name}{n}")));
+    let (creator, host) = (all.node(CREATOR), all.node(HOST));
+    let like = move |name: char| creator.host::<Count>(name).announces(tags(name)).spawn_on(id(HOST));
+    let (first, fourth) = all.on(CREATOR, {
+        let like = like.clone();
+        async move {
+            let [first, ..] = [like('a').await, like('b').await, like('c').await].map(Result::unwrap);
+            (first, like('d').await.err())
+        }
+    });
+    all.run_for(secs(15));
+    all.on(HOST, async move { host.announce(tags('h')).await }).expect("the host has room");
+    let why = Unmoved::Refused(Refusal::NoRoom("tags".into()));
+    assert_eq!(fourth, Some(DaemonError::Move { to: id(HOST), why }));
+    all.on(CREATOR, async move {
+        first.stop().await.unwrap();
+        rt::sleep(secs(15)).await;
+        like('d').await.expect("it has the room back");
+    });
 }

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use net_proto::codec::Wire;
 use net_proto::handover::{Chain, DaemonId, Deed, Standing, Title};
 use net_proto::identity::Identity;
+use net_proto::mesh::index::MAX_TAGS;
 
 use super::DaemonError;
 use super::applicant::Applicant;
@@ -21,6 +22,8 @@ use crate::Served;
 
 /// Bytes of titles of volatile daemons that a node remembers.
 const TITLES: usize = 16 << 20;
+/// Tags that the daemons of others may take together. The rest is the node's own.
+const LENT_TAGS: usize = MAX_TAGS / 4 * 3;
 
 /// Who has a name.
 #[derive(Clone)]
@@ -56,6 +59,8 @@ struct Lists {
     applicants: Vec<Weak<Applicant>>,
     /// Why durable daemons have ended by themselves, or have not gone on. The directory may still have them.
     failed: BTreeMap<DaemonId, DaemonError>,
+    /// How many tags of the node each daemon of another one takes, if any.
+    tags: BTreeMap<DaemonId, usize>,
     /// So that none is taken twice.
     titles: BTreeMap<DaemonId, Arc<Title>>,
     /// Their bytes.
@@ -231,6 +236,23 @@ impl Roster {
 
     pub(super) fn failed(&self) -> BTreeMap<DaemonId, DaemonError> {
         self.lists().failed.clone()
+    }
+
+    /// Notes that a guest takes so many tags from now on.
+    pub(super) fn keep_tags(&self, id: DaemonId, count: usize) {
+        let tags = &mut self.lists().tags;
+        _ = if count > 0 { tags.insert(id, count) } else { tags.remove(&id) };
+    }
+
+    /// The same if there is room for that.
+    pub(super) fn take_tags(&self, id: DaemonId, count: usize) -> bool {
+        let tags = &mut self.lists().tags;
+        let others: usize = tags.iter().filter(|(other, _)| **other != id).map(|(_, count)| count).sum();
+        let has_room = others + count <= LENT_TAGS;
+        if has_room {
+            tags.insert(id, count);
+        }
+        has_room
     }
 
     pub(super) fn kind(&self, name: &str) -> Option<Arc<Kind>> {

@@ -247,9 +247,9 @@ impl<D: Daemon> Task<D> {
         Ok(())
     }
 
-    /// Whether channels of the daemon are open here.
-    pub(super) const fn has_channels(&self) -> bool {
-        !self.channels.is_empty()
+    /// How many channels of the daemon are open here.
+    pub(super) const fn channels(&self) -> usize {
+        self.channels.len()
     }
 
     /// Waits a while for subscribers to get what the daemon said.

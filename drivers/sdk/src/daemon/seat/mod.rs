@@ -27,7 +27,7 @@ use super::life::{Claim, Stay};
 use super::lines::Lines;
 use super::plan::{Past, Plan};
 use super::shared::{Gate, Kept, Mail, Mover, Shared};
-use super::tags::announce;
+use super::tags::{announce, count};
 use super::task::Task;
 use super::{Daemon, DaemonError, Result};
 use crate::Mesh;
@@ -140,6 +140,7 @@ impl<D: Daemon> Drop for Seat<D> {
         self.errand.iter().for_each(rt::Task::abort);
         self.withdraw_tags();
         self.vacate();
+        self.keep_tags(0);
         self.dismiss();
     }
 }
@@ -309,13 +310,24 @@ impl<D: Daemon> Seat<D> {
 
     /// Lets in what the daemon is told, and says its tags.
     fn open_up(&self) {
-        let tags = &self.task.shared.title().terms.tags;
+        let title = self.task.shared.title();
+        let tags = &title.terms.tags;
         if !self.is_passing() {
+            self.keep_tags(count(&title.terms));
             self.task.shared.set_gate(Gate::Open);
             if !tags.is_empty() && self.watch.as_ref().is_none_or(|watch| !watch.is_halted) {
                 announce(&self.task.mesh, &self.part(), tags);
             }
         }
+    }
+
+    /// Notes how many tags of the node it takes from now on.
+    fn keep_tags(&self, count: usize) {
+        self.task
+            .mesh
+            .inner
+            .daemons
+            .keep_tags(self.task.shared.id, if self.task.is_guest { count } else { 0 });
     }
 
     fn withdraw_tags(&self) {
@@ -449,8 +461,9 @@ impl<D: Daemon> Seat<D> {
         self.task.mesh.id()
     }
 
-    /// The daemon takes no room here any more.
+    /// The daemon takes no room here any more, but for the tags of its channels.
     fn vacate(&self) {
+        self.keep_tags(self.task.channels());
         let id = self.task.shared.id;
         self.task.store.iter().for_each(|store| store.unstage(&id));
         if let Some(kind) = self.task.mesh.inner.daemons.kind(D::kind()) {

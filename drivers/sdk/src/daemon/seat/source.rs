@@ -251,7 +251,7 @@ impl<D: Daemon> Seat<D> {
         self.errand.take().iter().for_each(rt::Task::abort);
         let gone = Title { standing: Standing::Gone, ..(*self.task.shared.title()).clone() };
         // A restart is not to open channels that are not open now. Before the title, so that it is durable with that.
-        if !self.task.has_channels() {
+        if self.task.channels() == 0 {
             self.task.store.iter().for_each(|store| store.end_lingering(&gone));
         }
         self.entitle(gone, None).await?;
@@ -275,7 +275,7 @@ impl<D: Daemon> Seat<D> {
         self.left = Some(self.task.shared.runtime.now());
         self.vacate();
         // Its channels stay open without a handle, also if it was spawned here.
-        if self.task.has_channels() {
+        if self.task.channels() > 0 {
             self.lodge();
         }
         let mut state = self.task.shared.state();

@@ -14,7 +14,7 @@ use super::Seat;
 use crate::channel::ChannelError;
 use crate::daemon::loan::Loan;
 use crate::daemon::task::{read_state, revive};
-use crate::daemon::{Daemon, DaemonError, Result, herald};
+use crate::daemon::{Daemon, DaemonError, Result, herald, tags};
 use crate::hosts::Blob;
 
 /// A daemon that is on its way here.
@@ -145,6 +145,11 @@ impl<D: Daemon> Seat<D> {
         self.task.patron(terms);
         let place =
             kind.reserve(mesh.inner.daemons.find(self.task.shared.id).ok_or(Refusal::Busy)?, terms)?;
+        // One that only serves is called by its id also if the node has no tag for it.
+        let needs_tags = self.task.is_guest && !(terms.tags.is_empty() && terms.publishes.is_empty());
+        if needs_tags && !mesh.inner.daemons.take_tags(self.task.shared.id, tags::count(terms)) {
+            return Err(Refusal::NoRoom("tags".into()));
+        }
         mesh.inner
             .known
             .read(|known| known.index.check(self.part().as_bytes(), &terms.tags))
