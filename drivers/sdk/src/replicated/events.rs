@@ -106,7 +106,7 @@ impl Mesh {
         for (tag, value) in said.iter() {
             let on = [&self.inner.channels, &self.inner.keeps].into_iter().find_map(|it| it.name_in(tag));
             if on.is_some_and(|on| covers(on, name) || covers(name, on)) {
-                marks.extend(Mark::of(&value));
+                marks.extend(Mark::of(value));
             }
         }
         let logs = said.iter().filter_map(|(tag, _)| self.inner.replicas.name_in(tag));
