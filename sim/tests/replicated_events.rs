@@ -797,6 +797,23 @@ fn a_subscriber_that_all_members_refused_comes_back_to_one_that_lets_it_read() {
 }
 
 #[test]
+fn a_subscriber_does_not_stay_at_a_node_that_only_says_that_it_is_a_member() {
+    let mut all = machines();
+    let (plant, mark) = (channel(&mut all, 1), all.log(1).publisher());
+    let (nearest, mesh) = (all.node(0), all.node(3));
+    let mark = u64::from_le_bytes(*mark.0.first_chunk().expect("an id is longer"));
+    let tags = net_sdk::caps().tag("chan").number("chan:plant/*", mark);
+    all.on(0, async move { nearest.announce(tags).await.expect("they are few") });
+    publish(&mut all, 1, &plant, 0..1);
+    all.run_for(secs(4));
+    let got = all.on(3, async move {
+        let mut items = mesh.subscribe("plant/7").last(1).await.expect("it subscribes");
+        [items.next().await, items.next().await]
+    });
+    assert!(matches!(got, [Some(Item::Joined { .. }), Some(Item::Event(_))]), "{got:?}");
+}
+
+#[test]
 fn a_name_of_the_bus_is_not_opened_on_a_second_log() {
     let mut all = machines();
     let (mesh, log) = (all.node(0), all.log(0));

@@ -649,6 +649,9 @@ impl Follower {
             Why::NoTopic => {
                 if std::mem::take(&mut self.joined) {
                     self.told.push_back(Told::Left(false));
+                } else if self.is_replicated() && self.refused.replace(why) != Some(why) {
+                    // The mesh may go on showing it as a member for ever.
+                    self.told.push_back(Told::Refused(why));
                 }
             }
             // Somebody else of this node lost a right, and the lane was cut for all.

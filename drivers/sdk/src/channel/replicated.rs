@@ -150,12 +150,15 @@ impl Reader {
                     if is_last && trouble.is_some() {
                         // This one is asked on, until it is the turn of the others again.
                         self.failed.clear();
-                        (self.joined, self.is_stuck) = (false, true);
+                        self.is_stuck = true;
                         let why = match &trouble {
+                            // As of any channel that is closed, the mesh tells that.
+                            Some(Told::Refused(Why::NoTopic)) => continue,
                             Some(Told::Refused(why)) => Some(*why),
                             Some(Told::Unreachable) => Some(Why::Down),
                             _ => None,
                         };
+                        self.joined = false;
                         // Not after each round.
                         if std::mem::replace(&mut self.hindered, why) == why && why.is_some() {
                             continue;
