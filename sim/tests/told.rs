@@ -177,6 +177,40 @@ fn one_deputy_does_not_keep_what_another_one_gave_from_programs_beside_a_node() 
     });
 }
 
+/// The root lets node 3 join, and let in programs beside it.
+fn hosts_programs(ttl: Duration) -> Grant {
+    id(1).grant(id(3).id()).join().hops(1).ttl(ttl).issue(rt::unix()).unwrap()
+}
+
+async fn resident(office: &Mesh, grant: &Grant) -> Mesh {
+    let node = Mesh::builder().identity(id(3)).dir("node").join(&office.invite());
+    node.grant(grant).start().await.unwrap()
+}
+
+async fn program(office: &Mesh) -> Mesh {
+    rt::sleep(secs(5)).await;
+    let program = Mesh::builder().beside(&Resident::of("node").await.unwrap());
+    program.join(&office.invite()).start().await.unwrap()
+}
+
+#[test]
+fn nor_do_members_that_tell_earlier_grants_of_the_root() {
+    run("earlier_in_the_directory", || async {
+        let (office, mut liars) = (guarded().await, Vec::new());
+        for n in 10..14 {
+            let liar = member(&office, n, &joins(n)).await;
+            liar.grant(&hosts_programs(DAY)).await.unwrap();
+            liars.push(liar);
+        }
+        rt::sleep(secs(1)).await;
+        let _node = resident(&office, &hosts_programs(DAY)).await;
+        let (deputy, held) = (id(2), deploys(2, 2));
+        let given = deputy.grant(id(3).id()).join().call("deploy").hops(1).under(&held);
+        office.grant(&given.issue(rt::unix()).unwrap()).await.unwrap();
+        may_deploy(&office, &program(&office).await).await
+    });
+}
+
 /// The publisher is out for a while. Its new grant lacks a name that it bears, so it does not show that.
 async fn comes_back(is_revoked: bool) -> Verdict {
     let office = office().await;

@@ -248,12 +248,20 @@ fn told(authority: &Authority, wall: Micros, me: &EntityId) -> Vec<Grant> {
     all.map(|grant| grant.up_to(&root)).collect()
 }
 
-/// Those of them that are for [`Granted::told`].
-fn to_pass_on(mut all: Vec<Grant>) -> Vec<Grant> {
+/// Those of them that are for [`Granted::told`], beside the one that this node shows.
+fn to_pass_on(mut all: Vec<Grant>, shown: Option<&Grant>) -> Vec<Grant> {
     all.retain(|grant| grant.hops() > 0);
     let order = |grant: &Grant| (grant.deputies().count(), Reverse(grant.serial()));
     all.sort_by_key(order);
     all.dedup();
+    // Any member can tell all that the root ever gave. What adds nothing takes no place.
+    let is_roots = |grant: &Grant| grant.deputies().next().is_none();
+    let mut roots: Vec<Grant> = shown.into_iter().filter(|shown| is_roots(shown)).cloned().collect();
+    all.retain(|grant| {
+        let adds = !roots.iter().any(|other| grant.is_within(other));
+        roots.extend((adds && is_roots(grant)).then(|| grant.clone()));
+        adds
+    });
     // A deputy can have any number told. So those whom the root named take turns, after the root.
     let (mut turns, mut line) = (BTreeMap::<EntityId, usize>::new(), Vec::new());
     for grant in all {
@@ -491,7 +499,7 @@ impl MeshPlane {
             // It was none for a while, and all that it said is forgotten.
             self.own.renew();
         }
-        self.keep_grants(next.as_ref(), to_pass_on(told));
+        self.keep_grants(next.as_ref(), to_pass_on(told, next.as_ref().or(shown.as_ref())));
         let Some(next) = next.map(|next| next.to_vec()) else { return };
         self.own.prove(next.clone());
         fx.show(next);

@@ -198,8 +198,12 @@ impl Grant {
 
     /// Whether another one was given later, and does all that this one does for longer.
     pub(crate) fn is_outdone_by(&self, other: &Self) -> bool {
-        let is_later = self.since() < other.since() && self.ends() < other.ends();
-        is_later && self.hops() <= other.hops() && other.lacks(self).next().is_none()
+        self.since() < other.since() && self.ends() < other.ends() && self.is_within(other)
+    }
+
+    /// Whether another one does all that this one does, for at least as long.
+    pub(crate) fn is_within(&self, other: &Self) -> bool {
+        self.ends() <= other.ends() && self.hops() <= other.hops() && other.lacks(self).next().is_none()
     }
 
     /// Names all of it, as it is shown.
