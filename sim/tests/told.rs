@@ -211,6 +211,50 @@ fn nor_do_members_that_tell_earlier_grants_of_the_root() {
     });
 }
 
+#[test]
+fn a_program_beside_a_node_is_still_found_when_its_membership_was_renewed() {
+    run("renewed_host", || async {
+        let office = office().await;
+        office.guard_all(&id(1), "plant", Guard::new([Right::Host])).await.unwrap();
+        let node = resident(&office, &hosts_programs(secs(200))).await;
+        let hosts = id(1).grant(node.id()).join().host("plant").hops(1).ttl(secs(190)).issue(rt::unix());
+        node.grant(&hosts.unwrap()).await.unwrap();
+        let program = program(&office).await;
+        let plant = program.channel("plant").open().await.unwrap();
+        office.grant(&hosts_programs(DAY)).await.unwrap();
+        rt::sleep(secs(180)).await;
+        let flushed = plant.flush().await;
+        let is_renewed = office.grant_of(program.id()).is_some_and(|it| it.ends() > rt::unix() + DAY / 2);
+        holds(flushed.is_ok() && is_renewed, format!("{flushed:?}; it is renewed: {is_renewed}"))
+    });
+}
+
+/// The node gets a new grant, and its first one is revoked so much later.
+async fn outlives_the_first_grant(after: u64) -> Verdict {
+    let (office, first) = (office().await, hosts_programs(DAY));
+    let _node = resident(&office, &first).await;
+    let program = program(&office).await;
+    let plant = program.channel("plant").open().await.unwrap();
+    rt::sleep(secs(2)).await;
+    let diary = listen(office.subscribe("plant").await.unwrap());
+    office.grant(&hosts_programs(DAY)).await.unwrap();
+    rt::sleep(secs(after)).await;
+    drop(office.revoke_grant(&id(1), &first).await.unwrap());
+    plant.publish("plant", &1).unwrap();
+    rt::sleep(secs(if after > 60 { 1 } else { 180 })).await;
+    holds(diary.all() == ["1"], format!("{:?}, of {} nodes", diary.all(), office.nodes().len()))
+}
+
+#[test]
+fn a_program_stays_beside_a_node_whose_earlier_grant_is_revoked() {
+    run("first_revoked_later", || outlives_the_first_grant(65));
+}
+
+#[test]
+fn or_comes_back_if_it_had_not_seen_the_new_one_by_then() {
+    run("first_revoked_at_once", || outlives_the_first_grant(1));
+}
+
 /// The publisher is out for a while. Its new grant lacks a name that it bears, so it does not show that.
 async fn comes_back(is_revoked: bool) -> Verdict {
     let office = office().await;

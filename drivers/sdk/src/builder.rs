@@ -176,7 +176,7 @@ impl MeshBuilder {
 
     /// Takes part beside the node of a state directory, which may run: as another node, in the mesh of that one unless a mesh is named. Where the
     /// mesh has a root, it is let in by the [grant](MeshBuilder::grant) of that one, which has to say that it may be [passed
-    /// on](crate::Granting::hops), and takes no other. It is there for as long as that one: when the other node gets a new grant, it does, too.
+    /// on](crate::Granting::hops), and takes no other. It is there for as long as that one: when the other node gets a new grant, it does within a minute.
     /// It also has the rights of the shorter grants that the other node was [told](Mesh::grant) before this one starts, if they may be passed
     /// on, each for as long as it holds or is renewed. These are up to five of the grants that it can [show](Mesh::show).
     pub fn beside(mut self, resident: &Resident) -> Self {
@@ -579,11 +579,7 @@ impl MeshBuilder {
         if let Some((host, grant)) = self.member.host.take().zip(mesh.inner.grant.as_ref()) {
             let mut shown = Vec::new();
             member::share(&host, &mesh, grant, &mut shown).await;
-            if !shown.is_empty() {
-                let share = member::share_on(host.clone(), Arc::downgrade(&mesh.inner), grant.clone(), shown);
-                rt::spawn_on(runtime.clone(), share);
-            }
-            let stay = member::stay(host, grant.ends(), Arc::downgrade(&mesh.inner), mesh.events());
+            let stay = member::stay(host, Arc::downgrade(&mesh.inner), grant.clone(), shown);
             rt::spawn_on(runtime.clone(), stay);
         }
         if let Some(contact) = self.contact.take().filter(|contact| contact.entity != entity) {

@@ -15,7 +15,7 @@ use net_shell::storage::state::{Files, StateError};
 
 use crate::mesh::Inner;
 use crate::port::Port;
-use crate::{Error, Events, Mesh, MeshEvent, Resident, Result, Revoked, rt};
+use crate::{Error, Mesh, Resident, Result, Revoked, rt};
 
 /// The file of a state directory that holds the grant with which the node was started,
 const FILE: &str = "grant";
@@ -24,7 +24,7 @@ const LATER: &str = "net-grant";
 
 /// Who is let in by the node of a directory looks there for a new grant at most so often.
 const LOOK: Duration = Duration::from_secs(2);
-/// While it shows further grants of that node, it looks at least so often.
+/// And at least so often.
 const LOOK_AGAIN: Duration = Duration::from_secs(60);
 /// Most of these that it shows: as many as a directory has at a time. Other members can tell one after the other, and its program needs
 /// places, too.
@@ -201,7 +201,8 @@ impl Mesh {
 
     /// The grants by which a node is a member of a mesh with a root now, as far as they are known here: the one that it shows, if
     /// that is valid, and [those that were told](Mesh::grant). All of them count. The next one that is told replaces the last one
-    /// of the same issuer, so include what these give: [`Granting::like`](crate::Granting::like).
+    /// of the same issuer, so include what your own among them give: [`Granting::like`](crate::Granting::like). Any deputy can add
+    /// others, and what is copied from those stays when it is revoked.
     ///
     /// Fails with [`Error::Shutdown`] after the end of this node. Dropping the future has no effect.
     pub async fn grants_of(&self, node: EntityId) -> Result<Vec<Grant>> {
@@ -317,25 +318,36 @@ impl Mesh {
     }
 }
 
-/// The node of the directory gets other grants while it runs. Whom it let in shows those, too, when its own is about to end, which
-/// it does at `ends`.
-pub(crate) async fn stay(host: Resident, mut ends: Duration, guest: Weak<Inner>, mut events: Events) {
-    while let Some(event) = events.next().await {
-        let MeshEvent::GrantEnds { left } = event else { continue };
-        loop {
-            let Some(inner) = guest.upgrade() else { return };
-            let (mesh, now) = (Mesh { inner }, rt::unix());
-            let again = host.again().await.and_then(|host| host.let_in(&mesh.mesh_id(), mesh.id(), now));
-            if let Ok(grant) = again
-                && grant.ends() > ends
-                && mesh.grant(&grant).await.is_ok()
-            {
-                ends = grant.ends();
-                break;
-            }
-            drop(mesh);
-            rt::sleep((left / 8).max(LOOK)).await;
+/// The node of the directory gets other grants while it runs, and its earlier ones may be revoked then. So its guest goes on by the new
+/// ones: in place of that by which it `joined`, and of those that it has `shown` by [`share`].
+pub(crate) async fn stay(host: Resident, guest: Weak<Inner>, mut joined: Grant, mut shown: Vec<Grant>) {
+    let Some(mut events) = guest.upgrade().map(|inner| Mesh { inner }.events()) else { return };
+    loop {
+        let now = rt::unix();
+        shown.retain(|grant| grant.ends() > now);
+        let ends = shown.iter().map(Grant::ends).fold(joined.ends(), Duration::min);
+        let has_ended = async { while events.next().await.is_some() {} };
+        if rt::timeout((ends.abs_diff(now) / 2).clamp(LOOK, LOOK_AGAIN), has_ended).await.is_ok() {
+            return;
         }
+        let Ok(host) = host.again().await else { continue };
+        let Some(mesh) = guest.upgrade().map(|inner| Mesh { inner }) else { return };
+        let again = host.let_in(&mesh.mesh_id(), mesh.id(), rt::unix()).ok();
+        let again = again.filter(|again| again.passed_on_by(&host.id()) != joined.passed_on_by(&host.id()));
+        if shown.is_empty() {
+            if let Some(again) = again
+                && mesh.grant(&again).await.is_ok()
+            {
+                joined = again;
+            }
+            continue;
+        }
+        if let Some(again) = again {
+            // If it were told, it would take the place of a grant to host.
+            Port::<MeshPlane>::new(&mesh.inner.builtin).tell(Command::Get { grant: again.to_vec() });
+            joined = again;
+        }
+        share(&host, &mesh, &joined, &mut shown).await;
     }
 }
 
@@ -354,19 +366,5 @@ pub(crate) async fn share(host: &Resident, guest: &Mesh, joined: &Grant, shown: 
         }
         shown.retain(|old| !grant.replaces(old));
         shown.push(grant);
-    }
-}
-
-/// What a guest got by [`share`] is renewed when its host's is, until all of it is over.
-pub(crate) async fn share_on(host: Resident, guest: Weak<Inner>, joined: Grant, mut shown: Vec<Grant>) {
-    loop {
-        let now = rt::unix();
-        shown.retain(|grant| grant.ends() > now);
-        let Some(ends) = shown.iter().map(Grant::ends).min() else { return };
-        rt::sleep((ends.saturating_sub(now) / 2).clamp(LOOK, LOOK_AGAIN)).await;
-        let Some(inner) = guest.upgrade() else { return };
-        if let Ok(host) = host.again().await {
-            share(&host, &Mesh { inner }, &joined, &mut shown).await;
-        }
     }
 }

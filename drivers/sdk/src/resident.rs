@@ -46,8 +46,7 @@ impl Resident {
     /// [`Error::State`] if the directory cannot be read, or made; [`Error::NoRuntime`] outside of any.
     pub async fn of(dir: impl AsRef<Path>) -> Result<Self> {
         let (dir, runtime) = (dir.as_ref(), rt::current().ok_or(Error::NoRuntime)?);
-        let open = |why: std::io::Error| StateError::Open(dir.display().to_string(), why.to_string());
-        let mut storage = runtime.storage(dir).map_err(open)?;
+        let mut storage = runtime.storage(dir).map_err(|why| unopened(dir, &why))?;
         let held = Files::new(&mut *storage).load("identity").await?;
         let seed = match held {
             Some(held) => held.try_into().map_err(|_| StateError::Damaged("identity".into()))?,
@@ -62,9 +61,12 @@ impl Resident {
         Ok(Self { dir: dir.into(), identity: Identity::from_seed(&seed), mesh, grants, told })
     }
 
-    /// Reads the directory once more.
+    /// Reads its grants once more.
     pub(crate) async fn again(&self) -> Result<Self> {
-        Self::of(&self.dir).await
+        let runtime = rt::current().ok_or(Error::NoRuntime)?;
+        let mut storage = runtime.storage(&self.dir).map_err(|why| unopened(&self.dir, &why))?;
+        let (grants, told) = member::held(&mut Files::new(&mut *storage)).await?;
+        Ok(Self { grants, told, ..self.clone() })
     }
 
     /// Who it is.
@@ -159,6 +161,10 @@ impl Resident {
         };
         self.passes_on(mesh, unix).into_iter().chain(told).filter_map(share).collect()
     }
+}
+
+fn unopened(dir: &Path, why: &std::io::Error) -> StateError {
+    StateError::Open(dir.display().to_string(), why.to_string())
 }
 
 /// Signs what is passed on of a node's `own` grant.

@@ -97,6 +97,11 @@ pub enum Command {
         /// The number of the call.
         call: u64,
     },
+    /// As [`Command::Give`] of a grant for this node, but it is not told: the one that was stays. Not answered.
+    Get {
+        /// Its bytes; its signatures were checked.
+        grant: Vec<u8>,
+    },
 }
 
 impl Command {
@@ -105,7 +110,7 @@ impl Command {
         match self {
             Self::Say { part, body, .. } => part.len() + body.len(),
             Self::Spread { statement, .. } => statement.len(),
-            Self::Give { grant, .. } => grant.len(),
+            Self::Give { grant, .. } | Self::Get { grant } => grant.len(),
             Self::Rights { ask, .. } => match ask {
                 Ask::Show(bytes) | Ask::Guard(_, bytes) | Ask::Joins(_, bytes) | Ask::End(bytes) => {
                     bytes.len()

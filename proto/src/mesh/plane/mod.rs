@@ -851,6 +851,7 @@ impl Plane for MeshPlane {
                 }
             }
             Command::Give { call, grant } => self.gives.push((call, grant)),
+            Command::Get { grant } => self.get(&grant),
             Command::Spread { call, statement } => {
                 let wall = self.wall().filter(|_| self.bound.is_some());
                 let result = match (Statement::decode_exact(&statement), wall) {
