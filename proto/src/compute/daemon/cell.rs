@@ -1,5 +1,6 @@
 //! The cell in which a daemon lives: when its code runs, on what, and what of its work counts.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -80,6 +81,23 @@ pub struct Event<E> {
     change: Option<Change>,
     /// Bytes that count for it; 0 for a timer, which is not in the inbox.
     size: usize,
+    /// There if the code failed at it, or may have. Its origin would not do for that: all news of a source without a position have the same.
+    blame: Option<Box<Blame>>,
+}
+
+impl<E> Event<E> {
+    /// Why it is to be set aside, if it is.
+    fn hopeless(&self) -> Option<Aside> {
+        let blame = self.blame.as_ref().filter(|blame| blame.times >= TRIES)?;
+        Some(Aside { from: self.from.clone(), why: blame.why.clone() })
+    }
+}
+
+/// How often the code failed at an event, and how the last time.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Blame {
+    times: u32,
+    why: String,
 }
 
 /// What the daemon's code did in a step.
@@ -147,8 +165,8 @@ pub struct Cell<E> {
     told: u64,
     /// The last step began with a timer.
     was_timer: bool,
-    /// Events at which the code failed, or may have: how often, and how the last time.
-    failed: Lazy<BTreeMap<Origin, (u32, String)>>,
+    /// The blame of timers, which are events only during a step.
+    failed: Lazy<BTreeMap<Origin, Box<Blame>>>,
     /// The newest one that is durable,
     image: Arc<Image>,
     /// and the one that is being made so.
@@ -258,7 +276,8 @@ impl<E: Clone> Cell<E> {
         }
         let size = self.reserve(bytes)?;
         self.seen.note(&source, position, change);
-        self.inbox.push(Event { from: Origin::Source(source, position), what, change: Some(change), size });
+        let from = Origin::Source(source, position);
+        self.inbox.push(Event { from, what, change: Some(change), size, blame: None });
         self.go(now);
         Ok(())
     }
@@ -267,7 +286,8 @@ impl<E: Clone> Cell<E> {
     pub fn handle_told(&mut self, now: u64, what: E, bytes: usize) -> Result<u64, Refused> {
         let number = self.told + 1;
         let size = self.reserve(bytes)?;
-        self.inbox.push(Event { from: Origin::Told(number), what: Some(what), change: None, size });
+        let from = Origin::Told(number);
+        self.inbox.push(Event { from, what: Some(what), change: None, size, blame: None });
         self.told = number;
         self.go(now);
         Ok(number)
@@ -360,18 +380,14 @@ impl<E: Clone> Cell<E> {
         let step = self.take_step();
         for event in &step {
             self.waiting = self.waiting.saturating_sub(event.size);
-            if let Some((times, why)) = self.failed.remove(&event.from)
-                && times >= TRIES
-            {
-                self.effects.push_back(Effect::Aside(Aside { from: event.from.clone(), why }));
+            if let Some(aside) = event.hopeless() {
+                self.effects.push_back(Effect::Aside(aside));
             }
         }
         self.inbox.reuse(step);
         // Of a timer that was stopped nobody asks any more.
-        self.failed.retain(|from, _| match from {
-            Origin::Timer(name, due) => next.timers.get(name) == Some(due),
-            _ => true,
-        });
+        self.failed
+            .retain(|from, _| matches!(from, Origin::Timer(name, due) if next.timers.get(name) == Some(due)));
         if !planted!(EmitsEarly) {
             self.send(&next);
         }
@@ -443,6 +459,11 @@ impl<E: Clone> Cell<E> {
     }
 
     /// They are copied only if a thread that was given up still has them.
+    fn step_mut(&mut self) -> &mut [Event<E>] {
+        self.step.as_mut().map(|step| Arc::make_mut(step).as_mut_slice()).unwrap_or_default()
+    }
+
+    /// Likewise.
     fn take_step(&mut self) -> Vec<Event<E>> {
         self.step.take().map(Arc::unwrap_or_clone).unwrap_or_default()
     }
@@ -488,7 +509,7 @@ impl<E: Clone> Cell<E> {
         }
         let step = self.next_step(now);
         let Some(first) = step.first() else { return };
-        let is_hopeless = self.failed.get(&first.from).is_some_and(|(times, _)| *times >= TRIES);
+        let is_hopeless = first.hopeless().is_some();
         let is_silent = step.iter().all(|event| event.what.is_none() && event.change.is_some());
         let events = Arc::new(step);
         self.turn(Turn::Begins);
@@ -508,28 +529,19 @@ impl<E: Clone> Cell<E> {
         let due = self.image.timers.iter().filter(|(_, due)| **due <= now).min_by_key(|(_, due)| **due);
         // If the code never gets further than the first event, timers and others take turns.
         let due = due.filter(|_| !self.is_held && (!self.was_timer || self.inbox.is_empty()));
-        let timer = |(name, due): (&String, &u64)| Event {
-            from: Origin::Timer(name.clone(), *due),
-            what: None,
-            change: None,
-            size: 0,
-        };
-        let timer = due.map(timer);
+        let timer = due.map(|(name, due)| Origin::Timer(name.clone(), *due));
         self.was_timer = timer.is_some();
         let mut step = if self.is_held {
             self.inbox.take_those(|event| matches!(event.from, Origin::Told(_)))
         } else {
             self.inbox.take()
         };
-        if let Some(timer) = timer {
-            step.insert(0, timer);
+        if let Some(from) = timer {
+            let blame = self.failed.remove(&from);
+            step.insert(0, Event { from, what: None, change: None, size: 0, blame });
         }
-        let mut most = MAX_STEP;
-        if !self.failed.is_empty()
-            && let Some(suspect) = step.iter().position(|event| self.failed.contains_key(&event.from))
-        {
-            most = suspect.clamp(1, MAX_STEP);
-        }
+        let suspect = step.iter().position(|event| event.blame.is_some());
+        let most = suspect.unwrap_or(MAX_STEP).clamp(1, MAX_STEP);
         if step.len() > most {
             self.inbox.put_back(step.split_off(most));
         }
@@ -582,10 +594,8 @@ impl<E: Clone> Cell<E> {
                 Origin::Timer(name, _) => _ = next.timers.remove(name),
                 Origin::Told(_) => {}
             }
-            if let Some((times, why)) = self.failed.get(&event.from)
-                && *times >= TRIES
-            {
-                next.set_aside(Aside { from: event.from.clone(), why: why.clone() });
+            if let Some(aside) = event.hopeless() {
+                next.set_aside(aside);
             }
         }
         for (name, due) in ran.timers {
@@ -605,25 +615,28 @@ impl<E: Clone> Cell<E> {
     /// The events of the step wait again; timers are still there.
     fn put_back(&mut self) {
         let mut step = self.take_step();
-        step.retain(|event| !matches!(event.from, Origin::Timer(..)));
+        if step.first().is_some_and(|first| matches!(first.from, Origin::Timer(..)))
+            && let Event { from, blame: Some(blame), .. } = step.remove(0)
+        {
+            self.failed.insert(from, blame);
+        }
         self.inbox.put_back(step);
     }
 
     /// Nothing of the step counts, and one of its events has so many tries less.
     fn fail(&mut self, now: u64, event: usize, why: &str, tries: u32) {
-        let blamed = self.step().get(event).or(self.step().last()).map(|event| event.from.clone());
-        if let Some(from) = blamed {
-            let (times, last) = self.failed.entry(from).or_default();
-            *times += tries;
-            *last = shorten(why).into();
+        if let Some(blamed) = self.step_mut().iter_mut().take(event.saturating_add(1)).next_back() {
+            let blame = blamed.blame.get_or_insert_default();
+            blame.times += tries;
+            blame.why = shorten(why).into();
         }
         self.undo(now);
     }
 
     /// Nothing of the step counts, and nobody knows which of its first so many events is to blame. None loses a try.
     fn suspect(&mut self, now: u64, events: usize) {
-        for event in self.step.iter().flat_map(|step| step.iter()).take(events) {
-            self.failed.entry(event.from.clone()).or_default();
+        for event in self.step_mut().iter_mut().take(events) {
+            event.blame.get_or_insert_default();
         }
         self.undo(now);
     }

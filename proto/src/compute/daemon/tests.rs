@@ -443,6 +443,33 @@ fn an_event_that_hangs_is_set_aside_at_once() {
 }
 
 #[cfg_attr(not(feature = "planted"), test)]
+fn no_other_news_of_its_source_is_set_aside_with_one_that_hangs() {
+    let mut cell = Cell::<u8>::new(1, Image::default());
+    let source = Source { by: EntityId([1; 32]), name: "plant".into(), part: "plant".into() };
+    for (what, change) in [(1, Change::Joined), (2, Change::Left)] {
+        cell.handle_change(1, (source.clone(), Position::START), change, Some(what), 0).unwrap();
+    }
+    let (mut seen, mut hangs) = (Vec::new(), 0);
+    while let Some(effect) = cell.poll_effect() {
+        match effect {
+            Effect::Restore(ticket, _) => cell.handle_restored(1, ticket),
+            Effect::Run(ticket, events) => {
+                if let Some(at) = events.iter().position(|event| event.what == Some(2)) {
+                    hangs += 1;
+                    cell.handle_hung(1, ticket, at, "hangs");
+                } else {
+                    seen.extend(events.iter().filter_map(|event| event.what));
+                    cell.handle_ran(1, ticket, Ran { events: events.len(), ..Ran::default() });
+                }
+            }
+            Effect::Commit(ticket, _) => cell.handle_committed(1, ticket),
+            Effect::Send(_) | Effect::Aside(_) => {}
+        }
+    }
+    assert_eq!((&seen[..], hangs, cell.image().aside.len()), (&[1][..], 1, 1));
+}
+
+#[cfg_attr(not(feature = "planted"), test)]
 fn no_event_is_blamed_for_want_of_a_thread() {
     let mut cell = idle();
     cell.handle_told(1, 7, 1).unwrap();
