@@ -136,6 +136,18 @@ fn a_host_does_not_leave_with_a_durable_daemon_whose_new_settings_were_given_up_
     assert_eq!(stranded, [false; 6], "it runs nowhere");
 }
 
+#[test]
+fn a_daemon_leaves_a_host_whose_update_was_undone() {
+    let mut all = Machines::new(&[""; 3]);
+    let _newer = hosts::<Newer>(&mut all, 1);
+    all.on(0, all.node(0).host::<Newer>("count").durable().spawn_on(id(1))).unwrap();
+    all.crash(1);
+    all.start(1);
+    let [host, heir] = [1, 2].map(|at| hosts::<Count>(&mut all, at));
+    assert_eq!(all.on(1, async move { host.leave().await }), Ok(()));
+    assert_eq!(heir.daemons().len(), 1);
+}
+
 /// Hosts on machines 1 to 3. The second has the most seats, and answers too late for the pause of a move.
 fn with_a_slow_host() -> (Machines, [Host; 3]) {
     let mut all = Machines::new(&[""; 4]);

@@ -48,7 +48,12 @@ const NOTES: Duration = Duration::from_secs(1);
 /// Starts the seat of a daemon. [`Hosted::begun`] says how that went.
 pub(super) fn start<D: Daemon>(mesh: &Mesh, claim: Claim, plan: Plan) -> Hosted {
     let (life, runtime) = (claim.life.clone(), mesh.rt());
-    let Plan { title, past, store, is_passing, is_said } = plan;
+    let Plan { mut title, past, store, is_passing, is_said } = plan;
+    // Its next host needs code as new as that which runs it, also if this is older than what ran it before. An image that was given away
+    // keeps the version of that time.
+    if title.standing.owns() && title.terms.version != D::VERSION {
+        Arc::make_mut(&mut title).terms.version = D::VERSION;
+    }
     let memory = store.as_ref().map_or(mesh.inner.daemons.memory(), |store| store.memory);
     let stored = (!matches!(past, Past::Offered)).then(|| (title.chain.deed(), title.standing));
     let shared = Shared::new(runtime.clone(), title, &claim);

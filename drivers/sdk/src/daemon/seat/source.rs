@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use net_proto::daemon::Image;
 use net_proto::handover::{
-    Answer, Deed, Failure, Offer, Progress, Question, Refusal, Request, Standing, Terms, Title,
+    Answer, Deed, Failure, Offer, Progress, Question, Refusal, Request, Standing, Title,
 };
 use net_proto::identity::EntityId;
 
@@ -76,10 +76,6 @@ impl<D: Daemon> Seat<D> {
         // The target subscribes behind the first image. So it hears at once of a channel that has begun anew since events of it came here.
         let is_early = question == Question::Image && frozen.is_none();
         let image = is_early.then(|| self.task.put_off()).flatten().unwrap_or(image);
-        // The image that was given away stays as it is, whichever code this node has by now.
-        if !self.handover.is_given() {
-            terms.version = terms.version.max(D::VERSION);
-        }
         if question != Question::Image {
             terms.sign(&mesh.mesh_id(), shared.id, &mesh.inner.daemons.identity);
         }
@@ -220,8 +216,7 @@ impl<D: Daemon> Seat<D> {
         let (mesh, shared) = (self.task.mesh.clone(), self.task.shared.clone());
         let (title, frozen) = (shared.title(), shared.state().frozen.clone());
         let chain = title.chain.give(&mesh.mesh_id(), &mesh.inner.daemons.identity, shared.wall(), deed);
-        let terms = Terms { version: title.terms.version.max(D::VERSION), ..title.terms.clone() };
-        let given = Title { chain, terms, standing: Standing::Given };
+        let given = Title { chain, terms: title.terms.clone(), standing: Standing::Given };
         self.task.leave_undone();
         // As after a restart, its host finishes the move and does not leave before, whatever becomes of the handle.
         if self.task.store.is_some() {

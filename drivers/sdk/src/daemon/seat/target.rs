@@ -239,7 +239,8 @@ impl<D: Daemon> Seat<D> {
         let mut stage = self.stage.take().ok_or(DaemonError::Ended)?;
         let parts = mem::take(&mut stage.parts);
         let (Offer { chain, terms, .. }, ready) = (&stage.offer, &stage.ready);
-        let title = Title { chain: chain.clone(), terms: terms.clone(), standing: Standing::Here };
+        let terms = Terms { version: D::VERSION, ..terms.clone() };
+        let title = Title { chain: chain.clone(), terms, standing: Standing::Here };
         let blob = ready.as_ref().map(|(blob, ..)| blob).ok_or(DaemonError::Ended)?;
         // The chunks are freed while the disk works, and not when the daemon could run.
         let (stored, ()) = join(self.entitle(title, Some(blob)), async move { drop(parts) }).await;
