@@ -293,3 +293,18 @@ fn a_move_that_is_tried_again_doubles_nothing_of_a_channel_that_was_opened_often
     all.run_for(secs(15));
     assert_eq!(notes(&mut all, &daemon).got, numbers);
 }
+
+/// As when its publisher was put back to a backup: new events get positions that the daemon has had.
+#[test]
+fn a_daemon_that_is_ahead_of_a_channel_hears_that_it_loses_events() {
+    let mut all = Machines::new(&[""; 2]);
+    let _open = publish(&mut all, "plant/7", 1);
+    let first = spawn(&mut all, std::iter::empty(), Position::START);
+    let image = Image::decode_exact(&first.image().unwrap()).unwrap();
+    all.on(1, async move { first.stop().await.unwrap() });
+    let (source, at) = image.cursors.positions().next().unwrap();
+    let daemon = spawn(&mut all, std::iter::once(source.clone()), Position::new(at.major, at.minor + 5));
+    all.run_for(secs(15));
+    let notes = notes(&mut all, &daemon);
+    assert_eq!((notes.got, notes.lost), (vec![], 1));
+}

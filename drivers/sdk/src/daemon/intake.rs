@@ -9,7 +9,8 @@ use net_proto::daemon::{Cell, Change, Cursors, Origin, Source};
 use net_proto::identity::EntityId;
 
 use super::Event;
-use crate::channel::{Item, Subscription};
+use crate::channel::{Item, Subscription, Why};
+use crate::replicated::mark::Mark;
 use crate::rt::Instant;
 
 /// How long a daemon that goes on waits for a source that it was reading, before it hears that this has left.
@@ -81,6 +82,10 @@ impl News {
             Item::Left { publisher, channel, complete } => {
                 let from = source(publisher, &channel);
                 (!complete || had.is_open(&from)).then(|| Self::left(from, !complete))
+            }
+            // New events get positions that the daemon has had, and nobody can tell which. A member of a log only lags behind.
+            Item::Refused { publisher, channel, why: Why::Ahead } if Mark::behind(&publisher).is_none() => {
+                Some(Self::beside(had, source(publisher, &channel), Event::Lost { publisher, channel }))
             }
             Item::Unreachable { publisher, channel } | Item::Refused { publisher, channel, .. } => {
                 let from = source(publisher, &channel);
