@@ -38,6 +38,16 @@ fn a_leader_that_fails_is_replaced_and_a_busy_machine_causes_no_election() {
     }
 }
 
+/// In the first seed a follower hangs up on the leader, in the second one a voter dies. Both end with a recovery.
+#[test]
+fn a_follower_deposes_nobody_and_a_dead_voter_is_replaced() {
+    for seed in [23, 128] {
+        let plan = Plan::quiet("replicas", seed, 4, Duration::ZERO);
+        live(&plan).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
+    }
+    assert!(marks::take().marks.get("a copy is recovered").is_some_and(|(hits, _)| *hits >= 2));
+}
+
 #[test]
 fn leaders_are_cut_off_in_turn_and_a_backup_is_restored() {
     let plan = r#"net-sim plan 1

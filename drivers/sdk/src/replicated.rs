@@ -588,7 +588,9 @@ impl ReplicatedLog {
         self.until_granted(Wish::Voters(voters.clone()), is_aim).await?;
         let is_done = |status: &Status| status.members.iter().all(|it| it.votes == it.is_to_vote);
         self.group.until(|status| is_done(status) || !is_aim(status)).await?;
-        self.latest().await?;
+        if !net_proto::planted!(ChangedEarly) {
+            self.latest().await?;
+        }
         let status = self.status();
         if is_aim(&status) && is_done(&status) {
             return Ok(());

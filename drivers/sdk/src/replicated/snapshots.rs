@@ -441,6 +441,11 @@ impl Keeper {
                 let Some(version) = self.rank_among_others(&name, &origin, version).await else { return };
                 let saved = Saved { name, through, form: Form::Blob { version, id: list.id() } };
                 if self.is_better(&saved) {
+                    if net_proto::planted!(SnapshotGoesFirst)
+                        && let Some(old) = self.held(&saved.name)
+                    {
+                        self.store.remove(self.store.file(old)).await;
+                    }
                     match self.store.write(&saved, bytes).await {
                         Ok(()) => {
                             self.replace(saved.clone(), Some(list)).await;

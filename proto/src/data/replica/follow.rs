@@ -214,7 +214,7 @@ impl Replica {
         } else if last < self.last() && !(planted!(LongestWins) && last.position >= self.last().position) {
             // It may lack what is committed.
         } else if is_asking {
-            if !self.hears_leader() {
+            if !self.hears_leader() || planted!(LeaderDoubted) {
                 self.say(from, Say::Grant { is_asking }, out);
                 // Two that ask at once would both stand, and each vote for itself. The later one in the order waits for its next turn.
                 if self.role == Role::Asking && self.turn_of(from) < self.turn_of(self.me) {

@@ -375,6 +375,9 @@ impl Replica {
             *node == self.me || self.hears(node) && progress(node).is_some_and(|now| now.matched >= listed)
         };
         let may_go = |member: &Member| {
+            if planted!(DeadStays) && !is_there(&member.node) {
+                return false;
+            }
             let rest = list.iter().filter(|other| other.votes && other.node != member.node);
             !member.votes || 2 * rest.clone().filter(|other| is_there(&other.node)).count() > rest.count()
         };

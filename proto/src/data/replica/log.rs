@@ -570,7 +570,7 @@ impl Replicated {
         self.beside.end_at(self.disk.summary.end);
         if self.opening == Opening::Recover {
             // With another number it is another log: those who were lost cannot take part with what they remember.
-            self.disk.summary.log = self.random;
+            self.disk.summary.log = if planted!(NumberKept) { self.disk.summary.log } else { self.random };
             kept.alone(self.me, self.disk.summary.end);
         }
         if is_new {

@@ -1,7 +1,9 @@
 //! The commits in the files of a copy, read from outside as `docs/protocol/log.md` describes them.
 
 use net_proto::codec::{Reader, Wire};
+use net_proto::identity::EntityId;
 use net_proto::log::Content;
+use net_proto::replica::Members;
 
 use super::work::number;
 use crate::disk::Disk;
@@ -84,4 +86,30 @@ pub(super) fn synced(disk: &Disk, position: u64) -> Option<u64> {
     })?;
     let event = commit.content.runs.iter().flat_map(|run| run.events()).nth((position - first) as usize)?;
     number(event.body)
+}
+
+/// Whether a copy would have a list in which exactly these nodes vote, if the power failed now.
+pub(super) fn has_list(disk: &Disk, voters: &[EntityId]) -> bool {
+    let is_theirs = |members: Members| {
+        let voting = || members.list.iter().filter(|member| member.votes);
+        voting().count() == voters.len() && voting().all(|member| voters.contains(&member.node))
+    };
+    let found = disk.find_synced(|_, file| {
+        readable(file).into_iter().find(|commit| {
+            let mut own =
+                commit.content.runs.iter().filter(|run| run.is_hidden()).flat_map(|run| run.events());
+            own.any(|event| Members::decode_exact(event.body).is_ok_and(is_theirs))
+        })
+    });
+    found.is_some()
+}
+
+/// The first position in the files of a copy, if the power failed now.
+pub(super) fn oldest(disk: &Disk) -> Option<u64> {
+    let mut firsts = Vec::new();
+    disk.find_synced(|name, file| {
+        firsts.extend(Commit::header(file, 0).filter(|_| name.starts_with('0')).map(|(_, first, _)| first));
+        None::<()>
+    });
+    firsts.into_iter().min()
 }

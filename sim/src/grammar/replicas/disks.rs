@@ -8,10 +8,11 @@ use net_proto::log::REPLICA;
 use net_proto::replica::Members;
 use net_proto::storage::{StoreOp, Stored};
 
-use super::commits::{Commit, HEADER, commits, readable};
+use super::commits::{Commit, HEADER, commits, oldest, readable};
 use super::truth::{Truth, Verdict};
 use super::work::Work;
 use crate::disk::Disk;
+use crate::grammar::work::ms;
 use crate::world::World;
 
 /// The file that says how far the others have reached.
@@ -187,6 +188,34 @@ fn unsynced(snapshots: &Disk) -> Option<String> {
     named.find(|name| {
         snapshots.content(name) != snapshots.find_synced(|it, bytes| (it == name).then(|| bytes.to_vec()))
     })
+}
+
+/// Whether a snapshot of this fold has the records before that position.
+fn covers(snapshots: &Disk, fold: &str, first: u64) -> bool {
+    let found = snapshots.find_synced(|file, _| {
+        let [_, name, through, form] = file.split('.').collect::<Vec<_>>()[..] else { return None };
+        let through = u64::from_str_radix(through, 16).ok()?;
+        (name == fold && form.contains('-') && through + 1 >= first).then_some(())
+    });
+    found.is_some()
+}
+
+/// From now on fails the run if a copy has removed records, and a loss of power would leave it without what stands in for them. Few crashes hit
+/// such a moment, and then the others make up for it.
+pub(super) fn guard(world: &mut World, work: Work, truth: Truth) {
+    for node in 0..work.nodes {
+        let disk = truth.of(node, |it| it.disk);
+        let Some(first) = oldest(&folder(world, node, disk)).filter(|first| *first > 1) else { continue };
+        let snapshots = world.disk(node, path(disk) + "/snapshots");
+        let mut folds = ["sum", "list"].into_iter().chain(work.has_spare.then_some("spare"));
+        if let Some(fold) = folds.find(|fold| !covers(&snapshots, fold, first)) {
+            world.fail(
+                Some(node),
+                format!("covered: the copy begins at {first}, and no snapshot of `{fold}` goes so far"),
+            );
+        }
+    }
+    world.at(world.now() + ms(1), move |world| guard(world, work, truth));
 }
 
 /// Fails the run if a copy gave up its vote though its disk has kept all that was synced, or kept it though commits are lost.

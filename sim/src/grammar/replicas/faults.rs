@@ -28,6 +28,7 @@ pub(super) const RESTORED: &str = "a backup is restored";
 pub(super) const PREFERRED: &str = "the preferred voter has got the lead";
 pub(super) const RELIEVED: &str = "a full member is to lose its vote";
 pub(super) const VISITED: &str = "a record is appended and read through another member";
+pub(super) const RECOVERED: &str = "a copy is recovered";
 const LOST: &str = "a copy is lost";
 
 /// Marks that a campaign must reach.

@@ -38,8 +38,8 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
     if plan.faults.iter().any(|fault| matches!(fault.what, What::Disk(_, DiskFault::Full))) {
         work.size = LARGE;
     }
-    // That trial times an election, and votes wait in their lanes behind records.
-    if work.trial == Some(Trial::AllApart) {
+    // These trials time an election or a change of the voters, and those wait in their lanes behind records.
+    if matches!(work.trial, Some(Trial::AllApart | Trial::VoterDies)) {
         work.size = SMALL;
     }
     let truth = Truth::new((0..plan.nodes).map(|node| identity(plan.seed, node).id()).collect());
@@ -78,6 +78,7 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
     if work.trims {
         let are_calm = |_: &World| truth.all(|it| it.is_calm);
         world.eventually(trial::FOUNDED, "steady: that all compute their states", are_calm)?;
+        disks::guard(world, work.clone(), truth.clone());
     }
     truth.enter(Phase::Errands);
     faults::schedule(world, plan, work, truth);
@@ -87,5 +88,9 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
     if !work.trims && truth.all(|it| !it.is_damaged) {
         disks::recount(world, work.nodes, truth);
     }
-    world.at_end()
+    world.at_end()?;
+    // A damaged record may be whole only on the others.
+    let Some(node) = work.recovers().filter(|_| truth.all(|it| !it.is_damaged)) else { return Ok(()) };
+    truth.enter(Phase::Recovery(node));
+    world.eventually(trial::FOUNDED, "recovered: that the copy goes on alone", |_| truth.is(Phase::Recovered))
 }

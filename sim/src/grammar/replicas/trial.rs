@@ -28,6 +28,8 @@ const REPLACED: Duration = Duration::from_secs(4);
 const FIRST_MIB: u32 = 10;
 /// So long all are cut off from each other.
 const APART: Duration = Duration::from_secs(3);
+/// So often a follower ends its association with the leader.
+const HANG_UPS: u32 = 6;
 
 /// The longest that an election takes once the leader is missed.
 pub(super) fn election(work: &Work) -> Duration {
@@ -64,6 +66,39 @@ pub(super) fn found_apart(world: &mut World, work: &Work, truth: &Truth) -> Resu
     world.eventually(FOUNDED, "one: that all join the log of one side", |_| truth.all(|it| it.is_calm))
 }
 
+/// The voter that would be the first to stand.
+fn first_follower(work: &Work, truth: &Truth, leader: u32) -> Option<u32> {
+    let aim = truth.of(leader, |it| it.status.members.clone());
+    let mut nodes = aim.iter().filter_map(|it| (0..work.nodes).find(|node| truth.id(*node) == it.node));
+    nodes.find(|node| *node != leader)
+}
+
+/// The others are to vote without a voter, and do before it is back. Healing would make up for whatever waits for that one.
+fn replace(world: &mut World, work: &Work, truth: &Truth, leader: u32) -> Result<(), Failure> {
+    let Some(dead) = first_follower(work, truth, leader) else { return Ok(()) };
+    let voters: Vec<_> = (0..work.nodes).filter(|node| *node != dead).map(|node| truth.id(node)).collect();
+    world.schedule_fault(Fault::new(Duration::ZERO, REPLACED, What::Crash(dead)));
+    truth.nominates(&voters);
+    truth.of(leader, |it| it.wants = Some(voters));
+    let is_done = |_: &World| truth.of(leader, |it| it.wants.is_none());
+    world.eventually(REPLACED, "replaced: that the others vote without one that is dead", is_done)
+}
+
+/// A follower ends its association with the leader, again and again: it could only win at a moment when it has all records.
+fn hang_up(world: &mut World, work: &Work, truth: &Truth, leader: u32, term: u64) -> Result<(), Failure> {
+    // Always the same: another one may reach the leader through it by now.
+    let Some(follower) = first_follower(work, truth, leader) else { return Ok(()) };
+    for _ in 0..HANG_UPS {
+        truth.of(follower, |it| it.hangs_up = true);
+        world.run_for(ms(300))?;
+        if truth.term() != Some(term) {
+            world
+                .fail(Some(follower), "busy: there was an election, though only this node missed the leader");
+        }
+    }
+    world.run_for(Duration::ZERO)
+}
+
 pub(super) fn stand(world: &mut World, work: &Work, truth: &Truth, trial: Trial) -> Result<(), Failure> {
     let (leader, term) = steady(world, truth)?;
     let others = || (0..work.nodes).filter(|node| *node != leader);
@@ -85,6 +120,8 @@ pub(super) fn stand(world: &mut World, work: &Work, truth: &Truth, trial: Trial)
             (vec![What::Disk(leader, DiskFault::Slow(replaced))], replaced, Some(ms(work.pace) + BUSY))
         }
         Trial::AllApart => (vec![What::partition(Nodes::All, Nodes::All)], APART, None),
+        Trial::FollowerHangsUp => return hang_up(world, work, truth, leader, term),
+        Trial::VoterDies => return replace(world, work, truth, leader),
     };
     for what in faults {
         world.schedule_fault(Fault::new(Duration::ZERO, lasting, what));

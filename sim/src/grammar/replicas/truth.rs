@@ -8,7 +8,7 @@ use net_proto::identity::EntityId;
 use net_proto::time::{Duration, Instant};
 use net_sdk::log::{AppendName, Status};
 
-use super::commits::synced;
+use super::commits::{has_list, synced};
 use super::work::Work;
 use crate::checkers::history::Log;
 use crate::checkers::{Broken, Checker, Seen, Wants};
@@ -34,6 +34,10 @@ pub(super) enum Phase {
     Orders,
     /// That is done, and nobody appends any more.
     Over,
+    /// This node makes a new log of its copy,
+    Recovery(u32),
+    /// and has.
+    Recovered,
 }
 
 /// What is known of a node.
@@ -67,6 +71,10 @@ pub(super) struct Member {
     pub is_done: bool,
     /// A fault was aimed at it as the leader, and it has not acted on that yet.
     pub is_hit: bool,
+    /// It is to end its association with the leader.
+    pub hangs_up: bool,
+    /// It is to have these nodes vote, and has not yet.
+    pub wants: Option<Vec<EntityId>>,
     /// When it began to close the log, by its own clock.
     pub closing: Option<Instant>,
 }
@@ -191,6 +199,11 @@ impl Truth {
 
     pub fn id(&self, node: u32) -> EntityId {
         self.book().ids[node as usize]
+    }
+
+    /// The number of the log.
+    pub fn log(&self) -> Option<u64> {
+        self.book().log
     }
 
     pub fn enter(&self, phase: Phase) {
@@ -381,6 +394,24 @@ impl Truth {
         if 2 * count <= voters {
             return Err(format!(
                 "durable: record {record} is read at {position}, and on {count} of {voters} disks"
+            ));
+        }
+        Ok(())
+    }
+
+    /// Whether a list in which exactly these vote would outlast a loss of power on a majority of them.
+    pub fn is_listed(&self, voters: &[EntityId]) -> Verdict {
+        let Book { ids, folders, .. } = &*self.book();
+        // The list of a founder is no record.
+        if folders.is_empty() || voters.len() == 1 {
+            return Ok(());
+        }
+        let named = ids.iter().zip(folders).filter(|(id, _)| voters.contains(id));
+        let count = named.filter(|(_, disks)| disks.iter().any(|disk| has_list(disk, voters))).count();
+        if 2 * count <= voters.len() {
+            return Err(format!(
+                "durable: the voters are changed, and {count} of {} have that on disk",
+                voters.len()
             ));
         }
         Ok(())

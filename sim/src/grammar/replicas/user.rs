@@ -9,11 +9,11 @@ use net_proto::rpc::Ran;
 use net_proto::time::Duration;
 use net_sdk::fold::{Fold, Folded};
 use net_sdk::log::{Entry, Gone, LogError, Refused, Start, Status};
-use net_sdk::{Mesh, RemoteLog, ReplicatedLog, rt};
+use net_sdk::{Mesh, RemoteLog, ReplicatedLog, ReplicatedLogBuilder, rt};
 
 use super::faults::{
-    ASIDE, CHANGES, CONFIRMED, DAMAGED, DEPOSED, ELECTS, LEADS, PREFERRED, REFUSED, RELIEVED, REPEATED,
-    RESTORED, TRIMMED, UNSURE, VISITED,
+    ASIDE, CHANGES, CONFIRMED, DAMAGED, DEPOSED, ELECTS, LEADS, PREFERRED, RECOVERED, REFUSED, RELIEVED,
+    REPEATED, RESTORED, TRIMMED, UNSURE, VISITED,
 };
 use super::healed::hand_over;
 use super::lists::Lists;
@@ -144,6 +144,13 @@ impl User {
             let log =
                 if self.work.trims && self.work.archive != Some(self.node) { log.keep(KEEP) } else { log };
             let log = if is_learner { log.learner() } else { log }.when_full(self.work.when_full(self.node));
+            if self.truth.is(Phase::Recovery(self.node)) {
+                match self.recovers(log).await {
+                    Ok(()) => self.truth.enter(Phase::Recovered),
+                    Err(error) => self.judge(Err(format!("recovered: {error}"))),
+                }
+                return pending().await;
+            }
             let is_backup =
                 self.disk > 0 && self.truth.of(self.node, |it| it.has_backup && it.reached.is_none());
             let opened = if is_backup { log.restore().await } else { log.open().await };
@@ -211,6 +218,19 @@ impl User {
             }
             let is_calm = !self.truth.is(Phase::Errands);
             self.truth.of(self.node, |it| it.is_calm = is_calm);
+            if self.truth.of(self.node, |it| std::mem::take(&mut it.hangs_up))
+                && let Some(leader) = log.status().leader
+            {
+                disconnect(mesh, leader).await;
+            }
+            if let Some(voters) = self.truth.of(self.node, |it| it.wants.clone())
+                && self.changes(log, &voters).await.is_ok()
+            {
+                self.truth.of(self.node, |it| it.wants = None);
+            }
+            if self.truth.is(Phase::Recovery(self.node)) {
+                break;
+            }
             if self.node == 0 && self.truth.is(Phase::Orders) {
                 self.orders(log, &mut rng).await;
             }
@@ -230,6 +250,31 @@ impl User {
         self.truth.of(self.node, |it| it.closed());
     }
 
+    /// Goes on alone, though the others are there: with all that it has shown, and as another log.
+    async fn recovers(&self, log: ReplicatedLogBuilder) -> Ended {
+        let (log, read) = (log.recover().await?, self.truth.of(self.node, |it| it.reached.unwrap_or(0)));
+        let status = log.status();
+        if status.log == self.truth.log() || !status.voters().eq([self.truth.id(self.node)]) {
+            return Err("it is no new log with one voter".into());
+        }
+        if log.last() < read {
+            return Err(format!("it had read {read}, and now the log ends at {}", log.last()).into());
+        }
+        let fold = log.fold::<Sum>().await?;
+        let (through, before) = fold.through(log.last()).await.map(|state| (state.through(), state.0))?;
+        // Behind what it had read, the old log may have got other records by now.
+        if through <= read && self.truth.sum_through(through) != Some(before) {
+            return Err(format!("through {through} the state is not what the records give").into());
+        }
+        // Nobody has appended this to the old log, so who reads it there says so.
+        let position = log.append(body(u64::MAX, 1))?.await?;
+        if fold.through(position).await?.0 != sum(before, position, u64::MAX) {
+            return Err(format!("the state lacks the record at {position}").into());
+        }
+        sometimes!(RECOVERED);
+        Ok(())
+    }
+
     /// Some nodes in a row, as many as may vote.
     fn voters(&self, rng: &mut Rng) -> Vec<EntityId> {
         let Work { nodes, least, .. } = self.work;
@@ -237,6 +282,13 @@ impl User {
         let voters = self.ids(first..first + count);
         self.truth.nominates(&voters);
         voters
+    }
+
+    /// Has these nodes vote.
+    async fn changes(&self, log: &ReplicatedLog, voters: &[EntityId]) -> Result<(), LogError> {
+        log.members(voters.iter().copied()).await?;
+        self.judge(self.truth.is_listed(voters));
+        Ok(())
     }
 
     /// Moves the lead, changes the voters or ends an association. `false`: it is to close the log instead.
@@ -252,7 +304,7 @@ impl User {
             }
             3 | 4 => {
                 sometimes!(CHANGES);
-                _ = rt::timeout(PATIENCE, log.members(self.voters(rng))).await;
+                _ = rt::timeout(PATIENCE, self.changes(log, &self.voters(rng))).await;
             }
             5 | 6 => disconnect(mesh, other).await,
             _ => return false,
@@ -264,7 +316,7 @@ impl User {
     async fn orders(&self, log: &ReplicatedLog, rng: &mut Rng) {
         let voters = self.voters(rng);
         let done = async {
-            log.members(voters.iter().copied()).await?;
+            self.changes(log, &voters).await?;
             // A leader that has lost its vote goes by itself.
             until(log, |status| status.voters().any(|voter| Some(voter) == status.leader)).await?;
             if !self.work.ends_preferred() {
@@ -320,7 +372,7 @@ impl User {
                 drop(log.append_all(&bodies)?);
                 let term = log.status().term;
                 if self.work.regroups {
-                    _ = rt::timeout(LOOK, log.members(self.voters(&mut rng))).await;
+                    _ = rt::timeout(LOOK, self.changes(&log, &self.voters(&mut rng))).await;
                 }
                 let next = until(&log, |status| status.term > term && status.leader.is_some()).await?.leader;
                 if let Some(next) = next.filter(|next| *next != mesh.id()) {

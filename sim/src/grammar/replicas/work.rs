@@ -53,6 +53,10 @@ pub(super) enum Trial {
     LeaderVanishes,
     /// Somebody leads soon after all were cut off from each other.
     AllApart,
+    /// No election follows if one follower alone misses the leader.
+    FollowerHangsUp,
+    /// A voter that is dead loses its vote, and a learner gets one.
+    VoterDies,
 }
 
 impl Trial {
@@ -116,6 +120,11 @@ impl Work {
         let link =
             LinkConfig { delay: ms(magnitude(rng, 30)), jitter: ms(rng.below(3)), ..LinkConfig::default() };
         let trial = (seed % 5 == 4 && nodes >= 3).then(|| Trial::ALL[(seed / 5) as usize % Trial::ALL.len()]);
+        let trial = match seed % 100 {
+            3 | 13 | 23 | 33 if nodes >= 3 => Some(Trial::FollowerHangsUp),
+            8 | 18 | 28 | 38 if nodes >= 4 => Some(Trial::VoterDies),
+            _ => trial,
+        };
         let least = if rng.chance(150_000) && trial.is_none() { 1 } else { 3 }.min(nodes);
         let voters = if rng.chance(700_000) { least } else { rng.range(least.into(), nodes.into()) as u32 };
         let trims = seed % 5 == 2;
@@ -169,6 +178,11 @@ impl Work {
     /// Whether the last leader is preferred instead of elected. That takes seconds, so it is rare.
     pub const fn ends_preferred(&self) -> bool {
         self.is_tended && self.seed % 3 == 2
+    }
+
+    /// The node whose copy is recovered in the end.
+    pub fn recovers(&self) -> Option<u32> {
+        (self.seed % 7 == 2).then(|| (self.seed / 7 % u64::from(self.nodes)) as u32)
     }
 
     /// Whether a damaged record is sure to be whole on another voter.
