@@ -3,7 +3,7 @@
 use std::fmt;
 use std::future::{Future, pending, poll_fn};
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -23,6 +23,7 @@ use super::awaited::may_come;
 use super::{Result, SdkError};
 use crate::call::CROSSED;
 use crate::port::{Events, Port};
+use crate::replicated::mark::Mark;
 use crate::{EntityId, Error, Mesh, NodeWatch, ReplicatedLog, Ticket, offers, places, rt};
 
 /// How long a node may take to be reached, and to answer before it is asked whether it is there.
@@ -92,22 +93,25 @@ impl Mesh {
     }
 }
 
-/// The nodes that serve the events of a name from a replicated log, the nearest first.
-fn members(mesh: &Mesh, name: &str) -> Vec<EntityId> {
-    mesh.marked(&mesh.inner.keeps, &offers::keepers(name), name)
+/// The nodes that serve the events of a name from this replicated log, the nearest first. If none does, those of a log with the same name:
+/// it may have been recovered.
+fn members(mesh: &Mesh, name: &str, log: Mark) -> Vec<EntityId> {
+    let all = mesh.marks(&mesh.inner.keeps, name);
+    let is_served = all.iter().any(|(_, mark)| *mark == log);
+    let will_do = |mark: Mark| if is_served { mark == log } else { mark.is_namesake(log) };
+    all.into_iter().filter(|(_, mark)| will_do(*mark)).map(|(id, _)| id).collect()
 }
 
 /// Whether there are such nodes, and this one is none of them.
-fn is_replaced(mesh: &Mesh, name: &str, host: EntityId) -> bool {
-    let all = members(mesh, name);
+fn is_replaced(mesh: &Mesh, name: &str, log: Mark, host: EntityId) -> bool {
+    let all = members(mesh, name, log);
     !all.is_empty() && !all.contains(&host)
 }
 
 /// Waits for a change after which that is so: a connection to a node that died ends much later.
-async fn replaced(mesh: &Mesh, name: &str, host: EntityId, changes: Option<&mut NodeWatch>) {
-    let Some(changes) = changes else { return pending().await };
+async fn replaced(mesh: &Mesh, name: &str, log: Mark, host: EntityId, changes: &mut NodeWatch) {
     while changes.next().await.is_some() {
-        if is_replaced(mesh, name, host) {
+        if is_replaced(mesh, name, log, host) {
             return;
         }
     }
@@ -184,8 +188,8 @@ pub struct MeshAdapter {
     hosts: Mutex<Arc<[Ticket]>>,
     /// The user named none, so another one may come to keep them.
     found: bool,
-    /// Those that the mesh named have them in a replicated log, so any of them will do.
-    is_replicated: AtomicBool,
+    /// The replicated log in which those that the mesh named have them: any of its members will do, and nobody else.
+    log: Mutex<Option<Mark>>,
     /// Of questions that are answered, for the next ones: with the last watch ends what gateways were asked.
     watches: Mutex<Vec<NodeWatch>>,
     /// The longest event that all nodes take which have answered, in bytes.
@@ -232,13 +236,20 @@ impl MeshAdapter {
         let ports = Ports::new(&mesh.inner.builtin);
         let hosts: Arc<[Ticket]> = hosts.into_iter().collect();
         let (found, longest) = (hosts.is_empty(), AtomicU32::new(MAX_EVENT));
-        let (hosts, is_replicated) = (Mutex::new(hosts), AtomicBool::new(false));
-        let watches = Mutex::default();
-        Self { mesh: mesh.clone(), ports, name: name.into(), hosts, found, is_replicated, watches, longest }
+        let (hosts, log, watches) = (Mutex::new(hosts), Mutex::default(), Mutex::default());
+        Self { mesh: mesh.clone(), ports, name: name.into(), hosts, found, log, watches, longest }
     }
 
     fn hosts(&self) -> Arc<[Ticket]> {
         self.hosts.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn log(&self) -> Option<Mark> {
+        *self.log.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn set_log(&self, log: Option<Mark>) {
+        *self.log.lock().unwrap_or_else(PoisonError::into_inner) = log;
     }
 
     /// The one that the mesh names.
@@ -259,14 +270,11 @@ impl MeshAdapter {
 
     /// Whom the mesh names: the members of a replicated log, the nearest first, or the only keeper.
     fn choice(&self) -> Vec<EntityId> {
-        let members = members(&self.mesh, &self.name);
         // Who has not begun with one log does not guess which is meant.
-        let is_unclear = !self.is_replicated.load(Ordering::Relaxed)
-            && self.mesh.has_several_logs(&self.mesh.inner.keeps, &self.name);
-        if !members.is_empty() && !is_unclear {
-            self.is_replicated.store(true, Ordering::Relaxed);
+        if let Some(log) = self.log().or_else(|| self.mesh.only_log(&self.mesh.inner.keeps, &self.name)) {
+            self.set_log(Some(log));
             self.longest.fetch_min(MAX_REPLICATED, Ordering::Relaxed);
-            return members;
+            return members(&self.mesh, &self.name, log);
         }
         // Who died is shown for some seconds, beside who took its place.
         match self.mesh.find_nodes(offers::keepers(&self.name))[..] {
@@ -275,9 +283,9 @@ impl MeshAdapter {
         }
     }
 
-    /// Who comes and goes, if another keeper can take over at any time.
-    fn changes(&self) -> Option<NodeWatch> {
-        self.is_replicated.load(Ordering::Relaxed).then(|| self.mesh.watch_nodes(offers::keepers(&self.name)))
+    /// Who comes and goes.
+    fn changes(&self) -> NodeWatch {
+        self.mesh.watch_nodes(offers::keepers(&self.name))
     }
 
     /// Has the mesh say who keeps the events, for at most `limit`.
@@ -344,20 +352,20 @@ impl MeshAdapter {
         wait: Duration,
         make: impl Fn(u64) -> Command,
     ) -> Result<Event, AdapterError> {
-        let spare = self.watches.lock().unwrap_or_else(PoisonError::into_inner).pop();
-        let mut changes = spare.or_else(|| self.changes());
-        let is_member = changes.is_some();
+        let (log, spare) = (self.log(), self.watches.lock().unwrap_or_else(PoisonError::into_inner).pop());
+        let mut changes = spare.or_else(|| log.map(|_| self.changes()));
         let gone = async {
+            let Some((log, changes)) = log.zip(changes.as_mut()) else { return pending().await };
             // A watch that was used before does not tell again what it has told.
-            if !is_member || !is_replaced(&self.mesh, &self.name, host.entity) {
-                replaced(&self.mesh, &self.name, host.entity, changes.as_mut()).await;
+            if !is_replaced(&self.mesh, &self.name, log, host.entity) {
+                replaced(&self.mesh, &self.name, log, host.entity, changes).await;
             }
         };
         let answer = rt::first(self.ask_this(host, wait, make), gone).await;
         self.watches.lock().unwrap_or_else(PoisonError::into_inner).extend(changes);
         let mut answer = match answer {
             // It lags behind the member that was read before.
-            Ok(Err(AdapterError::Conflict(why))) if is_member => Err(AdapterError::Connection(why)),
+            Ok(Err(AdapterError::Conflict(why))) if log.is_some() => Err(AdapterError::Connection(why)),
             Ok(answer) => answer,
             Err(()) => Err(failed(Why::NoTopic)),
         };
@@ -588,6 +596,7 @@ impl Adapter for MeshAdapter {
         Box::pin(async {
             if self.hosts().is_empty() {
                 // One that does not answer is not kept: the mesh may name another one by the next attempt.
+                self.set_log(None);
                 let host = self.find_host(PATIENCE.min(setup.patience)).await?;
                 self.greet(&host).await?;
                 self.set_host(host);
@@ -619,8 +628,9 @@ impl Adapter for MeshAdapter {
             if self.found && host.entity != self.mesh.id() && self.mesh.mesh_id().root().is_some() {
                 ports.tell(Command::Doubt { link });
             }
-            let member =
-                self.changes().map(|changes| (self.mesh.clone(), host.entity, self.name.clone(), changes));
+            let member = self
+                .log()
+                .map(|log| (self.mesh.clone(), host.entity, self.name.clone(), log, self.changes()));
             let acks = Mutex::new(next(Acks { feed, member }));
             Ok(Box::new(MeshLink { ports, link, part, acks }) as Box<dyn Link>)
         })
@@ -633,7 +643,7 @@ impl Adapter for MeshAdapter {
         wait: Duration,
     ) -> BoxFut<'a, Result<Vec<Page>, AdapterError>> {
         Box::pin(async move {
-            let mut others = if self.is_replicated.load(Ordering::Relaxed) { MAX_MEMBERS } else { 0 };
+            let mut others = if self.log().is_some() { MAX_MEMBERS } else { 0 };
             loop {
                 let asked = self.hosts();
                 match self.read_all(from, limit, wait).await {
@@ -697,8 +707,8 @@ impl Drop for MeshAdapter {
 /// What a link hears.
 struct Acks {
     feed: Events<BusPlane>,
-    /// From whom and of which name, if another keeper can take over; and who comes and goes.
-    member: Option<(Mesh, EntityId, String, NodeWatch)>,
+    /// From whom, of which name and in which log, if another keeper can take over; and who comes and goes.
+    member: Option<(Mesh, EntityId, String, Mark, NodeWatch)>,
 }
 
 type NextAck = Pin<Box<dyn Future<Output = (Acks, Option<Event>)> + Send>>;
@@ -707,8 +717,8 @@ fn next(mut acks: Acks) -> NextAck {
     Box::pin(async move {
         let event = match &mut acks.member {
             None => acks.feed.next().await,
-            Some((mesh, keeper, name, changes)) => {
-                let event = rt::first(acks.feed.next(), replaced(mesh, name, *keeper, Some(changes))).await;
+            Some((mesh, keeper, name, log, changes)) => {
+                let event = rt::first(acks.feed.next(), replaced(mesh, name, *log, *keeper, changes)).await;
                 event.unwrap_or(Some(Event::Broken { link: acks.feed.number(), why: Why::NoTopic }))
             }
         };

@@ -125,10 +125,10 @@ impl Mesh {
         self.find_nodes(query).into_iter().map(|found| found.id).filter(serves).collect()
     }
 
-    /// Whether the nodes that serve the events of this name are not all of one log.
-    pub(crate) fn has_several_logs(&self, offers: &Offers, name: &str) -> bool {
-        let marks = self.marks(offers, name);
-        marks.iter().any(|(_, mark)| *mark != marks[0].1)
+    /// The log from which the events of this name are served, if there is exactly one.
+    pub(crate) fn only_log(&self, offers: &Offers, name: &str) -> Option<Mark> {
+        let mut marks = self.marks(offers, name).into_iter().map(|(_, mark)| mark);
+        marks.next().filter(|first| marks.all(|mark| mark == *first))
     }
 }
 
