@@ -7,8 +7,8 @@ use net_proto::replica::{Opening, Replicated, Submission, Voters};
 use net_proto::storage::{StoreOp, Stored};
 use net_proto::time::Instant;
 use net_sdk::fold::{Fold, Folded, Old};
-use net_sdk::log::{LogError, WhenFull};
-use net_sdk::rt;
+use net_sdk::log::{Entry, LogError, Start, WhenFull};
+use net_sdk::{ReplicatedLogBuilder, rt};
 use net_sim::disk::Disk;
 use net_sim::keyed::{Domain, Rng};
 use net_sim::plan::DiskFault;
@@ -564,4 +564,52 @@ fn a_new_member_trims_while_it_catches_up_though_the_voters_of_those_records_are
     it.all.run_for(secs(120));
     assert!(it.all.status(0).full.is_empty(), "it stays full with {} bytes free", it.free(2));
     it.all.append(2);
+}
+
+/// It and the leader vote in the last list that it has, and are no majority there.
+#[test]
+fn a_voter_that_was_away_trims_while_it_catches_up_though_the_other_voters_of_its_list_are_gone() {
+    let mut it = Cramped { all: Machines::new(&[""; 4]), keep: 16 << 20, fold: None };
+    let voters = [0, 1, 2, 3].map(id);
+    let small = |log: ReplicatedLogBuilder| log.voters(voters).keep(256 << 10).when_full(WhenFull::Trim);
+    it.all.open([0, 2, 3], |log| log.voters(voters).keep(16 << 20));
+    it.all.open([1], small);
+    it.compute();
+    it.all.append(1);
+    it.all.crash(1);
+    let writes = it.writes(0, 20, RECORD);
+    it.all.on(0, writes);
+    let log = it.all.log(0);
+    it.all.on(0, async move { log.members([id(0)]).await.expect("it votes") });
+    it.all.run_for(secs(5));
+    (2..4).for_each(|host| it.all.crash(host));
+    it.resize(1, STATE * 9 / 4 + 2 * BURST + (2 << 20) + (256 << 10));
+    it.all.start(1);
+    it.all.open([1], small);
+    it.all.run_for(secs(120));
+    assert!(it.all.status(0).full.is_empty(), "it stays full with {} bytes free", it.free(1));
+    it.all.append(1);
+}
+
+/// It hears the leader first when it restarts. The other voters have no room for the snapshot.
+#[test]
+fn a_learner_with_room_does_not_trim_by_the_snapshot_of_its_leader_alone() {
+    let mut it = Cramped { all: Machines::new(&[""; 4]), keep: 256 << 10, fold: None };
+    (0..4).for_each(|host| it.open(host));
+    let log = it.all.log(0);
+    it.all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
+    it.compute();
+    it.all.append(3);
+    (1..3).for_each(|host| it.all.world.disk(host, LOG.to_owned() + "/snapshots").resize(0));
+    let writes = it.writes(0, 6, RECORD);
+    it.all.on(0, writes);
+    it.all.run_for(secs(5));
+    it.all.crash(3);
+    (1..3).for_each(|host| it.all.world.pause(host));
+    it.all.start(3);
+    it.open(3);
+    let log = it.all.log(3);
+    it.all.run_for(secs(1));
+    let first = it.all.on(3, async move { log.tail(Start::At(1)).next().await });
+    assert!(matches!(first, Ok(Entry::Record(_))), "{first:?}");
 }

@@ -237,7 +237,7 @@ impl Replicated {
         let (base, committed) = (replica.kept.outline.base.position, replica.committed);
         // One that has taken a new number hears nobody before that is written.
         let may_trim = self.knows_folds(replica) || self.mending.is_renewed && self.cannot_trim(now);
-        let holders = self.holders(replica, &voters);
+        let holders = self.holders(now, replica, &voters);
         let bound = if may_trim { self.trimming.snapshots.bound(self.me, &holders) } else { 0 };
         // After a crash the copy reads all records again of which its disk does not say that they are committed.
         let unneeded = bound.max(self.disk.summary.gone);
@@ -288,11 +288,12 @@ impl Replicated {
 
     /// Those of whom a majority has to hold a snapshot before this copy does without its records. One that catches up may have a list
     /// whose `voters` are long gone, and no room for the records up to the next one: it goes by its leader.
-    fn holders(&self, replica: &Replica, voters: &[EntityId]) -> Vec<EntityId> {
+    fn holders(&self, now: Instant, replica: &Replica, voters: &[EntityId]) -> Vec<EntityId> {
         let has_said =
             |node: &&EntityId| **node == self.me || self.trimming.snapshots.heard.contains_key(node);
         let are_gone = 2 * voters.iter().filter(has_said).count() <= voters.len();
-        let may_lag = |leader: &EntityId| !replica.is_voter(replica.copy()) || !voters.contains(leader);
+        // A list in which the leader votes may be the newest one, and the others only slow to speak.
+        let may_lag = |leader: &EntityId| !voters.contains(leader) || self.needs_room(now);
         match replica.leader().filter(|leader| *leader != self.me && are_gone && may_lag(leader)) {
             Some(leader) => [leader].into(),
             None => voters.into(),
