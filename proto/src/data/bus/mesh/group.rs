@@ -31,8 +31,9 @@ const TRIES: u8 = 5;
 const MAX_PAUSE: Duration = Duration::from_secs(24 * 3600);
 /// In nanoseconds. After a restart pauses are known to the minute.
 const MINUTE: u64 = 60_000_000_000;
-/// Groups on a node; one more takes the place of one that had no reader for [`IDLE`], or is refused. Whoever began some may begin another one
+/// Groups of a log; one more takes the place of one that had no reader for [`IDLE`], or is refused. Whoever began some may begin another one
 /// while he has less than half of what others leave free: so one reader does not have them all. Beyond that only his own give way.
+/// Each log has its own room, as it may have its own guard.
 const MAX_GROUPS: usize = 256;
 /// Groups of a durable log of which is known what is left to do, those that are away among them; of more, those furthest behind begin with the
 /// oldest event.
@@ -237,6 +238,8 @@ pub(super) type Places = BTreeMap<[u8; 16], Progress>;
 pub(super) struct Groups {
     /// By number, which rises with each.
     all: BTreeMap<u64, Group>,
+    /// Their numbers, by log.
+    numbers: BTreeMap<String, BTreeSet<u64>>,
     came: u64,
     /// When which event of which group has waited long enough, or its reader.
     due: BTreeSet<(Instant, u64, u64)>,
@@ -265,6 +268,7 @@ impl Groups {
     pub const fn new() -> Self {
         Self {
             all: BTreeMap::new(),
+            numbers: BTreeMap::new(),
             came: 0,
             due: BTreeSet::new(),
             rests: BTreeSet::new(),
@@ -295,8 +299,8 @@ impl Groups {
         next: u64,
     ) -> Result<u64, Why> {
         let of = mark(name, names);
-        let known = self.all.iter().find(|(_, group)| group.of == of && group.topic == topic);
-        let id = match known.map(|(id, _)| *id) {
+        let known = self.of_log(topic).find(|(_, group)| group.of == of);
+        let id = match known.map(|(id, _)| id) {
             Some(id) => id,
             None => self.make(who, (topic, name, of), next)?,
         };
@@ -309,6 +313,11 @@ impl Groups {
         Ok(id)
     }
 
+    /// The groups of a log, with their numbers.
+    fn of_log(&self, topic: &str) -> impl Iterator<Item = (u64, &Group)> + use<'_> {
+        self.numbers.get(topic).into_iter().flatten().filter_map(|id| Some((*id, self.all.get(id)?)))
+    }
+
     /// Makes room for a group, and begins it where it was, or else with the event `next`.
     fn make(
         &mut self,
@@ -319,14 +328,15 @@ impl Groups {
         let is_idle = |group: &Group| {
             group.readers.is_empty() && (group.by == SOMEBODY || self.now.since(group.idle) >= IDLE)
         };
-        let own = self.all.values().filter(|group| group.by == who).count();
-        let others = self.all.values().filter(|group| group.by != who && !is_idle(group)).count();
+        let own = self.of_log(topic).filter(|(_, group)| group.by == who).count();
+        let others = self.of_log(topic).filter(|(_, group)| group.by != who && !is_idle(group)).count();
         let has_his_share = own > 0 && own >= (MAX_GROUPS - others) / 2;
-        if has_his_share || self.all.len() >= MAX_GROUPS {
+        if has_his_share || self.of_log(topic).count() >= MAX_GROUPS {
             let idle =
-                self.all.iter().filter(|(_, group)| is_idle(group) && (!has_his_share || group.by == who));
-            let oldest = idle.min_by_key(|(_, group)| group.idle).map(|(id, _)| *id);
-            self.all.remove(&oldest.ok_or(Why::Full)?);
+                self.of_log(topic).filter(|(_, group)| is_idle(group) && (!has_his_share || group.by == who));
+            let oldest = idle.min_by_key(|(_, group)| group.idle).ok_or(Why::Full)?.0;
+            self.all.remove(&oldest);
+            self.numbers.entry(topic.into()).or_default().remove(&oldest);
         }
         self.came += 1;
         let place = self.places.get(topic).and_then(|places| places.get(&of)).cloned();
@@ -362,6 +372,7 @@ impl Groups {
             let reader = (Way::Local(0), 0);
             open.insert(event, Open { state, until, reader, who: SOMEBODY, lent, failed });
         }
+        self.numbers.entry(topic.into()).or_default().insert(id);
         let (topic, names, idle) = (topic.into(), Vec::new(), self.now);
         let readers = BTreeMap::new();
         let group = Group { topic, of, name, names, by: SOMEBODY, next, lost, open, waiting, readers, idle };
@@ -651,10 +662,8 @@ impl Groups {
         let mut all: Vec<_> = places.iter().collect();
         // There may not be room for all. Most of those that have nothing left never come back.
         all.sort_by_key(|(_, progress)| (!progress.has_unread(), progress.open.is_empty()));
-        for (of, progress) in all {
-            if self.all.len() < MAX_GROUPS {
-                self.begin(topic, *of, progress.clone());
-            }
+        for (of, progress) in all.into_iter().take(MAX_GROUPS.saturating_sub(self.of_log(topic).count())) {
+            self.begin(topic, *of, progress.clone());
         }
         self.places.insert(topic.into(), places);
     }
@@ -727,8 +736,7 @@ impl Groups {
         let Some(asides) = self.aside.get_mut(topic).filter(|asides| asides.dealt < upto) else { return };
         asides.dealt = upto.min(asides.came);
         if self.places.contains_key(topic) {
-            let of_it = self.all.iter().filter(|(_, group)| group.topic == topic);
-            self.moved.extend(of_it.map(|(id, _)| *id));
+            self.moved.extend(self.numbers.get(topic).into_iter().flatten());
             self.lettered.insert(topic.into());
         }
     }
@@ -798,7 +806,9 @@ impl Groups {
 
     /// A log is gone, and its groups with it.
     pub fn forget(&mut self, topic: &str) {
-        self.all.retain(|_, group| group.topic != topic);
+        for id in self.numbers.remove(topic).into_iter().flatten() {
+            self.all.remove(&id);
+        }
         self.due.retain(|(_, id, _)| self.all.contains_key(id));
         self.rests.retain(|(_, id, _)| self.all.contains_key(id));
         self.aside.remove(topic);

@@ -414,7 +414,6 @@ fn a_group_whose_readers_were_away_for_long_gives_way() {
     assert_eq!(groups.ceiling(), 0);
 }
 
-/// Also in channels that it may not read.
 #[test]
 fn one_reader_leaves_room_for_the_groups_of_others() {
     let mut groups = Groups::new();
@@ -425,6 +424,21 @@ fn one_reader_leaves_room_for_the_groups_of_others() {
     assert_eq!([1, 2, 3].map(|n| begins(n, MAX_GROUPS)), [128, 64, 32]);
     assert_eq!(begins(4, 1), 1);
     assert_eq!(begins(1, MAX_GROUPS), 128, "it may join those that there are");
+}
+
+#[test]
+fn many_readers_of_one_log_take_no_room_from_another() {
+    let mut groups = Groups::new();
+    let rested = groups.join((reader(0), who(0)), ("guarded", "rested", &[]), 1).expect("room");
+    groups.leave(rested, reader(0));
+    groups.expire(Instant::ZERO + IDLE);
+    let begun = (0..=MAX_GROUPS).filter(|n| {
+        let by = EntityId(*blake3::hash(&n.to_le_bytes()).as_bytes());
+        groups.join((reader(1), by), ("open", &alloc::format!("{n}"), &[]), 1).is_ok()
+    });
+    assert_eq!(begun.count(), MAX_GROUPS);
+    assert_eq!(groups.join((reader(0), who(0)), ("guarded", "rested", &[]), 1), Ok(rested));
+    groups.join((reader(2), who(2)), ("guarded", "new", &[]), 1).expect("room");
 }
 
 #[test]
