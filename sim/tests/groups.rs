@@ -8,6 +8,8 @@ use net_sim::keyed::mix;
 use net_sim::planenet::PlaneNet;
 
 use crate::bus_mesh::{KEEPER, NAME, host, id, net, publish};
+use crate::common::machines::{self, Machines};
+use crate::common::secs;
 
 /// An event that a worker has, as its keeper calls it: group, number, and how often it was lent.
 type Lent = (u64, u64, u32);
@@ -140,4 +142,27 @@ fn each_job_is_done_or_put_aside_however_connections_break() {
         asides += aside.len();
     }
     assert!(asides > 0 && again > 0, "{asides}, {again}: the run tries nothing");
+}
+
+#[test]
+fn a_new_group_of_a_replicated_channel_gets_its_jobs_done_behind_any_number_of_earlier_ones() {
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.voters([machines::id(0)]));
+    // The log knows 512 groups. One reader may begin 128 while the channel is open.
+    for (round, groups) in [128, 128, 128, 128, 1].into_iter().enumerate() {
+        let (mesh, log) = (all.node(0), all.log(0));
+        all.on(0, async move {
+            let jobs = mesh.channel("jobs").on(&log).open().await.expect("it opens");
+            if round == 0 {
+                jobs.publish_many("jobs", 0..4).expect("room");
+            }
+            for n in 0..groups {
+                // The earlier ones get further than the last.
+                let joining = mesh.subscribe("jobs").group(format!("{round} {n}")).prefetch(groups.min(4));
+                let mut work = joining.await.expect("it joins");
+                assert_eq!(work.next().await.expect("a job").done().await, Ok(()), "in round {round}");
+            }
+        });
+        all.run_for(secs(1));
+    }
 }

@@ -1,7 +1,7 @@
 //! Groups of a name that is in a replicated log. One member lends the events, and notes in the log what is left to do; when it is gone another
 //! one claims that, and goes on as a keeper does after a restart. `docs/protocol/bus-mesh.md` has the rules and the bytes.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::mem;
 
@@ -69,6 +69,8 @@ pub(super) struct Lending {
     /// What the log says.
     lender: Lender,
     places: Places,
+    /// Their marks, first that of the group in which nothing happened for longest. A snapshot has them in this order.
+    order: VecDeque<[u8; 16]>,
     /// What this member, as the lender, has not noted yet.
     moved: Places,
     /// Who else serves the name.
@@ -115,16 +117,20 @@ impl Lending {
     }
 
     pub fn lent(&self) -> Lent {
-        let places = self.places.iter().map(|(mark, progress)| (*mark, progress.bytes())).collect();
-        Lent { lender: self.lender, places }
+        let places = self.order.iter().filter_map(|mark| Some((*mark, self.places.get(mark)?.bytes())));
+        Lent { lender: self.lender, places: places.collect() }
     }
 
+    /// Of too many groups the one is forgotten in which nothing happened for longest, not one that is behind: its workers wait for its note.
     fn keep(&mut self, (mark, progress): Left) {
-        self.places.insert(mark, progress);
-        if self.places.len() > MAX_PLACES
-            && let Some(last) = self.places.iter().min_by_key(|(_, place)| place.next).map(|(mark, _)| *mark)
+        if self.places.insert(mark, progress).is_some() {
+            self.order.retain(|other| *other != mark);
+        }
+        self.order.push_back(mark);
+        if self.order.len() > MAX_PLACES
+            && let Some(oldest) = self.order.pop_front()
         {
-            self.places.remove(&last);
+            self.places.remove(&oldest);
         }
     }
 }
@@ -205,7 +211,8 @@ impl Serving {
     pub(super) fn lent_by_now(&mut self, of: &str, Lent { lender, places }: Lent) {
         let Some(logged) = self.logs.all.get_mut(of) else { return };
         let places = places.into_iter().filter_map(|(mark, bytes)| Some((mark, Progress::read(&bytes)?)));
-        logged.lending.places = places.take(MAX_PLACES).collect();
+        (logged.lending.places, logged.lending.order) = (Places::new(), VecDeque::new());
+        places.take(MAX_PLACES).for_each(|left| logged.lending.keep(left));
         if logged.lending.lender == lender {
             self.confirm(of, false);
         } else {
