@@ -255,6 +255,67 @@ fn or_comes_back_if_it_had_not_seen_the_new_one_by_then() {
     run("first_revoked_at_once", || outlives_the_first_grant(1));
 }
 
+/// The root lets node 3 and its programs deploy.
+fn deploys_for(ttl: Duration) -> Grant {
+    id(1).grant(id(3).id()).join().call("deploy").hops(1).ttl(ttl).issue(rt::unix()).unwrap()
+}
+
+#[test]
+fn a_program_follows_its_node_to_a_shorter_grant_when_the_long_one_is_revoked() {
+    run("shortened", || async {
+        let (office, first) = (office().await, hosts_programs(DAY * 300));
+        let _node = resident(&office, &first).await;
+        let program = program(&office).await;
+        let plant = program.channel("plant").open().await.unwrap();
+        let diary = listen(office.subscribe("plant").await.unwrap());
+        office.grant(&hosts_programs(DAY)).await.unwrap();
+        rt::sleep(secs(65)).await;
+        drop(office.revoke_grant(&id(1), &first).await.unwrap());
+        plant.publish("plant", &1).unwrap();
+        rt::sleep(secs(180)).await;
+        holds(diary.all() == ["1"], format!("{:?}, of {} nodes", diary.all(), office.nodes().len()))
+    });
+}
+
+#[test]
+fn a_program_keeps_its_rights_when_the_handshake_has_no_room_for_their_renewal() {
+    run("outgrown", || async {
+        let (office, root, first) = (guarded().await, id(1), deploys_for(DAY));
+        let node = resident(&office, &first).await;
+        let program = program(&office).await;
+        let same = root.grant(node.id()).like(&first).hops(1);
+        let more = (0..6).fold(same, |all, n| all.read(&format!("plant/{n}/temperatures/*")));
+        office.grant(&more.issue(rt::unix()).unwrap()).await.unwrap();
+        rt::sleep(secs(65)).await;
+        may_deploy(&office, &program).await
+    });
+}
+
+/// The node has a right beside its membership. A minute later it gets that for a day.
+async fn is_given_again(ttl: Duration, is_revoked: bool) -> Verdict {
+    let (office, right) = (guarded().await, deploys_for(ttl));
+    let _node = resident(&office, &hosts_programs(DAY * 300)).await;
+    office.grant(&right).await.unwrap();
+    let program = program(&office).await;
+    rt::sleep(secs(65)).await;
+    office.grant(&deploys_for(DAY)).await.unwrap();
+    rt::sleep(secs(65)).await;
+    if is_revoked {
+        drop(office.revoke_grant(&id(1), &right).await.unwrap());
+    }
+    may_deploy(&office, &program).await
+}
+
+#[test]
+fn a_program_gets_the_renewal_of_a_right_that_is_late() {
+    run("renewed_late", || is_given_again(secs(60), false));
+}
+
+#[test]
+fn and_one_that_is_shorter() {
+    run("renewed_shorter", || is_given_again(DAY * 30, true));
+}
+
 /// The publisher is out for a while. Its new grant lacks a name that it bears, so it does not show that.
 async fn comes_back(is_revoked: bool) -> Verdict {
     let office = office().await;

@@ -322,6 +322,8 @@ impl Mesh {
 /// ones: in place of that by which it `joined`, and of those that it has `shown` by [`share`].
 pub(crate) async fn stay(host: Resident, guest: Weak<Inner>, mut joined: Grant, mut shown: Vec<Grant>) {
     let Some(mut events) = guest.upgrade().map(|inner| Mesh { inner }.events()) else { return };
+    // Also when these are over: a renewal may be late.
+    let mut shares = !shown.is_empty();
     loop {
         let now = rt::unix();
         shown.retain(|grant| grant.ends() > now);
@@ -334,37 +336,40 @@ pub(crate) async fn stay(host: Resident, guest: Weak<Inner>, mut joined: Grant, 
         let Some(mesh) = guest.upgrade().map(|inner| Mesh { inner }) else { return };
         let again = host.let_in(&mesh.mesh_id(), mesh.id(), rt::unix()).ok();
         let again = again.filter(|again| again.passed_on_by(&host.id()) != joined.passed_on_by(&host.id()));
-        if shown.is_empty() {
-            if let Some(again) = again
-                && mesh.grant(&again).await.is_ok()
-            {
-                joined = again;
-            }
-            continue;
-        }
         if let Some(again) = again {
-            // If it were told, it would take the place of a grant to host.
             Port::<MeshPlane>::new(&mesh.inner.builtin).tell(Command::Get { grant: again.to_vec() });
+            // If it is told, it takes the place of a grant to host.
+            if shown.is_empty() {
+                _ = mesh.grant(&again).await;
+            }
+            // The handshake may have no room for its rights any more.
+            shares |= !again.replaces(&joined);
             joined = again;
         }
-        share(&host, &mesh, &joined, &mut shown).await;
+        if shares {
+            share(&host, &mesh, &joined, &mut shown).await;
+        }
     }
 }
 
 /// Has a guest show what its host has beyond the grant by which the guest `joined`. `shown`: what it shows of that so far.
 pub(crate) async fn share(host: &Resident, guest: &Mesh, joined: &Grant, shown: &mut Vec<Grant>) {
-    for grant in host.shares(&guest.mesh_id(), guest.id(), guest.inner.runtime.wall().unix) {
-        let has = |old: &Grant| grant.replaces(old) && grant.ends() <= old.ends();
+    let all = host.shares(&guest.mesh_id(), guest.id(), guest.inner.runtime.wall().unix);
+    // What its host has no more may be revoked, so a shorter one takes the place of that, too.
+    let stands =
+        |old: &Grant| all.iter().any(|it| it.passed_on_by(&host.id()) == old.passed_on_by(&host.id()));
+    for grant in &all {
+        let has = |old: &Grant| grant.replaces(old) && grant.ends() <= old.ends() && stands(old);
         let is_full = shown.iter().filter(|old| !grant.replaces(old)).count() >= MAX_SHARED;
         // If its program has taken all places, the guest does without.
-        if is_full || has(joined) || shown.iter().any(has) || guest.show(&grant).await.is_err() {
+        if is_full || has(joined) || shown.iter().any(has) || guest.show(grant).await.is_err() {
             continue;
         }
         // Offers are judged also by nodes that are no peers. One that is too long to be told gives the other rights all the same.
         if grant.says().take(1).flat_map(GrantSays::all).any(|(right, _)| right == Right::Host) {
-            _ = guest.grant(&grant).await;
+            _ = guest.grant(grant).await;
         }
         shown.retain(|old| !grant.replaces(old));
-        shown.push(grant);
+        shown.push(grant.clone());
     }
 }

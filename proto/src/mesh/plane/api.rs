@@ -97,7 +97,7 @@ pub enum Command {
         /// The number of the call.
         call: u64,
     },
-    /// As [`Command::Give`] of a grant for this node, but it is not told: the one that was stays. Not answered.
+    /// This node shows this grant in place of those that it has, also of longer ones, if it lets it in. It is not told. Not answered.
     Get {
         /// Its bytes; its signatures were checked.
         grant: Vec<u8>,

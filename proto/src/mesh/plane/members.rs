@@ -417,12 +417,16 @@ impl MeshPlane {
         self.me.0 == self.flood.book().mesh().0
     }
 
-    /// There is another grant for this node. Without a root it needs none, and nobody would choose among them.
-    pub(super) fn get(&mut self, grant: &[u8]) {
-        let grant = Grant::decode_exact(grant).ok().filter(|_| self.rooted && grant.len() <= MAX_GRANT);
+    /// A grant that this node could show. Without a root it needs none, and nobody would choose among them.
+    pub(super) fn read_own(&self, grant: &[u8]) -> Option<Grant> {
+        let grant = Grant::decode_exact(grant).ok().filter(|_| self.rooted && grant.len() <= MAX_GRANT)?;
         // By what stands behind the root's part, whoever tells it could hide that he can revoke it.
-        let grant = grant.map(|grant| grant.up_to(&EntityId(self.flood.book().mesh().0)));
-        if let Some(grant) = grant.filter(|grant| !self.given.contains(grant)) {
+        Some(grant.up_to(&EntityId(self.flood.book().mesh().0)))
+    }
+
+    /// There is another grant for this node.
+    pub(super) fn get(&mut self, grant: &[u8]) {
+        if let Some(grant) = self.read_own(grant).filter(|grant| !self.given.contains(grant)) {
             self.given.push(grant);
             self.choose = true;
         }
@@ -485,7 +489,11 @@ impl MeshPlane {
         }
         // The fewer can revoke it, the better.
         all.sort_by_key(|grant| (until(grant).is_none(), grant.deputies().count(), Reverse(until(grant))));
-        let next = all.iter().find(follows).cloned();
+        let mut next = all.iter().find(follows).cloned();
+        if let Some(taken) = self.taken.take().filter(|taken| until(taken).is_some()) {
+            // The others may have been revoked: who is shut out does not hear that.
+            (all, next) = (alloc::vec![taken.clone()], Some(taken));
+        }
         let ends = next.as_ref().or(shown.as_ref()).and_then(until);
         self.shows_until = ends.filter(|ends| *ends > wall).unwrap_or(Micros::MAX);
         // Of each chain the best stays at hand.

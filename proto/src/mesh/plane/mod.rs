@@ -200,6 +200,8 @@ pub struct MeshPlane {
     unkept: bool,
     /// Grants for this node: whoever passed on the one that it shows may be revoked.
     given: Vec<Grant>,
+    /// The one that is to take the place of all.
+    taken: Option<Grant>,
     /// There are new ones, or something was revoked.
     choose: bool,
     /// When the one that it shows is over.
@@ -258,6 +260,7 @@ impl MeshPlane {
             granted: None,
             unkept: false,
             given: Vec::new(),
+            taken: None,
             choose: true,
             shows_until: Micros::MAX,
             gives: Vec::new(),
@@ -851,7 +854,7 @@ impl Plane for MeshPlane {
                 }
             }
             Command::Give { call, grant } => self.gives.push((call, grant)),
-            Command::Get { grant } => self.get(&grant),
+            Command::Get { grant } => (self.taken, self.choose) = (self.read_own(&grant), true),
             Command::Spread { call, statement } => {
                 let wall = self.wall().filter(|_| self.bound.is_some());
                 let result = match (Statement::decode_exact(&statement), wall) {
