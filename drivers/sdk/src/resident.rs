@@ -28,6 +28,8 @@ pub struct Resident {
     identity: Identity,
     mesh: Option<MeshSecret>,
     grants: Vec<Grant>,
+    /// Those of them that its directory may not have.
+    given: Vec<Grant>,
     /// Those that count beside the one that it shows.
     told: Vec<Grant>,
 }
@@ -58,14 +60,16 @@ impl Resident {
         };
         let mut files = Files::new(&mut *storage);
         let (mesh, (grants, told)) = (held_mesh(&mut files).await?, member::held(&mut files).await?);
-        Ok(Self { dir: dir.into(), identity: Identity::from_seed(&seed), mesh, grants, told })
+        let identity = Identity::from_seed(&seed);
+        Ok(Self { dir: dir.into(), identity, mesh, grants, given: Vec::new(), told })
     }
 
     /// Reads its grants once more.
     pub(crate) async fn again(&self) -> Result<Self> {
         let runtime = rt::current().ok_or(Error::NoRuntime)?;
         let mut storage = runtime.storage(&self.dir).map_err(|why| unopened(&self.dir, &why))?;
-        let (grants, told) = member::held(&mut Files::new(&mut *storage)).await?;
+        let (mut grants, told) = member::held(&mut Files::new(&mut *storage)).await?;
+        grants.extend_from_slice(&self.given);
         Ok(Self { grants, told, ..self.clone() })
     }
 
@@ -92,6 +96,7 @@ impl Resident {
     /// The node was given this grant, too.
     pub fn given(mut self, grant: &Grant) -> Self {
         self.grants.push(grant.clone());
+        self.given.push(grant.clone());
         self
     }
 
