@@ -295,16 +295,28 @@ fn a_move_that_is_tried_again_doubles_nothing_of_a_channel_that_was_opened_often
 }
 
 /// As when its publisher was put back to a backup: new events get positions that the daemon has had.
-#[test]
-fn a_daemon_that_is_ahead_of_a_channel_hears_that_it_loses_events() {
-    let mut all = Machines::new(&[""; 2]);
-    let _open = publish(&mut all, "plant/7", 1);
-    let first = spawn(&mut all, std::iter::empty(), Position::START);
+fn ahead(all: &mut Machines) -> (Channel, Hosted) {
+    let open = publish(all, "plant/7", 1);
+    let first = spawn(all, std::iter::empty(), Position::START);
     let image = Image::decode_exact(&first.image().unwrap()).unwrap();
     all.on(1, async move { first.stop().await.unwrap() });
     let (source, at) = image.cursors.positions().next().unwrap();
-    let daemon = spawn(&mut all, std::iter::once(source.clone()), Position::new(at.major, at.minor + 5));
+    (open, spawn(all, std::iter::once(source.clone()), Position::new(at.major, at.minor + 5)))
+}
+
+#[test]
+fn a_daemon_that_is_ahead_of_a_channel_hears_that_it_loses_events() {
+    let mut all = Machines::new(&[""; 2]);
+    let (_open, daemon) = ahead(&mut all);
     all.run_for(secs(15));
     let notes = notes(&mut all, &daemon);
     assert_eq!((notes.got, notes.lost), (vec![], 1));
+}
+
+#[test]
+fn a_daemon_that_is_ahead_of_a_channel_can_move() {
+    let mut all = Machines::new(&[""; 2]);
+    let _host = all.on(0, all.node(0).hosts::<Notes>().into_future()).unwrap();
+    let (_open, daemon) = ahead(&mut all);
+    assert_eq!(all.on(1, async move { daemon.move_to(id(0)).await }), Ok(()));
 }

@@ -206,8 +206,11 @@ impl<D: Daemon> Seat<D> {
         // From now on a publisher that flushes waits for this node, too.
         self.task.subscribe_as(true, &stage.offer.terms, &image).await.map_err(cannot)?;
         for (_, source) in &self.task.sources {
-            if let Err(why @ ChannelError::Refused { .. }) = source.admitted() {
-                return Err(cannot(why));
+            // Any other refusal is not about this node: it would keep the daemon from each host.
+            if let Err(refusal @ ChannelError::Refused { why, .. }) = source.admitted()
+                && why.is_denied()
+            {
+                return Err(cannot(refusal));
             }
         }
         stage.ready = Some((blob, image, value));
