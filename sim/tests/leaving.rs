@@ -1,12 +1,14 @@
-//! What `leave` does about durable daemons that are only in the directory, and about slow hosts.
+//! What `leave` does about durable daemons that are only in the directory, and about slow hosts; and what a program does when a daemon has not left.
 
-use net_sdk::daemon::{Cx, Daemon, Event, Host};
-use net_sdk::rt;
+use std::process::ExitCode;
+
+use net_sdk::daemon::{Cx, Daemon, Event, Host, program};
+use net_sdk::{Mesh, rt};
 use net_sim::LinkConfig;
 use net_sim::plan::DiskFault;
 use serde::{Deserialize, Serialize};
 
-use crate::common::machines::{Machines, id};
+use crate::common::machines::{Later, Machines, id};
 use crate::common::{MS, secs};
 
 /// Counts its events.
@@ -188,4 +190,18 @@ fn a_host_that_leaves_waits_for_a_slow_one_once_and_not_for_each_daemon() {
         (own, rt::now().since(begin))
     });
     assert!(heir.daemons().len() == 80 && took < secs(20), "{took:?}");
+}
+
+#[test]
+fn a_program_that_is_asked_to_end_waits_for_a_host_that_is_only_starting() {
+    let (mut all, node) = (Machines::new(&[""; 2]), Later::<Mesh>::default());
+    let shown = node.clone();
+    let hosting = move |mesh: &Mesh| shown.lock().unwrap().insert(mesh.clone()).hosts::<Count>();
+    let asked = async { rt::sleep(secs(12)).await };
+    let code = all.begin(0, program(hosting, |mesh| mesh.host::<Count>("count"), Ok(asked)));
+    let invite = all.end(&node).invite();
+    let heir = all.on(1, async move { Mesh::builder().join(&invite).start().await.unwrap() });
+    all.run_for(secs(20));
+    let heir = all.on(1, heir.hosts::<Count>().into_future()).unwrap();
+    assert_eq!((all.end(&code), heir.daemons().len()), (ExitCode::SUCCESS, 1));
 }

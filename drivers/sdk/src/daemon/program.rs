@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::future::pending;
 use std::io;
+use std::mem;
 use std::pin::pin;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -10,11 +11,13 @@ use std::time::Duration;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 
-use super::{Daemon, DaemonError, DaemonId, Host, Hosted, Hosting, Spawning};
+use super::{Daemon, DaemonError, DaemonId, Host, Hosted, Hosting, Spawning, recruit};
 use crate::{Invite, Mesh, rt};
 
 /// How long its daemons have to leave. Kubernetes kills a program 30 s after it has asked it to end.
 const LEAVES: Duration = Duration::from_secs(20);
+/// One that no host has taken is offered again after so long.
+const AGAIN: Duration = Duration::from_secs(1);
 /// How long durable ones that are still here have after that to end, and peers to hear that the program does.
 const GOODBYE: Duration = Duration::from_secs(2);
 /// It ends when its kind hangs at so many looks in a row, a second apart.
@@ -66,8 +69,8 @@ const HANGS: u32 = 5;
 /// [held](crate::daemon::DaemonError::Held).
 ///
 /// On SIGTERM or Ctrl-C all daemons of the kind have 20 s to move to other hosts. The exit code is 0 if they did. Otherwise it is 1: a durable
-/// one goes on when the program is started again, and a volatile one is gone. One whose kind hangs moves
-/// [without the events that wait](crate::daemon::Hosted::allow_loss), and that is logged as an error. One that is
+/// one goes on when the program is started again, and a volatile one is gone. If all are durable and the mesh shows no other host, it does not wait for one.
+/// One whose kind hangs moves [without the events that wait](crate::daemon::Hosted::allow_loss), and that is logged as an error. One that is
 /// [halted](crate::daemon::Halt) does not move, and counts for the exit code only if it is volatile or has not dealt with all that it was told.
 ///
 /// It ends in the same way, with code 1 and the reason, when its daemon fails or the kind [hangs](crate::daemon::DaemonError::Hangs) for 5 s: have it started again then.
@@ -176,11 +179,33 @@ async fn run<D: Daemon>(
     let (_own, ended) = attend(&mesh, &host, like, asked).await?;
     // What waits for a stalled daemon ends with the program anyway. Its state need not.
     mesh.inner.daemons.all().iter().for_each(Hosted::allow_loss);
-    let left = rt::timeout(LEAVES, host.leave()).await;
+    let left = depart(&mesh, &host, D::kind()).await;
     drop(host);
     mesh.shutdown_within(GOODBYE).await;
     ended?;
-    Ok(left.map_err(|rt::Elapsed| "a daemon has not left within 20 s")??)
+    Ok(left?)
+}
+
+/// Moves the daemons away, and offers those again that stay: a host may be busy, or restarting. `Err`: why one has not left.
+async fn depart(mesh: &Mesh, host: &Host, kind: &str) -> Result<(), String> {
+    let (until, mut is_said) = (rt::now() + LEAVES, false);
+    loop {
+        let why = match rt::timeout(until.since(rt::now()), host.leave()).await {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(why)) => why,
+            Err(rt::Elapsed) => return Err("a daemon has not left within 20 s".into()),
+        };
+        let has_host = recruit::hosts(mesh, kind).iter().any(|node| *node != mesh.id());
+        // A durable one loses nothing by ending here.
+        let waits = |it: &Hosted| it.is_here() && (has_host || !it.handle.shared.title().terms.is_durable);
+        if rt::now() + AGAIN >= until || !mesh.inner.daemons.all().iter().any(waits) {
+            return Err(why.to_string());
+        }
+        if !mem::replace(&mut is_said, true) {
+            eprintln!("{why}; this is tried again for 20 s at most");
+        }
+        rt::sleep(AGAIN).await;
+    }
 }
 
 /// Spawns the daemon of a program, if it has one, and waits until the program is to end. `Ok`: its handle, and why it ends, unless it was
