@@ -1,8 +1,8 @@
-//! What `leave` does about durable daemons that are only in the directory, and about slow hosts; and what a program does when a daemon has not left.
+//! What `leave` does about durable daemons that are only in the directory, and about slow hosts; and what a program or a group does when a daemon has not left.
 
 use std::process::ExitCode;
 
-use net_sdk::daemon::{Cx, Daemon, Event, Host, program};
+use net_sdk::daemon::{Cx, Daemon, Event, Health, Host, Progress, program};
 use net_sdk::{Mesh, rt};
 use net_sim::LinkConfig;
 use net_sim::plan::DiskFault;
@@ -204,4 +204,22 @@ fn a_program_that_is_asked_to_end_waits_for_a_host_that_is_only_starting() {
     all.run_for(secs(20));
     let heir = all.on(1, heir.hosts::<Count>().into_future()).unwrap();
     assert_eq!((all.end(&code), heir.daemons().len()), (ExitCode::SUCCESS, 1));
+}
+
+#[test]
+fn a_group_goes_on_when_a_replica_is_lost_on_its_way_from_the_node_that_keeps_the_group() {
+    let mut all = Machines::new(&[""; 3]);
+    let [own, _lost] = [0, 1].map(|at| hosts::<Count>(&mut all, at));
+    let group = all.on(0, all.node(0).host::<Count>("count").replicas(1)).unwrap();
+    let (replica, _) = group.members().remove(0);
+    let own = all.on(0, async move {
+        replica.move_to(id(0)).await.unwrap();
+        let mut moving = own.arrival().await.move_to(id(1));
+        while moving.next().await.expect("it is committed") != Progress::Cutover {}
+        own
+    });
+    all.crash(1);
+    let heir = hosts::<Count>(&mut all, 2);
+    all.run_for(secs(100));
+    assert_eq!((group.health(), own.daemons().len(), heir.daemons().len()), (Health::Healthy, 0, 1));
 }

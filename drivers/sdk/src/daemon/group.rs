@@ -19,7 +19,7 @@ use net_shell::hub::Notice;
 use super::courier::{self, AT_ONCE, SOON};
 use super::reference::LONG;
 use super::sweep::{GroupId, stamp, sweep};
-use super::{Daemon, DaemonError, DaemonRef, Result, Spawning, herald};
+use super::{About, Daemon, DaemonError, DaemonRef, Result, Spawning, herald};
 use crate::Mesh;
 use crate::mesh::News;
 use crate::rt::{self, Instant};
@@ -231,6 +231,14 @@ async fn make_way<D: Daemon>(like: &Spawning<D>, replica: DaemonId) -> Result<En
 /// a later look finds it.
 async fn add<D: Daemon>(like: &Spawning<D>, siblings: &[EntityId], born: u64) -> Result<DaemonRef> {
     let (roster, name) = (&like.mesh.inner.daemons, like.name.as_str());
+    // One that this node has passed on keeps the name until its new host answers, which may be never. So that is waited for as with a new one.
+    let group = Some(GroupId::new(D::kind(), name));
+    let is_given = |it: About| it.going_to.is_some() && GroupId::of(&like.mesh, &it) == group;
+    for seat in roster.all() {
+        if seat.name() == name && seat.handle.shared.about().is_some_and(is_given) {
+            seat.close(false);
+        }
+    }
     let silent = async {
         loop {
             rt::sleep(OWED).await;
