@@ -11,7 +11,7 @@ use net_proto::handover::{Answer, Chain, Offer, Parts, Refusal, Request, Standin
 use net_proto::identity::EntityId;
 
 use super::Seat;
-use crate::channel::ChannelError;
+use crate::channel::{ChannelError, Why};
 use crate::daemon::loan::Loan;
 use crate::daemon::task::{read_state, revive};
 use crate::daemon::{Daemon, DaemonError, Result, herald, tags};
@@ -206,9 +206,9 @@ impl<D: Daemon> Seat<D> {
         // From now on a publisher that flushes waits for this node, too.
         self.task.subscribe_as(true, &stage.offer.terms, &image).await.map_err(cannot)?;
         for (_, source) in &self.task.sources {
-            // Any other refusal is not about this node: it would keep the daemon from each host.
+            // That the daemon is ahead, a publisher says to each host, and then lets it read.
             if let Err(refusal @ ChannelError::Refused { why, .. }) = source.admitted()
-                && why.is_denied()
+                && why != Why::Ahead
             {
                 return Err(cannot(refusal));
             }
