@@ -291,6 +291,19 @@ fn a_program_keeps_its_rights_when_the_handshake_has_no_room_for_their_renewal()
     });
 }
 
+#[test]
+fn a_program_stays_with_a_grant_of_its_node_that_the_directory_does_not_have() {
+    run("given_beside", || async {
+        let office = guarded().await;
+        let _node = resident(&office, &hosts_programs(DAY)).await;
+        rt::sleep(secs(5)).await;
+        let host = Resident::of("node").await.unwrap().given(&deploys_for(DAY));
+        let program = Mesh::builder().beside(&host).join(&office.invite()).start().await.unwrap();
+        rt::sleep(secs(65)).await;
+        may_deploy(&office, &program).await
+    });
+}
+
 /// The node has a right beside its membership. A minute later it gets that for a day.
 async fn is_given_again(ttl: Duration, is_revoked: bool) -> Verdict {
     let (office, right) = (guarded().await, deploys_for(ttl));
