@@ -299,6 +299,9 @@ async fn one(mesh: &Mesh, by: &Identity, grant: &Grant, output: Output) -> Resul
     output.say(format!("That grant of {} is over.", grant.to()));
     if revoked.out().contains(&grant.to()) {
         output.say("It joined by that, and is no member any more.");
+        output.say(
+            "If that was a renewal, an earlier grant may let it in again: revoke the node to keep it out.",
+        );
         return Ok((revoked, Vec::new()));
     }
     let kept = kept(&has, grant);
