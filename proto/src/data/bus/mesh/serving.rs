@@ -32,10 +32,6 @@ use crate::session::Peer;
 use crate::statement::Micros;
 use crate::time::Instant;
 
-/// Lanes that one node may have open here; more are closed.
-const MAX_WAYS_PER_PEER: usize = 64;
-/// Lanes of all nodes; more are closed.
-pub(super) const MAX_WAYS: usize = 4096;
 /// Reads under way on a lane, and bytes of all those of a node; more are refused.
 const MAX_READS: usize = 1024;
 const MAX_READING: usize = 8 << 20;
@@ -79,6 +75,8 @@ struct Served {
     came: u64,
     /// That it may write; on a lane for reading, that it may hear where shards end.
     pass: Option<Pass>,
+    /// A read there was let in, ever.
+    was_admitted: bool,
     /// The last message that left, and the last one that arrived.
     sent: Option<u64>,
     acked: Option<u64>,
@@ -479,10 +477,7 @@ impl Serving {
 
     /// A peer opened a lane.
     pub fn opened(&mut self, way: Way, (peer, who): (Peer, EntityId), role: Role, topic: &str) {
-        let of_peer = |s: &&Served| s.peer == Some(peer);
-        let full =
-            self.ways.len() >= MAX_WAYS || self.ways.values().filter(of_peer).count() >= MAX_WAYS_PER_PEER;
-        let close = full.then_some(Why::Full).or_else(|| self.refuse(&who, role, topic));
+        let close = self.refuse(&who, role, topic).or_else(|| self.make_room(peer).err());
         self.add(way, (Some(peer), who), role, topic, close);
     }
 
@@ -514,6 +509,7 @@ impl Serving {
             line: VecDeque::new(),
             came: 0,
             pass: None,
+            was_admitted: false,
             sent: None,
             acked: None,
             waits_beside: false,
@@ -658,7 +654,7 @@ impl Serving {
         if served.peer.is_none() || served.close.is_some_and(Why::is_denied) {
             return;
         }
-        let Served { who, topic, role, reads, over, asks, out, pass, close, .. } = served;
+        let Served { who, topic, role, reads, over, asks, out, pass, was_admitted, close, .. } = served;
         let holds = |pass: Option<Pass>| pass.is_some_and(|pass| fx.holds(&pass));
         let right = if *role == Role::Write { Right::Write } else { Right::Read };
         // Questions that wait for room are answered with what there is by then.
@@ -682,7 +678,7 @@ impl Serving {
             }
             match rights::may_read(fx, who, topic, &asked.names, asked.is_for_guest) {
                 Ok(pass) => {
-                    asked.pass = Some(pass);
+                    (asked.pass, *was_admitted) = (Some(pass), true);
                     self.expiry = rights::sooner(self.expiry, pass);
                 }
                 // It had the right before, and may have something on its way.

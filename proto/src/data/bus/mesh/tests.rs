@@ -344,3 +344,37 @@ fn who_may_not_read_holds_up_no_flush() {
         core::iter::from_fn(|| plane.poll_event()).any(|event| matches!(event, Event::Flushed { call: 2 }))
     );
 }
+
+/// A refused read leaves its lane open, as a grant may come.
+#[test]
+fn nodes_without_a_right_take_no_lane_from_those_who_have_one() {
+    let (mut plane, mut line) = (BusPlane::new(EntityId([99; 32]), 1), Line::default());
+    let (name, hosting) = ("plant".into(), Hosting::default());
+    plane.command(Instant::ZERO, Command::Host { call: 1, name, hosting });
+    let head = [&[VERSION, Role::Read as u8][..], b"plant"].concat();
+    let spec = LaneSpec { kind: KIND, mode: Mode::Reliable, priority: 16, head: &head, control: false };
+    // A new node opens so many lanes. Answers them, and those that were closed meanwhile.
+    let mut comes = |n: u32, lanes: usize, may: bool| {
+        let peer = forge::peer(n, 1);
+        plane.handle(Instant::ZERO, In::Up(peer, entity(peer), Incarnation { epoch: 1, random: 0 }));
+        let (until, from, names) = (Until::Now, vec![(0, Stand::Oldest)], Vec::new());
+        let read = Frame::Read { call: 1, events: 1, bytes: 1, until, from, names }.to_vec();
+        let opened: Vec<Lane> = (0..lanes).filter_map(|_| line.open(peer, &spec)).collect();
+        line.guarded = !may;
+        for lane in &opened {
+            plane.handle(Instant::ZERO, In::Opened(peer, *lane, &head));
+            plane.handle(Instant::ZERO, In::Msg(peer, *lane, 0, &read));
+        }
+        (0..3).for_each(|_| plane.drain(&mut line));
+        (opened, core::mem::take(&mut line.closed))
+    };
+    // One of them has asked only once.
+    assert_eq!(comes(1, 1, false).1, []);
+    let refused: Vec<Lane> = (2..=65).flat_map(|n| comes(n, if n == 2 { 63 } else { 64 }, false).0).collect();
+    let (_, closed) = comes(66, 64, true);
+    assert!(closed.len() == 64 && closed.iter().all(|lane| refused.contains(lane)), "{closed:?}");
+    // Those who were let in give way to nobody.
+    (67..=129).for_each(|n| _ = comes(n, 64, true));
+    let (opened, closed) = comes(130, 1, true);
+    assert_eq!(closed, opened);
+}

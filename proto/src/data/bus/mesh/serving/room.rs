@@ -1,7 +1,14 @@
 //! How much is held here, and how much of it may wait for one peer, all of its lanes together.
 
-use super::{Asked, Frame, MAX_READING, MAX_READS, Over, Served, Serving, Way, Why};
+use alloc::collections::BTreeMap;
 
+use super::{Asked, Frame, MAX_READING, MAX_READS, Over, Served, Serving, Way, Why};
+use crate::session::Peer;
+
+/// Lanes that one node may have open here; more are closed.
+const MAX_WAYS_PER_PEER: usize = 64;
+/// Lanes of all nodes; one more takes the place of one on which nobody was let in, or is closed.
+const MAX_WAYS: usize = 4096;
 /// Bytes of what the lanes of a peer are to hear, reads apart; the lane with which it becomes more is closed.
 const MAX_OWED: usize = 8 << 20;
 /// Reads of a lane that are over and have not arrived; a lane with more is closed.
@@ -16,6 +23,28 @@ impl Served {
 }
 
 impl Serving {
+    /// Makes room for one more lane of a peer. Lanes on which nobody was let in give way, first those of the peer that has most of them:
+    /// so who has no right keeps out neither a reader that has one, nor a newcomer that has not asked yet.
+    pub(super) fn make_room(&mut self, peer: Peer) -> Result<(), Why> {
+        if self.ways.values().filter(|served| served.peer == Some(peer)).count() >= MAX_WAYS_PER_PEER {
+            return Err(Why::Full);
+        }
+        if self.ways.len() < MAX_WAYS {
+            return Ok(());
+        }
+        let mut idle: BTreeMap<Peer, (usize, Way)> = BTreeMap::new();
+        for (way, served) in &self.ways {
+            let is_idle = served.close.is_none() && served.pass.is_none() && !served.was_admitted;
+            if let Some(peer) = served.peer.filter(|_| is_idle) {
+                idle.entry(peer).or_insert((0, *way)).0 += 1;
+            }
+        }
+        let (_, way) = idle.into_values().max().ok_or(Why::Full)?;
+        self.ways.get_mut(&way).into_iter().for_each(|served| served.close = Some(Why::Full));
+        self.busy.insert(way);
+        Ok(())
+    }
+
     /// Notes how much a way is to hear by now.
     pub(super) fn weigh(&mut self, way: Way) {
         let Some(served) = self.ways.get_mut(&way) else { return };
