@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use net_proto::bus::mesh::{BusPlane, Command, Event, Hosting, Work};
 use net_proto::time::Duration;
+use net_sdk::rt;
 use net_sim::keyed::mix;
 use net_sim::planenet::PlaneNet;
 
@@ -164,5 +165,42 @@ fn a_new_group_of_a_replicated_channel_gets_its_jobs_done_behind_any_number_of_e
             }
         });
         all.run_for(secs(1));
+    }
+}
+
+/// The log knows 512 groups, and forgets first the one of which it has heard nothing for longest.
+#[test]
+fn a_group_with_a_worker_and_no_jobs_is_not_forgotten_behind_any_number_of_later_ones() {
+    for is_replicated in [false, true] {
+        let mut all = Machines::new(&[""]);
+        all.open([0], |log| log.voters([machines::id(0)]));
+        for round in 0..6 {
+            let (mesh, log) = (all.node(0), all.log(0));
+            all.on(0, async move {
+                let jobs = mesh.channel("jobs/*");
+                let jobs = if is_replicated { jobs.on(&log) } else { jobs.durable() };
+                let jobs = jobs.open().await.expect("it opens");
+                if round == 0 || round == 5 {
+                    jobs.publish("jobs/rare", &round).expect("room");
+                    jobs.publish("jobs/other", &round).expect("room");
+                }
+                let mut rare = mesh.subscribe("jobs/rare").group("rare").await.expect("it joins");
+                if round == 0 || round == 5 {
+                    let job = rare.next().await.expect("a job");
+                    assert_eq!(job.json::<u32>().ok(), Some(round), "replicated: {is_replicated}");
+                    job.done().await.expect("in time");
+                }
+                let waits = rt::spawn(async move { rare.next().await.is_some() });
+                rt::sleep(secs(2)).await;
+                for n in 0..if round < 5 { 120 } else { 0 } {
+                    let joining = mesh.subscribe("jobs/other").group(format!("{round} {n}"));
+                    let mut work = joining.await.expect("it joins");
+                    work.next().await.expect("a job").done().await.expect("in time");
+                }
+                jobs.flush().await.expect("a disk");
+                waits.abort();
+            });
+            all.run_for(secs(2));
+        }
     }
 }

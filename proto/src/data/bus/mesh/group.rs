@@ -38,6 +38,9 @@ const MAX_GROUPS: usize = 256;
 /// Groups of a durable log of which is known what is left to do, those that are away among them; of more, those furthest behind begin with the
 /// oldest event.
 pub(super) const MAX_PLACES: usize = 2 * MAX_GROUPS;
+/// What is left to do in a group that is in use is told again when so many others were begun, even if it had no job: the place that was
+/// told longest ago is forgotten first. With those that were there, they are fewer than [`MAX_PLACES`].
+const RETELL: u64 = MAX_GROUPS as u64 / 2;
 /// A group without readers keeps its place for so long.
 const IDLE: Duration = Duration::from_secs(3600);
 /// Events of a log that were put aside, and their bytes; with more some [give way](Asides::next_to_go).
@@ -145,6 +148,8 @@ struct Group {
     readers: BTreeMap<Reader, Held>,
     /// Since when it has none.
     idle: Instant,
+    /// How many groups were begun when what is left to do in it was told last; 0 if that was in an earlier life.
+    told: u64,
 }
 
 /// What a reader has.
@@ -241,6 +246,8 @@ pub(super) struct Groups {
     /// Their numbers, by log.
     numbers: BTreeMap<String, BTreeSet<u64>>,
     came: u64,
+    /// Groups that were begun in this life, from [`RETELL`] on.
+    begun: u64,
     /// When which event of which group has waited long enough, or its reader.
     due: BTreeSet<(Instant, u64, u64)>,
     /// Readers that get nothing until then, and their groups.
@@ -270,6 +277,7 @@ impl Groups {
             all: BTreeMap::new(),
             numbers: BTreeMap::new(),
             came: 0,
+            begun: RETELL,
             due: BTreeSet::new(),
             rests: BTreeSet::new(),
             back: BTreeSet::new(),
@@ -338,7 +346,10 @@ impl Groups {
             self.all.remove(&oldest);
             self.numbers.entry(topic.into()).or_default().remove(&oldest);
         }
-        self.came += 1;
+        let is_due = |group: &Group| !is_idle(group) && self.begun - group.told >= RETELL;
+        let due: Vec<u64> = self.of_log(topic).filter(|(_, group)| is_due(group)).map(|(id, _)| id).collect();
+        due.into_iter().for_each(|id| self.moves(id));
+        (self.came, self.begun) = (self.came + 1, self.begun + 1);
         let place = self.places.get(topic).and_then(|places| places.get(&of)).cloned();
         let anew = Progress { next, group: self.came, name: name.into(), lost: 0, open: Vec::new() };
         Ok(self.begin(topic, of, place.unwrap_or(anew)))
@@ -375,7 +386,8 @@ impl Groups {
         self.numbers.entry(topic.into()).or_default().insert(id);
         let (topic, names, idle) = (topic.into(), Vec::new(), self.now);
         let readers = BTreeMap::new();
-        let group = Group { topic, of, name, names, by: SOMEBODY, next, lost, open, waiting, readers, idle };
+        let (by, told) = (SOMEBODY, 0);
+        let group = Group { topic, of, name, names, by, next, lost, open, waiting, readers, idle, told };
         self.all.insert(id, group);
         id
     }
@@ -717,15 +729,21 @@ impl Groups {
             open.dedup_by_key(|left| left.event);
             let progress =
                 Progress { next: group.next, group: id, name: group.name.clone(), lost: group.lost, open };
-            if places.get(&of) == Some(&progress) {
+            let is_fresh = places.len() <= MAX_GROUPS || self.begun - group.told < RETELL;
+            if is_fresh && places.get(&of) == Some(&progress) {
                 continue;
             }
             places.insert(of, progress.clone());
-            if places.len() > MAX_PLACES
-                && let Some(last) = places.iter().min_by_key(|(_, place)| place.next).map(|(of, _)| *of)
-            {
-                places.remove(&last);
+            if places.len() > MAX_PLACES {
+                let here = self.numbers.get(&group.topic).into_iter().flatten();
+                let here: BTreeSet<_> = here.filter_map(|id| Some(self.all.get(id)?.of)).collect();
+                let away = places.iter().filter(|(of, _)| !here.contains(*of));
+                if let Some(last) = away.min_by_key(|(_, place)| place.next).map(|(of, _)| *of) {
+                    places.remove(&last);
+                }
             }
+            let group = self.all.get_mut(&id)?;
+            group.told = self.begun;
             return Some((&*group.topic, of, progress));
         }
         None
