@@ -329,6 +329,29 @@ fn and_one_that_is_shorter() {
     run("renewed_shorter", || is_given_again(DAY * 30, true));
 }
 
+#[test]
+fn a_deputy_does_not_end_the_right_to_host_that_a_program_has_from_the_root() {
+    run("host_displaced", || async {
+        let (office, root) = (office().await, id(1));
+        office.guard_all(&root, "plant", Guard::new([Right::Host])).await.unwrap();
+        let held = root.grant(id(2).id()).join().host("dock").hops(2).issue(rt::unix()).unwrap();
+        let deputy = member(&office, 2, &held).await;
+        // The membership is the newest of the three.
+        let (key, to) = (id(2), id(3).id());
+        let right = root.grant(to).join().host("plant").hops(1).ttl(DAY / 2).issue(rt::unix());
+        rt::sleep(secs(1)).await;
+        let other = key.grant(to).join().host("dock").hops(1).ttl(DAY / 2).under(&held).issue(rt::unix());
+        rt::sleep(secs(1)).await;
+        let _node = resident(&office, &hosts_programs(DAY)).await;
+        office.grant(&right.unwrap()).await.unwrap();
+        let program = program(&office).await;
+        deputy.grant(&other.unwrap()).await.unwrap();
+        rt::sleep(secs(130)).await;
+        let opened = program.channel("plant").open().await.map(drop);
+        holds(opened.is_ok(), format!("{opened:?}"))
+    });
+}
+
 /// The publisher is out for a while. Its new grant lacks a name that it bears, so it does not show that.
 async fn comes_back(is_revoked: bool) -> Verdict {
     let office = office().await;

@@ -366,10 +366,18 @@ pub(crate) async fn share(host: &Resident, guest: &Mesh, joined: &Grant, shown: 
             continue;
         }
         // Offers are judged also by nodes that are no peers. One that is too long to be told gives the other rights all the same.
-        if grant.says().take(1).flat_map(GrantSays::all).any(|(right, _)| right == Right::Host) {
+        // A node has one place for that, which no deputy may take from somebody nearer to the root.
+        let is_nearer =
+            |old: &Grant| hosts(old) && stands(old) && old.deputies().count() < grant.deputies().count();
+        if hosts(grant) && !shown.iter().any(is_nearer) {
             _ = guest.grant(grant).await;
         }
         shown.retain(|old| !grant.replaces(old));
         shown.push(grant.clone());
     }
+}
+
+/// Whether a grant gives the right to host anything.
+fn hosts(grant: &Grant) -> bool {
+    grant.says().take(1).flat_map(GrantSays::all).any(|(right, _)| right == Right::Host)
 }
