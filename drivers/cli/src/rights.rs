@@ -154,8 +154,13 @@ pub async fn why(mesh: &Mesh, args: &args::Why, config: &Config, output: Output)
         if may && right == Right::Host {
             says += ": the events are in this replicated log, where no guard on them counts";
         }
-        let who = visit::shown(mesh, id);
-        output.emit(&json!({"event": "may", "name": name, "right": word, "at": id.to_string(), "may": may, "why": says}));
+        let (who, by) = (visit::shown(mesh, id), guarded_by(mesh, id, right, &name).await);
+        output.emit(&json!({
+            "event": "may", "name": name, "right": word, "at": id.to_string(), "may": may, "why": says, "guarded_by": by,
+        }));
+        if !by.is_empty() {
+            says += &format!("\nits own guard goes by grants of {}", by.join(", "));
+        }
         rows.push((format!("may {word} {} at {who}", printable(&name)), says));
     }
     rows.extend(not_read(mesh, args, config, output).await);
@@ -203,4 +208,11 @@ pub async fn at(mesh: &Mesh, id: EntityId, right: Right, name: &str) -> (bool, S
         Ok(Err(error)) => (false, error),
         Err(_) => (false, "it does not answer".into()),
     }
+}
+
+/// The keys that the guards of another node name; none if it does not say.
+async fn guarded_by(mesh: &Mesh, id: EntityId, right: Right, name: &str) -> Vec<String> {
+    let asked = async { mesh.peer(id)?.guarded_by(right, name).await.ok() };
+    let keys = tokio::time::timeout(PATIENCE, asked).await.ok().flatten();
+    keys.iter().flatten().map(ToString::to_string).collect()
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use net_proto::authority::{Authority, GrantError, Guard, Right};
-use net_proto::identity::MeshId;
+use net_proto::identity::{EntityId, MeshId};
 use net_proto::mesh::index::{Capabilities, Predicate, caps};
 use net_proto::mesh::{Command, Event, MeshPlane, UNASKED};
 use net_proto::pred;
@@ -73,6 +73,11 @@ impl Sight {
     /// Whether this node's guards leave a right on this name to every member.
     pub(crate) fn is_open(&self, right: Right, name: &str) -> bool {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).opens(right, name).iter().any(String::is_empty)
+    }
+
+    /// The keys whose grants count for a right on this name, by this node's guards.
+    pub(crate) fn keys(&self, right: Right, name: &str) -> BTreeSet<EntityId> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).own_keys(right, name)
     }
 
     /// The names whose bearers hear of this one; the empty name is everybody.

@@ -18,6 +18,8 @@ use crate::{Caller, Error, Mesh, Peer, Refused, Result, Revoked, member, revoked
 
 /// The service of each node that guards something: whether its caller may do something there. `docs/protocol/authority.md` has the bytes.
 const NAME: &str = "net/may";
+/// Most keys that its answer names.
+const KEYS: usize = 16;
 /// So long a question for it waits until the peer has looked at the grants that this node shows.
 const SEEN: Duration = Duration::from_secs(2);
 
@@ -349,16 +351,18 @@ impl Mesh {
             return Ok(());
         }
         let port = Port::<MeshPlane>::new(&self.inner.builtin);
+        let sight = self.inner.sight.clone();
         let answer = move |caller: Caller, asked: Vec<u8>| {
-            let port = port.clone();
+            let (port, sight) = (port.clone(), sight.clone());
             async move {
                 let (right, name) = read(&asked).ok_or_else(|| Refused::new("no right on a name"))?;
+                let keys = sight.keys(right, &name).into_iter().take(KEYS).flat_map(|key| key.0);
                 let ask = Ask::May(caller.id(), right, name);
                 let Event::May { answer, .. } = port.call(|call| Command::Rights { call, ask }).await? else {
                     return Err(Refused::new("the node ends"));
                 };
                 let (why, until) = answer.map_or_else(|no| (no as u8, 0), |until| (0, until));
-                Ok([&[why][..], &until.to_le_bytes()].concat())
+                Ok([why].into_iter().chain(until.to_le_bytes()).chain(keys).collect())
             }
         };
         if let Ok(served) = self.serve_bytes(NAME, answer).own().await {
@@ -418,7 +422,9 @@ fn read(asked: &[u8]) -> Option<(Right, String)> {
 /// What a node answers who asks whether it may. A reason that only later versions know is no yes.
 fn told(answer: &[u8]) -> Result<Duration, No> {
     match answer {
-        [0, until @ ..] => Ok(Duration::from_micros(until.try_into().map_or(0, u64::from_le_bytes))),
+        [0, rest @ ..] => {
+            Ok(Duration::from_micros(rest.first_chunk().copied().map_or(0, u64::from_le_bytes)))
+        }
         [why, ..] => Err(No::from_number((*why).into()).unwrap_or(No::Missing)),
         [] => Err(No::Missing),
     }
@@ -437,18 +443,29 @@ impl Peer {
     ///
     /// What becomes of [calls](Peer::call).
     pub async fn may(&self, right: Right, name: &str) -> Result<Result<Duration, No>, crate::CallError> {
+        Ok(self.ask_right(right, name).await?.map_or(Ok(Duration::MAX), |answer| told(&answer)))
+    }
+
+    /// Asks this peer whom its [own guards](Mesh::guard) name for a right on a name, or on any name of a pattern: at most 16 keys, whose
+    /// grants count there. The root's guards are in [`Mesh::guards`]. It waits and fails as [`Peer::may`] does.
+    pub async fn guarded_by(&self, right: Right, name: &str) -> Result<Vec<EntityId>, crate::CallError> {
+        let answer = self.ask_right(right, name).await?.unwrap_or_default();
+        let keys = answer.get(1 + size_of::<u64>()..).unwrap_or_default().chunks_exact(32);
+        Ok(keys.take(KEYS).filter_map(|key| key.try_into().ok().map(EntityId)).collect())
+    }
+
+    /// `None`: nothing is guarded there.
+    async fn ask_right(&self, right: Right, name: &str) -> Result<Option<Vec<u8>>, crate::CallError> {
         let mesh = self.mesh();
         if mesh.inner.shows.load(Ordering::Relaxed) {
             let now = mesh.inner.runtime.now();
             mesh.inner.has_seen(self.id(), now, now + SEEN).await;
         }
         let asked = [&(right as u16).to_le_bytes()[..], name.as_bytes()].concat();
-        let answer = match self.call_bytes(NAME, asked).await {
-            // Nothing is guarded there.
-            Err(error) if *error.cause() == crate::call::Cause::NotFound => return Ok(Ok(Duration::MAX)),
-            answer => answer?,
-        };
-        Ok(told(&answer))
+        match self.call_bytes(NAME, asked).await {
+            Err(error) if *error.cause() == crate::call::Cause::NotFound => Ok(None),
+            answer => answer.map(Some),
+        }
     }
 }
 

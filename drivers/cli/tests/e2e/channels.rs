@@ -3,7 +3,7 @@
 use std::io::{Seek, Write};
 use std::process::{Command, Output};
 
-use net_sdk::{Guard, Mesh, Right};
+use net_sdk::{Guard, Identity, Mesh, Right};
 use net_tests::lab::until;
 use serde_json::json;
 
@@ -118,4 +118,20 @@ async fn pub_and_why_say_which_subscriber_keeps_this_machine_out() {
         assert!(refusal["why"].as_str().expect("a text").contains("does not name"), "{refusal}");
     }
     reader.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn why_names_the_key_by_which_a_publisher_guards_its_channel() {
+    let publisher = Mesh::builder().bind("127.0.0.1:0").start().await.expect("a node");
+    let key = Identity::from_seed(&[7; 32]).id();
+    let _plant = publisher.channel("plant/*").guarded_by(key).open().await.expect("it opens");
+    let dir = tempfile::tempdir().expect("a folder");
+    let invite = publisher.invite().to_string();
+    let answer = until("it says so", || {
+        let mut why = net(&["why", "plant/7", "--json"]);
+        let ended = why.env("NET_DIR", dir.path()).env("NET_INVITE", &invite).output().expect("it runs");
+        told(&ended).into_iter().find(|line| line["at"] == publisher.id().to_string())
+    });
+    assert_eq!((&answer["may"], &answer["guarded_by"]), (&json!(false), &json!([key.to_string()])));
+    publisher.shutdown().await;
 }

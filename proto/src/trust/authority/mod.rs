@@ -264,6 +264,12 @@ impl Authority {
         self.own.on(on)
     }
 
+    /// The keys that this node's own guards name where they decide about a right on a name, or on any name of a pattern.
+    pub fn own_keys(&self, right: Right, name: &str) -> BTreeSet<EntityId> {
+        let deciding = self.own.decide(right, name).filter_map(|(_, guard)| guard);
+        deciding.flat_map(|(_, guard)| guard.guards()).copied().collect()
+    }
+
     /// Revokes here what was granted by somebody whom this node's own guards name. Nobody else hears of it: he may be no node. `false`: no
     /// guard names him.
     pub fn end(&mut self, void: &Statement) -> bool {
