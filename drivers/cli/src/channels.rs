@@ -4,11 +4,13 @@
 mod publish;
 
 use std::io::{BufWriter, ErrorKind, Stdout, Write};
+use std::time::Duration;
 
 use net_sdk::channel::{Event, Item, Subscription};
 use net_sdk::{ChannelError, EntityId, Mesh, Right, pred};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
+use tokio::time::MissedTickBehavior;
 
 use crate::config::Config;
 use crate::end::End;
@@ -21,6 +23,8 @@ pub use publish::run as publish;
 
 /// Events that are written at once.
 const SOME: usize = 512;
+/// How often it is looked which subnets are out of sight.
+const LOOK: Duration = Duration::from_secs(1);
 
 /// It needs sockets of the Unix kind.
 #[cfg(not(unix))]
@@ -81,10 +85,19 @@ struct Printer<'a> {
 impl Printer<'_> {
     /// Writes what comes, until so many events were.
     async fn copy(&mut self, items: &mut Subscription, mut left: u64) -> std::io::Result<()> {
-        let mut some = Vec::new();
+        let (mut some, mut missing) = (Vec::new(), Vec::new());
+        let mut looks = tokio::time::interval(LOOK);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while left > 0 || !some.is_empty() {
             tokio::select! {
                 biased;
+                _ = looks.tick() => {
+                    let now = items.missing();
+                    if now != missing {
+                        visit::tell_missing(&now, self.output);
+                        missing = now;
+                    }
+                }
                 item = items.next(), if left > 0 && some.len() < SOME => {
                     let Some(item) = item else {
                         left = 0;
@@ -176,6 +189,7 @@ pub async fn list(args: args::Channels, config: &Config, output: Output) -> Resu
 }
 
 async fn show(mesh: &Mesh, output: Output) -> Result<()> {
+    let _abroad = visit::abroad(mesh, &[pred!(chan)], output).await;
     let (mut asked, mut all) = (JoinSet::new(), Vec::<Row>::new());
     for (n, found) in mesh.find_nodes(pred!(chan)).into_iter().enumerate() {
         for channel in mesh.channels_of(found.id) {

@@ -129,6 +129,7 @@ pub async fn why(mesh: &Mesh, args: &args::Why, config: &Config, output: Output)
     // Those within a pattern that is asked decide, too.
     let speaks = |on: &str| covers(on, name) || covers(name, on);
     let guards: Vec<_> = mesh.guards().into_iter().filter(|(on, _)| speaks(on)).collect();
+    let _abroad = visit::abroad(mesh, &[pred!(chan), pred!(nrpc({ name }))], output).await;
     let offers = offers(mesh, name);
     // Who may keep such a log has all that is in it.
     let logs =
@@ -150,11 +151,12 @@ pub async fn why(mesh: &Mesh, args: &args::Why, config: &Config, output: Output)
         rows.push((format!("may {word}"), says));
     }
     for (id, right, word, name) in offers.into_iter().chain(copies) {
-        let (may, mut says) = at(mesh, id, right, &name).await;
+        let ((may, mut says), by) =
+            tokio::join!(at(mesh, id, right, &name), guarded_by(mesh, id, right, &name));
         if may && right == Right::Host {
             says += ": the events are in this replicated log, where no guard on them counts";
         }
-        let (who, by) = (visit::shown(mesh, id), guarded_by(mesh, id, right, &name).await);
+        let who = visit::shown(mesh, id);
         output.emit(&json!({
             "event": "may", "name": name, "right": word, "at": id.to_string(), "may": may, "why": says, "guarded_by": by,
         }));
@@ -212,7 +214,7 @@ pub async fn at(mesh: &Mesh, id: EntityId, right: Right, name: &str) -> (bool, S
 
 /// The keys that the guards of another node name; none if it does not say.
 async fn guarded_by(mesh: &Mesh, id: EntityId, right: Right, name: &str) -> Vec<String> {
-    let asked = async { mesh.peer(id)?.guarded_by(right, name).await.ok() };
+    let asked = async { mesh.connect(id).await.ok()?.guarded_by(right, name).await.ok() };
     let keys = tokio::time::timeout(PATIENCE, asked).await.ok().flatten();
     keys.iter().flatten().map(ToString::to_string).collect()
 }

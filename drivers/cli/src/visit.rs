@@ -1,13 +1,15 @@
 //! Commands visit a mesh for a moment: with a node that others do not hear of.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
 use net_sdk::{
-    EntityId, Error, Found, Grant, Invite, Mesh, MeshBuilder, Resident, StateError, Ticket, pred, rt,
+    EntityId, Error, Found, Grant, Invite, Mesh, MeshBuilder, NodeWatch, Predicate, Resident, StateError,
+    Ticket, pred, rt,
 };
+use serde_json::json;
 
 use crate::config::Config;
 use crate::failure::{Code, Failure, Result};
@@ -21,6 +23,8 @@ pub const GOODBYE: Duration = Duration::from_secs(1);
 const CALM: Duration = Duration::from_millis(300);
 /// and goes on with what it knows after this time.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// Most subnets that are named for people.
+const NAMED: usize = 8;
 
 /// The mesh that is visited, and whom to dial first: those of an invite or a ticket; without either that of the node which runs here, or
 /// whoever let commands of this directory in before.
@@ -212,6 +216,32 @@ pub async fn learn(mesh: &Mesh) -> Result<()> {
             .remedy("ask a `net node`, or a program whose mesh was not built with `discover(false)`"));
     }
     Ok(())
+}
+
+/// Has the nodes of other subnets found that fit one of these queries, for as long as the watches are kept. Tells which subnets are missing.
+pub async fn abroad(mesh: &Mesh, queries: &[Predicate], output: Output) -> Vec<NodeWatch> {
+    let watches: Vec<_> = queries.iter().map(|query| mesh.watch_nodes(query)).collect();
+    let mut missing = BTreeSet::new();
+    for watch in &watches {
+        watch.answered().await;
+        missing.extend(watch.missing());
+    }
+    if !missing.is_empty() {
+        tell_missing(&Vec::from_iter(missing), output);
+    }
+    watches
+}
+
+/// Says of which subnets nothing is seen, or not all.
+pub fn tell_missing(subnets: &[String], output: Output) {
+    output.emit(&json!({"event": "missing", "subnets": subnets}));
+    // Any member can name a subnet.
+    let names: Vec<_> = subnets.iter().take(NAMED).map(|name| format!("{name:?}")).collect();
+    let more = if subnets.len() > NAMED { ", and others" } else { "" };
+    output.note(match names.join(", ") {
+        names if names.is_empty() => "all subnets are seen again".into(),
+        names => format!("this may not be all: no gateway tells everything of {names}{more}"),
+    });
 }
 
 /// A beginning of an id that is shorter than this may well be a name.

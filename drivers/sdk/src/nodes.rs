@@ -11,6 +11,7 @@ use futures_core::Stream;
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::{Capabilities, Change, Found, Number, Predicate, Trace, Value, Want};
 use net_proto::mesh::{Command, Event, MeshPlane};
+use net_proto::time::Instant;
 use net_shell::known::Watching;
 
 use crate::mesh::Interest;
@@ -141,6 +142,15 @@ impl NodeWatch {
     /// Waits for the next change; `None` after the end of the mesh. Dropping the future takes nothing.
     pub async fn next(&mut self) -> Option<Change> {
         poll_fn(|cx| self.changes.poll_next(cx)).await
+    }
+
+    /// Waits until the gateways to other [subnets](crate::MeshBuilder::subnet) have answered, for 6 s at most; not at all in a mesh that is not
+    /// divided. From then on [`Mesh::find_nodes`] has who fits there, but for [those that are missing](Self::missing). Dropping the future
+    /// has no effect.
+    pub async fn answered(&self) {
+        if let Some(abroad) = &self.abroad {
+            abroad.answered(Instant::FAR).await;
+        }
     }
 
     /// Other [subnets](crate::MeshBuilder::subnet) of which it may lack nodes now: no gateway to them can be reached, none has answered

@@ -135,3 +135,40 @@ async fn why_names_the_key_by_which_a_publisher_guards_its_channel() {
     assert_eq!((&answer["may"], &answer["guarded_by"]), (&json!(false), &json!([key.to_string()])));
     publisher.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn channels_of_other_subnets_are_listed_and_who_cannot_see_a_subnet_says_so() {
+    let node = || Mesh::builder().bind("127.0.0.1:0");
+    // Nobody else is in the third one.
+    let gateway = node().subnet("@eu").subnet("@us").subnet("@moon").start().await.expect("a node");
+    let publisher = node().subnet("@us").join(&gateway.invite()).start().await.expect("a node");
+    let _plant = publisher.channel("plant/*").open().await.expect("it opens");
+    let dir = tempfile::tempdir().expect("a folder");
+    let (state, invite) = (dir.path().to_str().expect("UTF-8"), gateway.invite().to_string());
+    let mut here = Running::start(&[
+        "node",
+        "--dir",
+        state,
+        "--join",
+        &invite,
+        "--subnet",
+        "@eu",
+        "--bind",
+        "127.0.0.1:0",
+    ]);
+    here.event("ready");
+    let id = json!(publisher.id().to_string());
+    for (args, field) in [(&["channels"][..], "publisher"), (&["why", "plant/7"], "at")] {
+        until("it finds the publisher, and misses a subnet", || {
+            let lines = told(&net(args).arg("--json").env("NET_DIR", state).output().expect("it runs"));
+            let misses = lines.iter().any(|line| line["subnets"] == json!(["@moon"]));
+            (misses && lines.iter().any(|line| line[field] == id)).then_some(())
+        });
+    }
+    let mut sub = net(&["sub", "plant/*"]);
+    sub.env("NET_DIR", state);
+    let mut sub = Running::of(sub);
+    while sub.event("missing")["subnets"] != json!(["@moon"]) {}
+    publisher.shutdown().await;
+    gateway.shutdown().await;
+}
