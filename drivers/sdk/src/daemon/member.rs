@@ -21,6 +21,14 @@ use crate::{Mesh, Refused, ReplicatedLog, rt};
 
 /// How long a voter has to take over when it is asked to.
 const TAKES_OVER: Duration = Duration::from_secs(10);
+/// What an input counts beside its bytes.
+pub(super) const AROUND: usize = 64;
+
+/// The inputs that a member has on their way at a time, if it keeps so much of the log. The ledger has room for those of four members: what
+/// it refuses is appended again. And they are far fewer than is kept: who falls behind that cannot know what became of its own.
+pub(super) fn budget(keep: u64) -> Budget {
+    Budget::new((keep / 32).clamp(16 << 10, 512 << 10) as usize)
+}
 
 pub(super) struct Member {
     pub(super) mesh: Mesh,
@@ -43,6 +51,8 @@ pub(super) struct Member {
     pub(super) is_blank: bool,
     pub(super) log: ReplicatedLog,
     pub(super) book: Book,
+    /// For the inputs that it appends: see [`budget`].
+    pub(super) inputs: Budget,
     /// While it runs here: its cell, and how often it has moved.
     pub(super) running: Mutex<Option<(Arc<Shared>, u64)>>,
     /// It leaves when this is closed.
@@ -126,9 +136,10 @@ impl Member {
         if bytes.len() > MAX_INPUT {
             return Err(DaemonError::TooLarge { len: bytes.len(), limit: MAX_INPUT });
         }
+        let _share = self.inputs.take(AROUND + bytes.len()).await;
         let runs = self
             .book
-            .until(|ledger| (ledger.has_room() || ledger.is_stopped()).then_some(!ledger.is_stopped()));
+            .until(|ledger| (ledger.wants_input() || ledger.is_stopped()).then_some(!ledger.is_stopped()));
         if !runs.await? {
             return Err(DaemonError::Ended);
         }

@@ -34,6 +34,7 @@
 
 mod applicant;
 mod book;
+mod budget;
 mod clock;
 mod courier;
 mod error;

@@ -257,6 +257,11 @@ impl Ledger {
         self.waiting < MAX_INBOX
     }
 
+    /// Whether a member is to append one. The other half of the room is for those that are on their way.
+    pub const fn wants_input(&self) -> bool {
+        self.waiting < MAX_INBOX / 2
+    }
+
     /// The inputs behind a position that wait for the daemon, each with its own.
     pub fn inputs(&self, after: u64) -> impl Iterator<Item = (u64, &Input)> {
         self.inbox.range(after.saturating_add(1)..).map(|(position, input)| (*position, input))

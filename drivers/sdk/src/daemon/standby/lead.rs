@@ -18,7 +18,7 @@ use super::voters::{fit_to_lead, has_say, seek_newer, with_spare};
 use crate::daemon::book::{Pen, of_log};
 use crate::daemon::clock::{self, Clock};
 use crate::daemon::life::Claim;
-use crate::daemon::member::Member;
+use crate::daemon::member::{AROUND, Member};
 use crate::daemon::shared::Shared;
 use crate::daemon::tags::announce;
 use crate::daemon::task::{Task, read_state, revive};
@@ -38,8 +38,6 @@ pub(super) const PASSES: (Duration, Duration) = (Duration::from_secs(1), Duratio
 const ASIDE: Duration = Duration::from_secs(2);
 /// A spare takes a vote when nobody has run the daemon for so long: voters that stand aside have passed the lead round by then.
 const VACANT: Duration = Duration::from_secs(20);
-/// What an input counts in a cell beside its bytes.
-const AROUND: usize = 64;
 
 /// Serves the daemon by its newest terms, and runs it whenever this node leads. It ends only with an error.
 pub(super) async fn run<D: Daemon>(

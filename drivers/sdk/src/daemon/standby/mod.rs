@@ -32,7 +32,7 @@ use serde::de::DeserializeOwned;
 use super::applicant::Applicant;
 use super::book::Book;
 use super::life::{Claim, Wanted};
-use super::member::Member;
+use super::member::{Member, budget};
 use super::plan::Joining;
 use super::sighting::Sighting;
 use super::spawn::first_image;
@@ -280,6 +280,7 @@ async fn enter(
         is_blank: first.is_none_or(|image| *image == Image::default()),
         log,
         book,
+        inputs: budget(*keep),
         running: Mutex::new(None),
         life: claim.life.clone(),
         end: OnceLock::new(),
@@ -453,8 +454,8 @@ impl Standby {
         Ok(health(member, &status))
     }
 
-    /// Tells it a value, as JSON of at most 1 MiB less 256 bytes: [`Event::Told`](super::Event::Told). Waits while 4 MiB wait for the daemon, and
-    /// while there is no majority.
+    /// Tells it a value, as JSON of at most 1 MiB less 256 bytes: [`Event::Told`](super::Event::Told). Waits while 2 MiB wait for the daemon,
+    /// while 512 KiB are on their way from this member, and while there is no majority.
     ///
     /// `Ok`: a majority has it on disk, and the daemon deals with it once, whoever runs it then. If the future is dropped, or this node ends
     /// meanwhile, it may be told all the same. [`DaemonError::Ended`] also if the daemon was stopped.
