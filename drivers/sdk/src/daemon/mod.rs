@@ -107,7 +107,7 @@ pub trait Daemon: Default + Serialize + DeserializeOwned + Send + 'static {
     /// Raise it whenever the form of the state changes.
     const VERSION: u8 = 1;
 
-    /// Threads that all daemons of this kind share on a node, from 4 to 64: so many steps run at a time, and no more can hang. Raise it for
+    /// Threads that all daemons of this kind share on a node, from 4 to 64: so many steps run at a time. One that hangs is replaced. Raise it for
     /// code that has more cores to keep busy. The kind is [refused](DaemonError::Hangs) while four hang, however many it has.
     /// Four others read its states.
     const THREADS: usize = 4;

@@ -1,12 +1,13 @@
 //! The threads on which the code of one kind of daemons runs, and those of them that hang.
 //!
 //! Nobody knows beforehand which work will hang, and no thread can be taken away from it. So the one way to bound the threads that hang is
-//! to bound those that begin: work keeps its place until it is over, whether anybody waits for it or not.
+//! to bound those that begin: so many are at work at a time, one that hangs leaves its place to another, and while four hang none begins.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use async_channel::{Receiver, Sender};
 use async_lock::{Mutex, Semaphore, SemaphoreGuardArc};
 
 use crate::rt;
@@ -61,12 +62,15 @@ pub(crate) struct Crew {
     hanging: AtomicUsize,
     /// That of it which has used up its time. The rest was given up early, and is mostly over in a moment.
     late: AtomicUsize,
+    /// Has a message when some of it is over, for who has the queue.
+    back: (Sender<()>, Receiver<()>),
 }
 
 impl Crew {
     fn new(threads: usize) -> Self {
         let places = Arc::new(Semaphore::new(threads.clamp(HANGING, WIDEST)));
-        Self { queue: Mutex::new(()), places, hanging: AtomicUsize::new(0), late: AtomicUsize::new(0) }
+        let (hanging, late) = (AtomicUsize::new(0), AtomicUsize::new(0));
+        Self { queue: Mutex::new(()), places, hanging, late, back: async_channel::bounded(1) }
     }
 
     /// Whether no work begins.
@@ -108,7 +112,7 @@ impl Crew {
             let _first = self.queue.lock().await;
             let place = self.places.acquire_arc().await;
             while self.hangs() {
-                rt::sleep(part).await;
+                _ = self.back.1.recv().await;
             }
             place
         };
@@ -125,8 +129,9 @@ impl Crew {
 
     fn shift(self: &Arc<Self>, place: SemaphoreGuardArc) -> (Awaited, Post) {
         let (stage, is_long) = (AtomicU8::new(QUEUED), AtomicBool::new(false));
-        let shift = Arc::new(Shift { crew: self.clone(), stage, is_long, is_late: AtomicBool::new(false) });
-        (Awaited(shift.clone()), Post { shift, _place: place })
+        let (place, is_late) = (Some(place).into(), AtomicBool::new(false));
+        let shift = Arc::new(Shift { crew: self.clone(), place, stage, is_long, is_late });
+        (Awaited(shift.clone()), Post { shift })
     }
 }
 
@@ -134,6 +139,8 @@ impl Crew {
 #[derive(Debug)]
 pub(crate) struct Shift {
     crew: Arc<Crew>,
+    /// Until it is over, or counts as hanging.
+    place: std::sync::Mutex<Option<SemaphoreGuardArc>>,
     stage: AtomicU8,
     is_long: AtomicBool,
     /// It changes only before the stage is [`LEFT`].
@@ -162,6 +169,12 @@ impl Shift {
         for count in self.counts() {
             count.fetch_sub(1, Ordering::AcqRel);
         }
+        _ = self.crew.back.0.try_send(());
+    }
+
+    fn make_way(&self) {
+        let place = self.place.lock().unwrap_or_else(PoisonError::into_inner).take();
+        drop(place);
     }
 }
 
@@ -179,13 +192,13 @@ impl Drop for Awaited {
         if stage.swap(LEFT, Ordering::AcqRel) == OVER {
             self.0.come_back();
         }
+        self.0.make_way();
     }
 }
 
 /// There until the work is over, however it ends.
 struct Post {
     shift: Arc<Shift>,
-    _place: SemaphoreGuardArc,
 }
 
 impl Post {
@@ -200,6 +213,7 @@ impl Drop for Post {
         if self.shift.stage.swap(OVER, Ordering::AcqRel) == LEFT {
             self.shift.come_back();
         }
+        self.shift.make_way();
     }
 }
 
@@ -236,7 +250,24 @@ mod tests {
     }
 
     #[test]
-    fn no_more_threads_hang_than_a_kind_has_and_it_goes_on_when_they_are_back() {
+    fn a_thread_that_hangs_is_replaced() {
+        let (crew, mut stuck) = (Arc::new(Crew::new(HANGING)), Vec::new());
+        let shift = || crew.places.try_acquire_arc().map(|place| crew.shift(place));
+        let fill = || std::iter::from_fn(shift).collect::<Vec<_>>();
+        for _ in 0..HANGING {
+            let mut at_work = fill();
+            assert_eq!((at_work.len(), crew.hangs()), (HANGING, false));
+            let (awaited, post) = at_work.remove(0);
+            drop(awaited);
+            stuck.push(post);
+        }
+        assert_eq!((stuck.len(), crew.hangs()), (HANGING, true));
+        drop(stuck);
+        assert_eq!(fill().len(), HANGING, "and no more when they are back");
+    }
+
+    #[test]
+    fn only_three_more_threads_hang_than_a_kind_has_and_it_goes_on_when_they_are_back() {
         for threads in [HANGING, 3 * HANGING] {
             on_smol(async {
                 let (crew, (shut, gate)) = (Arc::new(Crew::new(threads)), async_channel::bounded::<()>(1));
@@ -246,9 +277,10 @@ mod tests {
                 };
                 let ends = join_all((0..3 * WIDEST).map(hang)).await;
                 let count = |why| ends.iter().filter(|end| **end == Err(why)).count();
-                assert_eq!(count(Undone::Late), threads);
-                assert_eq!(count(Undone::Hangs), ends.len() - threads);
-                assert_eq!(gate.receiver_count() - 1, threads, "each that has begun has one");
+                let late = count(Undone::Late);
+                assert!((threads..threads + HANGING).contains(&late), "{late} of {threads}");
+                assert_eq!(count(Undone::Hangs), ends.len() - late);
+                assert_eq!(gate.receiver_count() - 1, late, "each that has begun has one");
                 assert!(crew.is_stuck());
                 assert_eq!(Arc::new(Crew::new(HANGING)).run(LIMIT, |_| 7).await, Ok(7), "another kind");
                 let mut patient = pin!(crew.clone().run(20 * LIMIT, |_| 7));
