@@ -63,6 +63,7 @@ pub use items::{Items, ItemsCall};
 pub(crate) use portion::Portion;
 #[doc(hidden)]
 pub use serde;
+pub(crate) use serve::MEANT;
 pub use serve::{Caller, Refused, Serve, Served};
 pub use services::Service;
 pub use typed::{Callee, ServedAll};

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use async_channel::{Receiver, Sender};
+use net_proto::handover::DaemonId;
 use net_proto::identity::EntityId;
 use net_proto::rpc::services::OWN;
 use net_proto::rpc::{Answer, Command, Event, Headers, MAX_SERVICE, Rpc, Status};
@@ -32,6 +33,8 @@ pub(super) const ROOM: u32 = 1024;
 const MAX_ROOM: u32 = 1 << 16;
 /// The header that asks for items. Its value is the number that stands in the label of their stream.
 pub(super) const HEADER: &str = "\u{1}items";
+/// The header by which a caller says which daemon of a name it means.
+pub(crate) const MEANT: &str = "net-daemon";
 
 /// Who calls, and what came beside the request.
 #[derive(Clone, Debug)]
@@ -262,13 +265,18 @@ fn wants_items(headers: &Headers) -> bool {
     headers.iter().any(|(name, _)| name == HEADER)
 }
 
+/// Whether a call is for another daemon than this one, or for any if this is none.
+fn means_other(headers: &Headers, daemon: Option<DaemonId>) -> bool {
+    headers.iter().any(|(name, meant)| name == MEANT && daemon.is_none_or(|id| meant[..] != id.0))
+}
+
 /// Answers calls until the service is retired and none is under way.
 async fn run(
     watch: Arc<Watch>,
     service: String,
     calls: Calls,
     (busy, running): (Arc<Busy>, Arc<Running>),
-    (has_items, repeatable): (bool, bool),
+    (has_items, repeatable, daemon): (bool, bool, Option<DaemonId>),
     handler: Handler,
 ) {
     // Handlers of a repeatable service end when nobody waits for them, and items when their caller may not have them any more.
@@ -277,6 +285,10 @@ async fn run(
         match event {
             Event::Asked { ticket, until, .. } if until <= watch.runtime.now() => {
                 calls.port.tell(Command::Answer { ticket, answer: Answer::status(Status::TIMEOUT) });
+            }
+            Event::Asked { ticket, headers, .. } if means_other(&headers, daemon) => {
+                let status = if daemon.is_some() { Status::MOVED } else { Status::NOT_FOUND };
+                calls.port.tell(Command::Answer { ticket, answer: Answer::status(status) });
             }
             Event::Asked { ticket, headers, .. } if wants_items(&headers) != has_items => {
                 let how = if has_items { "has items: call it with" } else { "has no items: call it without" };
@@ -338,6 +350,8 @@ pub struct Serve {
     repeatable: bool,
     /// One of Net's own: nobody looks for it.
     own: bool,
+    /// Whose it is, if a daemon's.
+    daemon: Option<DaemonId>,
     handler: Handler,
 }
 
@@ -395,8 +409,14 @@ impl Serve {
         self
     }
 
+    /// It takes the calls that are made by the id of this daemon.
+    pub(crate) const fn of_daemon(mut self, id: DaemonId) -> Self {
+        self.daemon = Some(id);
+        self
+    }
+
     async fn begin(self) -> Result<Served> {
-        let Self { mesh, service, room, has_items, repeatable, own, handler } = self;
+        let Self { mesh, service, room, has_items, repeatable, own, daemon, handler } = self;
         if !(1..=MAX_SERVICE).contains(&service.len()) {
             let len = service.len();
             return Err(Error::Config(format!(
@@ -423,7 +443,7 @@ impl Serve {
         }
         mesh.inner.servers().forget(&service, mesh.id());
         let runtime = mesh.inner.runtime.clone();
-        let how = (has_items, repeatable);
+        let how = (has_items, repeatable, daemon);
         let offers = mesh.inner.offers.clone();
         if !own {
             offers.change(&service, feed, true);
@@ -487,7 +507,7 @@ impl Mesh {
     {
         let handler: Handler = Box::new(move |caller, body| Box::pin(handler(caller, body)));
         let (mesh, service) = (self.clone(), service.into());
-        Serve { mesh, service, room: ROOM, has_items, repeatable: false, own: false, handler }
+        Serve { mesh, service, room: ROOM, has_items, repeatable: false, own: false, daemon: None, handler }
     }
 }
 

@@ -40,6 +40,14 @@ pub enum DaemonError {
         /// The name.
         name: String,
     },
+    /// A replica is born on the node that keeps its group, and that runs another daemon of the name.
+    #[error(
+        "replicas of `{name}` are born on this node, which runs another daemon of that name: give the group a name of its own, or keep it on another node"
+    )]
+    Namesake {
+        /// The name.
+        name: String,
+    },
     /// The node has no directory for durable daemons.
     #[error("`{name}` is to be durable, and this node has no directory: give it one with `MeshBuilder::dir`")]
     NoDirectory {

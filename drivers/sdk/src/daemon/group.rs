@@ -19,7 +19,7 @@ use net_shell::hub::Notice;
 use super::courier::{self, AT_ONCE, SOON};
 use super::reference::LONG;
 use super::sweep::{GroupId, stamp, sweep};
-use super::{About, Daemon, DaemonError, DaemonRef, Result, Spawning, herald};
+use super::{About, Daemon, DaemonError, DaemonRef, Hosted, Result, Spawning, herald};
 use crate::Mesh;
 use crate::mesh::News;
 use crate::rt::{self, Instant};
@@ -112,6 +112,7 @@ impl<D: Daemon> Spawning<D> {
     /// # Errors
     ///
     /// [`DaemonError::Settings`] for a daemon that is [durable](Self::durable): its replacement would not have its state.
+    /// [`DaemonError::Namesake`] if none runs, and none can be spawned as this node runs another daemon of the name.
     pub async fn replicas(self, count: usize) -> Result<Group> {
         self.check()?;
         if !(1..=MOST).contains(&count) || self.terms.is_durable {
@@ -135,7 +136,11 @@ impl<D: Daemon> Spawning<D> {
             _ = rt::first(wanted.recv(), Box::pin(keep(&self, &kept))).await;
             kept.tell(|seen| seen.is_over = true);
         });
-        watched.until(|seen| seen.has_looked.then_some(())).await?;
+        let first = |seen: &Seen| match &seen.trouble {
+            Some(why @ DaemonError::Namesake { .. }) if seen.members.is_empty() => Err(why.clone()),
+            _ => Ok(()),
+        };
+        watched.until(|seen| seen.has_looked.then(|| first(seen))).await??;
         Ok(Group { mesh, id, hosts, watched, wants, task })
     }
 }
@@ -231,8 +236,21 @@ async fn make_way<D: Daemon>(like: &Spawning<D>, replica: DaemonId) -> Result<En
 /// a later look finds it.
 async fn add<D: Daemon>(like: &Spawning<D>, siblings: &[EntityId], born: u64) -> Result<DaemonRef> {
     let (roster, name) = (&like.mesh.inner.daemons, like.name.as_str());
-    // One that this node has passed on keeps the name until its new host answers, which may be never. So that is waited for as with a new one.
     let group = Some(GroupId::new(D::kind(), name));
+    // One of this group that has come here is sent on after the next look.
+    let is_other =
+        |it: About| it.going_to.is_none() && (it.moves == 0 || GroupId::of(&like.mesh, &it) != group);
+    let stays = |seat: &Hosted| {
+        let shared = &seat.handle.shared;
+        let is_passing = shared.state().is_passing;
+        seat.name() == name && !is_passing && shared.about().is_some_and(is_other)
+    };
+    if roster.all().iter().any(stays)
+        || roster.members().iter().any(|it| it.name == name && !it.life.is_closed())
+    {
+        return Err(DaemonError::Namesake { name: name.into() });
+    }
+    // One that this node has passed on keeps the name until its new host answers, which may be never. So that is waited for as with a new one.
     let is_given = |it: About| it.going_to.is_some() && GroupId::of(&like.mesh, &it) == group;
     for seat in roster.all() {
         if seat.name() == name && seat.handle.shared.about().is_some_and(is_given) {

@@ -17,9 +17,8 @@ use serde::de::DeserializeOwned;
 use super::courier::{self, AT_ONCE, QUICKLY, SOON};
 use super::orders::{ORDERS, Order, Outcome};
 use super::sighting::{self, Once, Sighting};
-use super::task::MEANT;
 use super::{About, DaemonError, Line, Result, Verdicts};
-use crate::call::{Callee, Cause, FOLLOW, Ran};
+use crate::call::{Callee, Cause, FOLLOW, MEANT, Ran};
 use crate::rt::{self, Instant};
 use crate::{CallError, Mesh};
 

@@ -30,8 +30,6 @@ use crate::hosts::{Crews, Store, Undone};
 use crate::rt::Instant;
 use crate::{Caller, Error, Mesh, Refused, Served, rt};
 
-/// The header by which a caller says which daemon of a name it means.
-pub(super) const MEANT: &str = "net-daemon";
 /// How long a step may take at one event.
 const BUDGET: Duration = Duration::from_secs(5);
 /// How long the code of a daemon may take to read a state, which may have 64 MiB and another version.
@@ -239,10 +237,11 @@ impl<D: Daemon> Task<D> {
             let to = Arc::downgrade(&self.shared);
             let served =
                 self.mesh.serve_bytes(&self.shared.name, move |caller, body| ask(to.clone(), caller, body));
-            self.served = Some(served.await.map(Box::new).map_err(|why| match why {
-                Error::Shutdown => DaemonError::Ended,
-                why => DaemonError::Service(why.to_string()),
-            })?);
+            self.served =
+                Some(served.of_daemon(self.shared.id).await.map(Box::new).map_err(|why| match why {
+                    Error::Shutdown => DaemonError::Ended,
+                    why => DaemonError::Service(why.to_string()),
+                })?);
         }
         Ok(())
     }
@@ -784,9 +783,6 @@ async fn ask(to: Weak<Shared>, caller: Caller, body: Vec<u8>) -> Answer {
     let (back, answer) = async_channel::bounded(1);
     let len = body.len();
     let daemon = to.upgrade().ok_or_else(Refused::busy)?;
-    if caller.header(MEANT).is_some_and(|meant| meant != daemon.id.0) {
-        return Err(Refused::moved());
-    }
     let event = Event::Called { from: caller.id(), bytes: body.into() };
     let told = daemon.put(move |_| event, len, Some(back)).await;
     told.map_err(|why| match why {

@@ -13,7 +13,6 @@ use crate::channel::{ChannelError, Why};
 use crate::daemon::book::of_log;
 use crate::daemon::member::Member;
 use crate::daemon::step::Answer;
-use crate::daemon::task::MEANT;
 use crate::daemon::{DaemonError, Result, sighting};
 use crate::replicated::Outlet;
 use crate::{Caller, Error, Refused, Served, rt};
@@ -40,7 +39,7 @@ impl Front {
             let to = Arc::downgrade(member);
             let served =
                 member.mesh.serve_bytes(&member.name, move |caller, body| ask(to.clone(), caller, body));
-            self.served = Some(served.await.map_err(|why| match why {
+            self.served = Some(served.of_daemon(member.id).await.map_err(|why| match why {
                 Error::Shutdown => DaemonError::Ended,
                 why => DaemonError::Service(why.to_string()),
             })?);
@@ -86,9 +85,6 @@ fn taken(member: &Member, names: &str) -> DaemonError {
 
 async fn ask(to: Weak<Member>, caller: Caller, body: Vec<u8>) -> Answer {
     let member = to.upgrade().ok_or_else(Refused::busy)?;
-    if caller.header(MEANT).is_some_and(|meant| meant != member.id.0) {
-        return Err(Refused::moved());
-    }
     let is_stopped = member.book.read().await.is_ok_and(|ledger| ledger.is_stopped());
     let status = member.log.status();
     if is_stopped || status.is_full || member.lacking(&status).is_none() {
