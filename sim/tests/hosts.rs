@@ -9,6 +9,7 @@ use net_sdk::{Mesh, rt};
 use net_sim::{Sim, check, ensure, scenario};
 use serde::{Deserialize, Serialize};
 
+use crate::common::machines::{Machines, id};
 use crate::common::script::{joined, node, on};
 use crate::common::{MS, secs};
 
@@ -81,6 +82,22 @@ fn a_host_that_was_only_cut_off_gives_way_to_a_force() {
             daemon.call::<(u64, u64)>(&1).await
         })?;
         ensure(world, answer == Ok((9, 0)) && host.daemons().len() == 1, || format!("{answer:?}"))
+    });
+}
+
+#[test]
+fn who_forces_a_daemon_that_only_its_lost_host_knew_is_told_to_spawn_one_from_its_image() {
+    let mut all = Machines::new(&[""; 2]);
+    let count = all.on(1, all.node(1).host::<Count>("count").serves().operator(id(0)).spawn()).unwrap();
+    let (mesh, daemon) = (all.node(0), count.id());
+    assert_eq!(all.on(0, async move { mesh.daemon(daemon).call::<(u64, u64)>(&7).await }), Ok((7, 0)));
+    let (mesh, image) = (all.node(0), count.image().unwrap());
+    all.crash(1);
+    all.on(0, async move {
+        let like = mesh.host::<Count>("count").serves().starting_from(image);
+        assert_eq!(like.clone().force(&mesh.daemon(daemon)).await.err(), Some(DaemonError::Unknown(daemon)));
+        let other = like.spawn().await.unwrap();
+        assert_eq!(mesh.daemon(other.id()).call::<(u64, u64)>(&1).await, Ok((8, 0)));
     });
 }
 

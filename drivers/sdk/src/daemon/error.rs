@@ -197,6 +197,11 @@ pub enum DaemonError {
     /// No node that answers runs it.
     #[error("no node that answers runs the daemon {0}: it was stopped, or its host is away")]
     NotFound(DaemonId),
+    /// A daemon cannot be [forced](super::Spawning::force), as nobody in reach can show its birth. Nothing has changed.
+    #[error(
+        "no node that answers has had the daemon {0}: force it by a reference that has found it before, or `spawn` another one from its image"
+    )]
+    Unknown(DaemonId),
     /// This node may not move, stop or force it, or read its lines.
     #[error(
         "only the creator of a daemon, its host and its operators may do that: name this node with `operator`"

@@ -113,7 +113,7 @@ impl<D: Daemon> Spawning<D> {
     ///
     /// # Errors
     ///
-    /// [`DaemonError::NotFound`] if neither this node nor one that answers knows the daemon; [`DaemonError::NotOperator`];
+    /// [`DaemonError::Unknown`] if neither the reference, nor this node, nor one that answers knows the daemon; [`DaemonError::NotOperator`];
     /// [`DaemonError::Settings`] if it has another name; [`DaemonError::InUse`] if this node has a daemon of this name, or keeps this one for
     /// [`DaemonRef::force`]; those of [`Self::spawn`]. A node that has had the daemon refuses another [kind](Daemon::kind), with
     /// [`DaemonError::OtherKind`] if it is durable and else with [`DaemonError::Settings`]. One that has not had it cannot know its kind.
@@ -134,7 +134,7 @@ impl<D: Daemon> Spawning<D> {
         let words = survey(&mesh, id, daemon.last_host()).await;
         let own = titles::title(&mesh, id).await;
         let known = daemon.last_chain().into_iter().chain(own.as_ref().map(|title| title.chain.clone()));
-        let over = newest(&words, known).ok_or(DaemonError::NotFound(id))?;
+        let over = newest(&words, known).ok_or(DaemonError::Unknown(id))?;
         own.as_deref().filter(|it| it.terms.is_durable).map_or(Ok(()), |title| check_kind(title, &terms))?;
         let differs = |it: &Title| it.terms.is_durable != terms.is_durable || it.terms.kind != terms.kind;
         if over.name() != name || own.as_deref().is_some_and(differs) {
