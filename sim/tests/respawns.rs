@@ -322,11 +322,34 @@ fn a_program_with_new_settings_goes_on_hosting_and_gives_them_to_its_daemon_when
     let mut all = Machines::new(&[""; 3]);
     let (_heir, daemon) = sent_away(&mut all);
     restart(&mut all, 1);
-    let (mesh, host, like) = (all.node(1), hosts(&mut all, 1), echo(&mut all, 1).reads("plant/*"));
-    all.begin(1, async move { Box::pin(attend(&mesh, &host, Some(like), pending())).await.map(drop) });
+    let (host, like) = (hosts(&mut all, 1), echo(&mut all, 1).reads("plant/*"));
+    all.begin(1, async move { Box::pin(attend(&host, like, false, pending())).await.map(drop) });
     all.run_for(secs(5));
     bring_home(&mut all, daemon);
     assert_renewed(&mut all, daemon);
+}
+
+#[test]
+fn a_spare_ends_when_its_daemon_fails_and_not_when_another_one_does() {
+    for (name, ends) in [("echo", true), ("other", false)] {
+        let mut all = Machines::new(&[""; 2]);
+        let (host, like) = (hosts(&mut all, 1), echo(&mut all, 1));
+        let spare = all.begin(1, async move {
+            Box::pin(attend(&host, like, true, pending())).await.map(|(_, ended)| ended)
+        });
+        let guest =
+            all.on(0, all.node(0).host::<Echo>(name).reads("plant/*").durable().spawn_on(id(1))).unwrap();
+        all.world.disk(1, "node/net-daemons").worsen(0, &DiskFault::Errors(1_000_000));
+        let mesh = all.node(0);
+        all.on(0, async move {
+            let plant = mesh.channel("plant/*").open().await.unwrap();
+            plant.publish("plant/7", &7).unwrap();
+            rt::sleep(secs(10)).await;
+            assert_eq!(guest.host().await, Err(DaemonError::NotFound(guest.id())));
+        });
+        let ended = spare.lock().unwrap().take();
+        assert_eq!(matches!(ended, Some(Ok(Err(DaemonError::Log(_))))), ends, "{ended:?}");
+    }
 }
 
 #[test]
@@ -337,7 +360,7 @@ fn a_program_whose_daemon_cannot_go_on_when_it_comes_back_gets_to_send_its_guest
     let (mesh, host, like) = (all.node(1), hosts(&mut all, 1), echo(&mut all, 1).publishes("taken"));
     let program = all.begin(1, async move {
         let _taken = mesh.channel("taken").open().await.unwrap();
-        let attended = Box::pin(attend(&mesh, &host, Some(like), pending())).await;
+        let attended = Box::pin(attend(&host, like, false, pending())).await;
         attended.map(|(_, ended)| ended)
     });
     all.run_for(secs(5));
@@ -461,7 +484,7 @@ fn an_update_that_publishes_under_a_new_name_loses_no_event() {
         all.begin(1, async move {
             let host = mesh.hosts::<Newer>().await.unwrap();
             let like = mesh.host::<Newer>("echo").serves().publishes("said/a").publishes("more");
-            Box::pin(attend(&mesh, &host, Some(like.reads("plant/*").durable()), pending())).await.map(drop)
+            Box::pin(attend(&host, like.reads("plant/*").durable(), false, pending())).await.map(drop)
         });
         let mesh = all.node(2);
         all.begin(2, async move {

@@ -74,6 +74,7 @@ const HANGS: u32 = 5;
 /// [halted](crate::daemon::Halt) does not move, and counts for the exit code only if it is volatile or has not dealt with all that it was told.
 ///
 /// It ends in the same way, with code 1 and the reason, when its daemon fails or the kind [hangs](crate::daemon::DaemonError::Hangs) for 5 s: have it started again then.
+/// The daemon of a spare is the durable one with that name, if it has come there: it goes on at the next start.
 /// If it gets no runtime, or cannot listen for signals, it says so and ends with code 1 before it joins the mesh.
 #[macro_export]
 macro_rules! daemon_main {
@@ -175,8 +176,10 @@ async fn run<D: Daemon>(
         println!("NET_INVITE={}", mesh.invite());
     }
     let host = hosting(&mesh).await?;
-    let like = variable("NET_SPARE").is_none().then(|| daemon(&mesh));
-    let (_own, ended) = attend(&mesh, &host, like, asked).await?;
+    for (id, why) in mesh.inner.daemons.failed() {
+        eprintln!("the daemon {id} does not go on: {why}");
+    }
+    let (_own, ended) = attend(&host, daemon(&mesh), variable("NET_SPARE").is_some(), asked).await?;
     // What waits for a stalled daemon ends with the program anyway. Its state need not.
     mesh.inner.daemons.all().iter().for_each(Hosted::allow_loss);
     let left = depart(&mesh, &host, D::kind()).await;
@@ -208,21 +211,18 @@ async fn depart(mesh: &Mesh, host: &Host, kind: &str) -> Result<(), String> {
     }
 }
 
-/// Spawns the daemon of a program, if it has one, and waits until the program is to end. `Ok`: its handle, and why it ends, unless it was
+/// Spawns the daemon of a program, unless that is a spare, and waits until the program is to end. `Ok`: its handle, and why it ends, unless it was
 /// `asked` to. `Err`: it cannot be spawned at the start.
 #[doc(hidden)]
 pub async fn attend<D: Daemon>(
-    mesh: &Mesh,
     host: &Host,
-    like: Option<Spawning<D>>,
+    like: Spawning<D>,
+    is_spare: bool,
     asked: impl Future<Output = ()>,
 ) -> Result<(Option<Hosted>, Result<(), DaemonError>), DaemonError> {
     let (mut asked, mut is_back) = (pin!(asked), false);
     loop {
-        let spawned = match &like {
-            Some(like) => like.clone().spawn().await.map(Some),
-            None => Ok(None),
-        };
+        let spawned = if is_spare { Ok(None) } else { like.clone().spawn().await.map(Some) };
         let (own, away) = match spawned {
             // If the program ended, the daemon could not come here to get them.
             Err(DaemonError::OldSettings { name, id }) => {
@@ -235,7 +235,7 @@ pub async fn attend<D: Daemon>(
             Err(why) if is_back => return Ok((None, Err(why))),
             spawned => (spawned?, None),
         };
-        let failed = rt::first(failure(host, own.as_ref()), hanging(mesh, D::kind()));
+        let failed = rt::first(failure(host, own.as_ref(), &like.name), hanging(&like.mesh, D::kind()));
         let ended = rt::first(rt::first(asked.as_mut(), failed), comeback(host, away)).await;
         if let Ok(ended) = ended {
             return Ok((own, ended.map_err(|(Ok(why) | Err(why))| why)));
@@ -265,9 +265,15 @@ async fn hanging(mesh: &Mesh, kind: &str) -> DaemonError {
     DaemonError::Hangs
 }
 
-/// Waits until the program's own daemon fails. Of those that other nodes brought that is only told.
-async fn failure(host: &Host, own: Option<&Hosted>) -> DaemonError {
-    let end = |daemon: Hosted| async move { (daemon.id(), daemon.ended().await) };
+/// Waits until the program's own daemon fails; without one, a durable one of this name. Of the others that is only told.
+async fn failure(host: &Host, own: Option<&Hosted>, name: &str) -> DaemonError {
+    let end = |daemon: Hosted| {
+        let is_own = match own {
+            Some(own) => own.id() == daemon.id(),
+            None => daemon.name() == name && daemon.handle.shared.title().terms.is_durable,
+        };
+        async move { (daemon.id(), is_own, daemon.ended().await) }
+    };
     // An earlier call may have taken the arrivals of some that are here.
     while host.arrival().now_or_never().is_some() {}
     let mut ends: FuturesUnordered<_> = own.cloned().into_iter().chain(host.daemons()).map(end).collect();
@@ -279,9 +285,9 @@ async fn failure(host: &Host, own: Option<&Hosted>) -> DaemonError {
         let news = rt::first(host.arrival(), ended).await;
         match news {
             Ok(daemon) => ends.push(end(daemon)),
-            Err((_, DaemonError::Ended | DaemonError::Moved { .. })) => {}
-            Err((id, why)) if own.map(Hosted::id) == Some(id) => return why,
-            Err((id, why)) => eprintln!("the daemon {id} has ended: {why}"),
+            Err((_, _, DaemonError::Ended | DaemonError::Moved { .. })) => {}
+            Err((_, true, why)) => return why,
+            Err((id, false, why)) => eprintln!("the daemon {id} has ended: {why}"),
         }
     }
 }
@@ -328,7 +334,7 @@ mod tests {
             let own = mesh.host::<Brittle>("brittle").serves().spawn().await.unwrap();
             mesh.call::<()>("brittle", &()).await.unwrap();
             own.tell(&()).await.unwrap();
-            let why = rt::timeout(LEAVES, failure(&host, Some(&own))).await;
+            let why = rt::timeout(LEAVES, failure(&host, Some(&own), "brittle")).await;
             assert!(matches!(why, Ok(DaemonError::State { .. })), "{why:?}");
         };
         smol::block_on(rt::enter(Arc::new(net_smol::Smol::new()), Box::pin(test)));
