@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Health, Host, Spawning, Standby};
+use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Failure, Health, Host, Refusal, Spawning, Standby};
 use net_sdk::fold::Old;
 use net_sdk::{Guard, Right, rt};
 use serde::{Deserialize, Serialize};
@@ -102,6 +102,22 @@ fn a_leader_that_is_held_as_its_code_is_older_than_the_settings_hands_over() {
         assert_eq!(count.call::<u64>(&()).await, Ok(1));
     });
     assert_eq!(newer.status().leader, Some(id(2)));
+}
+
+#[test]
+fn of_each_node_it_is_told_why_it_does_not_run_the_daemon() {
+    let mut all = Machines::new(&[""; 7]);
+    let voters = spawn::<1, 3>(&mut all, [0, 1, 2], |it| it);
+    let (_spare, _fit) = (spawn::<1, 1>(&mut all, [3], |it| it), hosting::<1>(&mut all, 4));
+    let _full = all.on(5, all.node(5).hosts::<Count<1>>().room(0).into_future());
+    all.run_for(secs(5));
+    let daemon = all.node(6).daemon(voters[0].id());
+    let why = all.on(6, async move { daemon.why().await }).unwrap();
+    let of = |place| why.iter().find(|(node, _)| *node == id(place)).expect("it is listed").1.clone();
+    let says = |place, words| of(place).is_err_and(|why: Failure| why.to_string().contains(words));
+    assert!(why.len() == 7 && [0, 1, 2].into_iter().all(|place| of(place).is_ok()), "{why:?}");
+    assert!(says(3, "no vote") && says(4, "only if a voter lacks"), "{why:?}");
+    assert_eq!([of(5), of(6)], [Refusal::NoRoom("daemons".into()), Refusal::NoKind].map(|it| Err(it.into())));
 }
 
 /// The root gives rights to these nodes alone.

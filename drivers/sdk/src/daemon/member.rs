@@ -11,6 +11,8 @@ use net_proto::replica::MemberStatus;
 use net_proto::standby::{Call, Input, MAX_INPUT, Record};
 
 use super::book::{Book, of_log};
+use super::budget::Budget;
+use super::hosted::verdicts;
 use super::life::Life;
 use super::plan::unguarded;
 use super::shared::Shared;
@@ -159,8 +161,22 @@ impl Member {
         })
     }
 
+    /// Of each node whether it could take over now, the members first. Of any other: why it is not recruited.
+    pub(super) async fn why(&self) -> Verdicts {
+        let nodes = verdicts(&self.mesh, self.id.number(), &self.name, &self.terms()).await;
+        let mut all = self.heirs();
+        for (node, verdict) in nodes {
+            if all.iter().all(|(member, _)| *member != node) {
+                let unneeded =
+                    Refusal::Cannot("it is no member, and is recruited only if a voter lacks".into());
+                all.push((node, verdict.and(Err(unneeded.into()))));
+            }
+        }
+        all
+    }
+
     /// Whether each member could take over now.
-    pub(super) fn why(&self) -> Verdicts {
+    pub(super) fn heirs(&self) -> Verdicts {
         let (mut all, status) = (Verdicts::new(), self.log.status());
         for member in &status.members {
             let verdict = match (member.votes, member.is_heard) {
@@ -198,7 +214,7 @@ impl Member {
     /// The same to the first voter that does not lead now, and takes it; which that is.
     pub(super) async fn move_away(&self) -> Result<EntityId> {
         let (leader, mut out) = (self.log.status().leader, Vec::new());
-        for (node, verdict) in self.why() {
+        for (node, verdict) in self.heirs() {
             match verdict {
                 _ if leader == Some(node) => {}
                 Ok(_) => match self.move_to(node).await {

@@ -162,7 +162,8 @@ impl DaemonRef {
         }
     }
 
-    /// Where it could run, as far as its host [knows](super::Hosted::why).
+    /// Where it could run, as far as its host [knows](super::Hosted::why). With a [standby](super::Spawning::standby) only voters can; they
+    /// come with the other members, before all other nodes.
     pub async fn why(&self) -> Result<Verdicts> {
         match self.order(Order::Why(self.id)).await? {
             Outcome::Verdicts(nodes) => Ok(nodes),

@@ -313,7 +313,7 @@ async fn obey_as(member: &Member, from: EntityId, order: Order) -> Result<Outcom
             Ok(Ok(position)) => Ok(Outcome::Leads(member.name.clone(), position)),
             _ => Ok(Outcome::Elsewhere),
         },
-        Order::Why(_) => Ok(Outcome::Verdicts(member.why())),
+        Order::Why(_) => Ok(Outcome::Verdicts(member.why().await)),
         Order::Lines(_) => Ok(Outcome::Lines(member.lines())),
         Order::Move(_, Some(to)) => member.move_to(to).await.map(|()| Outcome::Moved(to)),
         Order::Move(_, None) => member.move_away().await.map(Outcome::Moved),

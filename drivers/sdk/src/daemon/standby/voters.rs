@@ -252,7 +252,7 @@ async fn may_go(member: &Member, has_word: bool) -> Result<()> {
     // To have the lead is not enough: a member that stands aside only passes it on.
     let has_run_last = ledger.leader().is_some_and(|(_, node)| node == me);
     drop(ledger);
-    let (status, mut out) = (member.log.status(), member.why());
+    let (status, mut out) = (member.log.status(), member.heirs());
     for (node, verdict) in out.iter_mut().filter(|(node, verdict)| *node != me && verdict.is_ok()) {
         if before.as_ref().is_some_and(|before| before.contains(&*node)) {
             *verdict = Err(Failure::Refused(Refusal::Cannot("it leaves, too".into())));
