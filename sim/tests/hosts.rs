@@ -4,8 +4,8 @@ use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use net_sdk::daemon::{Cx, Daemon, DaemonError, Event};
-use net_sdk::{Mesh, rt};
+use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Health};
+use net_sdk::{Mesh, MeshEvent, rt};
 use net_sim::{Sim, check, ensure, scenario};
 use serde::{Deserialize, Serialize};
 
@@ -99,6 +99,41 @@ fn who_forces_a_daemon_that_only_its_lost_host_knew_is_told_to_spawn_one_from_it
         let other = like.spawn().await.unwrap();
         assert_eq!(mesh.daemon(other.id()).call::<(u64, u64)>(&1).await, Ok((8, 0)));
     });
+}
+
+#[test]
+fn each_health_of_a_group_is_a_value_and_an_event() {
+    let mut all = Machines::new(&[""; 4]);
+    let host = |all: &mut Machines, at| all.on(at, all.node(at).hosts::<Count>().into_future()).unwrap();
+    let _hosts = [1, 2, 3].map(|at| host(&mut all, at));
+    all.run_for(secs(4));
+    let (mesh, (tells, told)) = (all.node(0), std::sync::mpsc::channel());
+    all.begin(0, async move {
+        let mut events = mesh.events();
+        while let Some(event) = events.next().await {
+            if let MeshEvent::Health { daemon, health } = event {
+                _ = tells.send((daemon, health));
+            }
+        }
+    });
+    let group = all.on(0, all.node(0).host::<Count>("pool").replicas(3)).unwrap();
+    let becomes = |all: &mut Machines, health| {
+        all.world.eventually(secs(120), "its health changes", |_| group.health() == health).unwrap();
+        all.run_for(secs(10));
+        assert_eq!(told.try_iter().collect::<Vec<_>>(), [("pool".into(), health)]);
+    };
+    becomes(&mut all, Health::Healthy);
+    for (at, health) in [(1, Health::Degraded(1)), (2, Health::Degraded(2)), (3, Health::Dead)] {
+        all.crash(at);
+        becomes(&mut all, health);
+    }
+    let _hosts =
+        [(1, Health::Degraded(2)), (2, Health::Degraded(1)), (3, Health::Healthy)].map(|(at, health)| {
+            all.start(at);
+            let host = host(&mut all, at);
+            becomes(&mut all, health);
+            host
+        });
 }
 
 #[test]
