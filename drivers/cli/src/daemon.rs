@@ -1,6 +1,6 @@
 //! `net daemon`: where daemons run, and orders for them.
 
-use net_sdk::daemon::{About, DaemonError, DaemonId, Failure as Unmoved, Input};
+use net_sdk::daemon::{About, DaemonError, DaemonId, Failure as Unmoved, Input, Refusal};
 use net_sdk::{EntityId, Mesh, pred};
 use serde_json::{Value, json};
 
@@ -83,9 +83,11 @@ async fn all(mesh: &Mesh, output: Output) -> Vec<(About, EntityId)> {
 
 /// The daemon that is called so, or whose id begins so. Where two could be meant, none is.
 async fn named(mesh: &Mesh, text: &str, output: Output) -> Result<(About, EntityId)> {
-    let mut all = all(mesh, output).await;
-    all.retain(|(it, _)| is_meant(text, it.id, &it.name));
-    only(all, text)
+    only(meant(&all(mesh, output).await, text), text)
+}
+
+fn meant(all: &[(About, EntityId)], text: &str) -> Vec<(About, EntityId)> {
+    all.iter().filter(|(it, _)| is_meant(text, it.id, &it.name)).cloned().collect()
 }
 
 fn is_meant(text: &str, id: DaemonId, name: &str) -> bool {
@@ -97,9 +99,13 @@ fn only<T>(mut all: Vec<T>, text: &str) -> Result<T> {
         (Some(only), 0) => Ok(only),
         (Some(_), more) => Err(Failure::usage(format_args!("{} daemons are called `{text}`", more + 1))
             .remedy("say its id, which `net daemon ls` shows")),
-        (None, _) => Err(Failure::new(Code::Unreachable, format_args!("no daemon `{text}` is found"))
-            .remedy("`net daemon ls` lists those that run")),
+        (None, _) => Err(not_found(text)),
     }
+}
+
+fn not_found(text: &str) -> Failure {
+    Failure::new(Code::Unreachable, format_args!("no daemon `{text}` is found"))
+        .remedy("`net daemon ls` lists those that run")
 }
 
 fn told(it: &About, host: EntityId) -> Value {
@@ -168,9 +174,17 @@ async fn ls(mesh: &Mesh, output: Output) -> Result<()> {
     Ok(())
 }
 
+/// Of each daemon that may be meant, as the replicas of a group are.
 async fn stats(mesh: &Mesh, daemon: &str, output: Output) -> Result<()> {
-    let (it, host) = named(mesh, daemon, output).await?;
-    output.emit(&told(&it, host));
+    let all = meant(&all(mesh, output).await, daemon);
+    for (it, host) in &all {
+        stats_of(mesh, it, *host, output);
+    }
+    if all.is_empty() { Err(not_found(daemon)) } else { Ok(()) }
+}
+
+fn stats_of(mesh: &Mesh, it: &About, host: EntityId, output: Output) {
+    output.emit(&told(it, host));
     let mut rows = vec![
         ("id", it.id.to_string()),
         ("host", format!("{}, after {}", visit::shown(mesh, host), several(it.moves, "move"))),
@@ -182,9 +196,8 @@ async fn stats(mesh: &Mesh, daemon: &str, output: Output) -> Result<()> {
     for Input { names, waiting, lag, .. } in &it.inputs {
         rows.push(("reads", format!("{}: {waiting} waiting, {} behind", printable(names), millis(*lag))));
     }
-    rows.extend(troubles(Some(&it)).into_iter().filter_map(|(name, why)| Some((name, printable(&why?)))));
+    rows.extend(troubles(Some(it)).into_iter().filter_map(|(name, why)| Some((name, printable(&why?)))));
     output.table(&printable(&it.name), &rows);
-    Ok(())
 }
 
 async fn logs(mesh: &Mesh, daemon: &str, output: Output) -> Result<()> {
@@ -204,15 +217,24 @@ async fn logs(mesh: &Mesh, daemon: &str, output: Output) -> Result<()> {
 }
 
 async fn why(mesh: &Mesh, daemon: &str, output: Output) -> Result<()> {
-    let (it, host) = named(mesh, daemon, output).await?;
+    let all = all(mesh, output).await;
+    let (it, host) = only(meant(&all, daemon), daemon)?;
+    let mut verdicts = mesh.daemon(it.id).why().await.map_err(failure)?;
+    // Its host does not know where others of its name are, such as the other replicas of a group.
+    for (node, verdict) in verdicts.iter_mut().filter(|(_, verdict)| verdict.is_ok()) {
+        if all.iter().any(|(other, at)| at == node && other.name == it.name && other.id != it.id) {
+            *verdict = Err(Refusal::NameTaken.into());
+        }
+    }
     let mut rows = Vec::new();
-    for (node, verdict) in mesh.daemon(it.id).why().await.map_err(failure)? {
+    for (node, verdict) in verdicts {
         let (free, why) = (verdict.as_ref().ok(), verdict.as_ref().err().map(ToString::to_string));
         let why = it.halt.as_ref().filter(|_| node == host).map(ToString::to_string).or(why);
         let told = json!({"event": "verdict", "node": node.to_string(), "runs": node == host, "free": free, "why": why});
         output.emit(&with_troubles(told, (node == host).then_some(&it)));
         let says = match verdict {
             _ if node == host => printable(&format!("runs it{}", trouble(&it))),
+            Ok(_) if it.voters.is_some() => "could take it over".into(),
             Ok(free) => format!("could run it, and {} % would stay free", free / 10),
             Err(why) => printable(&why.to_string()),
         };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use net_sdk::daemon::{About, Cx, Daemon, DaemonError, Event, Failure, Progress};
+use net_sdk::daemon::{About, Cx, Daemon, DaemonError, Event, Failure, Health, Progress};
 use net_sdk::{EntityId, Guard, Mesh, Right};
 use serde::{Deserialize, Serialize};
 
@@ -24,8 +24,7 @@ async fn anybody_sees_a_daemon_and_its_operator_moves_and_stops_it() -> net_sdk:
     let dir = tempfile::tempdir().expect("a folder");
     let [ops, other] =
         ["ops", "other"].map(|name| dir.path().join(name).to_str().expect("UTF-8").to_string());
-    let operator =
-        last(&run(&["id", "--dir", &ops, "--json"]))["id"].as_str().expect("an id").parse().expect("an id");
+    let operator = operator(&ops);
     let a = Mesh::builder().bind("127.0.0.1:0").start().await?;
     let b = Mesh::builder().bind("127.0.0.1:0").join(&a.invite()).start().await?;
     let host = b.hosts::<Count>().await?;
@@ -49,6 +48,99 @@ async fn anybody_sees_a_daemon_and_its_operator_moves_and_stops_it() -> net_sdk:
     assert_eq!(last(&net(&ops, &["move", "count"]))["host"], b.id().to_string());
     assert_eq!(last(&net(&other, &["stats", &count.id().to_string()[..8]]))["moves"], 1);
     assert_eq!((net(&ops, &["stop", "count"]).status.code(), host.daemons().len()), (Some(0), 0));
+    Ok(())
+}
+
+/// Makes the directory of an operator; its id.
+fn operator(dir: &str) -> EntityId {
+    last(&run(&["id", "--dir", dir, "--json"]))["id"].as_str().expect("an id").parse().expect("an id")
+}
+
+/// What is told of a node by `why`.
+fn verdict(why: &[serde_json::Value], node: EntityId) -> &serde_json::Value {
+    why.iter().find(|it| it["node"] == node.to_string()).unwrap_or_else(|| panic!("no {node} in {why:?}"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_standby_is_seen_handed_over_and_stopped() -> net_sdk::Result<()> {
+    let dir = tempfile::tempdir().expect("a folder");
+    let ops = dir.path().join("ops").to_str().expect("UTF-8").to_string();
+    let (operator, other) = (operator(&ops), Mesh::builder().bind("127.0.0.1:0").start().await?);
+    let mut nodes = Vec::new();
+    for name in ["a", "b", "c"] {
+        let node = Mesh::builder().bind("127.0.0.1:0").dir(dir.path().join(name));
+        nodes.push(node.join(&other.invite()).start().await?);
+    }
+    let spawn = |node: &Mesh| {
+        let like = node.host::<Count>("count").serves().operator(operator);
+        like.standby(3).voters(nodes.iter().map(Mesh::id)).spawn()
+    };
+    let (a, b, c) = tokio::try_join!(spawn(&nodes[0]), spawn(&nodes[1]), spawn(&nodes[2]))?;
+    a.move_to(nodes[0].id()).await?;
+    assert_eq!(a.call::<u64>(&()).await?, 1);
+    until(&nodes[0], nodes[0].id(), |it| it.voters == Some((3, 3))).await;
+    let invite = other.invite().to_string();
+    let net = |args: &[&str]| run(&[&["daemon"], args, &["--to", &invite, "--dir", &ops, "--json"]].concat());
+
+    let listed = told(&net(&["ls"]));
+    assert!(listed.len() == 1 && listed[0]["host"] == nodes[0].id().to_string(), "{listed:?}");
+    assert_eq!(listed[0]["voters"], serde_json::json!([3, 3]));
+    assert_eq!(last(&net(&["stats", "count"]))["events"], 1);
+    let why = told(&net(&["why", "count"]));
+    assert_eq!(verdict(&why, nodes[0].id())["runs"], true);
+    assert!(nodes.iter().all(|node| verdict(&why, node.id())["why"].is_null()), "{why:?}");
+    assert_eq!(verdict(&why, other.id())["why"], "it does not host this kind of daemon");
+    assert_eq!(net(&["move", "count", &other.id().to_string()]).status.code(), Some(4), "it has no vote");
+    let heir = nodes[1].id().to_string();
+    assert_eq!(last(&net(&["move", "count", &heir]))["host"], heir);
+    assert_eq!((b.call::<u64>(&()).await?, b.is_here()), (2, true));
+    assert_eq!(net(&["stop", "count"]).status.code(), Some(0));
+    let ended = async { tokio::join!(a.ended(), b.ended(), c.ended()) };
+    let ended = tokio::time::timeout(Duration::from_secs(60), ended).await.expect("all members leave");
+    assert_eq!(ended, (DaemonError::Ended, DaemonError::Ended, DaemonError::Ended));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn the_replicas_of_a_group_are_seen_together_and_moved_and_stopped_one_by_one() -> net_sdk::Result<()> {
+    let dir = tempfile::tempdir().expect("a folder");
+    let ops = dir.path().join("ops").to_str().expect("UTF-8").to_string();
+    let (operator, keeper) = (operator(&ops), Mesh::builder().bind("127.0.0.1:0").start().await?);
+    let mut hosts = Vec::new();
+    for _ in 0..3 {
+        let node = Mesh::builder().bind("127.0.0.1:0").join(&keeper.invite()).start().await?;
+        hosts.push((node.id(), node.hosts::<Count>().await?));
+    }
+    let group = keeper.host::<Count>("pool").serves().operator(operator).replicas(2).await?;
+    let replicas = || group.members().iter().map(|(it, host)| (it.id(), *host)).collect::<Vec<_>>();
+    let whole = async |is: &dyn Fn() -> bool| {
+        let waits = async {
+            while group.health() != Health::Healthy || !is() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), waits).await.expect("it comes about");
+    };
+    whole(&|| true).await;
+    let [(first, here), (_, there)] = replicas()[..] else { panic!("two run") };
+    let free =
+        hosts.iter().map(|(node, _)| *node).find(|node| ![here, there].contains(node)).expect("a third");
+    let (invite, id) = (keeper.invite().to_string(), first.to_string());
+    let net = |args: &[&str]| run(&[&["daemon"], args, &["--to", &invite, "--dir", &ops, "--json"]].concat());
+
+    for args in [&["ls"][..], &["stats", "pool"]] {
+        let listed = told(&net(args));
+        let is_listed = |host: &EntityId| listed.iter().any(|it| it["host"] == host.to_string());
+        assert!(listed.len() == 2 && [here, there].iter().all(is_listed), "{listed:?}");
+    }
+    assert_eq!(last(&net(&["stop", "pool"]))["error"], "2 daemons are called `pool`");
+    let why = told(&net(&["why", &id]));
+    assert_eq!(verdict(&why, there)["why"], "it has another daemon of this name");
+    assert!(verdict(&why, here)["runs"] == true && verdict(&why, free)["why"].is_null(), "{why:?}");
+    assert_eq!(last(&net(&["move", &id]))["host"], free.to_string());
+    whole(&|| replicas().contains(&(first, free))).await;
+    assert_eq!(net(&["stop", &id]).status.code(), Some(0));
+    whole(&|| replicas().iter().all(|(daemon, _)| *daemon != first)).await;
     Ok(())
 }
 
@@ -105,8 +197,7 @@ async fn it_says_that_a_daemon_is_refused_or_halted() -> net_sdk::Result<()> {
 async fn an_operator_forces_a_daemon_back_whose_target_is_gone() -> net_sdk::Result<()> {
     let dir = tempfile::tempdir().expect("a folder");
     let ops = dir.path().join("ops").to_str().expect("UTF-8").to_string();
-    let operator =
-        last(&run(&["id", "--dir", &ops, "--json"]))["id"].as_str().expect("an id").parse().expect("an id");
+    let operator = operator(&ops);
     let a = Mesh::builder().bind("127.0.0.1:0").start().await?;
     let b = Mesh::builder().bind("127.0.0.1:0").join(&a.invite()).start().await?;
     let host = b.hosts::<Count>().await?;
