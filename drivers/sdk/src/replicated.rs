@@ -587,11 +587,7 @@ impl ReplicatedLog {
         };
         self.until_granted(Wish::Voters(voters.clone()), is_aim).await?;
         let is_done = |status: &Status| status.members.iter().all(|it| it.votes == it.is_to_vote);
-        self.group.until(|status| is_done(status) || !is_aim(status)).await?;
-        if !net_proto::planted!(ChangedEarly) {
-            self.latest().await?;
-        }
-        let status = self.status();
+        let status = self.agreed(|status| is_done(status) || !is_aim(status)).await?;
         if is_aim(&status) && is_done(&status) {
             return Ok(());
         }
@@ -629,14 +625,27 @@ impl ReplicatedLog {
         loop {
             self.until_granted(Wish::Prefer(node), |now| now.preferred == node || unable(now).is_some())
                 .await?;
-            self.latest().await?;
-            let status = self.status();
+            let status = self.agreed(|_| true).await?;
             if let Some(node) = unable(&status) {
                 return Err(LogError::Members(format!("{node} does not vote, so it cannot lead")));
             }
             // Else a new leader has taken it back.
             if status.preferred == node {
                 return Ok(());
+            }
+        }
+    }
+
+    /// A status of which this holds, once its list of members is committed. That is the newest list, which another leader may take back,
+    /// and write again: only a later record of the same leader proves it.
+    async fn agreed(&self, is: impl Fn(&Status) -> bool) -> Result<Status, LogError> {
+        loop {
+            let status = self.group.until(|status| status.is_current && is(status)).await?;
+            if !net_proto::planted!(ChangedEarly) {
+                self.latest().await?;
+            }
+            if self.status().term == status.term {
+                return Ok(status);
             }
         }
     }

@@ -1,0 +1,86 @@
+//! A member of a replicated log relies on nothing before it is committed, and on no commit before its disk says so.
+
+use std::time::Duration;
+
+use net_sdk::{LogError, ReplicatedLog, rt};
+use net_sim::plan::DiskFault;
+
+use crate::common::machines::{Machines, id};
+use crate::common::tally::Tally;
+use crate::common::{MS, secs};
+
+const WAY: Duration = Duration::from_millis(50);
+
+/// A leader that is cut off writes a list of members. The next one takes that back, confirms what the first one has appended to learn of its
+/// fate, and writes the same list just before: on no disk but its own.
+fn waits_for_the_same_list_again<F>(change: impl Fn(ReplicatedLog) -> F)
+where
+    F: Future<Output = Result<(), LogError>> + Send + 'static,
+{
+    let mut all = Machines::apart(&[""; 3], |_, _| WAY);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    let logs = [0, 1, 2].map(|host| all.log(host));
+    let log = logs[0].clone();
+    all.on(0, async move { log.elect(id(0)).await.expect("it votes") });
+    all.run_for(secs(2));
+    let term = all.status(0).term;
+    all.world.partition(&[0], &[1, 2], true);
+    let first = all.begin(0, change(logs[0].clone()));
+    all.run_for(secs(4));
+    all.world.partition(&[0], &[1, 2], false);
+    let log = logs[0].clone();
+    let leader = all.on(0, async move {
+        while log.status().term == term || !log.status().is_current {
+            rt::sleep(MS).await;
+        }
+        log.status().leader
+    });
+    let leader = if leader == Some(id(1)) { 1 } else { 2 };
+    // Its record has been to the leader, and the answers to that are on their way.
+    all.run_for(WAY * 14 / 5);
+    let disks = [0, 3 - leader].map(|host| all.world.disk(host, "node/net-logs/orders"));
+    disks.iter().for_each(|disk| disk.worsen(0, &DiskFault::Slow(800 * MS)));
+    let second = all.begin(leader, change(logs[leader as usize].clone()));
+    all.run_for(700 * MS);
+    assert_eq!(*first.lock().unwrap(), None, "one disk of three has the list");
+    disks.iter().for_each(|disk| disk.mend(0));
+    assert_eq!([all.end(&first), all.end(&second)], [Ok(()), Ok(())]);
+}
+
+#[test]
+fn other_voters_are_not_confirmed_by_a_record_before_their_list() {
+    waits_for_the_same_list_again(|log| async move { log.members([2, 1, 0].map(id)).await });
+}
+
+#[test]
+fn a_preferred_leader_is_not_confirmed_by_a_record_before_its_list() {
+    waits_for_the_same_list_again(|log| async move { log.prefer(id(0)).await });
+}
+
+/// A voter without a fold fills two files before it hears that the first is committed, and has their snapshot before its next commit. If it
+/// removed them then, it would miss them after a crash, and give up its vote: with two voters for good.
+#[test]
+fn a_member_removes_no_records_before_its_disk_says_that_they_are_committed() {
+    let mut all = Machines::apart(&[""; 2], |_, _| 10 * MS);
+    all.open(0..2, |log| log.voters([id(0), id(1)]).keep(1));
+    let log = all.log(0);
+    let _fold = all.on(0, async move { log.fold::<Tally<false>>().await.expect("there is a state") });
+    let (log, disk) = (all.log(1), all.world.disk(1, "node/net-logs/orders"));
+    let leads = log.clone();
+    all.on(1, async move { leads.elect(id(1)).await.expect("it votes") });
+    all.run_for(secs(3));
+    let file = disk.find_synced(|name, _| name.starts_with('0').then(|| name.to_owned())).expect("a file");
+    let last = all.on(1, async move {
+        drop(log.append([7; 70 << 10]).expect("room"));
+        rt::sleep(15 * MS).await;
+        log.append([7; 70 << 10]).expect("room").await.expect("it is committed")
+    });
+    // The removal comes first, and a commit follows it.
+    disk.worsen(0, &DiskFault::Slow(10 * MS));
+    all.world.eventually(secs(5), "it trims", |_| disk.content(&file).is_none()).unwrap();
+    all.crash(1);
+    disk.mend(0);
+    all.start(1);
+    all.open([1], |log| log.voters([id(0), id(1)]).keep(1));
+    assert!(all.append(1) > last);
+}
