@@ -316,6 +316,9 @@ pub const REQUIRED_OF_DISCOVER: &[&str] = discover::REQUIRED;
 /// Those that the scenario `replicas` must reach.
 pub const REQUIRED_OF_REPLICAS: &[&str] = grammar::replicas::REQUIRED;
 
+/// Those that it must reach in a campaign, too.
+pub const RARE_OF_REPLICAS: &[&str] = grammar::replicas::RARE;
+
 /// The scenario of a plan.
 pub fn named(name: &str) -> Option<Scenario> {
     ALL.iter().find(|(known, _)| *known == name).map(|(_, f)| *f)

@@ -334,7 +334,8 @@ impl Replica {
 
     /// Whether the members can change: one step is over before the next one begins, also if another leader began it.
     pub(super) fn may_change(&self) -> bool {
-        self.lead.moving.is_none() && self.committed >= self.lead.begins.max(self.kept.newest().0)
+        let begins = if planted!(ChangesAtOnce) { 0 } else { self.lead.begins };
+        self.lead.moving.is_none() && self.committed >= begins.max(self.kept.newest().0)
     }
 
     fn change(&mut self, now: Instant, mut members: Members, out: &mut Vec<Out>) {
@@ -379,7 +380,9 @@ impl Replica {
                 return false;
             }
             let rest = list.iter().filter(|other| other.votes && other.node != member.node);
-            !member.votes || 2 * rest.clone().filter(|other| is_there(&other.node)).count() > rest.count()
+            !member.votes
+                || 2 * rest.clone().filter(|other| is_there(&other.node)).count() > rest.count()
+                || planted!(TooFewStay)
         };
         if let Some(index) = list.iter().position(|member| self.is_gone(member)) {
             let Member { node, votes, is_heir, .. } = next.remove(index);

@@ -85,6 +85,7 @@ pub fn run(args: &[String]) -> Result<ExitCode, String> {
             scenario::REQUIRED_OF_DISCOVER,
             scenario::REQUIRED_OF_JOBS,
             scenario::REQUIRED_OF_REPLICAS,
+            scenario::RARE_OF_REPLICAS,
         ]
         .concat();
         missing.extend(required.into_iter().filter(|name| !reached(name)).map(|n| format!("mark {n}")));

@@ -39,6 +39,11 @@ impl Commit {
         Reader::new(self.content.marks.get(SUMMARY)?.get(32..)?).u64("applied").ok()
     }
 
+    /// The last one behind which the copy has begun.
+    pub fn gone(&self) -> Option<u64> {
+        Reader::new(self.content.marks.get(SUMMARY)?.get(48..)?).u64("gone").ok()
+    }
+
     /// It has a record at this position, and that is no list of members.
     pub fn has_no_list(&self, position: u64) -> bool {
         let mut first = self.end;

@@ -2,21 +2,27 @@
 //! can bear it, and to see what no call shows.
 
 use std::collections::BTreeSet;
+use std::mem::replace;
 
+use net_proto::bus::mesh::Image;
 use net_proto::codec::{DecodeError, Reader, Wire};
 use net_proto::log::REPLICA;
 use net_proto::replica::Members;
 use net_proto::storage::{StoreOp, Stored};
 
 use super::commits::{Commit, HEADER, commits, oldest, readable};
+use super::stacked::CHANNEL;
 use super::truth::{Truth, Verdict};
-use super::work::Work;
+use super::work::{KEEP, Work};
 use crate::disk::Disk;
 use crate::grammar::work::ms;
 use crate::world::World;
 
 /// The file that says how far the others have reached.
 const NOTE: &str = "reached";
+/// Most bytes of records on a member that trims, while nothing is wrong: beside those that it keeps it has one more file, those since the
+/// last snapshots, and what a file has grown ahead.
+const ROOM: u64 = 6 * KEEP;
 
 fn path(disk: u32) -> String {
     format!("disk-{disk}/net-logs/orders")
@@ -104,6 +110,8 @@ struct Mark {
     /// Position of the list of members that is not known to be committed.
     listed: Option<u64>,
     voters: usize,
+    /// How many copies have got or lost their vote by that list.
+    step: usize,
 }
 
 impl Mark {
@@ -120,11 +128,17 @@ impl Mark {
         }
         r.u64("position")?;
         let (mut listed, mut members) = (None, Members::decode(r)?);
+        let voting = |members: &Members| -> BTreeSet<u64> {
+            members.list.iter().filter(|member| member.votes).map(|member| member.replica).collect()
+        };
+        let before = voting(&members);
         for _ in 0..r.u16("lists")? {
             (listed, members) = (Some(r.u64("position")?), Members::decode(r)?);
         }
-        let voters = members.list.iter().filter(|member| member.votes).count();
-        Ok(Self { copy, term, vote, last, listed, voters })
+        let voters = voting(&members);
+        // A new copy has had no list.
+        let step = if before.is_empty() { 0 } else { before.symmetric_difference(&voters).count() };
+        Ok(Self { copy, term, vote, last, listed, voters: voters.len(), step })
     }
 }
 
@@ -142,6 +156,9 @@ fn remembers(files: &[(String, Vec<u8>)]) -> Verdict {
             }
             if let Some(at) = mark.listed.filter(|at| *at > mark.last.1 || commit.has_no_list(*at)) {
                 return Err(format!("marks: it goes by a list of members at {at}, where its log has none"));
+            }
+            if mark.step > 1 {
+                return Err(format!("steps: one list of members changes {} votes", mark.step));
             }
             before = Some(mark);
         }
@@ -182,10 +199,13 @@ fn numbers(files: &[(String, Vec<u8>)]) -> BTreeSet<u64> {
     whole.filter_map(|it| Reader::new(it.content.marks.get(REPLICA)?.get(1..)?).u64("copy").ok()).collect()
 }
 
+fn is_named(snapshot: &str) -> bool {
+    !snapshot.ends_with(".part") && !snapshot.ends_with(".new")
+}
+
 /// A snapshot that has its name, and so stands in for records, though a loss of power could still harm it.
 fn unsynced(snapshots: &Disk) -> Option<String> {
-    let mut named = names(snapshots).into_iter().filter(|it| !it.ends_with(".part") && !it.ends_with(".new"));
-    named.find(|name| {
+    names(snapshots).into_iter().filter(|name| is_named(name)).find(|name| {
         snapshots.content(name) != snapshots.find_synced(|it, bytes| (it == name).then(|| bytes.to_vec()))
     })
 }
@@ -200,22 +220,85 @@ fn covers(snapshots: &Disk, fold: &str, first: u64) -> bool {
     found.is_some()
 }
 
-/// From now on fails the run if a copy has removed records, and a loss of power would leave it without what stands in for them. Few crashes hit
-/// such a moment, and then the others make up for it.
-pub(super) fn guard(world: &mut World, work: Work, truth: Truth) {
-    for node in 0..work.nodes {
-        let disk = truth.of(node, |it| it.disk);
-        let Some(first) = oldest(&folder(world, node, disk)).filter(|first| *first > 1) else { continue };
-        let snapshots = world.disk(node, path(disk) + "/snapshots");
-        let mut folds = ["sum", "list"].into_iter().chain(work.has_spare.then_some("spare"));
-        if let Some(fold) = folds.find(|fold| !covers(&snapshots, fold, first)) {
-            world.fail(
-                Some(node),
-                format!("covered: the copy begins at {first}, and no snapshot of `{fold}` goes so far"),
-            );
+/// The greatest number that a synced commit of a copy has there.
+fn most(disk: &Disk, of: impl Fn(&Commit) -> Option<u64>) -> u64 {
+    let mut most = None;
+    disk.find_synced(|_, file| {
+        most = most.max(readable(file).iter().filter_map(&of).max());
+        None::<()>
+    });
+    most.unwrap_or(0)
+}
+
+/// Whether a copy may begin at this position, even if the power failed now. `is_new`: it has just come to.
+fn may_begin(world: &World, work: &Work, (node, disk): (u32, u32), first: u64, is_new: bool) -> Verdict {
+    let has = |node, disk, fold: &str| covers(&world.disk(node, path(disk) + "/snapshots"), fold, first);
+    let events = (work.is_stacked && is_new).then(|| Image::fold(CHANNEL));
+    let others = [work.has_spare.then_some("spare"), work.is_stacked.then_some("netdb"), events.as_deref()];
+    for fold in ["sum", "list"].into_iter().chain(others.into_iter().flatten()) {
+        if !has(node, disk, fold) {
+            return Err(format!(
+                "covered: the copy begins at {first}, and no snapshot of `{fold}` goes so far"
+            ));
+        }
+        let is_shared = || (0..work.nodes).any(|it| it != node && (has(it, 0, fold) || has(it, 1, fold)));
+        if is_new && work.least >= 3 && !is_shared() {
+            return Err(format!(
+                "covered: the copy begins at {first}, and only its own `{fold}` goes so far"
+            ));
         }
     }
-    world.at(world.now() + ms(1), move |world| guard(world, work, truth));
+    if is_new && most(&folder(world, node, disk), Commit::applied) + 1 < first {
+        return Err(format!(
+            "covered: the copy begins at {first}, and does not say that the rest is committed"
+        ));
+    }
+    Ok(())
+}
+
+/// From now on fails the run if a copy has removed records, and a loss of power would leave it without what stands in for them. Few crashes hit
+/// such a moment, and then the others make up for it. `firsts`: where each copy began at the last look.
+pub(super) fn guard(world: &mut World, work: Work, truth: Truth, mut firsts: Vec<u64>) {
+    for (node, before) in (0..).zip(&mut firsts) {
+        let disk = truth.of(node, |it| it.disk);
+        let Some(first) = oldest(&folder(world, node, disk)).filter(|first| *first > 1) else { continue };
+        if let Err(what) = may_begin(world, &work, (node, disk), first, replace(before, first) != first) {
+            world.fail(Some(node), what);
+        }
+    }
+    world.at(world.now() + ms(1), move |world| guard(world, work, truth, firsts));
+}
+
+/// What the files with records take.
+fn size(disk: &Disk) -> u64 {
+    let mut bytes = 0;
+    disk.find_synced(|name, file| {
+        bytes += if name.starts_with('0') { file.len() as u64 } else { 0 };
+        None::<()>
+    });
+    bytes
+}
+
+/// Whether a copy has no records up to this position, not too many others, and one snapshot of each fold.
+pub(super) fn has_trimmed(world: &World, truth: &Truth, node: u32, position: u64) -> bool {
+    let disk = truth.of(node, |it| it.disk);
+    let (records, mut folds) = (folder(world, node, disk), BTreeSet::new());
+    let second = |file: &str, _: &[u8]| {
+        (is_named(file) && !folds.insert(file.split('.').nth(1)?.to_owned())).then_some(())
+    };
+    oldest(&records) > Some(position)
+        && size(&records) <= ROOM
+        && world.disk(node, path(disk) + "/snapshots").find_synced(second).is_none()
+}
+
+/// Whether it has as much as it is to keep, unless it has had to begin anew behind this position.
+pub(super) fn keeps_enough(world: &World, truth: &Truth, node: u32, position: u64) -> Verdict {
+    let records = folder(world, node, truth.of(node, |it| it.disk));
+    let bytes = size(&records);
+    if bytes < KEEP && oldest(&records) > Some(position.max(most(&records, Commit::gone)) + 1) {
+        return Err(format!("room: it keeps only {bytes} bytes"));
+    }
+    Ok(())
 }
 
 /// Fails the run if a copy gave up its vote though its disk has kept all that was synced, or kept it though commits are lost.

@@ -29,10 +29,14 @@ pub(super) const PREFERRED: &str = "the preferred voter has got the lead";
 pub(super) const RELIEVED: &str = "a full member is to lose its vote";
 pub(super) const VISITED: &str = "a record is appended and read through another member";
 pub(super) const RECOVERED: &str = "a copy is recovered";
+pub(super) const HEARD: &str = "a subscriber gets an event from a replicated log";
+pub(super) const NO_TASK: &str = "a task that is to change is gone";
 const LOST: &str = "a copy is lost";
 
-/// Marks that a campaign must reach.
-pub const REQUIRED: &[&str] = &[LEADS, CONFIRMED, ELECTS, CHANGES, REFUSED, REPEATED, LOST];
+/// Marks that a few seeds must reach,
+pub const REQUIRED: &[&str] = &[LEADS, CONFIRMED, ELECTS, CHANGES, REFUSED, REPEATED, LOST, TRIMMED, HEARD];
+/// and those that take a campaign.
+pub const RARE: &[&str] = &[DAMAGED, RESTORED, RECOVERED, NO_TASK];
 /// Those that faults wait for.
 const MOMENTS: [&str; 4] = [LEADS, CONFIRMED, ELECTS, CHANGES];
 /// A kind that stands here twice is drawn twice as often.

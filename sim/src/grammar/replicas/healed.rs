@@ -7,6 +7,7 @@ use super::hunt::Aim;
 use super::trial::election;
 use super::truth::{Phase, Truth};
 use super::work::Work;
+use super::{disks, zones};
 use crate::grammar::work::ms;
 use crate::plan::{DiskFault, Plan, What};
 use crate::run::Failure;
@@ -58,11 +59,48 @@ pub(super) fn stand(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) 
         .eventually(limit + founding, "healed: that all have the log open", |_| truth.all(|it| it.is_calm))?;
     let (since, left) = (truth.now(), end.saturating_sub(world.now()));
     world.eventually(left, "healed: that all write again", |_| truth.all(|it| it.served > since))?;
+    zones::spread(world, work, truth, limit)?;
+    if work.trims {
+        make_room(world, work, truth, limit)?;
+    }
     // Another leader needs other lanes, and its election may fail once.
     truth.enter(Phase::Orders);
     let limit = if work.ends_preferred() { limit + 2 * hand_over(work) } else { limit };
     let end = world.now() + limit;
     world.eventually(limit, "healed: that voters and leader are as asked", |_| truth.is(Phase::Over))?;
     let left = end.saturating_sub(world.now());
-    world.eventually(left, "healed: that all have read everything", |_| truth.is_read())
+    world.eventually(left, "healed: that all have read everything", |_| truth.is_read())?;
+    let has_all = |_: &World| truth.has_all_on_top(work);
+    world.eventually(limit, "healed: that all have all events and tasks", has_all)?;
+    rest(world, work, truth, limit)
+}
+
+/// The last records reach everybody, though no others follow that would make up for a message which is missing.
+fn rest(world: &mut World, work: &Work, truth: &Truth, limit: Duration) -> Result<(), Failure> {
+    let leader = truth.newest_leader().filter(|_| work.bare.is_some());
+    let writer = leader.map_or((work.seed / 2 % u64::from(work.nodes)) as u32, |(node, _)| node);
+    truth.of(writer, |it| it.is_done = false);
+    truth.enter(Phase::Rest(writer));
+    let rests = |_: &World| truth.rests() && truth.lead().is_some();
+    world.eventually(
+        limit,
+        "rest: that all have the last records, and no status shows a lag or harm",
+        rests,
+    )?;
+    // For the snapshots of those, before the next commit.
+    world.run_for(if work.bare.is_some() { ms(1_000) } else { Duration::ZERO })
+}
+
+/// All append large records until those from before are gone: nothing is held back for anybody any more.
+fn make_room(world: &mut World, work: &Work, truth: &Truth, limit: Duration) -> Result<(), Failure> {
+    let before = truth.furthest();
+    truth.enter(Phase::Filling);
+    for node in (0..work.nodes).filter(|node| work.is_trimming(*node)) {
+        let what = format!("room: that node {node} removes old records and snapshots");
+        world.eventually(limit, &what, |world| disks::has_trimmed(world, truth, node, before))?;
+        if let Err(what) = disks::keeps_enough(world, truth, node, before) {
+            world.fail(Some(node), what);
+        }
+    }
+    Ok(())
 }

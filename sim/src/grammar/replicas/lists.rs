@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use net_proto::time::Duration;
+use net_sdk::db::NetDb;
 use net_sdk::fold::{Fold, FoldError, Folded};
 use net_sdk::{ReplicatedLog, rt};
 
@@ -30,27 +31,34 @@ impl<const OF_ALL: bool> Fold for List<OF_ALL> {
     }
 }
 
-/// Those that a node has open: none where nobody trims.
+/// Those that a node has open: none where nobody trims. And the database, if there is one.
 #[derive(Clone, Default)]
 pub(super) struct Lists {
     all: Option<Folded<List<true>>>,
     /// The others keep its records without computing it, also while this node is away.
     spare: Option<Folded<List<false>>>,
+    pub db: Option<NetDb>,
 }
 
 impl Lists {
     /// After an error some may be open: close them all the same.
     pub async fn open(&mut self, log: &ReplicatedLog, work: &Work, node: u32) -> Result<(), FoldError> {
-        if work.trims {
+        if work.trims && work.bare != Some(node) {
             self.all = Some(log.fold::<List<true>>().await?);
         }
         if work.has_spare && node == 0 {
             self.spare = Some(log.fold::<List<false>>().await?);
         }
+        if work.has_stack(node) {
+            self.db = Some(NetDb::on(log).await?);
+        }
         Ok(())
     }
 
     pub async fn close(&self) {
+        if let Some(db) = &self.db {
+            db.fold().close().await;
+        }
         if let Some(fold) = &self.all {
             fold.close().await;
         }

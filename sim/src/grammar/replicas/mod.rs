@@ -11,10 +11,12 @@ mod faults;
 mod healed;
 mod hunt;
 mod lists;
+mod stacked;
 mod trial;
 mod truth;
 mod user;
 mod work;
+mod zones;
 
 use net_proto::time::Duration;
 
@@ -29,7 +31,7 @@ use truth::{Phase, Truth};
 use user::User;
 use work::{LARGE, SMALL, Trial, Work};
 
-pub use faults::{REQUIRED, swarm};
+pub use faults::{RARE, REQUIRED, swarm};
 
 /// Lives a plan.
 pub fn live(plan: &Plan) -> Result<World, Failure> {
@@ -39,7 +41,16 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
         work.size = LARGE;
     }
     // These trials time an election or a change of the voters, and those wait in their lanes behind records.
-    if matches!(work.trial, Some(Trial::AllApart | Trial::VoterDies)) {
+    if matches!(
+        work.trial,
+        Some(
+            Trial::AllApart
+                | Trial::VoterDies
+                | Trial::TooFewLeft
+                | Trial::SuccessorHangs
+                | Trial::Preference
+        )
+    ) {
         work.size = SMALL;
     }
     let truth = Truth::new((0..plan.nodes).map(|node| identity(plan.seed, node).id()).collect());
@@ -72,13 +83,17 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
     if work.is_split {
         trial::found_apart(world, work, truth)?;
     }
+    // In other seeds faults hit the founding, and the moves.
+    if work.trial.is_some() || work.trims || work.seed.is_multiple_of(4) {
+        zones::spread(world, work, truth, trial::FOUNDED)?;
+    }
     if let Some(trial) = work.trial {
         trial::stand(world, work, truth, trial)?;
     }
     if work.trims {
         let are_calm = |_: &World| truth.all(|it| it.is_calm);
         world.eventually(trial::FOUNDED, "steady: that all compute their states", are_calm)?;
-        disks::guard(world, work.clone(), truth.clone());
+        disks::guard(world, work.clone(), truth.clone(), vec![1; work.nodes as usize]);
     }
     truth.enter(Phase::Errands);
     faults::schedule(world, plan, work, truth);

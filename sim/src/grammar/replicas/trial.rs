@@ -1,7 +1,9 @@
 //! One fault in a group that is well: what has to follow, and how soon. The times are those that the guide promises, with default settings.
 
+use net_proto::replica::Wish;
 use net_proto::time::Duration;
 
+use super::healed::hand_over;
 use super::truth::{Phase, Truth};
 use super::work::{LARGE, Trial, Work};
 use crate::grammar::work::ms;
@@ -79,9 +81,59 @@ fn replace(world: &mut World, work: &Work, truth: &Truth, leader: u32) -> Result
     let voters: Vec<_> = (0..work.nodes).filter(|node| *node != dead).map(|node| truth.id(node)).collect();
     world.schedule_fault(Fault::new(Duration::ZERO, REPLACED, What::Crash(dead)));
     truth.nominates(&voters);
-    truth.of(leader, |it| it.wants = Some(voters));
+    truth.of(leader, |it| it.wants = Some(Wish::Voters(voters)));
     let is_done = |_: &World| truth.of(leader, |it| it.wants.is_none());
     world.eventually(REPLACED, "replaced: that the others vote without one that is dead", is_done)
+}
+
+/// A voter fails just as the leader asks for something that depends on it. The others go on without that.
+fn ask_in_vain(
+    world: &mut World,
+    work: &Work,
+    truth: &Truth,
+    leader: u32,
+    trial: Trial,
+) -> Result<(), Failure> {
+    let Some(failed) = first_follower(work, truth, leader) else { return Ok(()) };
+    let (what, wish) = if trial == Trial::TooFewLeft {
+        let voters = [leader, failed].map(|node| truth.id(node));
+        truth.nominates(&voters);
+        (What::Crash(failed), Wish::Voters(voters.into()))
+    } else {
+        (What::Disk(failed, DiskFault::Slow(BUSY + REPLACED)), Wish::Leader(truth.id(failed)))
+    };
+    world.schedule_fault(Fault::new(Duration::ZERO, BUSY + REPLACED, what));
+    truth.of(leader, |it| it.wants = Some(wish));
+    world.run_for(BUSY)?;
+    let since = truth.now();
+    let writes = |node: u32| node == failed || truth.of(node, |it| it.served > since);
+    let what = format!("asked: that the others write on after {trial:?}");
+    world.eventually(REPLACED, &what, |_| (0..work.nodes).all(writes))?;
+    let is_done = |_: &World| truth.of(leader, |it| it.wants.is_none()) && truth.lead().is_some();
+    world.eventually(FOUNDED, "asked: that the call ends when the voter is back", is_done)
+}
+
+fn prefer(world: &mut World, work: &Work, truth: &Truth, leader: u32) -> Result<(), Failure> {
+    let Some(liked) = first_follower(work, truth, leader) else { return Ok(()) };
+    let leads = |node: u32| truth.lead().is_some_and(|(leader, _)| leader == node);
+    let ask = |wish: Wish| truth.of(liked, |it| it.wants = Some(wish));
+    ask(Wish::Prefer(Some(truth.id(liked))));
+    world.eventually(2 * hand_over(work), "asked: that the preferred voter leads", |_| leads(liked))?;
+    world.run_for(LATE)?;
+    ask(Wish::Leader(truth.id(leader)));
+    world.eventually(LATE + election(work), "asked: that the elected voter leads", |_| leads(leader))?;
+    // It has given the lead away before, so it would wait twice as long.
+    let term = truth.term();
+    world.run_for(2 * hand_over(work))?;
+    if truth.term() != term {
+        world.fail(Some(leader), "asked: it was elected, and has lost the lead without a fault");
+    }
+    world.schedule_fault(Fault::new(Duration::ZERO, BUSY, What::Crash(leader)));
+    let limit = REPLACED + 2 * hand_over(work);
+    world.eventually(limit, "asked: that the preferred voter leads again", |_| leads(liked))?;
+    ask(Wish::Prefer(None));
+    let is_over = |_: &World| truth.all(|it| it.wants.is_none() && it.status.preferred.is_none());
+    world.eventually(REPLACED, "asked: that nobody is preferred any more", is_over)
 }
 
 /// A follower ends its association with the leader, again and again: it could only win at a moment when it has all records.
@@ -122,6 +174,8 @@ pub(super) fn stand(world: &mut World, work: &Work, truth: &Truth, trial: Trial)
         Trial::AllApart => (vec![What::partition(Nodes::All, Nodes::All)], APART, None),
         Trial::FollowerHangsUp => return hang_up(world, work, truth, leader, term),
         Trial::VoterDies => return replace(world, work, truth, leader),
+        Trial::TooFewLeft | Trial::SuccessorHangs => return ask_in_vain(world, work, truth, leader, trial),
+        Trial::Preference => return prefer(world, work, truth, leader),
     };
     for what in faults {
         world.schedule_fault(Fault::new(Duration::ZERO, lasting, what));

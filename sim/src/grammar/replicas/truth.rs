@@ -5,10 +5,12 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use net_proto::identity::EntityId;
+use net_proto::replica::Wish;
 use net_proto::time::{Duration, Instant};
 use net_sdk::log::{AppendName, Status};
 
 use super::commits::{has_list, synced};
+use super::stacked::{FOREIGN, Stacked, Tasks};
 use super::work::Work;
 use crate::checkers::history::Log;
 use crate::checkers::{Broken, Checker, Seen, Wants};
@@ -19,7 +21,7 @@ use crate::keyed::mix;
 pub(super) type Verdict = Result<(), String>;
 
 /// What everybody does now.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
     /// They get to know each other, and open nothing yet.
     Joining,
@@ -30,10 +32,14 @@ pub(super) enum Phase {
     Calm,
     /// and meddle, too.
     Errands,
+    /// All is healed, and they append large records.
+    Filling,
     /// The first one chooses the voters and the leader.
     Orders,
     /// That is done, and nobody appends any more.
     Over,
+    /// Nobody asks for the latest either, and this node appends the last records.
+    Rest(u32),
     /// This node makes a new log of its copy,
     Recovery(u32),
     /// and has.
@@ -59,11 +65,19 @@ pub(super) struct Member {
     pub openings: u32,
     /// What went wrong last.
     pub error: Option<String>,
+    /// How many events it has got since its machine started.
+    pub heard: usize,
     // All that follows is of the present opening.
     pub status: Status,
     /// The last position that it has read, and the one that its state goes through.
     pub read: u64,
     pub folded: u64,
+    /// The one that its database goes through.
+    pub filed: Option<u64>,
+    /// Once it has the channel open: whether more events may come.
+    pub is_publishing: Option<bool>,
+    /// At the last look its status had nothing to complain of, and this was committed.
+    pub rests_at: Option<u64>,
     /// When the last round of calls began that were all answered.
     pub served: Duration,
     /// It does not meddle; it appends no more.
@@ -73,8 +87,8 @@ pub(super) struct Member {
     pub is_hit: bool,
     /// It is to end its association with the leader.
     pub hangs_up: bool,
-    /// It is to have these nodes vote, and has not yet.
-    pub wants: Option<Vec<EntityId>>,
+    /// It is to ask for this, and has not yet.
+    pub wants: Option<Wish>,
     /// When it began to close the log, by its own clock.
     pub closing: Option<Instant>,
 }
@@ -82,7 +96,8 @@ pub(super) struct Member {
 impl Member {
     /// Its log is closed, or its machine has crashed.
     pub fn closed(&mut self) {
-        let Self { disk, may_fail, reached, is_damaged, is_cut_back, has_backup, openings, .. } = *self;
+        let Self { disk, may_fail, reached, is_damaged, is_cut_back, has_backup, openings, heard, .. } =
+            *self;
         let error = self.error.take();
         *self = Self {
             disk,
@@ -93,6 +108,7 @@ impl Member {
             has_backup,
             openings,
             error,
+            heard,
             ..Self::default()
         };
     }
@@ -145,6 +161,7 @@ struct Book {
     leaders: BTreeMap<u64, (EntityId, Option<u32>)>,
     /// All that anybody has asked to vote.
     nominees: BTreeSet<EntityId>,
+    stacked: Stacked,
     broken: Option<Broken>,
 }
 
@@ -173,7 +190,12 @@ impl Book {
                 Answer::Last(at) => log.lengths.push((length(at)?, call, ret)),
             }
         }
-        log.replicas.insert(0, self.records.values().map(|(record, _)| *record).collect());
+        // Nobody knows when these were appended, and only their positions tell them apart.
+        let value =
+            |(at, (record, _)): (&u64, &(u64, u64))| if *record < FOREIGN { *record } else { FOREIGN | at };
+        let values: Vec<u64> = self.records.iter().map(value).collect();
+        log.called.extend(values.iter().filter(|it| **it >= FOREIGN).map(|it| (*it, Duration::ZERO)));
+        log.replicas.insert(0, values);
         Ok(log)
     }
 }
@@ -219,6 +241,10 @@ impl Truth {
         self.book().phase == phase
     }
 
+    pub fn is_over(&self) -> bool {
+        self.book().phase >= Phase::Over
+    }
+
     /// Later than all that has happened, and earlier than all that will.
     pub fn now(&self) -> Duration {
         self.book().tick()
@@ -226,6 +252,10 @@ impl Truth {
 
     pub fn of<T>(&self, node: u32, with: impl FnOnce(&mut Member) -> T) -> T {
         with(&mut self.book().members[node as usize])
+    }
+
+    pub fn stacked<T>(&self, with: impl FnOnce(&mut Stacked) -> T) -> T {
+        with(&mut self.book().stacked)
     }
 
     pub fn all(&self, is: impl Fn(&Member) -> bool) -> bool {
@@ -294,6 +324,33 @@ impl Truth {
     /// The furthest position that was read from the present disk of every node.
     pub fn read_by_all(&self) -> u64 {
         self.book().members.iter().map(|it| it.reached.unwrap_or(0)).min().unwrap_or(0)
+    }
+
+    /// The furthest position that anybody has read.
+    pub fn furthest(&self) -> u64 {
+        self.book().records.last_key_value().map_or(0, |(position, _)| *position)
+    }
+
+    /// Whether a leader has waited for what has to be committed before the members change, if they have since its last status.
+    pub fn steps(&self, node: u32, status: &Status) -> Verdict {
+        let (me, before) = (self.id(node), self.of(node, |it| it.status.clone()));
+        let list = |status: &Status| {
+            let members: Vec<_> =
+                status.members.iter().map(|it| (it.node, it.votes, it.is_to_vote)).collect();
+            (members, status.preferred)
+        };
+        // In that term it has stood, and then led: nobody else has written the list.
+        if status.leader != Some(me) || before.term != status.term || list(&before) == list(status) {
+            return Ok(());
+        }
+        let has_all = status.members.iter().any(|it| it.node == me && it.votes && it.lag == Some(0));
+        if has_all && !status.is_current {
+            return Err(format!(
+                "steps: the members change, and nothing of term {} is committed",
+                status.term
+            ));
+        }
+        self.is_listed(&before.voters().collect::<Vec<_>>())
     }
 
     /// A node gets an empty disk, if all have a copy and none was lost before: else it might take the majority with it.
@@ -432,6 +489,11 @@ impl Truth {
             }
             None => {}
         }
+        let before = records.last_key_value().map_or(0, |(_, (_, sum))| *sum);
+        records.insert(position, (record, sum(before, position, record)));
+        if (FOREIGN..u64::MAX).contains(&record) {
+            return Ok(());
+        }
         let (writer, ..) = calls.get(record as usize).ok_or("same: read what nobody appended")?;
         let previous = newest.insert(*writer, record);
         if let Some(later) = previous.filter(|later| *later >= record) {
@@ -445,14 +507,12 @@ impl Truth {
                 "once: record {record} is at {position}, without record {missing} of its node"
             ));
         }
-        let before = records.last_key_value().map_or(0, |(_, (_, sum))| *sum);
-        records.insert(position, (record, sum(before, position, record)));
         Ok(())
     }
 
     /// A node that has read up to this position keeps these records aside.
     pub fn keeps_aside(&self, read: u64, aside: &BTreeSet<u64>) -> Verdict {
-        match self.book().records.range(..=read).find(|(_, (record, _))| aside.contains(record)) {
+        match self.book().records.range(..=read).find(|(_, (it, _))| *it < FOREIGN && aside.contains(it)) {
             Some((at, (record, _))) => {
                 Err(format!("aside: record {record} is given up, and was read at {at}"))
             }
@@ -465,6 +525,29 @@ impl Truth {
         let records = &self.book().records;
         let sum = records.range(..=position).next_back().map_or(0, |(_, (_, sum))| *sum);
         (position == 0 || records.range(position..).next().is_some()).then_some(sum)
+    }
+
+    /// The same for the tasks.
+    pub fn tasks_through(&self, position: u64) -> Option<Tasks> {
+        self.sum_through(position)?;
+        let Book { records, stacked, .. } = &*self.book();
+        Some(stacked.tasks_of(records.range(..=position).map(|(at, (record, _))| (*at, *record))))
+    }
+
+    /// Whether nobody publishes any more, each subscriber has all events, and each database all records.
+    pub fn has_all_on_top(&self, work: &Work) -> bool {
+        let last = self.furthest();
+        let Book { members, stacked, .. } = &*self.book();
+        (0..).zip(members).all(|(node, it)| {
+            let is_done = it.is_publishing == Some(false) && it.filed >= Some(last);
+            stacked.are_all(it.heard) && (is_done || !work.has_stack(node))
+        })
+    }
+
+    /// Whether all are well, know the same to be committed, and have read all of it.
+    pub fn rests(&self) -> bool {
+        let (last, committed) = (self.furthest(), self.of(0, |it| it.rests_at));
+        committed >= Some(last) && self.all(|it| it.is_done && (it.rests_at, it.read) == (committed, last))
     }
 
     /// Whether nobody appends any more, and all have read and folded all that anybody has, or was told of.
@@ -480,7 +563,7 @@ impl fmt::Display for Truth {
         let book = self.book();
         let node = |id: EntityId| book.ids.iter().position(|other| *other == id).unwrap_or(usize::MAX);
         for (number, member) in book.members.iter().enumerate() {
-            let Member { disk, openings, error, status, read, folded, is_done, .. } = member;
+            let Member { disk, openings, error, status, read, folded, heard: events, is_done, .. } = member;
             let (term, leader) = (status.term, status.leader.map(node));
             let voters: Vec<_> = status.voters().map(node).collect();
             let heard: Vec<_> =
@@ -488,7 +571,7 @@ impl fmt::Display for Truth {
             writeln!(
                 f,
                 "node {number}: disk {disk}, opening {openings}, term {term}, leader {leader:?}, voters {voters:?}, \
-                 hears {heard:?}, read {read}, folded {folded}, done {is_done}, last error {error:?}"
+                 hears {heard:?}, read {read}, folded {folded}, events {events}, done {is_done}, last error {error:?}"
             )?;
         }
         Ok(())

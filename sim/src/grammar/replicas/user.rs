@@ -1,14 +1,17 @@
 //! An application on the whole SDK that keeps the log, and does everything that one can do with it.
 
+mod stack;
+
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::future::pending;
 
 use net_proto::identity::EntityId;
+use net_proto::replica::Wish;
 use net_proto::rpc::Ran;
 use net_proto::time::Duration;
 use net_sdk::fold::{Fold, Folded};
-use net_sdk::log::{Entry, Gone, LogError, Refused, Start, Status};
+use net_sdk::log::{Entry, Gone, LogError, MemberStatus, Refused, Start, Status};
 use net_sdk::{Mesh, RemoteLog, ReplicatedLog, ReplicatedLogBuilder, rt};
 
 use super::faults::{
@@ -70,6 +73,13 @@ async fn until(log: &ReplicatedLog, is: impl Fn(&Status) -> bool) -> Result<Stat
     Ok(status)
 }
 
+async fn close(lists: &Lists, fold: Option<&Folded<Sum>>) {
+    lists.close().await;
+    if let Some(fold) = fold {
+        fold.close().await;
+    }
+}
+
 /// Why a part of the application has ended.
 type Ended = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
@@ -87,6 +97,7 @@ impl User {
     pub fn new(work: &Work, truth: &Truth, seat: &Seat) -> Self {
         let node = seat.node();
         truth.of(node, |it| it.closed());
+        truth.of(node, |it| it.heard = 0);
         let disk = truth.of(node, |it| it.disk);
         Self { work: work.clone(), truth: truth.clone(), seat: seat.clone(), node, disk }
     }
@@ -117,6 +128,10 @@ impl User {
         )
     }
 
+    fn is_bare(&self) -> bool {
+        self.work.bare == Some(self.node)
+    }
+
     fn ids(&self, nodes: impl IntoIterator<Item = u32>) -> Vec<EntityId> {
         nodes.into_iter().map(|node| self.truth.id(node % self.work.nodes)).collect()
     }
@@ -126,12 +141,16 @@ impl User {
         let Work { nodes, voters, is_named, silence, .. } = self.work;
         let mesh = loop {
             let builder = self.seat.mesh_builder().dir(format!("disk-{}", self.disk));
+            let builder = self.work.zone(self.node).into_iter().fold(builder, |it, zone| it.bear(zone));
             match builder.join(&self.seat.invite((self.node + 1) % nodes)).start().await {
                 Ok(mesh) => break mesh,
                 Err(error) => self.fails(error),
             }
             rt::sleep(LOOK).await;
         };
+        if self.work.is_stacked {
+            drop(rt::spawn(self.clone().subscribes(mesh.clone())));
+        }
         let is_learner = self.work.learner == Some(self.node);
         let is_late = !is_named && !is_learner && !self.work.is_split && self.node >= voters;
         while self.truth.is(Phase::Joining) || is_late && self.truth.all(|it| it.openings == 0) {
@@ -141,8 +160,7 @@ impl User {
             let log = mesh.log("orders").replicas(voters as usize);
             let log = if is_named { log.voters(self.ids(0..voters)) } else { log };
             let log = if let Some(time) = silence { log.silence(time) } else { log };
-            let log =
-                if self.work.trims && self.work.archive != Some(self.node) { log.keep(KEEP) } else { log };
+            let log = if self.work.is_trimming(self.node) { log.keep(KEEP) } else { log };
             let log = if is_learner { log.learner() } else { log }.when_full(self.work.when_full(self.node));
             if self.truth.is(Phase::Recovery(self.node)) {
                 match self.recovers(log).await {
@@ -176,7 +194,8 @@ impl User {
         if self.truth.of(self.node, |it| it.is_damaged) {
             sometimes!(DAMAGED);
         }
-        let fold = match log.fold::<Sum>().await {
+        let fold = if self.is_bare() { Ok(None) } else { log.fold::<Sum>().await.map(Some) };
+        let fold = match fold {
             Ok(fold) => fold,
             Err(error) => {
                 self.fails(error);
@@ -186,8 +205,7 @@ impl User {
         let mut lists = Lists::default();
         if let Err(error) = lists.open(log, &self.work, self.node).await {
             self.fails(error);
-            lists.close().await;
-            fold.close().await;
+            close(&lists, fold.as_ref()).await;
             return log.close().await;
         }
         let mut parts = vec![
@@ -206,6 +224,10 @@ impl User {
         if self.work.visits {
             parts.push(rt::spawn(self.clone().visits(mesh.clone())));
         }
+        if let Some(db) = &lists.db {
+            parts.push(rt::spawn(self.clone().files(log.clone(), db.clone())));
+            parts.push(rt::spawn(self.clone().publishes(mesh.clone(), log.clone())));
+        }
         if self.work.archive == Some(self.node) && self.truth.is(Phase::Founding) {
             _ = rt::timeout(PATIENCE, log.elect(mesh.id())).await;
         }
@@ -217,16 +239,23 @@ impl User {
                 break;
             }
             let is_calm = !self.truth.is(Phase::Errands);
-            self.truth.of(self.node, |it| it.is_calm = is_calm);
+            let well = self.truth.is_over().then(|| log.status()).filter(|status| self.is_well(status));
+            self.truth.of(self.node, |it| {
+                let is_open = lists.db.is_none() || it.is_publishing.is_some();
+                (it.is_calm, it.rests_at) = (is_calm && is_open, well.map(|status| status.committed));
+            });
             if self.truth.of(self.node, |it| std::mem::take(&mut it.hangs_up))
                 && let Some(leader) = log.status().leader
             {
                 disconnect(mesh, leader).await;
             }
-            if let Some(voters) = self.truth.of(self.node, |it| it.wants.clone())
-                && self.changes(log, &voters).await.is_ok()
-            {
-                self.truth.of(self.node, |it| it.wants = None);
+            if let Some(wish) = self.truth.of(self.node, |it| it.wants.clone()) {
+                let done = match wish {
+                    Wish::Voters(voters) => self.changes(log, &voters).await,
+                    Wish::Leader(node) => rt::timeout(PATIENCE, log.elect(node)).await.unwrap_or(Ok(())),
+                    Wish::Prefer(node) => log.prefer(node).await,
+                };
+                self.truth.of(self.node, |it| it.wants.take_if(|_| done.is_ok()));
             }
             if self.truth.is(Phase::Recovery(self.node)) {
                 break;
@@ -240,14 +269,26 @@ impl User {
             }
         }
         self.truth.of(self.node, |it| it.is_calm = false);
-        lists.close().await;
-        fold.close().await;
+        close(&lists, fold.as_ref()).await;
         self.truth.of(self.node, |it| it.closing = Some(rt::now()));
         log.close().await;
         // They hear that it is closed, and what became of their calls.
         rt::sleep(LOOK).await;
         parts.iter().for_each(rt::Task::abort);
         self.truth.of(self.node, |it| it.closed());
+    }
+
+    /// Whether this is the status of a log that rests, and that all have. Only the leader knows that of the others.
+    fn is_well(&self, status: &Status) -> bool {
+        let me = self.truth.id(self.node);
+        let has_all = |it: &MemberStatus| {
+            let is_known = status.leader == Some(me) || it.node == me;
+            let is_timely = it.lag_time.is_none_or(|time| time.is_zero());
+            it.votes == it.is_to_vote && is_timely && (!is_known || it.is_heard && it.lag == Some(0))
+        };
+        let is_sound = status.full.is_empty() && status.damaged.is_empty() && status.strangers.is_empty();
+        let are_all = status.members.len() == self.work.nodes as usize;
+        status.is_current && !status.is_jammed && is_sound && are_all && status.members.iter().all(has_all)
     }
 
     /// Goes on alone, though the others are there: with all that it has shown, and as another log.
@@ -342,15 +383,20 @@ impl User {
     }
 
     async fn watches(self, log: ReplicatedLog) -> Ended {
-        let mut status = log.status();
+        let (mut status, mut rng) = (log.status(), self.rng(8));
         loop {
             self.judge(self.truth.aims(&self.work, &status));
+            self.judge(self.truth.steps(self.node, &status));
             let mut leaving = status.members.iter().filter(|it| it.votes && !it.is_to_vote);
             sometimes!(RELIEVED, leaving.any(|it| status.full.contains(&it.node)));
             match self.truth.sees(self.node, &status) {
                 Ok(true) => {
                     self.seat.note("leads", status.term);
                     sometimes!(LEADS);
+                    if self.work.is_hasty && self.truth.is(Phase::Errands) && rng.chance(500_000) {
+                        let (user, log, voters) = (self.clone(), log.clone(), self.voters(&mut rng));
+                        drop(rt::spawn(async move { rt::timeout(LOOK, user.changes(&log, &voters)).await }));
+                    }
                 }
                 verdict => self.judge(verdict.map(drop)),
             }
@@ -388,7 +434,8 @@ impl User {
         pending().await
     }
 
-    /// Reads the log from its beginning. What was removed it takes from a state.
+    /// Reads the log from its beginning. What was removed it takes from a state; without one it goes on behind that, and
+    /// leaves it to others to be the first.
     async fn reads(self, log: ReplicatedLog, lists: Lists) -> Ended {
         let (mut tail, mut before) = (log.tail(Start::At(1)), 0);
         loop {
@@ -397,6 +444,9 @@ impl User {
                 Entry::Record(record) => vec![(record.position, number(&record.value).unwrap_or(u64::MAX))],
                 Entry::Lost { positions, why: Gone::Expired } if self.work.trims => {
                     sometimes!(TRIMMED);
+                    if self.is_bare() {
+                        before = positions.end - 1;
+                    }
                     lists.records(positions).await?
                 }
                 Entry::Lost { positions, why } => {
@@ -405,6 +455,9 @@ impl User {
                 }
             };
             for (position, record) in found {
+                while self.is_bare() && self.truth.furthest() < position {
+                    rt::sleep(ms(20)).await;
+                }
                 if log.last() < position {
                     self.judge(Err(format!("kept: {position} is read, and the log ends at {}", log.last())));
                 }
@@ -458,10 +511,10 @@ impl User {
         if self.work.trims { self.truth.of(self.node, |it| it.read) } else { log.last() }
     }
 
-    /// How long a record is. Where members trim, the log hardly grows once all is healed: the limit for healing has no time for
+    /// How long a record is. Where members trim, the log hardly grows until all have healed: the limit for healing has no time for
     /// a copy that catches up with a log that grows.
     fn words(&self, rng: &mut Rng, most: u64) -> u64 {
-        match (self.work.trims, self.truth.is(Phase::Errands)) {
+        match (self.work.trims, self.truth.is(Phase::Errands) || self.truth.is(Phase::Filling)) {
             (false, _) => magnitude(rng, most),
             (true, true) => rng.range(1, BULKY / 8),
             (true, false) => 1,
@@ -474,7 +527,7 @@ impl User {
         while self.truth.is(Phase::Founding) {
             rt::sleep(LOOK).await;
         }
-        while !self.truth.is(Phase::Over) {
+        while !self.truth.is_over() {
             let (began, mut receipts) = (self.truth.now(), Vec::new());
             for _ in 0..magnitude(&mut rng, self.work.calls) {
                 let after = rng.chance(300_000).then(|| self.last(&log));
@@ -524,6 +577,19 @@ impl User {
             rt::sleep(ms(rng.below(self.work.pace))).await;
         }
         self.hangs_up(&mesh, &log).await?;
+        self.truth.of(self.node, |it| it.is_done = true);
+        while !self.truth.is(Phase::Rest(self.node)) {
+            rt::sleep(LOOK).await;
+        }
+        // Where a member computes no state, each of the two fills a file: the first one is then too much before it is committed.
+        let words = if self.work.bare.is_some() { KEEP / 8 + 1 } else { 1 };
+        let append = || log.append(body(self.truth.appends(self.node, None), words));
+        drop(append()?);
+        rt::sleep(self.work.rtt()).await;
+        let position = append()?.await?;
+        while self.truth.furthest() < position {
+            rt::sleep(LOOK).await;
+        }
         self.truth.of(self.node, |it| it.is_done = true);
         pending().await
     }
@@ -613,11 +679,14 @@ impl User {
     }
 
     /// Asks for the latest record, and looks at the state that has it.
-    async fn asks(self, log: ReplicatedLog, fold: Folded<Sum>) -> Ended {
+    async fn asks(self, log: ReplicatedLog, fold: Option<Folded<Sum>>) -> Ended {
         let mut rng = self.rng(2);
         loop {
             let pause = if self.truth.is(Phase::Over) { 100 } else { 3 * self.work.pace };
             rt::sleep(ms(rng.below(pause))).await;
+            if self.truth.is_over() && !self.truth.is(Phase::Over) {
+                return pending().await;
+            }
             let (call, read) = (self.truth.now(), self.truth.of(self.node, |it| it.read));
             let latest = log.latest().await?;
             // Who begins behind removed records does not see what became of its own.
@@ -630,6 +699,10 @@ impl User {
             if log.last() < latest {
                 self.judge(Err(format!("latest: it is {latest}, but this copy ends at {}", log.last())));
             }
+            let Some(fold) = &fold else {
+                self.truth.of(self.node, |it| it.folded = latest);
+                continue;
+            };
             let (through, found) = fold.through(latest).await.map(|state| (state.through(), state.0))?;
             let mut last = through;
             while self.truth.sum_through(last).is_none() {

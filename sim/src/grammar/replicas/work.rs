@@ -5,9 +5,10 @@ use std::ops::Range;
 use net_proto::time::Duration;
 use net_sdk::log::WhenFull;
 
+use super::stacked;
 use crate::LinkConfig;
 use crate::grammar::work::{magnitude, ms};
-use crate::keyed::{Domain, Rng};
+use crate::keyed::{Domain, Rng, mix};
 
 /// Bytes of the largest records: several pieces on a lane.
 pub(super) const LARGE: u64 = 200_000;
@@ -26,8 +27,8 @@ pub(super) fn body(record: u64, words: u64) -> Vec<u8> {
 }
 
 pub(super) fn number(bytes: &[u8]) -> Option<u64> {
-    let record = u64::from_le_bytes(*bytes.first_chunk()?);
-    (body(record, bytes.len() as u64 / 8) == bytes).then_some(record)
+    let record = bytes.first_chunk().copied().map(u64::from_le_bytes);
+    stacked::number(bytes).or_else(|| record.filter(|record| body(*record, bytes.len() as u64 / 8) == bytes))
 }
 
 /// One fault in a group that is well.
@@ -57,6 +58,12 @@ pub(super) enum Trial {
     FollowerHangsUp,
     /// A voter that is dead loses its vote, and a learner gets one.
     VoterDies,
+    /// All others write on if only the leader and a dead voter are to vote,
+    TooFewLeft,
+    /// and if the lead is to go to a voter whose disk has just begun to hang.
+    SuccessorHangs,
+    /// A preferred voter gets the lead, leaves it to an elected one, and has it again when that has failed.
+    Preference,
 }
 
 impl Trial {
@@ -112,6 +119,12 @@ pub(super) struct Work {
     pub archive: Option<u32>,
     /// All append and read through other members, too, as nodes without a copy do.
     pub visits: bool,
+    /// The log also has a database and the events of a channel.
+    pub is_stacked: bool,
+    /// This node trims, and computes no state.
+    pub bare: Option<u32>,
+    /// A new leader often asks for other voters at once.
+    pub is_hasty: bool,
 }
 
 impl Work {
@@ -123,6 +136,9 @@ impl Work {
         let trial = match seed % 100 {
             3 | 13 | 23 | 33 if nodes >= 3 => Some(Trial::FollowerHangsUp),
             8 | 18 | 28 | 38 if nodes >= 4 => Some(Trial::VoterDies),
+            10 | 30 if nodes >= 3 => Some(Trial::SuccessorHangs),
+            20 | 40 if nodes >= 3 => Some(Trial::TooFewLeft),
+            25 | 95 if nodes >= 3 => Some(Trial::Preference),
             _ => trial,
         };
         let least = if rng.chance(150_000) && trial.is_none() { 1 } else { 3 }.min(nodes);
@@ -133,6 +149,7 @@ impl Work {
         let regroups = is_among(55..60) && !trims;
         let is_split = is_among(43..44) || is_among(98..99);
         let (least, voters) = if is_split { (1, nodes / 2) } else { (least, voters) };
+        let least = if trial == Some(Trial::TooFewLeft) { 2 } else { least };
         Self {
             seed,
             nodes,
@@ -158,7 +175,28 @@ impl Work {
             is_split,
             archive: (trims && is_among(46..60) && least >= 3).then_some(1),
             visits: is_among(46..60),
+            is_stacked: trial.is_none() && if trims { seed % 20 < 10 } else { seed % 8 < 2 },
+            bare: (trims && seed.is_multiple_of(3) && nodes >= 4).then_some(2 + (seed / 30 % 2) as u32),
+            is_hasty: seed % 4 == 3,
         }
+    }
+
+    /// The zone of a node, unless the voters are named. Those who come later are more often far from the first ones.
+    pub fn zone(&self, node: u32) -> Option<&'static str> {
+        const ZONES: [&str; 5] = ["@eu/1", "@eu/1", "@eu/2", "@us/1", "@us/2"];
+        let first = u64::from(node >= self.voters);
+        let drawn = first + mix(mix(self.seed) ^ u64::from(node)) % 4;
+        (!self.is_named).then_some(ZONES[drawn as usize])
+    }
+
+    /// Whether a node removes old records.
+    pub fn is_trimming(&self, node: u32) -> bool {
+        self.trims && self.archive != Some(node)
+    }
+
+    /// Whether it has the database and the channel open.
+    pub fn has_stack(&self, node: u32) -> bool {
+        self.is_stacked && self.bare != Some(node)
     }
 
     /// The longest round trip of a link that is well.

@@ -326,7 +326,8 @@ impl Replicated {
         // Behind which position those members need the records.
         let mut needed: Option<u64> = None;
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.feed.is_behind) {
-            other.feed.is_behind = !replica.lead.matched(node).is_some_and(has_caught_up);
+            other.feed.is_behind =
+                !replica.lead.matched(node).is_some_and(has_caught_up) || planted!(LendsForEver);
             let can_catch_up = replica.hears(node) && other.room == Room::Enough;
             if other.feed.is_behind && replica.is_leader() && can_catch_up {
                 let had = replica.lead.matched(node).unwrap_or(0).max(gone);

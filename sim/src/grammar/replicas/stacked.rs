@@ -1,0 +1,96 @@
+//! What is known of the database and the channel on the log. Their records are read like all others, so they need numbers, too.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use net_proto::bus::Position;
+use net_proto::bus::mesh::Entry;
+use net_sdk::db::{Change, Models};
+use net_sdk::fold::Fold;
+
+use super::truth::Verdict;
+use crate::keyed::mix;
+
+pub(super) const CHANNEL: &str = "plant";
+/// Set in the number of a record that no call has numbered. The same one may be in the log twice.
+pub(super) const FOREIGN: u64 = 1 << 63;
+/// Such numbers, each with an id or a hash in the bits of `REST`.
+const COMPLETED: u64 = FOREIGN | 1 << 48;
+const DELETED: u64 = FOREIGN | 2 << 48;
+const REST: u64 = (1 << 48) - 1;
+
+/// The number of such a record. A new task has it as its title.
+pub(super) fn number(bytes: &[u8]) -> Option<u64> {
+    if bytes.starts_with(Entry::PREFIX) {
+        return Some(FOREIGN | bytes.iter().fold(0, |hash, byte| mix(hash ^ u64::from(*byte))) & REST);
+    }
+    match <Models as Fold>::decode(bytes).ok()? {
+        Change::TaskCreated { title } => title.parse().ok(),
+        Change::TaskCompleted { id } => Some(COMPLETED | id),
+        Change::TaskDeleted { id } => Some(DELETED | id),
+        _ => None,
+    }
+}
+
+/// By id: the title, and whether it is done.
+pub(super) type Tasks = BTreeMap<u64, (String, bool)>;
+
+#[derive(Debug, Default)]
+pub(super) struct Stacked {
+    /// The records that make a task.
+    pub tasks: BTreeSet<u64>,
+    /// By an event's number: who published it, in which opening.
+    published: Vec<(u32, u32)>,
+    /// Those that somebody has got, in their order; and the last one of each opening.
+    heard: Vec<(Position, u64)>,
+    newest: BTreeMap<(u32, u32), u64>,
+    /// Those that are said to be stored, and that nobody has got yet.
+    owed: BTreeSet<u64>,
+}
+
+impl Stacked {
+    /// What these records give, each with its position.
+    pub fn tasks_of(&self, records: impl Iterator<Item = (u64, u64)>) -> Tasks {
+        let mut tasks = Tasks::new();
+        for (position, record) in records {
+            match record & !REST {
+                COMPLETED => _ = tasks.entry(record & REST).and_modify(|(_, is_done)| *is_done = true),
+                DELETED => _ = tasks.remove(&(record & REST)),
+                _ if self.tasks.contains(&record) => _ = tasks.insert(position, (record.to_string(), false)),
+                _ => {}
+            }
+        }
+        tasks
+    }
+
+    /// The number of the next event.
+    pub fn publishes(&mut self, by: (u32, u32)) -> u64 {
+        self.published.push(by);
+        self.published.len() as u64 - 1
+    }
+
+    pub fn are_stored(&mut self, events: &[u64]) {
+        self.owed.extend(events.iter().filter(|event| !self.heard.iter().any(|(_, it)| it == *event)));
+    }
+
+    /// A subscriber that has had so many events from the first one on gets the next.
+    pub fn hears(&mut self, index: usize, found: (Position, u64)) -> Verdict {
+        let (at, event) = found;
+        if let Some((other_at, other)) = self.heard.get(index) {
+            let differs = || format!("events: it gets event {event} at {at}, others {other} at {other_at}");
+            return (found == (*other_at, *other)).then_some(()).ok_or_else(differs);
+        }
+        let by = self.published.get(event as usize).ok_or("events: it gets what nobody published")?;
+        let previous = self.newest.insert(*by, event);
+        if previous >= Some(event) || self.heard.last().is_some_and(|(last, _)| *last >= at) {
+            return Err(format!("events: event {event} at {at} comes again, or too late"));
+        }
+        self.owed.remove(&event);
+        self.heard.push(found);
+        Ok(())
+    }
+
+    /// Whether so many events are all that anybody has got, or has stored.
+    pub fn are_all(&self, count: usize) -> bool {
+        self.owed.is_empty() && count == self.heard.len()
+    }
+}

@@ -1,0 +1,145 @@
+//! What an application builds on the log: a database, and a channel whose events are kept there.
+
+use std::future::pending;
+
+use net_proto::bus::mesh::Entry as Events;
+use net_sdk::channel::{Cursor, Item};
+use net_sdk::db::{NetDb, Status};
+use net_sdk::fold::FoldError;
+use net_sdk::log::{Entry, LogError, Start};
+use net_sdk::{Mesh, ReplicatedLog, rt};
+
+use super::super::faults::{HEARD, NO_TASK};
+use super::super::stacked::CHANNEL;
+use super::super::truth::{Answer, Phase};
+use super::super::work::{body, number};
+use super::{Ended, LOOK, User, is_in_doubt};
+use crate::grammar::work::ms;
+use crate::keyed::Rng;
+use crate::sometimes;
+
+/// Changes the number of an event, so that nothing else in a record looks like it.
+const EVENT: u64 = 0x5eed_0f3a_9c71_b2d4;
+
+/// Whether these bytes are in a record that the copy has by now behind that position, or may be in one that is gone.
+async fn may_have(log: &ReplicatedLog, mut before: u64, bytes: &[u8]) -> Result<bool, LogError> {
+    let (mut tail, last) = (log.tail(Start::At(before + 1)), log.last());
+    while before < last {
+        let Entry::Record(record) = tail.next().await? else { return Ok(true) };
+        if record.value.starts_with(Events::PREFIX) && record.value.windows(bytes.len()).any(|it| it == bytes)
+        {
+            return Ok(true);
+        }
+        before = record.position;
+    }
+    Ok(false)
+}
+
+impl User {
+    /// Changes tasks, whoever made them, and compares all with what the records give.
+    pub(super) async fn files(self, log: ReplicatedLog, db: NetDb) -> Ended {
+        let (mut rng, mut id) = (self.rng(6), 0);
+        loop {
+            let is_over = self.truth.is_over();
+            rt::sleep(if is_over { LOOK } else { ms(rng.range(1, 2 * self.work.pace)) }).await;
+            if !self.truth.is(Phase::Founding) && !self.truth.is_over() {
+                match self.changes_task(&db, &mut rng, &mut id).await {
+                    Err(FoldError::Log(error)) if is_in_doubt(&log, &error) => {}
+                    Ok(()) | Err(FoldError::Forgotten { .. }) => {}
+                    Err(error) => return Err(error.into()),
+                }
+            }
+            let state = db.fold().through(log.last()).await?;
+            let through = state.through();
+            let found =
+                state.tasks.iter().map(|(id, it)| (*id, (it.title.clone(), it.status == Status::Done)));
+            if self.truth.tasks_through(through).is_some_and(|tasks| !found.eq(tasks)) {
+                self.judge(Err(format!(
+                    "state: through {through} the database is not what the records give"
+                )));
+            }
+            self.truth.of(self.node, |it| it.filed = Some(through));
+        }
+    }
+
+    /// Makes a task, or completes or deletes one; perhaps that with this `id` again, which was the last one.
+    async fn changes_task(&self, db: &NetDb, rng: &mut Rng, id: &mut u64) -> Result<(), FoldError> {
+        let ids: Vec<u64> = db.read().await?.tasks.iter().map(|(id, _)| *id).collect();
+        if rng.chance(500_000) || ids.is_empty() {
+            let (call, record) = (self.truth.now(), self.truth.sends());
+            self.truth.stacked(|it| it.tasks.insert(record));
+            *id = db.tasks().create(record.to_string()).await?;
+            self.truth.answers(call, Answer::At(record, *id));
+            if db.read().await?.through() < *id {
+                self.judge(Err(format!("state: task {id} is made, and cannot be seen")));
+            }
+            return Ok(());
+        }
+        if rng.chance(600_000) {
+            *id = ids[rng.below(ids.len() as u64) as usize];
+        }
+        let (was_gone, deletes) = (!ids.contains(id), rng.chance(600_000));
+        let done = if deletes { db.tasks().delete(*id).await } else { db.tasks().complete(*id).await };
+        let status = db.read().await?.tasks.get(id).map(|task| task.status);
+        let is_right = match done {
+            Ok(()) => !was_gone && (status.is_none() || !deletes && status == Some(Status::Done)),
+            Err(FoldError::Skipped { .. }) => status.is_none(),
+            Err(error) => return Err(error),
+        };
+        sometimes!(NO_TASK, done.is_err());
+        if !is_right {
+            self.judge(Err(format!("state: a change of task {id} says {done:?}, and that is {status:?}")));
+        }
+        Ok(())
+    }
+
+    /// Serves the channel, and publishes a few events at a time.
+    pub(super) async fn publishes(self, mesh: Mesh, log: ReplicatedLog) -> Ended {
+        let (channel, mut rng) = (mesh.channel(CHANNEL).on(&log).open().await?, self.rng(7));
+        let opening = self.truth.of(self.node, |it| {
+            it.is_publishing = Some(true);
+            it.openings
+        });
+        while self.truth.is(Phase::Founding) {
+            rt::sleep(LOOK).await;
+        }
+        while !self.truth.is_over() {
+            let new = |_| self.truth.stacked(|it| it.publishes((self.node, opening)));
+            let events: Vec<u64> = (0..rng.range(1, 3)).map(new).collect();
+            let (before, mut last) = (log.last(), Vec::new());
+            for event in &events {
+                last = body(EVENT ^ event, 1);
+                channel.publish_bytes(CHANNEL, &last)?;
+            }
+            channel.stored().await?;
+            if !may_have(&log, before, &last).await? {
+                self.judge(Err(format!("events: {events:?} are said to be stored, and are not committed")));
+            }
+            self.truth.stacked(|it| it.are_stored(&events));
+            rt::sleep(ms(rng.below(4 * self.work.pace))).await;
+        }
+        self.truth.of(self.node, |it| it.is_publishing = Some(false));
+        pending().await
+    }
+
+    /// Reads all events for as long as the machine runs: at other members while its own copy is closed, or of no use.
+    pub(super) async fn subscribes(self, mesh: Mesh) {
+        let mut items = match mesh.subscribe(CHANNEL).after(Cursor::default()).await {
+            Ok(items) => items,
+            Err(error) => return self.fails(error),
+        };
+        while let Some(item) = items.next().await {
+            match item {
+                Item::Event(event) => {
+                    let index = self.truth.of(self.node, |it| it.heard);
+                    let found = (event.position, number(&event.bytes).map_or(u64::MAX, |it| it ^ EVENT));
+                    self.judge(self.truth.stacked(|it| it.hears(index, found)));
+                    self.truth.of(self.node, |it| it.heard += 1);
+                    sometimes!(HEARD);
+                }
+                Item::Lost { .. } => self.judge(Err(format!("events: all are kept, but it gets {item:?}"))),
+                _ => {}
+            }
+        }
+    }
+}
