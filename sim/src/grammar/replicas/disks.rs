@@ -12,7 +12,7 @@ use net_proto::storage::{StoreOp, Stored};
 
 use super::commits::{Commit, HEADER, commits, oldest, readable};
 use super::stacked::CHANNEL;
-use super::truth::{Truth, Verdict};
+use super::truth::{Phase, Truth, Verdict};
 use super::work::{KEEP, Work};
 use crate::disk::Disk;
 use crate::grammar::work::ms;
@@ -262,7 +262,10 @@ pub(super) fn guard(world: &mut World, work: Work, truth: Truth, mut firsts: Vec
     for (node, before) in (0..).zip(&mut firsts) {
         let disk = truth.of(node, |it| it.disk);
         let Some(first) = oldest(&folder(world, node, disk)).filter(|first| *first > 1) else { continue };
-        if let Err(what) = may_begin(world, &work, (node, disk), first, replace(before, first) != first) {
+        // A copy that is recovered is the only voter.
+        let is_alone = truth.is(Phase::Recovery(node)) || truth.is(Phase::Recovered);
+        let is_new = replace(before, first) != first && !is_alone;
+        if let Err(what) = may_begin(world, &work, (node, disk), first, is_new) {
             world.fail(Some(node), what);
         }
     }
