@@ -204,3 +204,45 @@ fn a_group_with_a_worker_and_no_jobs_is_not_forgotten_behind_any_number_of_later
         }
     }
 }
+
+/// Its worker is there until the channel is closed, and not the first to come back.
+#[test]
+fn nor_is_one_that_is_behind_when_another_is_begun_right_after_a_restart() {
+    for is_replicated in [false, true] {
+        let mut all = Machines::new(&[""]);
+        all.open([0], |log| log.voters([machines::id(0)]));
+        for round in 0..6 {
+            let (mesh, log) = (all.node(0), all.log(0));
+            all.on(0, async move {
+                let jobs = mesh.channel("jobs/*");
+                let jobs = if is_replicated { jobs.on(&log) } else { jobs.durable() };
+                let jobs = jobs.open().await.expect("it opens");
+                // A worker that does not wait for a job asks only the channels that it finds at once.
+                rt::sleep(secs(2)).await;
+                let begin = async |n: u32| {
+                    let joining = mesh.subscribe("jobs/other").group(format!("{round} {n}"));
+                    let mut work = joining.await.expect("it joins");
+                    work.next().await.expect("a job").done().await.expect("in time");
+                };
+                if round == 0 {
+                    jobs.publish_many("jobs/slow", [1, 2, 3]).expect("room");
+                    jobs.publish("jobs/other", &4).expect("room");
+                } else if round == 5 {
+                    begin(0).await;
+                }
+                let mut slow = mesh.subscribe("jobs/slow").group("slow").await.expect("it joins");
+                if round == 0 || round == 5 {
+                    let job = slow.next().await.expect("a job");
+                    assert_eq!(job.json::<u32>().ok(), Some(1 + round / 5), "replicated: {is_replicated}");
+                    job.done().await.expect("in time");
+                }
+                for n in 0..if round < 5 { 120 } else { 0 } {
+                    begin(n).await;
+                }
+                jobs.flush().await.expect("a disk");
+                drop(jobs);
+            });
+            all.run_for(secs(2));
+        }
+    }
+}

@@ -35,9 +35,11 @@ const MINUTE: u64 = 60_000_000_000;
 /// while he has less than half of what others leave free: so one reader does not have them all. Beyond that only his own give way.
 /// Each log has its own room, as it may have its own guard.
 const MAX_GROUPS: usize = 256;
-/// Groups of a durable log of which is known what is left to do, those that are away among them; of more, those furthest behind begin with the
-/// oldest event.
+/// Groups of a durable log of which the next life knows what is left to do, those that are away among them.
 pub(super) const MAX_PLACES: usize = 2 * MAX_GROUPS;
+/// Of so many this life does; of more, those furthest behind begin with the oldest event. Too few can be begun within [`IDLE`] to push out one
+/// of the last life, so its readers have that long to come back.
+const MAX_KNOWN: usize = MAX_PLACES + MAX_GROUPS;
 /// What is left to do in a group that is in use is told again when so many others were begun, even if it had no job: the place that was
 /// told longest ago is forgotten first. With those that were there, they are fewer than [`MAX_PLACES`].
 const RETELL: u64 = MAX_GROUPS as u64 / 2;
@@ -734,7 +736,7 @@ impl Groups {
                 continue;
             }
             places.insert(of, progress.clone());
-            if places.len() > MAX_PLACES {
+            if places.len() > MAX_KNOWN {
                 let here = self.numbers.get(&group.topic).into_iter().flatten();
                 let here: BTreeSet<_> = here.filter_map(|id| Some(self.all.get(id)?.of)).collect();
                 let away = places.iter().filter(|(of, _)| !here.contains(*of));
