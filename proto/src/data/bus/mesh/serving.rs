@@ -172,6 +172,11 @@ impl Served {
         self.links.remove(&self.last)
     }
 
+    /// Whether somebody follows there who was let in. A read that was not looked at yet may be of one who never takes his refusal.
+    fn is_followed(&self) -> bool {
+        self.reads.values().any(|asked| asked.follows() && (asked.pass.is_some() || self.peer.is_none()))
+    }
+
     /// Whether somebody behind this way follows, and has not been sent all before these ends.
     fn is_behind(&self, ends: &[(Shard, Position)]) -> bool {
         // Who reads in a group gets what the others leave.
@@ -623,7 +628,7 @@ impl Serving {
 
     fn flush_readers(&mut self, call: u64, topic: &str) -> Result<(), Why> {
         let ends = self.topics.get(topic).ok_or(Why::NoTopic)?.store.ends();
-        let follows = |served: &Served| served.topic == topic && served.reads.values().any(Asked::follows);
+        let follows = |served: &Served| served.topic == topic && served.is_followed();
         let open = self.ways.iter().filter(|(_, served)| follows(served)).map(|(way, _)| (*way, None));
         let open: BTreeMap<_, _> = open.collect();
         self.moved.extend(open.keys());

@@ -100,7 +100,7 @@ impl Serving {
         Some(then + Duration::from_micros(time.saturating_sub(unix / 1000)))
     }
 
-    /// Before a flush: a read that has only just come may be of somebody without the right, who never takes his refusal.
+    /// Before a flush, which waits only for those who were let in: a read may have only just come.
     pub fn check_busy(&mut self, fx: &dyn Effects) {
         self.busy().into_iter().for_each(|way| self.check(way, fx));
     }

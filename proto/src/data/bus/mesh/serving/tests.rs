@@ -208,6 +208,8 @@ fn a_reader_more_costs_the_others_nothing() {
         serving.opened(way, (forge::peer(n, 1), EntityId([n as u8; 32])), Role::Read, "plant");
         let from = alloc::vec![(0, Stand::Oldest)];
         serving.received(NOW, way, Some(read_of(1, 1, 10_000, Until::Cancelled, from)));
+        let reads = &mut serving.ways.get_mut(&way).expect("it is open").reads;
+        reads.values_mut().for_each(|asked| asked.pass = Some(Pass::FREE));
         while serving.poll(NOW, way, PART).is_some() {}
         way
     });
