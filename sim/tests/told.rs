@@ -352,6 +352,38 @@ fn a_deputy_does_not_end_the_right_to_host_that_a_program_has_from_the_root() {
     });
 }
 
+/// The node may host `plant` by the root for a while, and then gets `dock` from a deputy (2) for a day.
+async fn hosts_by_a_deputy(is_revoked: bool) -> Verdict {
+    let (office, root, key, to) = (office().await, id(1), id(2), id(3).id());
+    office.guard_all(&root, "dock", Guard::new([Right::Host])).await.unwrap();
+    let held = root.grant(key.id()).join().host("dock").hops(2).issue(rt::unix()).unwrap();
+    let deputy = member(&office, 2, &held).await;
+    let other = key.grant(to).join().host("dock").hops(1).ttl(DAY).under(&held).issue(rt::unix());
+    let _node = resident(&office, &hosts_programs(DAY * 2)).await;
+    let ttl = if is_revoked { DAY } else { secs(100) };
+    let right = root.grant(to).join().host("plant").hops(1).ttl(ttl).issue(rt::unix()).unwrap();
+    office.grant(&right).await.unwrap();
+    let program = program(&office).await;
+    deputy.grant(&other.unwrap()).await.unwrap();
+    rt::sleep(secs(65)).await;
+    if is_revoked {
+        drop(office.revoke_grant(&root, &right).await.unwrap());
+    }
+    rt::sleep(secs(130)).await;
+    let opened = program.channel("dock").open().await.map(drop);
+    holds(opened.is_ok(), format!("{opened:?}"))
+}
+
+#[test]
+fn but_the_program_hosts_by_the_deputy_when_the_grant_of_the_root_has_expired() {
+    run("host_expired", || hosts_by_a_deputy(false));
+}
+
+#[test]
+fn or_when_that_is_revoked() {
+    run("host_revoked", || hosts_by_a_deputy(true));
+}
+
 /// The publisher is out for a while. Its new grant lacks a name that it bears, so it does not show that.
 async fn comes_back(is_revoked: bool) -> Verdict {
     let office = office().await;

@@ -577,9 +577,9 @@ impl MeshBuilder {
             _ = mesh.inner.gateway.set(subnets::answer(&mesh).await?);
         }
         if let Some((host, grant)) = self.member.host.take().zip(mesh.inner.grant.as_ref()) {
-            let mut shown = Vec::new();
-            member::share(&host, &mesh, grant, &mut shown).await;
-            let stay = member::stay(host, Arc::downgrade(&mesh.inner), grant.clone(), shown);
+            let mut shared = member::Shared::default();
+            member::share(&host, &mesh, grant, &mut shared).await;
+            let stay = member::stay(host, Arc::downgrade(&mesh.inner), grant.clone(), shared);
             rt::spawn_on(runtime.clone(), stay);
         }
         if let Some(contact) = self.contact.take().filter(|contact| contact.entity != entity) {

@@ -1,5 +1,6 @@
 //! What a node has to show where the mesh has a root.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Weak;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use net_proto::codec::Wire;
 use net_proto::identity::{EntityId, Identity, MeshId};
 use net_proto::mesh::says::{MAX_SUBNETS, subnet};
 use net_proto::mesh::{Ask, Command, Event, Granted, MeshPlane, SayError, held as held_in};
-use net_proto::statement::{MAX_ROOT, Statement};
+use net_proto::statement::{MAX_ROOT, SKEW, Statement};
 use net_proto::storage::{Storage, StoreOp, Stored};
 use net_shell::storage::state::{Files, StateError};
 
@@ -318,16 +319,24 @@ impl Mesh {
     }
 }
 
+/// What a guest has of its host beyond the grant by which it joined.
+#[derive(Default)]
+pub(crate) struct Shared {
+    shown: Vec<Grant>,
+    /// The one of them that it has told, to host by it.
+    told: Option<Grant>,
+}
+
 /// The node of the directory gets other grants while it runs, and its earlier ones may be revoked then. So its guest goes on by the new
-/// ones: in place of that by which it `joined`, and of those that it has `shown` by [`share`].
-pub(crate) async fn stay(host: Resident, guest: Weak<Inner>, mut joined: Grant, mut shown: Vec<Grant>) {
+/// ones: in place of that by which it `joined`, and of those that it has by [`share`].
+pub(crate) async fn stay(host: Resident, guest: Weak<Inner>, mut joined: Grant, mut shared: Shared) {
     let Some(mut events) = guest.upgrade().map(|inner| Mesh { inner }.events()) else { return };
     // Also when these are over: a renewal may be late.
-    let mut shares = !shown.is_empty();
+    let mut shares = !shared.shown.is_empty();
     loop {
         let now = rt::unix();
-        shown.retain(|grant| grant.ends() > now);
-        let ends = shown.iter().map(Grant::ends).fold(joined.ends(), Duration::min);
+        shared.shown.retain(|grant| grant.ends() + SKEW > now);
+        let ends = shared.shown.iter().map(Grant::ends).fold(joined.ends(), Duration::min);
         let has_ended = async { while events.next().await.is_some() {} };
         if rt::timeout((ends.abs_diff(now) / 2).clamp(LOOK, LOOK_AGAIN), has_ended).await.is_ok() {
             return;
@@ -339,7 +348,7 @@ pub(crate) async fn stay(host: Resident, guest: Weak<Inner>, mut joined: Grant, 
         if let Some(again) = again {
             Port::<MeshPlane>::new(&mesh.inner.builtin).tell(Command::Get { grant: again.to_vec() });
             // If it is told, it takes the place of a grant to host.
-            if shown.is_empty() {
+            if shared.shown.is_empty() {
                 _ = mesh.grant(&again).await;
             }
             // The handshake may have no room for its rights any more.
@@ -347,13 +356,14 @@ pub(crate) async fn stay(host: Resident, guest: Weak<Inner>, mut joined: Grant, 
             joined = again;
         }
         if shares {
-            share(&host, &mesh, &joined, &mut shown).await;
+            share(&host, &mesh, &joined, &mut shared).await;
         }
     }
 }
 
-/// Has a guest show what its host has beyond the grant by which the guest `joined`. `shown`: what it shows of that so far.
-pub(crate) async fn share(host: &Resident, guest: &Mesh, joined: &Grant, shown: &mut Vec<Grant>) {
+/// Has a guest show what its host has beyond the grant by which the guest `joined`.
+pub(crate) async fn share(host: &Resident, guest: &Mesh, joined: &Grant, shared: &mut Shared) {
+    let Shared { shown, told } = shared;
     let all = host.shares(&guest.mesh_id(), guest.id(), guest.inner.runtime.wall().unix);
     // What its host has no more may be revoked, so a shorter one takes the place of that, too.
     let stands =
@@ -365,15 +375,21 @@ pub(crate) async fn share(host: &Resident, guest: &Mesh, joined: &Grant, shown: 
         if is_full || has(joined) || shown.iter().any(has) || guest.show(grant).await.is_err() {
             continue;
         }
-        // Offers are judged also by nodes that are no peers. One that is too long to be told gives the other rights all the same.
-        // A node has one place for that, which no deputy may take from somebody nearer to the root.
-        let is_nearer =
-            |old: &Grant| hosts(old) && stands(old) && old.deputies().count() < grant.deputies().count();
-        if hosts(grant) && !shown.iter().any(is_nearer) {
-            _ = guest.grant(grant).await;
-        }
         shown.retain(|old| !grant.replaces(old));
         shown.push(grant.clone());
+    }
+    if !shown.iter().any(hosts) {
+        return;
+    }
+    // Offers are judged also by nodes that are no peers. A node has one place to tell them a grant, which no deputy may take from somebody
+    // nearer to the root. One that is over, or too long to let it in, cannot be told.
+    let valid = guest.grants_of(guest.id()).await.unwrap_or_default();
+    let fit = shown.iter().filter(|grant| hosts(grant) && valid.contains(grant));
+    let best = fit.min_by_key(|grant| (grant.deputies().count(), Reverse(grant.since())));
+    if let Some(best) = best.filter(|best| told.as_ref() != Some(best))
+        && guest.grant(best).await.is_ok()
+    {
+        *told = Some(best.clone());
     }
 }
 
