@@ -408,3 +408,24 @@ fn a_publisher_is_read_again_that_is_a_member_by_a_told_grant_alone() {
     run("told_after_expiry", || comes_back(false));
     run("told_after_revocation", || comes_back(true));
 }
+
+/// The root lets node 3 host, and bear a name, among more rights than the handshake of a program has room for.
+fn has_many_rights() -> Grant {
+    let root = id(1);
+    let some = root.grant(id(3).id()).join().host("plant").bear("acme").hops(1);
+    (0..5).fold(some, |all, n| all.read(&format!("plant/{n}/temperatures/*"))).issue(rt::unix()).unwrap()
+}
+
+#[test]
+fn a_program_hosts_beside_a_node_that_has_many_other_rights() {
+    run("many_rights_host", || async {
+        let office = office().await;
+        office.guard_all(&id(1), "plant", Guard::new([Right::Host])).await.unwrap();
+        let _node = resident(&office, &has_many_rights()).await;
+        rt::sleep(secs(5)).await;
+        let program = Mesh::builder().beside(&Resident::of("node").await.unwrap()).bear("acme");
+        let program = program.join(&office.invite()).start().await.map_err(|why| why.to_string())?;
+        let opened = program.channel("plant").open().await.map(drop);
+        holds(opened.is_ok(), format!("{opened:?}"))
+    });
+}

@@ -141,9 +141,16 @@ impl Resident {
         let why = if self.grant(mesh, unix).is_some() { No::PassedOn } else { No::Missing };
         let no = || Error::NoGrant { id, name: String::new(), why };
         let grant = self.passes_on(mesh, unix).ok_or_else(no)?;
-        // With all rights of this one, if the handshake has room for them.
+        // With all rights of this one, if the handshake has room for them. Else with those that it does not help to show to peers.
+        let with = |wanted: &[Right]| {
+            let rights = grant.says().take(1).flat_map(GrantSays::all);
+            let rights = rights.filter(|(right, _)| wanted.contains(right));
+            let some =
+                rights.fold(self.identity.grant(guest).join(), |all, (right, on)| all.right(right, on));
+            narrowed(some, grant, unix)
+        };
         let all = narrowed(self.identity.grant(guest).like(grant), grant, unix);
-        let grant = all.or_else(|_| narrowed(self.identity.grant(guest).join(), grant, unix));
+        let grant = all.or_else(|_| with(&[Right::Host, Right::Bear])).or_else(|_| with(&[]));
         grant.map_err(|why| Error::Config(why.to_string()))
     }
 
