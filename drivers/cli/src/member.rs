@@ -101,12 +101,27 @@ fn hops(root: EntityId, had: &[&Grant]) -> u8 {
     rights.filter_map(most).chain(own).min().unwrap_or(0)
 }
 
+/// Refuses a grant that may be passed on, if a handshake has no room for one more part below it.
+fn leaves_room(root: &Identity, grant: &Grant) -> Result<()> {
+    if grant.hops() == 0 || root.grant(grant.to()).join().under(grant).issue(rt::unix()).is_ok() {
+        return Ok(());
+    }
+    let what =
+        "this grant is so long that the node could not let in the commands and programs on its machine";
+    Err(Failure::usage(what).remedy("name fewer or shorter names, or give it to the node --alone"))
+}
+
 /// `net grant`.
 pub async fn grant(args: args::Grant, config: &Config, output: Output) -> Result<()> {
     let root = root(&args.root)?;
     let day = |days: u32| Duration::from_secs(86_400) * days;
+    // A renewal is never refused for its length: the node would be out.
+    let adds = !args.bear.is_empty() || args.rights.all().next().is_some();
     let issue = |granting: Granting<'_>, longer: &[Held<'_>]| -> Result<Grant> {
         let grant = granting.ttl(day(args.days)).issue(rt::unix()).map_err(Failure::usage)?;
+        if adds {
+            leaves_room(&root, &grant)?;
+        }
         output.emit(&json!({
             "event": "grant", "id": grant.to().to_string(), "days": args.days, "grant": grant.to_string(),
             "lengthened": longer.iter().map(Held::object).collect::<Vec<_>>(),

@@ -405,3 +405,17 @@ fn a_mesh_with_a_root_is_operated_like_one_without() {
     let revoked = all.done("first", &["revoke", &grant, "--older", "--root", &key]);
     assert_eq!(revoked[0]["out"], Value::Array(Vec::new()), "{revoked:?}");
 }
+
+#[test]
+fn no_grant_is_made_that_is_too_long_to_let_in_the_commands_of_its_machine() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let all = Machines(dir.path());
+    let key = all.path("root.key");
+    let (_first, _, id) = start(&all, "first", &["node"], &["--root", &key]);
+    let names: Vec<_> = (0..10).map(|n| format!("--read=plant/{n}/temperatures/*")).collect();
+    let mut args = vec!["grant", &id, "--root", &key];
+    args.extend(names.iter().map(String::as_str));
+    assert_eq!(all.run("operator", &args, &[]).0, Some(2));
+    args.push("--alone");
+    all.done("operator", &args);
+}
