@@ -3,12 +3,12 @@
 use std::ops::Range;
 
 use net_proto::storage::{StoreOp, Stored};
-use net_sdk::log::{Entry, Start};
+use net_sdk::log::{Entry, LogError, Start};
 use net_sim::disk::Disk;
 
-use crate::common::machines::{Machines, id};
+use crate::common::machines::{Later, Machines, id};
 use crate::common::secs;
-use crate::common::tally::{KEEP, RECORD};
+use crate::common::tally::{KEEP, RECORD, Tally};
 
 const LOG: &str = "node/net-logs/orders";
 
@@ -138,4 +138,50 @@ fn oldest_records_that_all_have_lost_keep_no_new_member_out() {
     all.open(0..2, |log| log.voters([id(0)]));
     put(&mut all, 1, "new");
     assert_eq!(read(&mut all, 1), read(&mut all, 0));
+}
+
+/// Machine 0 leads, is cut off, and appends a thousand records together. The others trim up to a position among those, and it hears of
+/// that. It has no room for their snapshot.
+fn before_a_base_within_an_append() -> (Machines, Later<Result<u64, LogError>>) {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    let log = all.log(1);
+    let _tally = all.on(1, async move { log.fold::<Tally<false>>().await.expect("it opens") });
+    lead(&mut all, 0);
+    all.run_for(secs(2));
+    all.world.partition(&[0], &[1, 2, 3], true);
+    all.world.disk(0, format!("{LOG}/snapshots")).resize(0);
+    let log = all.log(0);
+    let receipt = all.begin(0, async move { log.append_all(&["once"; 1_000]).expect("room").await });
+    let log = all.log(1);
+    all.on(1, async move {
+        for _ in 0..100 {
+            log.append(RECORD).expect("room").await.expect("it is committed");
+        }
+    });
+    all.run_for(secs(2));
+    all.world.partition(&[0], &[1, 2, 3], false);
+    all.run_for(secs(10));
+    (all, receipt)
+}
+
+#[test]
+fn records_that_were_appended_together_are_set_aside_once_though_a_base_is_among_them() {
+    let (mut all, receipt) = before_a_base_within_an_append();
+    all.world.disk(0, format!("{LOG}/snapshots")).resize(u64::MAX);
+    assert_eq!(all.end(&receipt), Err(LogError::Unsure));
+    assert_eq!(all.log(0).aside().len(), 1_000);
+}
+
+#[test]
+fn a_recovery_before_such_a_base_has_them_once() {
+    let (mut all, receipt) = before_a_base_within_an_append();
+    (1..3).for_each(|host| all.crash(host));
+    all.run_for(secs(2));
+    let mesh = all.node(3);
+    all.on(3, async move {
+        mesh.connect(id(0)).await.expect("it is there").log("orders").recover().await.expect("no leader");
+    });
+    all.end(&receipt).expect("it is committed");
+    assert_eq!(read(&mut all, 0).len(), 1_000);
 }

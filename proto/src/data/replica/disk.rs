@@ -76,6 +76,11 @@ pub(super) struct Unsound;
 pub(super) struct Runs(pub VecDeque<(u64, Run)>);
 
 impl Runs {
+    /// Where the run begins that has this position.
+    pub fn start_of(&self, position: u64) -> Option<u64> {
+        self.0.iter().map(|(first, _)| *first).rfind(|first| *first <= position)
+    }
+
     /// The records between two positions, as many as one message takes.
     pub fn between(&self, from: u64, through: u64) -> Vec<Run> {
         let index = self.0.partition_point(|(first, run)| first + u64::from(run.len()) <= from);

@@ -512,7 +512,9 @@ impl Replicated {
         // Another record is committed there, so none of its own from there on is. They go before it fetches snapshots: should it be
         // recovered, it could not tell that those have other records.
         if replica.last().position >= at.position {
-            replica.take_back(at.position - 1);
+            // Logs have a run whole or not at all. Its writer would not know a part, and append all of it once more.
+            let first = self.disk.recent.start_of(at.position).unwrap_or(at.position);
+            replica.take_back(replica.committed.max(first - 1));
             replica.settle(now, &mut self.out);
         }
         // The leader that wrote the base had these records before it, so they are committed. Nobody else may have them any more.
