@@ -25,7 +25,7 @@ use net_proto::time::Instant;
 use net_shell::hub::Notice;
 use net_shell::log::{Group, LogError, Replicating};
 
-use crate::log::{AppendName, Log, Record, Refused, WeakLog, are_no_events};
+use crate::log::{AppendName, Log, Record, WeakLog, are_no_events};
 use crate::mesh::News;
 use crate::{Mesh, offers, rt};
 
@@ -39,8 +39,6 @@ const MAX_NAME: usize = 64;
 const SILENCE: Duration = Duration::from_millis(1_450);
 /// After this time a node without a copy looks again who its peers are, and a wish that was not granted is said again.
 const AGAIN: Duration = Duration::from_millis(500);
-/// After this time a read looks again whether the records that wait have left room for it.
-const ROOM: Duration = Duration::from_millis(10);
 /// Who has waited so long for a log to open says for what.
 const LONG: Duration = Duration::from_secs(10);
 /// So many of its peers a node asks whether they have opened a name, before it founds a log by number.
@@ -505,25 +503,12 @@ impl ReplicatedLog {
     /// Waits until this node has every record that was confirmed to anybody before this call; the position of the last one. A state
     /// [through](crate::fold::Folded::through) it is linearizable, while [`Log::last`] and readers may be a moment behind, or cut off.
     ///
-    /// It takes as long as a record does, and waits while there is no majority, or no room for one. Dropping the future has no effect.
+    /// It takes as long as a record does, however many ask, and waits while there is no majority. Dropping the future has no effect.
     pub async fn latest(&self) -> Result<u64, LogError> {
         if net_proto::planted!(LatestLocal) {
             return Ok(self.last());
         }
-        // No log ends there, so the leader says where it does.
-        loop {
-            let receipt = self.append_if(u64::MAX, []);
-            if matches!(receipt, Err(LogError::Refused(Refused::Full))) {
-                pause(&self.mesh, ROOM).await;
-                continue;
-            }
-            match receipt?.await {
-                Ok(last) | Err(LogError::Refused(Refused::Changed(last))) => return Ok(last),
-                // The answer was among records that this copy has missed; or the log has ended, which the next call says.
-                Err(LogError::Unsure) => {}
-                Err(why) => return Err(why),
-            }
-        }
+        self.group.latest().await
     }
 
     /// A new name for one [`Self::append_once`]. Take it shortly before: the records that come in between may have to be read.

@@ -65,6 +65,9 @@ pub(super) struct Desk {
     conditions: Conditions,
     /// By the sequence of a receipt: what it will say.
     pub(super) outcomes: BTreeMap<u64, Option<Result<u64, LogError>>>,
+    /// The last sequence that was seen committed or refused, and the one that this has to reach for those who wait for the latest.
+    decided: u64,
+    awaited: u64,
     /// Position of the last record that readers see.
     pub(super) last: u64,
     /// What the copy has set aside, and how many records those were when it last had a leader.
@@ -132,6 +135,13 @@ impl Desk {
 
     /// The next batch, cut where records have a condition.
     fn take(&mut self) -> Vec<Submission> {
+        // One record answers all who have asked for the latest before it was appended. If none is coming, it is one with a condition that
+        // cannot hold. Without room for that, the next batch finds some.
+        let is_coming = self.outbox.last() >= self.awaited.max(self.outbox.durable() + 1);
+        if self.decided < self.awaited && !is_coming {
+            let sequence = self.append(&[[0u8; 0]], Some(u64::MAX), None, 0);
+            sequence.iter().for_each(|sequence| _ = self.outcomes.remove(sequence));
+        }
         cut(self.outbox.take().map(|batch| batch.finish()), &mut self.conditions)
     }
 
@@ -143,6 +153,9 @@ impl Desk {
                 Outcome::Changed(last) => Err(Refused::Changed(last).into()),
                 Outcome::Unknown => Err(LogError::Unsure),
             });
+        }
+        if outcome != Outcome::Unknown {
+            self.decided = end;
         }
         // It makes room for more.
         self.outbox.committed(run);
@@ -229,6 +242,17 @@ impl Group {
     /// Waits until they do, or find all up to this position. Fails when the log has ended. Dropping the future has no effect.
     pub async fn until_shown(&self, position: u64) -> Result<(), LogError> {
         self.when(|state, desk| (state.tail.durable() >= desk.shown_before.min(position)).then_some(())).await
+    }
+
+    /// Waits until this copy has every record that was confirmed to anybody before this call; the position of the last one. Fails when the
+    /// log is closed. All who ask at a time share one record, so dropping the future leaves no work behind.
+    pub async fn latest(&self) -> Result<u64, LogError> {
+        let mut next = None;
+        if !lock(&self.0.state).is_closing {
+            self.tell(|desk| desk.awaited = *next.insert(desk.outbox.last() + 1));
+        }
+        let Some(next) = next else { return Err(lock(&self.0.state).end().unwrap_or(LogError::Closed)) };
+        self.when(move |_, desk| (desk.decided >= next).then_some(desk.last)).await
     }
 
     /// Waits until `look` finds something. Fails when the log has ended.
@@ -408,6 +432,8 @@ impl Log {
             outbox: Tail::new(number & !NAMED, random(), 1, 0),
             conditions: BTreeMap::new(),
             outcomes: BTreeMap::new(),
+            decided: 0,
+            awaited: 0,
             last: 0,
             aside: Vec::new(),
             warned: 0,

@@ -1,0 +1,55 @@
+//! Readers of a replicated log that are many, or give up and ask again.
+
+use net_sdk::rt;
+
+use crate::common::machines::{Machines, id};
+use crate::common::{MS, secs};
+
+/// Three voters, 25 ms apart, of which the first leads.
+fn far_apart() -> Machines {
+    let mut all = Machines::apart(&[""; 3], |_, _| 25 * MS);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    let log = all.log(2);
+    all.on(2, async move { log.elect(id(0)).await.expect("it votes") });
+    all
+}
+
+#[test]
+fn questions_that_were_given_up_hold_up_no_record() {
+    let mut all = far_apart();
+    let (before, log) = (all.append(2), all.log(2));
+    all.world.partition(&[2], &[0, 1], true);
+    all.on(2, async move {
+        for _ in 0..2_000 {
+            assert!(rt::timeout(MS, log.latest()).await.is_err(), "it has no majority");
+        }
+    });
+    all.world.partition(&[2], &[0, 1], false);
+    let between = all.append(2) - before;
+    assert!(between < 10, "{between} records came first");
+}
+
+#[test]
+fn a_thousand_readers_a_second_get_the_latest_over_a_long_way() {
+    let mut all = far_apart();
+    let (log, other) = (all.log(2), all.log(1));
+    all.begin(1, {
+        let other = other.clone();
+        async move { while other.append("one").expect("room").await.is_ok() {} }
+    });
+    all.on(2, async move {
+        let mut readers = Vec::new();
+        for _ in 0..2_000 {
+            let (log, confirmed) = (log.clone(), other.last());
+            readers.push(rt::spawn(async move {
+                rt::timeout(secs(1), log.latest())
+                    .await
+                    .map(|latest| latest.expect("it is open") >= confirmed)
+            }));
+            rt::sleep(MS).await;
+        }
+        for (n, reader) in readers.into_iter().enumerate() {
+            assert!(matches!(reader.await, Ok(Ok(true))), "reader {n}");
+        }
+    });
+}
