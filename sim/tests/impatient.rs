@@ -1,6 +1,8 @@
 //! Readers of a replicated log that are many, or give up and ask again.
 
+use net_sdk::log::Entry;
 use net_sdk::rt;
+use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
 use crate::common::{MS, secs};
@@ -51,5 +53,31 @@ fn a_thousand_readers_a_second_get_the_latest_over_a_long_way() {
         for (n, reader) in readers.into_iter().enumerate() {
             assert!(matches!(reader.await, Ok(Ok(true))), "reader {n}");
         }
+    });
+}
+
+#[test]
+fn a_reader_without_a_copy_gets_records_that_are_deep_in_a_file_on_a_slow_disk() {
+    let mut all = Machines::new(&[""; 2]);
+    all.open([0], |log| log.voters([id(0)]));
+    let log = all.log(0);
+    let position = all.on(0, async move {
+        let mut positions = Vec::new();
+        for _ in 0..30 {
+            positions.push(log.append(vec![7; 500_000]).expect("room").await.expect("it is committed"));
+        }
+        // Only the last few are in memory.
+        positions[19]
+    });
+    all.world.disk(0, "node/net-logs/orders").worsen(0, &DiskFault::Slow(500 * MS));
+    let node = all.node(1);
+    all.on(1, async move {
+        let log = node.connect(id(0)).await.expect("it is there").log("orders");
+        for _ in 0..10 {
+            if let Some(entry) = log.read(position).await.expect("it is answered").first() {
+                return assert!(matches!(entry, Entry::Record(it) if it.position == position));
+            }
+        }
+        panic!("it always hears that there are none");
     });
 }

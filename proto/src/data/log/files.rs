@@ -21,6 +21,8 @@ const HOLD: &[u8] = b"hold:";
 /// The key of the mark that names the files which have replaced records, and how many of them it does: the newest.
 const HIDING: &[u8] = b"hiding";
 const MAX_HIDING: usize = 256;
+/// Bytes between the places in a file at which readers begin, at least.
+const STRIDE: u64 = PAGE as u64 / 2;
 
 /// How large a log gets on disk, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,6 +117,26 @@ struct File {
     is_open: bool,
     /// Its first commit is durable, so it has all marks.
     has_head: bool,
+    /// Ends of commits that readers have come by: the position of the next record, and the offset. Else each new reader would begin at
+    /// the start, and one that gives up on the way would never get further.
+    stops: Vec<(u64, u64)>,
+}
+
+impl File {
+    const fn new(name: Name, is_open: bool, has_head: bool) -> Self {
+        Self { name, size: 0, is_open, has_head, stops: Vec::new() }
+    }
+
+    /// An offset behind which the record at this position is.
+    fn stop_before(&self, at: u64) -> u64 {
+        self.stops.iter().rfind(|(next, _)| *next <= at).map_or(0, |(_, offset)| *offset)
+    }
+
+    fn pass(&mut self, next: u64, offset: u64) {
+        if offset >= self.stop_before(u64::MAX) + STRIDE {
+            self.stops.push((next, offset));
+        }
+    }
 }
 
 /// What was asked of the storage.
@@ -374,7 +396,7 @@ impl Files {
         let Some(newest) = found.last().copied() else { return self.opened() };
         (self.log, self.next) = (newest.log, newest.first.max(1));
         for (index, name) in found.into_iter().enumerate() {
-            self.files.push(File { name, size: 0, is_open: false, has_head: true });
+            self.files.push(File::new(name, false, true));
             self.ask(What::Open(index), StoreOp::Open { file: name.to_string(), exclusive: false });
         }
     }
@@ -517,7 +539,7 @@ impl Files {
     }
 
     fn make_again(&mut self, index: usize, name: Name) {
-        self.files.insert(index, File { name, size: 0, is_open: true, has_head: false });
+        self.files.insert(index, File::new(name, true, false));
         self.ask(What::Settle, StoreOp::Open { file: name.to_string(), exclusive: false });
     }
 
@@ -616,7 +638,7 @@ impl Files {
         if self.begins || self.used >= self.sizes.file {
             let number = self.files.last().map_or(1, |file| file.name.number.saturating_add(1));
             let name = Name { number, first: self.next, log: self.log };
-            self.files.push(File { name, size: 0, is_open: false, has_head: false });
+            self.files.push(File::new(name, false, false));
             (self.used, self.begins) = (0, false);
             if mem::take(&mut self.hides) {
                 self.mark_hiding(name);
@@ -876,7 +898,8 @@ impl Files {
             let page = Page { reader, parts: Ok(parts), next: Cursor::new(at.max(oldest)) };
             return self.events.push_back(Event::Page(page));
         };
-        let offset = if name.number == from.file { from.offset } else { 0 };
+        let stop = self.files.iter().find(|file| file.name == name).map_or(0, |file| file.stop_before(at));
+        let offset = stop.max(if name.number == from.file { from.offset } else { 0 });
         self.read_page(Reading { reader, at, limit, name, scan: Scan::from(offset) });
     }
 
@@ -890,11 +913,13 @@ impl Files {
         let source = Source { name: &name, begin: reading.scan.offset, bytes, is_last: bytes.len() < PAGE };
         // The commit that has more records than were asked for, if there is one.
         let mut rest = None;
+        let mut file = self.files.iter_mut().find(|file| file.name == name);
         while reading.at < reading.limit {
             match reading.scan.next(&source) {
                 Step::Found(found) => {
                     let end = found.first.saturating_add(found.content.records());
                     rest = (end > reading.limit).then_some(found.offset);
+                    file.iter_mut().for_each(|file| file.pass(end, reading.scan.end));
                     reading.take(found, &mut parts);
                 }
                 Step::More if parts.is_empty() => return self.read_page(reading),
