@@ -1,11 +1,12 @@
-//! A daemon with a standby is told far more at once than may wait for it.
+//! A daemon with a standby is told or asked far more at once than may wait for it, or than a link carries in a moment.
 
-use net_sdk::daemon::{Cx, Daemon, Event};
+use net_sdk::daemon::{Cx, Daemon, Event, Standby};
 use net_sdk::rt;
+use net_sim::LinkConfig;
 use net_sim::keyed::mix;
 use serde::{Deserialize, Serialize};
 
-use crate::common::machines::Machines;
+use crate::common::machines::{Machines, id};
 use crate::common::{MS, secs};
 
 const SIZE: usize = 50_000;
@@ -49,4 +50,43 @@ fn hundreds_of_large_tells_at_once_wait_for_their_turn_and_count_once() {
     assert_eq!(all.on(0, async move { member.call::<u64>(&()).await }), Ok(3 * EACH));
     let records = members[0].status().committed;
     assert!(records < 1_500, "{records} records: most were appended in vain");
+}
+
+/// Answers with as many letters as it is asked for.
+#[derive(Default, Serialize, Deserialize)]
+struct Wordy;
+
+impl Daemon for Wordy {
+    fn handle(&mut self, cx: &mut Cx, event: Event) {
+        cx.answer(&"x".repeat(event.json().unwrap_or(0)));
+    }
+}
+
+/// Machines 0 to 2 are members that keep so much, and 3 is none. The number is that of the leader.
+fn three<D: Daemon>(keep: u64) -> (Machines, [Standby; 3], u32) {
+    let mut all = Machines::apart(&[""; 4], |_, _| 5 * MS);
+    let begun = [0, 1, 2].map(|at| {
+        let like = all.node(at).host::<D>("it").serves().standby(3);
+        all.begin(at, like.voters([0, 1, 2].map(id)).keep(keep).spawn())
+    });
+    let members = begun.map(|later| all.end(&later).unwrap());
+    all.run_for(secs(3));
+    let leader = members.iter().position(Standby::is_here).unwrap() as u32;
+    (all, members, leader)
+}
+
+/// A link that carries `SIZE` bytes in 0.4 s.
+fn slow() -> LinkConfig {
+    LinkConfig::delay(5 * MS).with_rate(1_000_000, 30_000)
+}
+
+#[test]
+fn a_call_by_id_has_all_its_time_while_its_member_leads() {
+    let (mut all, members, leader) = three::<Wordy>(16 << 20);
+    all.world.set_links(leader, 3, &slow());
+    let daemon = all.node(3).daemon(members[0].id());
+    all.on(3, async move {
+        assert_eq!(daemon.call_bytes(vec![b' '; 8 * SIZE]).await.map(|it| it.len()), Ok(2));
+        assert_eq!(daemon.call::<String>(&(8 * SIZE)).await.map(|it| it.len()), Ok(8 * SIZE));
+    });
 }

@@ -167,6 +167,12 @@ impl Cause {
 }
 
 impl CallError {
+    /// Of a call that was given up while it waited for this server.
+    pub(crate) fn unanswered(service: &str, server: EntityId) -> Self {
+        let why = Cause::Failed(Failure::TimedOut(Ran::Maybe));
+        Self { service: service.into(), server: Some(server), why }
+    }
+
     /// The service's name.
     pub fn service(&self) -> &str {
         &self.service

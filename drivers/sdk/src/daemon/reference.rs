@@ -139,11 +139,11 @@ impl DaemonRef {
 
     /// The same with bytes as they are, up to 1 MiB.
     pub async fn call_bytes(&self, request: impl Into<Vec<u8>>) -> Result<Vec<u8>> {
-        let (request, once): (Vec<u8>, _) = (request.into(), &Once::new(&self.mesh));
-        let answer = self.at_host(|_, host, name, left| {
+        let (request, once): (Vec<u8>, _) = (request.into(), &Once::new(&self.mesh, self.id));
+        let answer = self.at_host(|node, host, name, left| {
             let call = host.call_bytes(&name, request.clone()).header(MEANT, self.id.0);
             let position = self.known().sighting.as_ref().map(|seen| seen.position);
-            once.make(call, position, left)
+            once.make(call, (node, name), position, left)
         });
         answer.await.map_err(|why| once.failed(why))
     }

@@ -12,8 +12,8 @@ use net_proto::{pred, standby};
 
 use super::DaemonError;
 use super::orders::{ORDERS, Order, Outcome};
-use crate::call::{Callee, Ran};
-use crate::{Call, CallError, Caller, Mesh};
+use crate::call::{Callee, FOLLOW, Ran};
+use crate::{Call, CallError, Caller, Mesh, rt};
 
 /// The header of a call that may be made again: its token, and a position that the log had reached before it began.
 const ONCE: &str = "net-once";
@@ -62,34 +62,52 @@ async fn ask(mesh: &Mesh, id: DaemonId, host: EntityId) -> Option<Sighting> {
     is_proven.then_some(Sighting { host, name, position })
 }
 
+/// Waits until another member than this one runs the daemon.
+async fn until_succeeded(mesh: &Mesh, id: DaemonId, host: EntityId) {
+    let (runtime, mut pause) = (&*mesh.inner.runtime, TRY);
+    loop {
+        rt::sleep_until(runtime, runtime.now() + pause).await;
+        pause = match Box::pin(look(mesh, id)).await {
+            Some(seen) if seen.host != host => return,
+            Some(_) => TRY,
+            None => FOLLOW.1,
+        };
+    }
+}
+
 /// One call, however often it is made.
-pub(super) struct Once {
+pub(super) struct Once<'a> {
+    mesh: &'a Mesh,
+    id: DaemonId,
     token: [u8; 16],
     /// From the first time on that it may have run: the position that it named then, and how it failed.
     doubt: Mutex<Option<(u64, CallError)>>,
 }
 
-impl Once {
-    pub(super) fn new(mesh: &Mesh) -> Self {
-        Self { token: token(mesh), doubt: Mutex::new(None) }
+impl<'a> Once<'a> {
+    pub(super) fn new(mesh: &'a Mesh, id: DaemonId) -> Self {
+        Self { mesh, id, token: token(mesh), doubt: Mutex::new(None) }
     }
 
     fn doubt(&self) -> MutexGuard<'_, Option<(u64, CallError)>> {
         self.doubt.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes it, within the time that is left. `position` is that of the sighting, if the daemon has a standby. `Ok(None)`: it may have run,
-    /// and is to be made again.
+    /// Makes it at this host, within the time that is left. `position` is that of the sighting, if the daemon has a standby. `Ok(None)`: it may
+    /// have run, and is to be made again. Not so while the host is only slow: the call would lose its turn there, and all that has travelled.
     pub(super) async fn make(
         &self,
         call: Call<Vec<u8>>,
+        (host, name): (EntityId, String),
         position: Option<u64>,
         left: Duration,
     ) -> Result<Option<Vec<u8>>, CallError> {
         let Some(position) = position else { return call.within(left).await.map(Some) };
         let since = self.doubt().as_ref().map_or(position, |(since, _)| *since);
         let header = [&self.token[..], &since.to_le_bytes()].concat();
-        match call.header(ONCE, header).within(left.min(TRY)).await {
+        let made = call.header(ONCE, header).within(left).into_future();
+        let answer = rt::first(made, until_succeeded(self.mesh, self.id, host)).await;
+        match answer.unwrap_or_else(|()| Err(CallError::unanswered(&name, host))) {
             Err(error) if error.ran() == Ran::Maybe => {
                 *self.doubt() = Some((since, error));
                 Ok(None)
