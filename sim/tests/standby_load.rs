@@ -90,3 +90,13 @@ fn a_call_by_id_has_all_its_time_while_its_member_leads() {
         assert_eq!(daemon.call::<String>(&(8 * SIZE)).await.map(|it| it.len()), Ok(8 * SIZE));
     });
 }
+
+#[test]
+fn large_answers_to_many_calls_at_once_are_not_forgotten_before_they_are_given() {
+    let (mut all, members, leader) = three::<Wordy>(16 << 20);
+    let calls = [(); 40].map(|()| {
+        let member = members[leader as usize].clone();
+        all.begin(leader, async move { member.call::<String>(&(6 * SIZE)).await.is_ok() })
+    });
+    assert_eq!(calls.iter().filter(|later| !all.end(later)).count(), 0, "calls that failed");
+}

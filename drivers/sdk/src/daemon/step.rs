@@ -63,7 +63,7 @@ pub struct Cx {
     /// Names and patterns under which it may say something.
     publishes: Arc<[String]>,
     ran: Ran,
-    /// What it said takes so much of the outbox.
+    /// What it said takes so much of the outbox, and of the answers that a ledger keeps.
     said: usize,
     answer: Option<Answer>,
     /// The first mistake. The event counts as failed.
@@ -247,6 +247,10 @@ impl<D: Daemon> Step<D> {
                 return Err(mistake);
             }
             let answer = cx.answer.take();
+            // Its ledger keeps only so many, and callers get theirs from that.
+            if call.is_some() && standby::position(&event.from).is_some() {
+                cx.said += answer.iter().flatten().map(Vec::len).sum::<usize>();
+            }
             answers.extend(call.map(|number| (number, answer)));
             cx.ran.events = at + 1;
             let looks = at < STRIDE || at.is_multiple_of(STRIDE) || is_long();
