@@ -100,3 +100,18 @@ fn large_answers_to_many_calls_at_once_are_not_forgotten_before_they_are_given()
     });
     assert_eq!(calls.iter().filter(|later| !all.end(later)).count(), 0, "calls that failed");
 }
+
+#[test]
+fn tells_that_are_given_up_count_for_their_member_while_they_are_on_their_way() {
+    let (mut all, members, leader) = three::<Count>(32 * SIZE as u64);
+    for other in (0..3).filter(|at| *at != leader) {
+        all.world.set_links(leader, other, &slow());
+    }
+    let member = members[leader as usize].clone();
+    all.on(leader, async move {
+        for _ in 0..40 {
+            assert!(rt::timeout(MS, member.tell_bytes(vec![7; SIZE])).await.is_err());
+        }
+        assert_eq!(member.call::<u64>(&()).await, Ok(1));
+    });
+}

@@ -9,6 +9,7 @@ use net_proto::identity::EntityId;
 use net_proto::standby::{Chunks, Ledger, Record, Scribe};
 use net_shell::runtime::Runtime;
 
+use super::budget::Share;
 use super::step::Answer;
 use super::{DaemonError, Result};
 use crate::fold::{Fold, FoldError, Folded, State};
@@ -93,7 +94,20 @@ impl Book {
 
     /// Appends a record, and waits until this member's ledger has had it. `Ok(Some)`: why it does not count.
     pub(super) async fn enter(&self, record: &Record) -> Result<Option<String>> {
-        let receipt = self.submit(record).await?;
+        self.outcome(self.submit(record).await?).await
+    }
+
+    /// The same for a record that has this share for as long as it is on its way, also if the future is dropped.
+    pub(super) async fn enter_with(&self, record: &Record, share: Share) -> Result<Option<String>> {
+        let (receipt, book) = (self.submit(record).await?, self.clone());
+        let outcome = async move {
+            let _share = share;
+            book.outcome(receipt).await
+        };
+        rt::spawn_on(self.runtime.clone(), outcome).await.unwrap_or(Err(DaemonError::Ended))
+    }
+
+    async fn outcome(&self, receipt: Receipt) -> Result<Option<String>> {
         let position = receipt.await.map_err(of_log)?;
         match self.ledger.after(position).await {
             Ok(_) => Ok(None),

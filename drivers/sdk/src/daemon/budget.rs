@@ -1,7 +1,7 @@
 //! So many bytes at a time, for those who ask in the order in which they do.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use async_channel::Sender;
 
@@ -26,7 +26,7 @@ impl Budget {
     }
 
     /// Waits for so many bytes. More than there are, it gets alone. Dropping the future takes nothing.
-    pub(super) async fn take(&self, bytes: usize) -> Share<'_> {
+    pub(super) async fn take(self: Arc<Self>, bytes: usize) -> Share {
         let (waits, given) = async_channel::bounded(1);
         let number = self.change(|shares| {
             shares.count += 1;
@@ -57,13 +57,13 @@ impl Budget {
 }
 
 /// Its bytes are free again when this is dropped.
-pub(super) struct Share<'a> {
-    budget: &'a Budget,
+pub(super) struct Share {
+    budget: Arc<Budget>,
     number: u64,
     bytes: usize,
 }
 
-impl Drop for Share<'_> {
+impl Drop for Share {
     fn drop(&mut self) {
         self.budget.change(|shares| {
             if shares.waiting.remove(&self.number).is_none() {

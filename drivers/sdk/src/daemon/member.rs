@@ -28,8 +28,8 @@ pub(super) const AROUND: usize = 64;
 
 /// The inputs that a member has on their way at a time, if it keeps so much of the log. The ledger has room for those of four members: what
 /// it refuses is appended again. And they are far fewer than is kept: who falls behind that cannot know what became of its own.
-pub(super) fn budget(keep: u64) -> Budget {
-    Budget::new((keep / 32).clamp(16 << 10, 512 << 10) as usize)
+pub(super) fn budget(keep: u64) -> Arc<Budget> {
+    Arc::new(Budget::new((keep / 32).clamp(16 << 10, 512 << 10) as usize))
 }
 
 pub(super) struct Member {
@@ -54,7 +54,7 @@ pub(super) struct Member {
     pub(super) log: ReplicatedLog,
     pub(super) book: Book,
     /// For the inputs that it appends: see [`budget`].
-    pub(super) inputs: Budget,
+    pub(super) inputs: Arc<Budget>,
     /// While it runs here: its cell, and how often it has moved.
     pub(super) running: Mutex<Option<(Arc<Shared>, u64)>>,
     /// It leaves when this is closed.
@@ -138,14 +138,14 @@ impl Member {
         if bytes.len() > MAX_INPUT {
             return Err(DaemonError::TooLarge { len: bytes.len(), limit: MAX_INPUT });
         }
-        let _share = self.inputs.take(AROUND + bytes.len()).await;
+        let share = self.inputs.clone().take(AROUND + bytes.len()).await;
         let runs = self
             .book
             .until(|ledger| (ledger.wants_input() || ledger.is_stopped()).then_some(!ledger.is_stopped()));
         if !runs.await? {
             return Err(DaemonError::Ended);
         }
-        Ok(self.book.enter(&Record::Input(Input { call, bytes })).await?.is_none())
+        Ok(self.book.enter_with(&Record::Input(Input { call, bytes }), share).await?.is_none())
     }
 
     /// Has the daemon answer a call, wherever it runs; or finds what it answered when this call was made before.
