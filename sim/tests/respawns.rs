@@ -4,7 +4,9 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 
 use net_sdk::channel::{Cursor, Item};
-use net_sdk::daemon::{Cx, Daemon, DaemonError, DaemonId, Event, Host, Hosted, Refusal, Spawning, attend};
+use net_sdk::daemon::{
+    Cx, Daemon, DaemonError, DaemonId, Event, Host, Hosted, Progress, Refusal, Spawning, attend,
+};
 use net_sdk::rt;
 use net_sim::plan::DiskFault;
 use serde::{Deserialize, Serialize};
@@ -350,6 +352,31 @@ fn a_spare_ends_when_its_daemon_fails_and_not_when_another_one_does() {
         let ended = spare.lock().unwrap().take();
         assert_eq!(matches!(ended, Some(Ok(Err(DaemonError::Log(_))))), ends, "{ended:?}");
     }
+}
+
+#[test]
+fn a_spare_ends_when_its_disk_fails_just_as_it_is_given_its_daemon() {
+    let mut all = Machines::new(&[""; 2]);
+    let (host, like) = (hosts(&mut all, 1), echo(&mut all, 1));
+    let spare =
+        all.begin(
+            1,
+            async move { Box::pin(attend(&host, like, true, pending())).await.map(|(_, ended)| ended) },
+        );
+    let own = spawn(&mut all, 0, |it| it);
+    let mut moving = own.move_to(id(1));
+    let moving = all.on(0, async move {
+        while moving.next().await.is_some_and(|progress| progress != Progress::Cutover) {}
+        moving
+    });
+    all.world.disk(1, "node/net-daemons").worsen(0, &DiskFault::Errors(1_000_000));
+    all.run_for(secs(5));
+    let ended = spare.lock().unwrap().take();
+    assert!(matches!(ended, Some(Ok(Err(DaemonError::Log(_))))), "{ended:?}");
+    all.world.disk(1, "node/net-daemons").mend(0);
+    restart(&mut all, 1);
+    let _host = hosts(&mut all, 1);
+    assert_eq!(all.on(0, moving.into_future()), Ok(()));
 }
 
 #[test]

@@ -217,7 +217,7 @@ impl Hosting {
                     tracing::error!(daemon = %chain.name(), %why, "a daemon of this node does not go on");
                     kind.give_back(&chain.id());
                     kind.dismiss(&chain.id());
-                    mesh.inner.daemons.note_failure(chain.id(), Some(why));
+                    mesh.inner.daemons.note_failure(chain.id(), chain.name(), Some(why));
                 }
             }
         }
@@ -360,7 +360,7 @@ impl Host {
     /// Fails if the directory has a daemon that cannot move, as it has ended by itself or has not gone on.
     async fn check_failed(&self) -> Result<()> {
         let mesh = &self.kind.mesh;
-        for (id, why) in mesh.inner.daemons.failed() {
+        for (id, (_, why)) in mesh.inner.daemons.failed() {
             let Some(title) = titles::title(mesh, id).await else { continue };
             let is_due = matches!(title.standing, Standing::Here | Standing::Given);
             if !is_due || title.terms.kind != self.kind.name {

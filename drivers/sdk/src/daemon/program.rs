@@ -176,7 +176,7 @@ async fn run<D: Daemon>(
         println!("NET_INVITE={}", mesh.invite());
     }
     let host = hosting(&mesh).await?;
-    for (id, why) in mesh.inner.daemons.failed() {
+    for (id, (_, why)) in mesh.inner.daemons.failed() {
         eprintln!("the daemon {id} does not go on: {why}");
     }
     let (_own, ended) = attend(&host, daemon(&mesh), variable("NET_SPARE").is_some(), asked).await?;
@@ -235,10 +235,12 @@ pub async fn attend<D: Daemon>(
             Err(why) if is_back => return Ok((None, Err(why))),
             spawned => (spawned?, None),
         };
-        let failed = rt::first(failure(host, own.as_ref(), &like.name), hanging(&like.mesh, D::kind()));
+        let broken = breakdown(&like.mesh, own.as_ref().map(Hosted::id), &like.name);
+        let failed =
+            rt::first(rt::first(failure(host, own.as_ref()), broken), hanging(&like.mesh, D::kind()));
         let ended = rt::first(rt::first(asked.as_mut(), failed), comeback(host, away)).await;
         if let Ok(ended) = ended {
-            return Ok((own, ended.map_err(|(Ok(why) | Err(why))| why)));
+            return Ok((own, ended.map_err(|(Ok(Ok(why) | Err(why)) | Err(why))| why)));
         }
         is_back = true;
     }
@@ -265,15 +267,24 @@ async fn hanging(mesh: &Mesh, kind: &str) -> DaemonError {
     DaemonError::Hangs
 }
 
-/// Waits until the program's own daemon fails; without one, a durable one of this name. Of the others that is only told.
-async fn failure(host: &Host, own: Option<&Hosted>, name: &str) -> DaemonError {
-    let end = |daemon: Hosted| {
-        let is_own = match own {
-            Some(own) => own.id() == daemon.id(),
-            None => daemon.name() == name && daemon.handle.shared.title().terms.is_durable,
-        };
-        async move { (daemon.id(), is_own, daemon.ended().await) }
-    };
+/// Waits until the durable daemon of the program fails from now on: its own, or else one of this name. That need not have arrived before.
+async fn breakdown(mesh: &Mesh, own: Option<DaemonId>, name: &str) -> DaemonError {
+    let mut known = mesh.inner.daemons.failed();
+    loop {
+        rt::sleep(Duration::from_secs(1)).await;
+        let before = mem::replace(&mut known, mesh.inner.daemons.failed());
+        for (id, (its_name, why)) in &known {
+            let is_own = own.map_or(its_name == name, |own| own == *id);
+            if is_own && !before.contains_key(id) && *why != DaemonError::Ended {
+                return why.clone();
+            }
+        }
+    }
+}
+
+/// Waits until the program's own daemon fails. Of those that other nodes brought that is only told.
+async fn failure(host: &Host, own: Option<&Hosted>) -> DaemonError {
+    let end = |daemon: Hosted| async move { (daemon.id(), daemon.ended().await) };
     // An earlier call may have taken the arrivals of some that are here.
     while host.arrival().now_or_never().is_some() {}
     let mut ends: FuturesUnordered<_> = own.cloned().into_iter().chain(host.daemons()).map(end).collect();
@@ -285,9 +296,9 @@ async fn failure(host: &Host, own: Option<&Hosted>, name: &str) -> DaemonError {
         let news = rt::first(host.arrival(), ended).await;
         match news {
             Ok(daemon) => ends.push(end(daemon)),
-            Err((_, _, DaemonError::Ended | DaemonError::Moved { .. })) => {}
-            Err((_, true, why)) => return why,
-            Err((id, false, why)) => eprintln!("the daemon {id} has ended: {why}"),
+            Err((_, DaemonError::Ended | DaemonError::Moved { .. })) => {}
+            Err((id, why)) if own.map(Hosted::id) == Some(id) => return why,
+            Err((id, why)) => eprintln!("the daemon {id} has ended: {why}"),
         }
     }
 }
@@ -334,7 +345,7 @@ mod tests {
             let own = mesh.host::<Brittle>("brittle").serves().spawn().await.unwrap();
             mesh.call::<()>("brittle", &()).await.unwrap();
             own.tell(&()).await.unwrap();
-            let why = rt::timeout(LEAVES, failure(&host, Some(&own), "brittle")).await;
+            let why = rt::timeout(LEAVES, failure(&host, Some(&own))).await;
             assert!(matches!(why, Ok(DaemonError::State { .. })), "{why:?}");
         };
         smol::block_on(rt::enter(Arc::new(net_smol::Smol::new()), Box::pin(test)));

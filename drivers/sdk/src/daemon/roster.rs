@@ -57,8 +57,8 @@ struct Lists {
     votes: BTreeMap<DaemonId, String>,
     /// Those that the node is joining.
     applicants: Vec<Weak<Applicant>>,
-    /// Why durable daemons have ended by themselves, or have not gone on. The directory may still have them.
-    failed: BTreeMap<DaemonId, DaemonError>,
+    /// Why durable daemons have ended by themselves, or have not gone on. The directory may still have them. Each with its name.
+    failed: BTreeMap<DaemonId, (String, DaemonError)>,
     /// How many tags of the node each daemon of another one takes, if any.
     tags: BTreeMap<DaemonId, usize>,
     /// So that none is taken twice.
@@ -226,15 +226,15 @@ impl Roster {
     }
 
     /// Notes why a daemon in the directory does not run. `None`: it has begun.
-    pub(super) fn note_failure(&self, id: DaemonId, why: Option<DaemonError>) {
+    pub(super) fn note_failure(&self, id: DaemonId, name: &str, why: Option<DaemonError>) {
         let failed = &mut self.lists().failed;
         _ = match why {
-            Some(why) => failed.insert(id, why),
+            Some(why) => failed.insert(id, (name.into(), why)),
             None => failed.remove(&id),
         };
     }
 
-    pub(super) fn failed(&self) -> BTreeMap<DaemonId, DaemonError> {
+    pub(super) fn failed(&self) -> BTreeMap<DaemonId, (String, DaemonError)> {
         self.lists().failed.clone()
     }
 

@@ -73,6 +73,7 @@ pub(super) fn start<D: Daemon>(mesh: &Mesh, claim: Claim, plan: Plan) -> Hosted 
         task,
         handover: Lazy::from(Handover::new(memory, stored)),
         is_freezing: false,
+        is_taking: false,
         stay: None,
         mover: None,
         courier: None,
@@ -108,6 +109,8 @@ struct Seat<D: Daemon> {
     handover: Lazy<Handover, Resting>,
     /// The hand-over waits for the daemon to stand still.
     is_freezing: bool,
+    /// The daemon was given to this node, which has not stored that yet.
+    is_taking: bool,
     /// There while the daemon is here.
     stay: Option<Stay>,
     mover: Option<Box<Mover>>,
@@ -476,11 +479,11 @@ impl<D: Daemon> Seat<D> {
         }
     }
 
-    /// The host of its kind does not leave with a durable daemon that has failed.
+    /// The host of its kind does not leave with a durable daemon that has failed, and its program ends. One that was being taken may have no title yet.
     fn note_failure(&self, why: Option<DaemonError>) {
         let id = self.task.shared.id;
-        if self.task.store.as_ref().is_some_and(|store| store.title(&id).is_some()) {
-            self.task.mesh.inner.daemons.note_failure(id, why);
+        if self.task.store.as_ref().is_some_and(|store| self.is_taking || store.title(&id).is_some()) {
+            self.task.mesh.inner.daemons.note_failure(id, &self.task.shared.name, why);
         }
     }
 

@@ -245,10 +245,11 @@ impl<D: Daemon> Seat<D> {
         let terms = Terms { version: D::VERSION, ..terms.clone() };
         let title = Title { chain: chain.clone(), terms, standing: Standing::Here };
         let blob = ready.as_ref().map(|(blob, ..)| blob).ok_or(DaemonError::Ended)?;
+        self.is_taking = true;
         // The chunks are freed while the disk works, and not when the daemon could run.
         let (stored, ()) = join(self.entitle(title, Some(blob)), async move { drop(parts) }).await;
         stored?;
-        self.stage = Some(stage);
+        (self.stage, self.is_taking) = (Some(stage), false);
         self.handover.handle_stored();
         Ok(())
     }
