@@ -271,7 +271,8 @@ async fn hanging(mesh: &Mesh, kind: &str) -> DaemonError {
 async fn breakdown(mesh: &Mesh, own: Option<DaemonId>, name: &str) -> DaemonError {
     let mut known = mesh.inner.daemons.failed();
     loop {
-        rt::sleep(Duration::from_secs(1)).await;
+        // A giver asks again after a second, and the seat that begins for that takes the failure back.
+        rt::sleep(Duration::from_millis(500)).await;
         let before = mem::replace(&mut known, mesh.inner.daemons.failed());
         for (id, (its_name, why)) in &known {
             let is_own = own.map_or(its_name == name, |own| own == *id);
