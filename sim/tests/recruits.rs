@@ -292,3 +292,31 @@ fn a_leader_that_loses_the_right_to_read_its_events_hands_it_over() {
     assert_ne!(count.status().leader, Some(id(2)));
     assert_eq!(all.on(1, async move { count.call::<u64>(&()).await }), Ok(1));
 }
+
+/// Nobody appends before all first voters vote, and at first only the founder does.
+#[test]
+fn a_recruit_that_forgets_its_order_just_as_the_log_is_founded_is_asked_again() {
+    let begin = || {
+        let mut all = Machines::apart(&[""; 3], |_, _| 20 * MS);
+        let hosts = [1, 2].map(|place| hosting(&mut all, place, |it| it));
+        all.run_for(secs(5));
+        let like = count(&all, 0).standby(3);
+        let spawned = all.begin(0, async {
+            let since = rt::now();
+            (like.spawn().await.expect("it is a member"), rt::now().since(since))
+        });
+        (all, hosts, spawned)
+    };
+    let (mut all, _hosts, spawned) = begin();
+    let (_, takes) = all.end(&spawned);
+    // Later it has a vote, and takes that along.
+    for early in 11..=15 {
+        let (mut all, _hosts, spawned) = begin();
+        all.run_for(takes - early * 60 * MS);
+        all.crash(2);
+        all.run_for(secs(20));
+        let _host = host_with_new_disk(&mut all, 2);
+        let (count, _) = all.end(&spawned);
+        until(&mut all, &count, Health::Healthy);
+    }
+}

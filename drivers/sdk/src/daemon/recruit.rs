@@ -237,7 +237,8 @@ async fn ask_back(joining: &Joining, there: &[EntityId]) {
     // A node that is not named never founds a log.
     let founders = if is_blank { joining.founders.clone() } else { Some(vec![mesh.id()]) };
     let joining = Joining { founders, ..joining.clone() };
-    let lacking: Vec<EntityId> = status.voters().filter(|node| !there.contains(node)).collect();
+    let voters = status.members.iter().filter(|it| it.votes || it.is_to_vote).map(|it| it.node);
+    let lacking: Vec<EntityId> = voters.filter(|node| !there.contains(node)).collect();
     for node in lacking {
         ask(&joining, node).await;
     }
