@@ -394,6 +394,32 @@ fn an_operator_sees_who_lags_and_recovers_a_log_that_is_open() {
 }
 
 #[test]
+fn a_new_leader_knows_how_long_a_member_has_lagged() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    let elect = |all: &mut Machines, host: u32| {
+        let log = all.log(host);
+        all.on(host, async move { log.elect(id(host)).await.expect("it leads") });
+    };
+    elect(&mut all, 0);
+    write(&mut all, 0, 1);
+    all.crash(2);
+    let since = all.world.now();
+    write(&mut all, 0, 5);
+    elect(&mut all, 1);
+    all.start(2);
+    all.open([2], |log| log);
+    let lag = |all: &mut Machines| {
+        all.status(1).members.iter().find(|it| it.node == id(2)).and_then(|it| it.lag_time)
+    };
+    while lag(&mut all).is_none() {
+        all.run_for(MS / 10);
+    }
+    let (said, real) = (lag(&mut all).expect("it has answered"), all.world.now() - since);
+    assert!(said.abs_diff(real) < 500 * MS, "{said:?} for {real:?}");
+}
+
+#[test]
 fn logs_that_miss_a_member_cost_no_more_than_one() {
     let polls = [1, 20].map(|count| {
         let mut all = Machines::new(&[""; 3]);

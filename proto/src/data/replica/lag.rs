@@ -15,14 +15,11 @@ pub(super) struct Commits {
 }
 
 impl Commits {
-    /// The log is committed up to here, and all members have it up to `had`.
-    pub fn note(&mut self, now: Instant, committed: u64, had: u64) {
+    /// The log is committed up to here. Old moments stay: any member may turn out to lack their records, and this node may lead by then.
+    pub fn note(&mut self, now: Instant, committed: u64) {
         if committed > self.committed {
             self.moments.push_back((self.committed + 1, now));
             self.committed = committed;
-        }
-        while self.moments.get(1).is_some_and(|(first, _)| *first <= had + 1) {
-            self.moments.pop_front();
         }
         if self.moments.len() > MOMENTS {
             // Without which one the error is smallest, measured by the age.
@@ -51,11 +48,11 @@ mod tests {
     #[test]
     fn few_moments_tell_the_age_of_all_records() {
         let (mut commits, at) = (Commits::default(), |n| Instant::ZERO + Duration::from_millis(n));
-        (1..=10_000).for_each(|n| commits.note(at(n), n, n.min(100)));
+        (1..=10_000).for_each(|n| commits.note(at(n), n));
         assert_eq!(commits.moments.len(), MOMENTS);
         let age = |had| commits.age(at(10_000), had).as_millis() as u64;
-        assert_eq!((age(100), age(10_000)), (9_899, 0));
-        for had in 100..10_000 {
+        assert_eq!((age(0), age(10_000)), (9_999, 0));
+        for had in 0..10_000 {
             let real = 9_999 - had;
             assert!((real..=real + real / 2 + 1).contains(&age(had)), "{} for {real}", age(had));
         }

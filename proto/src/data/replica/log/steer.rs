@@ -241,10 +241,7 @@ impl Replicated {
             steering.changes += u64::from(steering.leader.is_some());
             steering.leader = leader;
         }
-        // Also as a follower: it may lead next.
-        let had = replica.members().list.iter().filter_map(|member| replica.lead.matched(&member.node));
-        let had = had.fold(replica.durable, u64::min);
-        steering.commits.note(now, replica.committed, had);
+        steering.commits.note(now, replica.committed);
 
         steering.attempt.take_if(|attempt| Some(attempt.node) == leader);
         if let Some(moving) = &mut replica.lead.moving
