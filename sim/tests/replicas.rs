@@ -48,6 +48,15 @@ fn a_follower_deposes_nobody_and_a_dead_voter_is_replaced() {
     assert!(marks::take().marks.get("a copy is recovered").is_some_and(|(hits, _)| *hits >= 2));
 }
 
+/// In the last seed a leader hears nothing while its lanes are full.
+#[test]
+fn a_far_leader_and_a_full_voter_make_way() {
+    for seed in [35, 15, 79] {
+        let plan = Plan::quiet("replicas", seed, 4, Duration::ZERO);
+        live(&plan).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
+    }
+}
+
 #[test]
 fn leaders_are_cut_off_in_turn_and_a_backup_is_restored() {
     let plan = r#"net-sim plan 1

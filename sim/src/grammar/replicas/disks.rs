@@ -28,7 +28,7 @@ fn path(disk: u32) -> String {
     format!("disk-{disk}/net-logs/orders")
 }
 
-fn folder(world: &World, node: u32, disk: u32) -> Disk {
+pub(super) fn folder(world: &World, node: u32, disk: u32) -> Disk {
     world.disk(node, path(disk))
 }
 
@@ -65,6 +65,25 @@ pub(super) fn rot(world: &World, truth: &Truth, node: u32) {
             disk.put(&name, &bytes);
             truth.of(node, |it| it.is_damaged = true);
             return;
+        }
+    }
+}
+
+/// Turns a bit over in each snapshot of a copy, and of its folds. Once in a run, and not after a disk was lost: two members have had each.
+pub(super) fn rot_snapshots(world: &World, truth: &Truth, node: u32) {
+    if !truth.all(|it| !it.is_damaged && it.disk == 0) {
+        return;
+    }
+    truth.of(node, |it| it.is_damaged = true);
+    for within in ["snapshots", "fold-sum", "fold-list", "fold-spare", "fold-netdb"] {
+        let disk = world.disk(node, format!("{}/{within}", path(0)));
+        for name in names(&disk) {
+            let mut bytes = disk.content(&name).unwrap_or_default();
+            let middle = bytes.len() / 2;
+            if let Some(byte) = bytes.get_mut(middle) {
+                *byte ^= 1;
+                disk.put(&name, &bytes);
+            }
         }
     }
 }
@@ -203,11 +222,12 @@ fn is_named(snapshot: &str) -> bool {
     !snapshot.ends_with(".part") && !snapshot.ends_with(".new")
 }
 
-/// A snapshot that has its name, and so stands in for records, though a loss of power could still harm it.
-fn unsynced(snapshots: &Disk) -> Option<String> {
-    names(snapshots).into_iter().filter(|name| is_named(name)).find(|name| {
-        snapshots.content(name) != snapshots.find_synced(|it, bytes| (it == name).then(|| bytes.to_vec()))
-    })
+/// A file that stands in for records, though a loss of power could still harm it.
+fn unsynced(disk: &Disk, stands_in: impl Fn(&str) -> bool) -> Option<String> {
+    names(disk)
+        .into_iter()
+        .filter(|name| stands_in(name))
+        .find(|name| disk.content(name) != disk.find_synced(|it, bytes| (it == name).then(|| bytes.to_vec())))
 }
 
 /// Whether a snapshot of this fold has the records before that position.
@@ -221,7 +241,7 @@ fn covers(snapshots: &Disk, fold: &str, first: u64) -> bool {
 }
 
 /// The greatest number that a synced commit of a copy has there.
-fn most(disk: &Disk, of: impl Fn(&Commit) -> Option<u64>) -> u64 {
+pub(super) fn most(disk: &Disk, of: impl Fn(&Commit) -> Option<u64>) -> u64 {
     let mut most = None;
     disk.find_synced(|_, file| {
         most = most.max(readable(file).iter().filter_map(&of).max());
@@ -259,6 +279,10 @@ fn may_begin(world: &World, work: &Work, (node, disk): (u32, u32), first: u64, i
 /// From now on fails the run if a copy has removed records, and a loss of power would leave it without what stands in for them. Few crashes hit
 /// such a moment, and then the others make up for it. `firsts`: where each copy began at the last look.
 pub(super) fn guard(world: &mut World, work: Work, truth: Truth, mut firsts: Vec<u64>) {
+    // After damage, copies go on with the best snapshots that they can get.
+    if !truth.all(|it| !it.is_damaged) {
+        return;
+    }
     for (node, before) in (0..).zip(&mut firsts) {
         let disk = truth.of(node, |it| it.disk);
         let Some(first) = oldest(&folder(world, node, disk)).filter(|first| *first > 1) else { continue };
@@ -321,8 +345,13 @@ pub(super) fn audit(world: &mut World, work: &Work, truth: &Truth) {
             if let Err(what) = remembers(&all) {
                 world.fail(Some(node), what);
             }
-            if let Some(name) = unsynced(&world.disk(node, path(disk) + "/snapshots")) {
+            if let Some(name) = unsynced(&world.disk(node, path(disk) + "/snapshots"), is_named) {
                 world.fail(Some(node), format!("durable: the snapshot {name} is not synced"));
+            }
+            // Nobody tries a patch again that the disk has refused.
+            let is_patch = |name: &str| name.starts_with("patch-") && truth.of(node, |it| !it.may_fail);
+            if let Some(name) = unsynced(&folder(world, node, disk), is_patch) {
+                world.fail(Some(node), format!("durable: {name} is not synced"));
             }
         }
     }

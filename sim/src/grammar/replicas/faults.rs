@@ -19,6 +19,7 @@ pub(super) const ELECTS: &str = "the lead is to move";
 pub(super) const CHANGES: &str = "the voters are to change";
 pub(super) const REFUSED: &str = "a condition did not hold";
 pub(super) const UNSURE: &str = "a receipt is unsure";
+pub(super) const IN_DOUBT: &str = "a record may be among those that its copy has missed";
 pub(super) const TRIMMED: &str = "a reader is told that records were removed";
 pub(super) const DAMAGED: &str = "a damaged copy is opened";
 pub(super) const REPEATED: &str = "an append is repeated at another member";
@@ -36,7 +37,7 @@ const LOST: &str = "a copy is lost";
 /// Marks that a few seeds must reach,
 pub const REQUIRED: &[&str] = &[LEADS, CONFIRMED, ELECTS, CHANGES, REFUSED, REPEATED, LOST, TRIMMED, HEARD];
 /// and those that take a campaign.
-pub const RARE: &[&str] = &[DAMAGED, RESTORED, RECOVERED, NO_TASK];
+pub const RARE: &[&str] = &[DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT];
 /// Those that faults wait for.
 const MOMENTS: [&str; 4] = [LEADS, CONFIRMED, ELECTS, CHANGES];
 /// A kind that stands here twice is drawn twice as often.
@@ -78,8 +79,8 @@ fn shape(plan: &mut Plan) {
         }
     }
     let work = Work::draw(plan.seed, nodes);
-    // A hunt needs a majority that is well.
-    for _ in 0..rng.below(if work.hunts { 1 } else { 4 }) {
+    // A hunt needs a majority that is well, and so does trimming what an impatient member has missed.
+    for _ in 0..rng.below(if work.hunts || work.is_impatient { 1 } else { 4 }) {
         let at = ms(rng.below((nanos(plan.time) / 1_000_000).max(1)));
         plan.faults.extend(story(rng, nodes, at));
     }
@@ -105,8 +106,17 @@ fn upkeep(rng: &mut Rng, work: &Work, at: Duration) -> Vec<Fault> {
     }
     if work.trims && work.nodes >= 3 {
         // Until the others have removed what it lacks.
-        let what = if rng.chance(700_000) { alone() } else { What::Crash(node) };
-        return vec![Fault::new(at, ms(4_000), what)];
+        let what = if rng.chance(700_000) || work.is_impatient { alone() } else { What::Crash(node) };
+        let (mut all, back) = (vec![Fault::new(at, ms(4_000), what)], at + ms(4_000));
+        if work.bears_damaged_snapshots() && work.seed / 5 % 4 == 2 {
+            // Then it meets one who finds its snapshots damaged, and all others are away.
+            let damaged = (node + 1) % 3;
+            let others = (0..work.nodes).filter(|it| ![node, damaged].contains(it));
+            all.extend(others.map(|it| Fault::new(back, ms(3_000), What::Crash(it))));
+            all.push(Fault::new(back, ms(100), What::Crash(damaged)));
+            all.push(Fault::once(back + ms(1), What::Disk(damaged, DiskFault::Rot)));
+        }
+        return all;
     }
     if work.seed % 10 == 5 {
         // It opens what failed writes have left, and adds nothing before it loses its power.
@@ -209,10 +219,10 @@ fn happen(world: &mut World, fault: Fault, work: &Work, truth: &Truth) {
                 let truth = truth.clone();
                 world.at(world.now() + fault.at / 2, move |world| disks::back_up(world, &truth, node));
             }
-            let (truth, is_partly) =
-                (truth.clone(), work.bears_damage() && !work.is_tended && work.seed % 2 == 1);
+            let is_partly = work.bears_damage() && !work.is_tended && work.seed % 2 == 1;
+            let (work, truth) = (work.clone(), truth.clone());
             world.at(world.now() + fault.at, move |world| {
-                if truth.loses_disk(node) {
+                if truth.loses_disk(&work, node) {
                     sometimes!(LOST);
                     if is_partly && disks::cut_back(world, node).is_some() {
                         truth.of(node, |it| it.is_cut_back = true);
@@ -220,6 +230,10 @@ fn happen(world: &mut World, fault: Fault, work: &Work, truth: &Truth) {
                     world.schedule_fault(Fault { at: Duration::ZERO, what: What::Crash(node), ..fault });
                 }
             });
+        }
+        What::Disk(node, DiskFault::Rot) if work.bears_damaged_snapshots() => {
+            let truth = truth.clone();
+            world.at(world.now() + fault.at, move |world| disks::rot_snapshots(world, &truth, node));
         }
         What::Disk(_, DiskFault::Rot) if !work.bears_damage() => {}
         What::Disk(node, DiskFault::Rot) => {

@@ -5,6 +5,7 @@
 //! Some runs begin with a [trial](Trial): one fault in a group that is well, where it is known exactly what has to follow. When everything
 //! is healed all write again, the voters and the leader can be chosen, and the history of all calls has to be linearizable.
 
+mod archive;
 mod commits;
 mod disks;
 mod faults;
@@ -37,7 +38,8 @@ pub use faults::{RARE, REQUIRED, swarm};
 pub fn live(plan: &Plan) -> Result<World, Failure> {
     let mut work = Work::draw(plan.seed, plan.nodes);
     // Files grow in steps, so small records rarely notice that a disk is full.
-    if plan.faults.iter().any(|fault| matches!(fault.what, What::Disk(_, DiskFault::Full))) {
+    let fills = plan.faults.iter().any(|fault| matches!(fault.what, What::Disk(_, DiskFault::Full)));
+    if fills || work.trial == Some(Trial::VoterFull) {
         work.size = LARGE;
     }
     // These trials time an election or a change of the voters, and those wait in their lanes behind records.
@@ -49,6 +51,7 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
                 | Trial::TooFewLeft
                 | Trial::SuccessorHangs
                 | Trial::Preference
+                | Trial::LeaderFar
         )
     ) {
         work.size = SMALL;
@@ -64,6 +67,9 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
     let config = WorldConfig { invariants_every: 64, ..WorldConfig::new(plan.seed).link(work.link.clone()) };
     let mut fleet = Sim::new(plan.seed).fleet_with::<()>(Topology::Full(plan.nodes), config);
     fleet.replay(&plan.with_faults(Vec::new()).shortened(Duration::ZERO));
+    if work.trial == Some(Trial::LeaderFar) {
+        trial::move_together(fleet.world(), &work);
+    }
     fleet.world().check(truth.clone());
     fleet.world().check(CreditReturned);
     fleet.world().check(Honest);
@@ -79,6 +85,11 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
 fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(), Failure> {
     if !work.trims {
         truth.watches(disks::folders(world, work.nodes));
+    }
+    if let Some(node) = work.archive {
+        truth.archive(work, node, |it| {
+            it.folders = [0, 1].map(|disk| disks::folder(world, node, disk)).into()
+        });
     }
     if work.is_split {
         trial::found_apart(world, work, truth)?;

@@ -3,9 +3,11 @@
 use net_proto::replica::Wish;
 use net_proto::time::Duration;
 
+use super::disks;
 use super::healed::hand_over;
 use super::truth::{Phase, Truth};
 use super::work::{LARGE, Trial, Work};
+use crate::LinkConfig;
 use crate::grammar::work::ms;
 use crate::plan::{DiskFault, Fault, LinkFault, Nodes, What};
 use crate::run::Failure;
@@ -30,6 +32,8 @@ const REPLACED: Duration = Duration::from_secs(4);
 const FIRST_MIB: u32 = 10;
 /// So long all are cut off from each other.
 const APART: Duration = Duration::from_secs(3);
+/// So long a disk is full before its member steps aside.
+const SHORTAGE: Duration = Duration::from_secs(5);
 /// So often a follower ends its association with the leader.
 const HANG_UPS: u32 = 6;
 
@@ -43,7 +47,7 @@ pub(super) fn election(work: &Work) -> Duration {
 /// Records have only gone to and from the old leader. Now they pass three other lanes, one after the other: the new leader brings a voter
 /// up to date, as nobody submits before it has committed; a writer submits again; and the leader passes that on.
 fn replaced(work: &Work) -> Duration {
-    if work.size == LARGE { REPLACED + work.rtt() * (3 * FIRST_MIB) } else { REPLACED }
+    if work.size == LARGE || work.loads_leader() { REPLACED + work.rtt() * (3 * FIRST_MIB) } else { REPLACED }
 }
 
 /// Waits until all follow one leader, and have for a while. Answers who that is, and the term.
@@ -136,6 +140,46 @@ fn prefer(world: &mut World, work: &Work, truth: &Truth, leader: u32) -> Result<
     world.eventually(REPLACED, "asked: that nobody is preferred any more", is_over)
 }
 
+/// All but the first node are near each other. From the start, as only the shortest round trips count.
+pub(super) fn move_together(world: &mut World, work: &Work) {
+    let near = LinkConfig { delay: ms(1), ..work.link.clone() };
+    for one in 1..work.nodes {
+        (1..one).for_each(|other| world.set_links(one, other, &near));
+    }
+}
+
+fn lead_from_afar(world: &mut World, work: &Work, truth: &Truth) -> Result<(), Failure> {
+    let ask = |wish: Wish| truth.of(0, |it| it.wants = Some(wish));
+    let leader = || truth.lead().map(|(leader, _)| leader).filter(|_| truth.all(|it| it.wants.is_none()));
+    ask(Wish::Leader(truth.id(0)));
+    world.eventually(REPLACED, "asked: that the elected voter leads", |_| leader() == Some(0))?;
+    ask(Wish::Prefer(None));
+    world.eventually(LATE + hand_over(work), "near: that a leader which is far away makes way", |_| {
+        leader() > Some(0)
+    })?;
+    let term = truth.term();
+    world.run_for(hand_over(work))?;
+    if truth.term() != term {
+        world.fail(None, "near: the lead moves on, though no voter is nearer");
+    }
+    world.run_for(Duration::ZERO)
+}
+
+/// A disk is full until the others vote without its member.
+fn step_aside(world: &mut World, work: &Work, truth: &Truth, leader: u32) -> Result<(), Failure> {
+    let Some(full) = first_follower(work, truth, leader) else { return Ok(()) };
+    let id = truth.id(full);
+    let records = disks::folder(world, full, 0);
+    records.resize(0);
+    let is_told = |_: &World| truth.all(|it| it.status.full.contains(&id));
+    world.eventually(FOUNDED, "full: that all know of a full disk", is_told)?;
+    let has_left = |_: &World| truth.of(leader, |it| it.status.voters().all(|voter| voter != id));
+    world.eventually(SHORTAGE + REPLACED, "full: that a voter steps aside", has_left)?;
+    records.resize(u64::MAX);
+    let has_room = |_: &World| truth.all(|it| it.status.full.is_empty());
+    world.eventually(REPLACED, "full: that all know when there is room again", has_room)
+}
+
 /// A follower ends its association with the leader, again and again: it could only win at a moment when it has all records.
 fn hang_up(world: &mut World, work: &Work, truth: &Truth, leader: u32, term: u64) -> Result<(), Failure> {
     // Always the same: another one may reach the leader through it by now.
@@ -176,7 +220,14 @@ pub(super) fn stand(world: &mut World, work: &Work, truth: &Truth, trial: Trial)
         Trial::VoterDies => return replace(world, work, truth, leader),
         Trial::TooFewLeft | Trial::SuccessorHangs => return ask_in_vain(world, work, truth, leader, trial),
         Trial::Preference => return prefer(world, work, truth, leader),
+        Trial::LeaderFar => return lead_from_afar(world, work, truth),
+        Trial::VoterFull => return step_aside(world, work, truth, leader),
     };
+    if work.loads_leader() {
+        truth.of(leader, |it| it.floods = true);
+        let is_loaded = |_: &World| truth.of(leader, |it| !it.floods);
+        world.eventually(BUSY, "steady: that the leader appends a large record", is_loaded)?;
+    }
     for what in faults {
         world.schedule_fault(Fault::new(Duration::ZERO, lasting, what));
     }

@@ -9,6 +9,7 @@ use net_proto::replica::Wish;
 use net_proto::time::{Duration, Instant};
 use net_sdk::log::{AppendName, Status};
 
+use super::archive::Archive;
 use super::commits::{has_list, synced};
 use super::stacked::{FOREIGN, Stacked, Tasks};
 use super::work::Work;
@@ -55,7 +56,7 @@ pub(super) struct Member {
     pub may_fail: bool,
     /// and the furthest position that was read from it; `None` until the log was open there.
     pub reached: Option<u64>,
-    /// Records were damaged on its disk.
+    /// Records were damaged on its disk; where members trim, snapshots.
     pub is_damaged: bool,
     /// Its second disk began with the older half of the first one.
     pub is_cut_back: bool,
@@ -87,6 +88,8 @@ pub(super) struct Member {
     pub is_hit: bool,
     /// It is to end its association with the leader.
     pub hangs_up: bool,
+    /// It is to append one of the largest records.
+    pub floods: bool,
     /// It is to ask for this, and has not yet.
     pub wants: Option<Wish>,
     /// When it began to close the log, by its own clock.
@@ -155,6 +158,7 @@ struct Book {
     records: BTreeMap<u64, (u64, u64)>,
     /// The last record of each opening among them.
     newest: BTreeMap<(u32, u32), u64>,
+    archive: Archive,
     /// Records of an opening may be missing between others.
     has_gaps: bool,
     /// By term: who leads, and in which of its openings if it has said so itself.
@@ -258,6 +262,11 @@ impl Truth {
         with(&mut self.book().stacked)
     }
 
+    /// Does nothing unless this node keeps everything while others trim.
+    pub fn archive<T>(&self, work: &Work, node: u32, with: impl FnOnce(&mut Archive) -> T) -> Option<T> {
+        (work.archive == Some(node)).then(|| with(&mut self.book().archive))
+    }
+
     pub fn all(&self, is: impl Fn(&Member) -> bool) -> bool {
         self.book().members.iter().all(is)
     }
@@ -353,9 +362,9 @@ impl Truth {
         self.is_listed(&before.voters().collect::<Vec<_>>())
     }
 
-    /// A node gets an empty disk, if all have a copy and none was lost before: else it might take the majority with it.
-    pub fn loses_disk(&self, node: u32) -> bool {
-        let may = self.all(|it| it.disk == 0 && it.reached.is_some());
+    /// A node gets an empty disk, if all have a copy, none was lost before and no snapshot damaged: else it might take the majority with it.
+    pub fn loses_disk(&self, work: &Work, node: u32) -> bool {
+        let may = self.all(|it| it.disk == 0 && it.reached.is_some() && !(work.trims && it.is_damaged));
         if may {
             self.of(node, |it| (it.disk, it.reached) = (1, None));
         }
@@ -508,6 +517,11 @@ impl Truth {
             ));
         }
         Ok(())
+    }
+
+    /// The position of a record that was read before this one, with so many between them.
+    pub fn before(&self, position: u64, between: usize) -> u64 {
+        self.book().records.range(..position).nth_back(between).map_or(0, |(at, _)| *at)
     }
 
     /// A node that has read up to this position keeps these records aside.

@@ -1,27 +1,29 @@
 //! An application on the whole SDK that keeps the log, and does everything that one can do with it.
 
+mod lags;
 mod stack;
+mod visits;
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::future::pending;
+use std::ops::Range;
 
 use net_proto::identity::EntityId;
 use net_proto::replica::Wish;
-use net_proto::rpc::Ran;
 use net_proto::time::Duration;
 use net_sdk::fold::{Fold, Folded};
 use net_sdk::log::{Entry, Gone, LogError, MemberStatus, Refused, Start, Status};
-use net_sdk::{Mesh, RemoteLog, ReplicatedLog, ReplicatedLogBuilder, rt};
+use net_sdk::{Mesh, ReplicatedLog, ReplicatedLogBuilder, rt};
 
 use super::faults::{
-    ASIDE, CHANGES, CONFIRMED, DAMAGED, DEPOSED, ELECTS, LEADS, PREFERRED, RECOVERED, REFUSED, RELIEVED,
-    REPEATED, RESTORED, TRIMMED, UNSURE, VISITED,
+    ASIDE, CHANGES, CONFIRMED, DAMAGED, DEPOSED, ELECTS, IN_DOUBT, LEADS, PREFERRED, RECOVERED, REFUSED,
+    RELIEVED, REPEATED, RESTORED, TRIMMED, UNSURE,
 };
 use super::healed::hand_over;
 use super::lists::Lists;
 use super::truth::{Answer, Phase, Truth, Verdict, sum};
-use super::work::{BULKY, KEEP, Work, body, number};
+use super::work::{BULKY, KEEP, LARGE, Work, body, number};
 use crate::fleet::Seat;
 use crate::grammar::work::{magnitude, ms};
 use crate::keyed::{Domain, Rng};
@@ -55,7 +57,9 @@ impl Fold for Sum {
 
 /// Whether an append failed only because this copy had to begin behind records, and goes on.
 fn is_in_doubt(log: &ReplicatedLog, error: &LogError) -> bool {
-    *error == LogError::Unsure && log.status().unsure > 0
+    let is = *error == LogError::Unsure && log.status().unsure > 0;
+    sometimes!(IN_DOUBT, is);
+    is
 }
 
 async fn disconnect(mesh: &Mesh, other: EntityId) {
@@ -169,6 +173,7 @@ impl User {
                 }
                 return pending().await;
             }
+            self.truth.archive(&self.work, self.node, |it| it.opens(self.disk));
             let is_backup =
                 self.disk > 0 && self.truth.of(self.node, |it| it.has_backup && it.reached.is_none());
             let opened = if is_backup { log.restore().await } else { log.open().await };
@@ -212,6 +217,7 @@ impl User {
             rt::spawn(self.clone().watches(log.clone())),
             rt::spawn(self.clone().reads(log.clone(), lists.clone())),
             rt::spawn(self.clone().browses(log.clone())),
+            rt::spawn(self.clone().times_lags(log.clone())),
             rt::spawn(self.clone().writes(mesh.clone(), log.clone())),
             rt::spawn(self.clone().asks(log.clone(), fold.clone())),
         ];
@@ -220,6 +226,9 @@ impl User {
         }
         if self.work.hunts {
             parts.push(rt::spawn(self.clone().diverges(mesh.clone(), log.clone())));
+        }
+        if self.work.is_impatient {
+            parts.push(rt::spawn(self.clone().gives_leaders_up(mesh.clone(), log.clone())));
         }
         if self.work.visits {
             parts.push(rt::spawn(self.clone().visits(mesh.clone())));
@@ -248,6 +257,9 @@ impl User {
                 && let Some(leader) = log.status().leader
             {
                 disconnect(mesh, leader).await;
+            }
+            if self.truth.of(self.node, |it| std::mem::take(&mut it.floods)) {
+                _ = log.append(body(self.truth.appends(self.node, None), LARGE / 8));
             }
             if let Some(wish) = self.truth.of(self.node, |it| it.wants.clone()) {
                 let done = match wish {
@@ -434,6 +446,18 @@ impl User {
         pending().await
     }
 
+    /// Ends its association with each leader that it does not hear any more, while things break.
+    async fn gives_leaders_up(self, mesh: Mesh, log: ReplicatedLog) -> Ended {
+        loop {
+            let leader = until(&log, |status| status.leader.is_some()).await?.leader;
+            let status = until(&log, |status| status.leader != leader).await?;
+            let silent = status.members.iter().find(|it| Some(it.node) == leader && !it.is_heard);
+            if let Some(silent) = silent.filter(|_| self.truth.is(Phase::Errands)) {
+                disconnect(&mesh, silent.node).await;
+            }
+        }
+    }
+
     /// Reads the log from its beginning. What was removed it takes from a state; without one it goes on behind that, and
     /// leaves it to others to be the first.
     async fn reads(self, log: ReplicatedLog, lists: Lists) -> Ended {
@@ -441,9 +465,13 @@ impl User {
         loop {
             let entry = tail.next().await?;
             let found = match entry {
-                Entry::Record(record) => vec![(record.position, number(&record.value).unwrap_or(u64::MAX))],
+                Entry::Record(record) => {
+                    self.truth.archive(&self.work, self.node, |it| it.shows(record.position));
+                    vec![(record.position, number(&record.value).unwrap_or(u64::MAX))]
+                }
                 Entry::Lost { positions, why: Gone::Expired } if self.work.trims => {
                     sometimes!(TRIMMED);
+                    self.lacks(&positions);
                     if self.is_bare() {
                         before = positions.end - 1;
                     }
@@ -474,6 +502,11 @@ impl User {
         }
     }
 
+    /// A reader is told that these records were removed.
+    fn lacks(&self, positions: &Range<u64>) {
+        self.judge(self.truth.archive(&self.work, self.node, |it| it.may_lack(positions)).unwrap_or(Ok(())));
+    }
+
     async fn compares(self, lists: Lists) -> Ended {
         loop {
             rt::sleep(2 * LOOK).await;
@@ -493,7 +526,10 @@ impl User {
             while before < end {
                 let record = match tail.next().await? {
                     Entry::Record(record) => record,
-                    Entry::Lost { why: Gone::Expired, .. } if self.work.trims => break,
+                    Entry::Lost { positions, why: Gone::Expired } if self.work.trims => {
+                        self.lacks(&positions);
+                        break;
+                    }
                     Entry::Lost { .. } => {
                         self.judge(Err(format!("kept: records behind {before} are lost")));
                         break;
@@ -507,8 +543,14 @@ impl User {
     }
 
     /// The position of the last record that it knows. A copy that has just begun behind records may end at one without any.
-    fn last(&self, log: &ReplicatedLog) -> u64 {
-        if self.work.trims { self.truth.of(self.node, |it| it.read) } else { log.last() }
+    /// Who dawdles may name one before that, also amid the records of one call.
+    fn last(&self, log: &ReplicatedLog, rng: &mut Rng) -> u64 {
+        let last = if self.work.trims { self.truth.of(self.node, |it| it.read) } else { log.last() };
+        if self.work.dawdles && rng.chance(500_000) {
+            self.truth.before(last, rng.below(2) as usize)
+        } else {
+            last
+        }
     }
 
     /// How long a record is. Where members trim, the log hardly grows until all have healed: the limit for healing has no time for
@@ -530,7 +572,7 @@ impl User {
         while !self.truth.is_over() {
             let (began, mut receipts) = (self.truth.now(), Vec::new());
             for _ in 0..magnitude(&mut rng, self.work.calls) {
-                let after = rng.chance(300_000).then(|| self.last(&log));
+                let after = rng.chance(300_000).then(|| self.last(&log, &mut rng));
                 let count = if after.is_none() && rng.chance(100_000) { rng.range(2, 4) } else { 1 };
                 let call = self.truth.now();
                 let records: Vec<u64> = (0..count).map(|_| self.truth.appends(self.node, after)).collect();
@@ -629,39 +671,6 @@ impl User {
             Err(error) => return Err(error.into()),
         }
         Ok(())
-    }
-
-    /// Calls other members while things break, and does not wait for one call before the next.
-    async fn visits(self, mesh: Mesh) -> Ended {
-        let mut rng = self.rng(5);
-        while self.truth.is(Phase::Founding) {
-            rt::sleep(LOOK).await;
-        }
-        while self.truth.is(Phase::Errands) {
-            let other = self.truth.id(rng.below(self.work.nodes.into()) as u32);
-            if let Some(peer) = mesh.peers().into_iter().find(|peer| peer.id() == other) {
-                drop(rt::spawn(self.clone().calls(peer.log("orders"))));
-            }
-            rt::sleep(ms(rng.range(1, self.work.pace))).await;
-        }
-        pending().await
-    }
-
-    /// Appends a record at another member, and reads it there. After an error it may be in the log only if that says so.
-    async fn calls(self, log: RemoteLog) {
-        let (call, record) = (self.truth.now(), self.truth.sends());
-        let position = match log.append_all(&[body(record, 1)]).await {
-            Ok(position) => position,
-            Err(error) if error.ran() == Ran::Maybe => return,
-            Err(_) => return self.truth.refuses(record),
-        };
-        self.truth.answers(call, Answer::At(record, position));
-        if let Ok([Entry::Record(found), ..]) = log.read(position).await.as_deref() {
-            sometimes!(VISITED);
-            if (found.position, number(&found.value)) != (position, Some(record)) {
-                self.judge(Err(format!("same: a call for record {record} at {position} gets another one")));
-            }
-        }
     }
 
     /// The node before the leader loses its last record with their association. No election follows that would make up for it.

@@ -64,6 +64,10 @@ pub(super) enum Trial {
     SuccessorHangs,
     /// A preferred voter gets the lead, leaves it to an elected one, and has it again when that has failed.
     Preference,
+    /// A leader that is far from the others makes way, once nobody asks for it.
+    LeaderFar,
+    /// A voter whose disk stays full says so, and a learner gets its vote.
+    VoterFull,
 }
 
 impl Trial {
@@ -125,6 +129,10 @@ pub(super) struct Work {
     pub bare: Option<u32>,
     /// A new leader often asks for other voters at once.
     pub is_hasty: bool,
+    /// Some conditions name a record shortly before the last one.
+    pub dawdles: bool,
+    /// Who misses its leader ends their association, and so loses what was on its way. Else that arrives when a cut is over.
+    pub is_impatient: bool,
 }
 
 impl Work {
@@ -139,6 +147,8 @@ impl Work {
             10 | 30 if nodes >= 3 => Some(Trial::SuccessorHangs),
             20 | 40 if nodes >= 3 => Some(Trial::TooFewLeft),
             25 | 95 if nodes >= 3 => Some(Trial::Preference),
+            35 if nodes >= 3 => Some(Trial::LeaderFar),
+            15 if nodes >= 4 => Some(Trial::VoterFull),
             _ => trial,
         };
         let least = if rng.chance(150_000) && trial.is_none() { 1 } else { 3 }.min(nodes);
@@ -150,14 +160,16 @@ impl Work {
         let is_split = is_among(43..44) || is_among(98..99);
         let (least, voters) = if is_split { (1, nodes / 2) } else { (least, voters) };
         let least = if trial == Some(Trial::TooFewLeft) { 2 } else { least };
+        let voters = if trial == Some(Trial::VoterFull) { least } else { voters };
+        let is_far = trial == Some(Trial::LeaderFar);
         Self {
             seed,
             nodes,
-            link,
+            link: if is_far { LinkConfig { delay: ms(30), ..link } } else { link },
             trial,
             voters,
             // Nodes that take any number of voters would found two logs if twice as many began at once.
-            is_named: (rng.chance(600_000) || 2 * voters <= nodes) && !is_split,
+            is_named: (rng.chance(600_000) || 2 * voters <= nodes || is_far) && !is_split,
             least,
             // Most faults are short, and the lead is to move often.
             silence: (trial.is_none() && seed % 5 != 3).then(|| ms(450)),
@@ -178,6 +190,8 @@ impl Work {
             is_stacked: trial.is_none() && if trims { seed % 20 < 10 } else { seed % 8 < 2 },
             bare: (trims && seed.is_multiple_of(3) && nodes >= 4).then_some(2 + (seed / 30 % 2) as u32),
             is_hasty: seed % 4 == 3,
+            dawdles: seed % 6 == 1,
+            is_impatient: trims && seed % 40 < 10,
         }
     }
 
@@ -206,11 +220,17 @@ impl Work {
 
     /// What a node does when its disk is full.
     pub fn when_full(&self, node: u32) -> WhenFull {
-        match (self.is_tended, self.trims && (self.seed + u64::from(node)) % 2 == 1) {
+        let is_told = self.is_tended || self.trial == Some(Trial::VoterFull);
+        match (is_told, self.trims && (self.seed + u64::from(node)) % 2 == 1) {
             (false, _) => WhenFull::Wait,
             (true, true) => WhenFull::Trim,
             (true, false) => WhenFull::StepAside,
         }
+    }
+
+    /// Whether the lanes of the leader are full when the cut of the trial begins: all that it says later waits behind records.
+    pub fn loads_leader(&self) -> bool {
+        matches!(self.trial, Some(Trial::LeaderDeaf | Trial::LeaderUnheard)) && self.seed / 50 % 2 == 1
     }
 
     /// Whether the last leader is preferred instead of elected. That takes seconds, so it is rare.
@@ -221,6 +241,11 @@ impl Work {
     /// The node whose copy is recovered in the end.
     pub fn recovers(&self) -> Option<u32> {
         (self.seed % 7 == 2).then(|| (self.seed / 7 % u64::from(self.nodes)) as u32)
+    }
+
+    /// Whether a damaged snapshot is sure to be whole on another member.
+    pub const fn bears_damaged_snapshots(&self) -> bool {
+        self.least >= 3 && self.trims
     }
 
     /// Whether a damaged record is sure to be whole on another voter.

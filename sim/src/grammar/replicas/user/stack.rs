@@ -105,18 +105,25 @@ impl User {
         }
         while !self.truth.is_over() {
             let new = |_| self.truth.stacked(|it| it.publishes((self.node, opening)));
-            let events: Vec<u64> = (0..rng.range(1, 3)).map(new).collect();
+            let most = if self.work.is_impatient { 8 } else { 3 };
+            let events: Vec<u64> = (0..rng.range(1, most)).map(new).collect();
             let (before, mut last) = (log.last(), Vec::new());
             for event in &events {
                 last = body(EVENT ^ event, 1);
                 channel.publish_bytes(CHANNEL, &last)?;
+                // Then some are on their way whenever it is cut off, and others wait behind those.
+                if self.work.is_impatient {
+                    rt::sleep(ms(rng.range(1, self.work.pace / 2))).await;
+                }
             }
             channel.stored().await?;
             if !may_have(&log, before, &last).await? {
                 self.judge(Err(format!("events: {events:?} are said to be stored, and are not committed")));
             }
             self.truth.stacked(|it| it.are_stored(&events));
-            rt::sleep(ms(rng.below(4 * self.work.pace))).await;
+            if !self.work.is_impatient {
+                rt::sleep(ms(rng.below(4 * self.work.pace))).await;
+            }
         }
         self.truth.of(self.node, |it| it.is_publishing = Some(false));
         pending().await

@@ -1,0 +1,79 @@
+//! What a node without a copy does: it appends and reads through members.
+
+use std::future::pending;
+
+use net_proto::rpc::Ran;
+use net_sdk::log::Entry;
+use net_sdk::{Mesh, RemoteLog, rt};
+
+use super::super::faults::VISITED;
+use super::super::truth::{Answer, Phase};
+use super::super::work::{body, number};
+use super::{Ended, LOOK, Sum, User};
+use crate::grammar::work::ms;
+use crate::sometimes;
+
+impl User {
+    /// Calls other members while things break, and does not wait for one call before the next.
+    pub(super) async fn visits(self, mesh: Mesh) -> Ended {
+        let mut rng = self.rng(5);
+        while self.truth.is(Phase::Founding) {
+            rt::sleep(LOOK).await;
+        }
+        while self.truth.is(Phase::Errands) {
+            let logs = [(); 2].map(|()| {
+                let other = self.truth.id(rng.below(self.work.nodes.into()) as u32);
+                mesh.peers().into_iter().find(|peer| peer.id() == other).map(|peer| peer.log("orders"))
+            });
+            match (logs, rng.below(4)) {
+                ([Some(one), Some(other)], 0) => drop(rt::spawn(self.clone().calls_twice([one, other]))),
+                ([Some(log), _], 1) if self.work.trims => drop(rt::spawn(self.clone().fetches(log))),
+                ([Some(log), _], _) => drop(rt::spawn(self.clone().calls(log))),
+                _ => {}
+            }
+            rt::sleep(ms(rng.range(1, self.work.pace))).await;
+        }
+        pending().await
+    }
+
+    /// Appends a record at another member, and reads it there. After an error it may be in the log only if that says so.
+    async fn calls(self, log: RemoteLog) {
+        let (call, record) = (self.truth.now(), self.truth.sends());
+        let position = match log.append_all(&[body(record, 1)]).await {
+            Ok(position) => position,
+            Err(error) if error.ran() == Ran::Maybe => return,
+            Err(_) => return self.truth.refuses(record),
+        };
+        self.truth.answers(call, Answer::At(record, position));
+        if let Ok([Entry::Record(found), ..]) = log.read(position).await.as_deref() {
+            sometimes!(VISITED);
+            if (found.position, number(&found.value)) != (position, Some(record)) {
+                self.judge(Err(format!("same: a call for record {record} at {position} gets another one")));
+            }
+        }
+    }
+
+    /// Appends a record under a name at one member, and then at another, whatever has become of it.
+    async fn calls_twice(self, logs: [RemoteLog; 2]) {
+        let Ok(name) = logs[0].append_name().await else { return };
+        let (call, record) = (self.truth.now(), self.truth.sends());
+        for log in logs {
+            // Nobody would read a record that comes after the end.
+            if self.truth.is(Phase::Errands)
+                && let Ok(position) = log.append_once(name, &[body(record, 1)]).await
+            {
+                self.truth.answers(call, Answer::At(record, position));
+            }
+        }
+    }
+
+    async fn fetches(self, log: RemoteLog) {
+        if let Ok(Some((Sum(found), through))) = log.snapshot().await
+            && self.truth.sum_through(through).is_some_and(|read| read != found)
+        {
+            self.judge(Err(format!(
+                "state: a member's snapshot through {through} is not what the records give"
+            )));
+        }
+    }
+}
