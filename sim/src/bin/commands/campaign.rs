@@ -26,8 +26,8 @@ const SCENARIOS: [(&str, u32, u64); 14] = [
     ("watchers", 4, 100),
     ("discover", 7, 100),
 ];
-/// From so many seeds on, everything that must be reached has been.
-const ENOUGH: u64 = 200;
+/// From so many seeds on, everything that must be reached has been. It takes a hundred of `replicas` to have all its cases.
+const ENOUGH: u64 = 500;
 
 fn numbers(args: &[String], names: &[&str]) -> Result<Vec<Option<u64>>, String> {
     let mut found = vec![None; names.len()];
