@@ -57,6 +57,44 @@ fn a_preferred_leader_is_not_confirmed_by_a_record_before_its_list() {
     waits_for_the_same_list_again(|log| async move { log.prefer(id(0)).await });
 }
 
+/// The voters go from three to one while machine 3 does not hear of it, and the third one dies.
+#[test]
+fn voters_are_not_confirmed_by_a_list_that_was_replaced_before_the_call() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..4, |log| log.voters([0, 1, 2].map(id)));
+    let (near, far) = (all.log(0), all.log(3));
+    let log = near.clone();
+    all.on(0, async move { log.elect(id(0)).await.expect("it votes") });
+    all.run_for(secs(1));
+    all.world.partition(&[3], &[0, 1, 2], true);
+    all.on(0, async move { near.members([id(0)]).await.expect("it is there") });
+    all.crash(2);
+    let back = all.begin(3, async move { far.members([0, 1, 2].map(id)).await });
+    all.world.partition(&[3], &[0, 1, 2], false);
+    all.run_for(secs(5));
+    assert_eq!((back.lock().unwrap().take(), all.status(0).voters().count()), (None, 2));
+    all.start(2);
+    all.open([2], |log| log);
+    assert_eq!(all.end(&back), Ok(()));
+}
+
+/// The wish of machine 2 is lost with its lane.
+#[test]
+fn a_preferred_leader_is_not_confirmed_by_a_list_that_was_replaced_before_the_call() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    let (near, far) = (all.log(0), all.log(2));
+    let log = near.clone();
+    all.on(0, async move { log.elect(id(0)).await.expect("it votes") });
+    all.run_for(secs(1));
+    all.world.partition(&[2], &[0, 1], true);
+    all.on(0, async move { near.prefer(id(0)).await.expect("it votes") });
+    let back = all.begin(2, async move { far.prefer(None).await });
+    all.run_for(secs(60));
+    all.world.partition(&[2], &[0, 1], false);
+    assert_eq!((all.end(&back), all.status(0).preferred), (Ok(()), None));
+}
+
 /// A voter without a fold fills two files before it hears that the first is committed, and has their snapshot before its next commit. If it
 /// removed them then, it would miss them after a crash, and give up its vote: with two voters for good.
 #[test]

@@ -562,7 +562,8 @@ impl ReplicatedLog {
     /// does not choose its voters itself.
     ///
     /// `Ok`: exactly these vote, and that is committed. It waits for as long as one of them is missing; a later call takes this one's
-    /// place. It fails, too, if the leader is replaced before it has passed the change on. If the future is dropped, the change may go on.
+    /// place. It fails, too, if the leader is replaced before it has passed the change on; and it may if this node has missed an earlier change.
+    /// If the future is dropped, the change may go on.
     pub async fn members(&self, voters: impl IntoIterator<Item = EntityId>) -> Result<(), LogError> {
         let voters: Vec<EntityId> = voters.into_iter().collect();
         check_voters(&voters)?;
@@ -624,11 +625,12 @@ impl ReplicatedLog {
     /// A status of which this holds, once its list of members is committed. That is the newest list, which another leader may take back,
     /// and write again: only a later record of the same leader proves it.
     async fn agreed(&self, is: impl Fn(&Status) -> bool) -> Result<Status, LogError> {
+        let latest = || async { if net_proto::planted!(ChangedEarly) { Ok(0) } else { self.latest().await } };
+        // The list of a copy that lags may have been replaced long ago.
+        latest().await?;
         loop {
             let status = self.group.until(|status| status.is_current && is(status)).await?;
-            if !net_proto::planted!(ChangedEarly) {
-                self.latest().await?;
-            }
+            latest().await?;
             if self.status().term == status.term {
                 return Ok(status);
             }
