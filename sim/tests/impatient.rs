@@ -1,5 +1,7 @@
 //! Readers of a replicated log that are many, or give up and ask again.
 
+use std::time::Duration;
+
 use net_sdk::log::Entry;
 use net_sdk::rt;
 use net_sim::plan::DiskFault;
@@ -56,28 +58,40 @@ fn a_thousand_readers_a_second_get_the_latest_over_a_long_way() {
     });
 }
 
-#[test]
-fn a_reader_without_a_copy_gets_records_that_are_deep_in_a_file_on_a_slow_disk() {
+/// Machine 1 asks machine 0 again and again for a record that is 20 MB into a file. How many operations the disk of that has done for it.
+fn read_deep_in_a_file(latency: Duration) -> u64 {
     let mut all = Machines::new(&[""; 2]);
     all.open([0], |log| log.voters([id(0)]));
     let log = all.log(0);
     let position = all.on(0, async move {
         let mut positions = Vec::new();
-        for _ in 0..30 {
+        for _ in 0..50 {
             positions.push(log.append(vec![7; 500_000]).expect("room").await.expect("it is committed"));
         }
         // Only the last few are in memory.
-        positions[19]
+        positions[39]
     });
-    all.world.disk(0, "node/net-logs/orders").worsen(0, &DiskFault::Slow(500 * MS));
-    let node = all.node(1);
+    all.run_for(secs(2));
+    all.world.disk(0, "node/net-logs/orders").worsen(0, &DiskFault::Slow(latency));
+    let (node, before) = (all.node(1), all.world.disk_operations(0));
     all.on(1, async move {
         let log = node.connect(id(0)).await.expect("it is there").log("orders");
-        for _ in 0..10 {
+        loop {
             if let Some(entry) = log.read(position).await.expect("it is answered").first() {
                 return assert!(matches!(entry, Entry::Record(it) if it.position == position));
             }
         }
-        panic!("it always hears that there are none");
     });
+    all.world.disk_operations(0) - before
+}
+
+#[test]
+fn a_reader_without_a_copy_gets_records_that_are_deep_in_a_file_on_a_slow_disk() {
+    for latency in [1_000 * MS, 2_500 * MS] {
+        let operations = read_deep_in_a_file(latency);
+        assert!(
+            operations < 20,
+            "{operations} reads for 10 pages: the disk searches on for those who have left"
+        );
+    }
 }

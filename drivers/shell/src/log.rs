@@ -194,6 +194,8 @@ struct State {
     asked: VecDeque<(u64, Cursor)>,
     /// and what came, by reader. There is an entry for each question.
     pages: BTreeMap<u64, Option<Page>>,
+    /// Readers that have left before theirs came. Else the disk would search on for each, and those who ask again would bring it to a halt.
+    left: Vec<u64>,
     /// Marks that the files do not have yet, by key; in memory all that there are.
     marks: BTreeMap<Vec<u8>, Vec<u8>>,
     readers: u64,
@@ -214,6 +216,7 @@ impl State {
             receipts: 0,
             asked: VecDeque::new(),
             pages: BTreeMap::new(),
+            left: Vec::new(),
             marks: BTreeMap::new(),
             readers: 0,
             error: None,
@@ -630,7 +633,10 @@ impl Drop for Reader {
     fn drop(&mut self) {
         let mut state = lock(&self.shared.state);
         state.leave(&mut self.ticket);
-        state.pages.remove(&self.number);
+        if let Some(None) = state.pages.remove(&self.number) {
+            state.asked.retain(|(reader, _)| *reader != self.number);
+            state.left.push(self.number);
+        }
     }
 }
 
@@ -726,6 +732,7 @@ impl Task {
     fn take(&mut self) -> bool {
         let (asked, marks, batch, is_closing) = {
             let mut state = lock(&self.shared.state);
+            state.left.drain(..).for_each(|reader| self.files.give_up(reader));
             let batch = if self.files.is_free() { state.tail.take() } else { None };
             let is_closing =
                 state.is_closing && (batch.is_none() && !state.tail.is_waiting() || state.is_full);

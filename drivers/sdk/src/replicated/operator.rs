@@ -114,8 +114,8 @@ impl RemoteLog {
         self.peer.call(RECORDS, &(&self.name, Asked::Last))
     }
 
-    /// The committed records from this position on, about 256 KiB of them; none if none comes within 2 s. It takes the right to
-    /// [`Read`](Right::Read) the name, too. Dropping the future has no effect.
+    /// The committed records from this position on, about 256 KiB of them; none if none comes within 2 s, or that node's disk gives none within 8 s.
+    /// It takes the right to [`Read`](Right::Read) the name, too. Dropping the future has no effect.
     ///
     /// If they do not arrive in time, it asks once more, for a few. From then on this handle and its clones ask for as many as the link carries.
     pub async fn read(&self, from: u64) -> Result<Vec<Entry>, CallError> {

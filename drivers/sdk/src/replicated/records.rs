@@ -14,7 +14,7 @@ use crate::{Refused, rt};
 /// An answer ends when its records have the bytes that were asked for, or so many, with so many for each,
 pub(super) const PAGE: usize = 256 << 10;
 const EACH: usize = 64;
-/// or after this time.
+/// or after this time. For records that are there, a slow disk has until so long before the call ends.
 const WAIT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -80,12 +80,16 @@ pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> 
         Asked::Last => Answer::Position(log.last()),
         Asked::Read(from, most) => {
             let (tail, group, mesh) = (log.tail(Start::At(from)), log.group.clone(), log.mesh.clone());
+            let left = if from <= log.last() { until.since(mesh.rt().now()) } else { Duration::ZERO };
             // A reader waits here nearly all the time, and must not keep the log open.
             drop(log);
             let mut all = Vec::new();
-            rt::first(read(tail, &group, most.min(PAGE), &mut all), pause(&mesh, WAIT))
-                .await
-                .unwrap_or(Ok(()))?;
+            rt::first(
+                read(tail, &group, most.min(PAGE), &mut all),
+                pause(&mesh, left.saturating_sub(WAIT).max(WAIT)),
+            )
+            .await
+            .unwrap_or(Ok(()))?;
             Answer::Entries(all)
         }
         Asked::Snapshot(fold, from, most) => {

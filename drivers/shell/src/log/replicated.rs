@@ -628,6 +628,7 @@ impl Task {
     /// Takes what callers want. Whether there was anything, and whether the log is closed and all of it is committed.
     fn take(&mut self, now: Instant) -> (bool, bool) {
         let mut state = lock(&self.shared.state);
+        state.left.drain(..).for_each(|reader| self.copy.give_up(reader));
         let (asked, marks, is_closing) =
             (state.asked.pop_front(), mem::take(&mut state.marks), state.is_closing);
         let Some(desk) = state.desk.as_deref_mut() else { return (false, true) };

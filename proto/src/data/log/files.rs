@@ -174,6 +174,8 @@ pub(super) struct Reading {
     pub(super) limit: u64,
     pub(super) name: Name,
     pub(super) scan: Scan,
+    /// Its reader is still there.
+    pub(super) is_wanted: bool,
 }
 
 /// The files of a log among these names, the newest last.
@@ -900,7 +902,16 @@ impl Files {
         };
         let stop = self.files.iter().find(|file| file.name == name).map_or(0, |file| file.stop_before(at));
         let offset = stop.max(if name.number == from.file { from.offset } else { 0 });
-        self.read_page(Reading { reader, at, limit, name, scan: Scan::from(offset) });
+        self.read_page(Reading { reader, at, limit, name, scan: Scan::from(offset), is_wanted: true });
+    }
+
+    /// This reader is gone. It is answered, perhaps with nothing, as soon as the read that is under way has ended.
+    pub fn give_up(&mut self, reader: u64) {
+        for what in self.pending.values_mut() {
+            if let What::Read(reading) = what {
+                reading.is_wanted &= reading.reader != reader;
+            }
+        }
     }
 
     fn read_page(&mut self, reading: Reading) {
@@ -922,7 +933,7 @@ impl Files {
                     file.iter_mut().for_each(|file| file.pass(end, reading.scan.end));
                     reading.take(found, &mut parts);
                 }
-                Step::More if parts.is_empty() => return self.read_page(reading),
+                Step::More if parts.is_empty() && reading.is_wanted => return self.read_page(reading),
                 Step::More => break,
                 Step::End | Step::Newer => reading.lose(reading.limit, &mut parts),
             }

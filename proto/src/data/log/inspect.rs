@@ -112,7 +112,7 @@ impl Inspector {
         let at = self.at?;
         let (name, limit) = holder(self.files.iter(), at, u64::MAX)?;
         let scan = self.place.filter(|(file, _)| *file == name).map_or_else(Scan::default, |(_, scan)| scan);
-        Some(Reading { reader: 0, at, limit, name, scan })
+        Some(Reading { reader: 0, at, limit, name, scan, is_wanted: true })
     }
 
     fn read(&mut self, bytes: &[u8]) -> Result<Finding, FilesError> {

@@ -421,6 +421,11 @@ impl Replicated {
         self.settle(now);
     }
 
+    /// This reader is gone, as for [`Files::give_up`].
+    pub fn give_up(&mut self, reader: u64) {
+        self.disk.files.give_up(reader);
+    }
+
     /// The result of the operation under `ticket`.
     pub fn handle_stored(&mut self, now: Instant, ticket: Ticket, result: StoreResult) {
         let result = self.beside.handle_stored(ticket, result);
