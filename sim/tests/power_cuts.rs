@@ -1,10 +1,11 @@
 //! Three members live through one story, again and again. Each time the power fails after another operation of their disks.
 
+use std::mem;
 use std::time::Duration;
 
 use net_sdk::fold::{Fold, Folded};
 
-use crate::common::machines::{Machines, id};
+use crate::common::machines::{Later, Machines, id};
 use crate::common::{MS, secs};
 
 const HOSTS: [u32; 3] = [0, 1, 2];
@@ -37,7 +38,9 @@ struct Cut(u32);
 
 struct Story {
     all: Machines,
-    folds: [Option<Folded<History>>; 3],
+    /// Whether the voters are named, or only their number.
+    is_named: bool,
+    folds: [Option<Later<Folded<History>>>; 3],
     /// So many operations are left.
     left: u64,
     appended: u8,
@@ -45,34 +48,32 @@ struct Story {
 }
 
 impl Story {
-    fn new(left: u64) -> Self {
+    fn new(left: u64, is_named: bool) -> Self {
         let all = Machines::new(&[""; 3]);
-        let mut story = Self { all, folds: Default::default(), left, appended: 0, confirmed: Vec::new() };
-        story.open(&HOSTS);
-        story
+        Self { all, is_named, folds: Default::default(), left, appended: 0, confirmed: Vec::new() }
     }
 
-    fn open(&mut self, hosts: &[u32]) {
-        self.all.open(hosts.iter().copied(), |log| log.voters(HOSTS.map(id)).keep(KEEP).silence(450 * MS));
-        for &host in hosts {
+    /// Opens the log on these machines, and then the fold wherever that was not begun.
+    fn open(&mut self, hosts: &[u32]) -> Result<(), Cut> {
+        let is_named = self.is_named;
+        self.all.open(hosts.iter().copied(), |log| {
+            if is_named { log.voters(HOSTS.map(id)) } else { log.replicas(3) }.keep(KEEP).silence(450 * MS)
+        });
+        for host in HOSTS {
+            self.until(|all| all.is_open(host))?;
             let log = self.all.log(host);
-            let fold = self.all.on(host, async move { log.fold().await.expect("there is a state") });
-            self.folds[host as usize] = Some(fold);
+            let begin = || self.all.begin(host, async move { log.fold().await.expect("there is a state") });
+            let fold = self.folds[host as usize].get_or_insert_with(begin).clone();
+            self.until(|_| fold.lock().unwrap().is_some())?;
         }
+        Ok(())
     }
 
-    /// Does some work on a machine, and counts the operations of all.
-    fn on<T: Send + 'static>(
-        &mut self,
-        host: u32,
-        work: impl Future<Output = T> + Send + 'static,
-    ) -> Result<T, Cut> {
-        let (later, world) = (self.all.begin(host, work), &mut self.all.world);
-        let limit = world.now() + secs(60);
-        loop {
-            if let Some(found) = later.lock().unwrap().take() {
-                return Ok(found);
-            }
+    /// Lets the machines run, and counts their operations.
+    fn until(&mut self, is_done: impl Fn(&Machines) -> bool) -> Result<(), Cut> {
+        let limit = self.all.world.now() + secs(60);
+        while !is_done(&self.all) {
+            let world = &mut self.all.world;
             assert!(world.now() < limit, "the story stands still");
             let before = HOSTS.map(|host| world.disk_operations(host));
             world.step().unwrap();
@@ -81,6 +82,18 @@ impl Story {
                 self.left = self.left.checked_sub(done).ok_or(Cut(host))?;
             }
         }
+        Ok(())
+    }
+
+    /// Does some work on a machine.
+    fn on<T: Send + 'static>(
+        &mut self,
+        host: u32,
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> Result<T, Cut> {
+        let later = self.all.begin(host, work);
+        self.until(|_| later.lock().unwrap().is_some())?;
+        Ok(self.all.end(&later))
     }
 
     fn record(&mut self) -> Vec<u8> {
@@ -97,14 +110,25 @@ impl Story {
     }
 
     fn history(&mut self, host: u32) -> Result<Vec<(u64, u8)>, Cut> {
-        let (log, fold) = (self.all.log(host), self.folds[host as usize].clone().expect("it is open"));
+        let fold = self.folds[host as usize].as_ref().and_then(|fold| fold.lock().unwrap().clone());
+        let (log, fold) = (self.all.log(host), fold.expect("it is open"));
         self.on(host, async move {
             let latest = log.latest().await.expect("there is a majority");
             fold.through(latest).await.expect("nothing is missing").0.clone()
         })
     }
 
+    /// The log is founded, and gets its fold and its first record.
+    fn found(&mut self) -> Result<(), Cut> {
+        self.open(&HOSTS)?;
+        self.append(1)
+    }
+
     fn tell(&mut self) -> Result<(), Cut> {
+        let left = mem::replace(&mut self.left, u64::MAX);
+        self.open(&HOSTS)?;
+        self.left = left;
+
         // The lead is handed over.
         for host in [1, 0] {
             let log = self.all.log(host);
@@ -138,12 +162,15 @@ impl Story {
 
     /// Afterwards all write again, and have the same records: each once, and those with a receipt where that said.
     fn survive(&mut self, hit: &[u32]) -> Result<(), Cut> {
-        hit.iter().for_each(|host| self.all.crash(*host));
+        for &host in hit {
+            self.all.crash(host);
+            self.folds[host as usize] = None;
+        }
         self.all.world.partition(&[0], &[1, 2], false);
         self.all.world.partition(&[1], &[2], false);
         hit.iter().for_each(|host| self.all.start(*host));
-        self.open(hit);
         self.left = u64::MAX;
+        self.open(hit)?;
         for host in HOSTS {
             self.history(host)?;
             self.append(host)?;
@@ -157,28 +184,41 @@ impl Story {
     }
 }
 
-/// The power fails for the machine whose operation it was; and in a second run for all.
-fn cut_after_every(step: usize) {
-    for operations in (0..).step_by(step) {
-        for hits_all in [false, true] {
-            let mut story = Story::new(operations);
-            let Err(Cut(host)) = story.tell() else {
-                return assert!(operations > 300, "the story has only {operations} operations");
-            };
-            let hit = if hits_all { HOSTS.to_vec() } else { vec![host] };
-            println!("operation {operations}: machines {hit:?}");
-            assert!(story.survive(&hit).is_ok());
-        }
-    }
+/// The power fails for the machine whose operation it was; and in a second run for all. How many operations the story has, at most.
+fn cut_after_every(step: usize, is_named: bool, tell: fn(&mut Story) -> Result<(), Cut>) -> u64 {
+    let is_cut = |operations: u64, hits_all: bool| {
+        let mut story = Story::new(operations, is_named);
+        let Err(Cut(host)) = tell(&mut story) else { return false };
+        let hit = if hits_all { HOSTS.to_vec() } else { vec![host] };
+        println!("operation {operations}: machines {hit:?}");
+        assert!(story.survive(&hit).is_ok());
+        true
+    };
+    (0..).step_by(step).find(|n| !(is_cut(*n, false) && is_cut(*n, true))).expect("it ends")
 }
 
 #[test]
 fn no_record_is_lost_to_a_power_cut_after_some_operations() {
-    cut_after_every(67);
+    assert!(cut_after_every(67, true, Story::tell) > 300);
 }
 
 #[test]
 #[ignore = "it takes some minutes"]
 fn no_record_is_lost_to_a_power_cut_after_any_operation() {
-    cut_after_every(1);
+    assert!(cut_after_every(1, true, Story::tell) > 300);
+}
+
+#[test]
+fn one_log_is_founded_through_a_power_cut_after_some_operations() {
+    for is_named in [true, false] {
+        assert!(cut_after_every(29, is_named, Story::found) > 50);
+    }
+}
+
+#[test]
+#[ignore = "it takes a minute"]
+fn one_log_is_founded_through_a_power_cut_after_any_operation() {
+    for is_named in [true, false] {
+        assert!(cut_after_every(1, is_named, Story::found) > 50);
+    }
 }
