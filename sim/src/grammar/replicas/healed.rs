@@ -4,7 +4,7 @@
 use net_proto::time::Duration;
 
 use super::hunt::Aim;
-use super::trial::election;
+use super::trial::{election, hand_over};
 use super::truth::{Phase, Truth};
 use super::work::Work;
 use super::{disks, zones};
@@ -20,8 +20,6 @@ const FOUNDING: Duration = ms(6_650);
 /// The limits of a round of an election.
 const LEAST: Duration = ms(450);
 const MOST: Duration = ms(16_000);
-/// So long a voter has to be the better leader.
-const BETTER: Duration = ms(3_000);
 
 /// The longest that an operation may have been held up on any disk. Healing does not hurry one that has begun.
 fn slowest(plan: &Plan) -> Duration {
@@ -41,11 +39,6 @@ fn back_off(work: &Work, slowest: Duration) -> Duration {
     let steps = (rtt * 2 + commit).clamp(LEAST / 9, MOST / 4) * work.nodes.saturating_sub(1);
     let round = ((rtt + commit) * 4).clamp(LEAST, MOST);
     ((round + steps) * 8).min(MOST + steps)
-}
-
-/// In this time the lead goes to a voter that is preferred from now on.
-pub(super) fn hand_over(work: &Work) -> Duration {
-    BETTER + election(work)
 }
 
 pub(super) fn stand(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(), Failure> {

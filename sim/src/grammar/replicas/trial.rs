@@ -4,7 +4,6 @@ use net_proto::replica::Wish;
 use net_proto::time::Duration;
 
 use super::disks;
-use super::healed::hand_over;
 use super::truth::{Phase, Truth};
 use super::work::{LARGE, Trial, Work};
 use crate::LinkConfig;
@@ -36,10 +35,17 @@ const APART: Duration = Duration::from_secs(3);
 const SHORTAGE: Duration = Duration::from_secs(5);
 /// So often a follower ends its association with the leader.
 const HANG_UPS: u32 = 6;
+/// So long a voter has to be the better leader.
+const BETTER: Duration = Duration::from_secs(3);
 
 /// The longest that an election takes once the leader is missed.
 pub(super) fn election(work: &Work) -> Duration {
     ELECTION + work.rtt() * 8
+}
+
+/// In this time the lead goes to a voter that is preferred from now on.
+pub(super) fn hand_over(work: &Work) -> Duration {
+    BETTER + election(work)
 }
 
 /// So long a fault of the leader lasts, and all others have to write again.

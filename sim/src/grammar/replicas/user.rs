@@ -20,8 +20,8 @@ use super::faults::{
     ASIDE, CHANGES, CONFIRMED, DAMAGED, DEPOSED, ELECTS, IN_DOUBT, LEADS, PREFERRED, RECOVERED, REFUSED,
     RELIEVED, REPEATED, RESTORED, TRIMMED, UNSURE,
 };
-use super::healed::hand_over;
 use super::lists::Lists;
+use super::trial::hand_over;
 use super::truth::{Answer, Phase, Truth, Verdict, sum};
 use super::work::{BULKY, KEEP, LARGE, Work, body, number};
 use crate::fleet::Seat;

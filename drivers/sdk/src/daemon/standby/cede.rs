@@ -11,13 +11,17 @@ use net_proto::codec::Wire;
 use net_proto::handover::{Terms, Title};
 use net_proto::identity::EntityId;
 
-use super::lead::{PASSES, YIELDS};
 use super::voters::{fit_to_lead, spares, with_spare};
 use crate::channel::{ChannelError, Subscription};
 use crate::daemon::loan::Loan;
 use crate::daemon::member::Member;
 use crate::daemon::{DaemonError, Result, recruit};
 use crate::rt;
+
+/// So long a leader has to hand over the lead, or a vote.
+pub(super) const YIELDS: Duration = Duration::from_secs(2);
+/// A leader whose kind hangs waits so long before it passes the lead on, at first and at most: it may hang on all members.
+pub(super) const PASSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(64));
 
 /// Tells once of each name or pattern that a publisher does not let this node read.
 pub(super) struct Denials {

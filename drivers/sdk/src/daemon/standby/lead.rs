@@ -11,7 +11,7 @@ use net_proto::daemon::{Cell, Image};
 use net_proto::mesh::index::{Capabilities, caps};
 use net_proto::standby::{self, Ledger};
 
-use super::cede::{Ceding, Denials};
+use super::cede::{Ceding, Denials, PASSES, YIELDS};
 use super::front::Front;
 use super::terms::{Edition, change_patron, is_refusal};
 use super::voters::{fit_to_lead, has_say, seek_newer, with_spare};
@@ -28,12 +28,8 @@ use crate::rt;
 
 /// A leader whose record did not count takes over again after so long, if it still leads.
 const PAUSE: Duration = Duration::from_millis(100);
-/// A leader that has not taken the daemon over after so long is asked for the lead,
+/// A leader that has not taken the daemon over after so long is asked for the lead.
 const IDLE: Duration = Duration::from_secs(10);
-/// and has so long to hand it over.
-pub(super) const YIELDS: Duration = Duration::from_secs(2);
-/// A leader whose kind hangs waits so long before it passes the lead on, at first and at most: it may hang on all members.
-pub(super) const PASSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(64));
 /// A member that cannot adopt the terms tries again after so long.
 const ASIDE: Duration = Duration::from_secs(2);
 /// A spare takes a vote when nobody has run the daemon for so long: voters that stand aside have passed the lead round by then.
