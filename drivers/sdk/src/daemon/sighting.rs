@@ -106,8 +106,11 @@ impl<'a> Once<'a> {
         let since = self.doubt().as_ref().map_or(position, |(since, _)| *since);
         let header = [&self.token[..], &since.to_le_bytes()].concat();
         let made = call.header(ONCE, header).within(left).into_future();
-        let answer = rt::first(made, until_succeeded(self.mesh, self.id, host)).await;
-        match answer.unwrap_or_else(|()| Err(CallError::unanswered(&name, host))) {
+        let answer = match rt::first(made, until_succeeded(self.mesh, self.id, host)).await {
+            Ok(answer) => answer,
+            Err(()) => Err(CallError::unanswered(&name, host)),
+        };
+        match answer {
             Err(error) if error.ran() == Ran::Maybe => {
                 *self.doubt() = Some((since, error));
                 Ok(None)
