@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use net_sdk::log::Entry;
+use net_sdk::log::{Entry, Log, Start};
 use net_sdk::rt;
 use net_sim::plan::DiskFault;
 
@@ -58,20 +58,41 @@ fn a_thousand_readers_a_second_get_the_latest_over_a_long_way() {
     });
 }
 
-/// Machine 1 asks machine 0 again and again for a record that is 20 MB into a file. How many operations the disk of that has done for it.
-fn read_deep_in_a_file(latency: Duration) -> u64 {
-    let mut all = Machines::new(&[""; 2]);
-    all.open([0], |log| log.voters([id(0)]));
-    let log = all.log(0);
+/// Appends 25 MB on machine 0. The position of a record that is 20 MB into the file, and not in memory any more.
+fn fill(all: &mut Machines, log: Log) -> u64 {
     let position = all.on(0, async move {
         let mut positions = Vec::new();
         for _ in 0..50 {
             positions.push(log.append(vec![7; 500_000]).expect("room").await.expect("it is committed"));
         }
-        // Only the last few are in memory.
         positions[39]
     });
     all.run_for(secs(2));
+    position
+}
+
+#[test]
+fn a_disk_does_not_search_on_for_a_reader_that_has_left() {
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.voters([id(0)]));
+    let replicated = Log::clone(&all.log(0));
+    let plain = all.on(0, async { Log::folder("plain").open().await.expect("it opens") });
+    for (log, folder) in [(replicated, "node/net-logs/orders"), (plain, "plain")] {
+        let position = fill(&mut all, log.clone());
+        all.world.disk(0, folder).worsen(0, &DiskFault::Slow(100 * MS));
+        let (mut tail, before) = (log.tail(Start::At(position)), all.world.disk_operations(0));
+        all.on(0, async move { assert!(rt::timeout(150 * MS, tail.next()).await.is_err()) });
+        all.run_for(secs(2));
+        assert_eq!(all.world.disk_operations(0) - before, 2, "{folder}");
+    }
+}
+
+/// Machine 1 asks machine 0 again and again for that record. How many operations the disk has done for it.
+fn read_deep_in_a_file(latency: Duration) -> u64 {
+    let mut all = Machines::new(&[""; 2]);
+    all.open([0], |log| log.voters([id(0)]));
+    let log = Log::clone(&all.log(0));
+    let position = fill(&mut all, log);
     all.world.disk(0, "node/net-logs/orders").worsen(0, &DiskFault::Slow(latency));
     let (node, before) = (all.node(1), all.world.disk_operations(0));
     all.on(1, async move {
