@@ -563,7 +563,7 @@ impl ReplicatedLog {
     ///
     /// `Ok`: exactly these vote, and that is committed. It waits for as long as one of them is missing; a later call takes this one's
     /// place. It fails, too, if the leader is replaced before it has passed the change on; and it may if this node has missed an earlier change.
-    /// If the future is dropped, the change may go on.
+    /// If the future is dropped, the change may go on; from a node that was cut off even behind a later one.
     pub async fn members(&self, voters: impl IntoIterator<Item = EntityId>) -> Result<(), LogError> {
         let voters: Vec<EntityId> = voters.into_iter().collect();
         check_voters(&voters)?;
