@@ -364,6 +364,7 @@ fn nodes_without_a_right_take_no_lane_from_those_who_have_one() {
         for lane in &opened {
             plane.handle(Instant::ZERO, In::Opened(peer, *lane, &head));
             plane.handle(Instant::ZERO, In::Msg(peer, *lane, 0, &read));
+            plane.drain(&mut line);
         }
         (0..3).for_each(|_| plane.drain(&mut line));
         (opened, core::mem::take(&mut line.closed))
