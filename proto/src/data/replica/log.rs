@@ -424,6 +424,7 @@ impl Replicated {
     /// This reader is gone, as for [`Files::give_up`].
     pub fn give_up(&mut self, reader: u64) {
         self.disk.files.give_up(reader);
+        self.mending.give_up(reader);
     }
 
     /// The result of the operation under `ticket`.

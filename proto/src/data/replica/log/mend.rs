@@ -42,6 +42,16 @@ pub(super) struct Mending {
     alone: Option<u8>,
 }
 
+impl Mending {
+    /// Nothing is fetched for this reader any more.
+    pub fn give_up(&mut self, reader: u64) {
+        self.damaged.retain(|_, damage| {
+            damage.pages.retain(|page| page.reader != reader);
+            !damage.pages.is_empty()
+        });
+    }
+}
+
 /// Committed records that the files do not give.
 #[derive(Debug, Default)]
 struct Damage {
@@ -492,6 +502,19 @@ mod tests {
             }
             let failure = error.map(|why| Failure::Files(why.into()));
             assert_eq!((copy.failure(), copy.copy().is_some()), (failure.as_ref(), error.is_none()));
+        }
+    }
+
+    #[test]
+    fn damaged_records_are_looked_for_only_while_somebody_waits_for_them() {
+        let mut copy = copy();
+        for reader in [1, 2] {
+            let parts = Ok([Part::Lost { positions: 3..5, why: Gone::Damaged }].into());
+            copy.paged(Page { reader, parts, next: Cursor::new(5) });
+        }
+        for (reader, left) in [(1, 1), (2, 0)] {
+            copy.give_up(reader);
+            assert_eq!(copy.damaged().len(), left);
         }
     }
 
