@@ -277,13 +277,17 @@ fn may_begin(world: &World, work: &Work, (node, disk): (u32, u32), first: u64, i
 }
 
 /// From now on fails the run if a copy has removed records, and a loss of power would leave it without what stands in for them. Few crashes hit
-/// such a moment, and then the others make up for it. `firsts`: where each copy began at the last look.
-pub(super) fn guard(world: &mut World, work: Work, truth: Truth, mut firsts: Vec<u64>) {
+/// such a moment, and then the others make up for it. `looks`: at the last look at each machine, where its copy began, and how many
+/// operations its disks had done.
+pub(super) fn guard(world: &mut World, work: Work, truth: Truth, mut looks: Vec<(u64, u64)>) {
     // After damage, copies go on with the best snapshots that they can get.
     if !truth.all(|it| !it.is_damaged) {
         return;
     }
-    for (node, before) in (0..).zip(&mut firsts) {
+    for (node, (before, done)) in (0..).zip(&mut looks) {
+        if replace(done, world.disk_operations(node)) == *done {
+            continue;
+        }
         let disk = truth.of(node, |it| it.disk);
         let Some(first) = oldest(&folder(world, node, disk)).filter(|first| *first > 1) else { continue };
         // A copy that is recovered is the only voter.
@@ -293,7 +297,7 @@ pub(super) fn guard(world: &mut World, work: Work, truth: Truth, mut firsts: Vec
             world.fail(Some(node), what);
         }
     }
-    world.at(world.now() + ms(1), move |world| guard(world, work, truth, firsts));
+    world.at(world.now() + ms(1), move |world| guard(world, work, truth, looks));
 }
 
 /// What the files with records take.

@@ -104,7 +104,7 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
     if work.trims {
         let are_calm = |_: &World| truth.all(|it| it.is_calm);
         world.eventually(trial::FOUNDED, "steady: that all compute their states", are_calm)?;
-        disks::guard(world, work.clone(), truth.clone(), vec![1; work.nodes as usize]);
+        disks::guard(world, work.clone(), truth.clone(), vec![(1, 0); work.nodes as usize]);
     }
     truth.enter(Phase::Errands);
     faults::schedule(world, plan, work, truth);
