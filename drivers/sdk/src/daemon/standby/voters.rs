@@ -295,8 +295,12 @@ async fn pass_on(member: &Member) -> Result<()> {
         } else if heir.is_some() && has_run_last {
             // The next leader is taking the daemon over.
         } else if !has_say(&status, me) {
-            // The list without this node counts for good only when it is committed.
-            return member.log.latest().await.map(drop).map_err(of_log);
+            // The list without this node counts for good only when it is committed, and only a later record of the same leader proves that.
+            member.log.latest().await.map_err(of_log)?;
+            let now = member.log.status();
+            if now.term == status.term && !has_say(&now, me) {
+                return Ok(());
+            }
         } else if is_to_vote
             && !waits
             && !replace(member, &status, Some(me)).await?
