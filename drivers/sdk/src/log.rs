@@ -308,6 +308,11 @@ impl Tail {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
+    /// Whether the next record may have been appended together with the last one.
+    pub(crate) fn is_halfway(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
     /// The next entry, without letting other tasks run in between: `Pending` means that there is none.
     pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Entry, LogError>> {
         loop {

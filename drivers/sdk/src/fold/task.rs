@@ -21,7 +21,7 @@ use net_shell::runtime::Runtime;
 
 use super::{Fold, FoldError, Held, Lock, Shared, files, last_words};
 use crate::log::shelf::{InUse, Shelf, Shortage, mark};
-use crate::log::{Entry, LogError, Start};
+use crate::log::{Entry, LogError, Start, Tail};
 use crate::rt;
 
 /// Records that are taken from the log at a time.
@@ -59,6 +59,9 @@ struct Saving {
     /// `Ok(false)`: it is durable, but the one for other members was not taken.
     written: rt::Task<Result<bool, FoldError>>,
 }
+
+/// What is to be applied; with each entry, whether the state is [halfway](Task::is_halfway) behind it.
+type Batch = VecDeque<(Entry, bool)>;
 
 type Written = Result<Result<bool, FoldError>, rt::Gone>;
 
@@ -99,6 +102,9 @@ pub(super) struct Task<F: Fold> {
     again: Option<rt::Instant>,
     pause: Duration,
     pace: Pace,
+    /// The state has some of the records that were appended together. A copy that is recovered may go on from a snapshot alone, so none of a
+    /// replicated log ends there.
+    is_halfway: bool,
     /// The other members are to get a snapshot of this version soon. Else theirs stand in for records that only this one can read.
     is_updated: bool,
     /// It was told that the state lacks records which could not be read.
@@ -150,6 +156,7 @@ impl<F: Fold> Task<F> {
             again: None,
             pause: PAUSES.0,
             pace: Pace::default(),
+            is_halfway: false,
             is_updated: false,
             has_warned: false,
             panics: BTreeMap::new(),
@@ -251,8 +258,9 @@ impl<F: Fold> Task<F> {
                     continue;
                 }
             };
+            let is_halfway = |tail: &Tail| self.shared.log.shelf().is_some() && tail.is_halfway();
             match next {
-                Ok(Ok(entry)) => batch.push_back(entry),
+                Ok(Ok(entry)) => batch.push_back((entry, is_halfway(&tail))),
                 // It may pass, as when the program has too many files open. Who is opening the state hears of it at once.
                 Ok(Err(why)) if is_shown && tries < TRIES && self.shared.log.may_pass(&why) => {
                     tracing::warn!(fold = F::NAME, %why, "records cannot be read now; the state waits for them");
@@ -265,10 +273,10 @@ impl<F: Fold> Task<F> {
             }
             tries = 0;
             // What else is there already. An error comes again with the next call.
-            while batch.len() < BATCH
+            while (batch.len() < BATCH || is_halfway(&tail))
                 && let Some(Ok(entry)) = poll_fn(|cx| tail.poll_next(cx)).now_or_never()
             {
-                batch.push_back(entry);
+                batch.push_back((entry, is_halfway(&tail)));
             }
             match self.leap(&batch).await {
                 Ok(Some(further)) => {
@@ -306,7 +314,7 @@ impl<F: Fold> Task<F> {
     /// The state to go on from: that of the newest snapshot, or the one before the first record.
     async fn load(&mut self) -> Result<Progress, FoldError> {
         self.settle().await;
-        self.pace = Pace::default();
+        (self.pace, self.is_halfway) = (Pace::default(), false);
         if let Some(folder) = &self.folder {
             let log = &self.shared.log;
             let ((slots, newest), size, is_updated) = files::load::<F>(&*self.runtime, folder, log).await?;
@@ -346,10 +354,11 @@ impl<F: Fold> Task<F> {
     }
 
     /// Applies what came, for as long as readers may wait; how far the state goes then.
-    async fn apply(&mut self, batch: &mut VecDeque<Entry>) -> Result<u64, Stop> {
+    async fn apply(&mut self, batch: &mut Batch) -> Result<u64, Stop> {
         let mut held = self.change().await;
         let begin = self.runtime.now();
-        while let Some(entry) = batch.pop_front() {
+        while let Some((entry, is_halfway)) = batch.pop_front() {
+            self.is_halfway = is_halfway;
             self.turn(&mut held, entry)?;
             if self.is_due() || self.runtime.now().since(begin) >= SLICE {
                 break;
@@ -436,7 +445,9 @@ impl<F: Fold> Task<F> {
     /// Whether a snapshot is to begin.
     fn is_due(&self) -> bool {
         let every = self.shared.log.shelf().and_then(|shelf| shelf.every);
-        self.saving.is_none() && every.map_or(self.pace.is_due(), |bytes| self.pace.is_due_after(bytes))
+        self.saving.is_none()
+            && !self.is_halfway
+            && every.map_or(self.pace.is_due(), |bytes| self.pace.is_due_after(bytes))
     }
 
     /// Begins to write a snapshot. No record is applied while the state is encoded.

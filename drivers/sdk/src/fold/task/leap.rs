@@ -1,10 +1,8 @@
 //! A fold of a replicated log goes on from another member's snapshot, where its own copy lacks records.
 
-use std::collections::VecDeque;
-
 use net_proto::fold::{Pace, Snapshot};
 
-use super::{AGAIN, Stop, Task, state};
+use super::{AGAIN, Batch, Stop, Task, state};
 use crate::fold::{Fold, files, restored};
 use crate::log::shelf::mark;
 use crate::log::{Entry, Start};
@@ -13,9 +11,9 @@ use crate::rt;
 impl<F: Fold> Task<F> {
     /// If records are lost among these and a snapshot has them, that is the state from now on: how far it goes. `Ok(None)` only if there is
     /// no such snapshot: a state that can miss records would go on without them, and pass that on to all members.
-    pub(super) async fn leap(&mut self, batch: &VecDeque<Entry>) -> Result<Option<u64>, Stop> {
+    pub(super) async fn leap(&mut self, batch: &Batch) -> Result<Option<u64>, Stop> {
         let log = &self.shared.log;
-        let last = batch.iter().find_map(|entry| match entry {
+        let last = batch.iter().find_map(|(entry, _)| match entry {
             Entry::Lost { positions, .. } => Some(positions.end - 1),
             Entry::Record(_) => None,
         });
