@@ -114,6 +114,12 @@ impl RemoteLog {
         self.peer.call(RECORDS, &(&self.name, Asked::Last))
     }
 
+    /// As [`ReplicatedLog::latest`] at that node: what is [read](Self::read) there up to this position has all that was confirmed to anybody before
+    /// this call. It takes the right to [`Read`](Right::Read) the name, too, and runs out of time while that node reaches no majority.
+    pub fn latest(&self) -> Call<u64> {
+        self.peer.call(RECORDS, &(&self.name, Asked::Latest))
+    }
+
     /// The committed records from this position on, about 256 KiB of them; none if none comes within 2 s, or that node's disk gives none within 8 s.
     /// It takes the right to [`Read`](Right::Read) the name, too. Dropping the future has no effect.
     ///

@@ -21,6 +21,7 @@ const WAIT: Duration = Duration::from_secs(2);
 #[serde(rename_all = "lowercase")]
 pub(super) enum Asked {
     Last,
+    Latest,
     /// From this position on, about so many bytes.
     Read(u64, usize),
     Append(Vec<Vec<u8>>),
@@ -78,6 +79,12 @@ impl Told {
 pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> Result<Answer, Refused> {
     Ok(match asked {
         Asked::Last => Answer::Position(log.last()),
+        Asked::Latest => {
+            let outcome = rt::first(log.latest(), rt::sleep_until(&*log.mesh.inner.runtime, until)).await;
+            Answer::Position(
+                outcome.map_err(|()| Refused::new("this member reaches no majority: ask another one"))??,
+            )
+        }
         Asked::Read(from, most) => {
             let (tail, group, mesh) = (log.tail(Start::At(from)), log.group.clone(), log.mesh.clone());
             let left = if from <= log.last() { until.since(mesh.rt().now()) } else { Duration::ZERO };
