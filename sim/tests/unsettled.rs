@@ -1,12 +1,14 @@
 //! A member of a replicated log relies on nothing before it is committed, and on no commit before its disk says so.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use net_proto::replica::Status;
 use net_sdk::{LogError, ReplicatedLog, rt};
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
-use crate::common::tally::Tally;
+use crate::common::tally::{KEEP, Tally};
 use crate::common::{MS, secs};
 
 const WAY: Duration = Duration::from_millis(50);
@@ -93,6 +95,101 @@ fn a_preferred_leader_is_not_confirmed_by_a_list_that_was_replaced_before_the_ca
     all.run_for(secs(60));
     all.world.partition(&[2], &[0, 1], false);
     assert_eq!((all.end(&back), all.status(0).preferred), (Ok(()), None));
+}
+
+/// Machine 2 gives an order while it is cut off, and gives up. Its lane brings that to the leader after `later` was confirmed there.
+fn after_an_order_that_was_given_up<F, G>(
+    given_up: impl Fn(ReplicatedLog) -> F,
+    later: impl Fn(ReplicatedLog) -> G,
+) -> Status
+where
+    F: Future<Output = Result<(), LogError>> + Send + 'static,
+    G: Future<Output = Result<(), LogError>> + Send + 'static,
+{
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..4, |log| log.voters([0, 1, 2].map(id)));
+    let (near, far) = (all.log(0), all.log(2));
+    let log = near.clone();
+    all.on(0, async move { log.elect(id(0)).await.expect("it votes") });
+    all.run_for(secs(1));
+    all.world.partition(&[2], &[0, 1, 3], true);
+    let order = given_up(far);
+    assert!(all.on(2, async move { rt::timeout(secs(1), order).await.is_err() }));
+    assert_eq!(all.on(0, later(near)), Ok(()));
+    all.world.partition(&[2], &[0, 1, 3], false);
+    all.run_for(secs(15));
+    all.status(0)
+}
+
+#[test]
+fn voters_that_were_given_up_do_not_replace_later_ones() {
+    // The second time the later call changes nothing.
+    for voters in [[0, 1, 3], [0, 1, 2]].map(|hosts| hosts.map(id)) {
+        let status = after_an_order_that_was_given_up(
+            |log| async move { log.members([id(0)]).await },
+            |log| async move { log.members(voters).await },
+        );
+        assert_eq!(status.voters().collect::<BTreeSet<_>>(), voters.into());
+    }
+}
+
+#[test]
+fn a_leader_that_was_given_up_does_not_replace_a_later_one() {
+    let prefer = |host| move |log: ReplicatedLog| async move { log.prefer(id(host)).await };
+    assert_eq!(after_an_order_that_was_given_up(prefer(1), prefer(0)).preferred, Some(id(0)));
+    let elect = |host| move |log: ReplicatedLog| async move { log.elect(id(host)).await };
+    assert_eq!(after_an_order_that_was_given_up(elect(1), elect(0)).leader, Some(id(0)));
+}
+
+#[test]
+fn a_leader_that_is_elected_while_it_hands_over_has_the_lead_afterwards() {
+    let mut all = Machines::apart(&[""; 3], |_, _| WAY);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    let log = all.log(0);
+    all.on(0, async move {
+        log.elect(id(0)).await.expect("it votes");
+        log.latest().await.expect("all are there");
+        assert!(rt::timeout(MS, log.elect(id(1))).await.is_err());
+        log.elect(id(0)).await.expect("it votes");
+    });
+    all.run_for(secs(5));
+    assert_eq!(all.status(0).leader, Some(id(0)));
+}
+
+#[test]
+fn a_node_without_a_copy_hears_of_the_latest_only_from_a_member_that_has_it() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    all.append(2);
+    all.world.partition(&[2], &[0, 1], true);
+    let (last, node) = (all.append(0), all.node(3));
+    let log = all.on(3, async move { node.connect(id(2)).await.expect("it is there").log("orders") });
+    let asked = log.clone();
+    assert!(all.on(3, async move { asked.last().await.expect("it answers") }) < last);
+    let latest = all.begin(3, async move { log.latest().await.expect("it answers in time") });
+    all.run_for(secs(1));
+    all.world.partition(&[2], &[0, 1], false);
+    assert_eq!(all.end(&latest), last);
+}
+
+/// A copy that is recovered may have nothing but the snapshot.
+#[test]
+fn no_snapshot_has_only_some_of_the_records_that_were_appended_together() {
+    let mut all = Machines::new(&[""; 2]);
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    let (log, node) = (all.log(0), all.node(1));
+    let remote = all.on(1, async move { node.connect(id(0)).await.expect("it is there").log("orders") });
+    let its = log.clone();
+    let _fold = all.on(0, async move { its.fold::<Tally<false>>().await.expect("there is a state") });
+    let mut counts = BTreeSet::new();
+    for _ in 0..8 {
+        let (log, remote) = (log.clone(), remote.clone());
+        all.on(0, async move { log.append_all(&[[7; 150]; 300]).expect("room").await.expect("it votes") });
+        all.run_for(secs(1));
+        let held = all.on(1, async move { remote.snapshot::<Tally<false>>().await.expect("it answers") });
+        counts.extend(held.map(|(Tally(count), _)| count));
+    }
+    assert!(counts.len() > 2 && counts.iter().all(|count| count % 300 == 0), "{counts:?}");
 }
 
 /// A voter without a fold fills two files before it hears that the first is committed, and has their snapshot before its next commit. If it

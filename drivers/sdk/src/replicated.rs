@@ -563,7 +563,7 @@ impl ReplicatedLog {
     ///
     /// `Ok`: exactly these vote, and that is committed. It waits for as long as one of them is missing; a later call takes this one's
     /// place. It fails, too, if the leader is replaced before it has passed the change on; and it may if this node has missed an earlier change.
-    /// If the future is dropped, the change may go on; from a node that was cut off even behind a later one.
+    /// If the future is dropped, the change may go on, but it undoes no later one.
     pub async fn members(&self, voters: impl IntoIterator<Item = EntityId>) -> Result<(), LogError> {
         let voters: Vec<EntityId> = voters.into_iter().collect();
         check_voters(&voters)?;
@@ -585,8 +585,8 @@ impl ReplicatedLog {
     /// Hands the lead to this voter, as before the leader's machine is taken away. Records wait until it has caught up, and none fails.
     /// It keeps the lead until it fails, or this or [`Self::prefer`] is called again.
     ///
-    /// `Ok`: it leads, as far as this node knows: one that was just cut off goes by its last leader until it misses that. It waits while that
-    /// node cannot be reached, or its disk is full or hangs. If the future is dropped, the lead may still move.
+    /// `Ok`: this node has seen it lead. It waits while there is no majority, that node cannot be reached, or its disk is full or hangs. If the
+    /// future is dropped, the lead may still move.
     pub async fn elect(&self, node: EntityId) -> Result<(), LogError> {
         let can = |status: &Status| status.voters().any(|voter| voter == node);
         let status =
@@ -638,6 +638,11 @@ impl ReplicatedLog {
     }
 
     async fn until_granted(&self, wish: Wish, is: impl Fn(&Status) -> bool) -> Result<Status, LogError> {
+        // That it seems so already proves nothing: this copy may lag, or the lead be on its way to another node.
+        if is(&self.status()) {
+            self.group.wish(wish.clone());
+            self.latest().await?;
+        }
         loop {
             self.group.wish(wish.clone());
             if let Ok(status) = rt::first(self.group.until(&is), pause(&self.mesh, AGAIN)).await {

@@ -32,7 +32,7 @@ use super::saved::Offers;
 use super::status::Status;
 use super::upkeep::Room;
 use super::writers::{Intake, Outbox, Outcome, Submission};
-use super::{In, Kept, MAX_MEMBERS, Out, Policy, Replica, Say, Site};
+use super::{In, Kept, MAX_MEMBERS, Out, Replica, Say, Site};
 use crate::codec::Wire;
 use crate::identity::EntityId;
 use crate::log::{self, Cursor, Files, FilesError, Gone, Page, Part, Run, Sizes};
@@ -393,7 +393,7 @@ impl Replicated {
     pub fn wish(&mut self, now: Instant, wish: Wish) {
         if let Phase::Keeping(replica, _) = &self.phase {
             match replica.leader() {
-                Some(leader) if leader == self.me => self.grant(now, wish),
+                Some(leader) if leader == self.me => self.grant(now, leader, wish),
                 Some(leader) => self.send(leader, &Message::Wish(wish)),
                 None => {}
             }
@@ -667,7 +667,7 @@ impl Replicated {
             }
             Message::Upkeep(message) => self.upkeep(now, from, message),
             Message::Submit(term, submission) => self.take(from, term, submission),
-            Message::Wish(wish) => self.grant(now, wish),
+            Message::Wish(wish) => self.grant(now, from, wish),
         }
     }
 
@@ -704,29 +704,6 @@ impl Replicated {
             }
             self.intake.take(from, submission);
         }
-    }
-
-    fn grant(&mut self, now: Instant, wish: Wish) {
-        let Phase::Keeping(replica, _) = &mut self.phase else { return };
-        // Who asked sees that nothing happened, and asks again.
-        _ = match wish {
-            Wish::Leader(node) => return self.elect(now, node),
-            Wish::Prefer(node) => return self.prefer(now, node),
-            Wish::Voters(voters) => {
-                let mut aim: Vec<_> = voters.iter().map(|node| (*node, true)).collect();
-                let is_there = |node: &EntityId| *node == self.me || replica.peers.contains_key(node);
-                let rest = replica.members().aim.iter().map(|(node, _)| *node);
-                aim.extend(
-                    rest.filter(|node| !voters.contains(node) && is_there(node)).map(|node| (node, false)),
-                );
-                aim.truncate(MAX_MEMBERS);
-                let policy = replica.members().policy;
-                if aim == replica.members().aim && !policy.is_placed {
-                    return;
-                }
-                replica.set_aim(now, aim, Policy { is_placed: false, ..policy }, &mut self.out)
-            }
-        };
     }
 
     /// What the leader does by itself: it appends what was submitted, and lets everybody learn who has the log open.

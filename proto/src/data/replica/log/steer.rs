@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use super::super::lag::Commits;
-use super::super::{Place, Policy, Saved, Site, Timeouts, placement};
+use super::super::{MAX_MEMBERS, Place, Policy, Saved, Site, Timeouts, placement};
 use super::{Feed, Message, Other, Phase, Replica, Replicated, Stand, Status, Told, Wish};
 use crate::identity::EntityId;
 use crate::time::{Duration, Instant};
@@ -70,6 +70,8 @@ pub(super) struct Steering {
     pub placed: Option<(u64, u64)>,
     /// In this term it leads because somebody asked for that.
     elected: u64,
+    /// Where its log ended when it last took a wish other than to hand over.
+    wished: u64,
     attempt: Option<Attempt>,
     successor: Option<Successor>,
     /// How often it gave the lead away, and when last.
@@ -178,8 +180,41 @@ impl Replicated {
         self.steering.placed = None;
     }
 
+    /// Somebody wants something of the leader. Who sees that nothing happened asks again.
+    pub(super) fn grant(&mut self, now: Instant, from: EntityId, wish: Wish) {
+        let Phase::Keeping(replica, _) = &self.phase else { return };
+        // A wish can wait in its lane for as long as a cut lasts, and must not undo what others were told since. Lanes keep the order: its
+        // sender had not given up before that if it has acknowledged the newest list, and the record that confirms the last wish.
+        let last = replica.last().position;
+        let news = replica.kept.newest().0.max(last.min(self.steering.wished + 1));
+        let is_late = replica.is_leader() && from != self.me && replica.lead.matched(&from) < Some(news);
+        match wish {
+            _ if is_late && wish != Wish::Leader(self.me) => return,
+            // One for a voter that is away is repeated for ever, and would shut out members that lag.
+            Wish::Leader(node) if node != self.me => return self.elect(now, node),
+            Wish::Leader(node) => self.elect(now, node),
+            Wish::Prefer(node) => self.prefer(now, node),
+            Wish::Voters(voters) => self.name_voters(now, &voters),
+        }
+        self.steering.wished = last;
+    }
+
+    /// Somebody wants these nodes to vote, and no others.
+    fn name_voters(&mut self, now: Instant, voters: &[EntityId]) {
+        let Phase::Keeping(replica, _) = &mut self.phase else { return };
+        let mut aim: Vec<_> = voters.iter().map(|node| (*node, true)).collect();
+        let is_there = |node: &EntityId| *node == self.me || replica.peers.contains_key(node);
+        let rest = replica.members().aim.iter().map(|(node, _)| *node);
+        aim.extend(rest.filter(|node| !voters.contains(node) && is_there(node)).map(|node| (node, false)));
+        aim.truncate(MAX_MEMBERS);
+        let policy = replica.members().policy;
+        if aim != replica.members().aim || policy.is_placed {
+            _ = replica.set_aim(now, aim, Policy { is_placed: false, ..policy }, &mut self.out);
+        }
+    }
+
     /// Somebody wants this node to lead. It then keeps the lead, whoever is nearer or preferred.
-    pub(super) fn elect(&mut self, now: Instant, node: EntityId) {
+    fn elect(&mut self, now: Instant, node: EntityId) {
         let Phase::Keeping(replica, _) = &mut self.phase else { return };
         // Records would wait for a whole round each time that it is asked for.
         let is_unfit = self.others.get(&node).is_some_and(|other| other.standing.is_unfit);
@@ -199,14 +234,13 @@ impl Replicated {
     }
 
     /// Somebody wants this node to lead whenever it can, or the nearest one.
-    pub(super) fn prefer(&mut self, now: Instant, preferred: Option<EntityId>) {
+    fn prefer(&mut self, now: Instant, preferred: Option<EntityId>) {
         let Phase::Keeping(replica, _) = &mut self.phase else { return };
         (self.steering.elected, self.steering.moves, self.steering.successor) = (0, None, None);
         let members = replica.members();
         let is_voter = preferred.is_none_or(|node| members.aim.contains(&(node, true)));
         if is_voter && members.policy.preferred != preferred {
             let (aim, policy) = (members.aim.clone(), Policy { preferred, ..members.policy });
-            // Who asked sees that nothing happened, and asks again.
             _ = replica.set_aim(now, aim, policy, &mut self.out);
         }
     }
