@@ -4,7 +4,7 @@ use alloc::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use super::chain::{Deed, reign};
+use super::deed::{Deed, reign};
 use super::refusal::{Failure, Refusal};
 use super::terms::Standing;
 use super::trail::Trail;

@@ -12,6 +12,7 @@
 //! and target in turn. Whoever drives that checks signatures, carries images, and keeps [`Title`]s.
 
 mod chain;
+mod deed;
 mod machine;
 mod parts;
 mod refusal;
@@ -22,7 +23,8 @@ mod tests;
 mod trail;
 mod wire;
 
-pub use chain::{Birth, Chain, DaemonId, Deed, MAX_OWNERS, OWNER, reign};
+pub use chain::{Birth, Chain, DaemonId, MAX_OWNERS, OWNER};
+pub use deed::{Deed, reign};
 pub use machine::{AGAIN, Effect, FREEZE, Handover, Progress, Question, RESERVED, Resting};
 pub use parts::{MAX_BATCH, Parts, batch, changed};
 pub use refusal::{Failure, Refusal};

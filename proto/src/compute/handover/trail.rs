@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::chain::Deed;
+use super::deed::Deed;
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Writer};
 use crate::daemon::count;
 

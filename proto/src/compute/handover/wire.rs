@@ -4,7 +4,8 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::chain::{Chain, DaemonId, Deed, reign};
+use super::chain::{Chain, DaemonId};
+use super::deed::{Deed, reign};
 use super::parts::MAX_ITEMS;
 use super::refusal::Refusal;
 use super::terms::Terms;
