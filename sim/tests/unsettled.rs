@@ -192,6 +192,20 @@ fn no_snapshot_has_only_some_of_the_records_that_were_appended_together() {
     assert!(counts.len() > 2 && counts.iter().all(|count| count % 300 == 0), "{counts:?}");
 }
 
+#[test]
+fn a_log_that_was_dropped_with_its_fold_can_be_opened_again_at_once() {
+    let mut all = Machines::new(&[""]);
+    let node = all.node(0);
+    all.on(0, async move {
+        for count in 1..=3 {
+            let log = node.log("orders").replicas(1).keep(KEEP).open().await.expect("it opens");
+            let fold = log.fold::<Tally<false>>().await.expect("there is a state");
+            let position = log.append("one").expect("room").await.expect("it is committed");
+            assert_eq!(fold.through(position).await.expect("it goes on").0, count);
+        }
+    });
+}
+
 /// A voter without a fold fills two files before it hears that the first is committed, and has their snapshot before its next commit. If it
 /// removed them then, it would miss them after a crash, and give up its vote: with two voters for good.
 #[test]

@@ -127,6 +127,20 @@ impl WeakLog {
         Log { inner, folder: Some(folder), followers, shelf: Some(shelf) }
     }
 
+    /// Waits until it has let go of this folder, if nobody wants it any more. A fold that was dropped has it until its last snapshot is written.
+    pub(crate) async fn leave(&self, folder: &Path) {
+        if *self.folder != *folder {
+            return;
+        }
+        let followers = self.followers.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        for follower in followers.into_values().filter(|follower| follower.wanted.is_closed()) {
+            _ = follower.running.recv().await;
+        }
+        if self.is_leaving(folder) {
+            self.closed().await;
+        }
+    }
+
     /// The log, unless it was closed or all have dropped it.
     pub(crate) fn upgrade(&self) -> Option<Log> {
         let is_open = !self.is_closed() && !self.is_leaving(&self.folder);

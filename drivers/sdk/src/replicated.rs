@@ -245,10 +245,8 @@ impl ReplicatedLogBuilder {
         };
         // One that was dropped, or whose `open` was given up, has its files for a moment longer.
         let earlier = node.logs.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        for group in earlier {
-            if group.is_leaving(&folder) {
-                group.closed().await;
-            }
+        for log in earlier {
+            log.leave(&folder).await;
         }
         operator::answer(&mesh).await;
         let is_near = near.is_some_and(|near| operator::open(&mesh, &near).is_some());
