@@ -131,6 +131,8 @@ struct Mark {
     voters: usize,
     /// How many copies have got or lost their vote by that list.
     step: usize,
+    /// That list changes who keeps the log, and with it what was agreed about the leader or the voters.
+    drops_policy: bool,
 }
 
 impl Mark {
@@ -146,19 +148,29 @@ impl Mark {
             last = (r.u64("term")?, r.u64("position")?);
         }
         r.u64("position")?;
-        let (mut listed, mut members) = (None, Members::decode(r)?);
+        let settled = Members::decode(r)?;
+        let (mut listed, mut members) = (None, settled.clone());
         let voting = |members: &Members| -> BTreeSet<u64> {
             members.list.iter().filter(|member| member.votes).map(|member| member.replica).collect()
         };
-        let before = voting(&members);
+        let before = voting(&settled);
         for _ in 0..r.u16("lists")? {
             (listed, members) = (Some(r.u64("position")?), Members::decode(r)?);
         }
         let voters = voting(&members);
         // A new copy has had no list.
         let step = if before.is_empty() { 0 } else { before.symmetric_difference(&voters).count() };
-        Ok(Self { copy, term, vote, last, listed, voters: voters.len(), step })
+        let drops_policy = !before.is_empty() && drops_policy(&settled, &members);
+        Ok(Self { copy, term, vote, last, listed, voters: voters.len(), step, drops_policy })
     }
+}
+
+/// A preferred voter stays so until it is to lose its vote, or a list changes nothing else. Voters that were named stay so for ever.
+fn drops_policy(before: &Members, after: &Members) -> bool {
+    let stays = before.policy.preferred.filter(|node| after.aim.contains(&(*node, true)));
+    let is_same = (&before.list, &before.aim, before.policy.is_placed)
+        == (&after.list, &after.aim, after.policy.is_placed);
+    !is_same && after.policy.preferred != stays || after.policy.is_placed && !before.policy.is_placed
 }
 
 /// Whether each mark of a copy fits those before it, and its records. The last commit of a file may be torn.
@@ -178,6 +190,12 @@ fn remembers(files: &[(String, Vec<u8>)]) -> Verdict {
             }
             if mark.step > 1 {
                 return Err(format!("steps: one list of members changes {} votes", mark.step));
+            }
+            if mark.drops_policy {
+                return Err(
+                    "aim: a change of the members forgets who is preferred, or that the voters were named"
+                        .into(),
+                );
             }
             before = Some(mark);
         }
