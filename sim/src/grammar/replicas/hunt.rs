@@ -40,7 +40,12 @@ pub(super) fn draw(rng: &mut Rng, plan: &Plan) -> Vec<Fault> {
             // If it is cut off in one direction, it still gets what the others submit.
             let what =
                 if leader > 1 && rng.chance(250_000) { What::Crash(0) } else { cut(rng.chance(650_000)) };
-            hit(at, mark, leader, what, rng.range(1_000, 2_500));
+            let lasting = rng.range(1_000, 2_500);
+            hit(at, mark, leader, what, lasting);
+            // Then its disk still writes records when the next leader replaces them: a write and a sync outlast the cut.
+            if leader == 1 && rng.chance(300_000) {
+                hit(at, mark, leader, What::Disk(0, DiskFault::Slow(ms(lasting * 3 / 4))), 2 * lasting);
+            }
         }
     }
     all
