@@ -58,6 +58,15 @@ fn a_far_leader_and_a_full_voter_make_way() {
 }
 
 #[test]
+fn a_member_that_closes_its_log_does_not_refuse_a_record_that_it_has_passed_on() {
+    live(&Plan::quiet("replicas", 41, 4, Duration::ZERO)).unwrap_or_else(|failure| panic!("{failure}"));
+    let reached = marks::take().marks;
+    assert!(
+        reached.get("a call has failed, and its record is in the log").is_some_and(|(hits, _)| *hits > 0)
+    );
+}
+
+#[test]
 fn leaders_are_cut_off_in_turn_and_a_backup_is_restored() {
     let plan = r#"net-sim plan 1
 scenario replicas

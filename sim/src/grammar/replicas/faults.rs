@@ -29,6 +29,7 @@ pub(super) const RESTORED: &str = "a backup is restored";
 pub(super) const PREFERRED: &str = "the preferred voter has got the lead";
 pub(super) const RELIEVED: &str = "a full member is to lose its vote";
 pub(super) const VISITED: &str = "a record is appended and read through another member";
+pub(super) const HAS_RUN: &str = "a call has failed, and its record is in the log";
 pub(super) const RECOVERED: &str = "a copy is recovered";
 pub(super) const HEARD: &str = "a subscriber gets an event from a replicated log";
 pub(super) const NO_TASK: &str = "a task that is to change is gone";

@@ -4,8 +4,9 @@ use net_proto::replica::Wish;
 use net_proto::time::Duration;
 
 use super::disks;
+use super::hunt::all_but;
 use super::truth::{Phase, Truth};
-use super::work::{LARGE, Trial, Work};
+use super::work::{LARGE, LINGER, Trial, Work};
 use crate::LinkConfig;
 use crate::grammar::work::ms;
 use crate::plan::{DiskFault, Fault, LinkFault, Nodes, What};
@@ -186,6 +187,23 @@ fn step_aside(world: &mut World, work: &Work, truth: &Truth, leader: u32) -> Res
     world.eventually(REPLACED, "full: that all know when there is room again", has_room)
 }
 
+/// The leader appends through a follower, which is deaf from when it has the call until it has given that record up. The history shows
+/// whether the error was true.
+fn leave_in_doubt(world: &mut World, work: &Work, truth: &Truth, leader: u32) -> Result<(), Failure> {
+    let Some(called) = first_follower(work, truth, leader) else { return Ok(()) };
+    truth.of(leader, |it| it.visits = Some(called));
+    world
+        .eventually(BUSY, "steady: that the leader calls", |_| truth.of(leader, |it| it.visits.is_none()))?;
+    // The record is committed after two round trips.
+    world.run_for(work.link.delay * 3)?;
+    let (from, to) = (all_but(called, work.nodes), Nodes::one(called));
+    let deaf = What::Link { from, to, both: false, does: LinkFault::Cut };
+    world.schedule_fault(Fault::new(Duration::ZERO, LINGER + LATE, deaf));
+    truth.of(called, |it| it.closes = true);
+    world.run_for(LINGER + LATE)?;
+    world.eventually(FOUNDED, "steady: that all follow one leader again", |_| truth.lead().is_some())
+}
+
 /// A follower ends its association with the leader, again and again: it could only win at a moment when it has all records.
 fn hang_up(world: &mut World, work: &Work, truth: &Truth, leader: u32, term: u64) -> Result<(), Failure> {
     // Always the same: another one may reach the leader through it by now.
@@ -227,6 +245,7 @@ pub(super) fn stand(world: &mut World, work: &Work, truth: &Truth, trial: Trial)
         Trial::TooFewLeft | Trial::SuccessorHangs => return ask_in_vain(world, work, truth, leader, trial),
         Trial::Preference => return prefer(world, work, truth, leader),
         Trial::LeaderFar => return lead_from_afar(world, work, truth),
+        Trial::CallInDoubt => return leave_in_doubt(world, work, truth, leader),
         Trial::VoterFull => return step_aside(world, work, truth, leader),
     };
     if work.loads_leader() {

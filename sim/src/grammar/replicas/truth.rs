@@ -90,6 +90,10 @@ pub(super) struct Member {
     pub hangs_up: bool,
     /// It is to append one of the largest records.
     pub floods: bool,
+    /// It is to append a record through that node.
+    pub visits: Option<u32>,
+    /// It is to close the log, and open it again.
+    pub closes: bool,
     /// It is to ask for this, and has not yet.
     pub wants: Option<Wish>,
     /// When it began to close the log, by its own clock.
@@ -419,7 +423,12 @@ impl Truth {
         record
     }
 
-    /// Takes the oldest of those that is of another node, whatever has become of it there.
+    /// Whether somebody has read such a record.
+    pub fn has_arrived(&self, record: u64) -> bool {
+        self.book().newest.contains_key(&(u32::MAX, record as u32))
+    }
+
+    /// Takes the oldest append with a name that is of another node, whatever has become of it there.
     pub fn repeats(&self, node: u32) -> Option<Named> {
         let named = &mut self.book().named;
         let at = named.iter().position(|(by, _)| *by != node)?;

@@ -23,7 +23,7 @@ use super::faults::{
 use super::lists::Lists;
 use super::trial::hand_over;
 use super::truth::{Answer, Phase, Truth, Verdict, sum};
-use super::work::{BULKY, KEEP, LARGE, Work, body, number};
+use super::work::{BULKY, KEEP, LARGE, LINGER, Work, body, number};
 use crate::fleet::Seat;
 use crate::grammar::work::{magnitude, ms};
 use crate::keyed::{Domain, Rng};
@@ -33,8 +33,6 @@ use crate::sometimes;
 const LOOK: Duration = ms(100);
 /// So long it waits for other voters or another leader, while things break.
 const PATIENCE: Duration = ms(600);
-/// So long `close` waits for what was appended.
-const LINGER: Duration = ms(5_000);
 
 /// The state that is computed from the log.
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
@@ -261,6 +259,9 @@ impl User {
             if self.truth.of(self.node, |it| std::mem::take(&mut it.floods)) {
                 _ = log.append(body(self.truth.appends(self.node, None), LARGE / 8));
             }
+            if let Some(other) = self.truth.of(self.node, |it| it.visits.take()) {
+                self.visit(mesh, other);
+            }
             if let Some(wish) = self.truth.of(self.node, |it| it.wants.clone()) {
                 let done = match wish {
                     Wish::Voters(voters) => self.changes(log, &voters).await,
@@ -269,7 +270,7 @@ impl User {
                 };
                 self.truth.of(self.node, |it| it.wants.take_if(|_| done.is_ok()));
             }
-            if self.truth.is(Phase::Recovery(self.node)) {
+            if self.truth.is(Phase::Recovery(self.node)) || self.truth.of(self.node, |it| it.closes) {
                 break;
             }
             if self.node == 0 && self.truth.is(Phase::Orders) {

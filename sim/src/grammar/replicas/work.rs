@@ -18,6 +18,8 @@ pub(super) const SMALL: u64 = 100;
 pub(super) const BULKY: u64 = 12_000;
 /// What such members keep: one file of the smallest size.
 pub(super) const KEEP: u64 = 64 << 10;
+/// So long `close` waits for what was appended.
+pub(super) const LINGER: Duration = ms(5_000);
 /// Keeps these draws apart from those of others.
 const KEY: u64 = 0x7265_706c;
 
@@ -68,6 +70,8 @@ pub(super) enum Trial {
     LeaderFar,
     /// A voter whose disk stays full says so, and a learner gets its vote.
     VoterFull,
+    /// A member hears nothing more once it has passed a caller's record on, and closes its log. The caller is not told that it was refused.
+    CallInDoubt,
 }
 
 impl Trial {
@@ -148,6 +152,7 @@ impl Work {
             20 | 40 if nodes >= 3 => Some(Trial::TooFewLeft),
             25 | 95 if nodes >= 3 => Some(Trial::Preference),
             35 if nodes >= 3 => Some(Trial::LeaderFar),
+            41 if nodes >= 3 => Some(Trial::CallInDoubt),
             15 if nodes >= 4 => Some(Trial::VoterFull),
             _ => trial,
         };

@@ -6,7 +6,7 @@ use net_proto::rpc::Ran;
 use net_sdk::log::Entry;
 use net_sdk::{Mesh, RemoteLog, rt};
 
-use super::super::faults::VISITED;
+use super::super::faults::{HAS_RUN, VISITED};
 use super::super::truth::{Answer, Phase};
 use super::super::work::{body, number};
 use super::{Ended, LOOK, Sum, User};
@@ -21,10 +21,7 @@ impl User {
             rt::sleep(LOOK).await;
         }
         while self.truth.is(Phase::Errands) {
-            let logs = [(); 2].map(|()| {
-                let other = self.truth.id(rng.below(self.work.nodes.into()) as u32);
-                mesh.peers().into_iter().find(|peer| peer.id() == other).map(|peer| peer.log("orders"))
-            });
+            let logs = [(); 2].map(|()| self.log_at(&mesh, rng.below(self.work.nodes.into()) as u32));
             match (logs, rng.below(4)) {
                 ([Some(one), Some(other)], 0) => drop(rt::spawn(self.clone().calls_twice([one, other]))),
                 ([Some(log), _], 1) if self.work.trims => drop(rt::spawn(self.clone().fetches(log))),
@@ -36,12 +33,27 @@ impl User {
         pending().await
     }
 
+    /// Begins one such call.
+    pub(super) fn visit(&self, mesh: &Mesh, node: u32) {
+        if let Some(log) = self.log_at(mesh, node) {
+            drop(rt::spawn(self.clone().calls(log)));
+        }
+    }
+
+    fn log_at(&self, mesh: &Mesh, node: u32) -> Option<RemoteLog> {
+        let id = self.truth.id(node);
+        mesh.peers().into_iter().find(|peer| peer.id() == id).map(|peer| peer.log("orders"))
+    }
+
     /// Appends a record at another member, and reads it there. After an error it may be in the log only if that says so.
     async fn calls(self, log: RemoteLog) {
         let (call, record) = (self.truth.now(), self.truth.sends());
         let position = match log.append_all(&[body(record, 1)]).await {
             Ok(position) => position,
-            Err(error) if error.ran() == Ran::Maybe => return,
+            Err(error) if error.ran() == Ran::Maybe => {
+                sometimes!(HAS_RUN, self.truth.has_arrived(record));
+                return;
+            }
             Err(_) => return self.truth.refuses(record),
         };
         self.truth.answers(call, Answer::At(record, position));
