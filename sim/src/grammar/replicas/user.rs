@@ -138,6 +138,13 @@ impl User {
         nodes.into_iter().map(|node| self.truth.id(node % self.work.nodes)).collect()
     }
 
+    /// Waits until things break, or that is long over. The log may be open before, while its voters move apart.
+    async fn until_errands(&self) {
+        while self.truth.is(Phase::Founding) || self.truth.is(Phase::Calm) {
+            rt::sleep(LOOK).await;
+        }
+    }
+
     /// Lives until its machine crashes.
     pub async fn live(self) {
         let Work { nodes, voters, is_named, silence, .. } = self.work;
@@ -421,9 +428,7 @@ impl User {
     /// it where their logs part.
     async fn diverges(self, mesh: Mesh, log: ReplicatedLog) -> Ended {
         let mut rng = self.rng(4);
-        while self.truth.is(Phase::Founding) {
-            rt::sleep(LOOK).await;
-        }
+        self.until_errands().await;
         while self.truth.is(Phase::Errands) {
             if self.truth.of(self.node, |it| std::mem::take(&mut it.is_hit)) {
                 let records = (0..rng.range(10, 40)).map(|_| self.truth.appends(self.node, None));

@@ -9,7 +9,7 @@ use net_sdk::{Mesh, RemoteLog, rt};
 use super::super::faults::{HAS_RUN, VISITED};
 use super::super::truth::{Answer, Phase};
 use super::super::work::{body, number};
-use super::{Ended, LOOK, Sum, User};
+use super::{Ended, Sum, User};
 use crate::grammar::work::ms;
 use crate::sometimes;
 
@@ -17,9 +17,7 @@ impl User {
     /// Calls other members while things break, and does not wait for one call before the next.
     pub(super) async fn visits(self, mesh: Mesh) -> Ended {
         let mut rng = self.rng(5);
-        while self.truth.is(Phase::Founding) {
-            rt::sleep(LOOK).await;
-        }
+        self.until_errands().await;
         while self.truth.is(Phase::Errands) {
             let logs = [(); 2].map(|()| self.log_at(&mesh, rng.below(self.work.nodes.into()) as u32));
             match (logs, rng.below(4)) {
