@@ -11,6 +11,9 @@ use net_proto::time::Duration;
 use crate::LinkConfig;
 use crate::keyed::{Domain, Rng};
 
+/// A rule holds, or how it is broken.
+pub(super) type Verdict = Result<(), String>;
+
 /// Keeps these draws apart from those of plans.
 const KEY: u64 = 0x6772_616d;
 /// Charged bytes that all errands of a run have together: so many times a number up to the second.

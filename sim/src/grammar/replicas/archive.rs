@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-use super::commits::Commit;
-use super::disks::most;
-use super::truth::Verdict;
+use super::commits::{Commit, most};
 use crate::disk::Disk;
+use crate::grammar::work::Verdict;
 
 #[derive(Debug, Default)]
 pub(super) struct Archive {

@@ -118,3 +118,13 @@ pub(super) fn oldest(disk: &Disk) -> Option<u64> {
     });
     firsts.into_iter().min()
 }
+
+/// The greatest number that a synced commit of a copy has there.
+pub(super) fn most(disk: &Disk, of: impl Fn(&Commit) -> Option<u64>) -> u64 {
+    let mut most = None;
+    disk.find_synced(|_, file| {
+        most = most.max(readable(file).iter().filter_map(&of).max());
+        None::<()>
+    });
+    most.unwrap_or(0)
+}

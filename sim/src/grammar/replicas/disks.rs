@@ -10,12 +10,12 @@ use net_proto::log::REPLICA;
 use net_proto::replica::Members;
 use net_proto::storage::{StoreOp, Stored};
 
-use super::commits::{Commit, HEADER, commits, oldest, readable};
+use super::commits::{Commit, HEADER, commits, most, oldest, readable};
 use super::stacked::CHANNEL;
-use super::truth::{Phase, Truth, Verdict};
+use super::truth::{Phase, Truth};
 use super::work::{KEEP, Work};
 use crate::disk::Disk;
-use crate::grammar::work::ms;
+use crate::grammar::work::{Verdict, ms};
 use crate::world::World;
 
 /// The file that says how far the others have reached.
@@ -256,16 +256,6 @@ fn covers(snapshots: &Disk, fold: &str, first: u64) -> bool {
         (name == fold && form.contains('-') && through + 1 >= first).then_some(())
     });
     found.is_some()
-}
-
-/// The greatest number that a synced commit of a copy has there.
-pub(super) fn most(disk: &Disk, of: impl Fn(&Commit) -> Option<u64>) -> u64 {
-    let mut most = None;
-    disk.find_synced(|_, file| {
-        most = most.max(readable(file).iter().filter_map(&of).max());
-        None::<()>
-    });
-    most.unwrap_or(0)
 }
 
 /// Whether a copy may begin at this position, even if the power failed now. `is_new`: it has just come to.

@@ -8,9 +8,9 @@ use net_sdk::db::NetDb;
 use net_sdk::fold::{Fold, FoldError, Folded};
 use net_sdk::{ReplicatedLog, rt};
 
-use super::truth::{Truth, Verdict, sum};
+use super::truth::{Truth, sum};
 use super::work::{Work, number};
-use crate::grammar::work::ms;
+use crate::grammar::work::{Verdict, ms};
 
 /// Each record with its position. There are two such states: one that all compute, and one of a single node.
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]

@@ -7,7 +7,7 @@ use net_proto::bus::mesh::Entry;
 use net_sdk::db::{Change, Models};
 use net_sdk::fold::Fold;
 
-use super::truth::Verdict;
+use crate::grammar::work::Verdict;
 use crate::keyed::mix;
 
 pub(super) const CHANNEL: &str = "plant";

@@ -16,10 +16,8 @@ use super::work::Work;
 use crate::checkers::history::Log;
 use crate::checkers::{Broken, Checker, Seen, Wants};
 use crate::disk::Disk;
+use crate::grammar::work::Verdict;
 use crate::keyed::mix;
-
-/// A rule holds, or how it is broken.
-pub(super) type Verdict = Result<(), String>;
 
 /// What everybody does now.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -22,10 +22,10 @@ use super::faults::{
 };
 use super::lists::Lists;
 use super::trial::hand_over;
-use super::truth::{Answer, Phase, Truth, Verdict, sum};
+use super::truth::{Answer, Phase, Truth, sum};
 use super::work::{BULKY, KEEP, LARGE, LINGER, Work, body, number};
 use crate::fleet::Seat;
-use crate::grammar::work::{magnitude, ms};
+use crate::grammar::work::{Verdict, magnitude, ms};
 use crate::keyed::{Domain, Rng};
 use crate::sometimes;
 
