@@ -1,6 +1,7 @@
 //! Events of the bus, or of a channel, in a replicated log: a task carries records between the log and the plane that serves them.
 
 use std::future::{pending, poll_fn};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ use crate::{EntityId, Mesh, Predicate, rt};
 
 /// A member that has been without a leader, without room, or without a committed record on its disk for so long sends its users to the others.
 const CUT_OFF: Duration = Duration::from_secs(3);
-/// Between attempts to append while the log has no room.
+/// Between attempts to append while the log has no room, and between looks at how far a member has caught up.
 const AGAIN: Duration = Duration::from_millis(50);
 /// Between two looks at who else serves the events, at least, and between two questions that no voter has answered.
 const LOOK: Duration = Duration::from_secs(1);
@@ -149,7 +150,7 @@ impl Outlet {
 
     /// Sends them to other members while this one cannot go on. It ends only with an error.
     pub(crate) async fn watch(&self) -> Result<(), LogError> {
-        self.0.watch().await
+        self.0.watch(None).await
     }
 
     /// Whether the log was recovered since this was opened. Then [`Self::watch`] ends, and another one has to take its place.
@@ -325,14 +326,7 @@ impl Keeper {
     }
 
     async fn catch_up(&self, reading: &mut Reading, age: Age) -> Result<(), LogError> {
-        let end = loop {
-            match self.log.latest().await {
-                Err(why) if why.is_retryable() || why == LogError::Unsure => {
-                    pause(&self.log.mesh, AGAIN).await
-                }
-                end => break end?,
-            }
-        };
+        let end = self.log.latest().await?;
         while reading.at < end {
             self.apply(reading, age).await?;
         }
@@ -341,7 +335,9 @@ impl Keeper {
 
     async fn run(self, reading: Reading) {
         let told = async { rt::first(self.look(), self.ask()).await.unwrap_or_else(|ended| ended) };
-        let (records, rest) = (rt::first(self.submit(), self.follow(reading)), rt::first(self.watch(), told));
+        let given = AtomicU64::new(reading.at);
+        let records = rt::first(self.submit(), self.follow(reading, &given));
+        let rest = rt::first(self.watch(Some(&given)), told);
         let (Ok(Ok(ended) | Err(ended)) | Err(Ok(ended) | Err(ended))) = rt::first(records, rest).await;
         if let Err(why) = ended {
             self.complain(&why);
@@ -349,10 +345,11 @@ impl Keeper {
         }
     }
 
-    /// Gives the plane all that is committed from now on.
-    async fn follow(&self, mut reading: Reading) -> Result<(), LogError> {
+    /// Gives the plane all that is committed from now on, and notes how far it was `given` that.
+    async fn follow(&self, mut reading: Reading, given: &AtomicU64) -> Result<(), LogError> {
         let mut tries = 0;
         loop {
+            given.store(reading.at, Ordering::Relaxed);
             match self.apply(&mut reading, Age::New).await {
                 Ok(()) => tries = 0,
                 Err(why) if tries < REREADS.0 && self.log.may_pass(&why) => {
@@ -628,7 +625,9 @@ impl Keeper {
     }
 
     /// Serves others only while this member can go on. Ends when the log is another one.
-    async fn watch(&self) -> Result<(), LogError> {
+    ///
+    /// One that is back does not know who hands out the jobs by now, nor which are done, before the plane was `given` all that it has missed.
+    async fn watch(&self, given: Option<&AtomicU64>) -> Result<(), LogError> {
         let ReplicatedLog { group, mesh, .. } = &self.log;
         // How far its disk has what it knows to be committed. One that hangs shows only by that.
         let has = |status: &Status| {
@@ -648,7 +647,14 @@ impl Keeper {
                 self.offers.change(&self.name, self.feed.number(), false);
                 self.tell(Keeping::Serve(false)).await?;
                 let upto = group.status().committed;
-                if group.until(|now| is_over(now, upto)).await?.log == self.number {
+                group.until(|now| is_over(now, upto)).await?;
+                if let Some(given) = given {
+                    let end = self.log.latest().await?;
+                    while given.load(Ordering::Relaxed) < end {
+                        pause(mesh, AGAIN).await;
+                    }
+                }
+                if group.status().log == self.number {
                     self.serve().await?;
                 }
             }
