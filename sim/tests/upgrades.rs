@@ -166,6 +166,10 @@ fn taken_back(record: &'static [u8]) -> (Machines, [Folded<Count<1, false>>; 2])
 #[test]
 fn a_log_is_trimmed_again_after_an_update_was_taken_back() {
     let (mut all, _old) = taken_back(b"old");
+    // The newer program would not have read an event either.
+    let opening = all.node(0).channel("plant").on(&all.log(0));
+    let plant = all.on(0, async { opening.open().await.expect("it opens") });
+    plant.publish("plant", &1).expect("room");
     (0..3).for_each(|host| all.world.disk(host, "node/net-logs/orders").resize(4 * KEEP));
     (0..20).for_each(|_| write(&mut all, 0, 10));
     open(&mut all, 3..4);

@@ -394,12 +394,15 @@ impl<F: Fold> Task<F> {
             None => {
                 let state = &mut held.state;
                 let apply = AssertUnwindSafe(|| {
-                    let value = F::decode(&record.value).map_err(|why| {
-                        // The events of channels and of the bus are for no fold.
-                        is_unreadable = !record.value.starts_with(Events::PREFIX);
-                        if is_unreadable { format!("{}{why}", Skipped::UNREADABLE) } else { why }
-                    })?;
-                    state.apply(position, record.time, value)
+                    match F::decode(&record.value) {
+                        Ok(value) => state.apply(position, record.time, value),
+                        // The events of channels and of the bus are for no fold, so no state lacks them.
+                        Err(_) if record.value.starts_with(Events::PREFIX) => Ok(()),
+                        Err(why) => {
+                            is_unreadable = true;
+                            Err(format!("{}{why}", Skipped::UNREADABLE))
+                        }
+                    }
                 });
                 catch_unwind(apply).map_err(|panic| {
                     held.is_spoilt = true;
