@@ -287,6 +287,12 @@ fn a_state_names_the_records_that_old_programs_could_not_read_and_have_removed()
 fn an_updated_member_applies_what_its_old_program_has_kept_for_one_that_is_away() {
     let mut all = three(Machines::new(&[""; 3]));
     let [old, _other] = [0, 1].map(|host| fold::<Count<1, false>>(&mut all, host));
+    // More are refused than a state remembers.
+    let log = all.log(0);
+    all.on(0, async move {
+        let records = [&b"one"[..], REFUSED].repeat(1_100);
+        log.append_all(&records).expect("room").await.expect("they are committed")
+    });
     // The first records are removed. The others never take the snapshot of member 2, as theirs go further.
     write(&mut all, 0, 62);
     all.world.partition(&[2], &[0, 1], true);
@@ -307,7 +313,7 @@ fn an_updated_member_applies_what_its_old_program_has_kept_for_one_that_is_away(
     all.start(0);
     open(&mut all, 0..1);
     let log = all.log(0);
-    assert_eq!(all.on(0, count::<2, false>(log)), Ok(117));
+    assert_eq!(all.on(0, count::<2, false>(log)), Ok(1_217));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use net_proto::bus::mesh::Entry as Events;
-use net_proto::fold::{Progress, Snapshot};
+use net_proto::fold::{Progress, Skipped, Snapshot};
 
 use super::{Fold, Old};
 use crate::log::{Entry, Gone, Log, LogError, Start};
@@ -26,6 +26,12 @@ pub(super) fn may_lack<F: Fold>(snapshot: &Snapshot) -> bool {
     is_older::<F>(snapshot) && snapshot.progress.skipped().next().is_some()
 }
 
+/// Whether `apply` had these records. Then no state of the same version has them, though it may have forgotten that.
+fn is_refused(skipped: &Skipped) -> bool {
+    !skipped.is_unreadable()
+        && [Gone::Expired, Gone::Damaged].iter().all(|why| skipped.why != why.to_string())
+}
+
 /// Puts the snapshot that the members of a replicated log pass on in the place of those that may lack their records: if it has this
 /// version, or if the older program has skipped records only behind it, which the log has kept for this one.
 pub(super) async fn take_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &Log) -> Result<(), LogError> {
@@ -35,7 +41,7 @@ pub(super) async fn take_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
     let (version, next) = (Old(&theirs.state).version(), theirs.progress.next());
     let is_earlier = version == Old(&own.state).version()
         && own.progress.skipped().any(|skipped| skipped.positions.end > next)
-        && theirs.progress.skipped().all(|skipped| own.progress.has_skipped(&skipped.positions));
+        && theirs.progress.skipped().all(|it| is_refused(it) || own.progress.has_skipped(&it.positions));
     let is_better = version == F::VERSION || is_earlier && !would_miss::<F>(log, next, &own.progress).await?;
     if !is_better || theirs.progress.through() > log.inner().reached() {
         return Ok(());
@@ -85,7 +91,7 @@ pub(super) async fn pass_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
 async fn would_miss<F: Fold>(log: &Log, from: u64, progress: &Progress) -> Result<bool, LogError> {
     let is_missed = |entry: &Entry| match entry {
         Entry::Lost { positions, .. } => !progress.has_skipped(positions),
-        // The events of channels and of the bus are in no state, though only the newest are remembered as skipped.
+        // The events of channels and of the bus are in no state.
         Entry::Record(record) if record.value.starts_with(Events::PREFIX) => false,
         // An earlier version may have read it, and its state was migrated.
         Entry::Record(record) => {
