@@ -269,6 +269,16 @@ impl Shared {
     }
 }
 
+/// How a replicated log takes records.
+#[derive(Clone, Copy)]
+enum How {
+    Plain,
+    /// No records count against their condition but those of this name.
+    Named(u64),
+    /// See [`Log::append_beside`].
+    Beside,
+}
+
 /// Tells that the task is over, however it ends.
 struct Over(Arc<Shared>);
 
@@ -358,16 +368,16 @@ impl Log {
     /// Takes records, all or none, which are written together. With `after` only if that is the position of the last record
     /// now. `Ok`: they are in memory, and get the positions that the receipt names.
     pub fn append<R: AsRef<[u8]>>(&self, records: &[R], after: Option<u64>) -> Result<Receipt, LogError> {
-        self.take(records, after, None)
+        self.take(records, after, How::Plain)
     }
 
-    /// With a name, which only a replicated log takes, no records count against `after` but those of that name.
-    fn take<R: AsRef<[u8]>>(
-        &self,
-        records: &[R],
-        after: Option<u64>,
-        name: Option<u64>,
-    ) -> Result<Receipt, LogError> {
+    /// The same for somebody who awaits the receipt before it appends more. A replicated log takes them however much waits, and they leave
+    /// others their room: who had to try again would never find any beside those who append as soon as there is some.
+    pub fn append_beside<R: AsRef<[u8]>>(&self, records: &[R]) -> Result<Receipt, LogError> {
+        self.take(records, None, How::Beside)
+    }
+
+    fn take<R: AsRef<[u8]>>(&self, records: &[R], after: Option<u64>, how: How) -> Result<Receipt, LogError> {
         let shared = &self.0.shared;
         let now = nanos(shared.runtime.wall().unix);
         let mut state = lock(&shared.state);
@@ -380,10 +390,12 @@ impl Log {
         if state.is_full {
             return Err(LogError::NoRoom);
         }
-        let (position, sequence) = match &mut state.desk {
-            None => (state.tail.append(records, after, now)?, None),
-            Some(desk) if records.is_empty() => (desk.last, None),
-            Some(desk) => (0, Some(desk.append(records, after, name, now)?)),
+        let (position, sequence) = match (&mut state.desk, how) {
+            (None, _) => (state.tail.append(records, after, now)?, None),
+            (Some(desk), _) if records.is_empty() => (desk.last, None),
+            (Some(desk), How::Plain) => (0, Some(desk.append(records, after, None, now)?)),
+            (Some(desk), How::Named(name)) => (0, Some(desk.append(records, after, Some(name), now)?)),
+            (Some(desk), How::Beside) => (0, Some(desk.append_beside(records, now)?)),
         };
         let mut wakers = None;
         if shared.folder.is_none() {

@@ -25,7 +25,7 @@ use crate::{EntityId, Mesh, Predicate, rt};
 
 /// A member that has been without a leader, without room, or without a committed record on its disk for so long sends its users to the others.
 const CUT_OFF: Duration = Duration::from_secs(3);
-/// Between attempts to append while the log has no room, and between looks at how far a member has caught up.
+/// Between looks at how far a member has caught up.
 const AGAIN: Duration = Duration::from_millis(50);
 /// Between two looks at who else serves the events, at least, and between two questions that no voter has answered.
 const LOOK: Duration = Duration::from_secs(1);
@@ -509,7 +509,7 @@ impl Keeper {
                 }
                 return Ok(());
             }
-            let receipt = self.append(&records).await?;
+            let receipt = self.log.inner().append_beside(&records)?;
             last = Some((Some(receipt), records));
         }
     }
@@ -519,7 +519,7 @@ impl Keeper {
         while let Some((receipt, records)) = last {
             let outcome = match receipt {
                 Some(receipt) => receipt.await,
-                None => receipt.insert(self.append(records).await?).await,
+                None => receipt.insert(self.log.inner().append_beside(records)?).await,
             };
             match outcome {
                 // Behind later ones they would count as repetitions.
@@ -531,16 +531,6 @@ impl Keeper {
             }
         }
         Ok(())
-    }
-
-    /// All or none of them, as soon as the log has room.
-    async fn append(&self, records: &[Bytes]) -> Result<Receipt, LogError> {
-        loop {
-            match self.log.inner().append(records, None) {
-                Err(why) if why.is_retryable() => pause(&self.log.mesh, AGAIN).await,
-                receipt => return receipt,
-            }
-        }
     }
 
     /// Tells the plane who else serves the events, whenever that may have changed.

@@ -6,7 +6,7 @@ use net_proto::log::{Part, Refused};
 use net_proto::replica::NAMED;
 use serde::{Deserialize, Serialize};
 
-use super::{Log, LogError};
+use super::{How, Log, LogError};
 
 /// The name of one append to one replicated log: however often that is repeated, and at whichever members, its records get into the log
 /// once. It can be stored, and used after a restart.
@@ -34,7 +34,7 @@ impl Log {
     ) -> Result<u64, LogError> {
         let mut since = name.since;
         loop {
-            match self.take(records, Some(since), Some(name.number))?.await {
+            match self.take(records, Some(since), How::Named(name.number))?.await {
                 // The leader has them, or does not remember so far back.
                 Err(LogError::Refused(Refused::Changed(_))) => {}
                 outcome => return outcome,

@@ -125,6 +125,11 @@ impl Desk {
         Ok(last)
     }
 
+    /// The same, as [`Tail::append_beside`] does.
+    pub(super) fn append_beside<R: AsRef<[u8]>>(&mut self, records: &[R], now: u64) -> Result<u64, Refused> {
+        self.outbox.append_beside(records, now).inspect(|last| _ = self.outcomes.insert(*last, None))
+    }
+
     /// How the log stands. Who lags falls further behind while nothing happens.
     fn status(&self, now: Instant) -> Status {
         let mut status = self.status.clone();

@@ -1,6 +1,7 @@
 //! The newest records of a log, in memory: those that wait for the disk, and those that readers want most.
 
 use alloc::collections::VecDeque;
+use core::mem;
 
 use thiserror::Error;
 
@@ -66,8 +67,10 @@ pub struct Tail {
     durable: u64,
     stamp: u64,
     waiting: VecDeque<Batch>,
-    /// Bytes that are not durable.
+    /// Bytes that are not durable,
     behind: usize,
+    /// without those that were appended [beside](Self::append_beside) them: of these the last position, and the bytes.
+    beside: VecDeque<(u64, usize)>,
     /// Durable records with the position of the first of each run.
     runs: VecDeque<(u64, Run)>,
     bytes: usize,
@@ -88,6 +91,7 @@ impl Tail {
             stamp: 0,
             waiting: VecDeque::new(),
             behind: 0,
+            beside: VecDeque::new(),
             runs: VecDeque::new(),
             bytes: 0,
             most,
@@ -142,6 +146,15 @@ impl Tail {
         Ok(self.last())
     }
 
+    /// As [`Self::append`], for somebody who waits until they are durable before it appends more: they are taken however much waits, and
+    /// leave others their room.
+    pub fn append_beside<R: AsRef<[u8]>>(&mut self, records: &[R], now: u64) -> Result<u64, Refused> {
+        let others = mem::take(&mut self.behind);
+        let last = self.append(records, None, now);
+        let bytes = mem::replace(&mut self.behind, others);
+        last.inspect(|last| self.beside.push_back((*last, bytes)))
+    }
+
     const fn id(&self, at: u64) -> EventId {
         EventId { producer: ProducerId(self.log), incarnation: self.life, shard: 0, seq: at }
     }
@@ -175,7 +188,9 @@ impl Tail {
     pub fn committed(&mut self, run: Run) {
         let first = self.durable;
         self.durable += u64::from(run.len());
-        self.behind = self.behind.saturating_sub(run.bytes());
+        let count = self.beside.partition_point(|(last, _)| *last < self.durable);
+        let beside: usize = self.beside.drain(..count).map(|(_, bytes)| bytes).sum();
+        self.behind = (self.behind + beside).saturating_sub(run.bytes());
         self.bytes += run.bytes() + EACH;
         self.runs.push_back((first, run));
         // Behind the first run begins the second.

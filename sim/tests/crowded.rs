@@ -1,0 +1,60 @@
+//! More is appended to a replicated log than its disk takes, by channels and by the program.
+
+use std::collections::VecDeque;
+
+use net_sdk::{Channel, rt};
+use net_sim::plan::DiskFault;
+
+use crate::common::machines::{Machines, id};
+use crate::common::{MS, secs};
+
+/// The only voter, with so many channels and a slow disk.
+fn slow(count: usize) -> (Machines, Vec<Channel>) {
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.voters([id(0)]));
+    let open = |n| {
+        let opening = all.node(0).channel(format!("plant/{n}")).keep(1, 1 << 20).on(&all.log(0));
+        all.on(0, async { opening.open().await.expect("it opens") })
+    };
+    let channels = (0..count).map(open).collect();
+    all.world.disk(0, "node/net-logs/orders").worsen(0, &DiskFault::Slow(150 * MS));
+    (all, channels)
+}
+
+/// Whether a large event is stored before long.
+fn gets_its_turn(all: &mut Machines, channel: Channel) -> bool {
+    all.run_for(secs(2));
+    all.on(0, async move {
+        channel.publish_bytes(channel.name(), vec![7u8; 512 << 10]).expect("room");
+        rt::timeout(secs(8), channel.stored()).await == Ok(Ok(()))
+    })
+}
+
+#[test]
+fn a_channel_gets_its_turn_beside_a_program_that_appends_all_that_it_may() {
+    let (mut all, mut channels) = slow(1);
+    let log = all.log(0);
+    all.begin(0, async move {
+        let mut receipts = VecDeque::new();
+        loop {
+            receipts.extend(std::iter::from_fn(|| log.append(vec![7u8; 8 << 10]).ok()));
+            receipts.pop_front().expect("some wait").await.expect("it is committed");
+        }
+    });
+    assert!(gets_its_turn(&mut all, channels.remove(0)));
+}
+
+#[test]
+fn a_channel_and_the_program_get_their_turn_beside_channels_that_publish_all_that_they_may() {
+    let (mut all, mut channels) = slow(6);
+    for channel in channels.drain(1..) {
+        all.begin(0, async move {
+            while channel.publish_bytes(channel.name(), vec![7u8; 40_000]).is_ok() {
+                channel.ready().await;
+            }
+        });
+    }
+    assert!(gets_its_turn(&mut all, channels.remove(0)));
+    let log = all.log(0);
+    all.on(0, async move { log.append(vec![7u8; 512 << 10]).expect("room").await.expect("it is committed") });
+}
