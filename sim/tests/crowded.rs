@@ -1,7 +1,8 @@
-//! More is appended to a replicated log than its disk takes, by channels and by the program.
+//! More is appended to a replicated log than its disks take: the records of channels and of the program, or their snapshots.
 
 use std::collections::VecDeque;
 
+use net_sdk::db::NetDb;
 use net_sdk::{Channel, rt};
 use net_sim::plan::DiskFault;
 
@@ -57,4 +58,35 @@ fn a_channel_and_the_program_get_their_turn_beside_channels_that_publish_all_tha
     assert!(gets_its_turn(&mut all, channels.remove(0)));
     let log = all.log(0);
     all.on(0, async move { log.append(vec![7u8; 512 << 10]).expect("room").await.expect("it is committed") });
+}
+
+/// The voter serves three channels, whose snapshots are due faster than its disk takes them: a learner has changed a database for a while.
+fn snapshots_wait() -> (Machines, Vec<Channel>) {
+    let mut all = Machines::new(&[""; 2]);
+    all.open(0..2, |log| log.voters([id(0)]).keep(256 << 10));
+    let open = |n| {
+        let opening = all.node(0).channel(format!("plant/{n}")).on(&all.log(0));
+        all.on(0, async { opening.open().await.expect("it opens") })
+    };
+    let (channels, log) = ((0..3).map(open).collect(), all.log(1));
+    let db = all.on(1, async move { NetDb::on(&log).await.expect("it opens") });
+    all.world.disk(0, "node/net-logs/orders/snapshots").worsen(0, &DiskFault::Slow(30 * MS));
+    all.begin(1, async move {
+        loop {
+            let task = db.tasks().create(".".repeat(32 << 10)).await.expect("it is committed");
+            db.tasks().delete(task).await.expect("it is there");
+            rt::sleep(100 * MS).await;
+        }
+    });
+    all.run_for(secs(8));
+    (all, channels)
+}
+
+#[test]
+fn events_do_not_wait_for_their_snapshots() {
+    let (mut all, channels) = snapshots_wait();
+    all.on(0, async move {
+        channels[0].publish("plant/0", &1).expect("room");
+        assert_eq!(rt::timeout(secs(1), channels[0].stored()).await, Ok(Ok(())));
+    });
 }

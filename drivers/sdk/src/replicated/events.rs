@@ -68,6 +68,14 @@ impl Reading {
             _ = saving.await;
         }
     }
+
+    /// Has it tried no further, as the next one is due. Whether it is over.
+    fn gives_way(&self) -> bool {
+        self.saving.as_ref().is_none_or(|(wanted, saving)| {
+            wanted.close();
+            saving.is_finished()
+        })
+    }
 }
 
 struct Keeper {
@@ -364,7 +372,20 @@ impl Keeper {
 
     /// Gives the plane the next record of the log, or a snapshot that stands in for it.
     async fn apply(&self, reading: &mut Reading, age: Age) -> Result<(), LogError> {
+        let is_due = |pace: Pace| self.shelf.every.is_some_and(|bytes| pace.is_due_after(bytes));
         let next = match age {
+            // The last snapshot was not over when the next one became due. Events do not wait for that.
+            Age::New if is_due(reading.pace) => {
+                reading.gives_way();
+                let over = async {
+                    if let Some((_, saving)) = &mut reading.saving {
+                        _ = saving.await;
+                    }
+                    reading.saving = None;
+                    reading.at
+                };
+                rt::first(reading.tail.next(), over).await
+            }
             Age::New => {
                 let due = self.shelf.due(reading.at, reading.pace, &mut reading.shortage);
                 rt::first(reading.tail.next(), due).await
@@ -386,8 +407,7 @@ impl Keeper {
                 reading.at = record.position;
                 reading.pace.record(record.value.len());
                 self.tell(Keeping::Keep { record: record.value, is_old: age != Age::New }).await?;
-                let is_due = self.shelf.every.is_some_and(|bytes| reading.pace.is_due_after(bytes));
-                if is_due && age != Age::Unused {
+                if is_due(reading.pace) && age != Age::Unused && reading.gives_way() {
                     self.save(reading).await?;
                 }
             }
@@ -448,7 +468,7 @@ impl Keeper {
         Ok(true)
     }
 
-    /// Begins to write a snapshot. Events go on meanwhile, until the next one is due.
+    /// Begins to write a snapshot. Events go on meanwhile.
     async fn save(&self, reading: &mut Reading) -> Result<(), LogError> {
         if !reading.pace.is_behind() {
             return Ok(());
