@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use net_sdk::db::NetDb;
+use net_sdk::db::{Models, NetDb};
 use net_sdk::{Channel, rt};
 use net_sim::plan::DiskFault;
 
@@ -88,5 +88,15 @@ fn events_do_not_wait_for_their_snapshots() {
     all.on(0, async move {
         channels[0].publish("plant/0", &1).expect("room");
         assert_eq!(rt::timeout(secs(1), channels[0].stored()).await, Ok(Ok(())));
+    });
+}
+
+#[test]
+fn a_member_that_is_always_writing_snapshots_fetches_those_of_others() {
+    let (mut all, _channels) = snapshots_wait();
+    let mesh = all.node(1);
+    all.on(1, async move {
+        let log = mesh.connect(id(0)).await.expect("it is there").log("orders");
+        assert!(log.snapshot::<Models>().await.expect("it answers").is_some(), "it can trim nothing");
     });
 }

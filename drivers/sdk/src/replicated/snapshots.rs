@@ -224,12 +224,13 @@ impl Keeper {
             let is_settled = is_settled && self.loads.is_empty() && are_noted;
             let again =
                 async { if is_settled { std::future::pending().await } else { rt::sleep(AGAIN).await } };
-            let others = rt::first(self.group.offers(&self.offers), again);
-            let next = rt::first(rt::first(told.recv(), asked.recv()), others).await;
+            // Offers go before the folds of this node, which may always have another snapshot.
+            let others = rt::first(told.recv(), self.group.offers(&self.offers));
+            let next = rt::first(others, rt::first(asked.recv(), again)).await;
             match next {
                 Ok(Ok(Ok(news))) => self.heard(news).await,
-                Ok(Err(Ok(ask))) => self.asked(ask).await,
-                Err(Ok(Ok(offers))) => self.offers = offers,
+                Ok(Err(Ok(offers))) => self.offers = offers,
+                Err(Ok(Ok(ask))) => self.asked(ask).await,
                 Err(Err(())) => {}
                 Ok(Ok(Err(_)) | Err(Err(_))) | Err(Ok(Err(_))) => return,
             }
