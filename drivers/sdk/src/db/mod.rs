@@ -208,7 +208,8 @@ impl NetDb {
     }
 
     /// The database that this log has, such as a [replicated](crate::Mesh::log) one: then all of its members have the same tasks and
-    /// memories. Closing the database closes the log, and so does an error, unless it is [`FoldError::InUse`].
+    /// memories, though a change may be seen a moment later at the others. Closing the database closes the log, and so does an error, unless
+    /// it is [`FoldError::InUse`].
     pub async fn on(log: &Log) -> Result<Self, FoldError> {
         Self::of(log.clone()).await
     }
