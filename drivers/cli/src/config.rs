@@ -9,6 +9,7 @@ use std::time::Duration;
 use net_proto::congestion::Algorithm;
 use net_proto::identity::Incarnation;
 use net_proto::node;
+use net_sdk::log::WhenFull;
 use net_sdk::{EntityId, Grant, Identity, Invite, MeshBuilder, MeshId, MeshKey, MeshSecret, Place};
 use serde::{Deserialize, Deserializer, de};
 
@@ -92,6 +93,16 @@ pub struct KeptLog {
     #[serde(default)]
     pub learner: bool,
     pub keep: Option<u64>,
+    #[serde(default, with = "Full")]
+    pub when_full: WhenFull,
+}
+
+#[derive(Deserialize)]
+#[serde(remote = "WhenFull", rename_all = "kebab-case")]
+enum Full {
+    Wait,
+    Trim,
+    StepAside,
 }
 
 /// The section `[transport]`: fields of the node's configuration, under their names.
@@ -290,6 +301,7 @@ mod tests {
             without = []
             learner = false
             keep = 1073741824
+            when_full = "step-aside"
             [transport]
             max_datagram = 1400
             ecn = false
@@ -315,6 +327,7 @@ mod tests {
         assert_eq!(config.bind, ["0.0.0.0:7411".parse().unwrap()]);
         assert_eq!(config.advertise[1].to_string(), "node.example.org:7411");
         assert_eq!(config.transport.congestion, Some(Congestion::Reno));
+        assert_eq!(config.log[0].when_full, WhenFull::StepAside);
         let page = include_str!("../../../docs/CLI.md");
         for line in text.lines().filter_map(|line| line.split_once(" = ")) {
             assert!(page.contains(&format!("{} = ", line.0.trim())), "docs/CLI.md lacks {}", line.0.trim());

@@ -36,7 +36,7 @@ pub async fn keep(mesh: &Mesh, logs: &[KeptLog], output: Output) -> Result<()> {
 }
 
 async fn one(mesh: Mesh, kept: KeptLog, output: Output) -> Result<(), LogError> {
-    let mut builder = mesh.log(&kept.name).without(kept.without);
+    let mut builder = mesh.log(&kept.name).without(kept.without).when_full(kept.when_full);
     if let Some(count) = kept.replicas {
         builder = builder.replicas(count);
     }
