@@ -206,6 +206,32 @@ fn a_log_that_was_dropped_with_its_fold_can_be_opened_again_at_once() {
     });
 }
 
+#[test]
+fn a_snapshot_that_the_disk_would_not_remove_goes_with_a_later_one() {
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    let (log, disk) = (all.log(0), all.world.disk(0, "node/net-logs/orders/snapshots"));
+    let its = log.clone();
+    let _fold = all.on(0, async move { its.fold::<Tally<false>>().await.expect("there is a state") });
+    let mut files_after = |snapshots: u32| {
+        for _ in 0..snapshots {
+            let log = log.clone();
+            all.on(0, async move { log.append([7; 70 << 10]).expect("room").await.expect("it votes") });
+            all.run_for(secs(1));
+        }
+        let mut files = 0;
+        disk.find_synced(|name, _| {
+            files += u32::from(name.contains('-'));
+            None::<()>
+        });
+        files
+    };
+    disk.worsen(0, &DiskFault::Errors(150_000));
+    assert!((0..100).any(|_| files_after(1) > 1), "no removal has failed");
+    disk.mend(0);
+    assert_eq!(files_after(2), 1);
+}
+
 /// A voter without a fold fills two files before it hears that the first is committed, and has their snapshot before its next commit. If it
 /// removed them then, it would miss them after a crash, and give up its vote: with two voters for good.
 #[test]

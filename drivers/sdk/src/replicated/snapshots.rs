@@ -1,7 +1,7 @@
 //! The task that keeps one snapshot of each fold of a replicated log: it takes those of this node's folds, fetches what the copy says others
 //! have better, and gives what it has to them. `docs/protocol/replica.md` has the rules.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::mem;
 use std::path::{Path, PathBuf};
@@ -56,6 +56,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         origins: BTreeMap::new(),
         rivals: BTreeMap::new(),
         fetching: BTreeMap::new(),
+        replaced: BTreeSet::new(),
         offers: Offers::new(),
         own: Vec::new(),
         loads: Vec::new(),
@@ -198,6 +199,8 @@ struct Keeper {
     rivals: BTreeMap<String, Rival>,
     /// and what is to take its place.
     fetching: BTreeMap<String, (Saved, Running)>,
+    /// What the disk would not remove. That is tried again with each snapshot.
+    replaced: BTreeSet<Saved>,
     offers: Offers,
     /// That this node's folds are needed, or forgotten, until the folder says so.
     own: Vec<Saved>,
@@ -317,15 +320,16 @@ impl Keeper {
 
     /// The same for what takes the place of another.
     async fn replace(&mut self, saved: Saved, list: Option<List>) {
-        let old = self
-            .held(&saved.name)
-            .map(|old| self.store.file(old))
-            .filter(|old| *old != self.store.file(&saved));
+        self.replaced.extend(self.held(&saved.name).cloned());
         self.hold(saved, list);
         self.refused(false);
         self.say();
-        if let Some(old) = old {
-            self.store.remove(old).await;
+        for old in mem::take(&mut self.replaced) {
+            let file = self.store.file(&old);
+            let is_held = self.held(&old.name).is_some_and(|held| self.store.file(held) == file);
+            if !is_held && !self.store.is_removed(file).await {
+                self.replaced.insert(old);
+            }
         }
     }
 

@@ -10,7 +10,7 @@ use net_proto::codec::Wire;
 use net_proto::exchange::{BlobId, Command, Event, Exchange, Has, List, State};
 use net_proto::fold::Snapshot;
 use net_proto::replica::{Form, Saved};
-use net_proto::storage::{StoreOp, Stored};
+use net_proto::storage::{StoreError, StoreOp, Stored};
 use net_shell::runtime::Runtime;
 use net_shell::storage::state::{Files, StateError};
 
@@ -101,7 +101,15 @@ impl Store {
 
     /// Should that fail, it is found at the next start.
     pub async fn remove(&self, file: String) {
-        _ = self.run([StoreOp::Remove { file }]).await;
+        self.is_removed(file).await;
+    }
+
+    /// The same, for who tries again. Whether it is gone.
+    pub async fn is_removed(&self, file: String) -> bool {
+        matches!(
+            self.run([StoreOp::Remove { file }]).await,
+            Ok(_) | Err(StateError::Store(_, StoreError::NotFound))
+        )
     }
 
     pub async fn len(&self, file: &str) -> Result<u64, StateError> {
