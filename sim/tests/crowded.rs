@@ -1,9 +1,12 @@
 //! More is appended to a replicated log than its disks take: the records of channels and of the program, or their snapshots.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use net_sdk::db::{Models, NetDb};
+use net_sdk::log::WhenFull;
 use net_sdk::{Channel, rt};
+use net_sim::disk::Disk;
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
@@ -99,4 +102,42 @@ fn a_member_that_is_always_writing_snapshots_fetches_those_of_others() {
         let log = mesh.connect(id(0)).await.expect("it is there").log("orders");
         assert!(log.snapshot::<Models>().await.expect("it answers").is_some(), "it can trim nothing");
     });
+}
+
+/// The records that wait for room are ahead of the one by which it would learn the latest position.
+#[test]
+fn a_member_that_restarts_while_disks_wait_for_the_snapshots_of_its_events_lets_the_log_go_on() {
+    for small in [0..1, 1..3] {
+        let mut all = Machines::new(&[""; 3]);
+        for host in small {
+            let disks =
+                ["", "/snapshots"].map(|it| all.world.disk(host, format!("node/net-logs/orders{it}")));
+            Disk::share(&disks.each_ref(), 1 << 20);
+        }
+        let open = |all: &mut Machines, hosts: Range<u32>| {
+            all.open(hosts, |log| log.voters([0, 1, 2].map(id)).when_full(WhenFull::Trim));
+            ["plant", "office"].map(|name| {
+                let opening = all.node(0).channel(name).keep(1, 1 << 20).on(&all.log(0));
+                all.on(0, async { opening.open().await.expect("it opens") })
+            })
+        };
+        let publish = |channel: Channel, count: usize| async move {
+            for _ in 0..count {
+                channel.publish_bytes("plant", vec![7u8; 30_000]).expect("room");
+                channel.stored().await.expect("it is committed");
+            }
+        };
+        let [plant, _office] = open(&mut all, 0..3);
+        all.begin(0, publish(plant, 100));
+        all.run_for(secs(3));
+        assert!(all.status(0).is_jammed);
+        all.crash(0);
+        all.start(0);
+        let [plant, _office] = open(&mut all, 0..1);
+        all.on(0, publish(plant.clone(), 1));
+        all.run_for(secs(2));
+        let mesh = all.node(1);
+        let said = all.on(1, async move { mesh.caps_of(id(0)).expect("it is there") });
+        assert!(said.get("chan:plant").is_some(), "it serves again");
+    }
 }

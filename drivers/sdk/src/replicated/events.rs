@@ -16,7 +16,7 @@ use net_proto::replica::Status;
 use net_shell::log::{record_value, value_record};
 
 use super::mark::{Mark, major};
-use super::{ReplicatedLog, pause};
+use super::{LONG, ReplicatedLog, pause};
 use crate::log::shelf::{InUse, Shelf, Shortage};
 use crate::log::{Entry, Gone, LogError, Receipt, Start, Tail};
 use crate::offers::Offers;
@@ -57,6 +57,8 @@ struct Reading {
     shortage: Option<Shortage>,
     /// It has gone on behind records that are gone, without a snapshot of them.
     has_skipped: bool,
+    /// It was opened while the log stood for want of room, and may lack events that were confirmed before.
+    is_early: bool,
     /// The last snapshot, which may not be durable yet. It is tried again until the sender is dropped.
     saving: Option<(Sender<()>, rt::Task<()>)>,
 }
@@ -258,7 +260,7 @@ impl ReplicatedLog {
     }
 
     /// Has a node keep the events of a name in this log, and say so by `offers`, until it is told `Unhost`. `Ok`: it has all that were confirmed
-    /// before. `Err(None)`: it has ended. Dropping the future leaves nothing.
+    /// before, or serves them only once it has. `Err(None)`: it has ended. Dropping the future leaves nothing.
     pub(crate) async fn keep_events(
         &self,
         mesh: &Mesh,
@@ -273,6 +275,7 @@ impl ReplicatedLog {
             pace: Pace::default(),
             shortage: None,
             has_skipped: false,
+            is_early: false,
             saving: None,
         };
         let is_told = rt::enter(mesh.rt(), Box::pin(keeper.open(&mut reading))).await;
@@ -308,7 +311,9 @@ impl Keeper {
     async fn open(&self, reading: &mut Reading) -> Result<bool, LogError> {
         let age = if self.shelf.is_new(&self.fold).await { Age::Unused } else { Age::Old };
         let has_snapshot = self.load(reading, None).await?;
-        self.catch_up(reading, age).await?;
+        let end = rt::first(self.log.latest(), self.jammed(age)).await;
+        reading.is_early = end.is_err();
+        self.catch_up(reading, age, end.unwrap_or_else(|()| Ok(self.log.last()))?).await?;
         if age == Age::Unused || reading.has_skipped {
             // The first that other members hear of the name is where it begins: they may lack the records before that.
             self.save(reading).await?;
@@ -320,9 +325,9 @@ impl Keeper {
         }
         // Others may trim though this member does not.
         let is_first = age == Age::Unused && self.log.status().members.len() > 1;
-        if !has_snapshot && (self.shelf.every.is_some() || is_first) {
+        if !has_snapshot && !reading.is_early && (self.shelf.every.is_some() || is_first) {
             // For those that were removed meanwhile.
-            self.catch_up(reading, age).await?;
+            self.catch_up(reading, age, self.log.latest().await?).await?;
             self.save(reading).await?;
             if is_first {
                 reading.saved().await;
@@ -330,11 +335,20 @@ impl Keeper {
         }
         self.tell(Keeping::Bar(self.bar().await?)).await?;
         self.tell(Keeping::Others(self.others())).await?;
-        self.serve().await
+        Ok(reading.is_early || self.serve().await?)
     }
 
-    async fn catch_up(&self, reading: &mut Reading, age: Age) -> Result<(), LogError> {
-        let end = self.log.latest().await?;
+    /// Waits until the log may stand for want of a newer snapshot of this name, or of one that the program opens next.
+    async fn jammed(&self, age: Age) {
+        loop {
+            pause(&self.log.mesh, LONG).await;
+            if age == Age::Old && self.log.status().is_jammed {
+                return;
+            }
+        }
+    }
+
+    async fn catch_up(&self, reading: &mut Reading, age: Age, end: u64) -> Result<(), LogError> {
         while reading.at < end {
             self.apply(reading, age).await?;
         }
@@ -343,9 +357,15 @@ impl Keeper {
 
     async fn run(self, reading: Reading) {
         let told = async { rt::first(self.look(), self.ask()).await.unwrap_or_else(|ended| ended) };
-        let given = AtomicU64::new(reading.at);
+        let (given, is_early) = (AtomicU64::new(reading.at), reading.is_early);
+        let served = async {
+            if is_early {
+                self.serve_later(Some(&given)).await?;
+            }
+            self.watch(Some(&given)).await
+        };
         let records = rt::first(self.submit(), self.follow(reading, &given));
-        let rest = rt::first(self.watch(Some(&given)), told);
+        let rest = rt::first(served, told);
         let (Ok(Ok(ended) | Err(ended)) | Err(Ok(ended) | Err(ended))) = rt::first(records, rest).await;
         if let Err(why) = ended {
             self.complain(&why);
@@ -634,9 +654,22 @@ impl Keeper {
         voters.iter().find_map(|voter| refusals.get(&key(voter)).copied())
     }
 
+    /// Serves others once the plane was `given` all that it has missed: before that it does not know who hands out the jobs by now, nor
+    /// which are done.
+    async fn serve_later(&self, given: Option<&AtomicU64>) -> Result<(), LogError> {
+        if let Some(given) = given {
+            let end = self.log.latest().await?;
+            while given.load(Ordering::Relaxed) < end {
+                pause(&self.log.mesh, AGAIN).await;
+            }
+        }
+        if self.log.status().log == self.number {
+            self.serve().await?;
+        }
+        Ok(())
+    }
+
     /// Serves others only while this member can go on. Ends when the log is another one.
-    ///
-    /// One that is back does not know who hands out the jobs by now, nor which are done, before the plane was `given` all that it has missed.
     async fn watch(&self, given: Option<&AtomicU64>) -> Result<(), LogError> {
         let ReplicatedLog { group, mesh, .. } = &self.log;
         // How far its disk has what it knows to be committed. One that hangs shows only by that.
@@ -658,15 +691,7 @@ impl Keeper {
                 self.tell(Keeping::Serve(false)).await?;
                 let upto = group.status().committed;
                 group.until(|now| is_over(now, upto)).await?;
-                if let Some(given) = given {
-                    let end = self.log.latest().await?;
-                    while given.load(Ordering::Relaxed) < end {
-                        pause(mesh, AGAIN).await;
-                    }
-                }
-                if group.status().log == self.number {
-                    self.serve().await?;
-                }
+                self.serve_later(given).await?;
             }
         }
         Err(LogError::Members("the log was recovered: open what keeps events in it again".into()))
