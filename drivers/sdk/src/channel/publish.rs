@@ -116,7 +116,8 @@ impl Opening {
     /// # Ok(()) }
     /// ```
     ///
-    /// `open` then reads the log from its newest snapshot of the channel on, and waits while it has no majority. Events have at most 1 MiB less
+    /// `open` then reads the log from its newest snapshot of the channel on, and waits while it has no majority; only for 10 s if it
+    /// [is jammed](crate::log::Status::is_jammed) and has had the channel before. Events have at most 1 MiB less
     /// 256 bytes. If the log fails, or is closed or recovered, the channel says [`ChannelError::Disk`].
     ///
     /// To publish, this node needs the right to [`Write`](Right::Write) there at the other voters. What it publishes without is not kept, and the

@@ -67,7 +67,8 @@ impl Mesh {
     /// that keep the name so have the same events at the same positions. A bus that names no keeper uses the nearest of them, and goes on at
     /// another one without a gap; what it sends again is kept once.
     ///
-    /// `Ok`: this node has all events. It waits while the log has no majority; dropping the future keeps nothing. Events have at most
+    /// `Ok`: this node has all events; or the log [is jammed](crate::log::Status::is_jammed) after 10 s, and it serves them when that is
+    /// over. It waits while the log has no majority; dropping the future keeps nothing. Events have at most
     /// 1 MiB less 256 bytes. If the log fails, or is closed or recovered, the name is not served here any more.
     ///
     /// It is refused if reading, writing or hosting the name is guarded, and every member may [`Host`](crate::Right::Host) the log, and so do
