@@ -139,6 +139,7 @@ fn a_leader_that_was_given_up_does_not_replace_a_later_one() {
     assert_eq!(after_an_order_that_was_given_up(prefer(1), prefer(0)).preferred, Some(id(0)));
     let elect = |host| move |log: ReplicatedLog| async move { log.elect(id(host)).await };
     assert_eq!(after_an_order_that_was_given_up(elect(1), elect(0)).leader, Some(id(0)));
+    assert_eq!(after_an_order_that_was_given_up(elect(0), prefer(1)).leader, Some(id(1)));
 }
 
 #[test]

@@ -189,7 +189,7 @@ impl Replicated {
         let news = replica.kept.newest().0.max(last.min(self.steering.wished + 1));
         let is_late = replica.is_leader() && from != self.me && replica.lead.matched(&from) < Some(news);
         match wish {
-            _ if is_late && wish != Wish::Leader(self.me) => return,
+            _ if is_late => return,
             // One for a voter that is away is repeated for ever, and would shut out members that lag.
             Wish::Leader(node) if node != self.me => return self.elect(now, node),
             Wish::Leader(node) => self.elect(now, node),
