@@ -1,6 +1,10 @@
-//! The member of a replicated log that hands out the jobs of a channel is cut off, and comes back.
+//! The member of a replicated log that hands out the jobs of a channel is cut off or lags, and comes back.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use net_sdk::{Mesh, rt};
+use net_sim::LinkConfig;
 
 use crate::common::machines::{Machines, id};
 use crate::common::{MS, secs};
@@ -51,4 +55,49 @@ fn a_member_that_is_back_hands_out_no_job_that_was_done_meanwhile() {
         let said = all.on(1, async move { mesh.caps_of(id(0)).expect("it is there") });
         assert!(said.get("chan:plant").is_some(), "it serves again");
     }
+}
+
+#[test]
+fn a_member_that_lags_leaves_the_jobs_to_one_that_does_not() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    let log = all.log(1);
+    let its = log.clone();
+    all.on(1, async move { its.elect(id(1)).await.expect("it leads") });
+    let open = |all: &mut Machines, host: u32| {
+        let opening = all.node(host).channel("plant").on(&all.log(host));
+        all.on(host, async { opening.open().await.expect("it opens") })
+    };
+    let _first = open(&mut all, 0);
+    let (mesh, done) = (all.node(3), Arc::new(AtomicU32::new(0)));
+    let counted = done.clone();
+    all.begin(3, async move {
+        let mut jobs = mesh.subscribe("plant").group("workers").await.expect("it subscribes");
+        while let Some(job) = jobs.next().await {
+            counted.fetch_add(job.done().await.is_ok().into(), Ordering::Relaxed);
+        }
+    });
+    all.run_for(secs(2));
+    let second = open(&mut all, 1);
+    let link = |all: &mut Machines, rate: Option<u64>| {
+        for host in [1, 2] {
+            all.world.set_links(0, host, &LinkConfig { rate, ..LinkConfig::delay(MS) });
+        }
+    };
+    link(&mut all, Some(400_000));
+    all.begin(1, async move {
+        while second.publish("plant", &1).is_ok() {
+            log.append([7; 20_000]).expect("room").await.expect("two are well");
+            rt::sleep(200 * MS).await;
+        }
+    });
+    all.world.eventually(secs(40), "jobs are done", |_| done.load(Ordering::Relaxed) >= 100).unwrap();
+    let serves = |all: &mut Machines| {
+        let mesh = all.node(1);
+        all.on(1, async move { mesh.caps_of(id(0)).expect("it is there").get("chan:plant").is_some() })
+    };
+    assert!(!serves(&mut all));
+    link(&mut all, None);
+    all.run_for(secs(10));
+    assert!(serves(&mut all));
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use async_channel::Sender;
+use async_channel::{Receiver, Sender};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -24,7 +24,10 @@ use crate::port::{Events, Port};
 use crate::{EntityId, Mesh, Predicate, rt};
 
 /// A member that has been without a leader, without room, or without a committed record on its disk for so long sends its users to the others.
+/// So does one that lags by as much.
 const CUT_OFF: Duration = Duration::from_secs(3);
+/// One that lags by less keeps up.
+const CAUGHT_UP: Duration = Duration::from_secs(1);
 /// Between looks at how far a member has caught up.
 const AGAIN: Duration = Duration::from_millis(50);
 /// Between two looks at who else serves the events, at least, and between two questions that no voter has answered.
@@ -160,7 +163,7 @@ impl Outlet {
 
     /// Sends them to other members while this one cannot go on. It ends only with an error.
     pub(crate) async fn watch(&self) -> Result<(), LogError> {
-        self.0.watch(None).await
+        self.0.watch(None, None).await
     }
 
     /// Whether the log was recovered since this was opened. Then [`Self::watch`] ends, and another one has to take its place.
@@ -358,13 +361,14 @@ impl Keeper {
     async fn run(self, reading: Reading) {
         let told = async { rt::first(self.look(), self.ask()).await.unwrap_or_else(|ended| ended) };
         let (given, is_early) = (AtomicU64::new(reading.at), reading.is_early);
+        let (is_slow, was_slow) = async_channel::bounded(1);
         let served = async {
             if is_early {
                 self.serve_later(Some(&given)).await?;
             }
-            self.watch(Some(&given)).await
+            self.watch(Some(&given), Some(&was_slow)).await
         };
-        let records = rt::first(self.submit(), self.follow(reading, &given));
+        let records = rt::first(self.submit(&is_slow), self.follow(reading, &given));
         let rest = rt::first(served, told);
         let (Ok(Ok(ended) | Err(ended)) | Err(Ok(ended) | Err(ended))) = rt::first(records, rest).await;
         if let Err(why) = ended {
@@ -530,11 +534,18 @@ impl Keeper {
     }
 
     /// Appends what the plane has, until the name is not kept any more. What comes during one commit goes with the next.
-    async fn submit(&self) -> Result<(), LogError> {
+    async fn submit(&self, is_slow: &Sender<()>) -> Result<(), LogError> {
         let mut last = None;
         loop {
             let collect = async {
-                self.settle(&mut last).await?;
+                while rt::first(self.settle(&mut last), pause(&self.log.mesh, CUT_OFF))
+                    .await
+                    .ok()
+                    .transpose()?
+                    .is_none()
+                {
+                    _ = is_slow.try_send(());
+                }
                 self.tell(Keeping::Collect).await?;
                 pending().await
             };
@@ -669,8 +680,38 @@ impl Keeper {
         Ok(())
     }
 
-    /// Serves others only while this member can go on. Ends when the log is another one.
-    async fn watch(&self, given: Option<&AtomicU64>) -> Result<(), LogError> {
+    /// Whether the leader says that this member lags by so much, and that another one which serves the events does not. A follower cannot
+    /// tell that from a log that is slow for all.
+    async fn lags(&self, by: Duration) -> bool {
+        let (mesh, others) = (&self.log.mesh, self.others());
+        let leader = self.log.status().leader.filter(|leader| *leader != mesh.id() && !others.is_empty());
+        let asked = async {
+            let log = mesh.connect(leader?).await.ok()?.log(&self.log.group.name());
+            log.status().await.ok()
+        };
+        let Ok(Some(status)) = rt::first(asked, pause(mesh, PATIENCE)).await else { return false };
+        let lag = |node: EntityId| status.members.iter().find(|member| member.node == node)?.lag_time;
+        lag(mesh.id()) > Some(by) && others.into_iter().filter_map(lag).any(|lag| lag < CAUGHT_UP)
+    }
+
+    /// Waits until a batch `was_slow` because this member lags.
+    async fn falls_behind(&self, was_slow: Option<&Receiver<()>>) {
+        while let Some(was_slow) = was_slow
+            && was_slow.recv().await.is_ok()
+        {
+            if self.lags(CUT_OFF).await {
+                return;
+            }
+        }
+        pending().await
+    }
+
+    /// Serves others only while this member can go on, and keeps up. Ends when the log is another one.
+    async fn watch(
+        &self,
+        given: Option<&AtomicU64>,
+        was_slow: Option<&Receiver<()>>,
+    ) -> Result<(), LogError> {
         let ReplicatedLog { group, mesh, .. } = &self.log;
         // How far its disk has what it knows to be committed. One that hangs shows only by that.
         let has = |status: &Status| {
@@ -679,20 +720,27 @@ impl Keeper {
         };
         let is_well =
             |status: &Status, upto: u64| status.is_current && !status.is_full && has(status) >= upto;
-        loop {
-            let status = group.until(|now| !is_well(now, now.committed) || now.log != self.number).await?;
-            if status.log != self.number {
-                break;
+        let is_over = |now: &Status, upto: u64| is_well(now, upto) || now.log != self.number;
+        // Whether it is cut off; else the log is another one.
+        let stands = || async move {
+            loop {
+                let status =
+                    group.until(|now| !is_well(now, now.committed) || now.log != self.number).await?;
+                let over = group.until(|now| is_over(now, status.committed));
+                if status.log != self.number || rt::first(over, pause(mesh, CUT_OFF)).await.is_err() {
+                    return Ok::<_, LogError>(status.log == self.number);
+                }
             }
-            let is_over = |now: &Status, upto: u64| is_well(now, upto) || now.log != self.number;
-            let over = group.until(|now| is_over(now, status.committed));
-            if rt::first(over, pause(mesh, CUT_OFF)).await.is_err() {
-                self.offers.change(&self.name, self.feed.number(), false);
-                self.tell(Keeping::Serve(false)).await?;
-                let upto = group.status().committed;
-                group.until(|now| is_over(now, upto)).await?;
-                self.serve_later(given).await?;
+        };
+        while rt::first(stands(), self.falls_behind(was_slow)).await.unwrap_or(Ok(true))? {
+            self.offers.change(&self.name, self.feed.number(), false);
+            self.tell(Keeping::Serve(false)).await?;
+            let upto = group.status().committed;
+            group.until(|now| is_over(now, upto)).await?;
+            while given.is_some() && self.lags(CAUGHT_UP).await {
+                pause(mesh, LOOK).await;
             }
+            self.serve_later(given).await?;
         }
         Err(LogError::Members("the log was recovered: open what keeps events in it again".into()))
     }
