@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use net_proto::replica::Status;
 use net_sdk::{LogError, ReplicatedLog, rt};
+use net_sim::LinkConfig;
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
@@ -155,6 +156,29 @@ fn a_leader_that_is_elected_while_it_hands_over_has_the_lead_afterwards() {
     });
     all.run_for(secs(5));
     assert_eq!(all.status(0).leader, Some(id(0)));
+}
+
+/// The leader takes no order from that member before it has caught up, and hands over to the preferred voter meanwhile.
+#[test]
+fn a_leader_that_is_elected_at_a_member_that_lags_keeps_the_lead() {
+    for bytes in [30_000, 35_000, 40_000, 45_000] {
+        let mut all = Machines::new(&[""; 3]);
+        all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+        let (near, far) = (all.log(0), all.log(2));
+        let log = near.clone();
+        all.on(0, async move { log.elect(id(0)).await.expect("it votes") });
+        all.append(2);
+        for host in [0, 1] {
+            all.world.set_links(2, host, &LinkConfig { rate: Some(400_000), ..LinkConfig::delay(200 * MS) });
+        }
+        all.on(0, async move {
+            near.append(vec![7; bytes]).expect("room").await.expect("two are well");
+            near.prefer(id(1)).await.expect("it votes");
+        });
+        all.on(2, async move { far.elect(id(0)).await.expect("it votes") });
+        all.run_for(secs(5));
+        assert_eq!(all.status(0).leader, Some(id(0)), "behind {bytes} bytes");
+    }
 }
 
 #[test]

@@ -586,6 +586,10 @@ impl ReplicatedLog {
     /// `Ok`: this node has seen it lead. It waits while there is no majority, that node cannot be reached, or its disk is full or hangs. If the
     /// future is dropped, the lead may still move.
     pub async fn elect(&self, node: EntityId) -> Result<(), LogError> {
+        // The leader takes no wish of a member that lags, and nothing would show here that it has not.
+        if node != self.mesh.id() && self.status().leader == Some(node) {
+            self.latest().await?;
+        }
         let can = |status: &Status| status.voters().any(|voter| voter == node);
         let status =
             self.until_granted(Wish::Leader(node), |now| now.leader == Some(node) || !can(now)).await?;
