@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use net_sdk::{Mesh, rt};
+use net_sdk::{Channel, Mesh, Net, rt};
 use net_sim::LinkConfig;
 
 use crate::common::machines::{Machines, id};
@@ -100,4 +100,94 @@ fn a_member_that_lags_leaves_the_jobs_to_one_that_does_not() {
     link(&mut all, None);
     all.run_for(secs(10));
     assert!(serves(&mut all));
+}
+
+/// Machine 0 has these channels open, as has the leader, behind a link of 50 KB a second.
+fn behind_a_slow_link(names: usize) -> (Machines, [Vec<Channel>; 2]) {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    let log = all.log(1);
+    all.on(1, async move { log.elect(id(1)).await.expect("it leads") });
+    let channels = [0, 1].map(|host| {
+        let (mesh, log) = (all.node(host), all.log(host));
+        let openings = (0..names).map(|n| mesh.channel(format!("plant{n}")).on(&log));
+        openings.map(|it| all.on(host, async { it.open().await.expect("it opens") })).collect()
+    });
+    for host in [1, 2] {
+        all.world.set_links(0, host, &LinkConfig { rate: Some(400_000), ..LinkConfig::delay(20 * MS) });
+    }
+    all.run_for(secs(2));
+    (all, channels)
+}
+
+/// Each of them would take its own copy of the events over that link.
+#[test]
+fn a_member_that_lags_for_a_while_and_hands_out_no_jobs_keeps_its_subscribers() {
+    let (mut all, [near, far]) = behind_a_slow_link(1);
+    for _ in 0..6 {
+        let mesh = all.node(0);
+        all.begin(0, async move {
+            let mut events = mesh.subscribe("plant0").await.expect("it subscribes");
+            while events.next().await.is_some() {}
+        });
+    }
+    all.run_for(secs(1));
+    let log = all.log(1);
+    all.begin(1, async move {
+        log.append(vec![7; 300_000]).expect("room").await.expect("two are well");
+        while far[0].publish_bytes("plant0", vec![7; 4_000]).is_ok() {
+            rt::sleep(200 * MS).await;
+        }
+    });
+    all.run_for(100 * MS);
+    near[0].publish("plant0", &1).expect("room");
+    all.run_for(secs(20));
+    assert!(all.status(1).members[0].lag_time < Some(secs(1)));
+}
+
+#[test]
+fn a_member_that_has_left_many_groups_to_others_does_not_fill_its_link_with_questions() {
+    let (mut all, [_near, _far]) = behind_a_slow_link(40);
+    let log = all.log(1);
+    all.begin(1, async move {
+        log.append(vec![7; 400_000]).expect("room").await.expect("two are well");
+        while log.append([7; 5_000]).is_ok() {
+            rt::sleep(200 * MS).await;
+        }
+    });
+    all.run_for(100 * MS);
+    for n in 0..40 {
+        let mesh = all.node(0);
+        all.begin(0, async move {
+            let mut jobs = mesh.subscribe(format!("plant{n}")).group("workers").await.expect("it subscribes");
+            jobs.next().await.map(drop)
+        });
+    }
+    all.run_for(secs(60));
+    assert!(all.status(1).members[0].lag_time < Some(secs(1)));
+}
+
+#[test]
+fn a_member_that_lags_far_leaves_a_bus_to_another_one_before_a_flush_fails() {
+    let (mut all, _) = behind_a_slow_link(0);
+    let host = |all: &mut Machines, host: u32| {
+        let (mesh, log) = (all.node(host), all.log(host));
+        all.on(host, async move {
+            mesh.host_events_on(&log, "plant", Default::default()).await.expect("it opens")
+        })
+    };
+    let _near = host(&mut all, 0);
+    let mesh = all.node(0);
+    let bus = all.on(0, async move { Net::builder().shards(1).mesh(&mesh, "plant", []).build().await });
+    let bus = bus.expect("it starts");
+    let (_far, log) = (host(&mut all, 1), all.log(1));
+    all.on(1, async move {
+        for _ in 0..4 {
+            log.append(vec![7; 600_000]).expect("room").await.expect("two are well");
+        }
+    });
+    all.on(0, async move {
+        bus.emit_to(0, "1".to_string()).expect("room");
+        bus.flush().await.expect("the other member confirms it");
+    });
 }

@@ -10,7 +10,8 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use net_proto::authority::{No, Right, covers};
-use net_proto::bus::mesh::{BusPlane, Command, Event, Hosting, Image, Keeping, Run, Why};
+use net_proto::bus::mesh::{BusPlane, Command, Entry as OfEvents, Event, Hosting, Image, Keeping, Run, Why};
+use net_proto::codec::Wire;
 use net_proto::fold::{Pace, Progress, Snapshot};
 use net_proto::replica::Status;
 use net_shell::log::{record_value, value_record};
@@ -24,8 +25,10 @@ use crate::port::{Events, Port};
 use crate::{EntityId, Mesh, Predicate, rt};
 
 /// A member that has been without a leader, without room, or without a committed record on its disk for so long sends its users to the others.
-/// So does one that lags by as much.
+/// So does one that lags by as much, while jobs wait for it.
 const CUT_OFF: Duration = Duration::from_secs(3);
+/// Without jobs only after so long, half of what `flush` waits. Its readers may be behind the same slow link: each would take its own copy over that.
+const FAR_BEHIND: Duration = Duration::from_secs(15);
 /// One that lags by less keeps up.
 const CAUGHT_UP: Duration = Duration::from_secs(1);
 /// Between looks at how far a member has caught up.
@@ -538,13 +541,18 @@ impl Keeper {
         let mut last = None;
         loop {
             let collect = async {
+                let mut waited = Duration::ZERO;
                 while rt::first(self.settle(&mut last), pause(&self.log.mesh, CUT_OFF))
                     .await
                     .ok()
                     .transpose()?
                     .is_none()
                 {
-                    _ = is_slow.try_send(());
+                    waited += CUT_OFF;
+                    let is_of_groups = |record: &Bytes| OfEvents::decode_exact(record).is_err();
+                    if waited >= FAR_BEHIND || last.iter().any(|(_, all)| all.iter().any(is_of_groups)) {
+                        _ = is_slow.try_send(());
+                    }
                 }
                 self.tell(Keeping::Collect).await?;
                 pending().await
@@ -680,9 +688,9 @@ impl Keeper {
         Ok(())
     }
 
-    /// Whether the leader says that this member lags by so much, and that another one which serves the events does not. A follower cannot
+    /// Whether the leader says that this member lags, and that another one which serves the events does not. A follower cannot
     /// tell that from a log that is slow for all.
-    async fn lags(&self, by: Duration) -> bool {
+    async fn lags(&self) -> bool {
         let (mesh, others) = (&self.log.mesh, self.others());
         let leader = self.log.status().leader.filter(|leader| *leader != mesh.id() && !others.is_empty());
         let asked = async {
@@ -691,7 +699,7 @@ impl Keeper {
         };
         let Ok(Some(status)) = rt::first(asked, pause(mesh, PATIENCE)).await else { return false };
         let lag = |node: EntityId| status.members.iter().find(|member| member.node == node)?.lag_time;
-        lag(mesh.id()) > Some(by) && others.into_iter().filter_map(lag).any(|lag| lag < CAUGHT_UP)
+        lag(mesh.id()) > Some(CUT_OFF) && others.into_iter().filter_map(lag).any(|lag| lag < CAUGHT_UP)
     }
 
     /// Waits until a batch `was_slow` because this member lags.
@@ -699,11 +707,22 @@ impl Keeper {
         while let Some(was_slow) = was_slow
             && was_slow.recv().await.is_ok()
         {
-            if self.lags(CUT_OFF).await {
+            if self.lags().await {
                 return;
             }
         }
         pending().await
+    }
+
+    /// Waits until it keeps up again, or no other member serves. The leader is not asked: the answers for many names would fill a slow link.
+    async fn keeps_up(&self) -> Result<(), LogError> {
+        loop {
+            let since = rt::now();
+            self.log.latest().await?;
+            if rt::now().since(since) < CUT_OFF || self.others().is_empty() {
+                return Ok(());
+            }
+        }
     }
 
     /// Serves others only while this member can go on, and keeps up. Ends when the log is another one.
@@ -732,13 +751,18 @@ impl Keeper {
                 }
             }
         };
-        while rt::first(stands(), self.falls_behind(was_slow)).await.unwrap_or(Ok(true))? {
+        loop {
+            let found = rt::first(stands(), self.falls_behind(was_slow)).await;
+            let lags = found.is_err();
+            if !found.unwrap_or(Ok(true))? {
+                break;
+            }
             self.offers.change(&self.name, self.feed.number(), false);
             self.tell(Keeping::Serve(false)).await?;
             let upto = group.status().committed;
             group.until(|now| is_over(now, upto)).await?;
-            while given.is_some() && self.lags(CAUGHT_UP).await {
-                pause(mesh, LOOK).await;
+            if lags {
+                self.keeps_up().await?;
             }
             self.serve_later(given).await?;
         }
