@@ -191,3 +191,20 @@ fn a_member_that_lags_far_leaves_a_bus_to_another_one_before_a_flush_fails() {
         bus.flush().await.expect("the other member confirms it");
     });
 }
+
+/// It may come again at another member, and is known there by its publisher and its position.
+#[test]
+fn a_dead_letter_is_the_event_that_the_workers_had() {
+    let (mut all, [near, _far]) = behind_a_slow_link(1);
+    let mesh = all.node(0);
+    all.on(0, async move {
+        let mut jobs = mesh.subscribe("plant0").group("workers").await.expect("it subscribes");
+        near[0].publish("plant0", &1).expect("room");
+        let mut had = None;
+        for _ in 0..5 {
+            had = jobs.next().await.map(|job| (job.publisher, job.position));
+        }
+        let letter = near[0].dead_letters().next().await.expect("all have failed");
+        assert_eq!(Some((letter.event.publisher, letter.event.position)), had);
+    });
+}

@@ -212,6 +212,7 @@ impl Opening {
         if let Err(why) = hosted {
             return Err(why.map_or(ChannelError::Shutdown, |why| ChannelError::Open { name, why }));
         }
+        let publisher = log.as_ref().map_or(mesh.id(), ReplicatedLog::publisher);
         let log = log.as_ref().map(ReplicatedLog::guarded_as);
         let is_replicated = log.is_some();
         // Only the end of the link waits there.
@@ -223,8 +224,19 @@ impl Opening {
         let state = Mutex::new(State { incarnation: 1, next: 1, ..State::default() });
         let (watch, runtime) = (OnceLock::new(), mesh.inner.runtime.clone());
         let found = Mutex::new(runtime.now() + finding);
-        let shared =
-            Arc::new(Shared { mesh, ports, name, link, producer, is_replicated, log, found, state, watch });
+        let shared = Arc::new(Shared {
+            mesh,
+            ports,
+            name,
+            link,
+            producer,
+            publisher,
+            is_replicated,
+            log,
+            found,
+            state,
+            watch,
+        });
         let weak = Arc::downgrade(&shared);
         told.intercept(move |event| acknowledges(&weak, event));
         _ = shared.watch.set(rt::spawn_on(runtime, watch_link(Arc::downgrade(&shared), told)));
@@ -284,6 +296,8 @@ struct Shared {
     name: String,
     link: u64,
     producer: ProducerId,
+    /// This node, or the replicated log.
+    publisher: EntityId,
     is_replicated: bool,
     /// The name of that log.
     log: Option<String>,
@@ -689,7 +703,7 @@ impl Channel {
     }
 
     pub(super) fn publisher(&self) -> EntityId {
-        self.open.shared.mesh.id()
+        self.open.shared.publisher
     }
 
     /// The first event that a group put aside behind the one of this number, as soon as there is one.
