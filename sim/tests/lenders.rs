@@ -187,7 +187,7 @@ fn a_member_that_lags_far_leaves_a_bus_to_another_one_before_a_flush_fails() {
         }
     });
     all.on(0, async move {
-        bus.emit_to(0, "1".to_string()).expect("room");
+        bus.emit_to(0, "1").expect("room");
         bus.flush().await.expect("the other member confirms it");
     });
 }
