@@ -161,8 +161,7 @@ fn lead_from_afar(world: &mut World, work: &Work, truth: &Truth) -> Result<(), F
     ask(Wish::Leader(truth.id(0)));
     world.eventually(REPLACED, "asked: that the elected voter leads", |_| leader() == Some(0))?;
     ask(Wish::Prefer(None));
-    // The others are about equally near. When one measures a shorter round trip and overtakes another, the wait begins anew.
-    let limit = LATE + hand_over(work) + BETTER * (work.nodes - 1);
+    let limit = LATE + hand_over(work);
     world.eventually(limit, "near: that a leader which is far away makes way", |_| leader() > Some(0))?;
     let term = truth.term();
     world.run_for(hand_over(work))?;

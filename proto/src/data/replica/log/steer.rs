@@ -353,7 +353,12 @@ impl Replicated {
             return Some(node);
         }
         let own = own?;
-        fit().min().filter(|(best, _)| own.saturating_sub(*best) > GAIN.max(own / 4)).map(|(_, node)| node)
+        let nearer = || fit().filter(|(distance, _)| own.saturating_sub(*distance) > GAIN.max(own / 4));
+        let (best, nearest) = nearer().min()?;
+        // The wait does not begin anew because another one is a little nearer by now.
+        let awaited = self.steering.successor.map(|successor| successor.node);
+        let stays = nearer().find(|(distance, node)| Some(*node) == awaited && *distance <= best + GAIN);
+        Some(stays.map_or(nearest, |(_, node)| node))
     }
 
     /// An aim with one voter in a better place, if there is one. `None`: this is not the time to look.
