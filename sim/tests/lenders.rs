@@ -92,14 +92,15 @@ fn a_member_that_lags_leaves_the_jobs_to_one_that_does_not() {
         }
     });
     all.world.eventually(secs(40), "jobs are done", |_| done.load(Ordering::Relaxed) >= 100).unwrap();
-    let serves = |all: &mut Machines| {
+    let is_timely = |all: &mut Machines| {
         let mesh = all.node(1);
-        all.on(1, async move { mesh.caps_of(id(0)).expect("it is there").get("chan:plant").is_some() })
+        let said = all.on(1, async move { mesh.caps_of(id(0)).expect("it is there") });
+        said.get("chan:plant").and_then(|mark| mark.number()).expect("it serves readers").whole() > 0
     };
-    assert!(!serves(&mut all));
+    assert!(!is_timely(&mut all));
     link(&mut all, None);
     all.run_for(secs(10));
-    assert!(serves(&mut all));
+    assert!(is_timely(&mut all));
 }
 
 /// Machine 0 has these channels open, as has the leader, behind a link of 50 KB a second.

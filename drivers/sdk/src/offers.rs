@@ -21,7 +21,7 @@ const CHANNEL: &str = "chan";
 /// The kind of those that say which replicated logs it has open.
 const REPLICA: &str = "replica";
 /// Their mark for a copy that is not open.
-pub(crate) const CLOSED: u64 = 2;
+pub(crate) const CLOSED: i64 = 2;
 /// No such copy is said once there are so many names: a node has 1,024 tags in all.
 const CROWD: usize = 512;
 
@@ -103,13 +103,13 @@ pub(crate) struct Offers {
 /// A name, and whose bearers are told of it.
 type Tag = (String, String);
 /// Each with its mark, if it has one.
-type Tags = BTreeMap<Tag, Option<u64>>;
+type Tags = BTreeMap<Tag, Option<i64>>;
 
 /// A tag stays in its part. Parts reach others one by one, so one that moved would be missing there for a while.
 #[derive(Debug, Default)]
 struct Said {
     /// By name and number, with their marks: the next one of a name may begin before the last one is over.
-    names: BTreeMap<(String, u64), Option<u64>>,
+    names: BTreeMap<(String, u64), Option<i64>>,
     /// Copies of replicated logs that are not open. They give way to those that are.
     closed: BTreeSet<String>,
     parts: Vec<Part>,
@@ -128,7 +128,7 @@ struct Part {
 
 impl Part {
     /// Takes a tag, if it has room for it.
-    fn put(&mut self, kind: &str, tag: &Tag, mark: Option<u64>) -> bool {
+    fn put(&mut self, kind: &str, tag: &Tag, mark: Option<i64>) -> bool {
         let bytes = self.bytes + length(kind, tag, mark);
         if bytes <= MOST {
             self.tags.insert(tag.clone(), mark);
@@ -211,12 +211,14 @@ fn take_out(tags: &mut Tags, name: &str) -> Tags {
 }
 
 /// The bytes that a tag takes in its part, at most.
-fn length(kind: &str, (name, to): &Tag, mark: Option<u64>) -> usize {
+fn length(kind: &str, (name, to): &Tag, mark: Option<i64>) -> usize {
     // That of a replicated log will get a mark, and has the room for it from the start.
     let mark = mark.or((kind == REPLICA).then_some(1));
+    // That of events may get a sign, and must not move to another part for it.
+    let sign = usize::from(kind != REPLICA);
     // Whom it is kept to stands in front of each tag.
     let kept = if to.is_empty() { 0 } else { 2 * to.len() + 8 };
-    name.len() + 8 + mark.map_or(0, |mark| 1 + mark.to_string().len()) + kept
+    name.len() + 8 + mark.map_or(0, |mark| 1 + mark.unsigned_abs().to_string().len() + sign) + kept
 }
 
 impl Offers {
@@ -235,8 +237,8 @@ impl Offers {
     }
 
     /// It begins, or goes on, with a mark: 1 if this node has a copy of a replicated log, 0 if it is a learner that waits for one, and for
-    /// events in which log they are.
-    pub(crate) fn mark(&self, name: &str, number: u64, mark: u64) -> bool {
+    /// events in which log they are; below 0 if this member is late with them.
+    pub(crate) fn mark(&self, name: &str, number: u64, mark: i64) -> bool {
         self.say(|said| {
             said.names.insert((name.into(), number), Some(mark));
             said.closed.remove(name);
@@ -331,7 +333,7 @@ impl Offers {
 }
 
 /// Adds what is said of one name to those who bear `to`, or to all.
-fn tell(all: Capabilities, to: &str, kind: &str, name: &str, mark: Option<u64>) -> Capabilities {
+fn tell(all: Capabilities, to: &str, kind: &str, name: &str, mark: Option<i64>) -> Capabilities {
     let say = |all: Capabilities| {
         let tag = format!("{kind}:{name}");
         let all = if let Some(mark) = mark { all.number(&tag, mark) } else { all.tag(&tag) };
@@ -379,7 +381,7 @@ mod tests {
     fn parts<'a>(
         kind: &str,
         sight: &Sight,
-        names: impl Iterator<Item = (&'a str, Option<u64>)>,
+        names: impl Iterator<Item = (&'a str, Option<i64>)>,
     ) -> Vec<Capabilities> {
         let mut said = Said::default();
         for (name, mark) in names {
@@ -391,7 +393,7 @@ mod tests {
     }
 
     /// A log is open, with a mark or without, or is not. The parts that are said anew.
-    fn set(said: &mut Said, name: &str, to: Option<Option<u64>>) -> Vec<usize> {
+    fn set(said: &mut Said, name: &str, to: Option<Option<i64>>) -> Vec<usize> {
         match to {
             Some(mark) => said.names.insert((name.into(), 0), mark),
             None => said.names.remove(&(name.into(), 0)),

@@ -124,6 +124,11 @@ impl Stands {
         Self { at: Some(at), last: 0, seen: None }
     }
 
+    /// Whether it stands somewhere, and wants all that is behind that.
+    pub const fn is_settled(&self) -> bool {
+        self.at.is_some() && self.last == 0
+    }
+
     /// From where on it reads, as soon as it stands somewhere.
     fn stand(&self) -> Option<Stand> {
         let at = self.at?;
@@ -469,6 +474,20 @@ impl Follower {
                 Some(_) => self.reading = None,
                 None => return None,
             }
+        }
+    }
+
+    /// Takes the place of a follower of another member, which began where this one did, and `stands` there by now. What this one has told
+    /// so far, its `first` part, it tells again, without what the other one had.
+    pub fn take_over(&mut self, stands: Stands, first: Option<Part>) {
+        let rest = std::mem::take(&mut self.told);
+        self.stands = stands;
+        for told in first.map(|part| Told::Joined(part, stands)).into_iter().chain(rest) {
+            self.told.push_back(match told {
+                Told::Joined(part, _) => Told::Joined(self.stands.take(part), self.stands),
+                Told::Part(part, _) => Told::Part(self.stands.take(part), self.stands),
+                other => other,
+            });
         }
     }
 

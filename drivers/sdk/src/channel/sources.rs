@@ -276,7 +276,7 @@ impl Sources {
             }
             // It may be back by now, and that was told before.
             let members = Mark::behind(&key.0).map(|log| replicated::members(&self.mesh, log, &key.1));
-            for publisher in members.unwrap_or_else(|| vec![key.0]) {
+            for publisher in members.map_or_else(|| vec![key.0], |all| all.iter().map(|it| it.id).collect()) {
                 self.meet(publisher);
             }
             return;

@@ -1,9 +1,11 @@
 //! The event bus over the mesh: nodes that keep events, and the adapter that uses them.
 
+mod members;
+
 use std::fmt;
 use std::future::{Future, pending, poll_fn};
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -23,8 +25,9 @@ use super::awaited::may_come;
 use super::{Result, SdkError};
 use crate::call::CROSSED;
 use crate::port::{Events, Port};
-use crate::replicated::mark::Mark;
+use crate::replicated::mark::{Looks, Mark};
 use crate::{EntityId, Error, Mesh, NodeWatch, ReplicatedLog, Ticket, offers, places, rt};
+use members::{Linked, members};
 
 /// How long a node may take to be reached, and to answer before it is asked whether it is there.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -39,6 +42,8 @@ const BATCH_BYTES: u32 = 256 << 10;
 const ACKS: usize = 4096;
 
 type Ports = Port<BusPlane>;
+/// Who keeps the events; links look at it, too.
+type Hosts = Arc<Mutex<Arc<[Ticket]>>>;
 
 impl Mesh {
     /// Keeps events under `name` for other nodes of the mesh, as long as the returned handle lives: in memory, and if
@@ -64,8 +69,8 @@ impl Mesh {
     }
 
     /// As [`Self::host_events`], with the events in a replicated log: an acknowledgement proves that a majority has them on disk. All nodes
-    /// that keep the name so have the same events at the same positions. A bus that names no keeper uses the nearest of them, and goes on at
-    /// another one without a gap; what it sends again is kept once.
+    /// that keep the name so have the same events at the same positions. A bus that names no keeper uses the nearest of them, goes on at
+    /// another one without a gap, and returns; what it sends again is kept once.
     ///
     /// `Ok`: this node has all events; or the log [is jammed](crate::log::Status::is_jammed) after 10 s, and it serves them when that is
     /// over. It waits while the log has no majority; dropping the future keeps nothing. Events have at most
@@ -92,31 +97,6 @@ impl Mesh {
         kept.map_err(|why| why.map_or(SdkError::Shutdown, SdkError::Host))?;
         Ok(EventHost { mesh: self.clone(), ports: Ports::new(&self.inner.builtin), name: name.into() })
     }
-}
-
-/// The nodes that serve the events of a name from this replicated log, the nearest first. If none does, those of a log with the same name:
-/// it may have been recovered.
-fn members(mesh: &Mesh, name: &str, log: Mark) -> Vec<EntityId> {
-    let all = mesh.marks(&mesh.inner.keeps, name);
-    let is_served = all.iter().any(|(_, mark)| *mark == log);
-    let will_do = |mark: Mark| if is_served { mark == log } else { mark.is_namesake(log) };
-    all.into_iter().filter(|(_, mark)| will_do(*mark)).map(|(id, _)| id).collect()
-}
-
-/// Whether there are such nodes, and this one is none of them.
-fn is_replaced(mesh: &Mesh, name: &str, log: Mark, host: EntityId) -> bool {
-    let all = members(mesh, name, log);
-    !all.is_empty() && !all.contains(&host)
-}
-
-/// Waits for a change after which that is so: a connection to a node that died ends much later.
-async fn replaced(mesh: &Mesh, name: &str, log: Mark, host: EntityId, changes: &mut NodeWatch) {
-    while changes.next().await.is_some() {
-        if is_replaced(mesh, name, log, host) {
-            return;
-        }
-    }
-    pending().await
 }
 
 /// Events that this node keeps for the mesh. Dropping it forgets them, but for what is on the disk, and tells who uses them.
@@ -186,11 +166,17 @@ pub struct MeshAdapter {
     ports: Ports,
     name: String,
     /// Empty until the mesh named one that answers, if the user named none.
-    hosts: Mutex<Arc<[Ticket]>>,
+    hosts: Hosts,
     /// The user named none, so another one may come to keep them.
     found: bool,
     /// The replicated log in which those that the mesh named have them: any of its members will do, and nobody else.
     log: Mutex<Option<Mark>>,
+    /// For a better one of those.
+    looks: Mutex<Looks>,
+    /// It has opened a link, so a member has to let it write.
+    writes: AtomicBool,
+    /// How often that has failed. While the member that it reads is late, the others take turns by this.
+    failures: AtomicU32,
     /// Of questions that are answered, for the next ones: with the last watch ends what gateways were asked.
     watches: Mutex<Vec<NodeWatch>>,
     /// The longest event that all nodes take which have answered, in bytes.
@@ -237,8 +223,10 @@ impl MeshAdapter {
         let ports = Ports::new(&mesh.inner.builtin);
         let hosts: Arc<[Ticket]> = hosts.into_iter().collect();
         let (found, longest) = (hosts.is_empty(), AtomicU32::new(MAX_EVENT));
-        let (hosts, log, watches) = (Mutex::new(hosts), Mutex::default(), Mutex::default());
-        Self { mesh: mesh.clone(), ports, name: name.into(), hosts, found, log, watches, longest }
+        let (hosts, log, watches) = (Arc::new(Mutex::new(hosts)), Mutex::default(), Mutex::default());
+        let looks = Mutex::new(Looks::new(mesh.inner.runtime.now()));
+        let (mesh, name, (writes, failures)) = (mesh.clone(), name.into(), Default::default());
+        Self { mesh, ports, name, hosts, found, log, looks, writes, failures, watches, longest }
     }
 
     fn hosts(&self) -> Arc<[Ticket]> {
@@ -264,9 +252,13 @@ impl MeshAdapter {
         // Each has its turn.
         let next = self.choice().into_iter().min_by_key(|id| (*id <= gone.entity, *id));
         if let Some(next) = next.filter(|next| is_asked && *next != gone.entity) {
-            self.set_host(places::by_id(next));
-            self.ports.tell(Command::Leave { to: gone.entity, name: self.name.clone() });
+            self.change_host(gone.entity, next);
         }
+    }
+
+    fn change_host(&self, from: EntityId, to: EntityId) {
+        self.set_host(places::by_id(to));
+        self.ports.tell(Command::Leave { to: from, name: self.name.clone() });
     }
 
     /// Whom the mesh names: the members of a replicated log, the nearest first, or the only keeper.
@@ -275,7 +267,7 @@ impl MeshAdapter {
         if let Some(log) = self.log().or_else(|| self.mesh.only_log(&self.mesh.inner.keeps, &self.name)) {
             self.set_log(Some(log));
             self.longest.fetch_min(MAX_REPLICATED, Ordering::Relaxed);
-            return members(&self.mesh, &self.name, log);
+            return members(&self.mesh, &self.name, log).iter().map(|it| it.id).collect();
         }
         // Who died is shown for some seconds, beside who took its place.
         match self.mesh.find_nodes(offers::keepers(&self.name))[..] {
@@ -358,8 +350,9 @@ impl MeshAdapter {
         let gone = async {
             let Some((log, changes)) = log.zip(changes.as_mut()) else { return pending().await };
             // A watch that was used before does not tell again what it has told.
-            if !is_replaced(&self.mesh, &self.name, log, host.entity) {
-                replaced(&self.mesh, &self.name, log, host.entity, changes).await;
+            let is_gone = || members::is_gone(&members(&self.mesh, &self.name, log), host.entity);
+            if !is_gone() {
+                members::until(changes, is_gone).await;
             }
         };
         let answer = rt::first(self.ask_this(host, wait, make), gone).await;
@@ -617,8 +610,13 @@ impl Adapter for MeshAdapter {
     fn open(&self, shard: Shard) -> BoxFut<'_, Result<Box<dyn Link>, AdapterError>> {
         Box::pin(async move {
             let hosts = self.hosts();
-            let host = host_of(&hosts, shard)?;
-            self.ends(host, true).await.map_err(AdapterError::for_now)?;
+            let read = host_of(&hosts, shard)?;
+            let host = &self.writer_beside(read);
+            self.writes.store(true, Ordering::Relaxed);
+            if let Err(why) = self.ends(host, true).await {
+                self.failures.fetch_add(1, Ordering::Relaxed);
+                return Err(why.for_now());
+            }
             let ports = self.ports.clone();
             let feed = ports.subscribe(ACKS);
             let link = feed.number();
@@ -629,11 +627,9 @@ impl Adapter for MeshAdapter {
             if self.found && host.entity != self.mesh.id() && self.mesh.mesh_id().root().is_some() {
                 ports.tell(Command::Doubt { link });
             }
-            let member = self
-                .log()
-                .map(|log| (self.mesh.clone(), host.entity, self.name.clone(), log, self.changes()));
-            let acks = Mutex::new(next(Acks { feed, member }));
-            Ok(Box::new(MeshLink { ports, link, part, acks }) as Box<dyn Link>)
+            let member = self.linked(host.entity, read.entity);
+            let acks = Mutex::new(next(Acks { feed, member: member.clone().map(|it| (it, self.changes())) }));
+            Ok(Box::new(MeshLink { ports, link, part, member, acks }) as Box<dyn Link>)
         })
     }
 
@@ -647,7 +643,7 @@ impl Adapter for MeshAdapter {
             let mut others = if self.log().is_some() { MAX_MEMBERS } else { 0 };
             loop {
                 let asked = self.hosts();
-                match self.read_all(from, limit, wait).await {
+                match self.read_nearby(from, limit, wait).await {
                     // Another member has taken over: the reader need not know.
                     Err(why) if may_come(&why) && others > 0 && self.hosts() != asked => others -= 1,
                     pages => return pages,
@@ -708,8 +704,8 @@ impl Drop for MeshAdapter {
 /// What a link hears.
 struct Acks {
     feed: Events<BusPlane>,
-    /// From whom, of which name and in which log, if another keeper can take over; and who comes and goes.
-    member: Option<(Mesh, EntityId, String, Mark, NodeWatch)>,
+    /// If another keeper can take over; with who comes and goes.
+    member: Option<(Arc<Linked>, NodeWatch)>,
 }
 
 type NextAck = Pin<Box<dyn Future<Output = (Acks, Option<Event>)> + Send>>;
@@ -718,8 +714,9 @@ fn next(mut acks: Acks) -> NextAck {
     Box::pin(async move {
         let event = match &mut acks.member {
             None => acks.feed.next().await,
-            Some((mesh, keeper, name, log, changes)) => {
-                let event = rt::first(acks.feed.next(), replaced(mesh, name, *log, *keeper, changes)).await;
+            Some((member, changes)) => {
+                let event =
+                    rt::first(acks.feed.next(), members::until(changes, || member.is_replaced())).await;
                 event.unwrap_or(Some(Event::Broken { link: acks.feed.number(), why: Why::NoTopic }))
             }
         };
@@ -732,6 +729,7 @@ struct MeshLink {
     link: u64,
     /// Bytes of events that are sent in one message.
     part: usize,
+    member: Option<Arc<Linked>>,
     /// Behind a lock that nobody contends for: it makes the link shareable.
     acks: Mutex<NextAck>,
 }
@@ -745,6 +743,9 @@ impl MeshLink {
 
 impl Link for MeshLink {
     fn send(&mut self, batch: Batch) -> Result<(), AdapterError> {
+        if self.member.as_ref().is_some_and(|member| member.is_left()) {
+            return Err(AdapterError::Gone("the bus has gone on at another member of the log".into()));
+        }
         let mut first = batch.first;
         let mut run: Option<RunBuilder> = None;
         for (number, event) in (batch.first..).zip(&batch.events) {
@@ -789,5 +790,6 @@ impl Link for MeshLink {
 impl Drop for MeshLink {
     fn drop(&mut self) {
         self.ports.tell(Command::Unlink { link: self.link });
+        self.member.iter().filter_map(|member| member.leave()).for_each(|leave| self.ports.tell(leave));
     }
 }

@@ -84,7 +84,7 @@ pub(super) async fn look_again(mesh: &Mesh, name: &str) {
 
 /// Whether a node says that it has a copy which is not open.
 pub(crate) fn is_closed(mesh: &Mesh, name: &str, node: EntityId) -> bool {
-    let closed = Number::from_thousandths(1_000 * CLOSED.cast_signed());
+    let closed = Number::from_thousandths(1_000 * CLOSED);
     mesh.offer_of(node, &mesh.inner.replicas, name).and_then(|value| value.number()) == Some(closed)
 }
 

@@ -16,7 +16,7 @@ use net_proto::fold::{Pace, Progress, Snapshot};
 use net_proto::replica::Status;
 use net_shell::log::{record_value, value_record};
 
-use super::mark::{Mark, major};
+use super::mark::{Mark, Server, major};
 use super::{LONG, ReplicatedLog, pause};
 use crate::log::shelf::{InUse, Shelf, Shortage};
 use crate::log::{Entry, Gone, LogError, Receipt, Start, Tail};
@@ -25,9 +25,9 @@ use crate::port::{Events, Port};
 use crate::{EntityId, Mesh, Predicate, rt};
 
 /// A member that has been without a leader, without room, or without a committed record on its disk for so long sends its users to the others.
-/// So does one that lags by as much, while jobs wait for it.
+/// One that lags by as much, while jobs wait for it, says that it is late: then only readers stay.
 const CUT_OFF: Duration = Duration::from_secs(3);
-/// Without jobs only after so long, half of what `flush` waits. Its readers may be behind the same slow link: each would take its own copy over that.
+/// Without jobs only after so long, half of what `flush` waits.
 const FAR_BEHIND: Duration = Duration::from_secs(15);
 /// One that lags by less keeps up.
 const CAUGHT_UP: Duration = Duration::from_secs(1);
@@ -144,7 +144,7 @@ impl Mesh {
 
     /// The log from which the events of this name are served, if there is exactly one.
     pub(crate) fn only_log(&self, offers: &Offers, name: &str) -> Option<Mark> {
-        let mut marks = self.marks(offers, name).into_iter().map(|(_, mark)| mark);
+        let mut marks = self.marks(offers, name).into_iter().map(|it| it.mark);
         marks.next().filter(|first| marks.all(|mark| mark == *first))
     }
 }
@@ -224,7 +224,7 @@ impl ReplicatedLog {
     /// Whether another node keeps a name in a log that is called otherwise. What this node said itself may be over, and else the plane refuses.
     pub(crate) fn is_taken(&self, mesh: &Mesh, offers: &Offers, name: &str) -> bool {
         let mark = self.mark();
-        mesh.marks(offers, name).iter().any(|(id, other)| *id != mesh.id() && !other.is_namesake(mark))
+        mesh.marks(offers, name).iter().any(|it| it.id != mesh.id() && !it.mark.is_namesake(mark))
     }
 
     /// Has the plane keep a name for this log.
@@ -310,7 +310,7 @@ impl Keeper {
     /// Others may use the events here. Whether the mesh is told so.
     async fn serve(&self) -> Result<bool, LogError> {
         self.tell(Keeping::Serve(true)).await?;
-        Ok(self.offers.mark(&self.name, self.feed.number(), self.mark.0))
+        Ok(self.offers.mark(&self.name, self.feed.number(), self.mark.said(false)))
     }
 
     /// Gives the plane all that was confirmed, and then as [`Self::serve`]. False, too, if the log trims and has no room for its fold.
@@ -458,7 +458,7 @@ impl Keeper {
     /// served, they would have done so only behind a newer one.
     async fn was_unused(&self, age: Age, at: u64) -> Result<bool, LogError> {
         // One that serves it may have events, and no snapshot of them, in records whose files this copy has lost.
-        if age != Age::Old || !self.others().is_empty() {
+        if age != Age::Old || self.servers().next().is_some() {
             return Ok(age == Age::Unused);
         }
         let is_empty = self.image().await?.bytes() == 0;
@@ -614,10 +614,15 @@ impl Keeper {
         }
     }
 
-    fn others(&self) -> Vec<EntityId> {
+    /// Who else serves the events.
+    fn servers(&self) -> impl Iterator<Item = Server> {
         let mesh = &self.log.mesh;
-        let all = mesh.servers_of(&self.offers, &self.name, self.mark);
-        all.into_iter().filter(|id| *id != mesh.id()).collect()
+        mesh.servers_of(&self.offers, &self.name, self.mark).into_iter().filter(|it| it.id != mesh.id())
+    }
+
+    /// Those of them that are not late.
+    fn others(&self) -> Vec<EntityId> {
+        self.servers().filter(|it| !it.is_late).map(|it| it.id).collect()
     }
 
     /// Why this node may not add events of its own. Other nodes keep and serve them, so it is not enough that they are its own to offer.
@@ -702,30 +707,44 @@ impl Keeper {
         lag(mesh.id()) > Some(CUT_OFF) && others.into_iter().filter_map(lag).any(|lag| lag < CAUGHT_UP)
     }
 
-    /// Waits until a batch `was_slow` because this member lags.
-    async fn falls_behind(&self, was_slow: Option<&Receiver<()>>) {
+    /// Says that this member is late from when a batch `was_slow` because it lags, until it keeps up again. It ends only with an error.
+    async fn tell_lags(
+        &self,
+        given: Option<&AtomicU64>,
+        was_slow: Option<&Receiver<()>>,
+    ) -> Result<(), LogError> {
         while let Some(was_slow) = was_slow
             && was_slow.recv().await.is_ok()
         {
             if self.lags().await {
-                return;
+                self.offers.mark(&self.name, self.feed.number(), self.mark.said(true));
+                self.tell(Keeping::Late).await?;
+                rt::first(self.keeps_up(), self.is_alone()).await.unwrap_or(Ok(()))?;
+                self.serve_later(given).await?;
             }
         }
         pending().await
     }
 
-    /// Waits until it keeps up again, or no other member serves. The leader is not asked: the answers for many names would fill a slow link.
+    /// Waits until it learns the latest position in time. The leader is not asked: the answers for many names would fill a slow link.
     async fn keeps_up(&self) -> Result<(), LogError> {
         loop {
             let since = rt::now();
             self.log.latest().await?;
-            if rt::now().since(since) < CUT_OFF || self.others().is_empty() {
+            if rt::now().since(since) < CUT_OFF {
                 return Ok(());
             }
         }
     }
 
-    /// Serves others only while this member can go on, and keeps up. Ends when the log is another one.
+    /// Waits until no other member would do better.
+    async fn is_alone(&self) {
+        while !self.others().is_empty() {
+            pause(&self.log.mesh, LOOK).await;
+        }
+    }
+
+    /// Serves others only while this member can go on, and tells them if it lags. Ends when the log is another one.
     async fn watch(
         &self,
         given: Option<&AtomicU64>,
@@ -751,19 +770,14 @@ impl Keeper {
                 }
             }
         };
-        loop {
-            let found = rt::first(stands(), self.falls_behind(was_slow)).await;
-            let lags = found.is_err();
-            if !found.unwrap_or(Ok(true))? {
-                break;
-            }
+        while rt::first(stands(), self.tell_lags(given, was_slow))
+            .await
+            .or_else(|end| end.map(|()| Ok(false)))??
+        {
             self.offers.change(&self.name, self.feed.number(), false);
             self.tell(Keeping::Serve(false)).await?;
             let upto = group.status().committed;
             group.until(|now| is_over(now, upto)).await?;
-            if lags {
-                self.keeps_up().await?;
-            }
             self.serve_later(given).await?;
         }
         Err(LogError::Members("the log was recovered: open what keeps events in it again".into()))

@@ -73,7 +73,7 @@ pub enum Keeping {
     },
     /// The next records are gone, and have come to this.
     Restore(Box<Image>),
-    /// The mesh shows these other members that serve the name.
+    /// The mesh shows these other members that serve the name, and are not [late](Self::Late).
     Others(Vec<EntityId>),
     /// Why this node may not write there itself, if so.
     Bar(Option<No>),
@@ -99,6 +99,8 @@ pub enum Keeping {
     },
     /// Nobody collects the notes of groups, so workers are refused: their reads would wait for ever.
     NoGroups,
+    /// This member lags: it lends nothing until it is told to [serve](Self::Serve) again. Readers stay.
+    Late,
 }
 
 /// What the records of a replicated log have come to for one name: it stands in for them as a snapshot.
@@ -189,6 +191,7 @@ struct Logged {
     /// The number of the next entry.
     next: u64,
     is_served: bool,
+    is_late: bool,
     has_failed: bool,
     is_asked: bool,
     own: Own,
@@ -352,7 +355,11 @@ impl Serving {
                 wake(&mut topic.waiting, &mut self.ways, &mut self.busy, 0);
             }
             Keeping::NoGroups => logged.lending.is_refused = true,
-            Keeping::Serve(true) => logged.is_served = true,
+            Keeping::Serve(true) => (logged.is_served, logged.is_late) = (true, false),
+            Keeping::Late => {
+                logged.is_late = true;
+                self.dismiss(&name);
+            }
             Keeping::Serve(false) => self.send_away(&name),
             Keeping::GiveUp => self.unhost(&name),
             Keeping::Fail => {

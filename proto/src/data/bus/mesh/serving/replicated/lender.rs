@@ -73,7 +73,7 @@ pub(super) struct Lending {
     order: VecDeque<[u8; 16]>,
     /// What this member, as the lender, has not noted yet.
     moved: Places,
-    /// Who else serves the name.
+    /// Who else serves the name, and is not late.
     pub others: Vec<EntityId>,
     /// Its claim is on its way.
     is_claiming: bool,
@@ -164,7 +164,7 @@ impl Logs {
         if lending.is_refused {
             return Some(Next::Last(Frame::Refused { call: asked.call, why: Why::NotAllowed }));
         }
-        if !logged.is_served || lending.is_taken() {
+        if !logged.is_served || logged.is_late || lending.is_taken() {
             return Some(Next::Last(Frame::Refused { call: asked.call, why: Why::Taken }));
         }
         if lending.is_lender() {
@@ -184,7 +184,7 @@ impl Serving {
         let lending = &mut logged.lending;
         lending.has_taken_over = lending.has_taken_over && lending.has_unread();
         if logged.is_served
-            && !(lending.is_lender() || lending.is_taken() || lending.has_taken_over)
+            && !(logged.is_late || lending.is_lender() || lending.is_taken() || lending.has_taken_over)
             && self.asking.iter().any(|(_, topic, _)| topic == of)
             && lending.has_unread()
         {
@@ -314,6 +314,19 @@ mod tests {
         tell(&mut member, Keeping::NoGroups);
         assert_eq!(member.poll(NOW, WAY, PART), Some(Frame::Refused { call: 7, why: Why::NotAllowed }));
         assert_eq!(tell(&mut member, Keeping::Collect), None, "it claims nothing");
+    }
+
+    #[test]
+    fn a_lender_that_is_late_sends_its_workers_away_and_claims_nothing() {
+        let (mut member, claim) = asked(1);
+        tell(&mut member, Keeping::Keep { record: claim, is_old: false });
+        assert!(matches!(member.poll(NOW, WAY, PART), Some(Frame::Part { call: 7, .. })));
+        let mut other = taken(2);
+        for member in [&mut member, &mut other] {
+            tell(member, Keeping::Late);
+            assert_eq!(member.poll(NOW, WAY, PART), Some(Frame::Refused { call: 7, why: Why::Taken }));
+        }
+        assert_eq!(tell(&mut other, Keeping::Collect), None);
     }
 
     #[test]

@@ -1,0 +1,171 @@
+//! Which member of a replicated log a bus uses. It reads the nearest, and writes there, too, unless that is late.
+
+use std::future::pending;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use net_proto::bus::mesh::Command;
+use net_proto::bus::{Position, Shard};
+use net_shell::bus::adapter::{AdapterError, Page};
+
+use super::{Hosts, MeshAdapter};
+use crate::replicated::mark::{LOOK, Looks, Mark, Server, better, has, timely};
+use crate::{EntityId, Mesh, NodeWatch, Ticket, places, rt};
+
+/// Before a member is asked again how far it is: at first, and at most.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(500));
+
+/// The nodes that serve the events of a name from this replicated log, the best first. If none does, those of a log with the same name:
+/// it may have been recovered.
+pub(super) fn members(mesh: &Mesh, name: &str, log: Mark) -> Vec<Server> {
+    let mut all = mesh.marks(&mesh.inner.keeps, name);
+    let is_served = all.iter().any(|it| it.mark == log);
+    all.retain(|it| if is_served { it.mark == log } else { it.mark.is_namesake(log) });
+    all
+}
+
+/// Whether there are any, and this one is none of them.
+pub(super) fn is_gone(all: &[Server], host: EntityId) -> bool {
+    !all.is_empty() && !has(all, host)
+}
+
+/// Waits for a change after which this holds: a connection to a node that died ends much later.
+pub(super) async fn until(changes: &mut NodeWatch, holds: impl Fn() -> bool) {
+    while changes.next().await.is_some() {
+        if holds() {
+            return;
+        }
+    }
+    pending().await
+}
+
+/// The member to which a link goes.
+pub(super) struct Linked {
+    mesh: Mesh,
+    name: String,
+    log: Mark,
+    to: EntityId,
+    /// The one that was read when it was opened, and the one that is now.
+    read: EntityId,
+    hosts: Hosts,
+}
+
+impl Linked {
+    /// Whether it is gone or late, or has stood in for one that is not late any more.
+    pub fn is_replaced(&self) -> bool {
+        let all = timely(members(&self.mesh, &self.name, self.log));
+        is_gone(&all, self.to) || self.read != self.to && has(&all, self.read)
+    }
+
+    fn reads(&self, member: EntityId) -> bool {
+        self.hosts.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|host| host.entity == member)
+    }
+
+    /// Whether the bus reads another member by now. It writes there, too: else it would not find what it has flushed.
+    pub fn is_left(&self) -> bool {
+        !self.reads(self.read) && !self.reads(self.to)
+    }
+
+    /// What closes its lane behind it, if the bus will not.
+    pub fn leave(&self) -> Option<Command> {
+        (!self.reads(self.to)).then(|| Command::Leave { to: self.to, name: self.name.clone() })
+    }
+}
+
+impl MeshAdapter {
+    /// Empty if the events are in no replicated log.
+    fn members(&self) -> Vec<Server> {
+        self.log().map(|log| members(&self.mesh, &self.name, log)).unwrap_or_default()
+    }
+
+    fn looks(&self) -> MutexGuard<'_, Looks> {
+        self.looks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Where to write while this host is read.
+    pub(super) fn writer_beside(&self, read: &Ticket) -> Ticket {
+        let all = self.members();
+        let is_late = all.iter().any(|it| it.id == read.entity && it.is_late);
+        let others: Vec<Server> = all.into_iter().filter(|it| is_late && !it.is_late).collect();
+        let turn = (self.failures.load(Ordering::Relaxed) as usize).checked_rem(others.len());
+        turn.map_or_else(|| read.clone(), |turn| places::by_id(others[turn].id))
+    }
+
+    pub(super) fn linked(&self, to: EntityId, read: EntityId) -> Option<Arc<Linked>> {
+        let (mesh, name, hosts) = (self.mesh.clone(), self.name.clone(), self.hosts.clone());
+        Some(Arc::new(Linked { mesh, name, log: self.log()?, to, read, hosts }))
+    }
+
+    /// As [`Self::read_all`]. From time to time a better member is asked meanwhile, and read instead if it is quicker to have all up to there.
+    pub(super) async fn read_nearby(
+        &self,
+        from: &[(Shard, Option<Position>)],
+        limit: usize,
+        wait: Duration,
+    ) -> Result<Vec<Page>, AdapterError> {
+        let pages = match self.look() {
+            None => self.read_all(from, limit, wait).await,
+            Some((host, better, is_behind)) => {
+                let passes = Box::pin(self.within(LOOK, "", self.catches_up(better, from)));
+                let passes = async { matches!(passes.await, Ok(Ok(()))) };
+                let has_passed = if is_behind {
+                    passes.await
+                } else {
+                    let passed = async {
+                        if !passes.await {
+                            pending::<()>().await
+                        }
+                    };
+                    match rt::first(passed, Box::pin(self.read_all(from, limit, wait))).await {
+                        Ok(()) => true,
+                        Err(pages) => return self.noted(pages),
+                    }
+                };
+                if has_passed {
+                    self.change_host(host, better);
+                }
+                Box::pin(self.read_all(from, limit, wait)).await
+            }
+        };
+        self.noted(pages)
+    }
+
+    fn noted(&self, pages: Result<Vec<Page>, AdapterError>) -> Result<Vec<Page>, AdapterError> {
+        pages.inspect(|pages| self.looks().read(pages.iter().any(|page| page.more)))
+    }
+
+    /// If a look is due and finds one: the member that is read, a better one, and whether the reader is behind.
+    fn look(&self) -> Option<(EntityId, EntityId, bool)> {
+        let is_behind = self.looks().due(self.mesh.inner.runtime.now())?;
+        let host = self.hosts().first()?.entity;
+        Some((host, better(&self.members(), host)?, is_behind))
+    }
+
+    /// Waits until a member has all up to these positions. `Ok`: it lets this bus do what that does.
+    async fn catches_up(
+        &self,
+        member: EntityId,
+        upto: &[(Shard, Option<Position>)],
+    ) -> Result<(), AdapterError> {
+        let (runtime, member, mut pause) = (&*self.mesh.inner.runtime, places::by_id(member), PAUSES.0);
+        if self.writes.load(Ordering::Relaxed) {
+            self.ends(&member, true).await?;
+        }
+        loop {
+            let ends = self.ends(&member, false).await?;
+            let has = |(shard, at): &(Shard, Option<Position>)| {
+                let is_there = |at: Position| {
+                    let reaches = |end: &Position| end.major != at.major || end.minor >= at.minor;
+                    at.minor == 0 || ends.iter().any(|(of, end)| of == shard && reaches(end))
+                };
+                at.is_none_or(is_there)
+            };
+            if upto.iter().all(has) {
+                return Ok(());
+            }
+            rt::sleep_until(runtime, runtime.now() + pause).await;
+            pause = PAUSES.1.min(pause * 2);
+        }
+    }
+}

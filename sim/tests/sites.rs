@@ -1,0 +1,249 @@
+//! Readers at a site that has a member of a replicated log, behind a link that carries the events only once.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
+use net_sdk::channel::Item;
+use net_sdk::{Mesh, Net, net, rt};
+use net_sim::LinkConfig;
+
+use crate::common::machines::{Machines, id};
+use crate::common::{MS, secs};
+
+/// Of the link, a second.
+const BYTES: u64 = 50_000;
+/// Between two events.
+const PACE: Duration = Duration::from_millis(200);
+
+/// What a bus at the site writes itself.
+const OWN: &str = "own";
+
+#[derive(Clone, Default)]
+struct Count(Arc<AtomicU32>);
+
+impl Count {
+    fn add(&self) -> u32 {
+        self.0.fetch_add(1, Ordering::Relaxed)
+    }
+
+    fn get(&self) -> u32 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    /// The next event, of this size.
+    fn event(&self, bytes: usize) -> String {
+        format!("{:<bytes$}", self.add())
+    }
+
+    /// Fails if that is not the next one.
+    fn hear(&self, event: &[u8]) {
+        assert_eq!(String::from_utf8_lossy(event).trim().parse(), Ok(self.add()));
+    }
+}
+
+/// Machine 0 is the site, and 1 leads. Both serve a channel and a name of the bus.
+struct Site {
+    all: Machines,
+    sent: Count,
+    heard: Vec<Count>,
+    channel: net_sdk::Channel,
+    _kept: Box<dyn Send>,
+}
+
+async fn bus(mesh: Mesh) -> Net {
+    Net::builder().shards(1).mesh(&mesh, "readings", []).build().await.expect("it starts")
+}
+
+impl Site {
+    fn new() -> Self {
+        let mut all = Machines::new(&[""; 3]);
+        all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+        let log = all.log(1);
+        all.on(1, async move { log.elect(id(1)).await.expect("it leads") });
+        let kept = [0, 1].map(|host| {
+            let (mesh, log) = (all.node(host), all.log(host));
+            all.on(host, async move {
+                let channel = mesh.channel("plant").on(&log).open().await.expect("it opens");
+                (channel, mesh.host_events_on(&log, "readings", Default::default()).await.expect("it opens"))
+            })
+        });
+        for host in [1, 2] {
+            all.world.set_links(0, host, &LinkConfig { rate: Some(8 * BYTES), ..LinkConfig::delay(20 * MS) });
+        }
+        all.run_for(secs(2));
+        let channel = kept[1].0.clone();
+        Self { all, sent: Count::default(), heard: Vec::new(), channel, _kept: Box::new(kept) }
+    }
+
+    /// So many subscribers at the site, of events of this size.
+    fn subscribe(&mut self, readers: usize, bytes: usize) {
+        self.heard.resize_with(readers, Count::default);
+        for heard in self.heard.clone() {
+            let subscribing = self.all.node(0).subscribe("plant");
+            let mut items = self.all.on(0, async { subscribing.await.expect("it subscribes") });
+            self.all.begin(0, async move {
+                while let Some(item) = items.next().await {
+                    match item {
+                        Item::Event(event) => heard.hear(&event.bytes),
+                        item => assert!(!matches!(item, Item::Lost { .. })),
+                    }
+                }
+            });
+        }
+        let (channel, sent) = (self.channel.clone(), self.sent.clone());
+        self.all.begin(1, async move {
+            while channel.publish_bytes("plant", sent.event(bytes).into_bytes()).is_ok() {
+                rt::sleep(PACE).await;
+            }
+        });
+    }
+
+    /// The same with buses.
+    fn consume(&mut self, readers: usize, bytes: usize) -> Vec<Arc<Net>> {
+        self.heard.resize_with(readers, Count::default);
+        let mut buses = Vec::new();
+        for heard in self.heard.clone() {
+            let bus = Arc::new(self.all.on(0, bus(self.all.node(0))));
+            buses.push(bus.clone());
+            self.all.begin(0, async move {
+                let mut items = bus.subscribe().await.expect("it subscribes");
+                while let Some(item) = items.next().await {
+                    match item {
+                        Ok(net::Item::Event(event)) if event.raw == OWN => {}
+                        Ok(net::Item::Event(event)) => heard.hear(&event.raw),
+                        item => assert!(item.is_err(), "{item:?}"),
+                    }
+                }
+            });
+        }
+        let (bus, sent) = (self.all.on(1, bus(self.all.node(1))), self.sent.clone());
+        self.all.begin(1, async move {
+            while bus.emit_to(0, sent.event(bytes)).is_ok() {
+                rt::sleep(PACE).await;
+            }
+        });
+        buses
+    }
+
+    fn cut(&mut self) {
+        self.all.run_for(secs(2));
+        self.all.world.partition(&[0], &[1, 2], true);
+        self.all.run_for(secs(8));
+        self.all.world.partition(&[0], &[1, 2], false);
+    }
+
+    /// The link is busy for some seconds with so many bytes of other records.
+    fn flood(&mut self, bytes: usize) {
+        let log = self.all.log(1);
+        self.all.on(1, async move { log.append(vec![7; bytes]).expect("room").await.expect("two are well") });
+    }
+
+    /// Whether the mesh shows the site's member as late.
+    fn is_late(&mut self, tag: &'static str) -> bool {
+        let mesh = self.all.node(1);
+        let said = self.all.on(1, async move { mesh.caps_of(id(0)).expect("it is there") });
+        said.get(tag).and_then(|mark| mark.number()).is_some_and(|mark| mark.whole() < 0)
+    }
+
+    /// In the end the member and all readers are less than a second behind.
+    #[track_caller]
+    fn catches_up(&mut self) {
+        for _ in 0..120 {
+            self.all.run_for(secs(5));
+            let is_near = |heard: &Count| PACE * (self.sent.get() - heard.get()) < secs(1);
+            if self.heard.iter().all(is_near) && self.all.status(1).members[0].lag_time < Some(secs(1)) {
+                return;
+            }
+        }
+        panic!("of {} events one has {}", self.sent.get(), self.heard[0].get());
+    }
+}
+
+/// Readers, and the size of events. A single one gets as much of the link as the member, and stays ahead of it.
+const LOADS: [(usize, usize); 2] = [(6, 4_000), (1, 6_500)];
+
+#[test]
+fn subscribers_return_to_their_member_after_a_cut() {
+    for (readers, bytes) in LOADS {
+        let mut site = Site::new();
+        site.subscribe(readers, bytes);
+        site.cut();
+        site.catches_up();
+    }
+}
+
+#[test]
+fn buses_return_to_their_member_after_a_cut() {
+    for (readers, bytes) in LOADS {
+        let mut site = Site::new();
+        site.consume(readers, bytes);
+        site.cut();
+        site.catches_up();
+    }
+}
+
+#[test]
+fn subscribers_stay_with_a_member_that_leaves_the_jobs_to_another_one() {
+    let mut site = Site::new();
+    site.subscribe(6, 4_000);
+    let mesh = site.all.node(0);
+    site.all.begin(0, async move {
+        let mut jobs = mesh.subscribe("plant").group("workers").prefetch(4).await.expect("it subscribes");
+        while let Some(job) = jobs.next().await {
+            _ = job.done().await;
+        }
+    });
+    site.all.run_for(secs(2));
+    site.flood(300_000);
+    site.all.run_for(secs(6));
+    assert!(site.is_late("chan:plant"));
+    site.catches_up();
+    assert!(!site.is_late("chan:plant"));
+}
+
+#[test]
+fn a_bus_writes_elsewhere_while_its_member_is_late_and_finds_what_it_flushes_when_that_is_over() {
+    let mut site = Site::new();
+    let bus = site.consume(3, 4_000).remove(0);
+    let flush = |site: &mut Site| {
+        let bus = bus.clone();
+        site.all.on(0, async move {
+            let sent = bus.emit_to(0, OWN).expect("room");
+            bus.flush().await.expect("a member confirms it");
+            let found = bus.poll(net::PollRequest::new().limit(10_000)).await.expect("it reads");
+            found.events.iter().any(|event| event.id == Some(sent.id))
+        })
+    };
+    assert!(flush(&mut site));
+    (0..2).for_each(|_| site.flood(700_000));
+    assert!(!flush(&mut site) && site.is_late("log:readings"));
+    site.catches_up();
+    assert!(flush(&mut site));
+}
+
+#[test]
+fn readers_that_keep_up_return_too() {
+    for is_bus in [false, true] {
+        let mut site = Site::new();
+        let _buses = if is_bus {
+            Some(site.consume(3, 1_000))
+        } else {
+            site.subscribe(3, 1_000);
+            None
+        };
+        site.cut();
+        site.all.run_for(secs(30));
+        let (mesh, sent) = (site.all.node(0), site.sent.clone());
+        let each = site.all.on(0, async move {
+            let leader = mesh.connect(id(1)).await.expect("it is there");
+            let has = async || (leader.stats().await.expect("it is there").bytes_received, sent.get());
+            let before = has().await;
+            rt::sleep(secs(5)).await;
+            let after = has().await;
+            (after.0 - before.0) / u64::from(after.1 - before.1)
+        });
+        assert!((1_000..2_000).contains(&each), "{each} bytes cross the link for each event");
+        site.catches_up();
+    }
+}
