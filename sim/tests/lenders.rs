@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use net_sdk::channel::ChannelError;
 use net_sdk::{Channel, Mesh, Net, rt};
 use net_sim::LinkConfig;
 
@@ -55,6 +56,37 @@ fn a_member_that_is_back_hands_out_no_job_that_was_done_meanwhile() {
         let said = all.on(1, async move { mesh.caps_of(id(0)).expect("it is there") });
         assert!(said.get("chan:plant").is_some(), "it serves again");
     }
+}
+
+/// Its program would undo the job, and nobody would get that again.
+#[test]
+fn a_worker_whose_answer_is_lost_with_the_lender_is_not_told_that_it_was_late() {
+    let mut all = Machines::apart(&[""; 4], |_, _| 10 * MS);
+    let open = |all: &mut Machines| {
+        let opening = all.node(0).channel("plant").on(&all.log(0));
+        all.on(0, async { opening.open().await.expect("it opens") })
+    };
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    let first = open(&mut all);
+    first.publish("plant", &1).expect("room");
+    let joining = all.node(3).subscribe("plant").group("workers");
+    let job = all.on(3, async move { joining.await.expect("it subscribes").next().await.expect("a job") });
+    all.run_for(secs(1));
+
+    let done = all.begin(3, job.done());
+    all.run_for(15 * MS);
+    all.world.partition(&[3], &[0, 1, 2], true);
+    all.run_for(500 * MS);
+    all.crash(0);
+    drop(first);
+    all.start(0);
+    all.open([0], |log| log.voters([0, 1, 2].map(id)));
+    let _second = open(&mut all);
+    all.world.partition(&[3], &[0, 1, 2], false);
+    let said = all.end(&done);
+    assert!(matches!(said, Err(ChannelError::Unreachable { .. })), "{said:?}");
+    let again = work(all.node(1), 1);
+    assert!(all.on(1, async { rt::timeout(secs(40), again).await }).is_err(), "it counts as done");
 }
 
 #[test]

@@ -281,7 +281,8 @@ impl Job {
     /// # Errors
     ///
     /// [`ChannelError::Late`] if its time was over and it went to another worker; [`ChannelError::Unreachable`] if the publisher did not answer
-    /// in 10 s, or has closed the channel: it is then unknown whether it counts as done, as it is if the future is dropped.
+    /// in 10 s, or has closed the channel, or if the connection to the member of a log ended and that no longer hands out the jobs:
+    /// it is then unknown whether it counts as done, as it is if the future is dropped.
     pub async fn done(mut self) -> Result<()> {
         let said = self.say(Work::Done).await;
         self.if_dropped = None;
@@ -321,16 +322,22 @@ impl Job {
         let runtime = &*self.mesh.inner.runtime;
         // Of a dead machine the node knows only after half a minute.
         let patience = rt::sleep_until(runtime, runtime.now() + PATIENCE);
-        rt::first(Box::pin(self.say_until_answered(work)), patience).await.unwrap_or_else(|()| {
-            let line = &self.lease.line;
-            Err(ChannelError::Unreachable { publisher: line.to, channel: String::from(&*line.channel) })
-        })
+        let said = rt::first(Box::pin(self.say_until_answered(work)), patience).await;
+        said.unwrap_or_else(|()| Err(self.unanswered()))
+    }
+
+    fn unanswered(&self) -> ChannelError {
+        let line = &self.lease.line;
+        ChannelError::Unreachable { publisher: line.to, channel: String::from(&*line.channel) }
     }
 
     async fn say_until_answered(&self, work: Work) -> Result<()> {
         let (inner, to) = (&self.mesh.inner, self.lease.line.to);
         let mut since = inner.runtime.now() - CROSSED;
+        // A member of a log forgets the jobs when another one takes over, though the log may have that this one is done.
+        let (may_be_noted, mut was_said) = (work == Work::Done && self.event.publisher != to, false);
         loop {
+            let is_repeated = std::mem::replace(&mut was_said, true);
             match self.lease.line.ports.call(|call| self.took(call, work)).await {
                 Ok(Answer::Page { .. }) => return Ok(()),
                 // What was said twice counts once.
@@ -352,6 +359,9 @@ impl Job {
                 Ok(Answer::Refused { why: Why::Limit, .. }) if matches!(work, Work::Later(_)) => {
                     let channel = String::from(&*self.lease.line.channel);
                     return Err(ChannelError::Stalled { channel, limit: MAX_OPEN });
+                }
+                Ok(Answer::Refused { why, .. }) if may_be_noted && (is_repeated || why == Why::NoTopic) => {
+                    return Err(self.unanswered());
                 }
                 Ok(_) => return Err(ChannelError::Late),
                 Err(_) => return Err(ChannelError::Shutdown),
