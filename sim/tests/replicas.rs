@@ -94,6 +94,28 @@ fn a_partition_founds_one_log_and_an_archive_shows_only_what_is_committed() {
     }
 }
 
+/// Its disk is slow, so it is back well before it knows which jobs are done.
+#[test]
+fn the_bus_and_the_workers_go_on_while_the_lender_is_cut_off() {
+    let plan = r#"net-sim plan 1
+scenario replicas
+seed 145
+nodes 4
+time 10s
+at 1s on mark "a member, called 0, hands out the jobs" 1 cut 1-3<->0 for 7s
+at 1s on mark "a member, called 0, hands out the jobs" 1 disk 0 slow 300ms for 9s"#;
+    live(&plan.parse().expect("a plan")).unwrap_or_else(|failure| panic!("{failure}"));
+    let reached = marks::take().marks;
+    for mark in [
+        "a bus has its events in a replicated log",
+        "a job from a replicated log is done",
+        "a member reads a dead letter",
+        "a member is back that was cut off for too long to serve",
+    ] {
+        assert!(reached.get(mark).is_some_and(|(hits, _)| *hits > 0), "never reached: {mark}");
+    }
+}
+
 #[test]
 fn a_leader_that_was_suspended_does_not_blame_its_disk() {
     let (me, begin, second) = (EntityId([1; 32]), Instant::ZERO, Duration::from_secs(1));

@@ -11,7 +11,7 @@ use net_proto::replica::Members;
 use net_proto::storage::{StoreOp, Stored};
 
 use super::commits::{Commit, HEADER, commits, most, oldest, readable};
-use super::stacked::CHANNEL;
+use super::stacked::{BUS, CHANNEL};
 use super::truth::{Phase, Truth};
 use super::work::{KEEP, Work};
 use crate::disk::Disk;
@@ -262,8 +262,11 @@ fn covers(snapshots: &Disk, fold: &str, first: u64) -> bool {
 fn may_begin(world: &World, work: &Work, (node, disk): (u32, u32), first: u64, is_new: bool) -> Verdict {
     let has = |node, disk, fold: &str| covers(&world.disk(node, path(disk) + "/snapshots"), fold, first);
     let events = (work.is_stacked && is_new).then(|| Image::fold(CHANNEL));
-    let others = [work.has_spare.then_some("spare"), work.is_stacked.then_some("netdb"), events.as_deref()];
-    for fold in ["sum", "list"].into_iter().chain(others.into_iter().flatten()) {
+    let bus = (work.has_workers && is_new).then(|| Image::fold(BUS));
+    let (spare, db) = (work.has_spare.then_some("spare"), work.is_stacked.then_some("netdb"));
+    for fold in
+        [Some("sum"), Some("list"), spare, db, events.as_deref(), bus.as_deref()].into_iter().flatten()
+    {
         if !has(node, disk, fold) {
             return Err(format!(
                 "covered: the copy begins at {first}, and no snapshot of `{fold}` goes so far"

@@ -33,12 +33,18 @@ pub(super) const HAS_RUN: &str = "a call has failed, and its record is in the lo
 pub(super) const RECOVERED: &str = "a copy is recovered";
 pub(super) const HEARD: &str = "a subscriber gets an event from a replicated log";
 pub(super) const NO_TASK: &str = "a task that is to change is gone";
+pub(super) const FLUSHED: &str = "a bus has its events in a replicated log";
+pub(super) const UNSERVED: &str = "a reader of the bus finds no member that serves";
+pub(super) const DONE: &str = "a job from a replicated log is done";
+pub(super) const AGAIN: &str = "a job that is done comes from a former lender";
+pub(super) const DEAD: &str = "a member reads a dead letter";
+pub(super) const BACK: &str = "a member is back that was cut off for too long to serve";
 const LOST: &str = "a copy is lost";
 
 /// Marks that a few seeds must reach,
 pub const REQUIRED: &[&str] = &[LEADS, CONFIRMED, ELECTS, CHANGES, REFUSED, REPEATED, LOST, TRIMMED, HEARD];
 /// and those that take a campaign.
-pub const RARE: &[&str] = &[DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT];
+pub const RARE: &[&str] = &[DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT, FLUSHED, DONE, DEAD, BACK];
 /// Those that faults wait for.
 const MOMENTS: [&str; 4] = [LEADS, CONFIRMED, ELECTS, CHANGES];
 /// A kind that stands here twice is drawn twice as often.
@@ -93,6 +99,9 @@ fn shape(plan: &mut Plan) {
     if work.is_tended && rng.chance(600_000) {
         let lost = What::Disk(rng.below(nodes.into()) as u32, DiskFault::Lost(1_000_000));
         plan.faults.push(Fault::new(plan.time - at, ms(magnitude(rng, 1_000)), lost));
+    }
+    if work.has_workers && nodes >= 3 && rng.chance(700_000) {
+        plan.faults.extend(hunt::lender(rng, plan));
     }
 }
 

@@ -20,6 +20,8 @@ const FOUNDING: Duration = ms(6_650);
 /// The limits of a round of an election.
 const LEAST: Duration = ms(450);
 const MOST: Duration = ms(16_000);
+/// So long the next member leaves a job to the worker that has begun it.
+const LEASE: Duration = ms(30_000);
 
 /// The longest that an operation may have been held up on any disk. Healing does not hurry one that has begun.
 fn slowest(plan: &Plan) -> Duration {
@@ -51,7 +53,14 @@ pub(super) fn stand(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) 
     world
         .eventually(limit + founding, "healed: that all have the log open", |_| truth.all(|it| it.is_calm))?;
     let (since, left) = (truth.now(), end.saturating_sub(world.now()));
+    let job = truth.stacked(|it| it.channel.count());
     world.eventually(left, "healed: that all write again", |_| truth.all(|it| it.served > since))?;
+    if work.has_workers {
+        let flush = |_: &World| truth.all(|it| it.life.flushed > since);
+        world.eventually(end.saturating_sub(world.now()), "healed: that all buses flush again", flush)?;
+        let works = |_: &World| truth.jobs(|it| it.goes_on(job));
+        world.eventually(end.saturating_sub(world.now()), "healed: that new jobs are done", works)?;
+    }
     zones::spread(world, work, truth, limit)?;
     if work.trims {
         make_room(world, work, truth, limit)?;
@@ -65,7 +74,13 @@ pub(super) fn stand(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) 
     world.eventually(left, "healed: that all have read everything", |_| truth.is_read())?;
     let has_all = |_: &World| truth.has_all_on_top(work);
     world.eventually(limit, "healed: that all have all events and tasks", has_all)?;
-    rest(world, work, truth, limit)
+    rest(world, work, truth, limit)?;
+    if work.has_workers {
+        // Only now: this wait is often long, and costs little while the log rests.
+        let are_done = |_: &World| truth.stacked(|it| it.open_jobs().next().is_none());
+        world.eventually(LEASE + limit, "healed: that all jobs are done, or dead letters", are_done)?;
+    }
+    Ok(())
 }
 
 /// The last records reach everybody, though no others follow that would make up for a message which is missing.

@@ -1,7 +1,7 @@
 //! Faults that aim at whoever leads, one leader after the other. They leave copies whose ends differ, by many records and several terms.
 //!
 //! In a plan they wait for [`ELECTED`] or [`SERVES`]. Those count leaders, of which the present one is the first; and in such a fault
-//! nodes are numbered from that leader on.
+//! nodes are numbered from that leader on. One that waits for [`LENDS`] aims at the member that hands out the jobs in the same way.
 
 use net_proto::time::Duration;
 
@@ -14,6 +14,7 @@ use crate::world::World;
 
 const ELECTED: &str = "a leader, called 0, is elected";
 const SERVES: &str = "a leader, called 0, has committed";
+const LENDS: &str = "a member, called 0, hands out the jobs";
 /// Less than any round trip, so a new leader is hit before anybody has acknowledged a record.
 const LOOK: Duration = ms(1);
 
@@ -51,6 +52,33 @@ pub(super) fn draw(rng: &mut Rng, plan: &Plan) -> Vec<Fault> {
     all
 }
 
+/// The member that hands out the jobs is away, mostly for so long that another one takes over, and that it notices.
+pub(super) fn lender(rng: &mut Rng, plan: &Plan) -> Vec<Fault> {
+    let what = match rng.below(6) {
+        0 => What::Crash(0),
+        1 => What::Pause(0),
+        kind => What::Link {
+            from: all_but(0, plan.nodes),
+            to: Nodes::one(0),
+            both: kind > 2,
+            does: LinkFault::Cut,
+        },
+    };
+    let at = plan.time * rng.range(2, 15) as u32 / 100;
+    // The mesh finds it gone after about 6 s.
+    let lasting = ms(rng.range(5_500, 8_500));
+    let mut all = vec![Fault::new(at, lasting, what)];
+    // Then it is back for a while before it has what it has missed.
+    if rng.chance(700_000) {
+        all.push(Fault::new(
+            at,
+            lasting + ms(2_000),
+            What::Disk(0, DiskFault::Slow(ms(rng.range(100, 400)))),
+        ));
+    }
+    all.into_iter().map(|fault| fault.on(Moment::Mark(LENDS.into(), 1))).collect()
+}
+
 /// The leader that a fault waits for.
 pub(super) struct Aim {
     mark: &'static str,
@@ -62,7 +90,7 @@ pub(super) struct Aim {
 impl Aim {
     pub fn of(fault: &Fault) -> Option<Self> {
         let Some(Moment::Mark(name, left)) = &fault.on else { return None };
-        let mark = [ELECTED, SERVES].into_iter().find(|mark| mark == name)?;
+        let mark = [ELECTED, SERVES, LENDS].into_iter().find(|mark| mark == name)?;
         Some(Self { mark, left: *left, term: 0 })
     }
 
@@ -71,7 +99,12 @@ impl Aim {
         if !truth.is(Phase::Errands) {
             return;
         }
-        if let Some((leader, term)) = truth.newest_leader() {
+        if self.mark == LENDS {
+            if let Some(lender) = truth.lender() {
+                sometimes!(LENDS);
+                return hit(world, lender);
+            }
+        } else if let Some((leader, term)) = truth.newest_leader() {
             if term > self.term {
                 (self.left, self.term) = (self.left.saturating_sub(1), term);
             }

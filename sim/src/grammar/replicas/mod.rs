@@ -11,6 +11,7 @@ mod disks;
 mod faults;
 mod healed;
 mod hunt;
+mod jobs;
 mod lists;
 mod stacked;
 mod trial;

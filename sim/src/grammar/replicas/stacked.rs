@@ -1,25 +1,33 @@
-//! What is known of the database and the channel on the log. Their records are read like all others, so they need numbers, too.
+//! What is known of the database, the channel and the bus on the log. Their records are read like all others, so they need numbers, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use net_proto::bus::Position;
 use net_proto::bus::mesh::Entry;
+use net_proto::identity::EntityId;
 use net_sdk::db::{Change, Models};
 use net_sdk::fold::Fold;
 
+use super::jobs::Jobs;
 use crate::grammar::work::Verdict;
 use crate::keyed::mix;
 
 pub(super) const CHANNEL: &str = "plant";
+pub(super) const BUS: &str = "readings";
+pub(super) const SHARDS: usize = 2;
 /// Set in the number of a record that no call has numbered. The same one may be in the log twice.
 pub(super) const FOREIGN: u64 = 1 << 63;
 /// Such numbers, each with an id or a hash in the bits of `REST`.
 const COMPLETED: u64 = FOREIGN | 1 << 48;
 const DELETED: u64 = FOREIGN | 2 << 48;
+const CLAIM: u64 = FOREIGN | 3 << 48;
 const REST: u64 = (1 << 48) - 1;
 
 /// The number of such a record. A new task has it as its title.
 pub(super) fn number(bytes: &[u8]) -> Option<u64> {
+    if let Some(claim) = claim(bytes) {
+        return Some(claim);
+    }
     if bytes.starts_with(Entry::PREFIX) {
         return Some(FOREIGN | bytes.iter().fold(0, |hash, byte| mix(hash ^ u64::from(*byte))) & REST);
     }
@@ -31,6 +39,29 @@ pub(super) fn number(bytes: &[u8]) -> Option<u64> {
     }
 }
 
+/// That of a claim to hand out the jobs: its turn, and how the id of its node begins.
+fn claim(bytes: &[u8]) -> Option<u64> {
+    let lender = bytes.strip_prefix(b"\0events\x02")?.get(1..)?.strip_prefix(CHANNEL.as_bytes())?;
+    let (turn, node) = (lender.first_chunk().copied()?, lender.get(16..)?.try_into().ok()?);
+    Some(claim_of(u16::from_le_bytes(turn), EntityId(node)))
+}
+
+fn claim_of(turn: u16, EntityId([a, b, c, d, ..]): EntityId) -> u64 {
+    CLAIM | u64::from(turn) << 32 | u64::from(u32::from_le_bytes([a, b, c, d]))
+}
+
+/// Who has handed out the jobs by these records, one after the other, each behind the position of its claim.
+pub(super) fn lenders(ids: &[EntityId], records: impl Iterator<Item = (u64, u64)>) -> Vec<(u64, u32)> {
+    let mut all = Vec::new();
+    for (position, record) in records.filter(|(_, record)| record & !REST == CLAIM) {
+        let turn = all.len() as u16 + 1;
+        all.extend(
+            (0..).zip(ids).find(|(_, id)| claim_of(turn, **id) == record).map(|(node, _)| (position, node)),
+        );
+    }
+    all
+}
+
 /// By id: the title, and whether it is done.
 pub(super) type Tasks = BTreeMap<u64, (String, bool)>;
 
@@ -38,13 +69,9 @@ pub(super) type Tasks = BTreeMap<u64, (String, bool)>;
 pub(super) struct Stacked {
     /// The records that make a task.
     pub tasks: BTreeSet<u64>,
-    /// By an event's number: who published it, in which opening.
-    published: Vec<(u32, u32)>,
-    /// Those that somebody has got, in their order; and the last one of each opening.
-    heard: Vec<(Position, u64)>,
-    newest: BTreeMap<(u32, u32), u64>,
-    /// Those that are said to be stored, and that nobody has got yet.
-    owed: BTreeSet<u64>,
+    pub channel: Feed,
+    pub shards: [Feed; SHARDS],
+    pub jobs: Jobs,
 }
 
 impl Stacked {
@@ -60,6 +87,31 @@ impl Stacked {
             }
         }
         tasks
+    }
+
+    /// The events that are known to be in the channel, and that a worker has yet to do.
+    pub fn open_jobs(&self) -> impl Iterator<Item = u64> {
+        let all = self.channel.heard.iter().map(|(_, event)| event).chain(&self.channel.owed);
+        all.copied().filter(|job| !self.jobs.is_over(*job))
+    }
+}
+
+/// The events of the channel, or of a shard of the bus.
+#[derive(Debug, Default)]
+pub(super) struct Feed {
+    /// By an event's number: who published it, in which opening or life.
+    published: Vec<(u32, u32)>,
+    /// Those that somebody has got, in their order; and the last one of each publisher.
+    heard: Vec<(Position, u64)>,
+    newest: BTreeMap<(u32, u32), u64>,
+    /// Those that are said to be stored, and that nobody has got yet.
+    owed: BTreeSet<u64>,
+}
+
+impl Feed {
+    /// How many events were published.
+    pub const fn count(&self) -> u64 {
+        self.published.len() as u64
     }
 
     /// The number of the next event.

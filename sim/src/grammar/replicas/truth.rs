@@ -11,7 +11,8 @@ use net_sdk::log::{AppendName, Status};
 
 use super::archive::Archive;
 use super::commits::{has_list, synced};
-use super::stacked::{FOREIGN, Stacked, Tasks};
+use super::jobs::Jobs;
+use super::stacked::{self, FOREIGN, SHARDS, Stacked, Tasks};
 use super::work::Work;
 use crate::checkers::history::Log;
 use crate::checkers::{Broken, Checker, Seen, Wants};
@@ -45,6 +46,17 @@ pub(super) enum Phase {
     Recovered,
 }
 
+/// What a node has done since its machine started.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Life {
+    /// How many events it has got of the channel, and of each shard of the bus.
+    pub heard: usize,
+    pub polled: [usize; SHARDS],
+    /// When its last `flush` began that was answered; and whether that was the last one.
+    pub flushed: Duration,
+    pub has_emitted: bool,
+}
+
 /// What is known of a node.
 #[derive(Debug, Default)]
 pub(super) struct Member {
@@ -64,8 +76,7 @@ pub(super) struct Member {
     pub openings: u32,
     /// What went wrong last.
     pub error: Option<String>,
-    /// How many events it has got since its machine started.
-    pub heard: usize,
+    pub life: Life,
     // All that follows is of the present opening.
     pub status: Status,
     /// The last position that it has read, and the one that its state goes through.
@@ -101,8 +112,7 @@ pub(super) struct Member {
 impl Member {
     /// Its log is closed, or its machine has crashed.
     pub fn closed(&mut self) {
-        let Self { disk, may_fail, reached, is_damaged, is_cut_back, has_backup, openings, heard, .. } =
-            *self;
+        let Self { disk, may_fail, reached, is_damaged, is_cut_back, has_backup, openings, life, .. } = *self;
         let error = self.error.take();
         *self = Self {
             disk,
@@ -113,7 +123,7 @@ impl Member {
             has_backup,
             openings,
             error,
-            heard,
+            life,
             ..Self::default()
         };
     }
@@ -175,6 +185,10 @@ impl Book {
     fn tick(&mut self) -> Duration {
         self.clock += Duration::from_nanos(1);
         self.clock
+    }
+
+    fn lenders(&self) -> Vec<(u64, u32)> {
+        stacked::lenders(&self.ids, self.records.iter().map(|(at, (record, _))| (*at, *record)))
     }
 
     /// The history, with offsets in place of positions.
@@ -262,6 +276,15 @@ impl Truth {
 
     pub fn stacked<T>(&self, with: impl FnOnce(&mut Stacked) -> T) -> T {
         with(&mut self.book().stacked)
+    }
+
+    pub fn jobs<T>(&self, with: impl FnOnce(&mut Jobs) -> T) -> T {
+        with(&mut self.book().stacked.jobs)
+    }
+
+    /// The member that hands out the jobs, by what was read.
+    pub fn lender(&self) -> Option<u32> {
+        self.book().lenders().last().map(|(_, node)| *node)
     }
 
     /// Does nothing unless this node keeps everything while others trim.
@@ -555,13 +578,16 @@ impl Truth {
         Some(stacked.tasks_of(records.range(..=position).map(|(at, (record, _))| (*at, *record))))
     }
 
-    /// Whether nobody publishes any more, each subscriber has all events, and each database all records.
+    /// Whether nobody publishes any more, each reader has all events, and each database all records.
     pub fn has_all_on_top(&self, work: &Work) -> bool {
         let last = self.furthest();
         let Book { members, stacked, .. } = &*self.book();
         (0..).zip(members).all(|(node, it)| {
             let is_done = it.is_publishing == Some(false) && it.filed >= Some(last);
-            stacked.are_all(it.heard) && (is_done || !work.has_stack(node))
+            let has_bus =
+                stacked.shards.iter().zip(it.life.polled).all(|(shard, count)| shard.are_all(count));
+            let has_bus = has_bus && it.life.has_emitted || !work.has_workers;
+            stacked.channel.are_all(it.life.heard) && has_bus && (is_done || !work.has_stack(node))
         })
     }
 
@@ -584,7 +610,7 @@ impl fmt::Display for Truth {
         let book = self.book();
         let node = |id: EntityId| book.ids.iter().position(|other| *other == id).unwrap_or(usize::MAX);
         for (number, member) in book.members.iter().enumerate() {
-            let Member { disk, openings, error, status, read, folded, heard: events, is_done, .. } = member;
+            let Member { disk, openings, error, status, read, folded, life, is_done, .. } = member;
             let (term, leader) = (status.term, status.leader.map(node));
             let voters: Vec<_> = status.voters().map(node).collect();
             let heard: Vec<_> =
@@ -592,8 +618,12 @@ impl fmt::Display for Truth {
             writeln!(
                 f,
                 "node {number}: disk {disk}, opening {openings}, term {term}, leader {leader:?}, voters {voters:?}, \
-                 hears {heard:?}, read {read}, folded {folded}, events {events}, done {is_done}, last error {error:?}"
+                 hears {heard:?}, read {read}, folded {folded}, {life:?}, done {is_done}, last error {error:?}"
             )?;
+        }
+        if let Some(lender) = book.lenders().last() {
+            let open: Vec<u64> = book.stacked.open_jobs().collect();
+            writeln!(f, "node {} hands out the jobs; open are {open:?}", lender.1)?;
         }
         Ok(())
     }
@@ -613,7 +643,9 @@ impl Checker for Truth {
     }
 
     fn at_end(&mut self, _at: Duration) -> Result<(), Broken> {
-        let checked = self.book().history().and_then(|history| history.check());
+        let book = self.book();
+        book.stacked.jobs.check(&book.lenders()).map_err(Broken::somewhere)?;
+        let checked = book.history().and_then(|history| history.check());
         checked.map_err(|what| Broken::somewhere(format!("linearizable: {what}")))
     }
 }

@@ -1,13 +1,17 @@
 //! An application on the whole SDK that keeps the log, and does everything that one can do with it.
 
+mod bus;
+mod jobs;
 mod lags;
 mod stack;
 mod visits;
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::future::pending;
+use std::future::{pending, poll_fn};
 use std::ops::Range;
+use std::pin::pin;
+use std::task::Poll;
 
 use net_proto::identity::EntityId;
 use net_proto::replica::Wish;
@@ -22,7 +26,7 @@ use super::faults::{
 };
 use super::lists::Lists;
 use super::trial::hand_over;
-use super::truth::{Answer, Phase, Truth, sum};
+use super::truth::{Answer, Life, Phase, Truth, sum};
 use super::work::{BULKY, KEEP, LARGE, LINGER, Work, body, number};
 use crate::fleet::Seat;
 use crate::grammar::work::{Verdict, magnitude, ms};
@@ -85,6 +89,16 @@ async fn close(lists: &Lists, fold: Option<&Folded<Sum>>) {
 /// Why a part of the application has ended.
 type Ended = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
+/// Two parts, until one of them ends.
+async fn both(one: impl Future<Output = Ended>, other: impl Future<Output = Ended>) -> Ended {
+    let (mut one, mut other) = (pin!(one), pin!(other));
+    poll_fn(|cx| match one.as_mut().poll(cx) {
+        Poll::Pending => other.as_mut().poll(cx),
+        ended @ Poll::Ready(_) => ended,
+    })
+    .await
+}
+
 /// The application of one life of a machine.
 #[derive(Clone)]
 pub(super) struct User {
@@ -99,7 +113,7 @@ impl User {
     pub fn new(work: &Work, truth: &Truth, seat: &Seat) -> Self {
         let node = seat.node();
         truth.of(node, |it| it.closed());
-        truth.of(node, |it| it.heard = 0);
+        truth.of(node, |it| it.life = Life::default());
         let disk = truth.of(node, |it| it.disk);
         Self { work: work.clone(), truth: truth.clone(), seat: seat.clone(), node, disk }
     }
@@ -159,6 +173,10 @@ impl User {
         };
         if self.work.is_stacked {
             drop(rt::spawn(self.clone().subscribes(mesh.clone())));
+        }
+        if self.work.has_workers {
+            drop(rt::spawn(self.clone().works(mesh.clone())));
+            drop(rt::spawn(self.clone().uses_bus(mesh.clone())));
         }
         let is_learner = self.work.learner == Some(self.node);
         let is_late = !is_named && !is_learner && !self.work.is_split && self.node >= voters;
@@ -240,7 +258,11 @@ impl User {
         }
         if let Some(db) = &lists.db {
             parts.push(rt::spawn(self.clone().files(log.clone(), db.clone())));
-            parts.push(rt::spawn(self.clone().publishes(mesh.clone(), log.clone())));
+            parts.push(rt::spawn(self.clone().serves(mesh.clone(), log.clone())));
+        }
+        if self.work.has_workers {
+            parts.push(rt::spawn(self.clone().learns_of_claims(log.clone())));
+            parts.push(rt::spawn(self.clone().is_cut_off(log.clone())));
         }
         if self.work.archive == Some(self.node) && self.truth.is(Phase::Founding) {
             _ = rt::timeout(PATIENCE, log.elect(mesh.id())).await;

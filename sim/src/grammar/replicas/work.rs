@@ -129,6 +129,8 @@ pub(super) struct Work {
     pub visits: bool,
     /// The log also has a database and the events of a channel.
     pub is_stacked: bool,
+    /// Then those may be the jobs of a group, too, and the log has the events of a bus.
+    pub has_workers: bool,
     /// This node trims, and computes no state.
     pub bare: Option<u32>,
     /// A new leader often asks for other voters at once.
@@ -167,6 +169,7 @@ impl Work {
         let least = if trial == Some(Trial::TooFewLeft) { 2 } else { least };
         let voters = if trial == Some(Trial::VoterFull) { least } else { voters };
         let is_far = trial == Some(Trial::LeaderFar);
+        let is_stacked = trial.is_none() && if trims { seed % 20 < 10 } else { seed % 8 < 2 };
         Self {
             seed,
             nodes,
@@ -192,7 +195,8 @@ impl Work {
             is_split,
             archive: (trims && is_among(46..60) && least >= 3).then_some(1),
             visits: is_among(46..60),
-            is_stacked: trial.is_none() && if trims { seed % 20 < 10 } else { seed % 8 < 2 },
+            is_stacked,
+            has_workers: is_stacked && seed / 100 % 2 == 1,
             bare: (trims && seed.is_multiple_of(3) && nodes >= 4).then_some(2 + (seed / 30 % 2) as u32),
             is_hasty: seed % 4 == 3,
             dawdles: seed % 6 == 1,

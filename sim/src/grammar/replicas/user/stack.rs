@@ -7,19 +7,24 @@ use net_sdk::channel::{Cursor, Item};
 use net_sdk::db::{NetDb, Status};
 use net_sdk::fold::FoldError;
 use net_sdk::log::{Entry, LogError, Start};
-use net_sdk::{Mesh, ReplicatedLog, rt};
+use net_sdk::net::Hosting;
+use net_sdk::{Channel, Mesh, ReplicatedLog, rt};
 
 use super::super::faults::{HEARD, NO_TASK};
-use super::super::stacked::CHANNEL;
+use super::super::stacked::{BUS, CHANNEL};
 use super::super::truth::{Answer, Phase};
 use super::super::work::{body, number};
-use super::{Ended, LOOK, User, is_in_doubt};
+use super::{Ended, LOOK, User, both, is_in_doubt};
 use crate::grammar::work::ms;
 use crate::keyed::Rng;
 use crate::sometimes;
 
 /// Changes the number of an event, so that nothing else in a record looks like it.
 const EVENT: u64 = 0x5eed_0f3a_9c71_b2d4;
+
+pub(super) fn event_of(bytes: &[u8]) -> u64 {
+    number(bytes).map_or(u64::MAX, |it| it ^ EVENT)
+}
 
 /// Whether these bytes are in a record that the copy has by now behind that position, or may be in one that is gone.
 async fn may_have(log: &ReplicatedLog, mut before: u64, bytes: &[u8]) -> Result<bool, LogError> {
@@ -93,9 +98,20 @@ impl User {
         Ok(())
     }
 
-    /// Serves the channel, and publishes a few events at a time.
-    pub(super) async fn publishes(self, mesh: Mesh, log: ReplicatedLog) -> Ended {
-        let (channel, mut rng) = (mesh.channel(CHANNEL).on(&log).open().await?, self.rng(7));
+    /// Serves the channel, and perhaps the bus.
+    pub(super) async fn serves(self, mesh: Mesh, log: ReplicatedLog) -> Ended {
+        let _host = if self.work.has_workers {
+            Some(mesh.host_events_on(&log, BUS, Hosting::default()).await?)
+        } else {
+            None
+        };
+        let channel = mesh.channel(CHANNEL).on(&log).open().await?;
+        both(self.publishes(&log, &channel), self.reads_dead_letters(&channel)).await
+    }
+
+    /// Publishes a few events at a time.
+    async fn publishes(&self, log: &ReplicatedLog, channel: &Channel) -> Ended {
+        let mut rng = self.rng(7);
         let opening = self.truth.of(self.node, |it| {
             it.is_publishing = Some(true);
             it.openings
@@ -104,11 +120,12 @@ impl User {
             rt::sleep(LOOK).await;
         }
         while !self.truth.is_over() {
-            let new = |_| self.truth.stacked(|it| it.publishes((self.node, opening)));
+            let new = |_| self.truth.stacked(|it| it.channel.publishes((self.node, opening)));
             let most = if self.work.is_impatient { 8 } else { 3 };
             let events: Vec<u64> = (0..rng.range(1, most)).map(new).collect();
             let (before, mut last) = (log.last(), Vec::new());
             for event in &events {
+                self.truth.jobs(|it| it.publishes(*event));
                 last = body(EVENT ^ event, 1);
                 channel.publish_bytes(CHANNEL, &last)?;
                 // Then some are on their way whenever it is cut off, and others wait behind those.
@@ -117,10 +134,10 @@ impl User {
                 }
             }
             channel.stored().await?;
-            if !may_have(&log, before, &last).await? {
+            if !may_have(log, before, &last).await? {
                 self.judge(Err(format!("events: {events:?} are said to be stored, and are not committed")));
             }
-            self.truth.stacked(|it| it.are_stored(&events));
+            self.truth.stacked(|it| it.channel.are_stored(&events));
             if !self.work.is_impatient {
                 rt::sleep(ms(rng.below(4 * self.work.pace))).await;
             }
@@ -138,10 +155,10 @@ impl User {
         while let Some(item) = items.next().await {
             match item {
                 Item::Event(event) => {
-                    let index = self.truth.of(self.node, |it| it.heard);
-                    let found = (event.position, number(&event.bytes).map_or(u64::MAX, |it| it ^ EVENT));
-                    self.judge(self.truth.stacked(|it| it.hears(index, found)));
-                    self.truth.of(self.node, |it| it.heard += 1);
+                    let index = self.truth.of(self.node, |it| it.life.heard);
+                    let found = (event.position, event_of(&event.bytes));
+                    self.judge(self.truth.stacked(|it| it.channel.hears(index, found)));
+                    self.truth.of(self.node, |it| it.life.heard += 1);
                     sometimes!(HEARD);
                 }
                 Item::Lost { .. } => self.judge(Err(format!("events: all are kept, but it gets {item:?}"))),

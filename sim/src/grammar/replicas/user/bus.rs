@@ -1,0 +1,79 @@
+//! A bus whose events are in the log. Each machine has one for as long as it runs, whatever becomes of its own copy.
+
+use net_sdk::net::{Item, SdkError};
+use net_sdk::{Mesh, Net, rt};
+
+use super::super::faults::{FLUSHED, UNSERVED};
+use super::super::stacked::{BUS, SHARDS};
+use super::super::truth::Phase;
+use super::super::work::{body, number};
+use super::{Ended, LOOK, User, both};
+use crate::grammar::work::ms;
+use crate::sometimes;
+
+impl User {
+    pub(super) async fn uses_bus(self, mesh: Mesh) {
+        let bus = loop {
+            // It fails while no member serves.
+            if let Ok(bus) = Net::builder().shards(SHARDS as u16).mesh(&mesh, BUS, []).build().await {
+                break bus;
+            }
+            rt::sleep(LOOK).await;
+        };
+        let ended = both(self.emits(&bus), self.polls(&bus)).await;
+        self.judge(ended.map_err(|error| format!("bus: {error}")));
+    }
+
+    /// Emits a few events at a time, and often the next ones before those are confirmed.
+    async fn emits(&self, bus: &Net) -> Ended {
+        let (mut rng, mut open) = (self.rng(10), Vec::new());
+        while self.truth.is(Phase::Founding) {
+            rt::sleep(LOOK).await;
+        }
+        while !self.truth.is_over() || !open.is_empty() {
+            for _ in 0..if self.truth.is_over() { 0 } else { rng.range(1, 3) } {
+                let shard = rng.below(SHARDS as u64) as usize;
+                let event =
+                    self.truth.stacked(|it| it.shards[shard].publishes((self.node, self.seat.life())));
+                bus.emit_to(shard as u16, body(event, 1))?;
+                open.push((shard, event));
+            }
+            let began = self.truth.now();
+            if let Ok(flushed) = rt::timeout(ms(rng.range(1, 4 * self.work.pace)), bus.flush()).await {
+                flushed.map_err(|error| format!("flush: {error}"))?;
+                for (shard, event) in open.drain(..) {
+                    self.truth.stacked(|it| it.shards[shard].are_stored(&[event]));
+                }
+                self.truth.of(self.node, |it| it.life.flushed = began);
+                sometimes!(FLUSHED);
+                rt::sleep(ms(rng.below(4 * self.work.pace))).await;
+            }
+        }
+        self.truth.of(self.node, |it| it.life.has_emitted = true);
+        std::future::pending().await
+    }
+
+    /// Reads all events from the first one on. After an error it goes on by itself.
+    async fn polls(&self, bus: &Net) -> Ended {
+        let mut items = loop {
+            match bus.subscribe().await {
+                Err(SdkError::Adapter(_)) => rt::sleep(LOOK).await,
+                items => break items?,
+            }
+        };
+        loop {
+            match items.next().await.ok_or("the subscription ends")? {
+                Ok(Item::Event(event)) => {
+                    let shard = usize::from(event.shard);
+                    let index = self.truth.of(self.node, |it| it.life.polled[shard]);
+                    let found = (event.position, number(&event.raw).unwrap_or(u64::MAX));
+                    self.truth.stacked(|it| it.shards[shard].hears(index, found))?;
+                    self.truth.of(self.node, |it| it.life.polled[shard] += 1);
+                }
+                Ok(item) => return Err(format!("all are kept, but it gets {item:?}").into()),
+                Err(SdkError::Adapter(_)) => sometimes!(UNSERVED),
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+}

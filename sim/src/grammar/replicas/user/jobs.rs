@@ -1,0 +1,115 @@
+//! The events of the channel are jobs, too: each machine has a worker, and each member reads the dead letters.
+
+use std::collections::VecDeque;
+use std::future::pending;
+use std::sync::Arc;
+
+use net_proto::time::Duration;
+use net_sdk::channel::{ChannelError, Job};
+use net_sdk::{Channel, Mesh, ReplicatedLog, rt};
+
+use super::super::faults::{AGAIN, BACK, DEAD, DONE};
+use super::super::jobs::is_hopeless;
+use super::super::stacked::CHANNEL;
+use super::stack::event_of;
+use super::{Ended, LOOK, User, until};
+use crate::grammar::work::ms;
+use crate::sometimes;
+
+/// A member that is cut off, or whose disk hangs, serves nobody after this time.
+const CUT_OFF: Duration = ms(3_000);
+
+/// A copy, until it is closed or its machine crashes.
+struct Open(User, Arc<ReplicatedLog>);
+
+impl Drop for Open {
+    fn drop(&mut self) {
+        let Self(user, log) = self;
+        user.truth.jobs(|it| it.closes(user.node, log.last()));
+    }
+}
+
+impl User {
+    /// Works for as long as the machine runs. It gives some jobs back, and does not wait for the answer to `done`.
+    pub(super) async fn works(self, mesh: Mesh) {
+        let mut rng = self.rng(9);
+        let (prefetch, longest) = (rng.range(1, 4) as u32, rng.range(1, self.work.pace / 4));
+        let worker = self.truth.jobs(|it| it.joins(self.node, prefetch));
+        let mut jobs = match mesh.subscribe(CHANNEL).group("workers").prefetch(prefetch).await {
+            Ok(jobs) => jobs,
+            Err(error) => return self.fails(error),
+        };
+        while let Some(job) = jobs.next().await {
+            let number = event_of(&job.bytes);
+            self.seat.note(&format!("attempt {} at job", job.attempt()), number);
+            let is_done = self.truth.jobs(|it| it.begins(worker, number, job.attempt()));
+            sometimes!(AGAIN, is_done == Ok(true));
+            self.judge(is_done.map(drop));
+            if jobs.lost() > 0 {
+                self.judge(Err(format!("jobs: all are kept, but {} are lost", jobs.lost())));
+            }
+            rt::sleep(ms(rng.below(longest))).await;
+            if !is_hopeless(number) && rng.chance(900_000) {
+                drop(rt::spawn(self.clone().finishes(job, number)));
+            }
+        }
+    }
+
+    async fn finishes(self, job: Job, number: u64) {
+        let attempt = job.attempt();
+        self.truth.jobs(|it| it.finishes(number));
+        let done = job.done().await;
+        self.seat.note(&format!("{done:?} for job"), number);
+        match done {
+            Ok(()) => {
+                self.truth.jobs(|it| it.is_done(number, attempt));
+                sometimes!(DONE);
+            }
+            Err(ChannelError::Late) => self.truth.jobs(|it| it.is_late(number)),
+            Err(ChannelError::Unreachable { .. }) => {}
+            Err(error) => self.fails(error),
+        }
+    }
+
+    pub(super) async fn reads_dead_letters(&self, channel: &Channel) -> Ended {
+        if !self.work.has_workers {
+            return pending().await;
+        }
+        let mut letters = channel.dead_letters();
+        while let Some(letter) = letters.next().await {
+            self.judge(self.truth.jobs(|it| it.is_dead(event_of(&letter.event.bytes))));
+            sometimes!(DEAD);
+        }
+        Err("the dead letters end".into())
+    }
+
+    /// Notes which claims the member has had for long enough to know them. It counts looks, as no task runs while the machine stands still.
+    pub(super) async fn learns_of_claims(self, log: ReplicatedLog) -> Ended {
+        let open = Open(self.clone(), Arc::new(log.clone()));
+        self.truth.jobs(|it| it.opens(&open.1));
+        let mut had = VecDeque::from(vec![0; (CUT_OFF.as_millis() / LOOK.as_millis()) as usize + 2]);
+        loop {
+            rt::sleep(LOOK).await;
+            had.push_back(log.last());
+            self.truth.jobs(|it| it.learns(self.node, log.last(), had.pop_front().unwrap_or(0)));
+        }
+    }
+
+    /// Notes when the member must have noticed that it is cut off, and what it misses then.
+    pub(super) async fn is_cut_off(self, log: ReplicatedLog) -> Ended {
+        let stays = async |time| {
+            let back = rt::timeout(time, until(&log, |status| status.is_current)).await;
+            back.ok().transpose().map(|back| back.is_none())
+        };
+        loop {
+            until(&log, |status| !status.is_current).await?;
+            if stays(CUT_OFF).await? && stays(LOOK).await? {
+                let fence = self.truth.jobs(|it| it.learns(self.node, log.last(), 0));
+                while stays(LOOK).await? {
+                    self.truth.jobs(|it| it.misses(fence));
+                }
+                sometimes!(BACK);
+            }
+        }
+    }
+}
