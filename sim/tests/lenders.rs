@@ -200,6 +200,33 @@ fn a_member_that_has_left_many_groups_to_others_does_not_fill_its_link_with_ques
     assert!(all.status(1).members[0].lag_time < Some(secs(1)));
 }
 
+/// Each answer of the leader has all of the names.
+#[test]
+fn a_member_that_lags_with_many_names_does_not_fill_its_link_with_questions() {
+    let (mut all, [near, _far]) = behind_a_slow_link(64);
+    for host in [1, 2] {
+        let link = LinkConfig { rate: Some(64_000), queue: 8_000, ..LinkConfig::delay(20 * MS) };
+        all.world.set_links(0, host, &link);
+    }
+    let log = all.log(1);
+    all.begin(1, async move {
+        log.append(vec![7; 170_000]).expect("room").await.expect("two are well");
+        while log.append([7; 5_000]).is_ok() {
+            rt::sleep(secs(2)).await;
+        }
+    });
+    all.run_for(100 * MS);
+    for channel in near {
+        all.begin(0, async move {
+            while channel.publish(channel.name(), &1).is_ok() && channel.stored().await.is_ok() {
+                rt::sleep(secs(10)).await;
+            }
+        });
+    }
+    all.run_for(secs(48));
+    assert!(all.status(1).members[0].lag_time < Some(secs(3)));
+}
+
 #[test]
 fn a_member_that_lags_far_leaves_a_bus_to_another_one_before_a_flush_fails() {
     let (mut all, _) = behind_a_slow_link(0);

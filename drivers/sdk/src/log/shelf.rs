@@ -52,7 +52,12 @@ pub(crate) struct Shelf {
     pub open: Arc<Mutex<Vec<String>>>,
     /// Bytes of the snapshots that this copy holds, of all folds.
     pub bytes: Arc<AtomicU64>,
+    /// For the names of events among them, which ask the leader in turn.
+    pub at_leader: Arc<async_lock::Mutex<Option<Answer>>>,
 }
+
+/// When a question for a status was over, and what it has brought.
+type Answer = (rt::Instant, Option<Status>);
 
 /// Under which name a log keeps records for a fold.
 pub(crate) fn mark(name: &str) -> String {

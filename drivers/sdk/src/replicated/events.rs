@@ -33,7 +33,7 @@ const FAR_BEHIND: Duration = Duration::from_secs(15);
 const CAUGHT_UP: Duration = Duration::from_secs(1);
 /// Between looks at how far a member has caught up.
 const AGAIN: Duration = Duration::from_millis(50);
-/// Between two looks at who else serves the events, at least, and between two questions that no voter has answered.
+/// Between two looks at who else serves the events, at least, and between two questions to the leader, or that no voter has answered.
 const LOOK: Duration = Duration::from_secs(1);
 /// A voter that is heard has so long to answer.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -698,13 +698,25 @@ impl Keeper {
     async fn lags(&self) -> bool {
         let (mesh, others) = (&self.log.mesh, self.others());
         let leader = self.log.status().leader.filter(|leader| *leader != mesh.id() && !others.is_empty());
-        let asked = async {
-            let log = mesh.connect(leader?).await.ok()?.log(&self.log.group.name());
-            log.status().await.ok()
-        };
-        let Ok(Some(status)) = rt::first(asked, pause(mesh, PATIENCE)).await else { return false };
+        let Some(leader) = leader else { return false };
+        let Some(status) = self.status_at(leader).await else { return false };
         let lag = |node: EntityId| status.members.iter().find(|member| member.node == node)?.lag_time;
         lag(mesh.id()) > Some(CUT_OFF) && others.into_iter().filter_map(lag).any(|lag| lag < CAUGHT_UP)
+    }
+
+    /// How the log stands at the leader, if that answers. All names share one question: each answer has all of them, and together they would
+    /// fill a slow link for good.
+    async fn status_at(&self, leader: EntityId) -> Option<Status> {
+        let (mesh, mut last) = (&self.log.mesh, self.shelf.at_leader.lock().await);
+        if last.as_ref().is_none_or(|(came, _)| rt::now().since(*came) >= LOOK) {
+            let asked = async {
+                let log = mesh.connect(leader).await.ok()?.log(&self.log.group.name());
+                log.status().await.ok()
+            };
+            let answer = rt::first(asked, pause(mesh, PATIENCE)).await.ok().flatten();
+            *last = Some((rt::now(), answer));
+        }
+        last.as_ref()?.1.clone()
     }
 
     /// Says that this member is late from when a batch `was_slow` because it lags, until it keeps up again. It ends only with an error.

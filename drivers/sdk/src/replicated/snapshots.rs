@@ -41,7 +41,8 @@ const GRACE: Duration = Duration::from_secs(60);
 pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping: Keeping) -> Shelf {
     let ((asks, asked), (tells, told)) = (async_channel::unbounded(), async_channel::unbounded());
     let every = keeping.trims().then(|| keeping.sizes().file);
-    let shelf = Shelf { asks, group: group.clone(), every, open: Arc::default(), bytes: Arc::default() };
+    let (open, bytes, at_leader) = Default::default();
+    let shelf = Shelf { asks, group: group.clone(), every, open, bytes, at_leader };
     let grace = grace(tells.clone());
     let keeper = Keeper {
         store: Store::new(mesh.rt(), folder, log),
