@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use net_sdk::channel::ChannelError;
+use net_sdk::channel::{ChannelError, Job, Jobs};
 use net_sdk::{Channel, Mesh, Net, rt};
 use net_sim::LinkConfig;
 
@@ -250,6 +250,39 @@ fn a_member_that_lags_far_leaves_a_bus_to_another_one_before_a_flush_fails() {
         bus.emit_to(0, "1").expect("room");
         bus.flush().await.expect("the other member confirms it");
     });
+}
+
+/// Has the link to machine 0 carry other records for so many seconds.
+fn flood(all: &mut Machines, seconds: usize) {
+    let log = all.log(1);
+    all.on(1, async move {
+        for _ in 0..seconds / 10 {
+            log.append(vec![7; 500_000]).expect("room").await.expect("two are well");
+        }
+    });
+}
+
+/// Machine 0 hands out the jobs, and a worker there has begun one.
+fn with_a_job() -> (Machines, [Vec<Channel>; 2], Jobs, Job) {
+    let (mut all, channels) = behind_a_slow_link(1);
+    channels[0][0].publish("plant0", &1).expect("room");
+    let joining = all.node(0).subscribe("plant0").group("workers");
+    let mut jobs = all.on(0, async { joining.await.expect("it subscribes") });
+    let (job, jobs) = all.on(0, async move { (jobs.next().await.expect("a job"), jobs) });
+    all.run_for(secs(1));
+    (all, channels, jobs, job)
+}
+
+#[test]
+fn a_member_leaves_the_jobs_as_soon_if_their_notes_wait_behind_its_own_events() {
+    let (mut all, [near, _far], _jobs, job) = with_a_job();
+    flood(&mut all, 20);
+    near[0].publish("plant0", &2).expect("room");
+    all.run_for(secs(1));
+    all.begin(0, job.done());
+    let joining = all.node(1).subscribe("plant0").group("workers");
+    let next = async { joining.await.expect("it subscribes").next().await.map(drop) };
+    assert_eq!(all.on(1, async { rt::timeout(secs(9), next).await.ok() }), Some(Some(())));
 }
 
 /// It may come again at another member, and is known there by its publisher and its position.

@@ -10,8 +10,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use net_proto::authority::{No, Right, covers};
-use net_proto::bus::mesh::{BusPlane, Command, Entry as OfEvents, Event, Hosting, Image, Keeping, Run, Why};
-use net_proto::codec::Wire;
+use net_proto::bus::mesh::{BusPlane, Command, Event, Hosting, Image, Keeping, Run, Why};
 use net_proto::fold::{Pace, Progress, Snapshot};
 use net_proto::replica::Status;
 use net_shell::log::{record_value, value_record};
@@ -25,9 +24,9 @@ use crate::port::{Events, Port};
 use crate::{EntityId, Mesh, Predicate, rt};
 
 /// A member that has been without a leader, without room, or without a committed record on its disk for so long sends its users to the others.
-/// One that lags by as much, while jobs wait for it, says that it is late: then only readers stay.
+/// One that lags by as much says that it is late with a channel, as jobs may wait for it: then only readers stay.
 const CUT_OFF: Duration = Duration::from_secs(3);
-/// Without jobs only after so long, half of what `flush` waits.
+/// With a name of the bus only after so long, half of what `flush` waits.
 const FAR_BEHIND: Duration = Duration::from_secs(15);
 /// One that lags by less keeps up.
 const CAUGHT_UP: Duration = Duration::from_secs(1);
@@ -538,6 +537,7 @@ impl Keeper {
 
     /// Appends what the plane has, until the name is not kept any more. What comes during one commit goes with the next.
     async fn submit(&self, is_slow: &Sender<()>) -> Result<(), LogError> {
+        let is_channel = Arc::ptr_eq(&self.offers, &self.log.mesh.inner.channels);
         let mut last = None;
         loop {
             let collect = async {
@@ -549,8 +549,7 @@ impl Keeper {
                     .is_none()
                 {
                     waited += CUT_OFF;
-                    let is_of_groups = |record: &Bytes| OfEvents::decode_exact(record).is_err();
-                    if waited >= FAR_BEHIND || last.iter().any(|(_, all)| all.iter().any(is_of_groups)) {
+                    if is_channel || waited >= FAR_BEHIND {
                         _ = is_slow.try_send(());
                     }
                 }
