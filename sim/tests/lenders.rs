@@ -285,6 +285,35 @@ fn a_member_leaves_the_jobs_as_soon_if_their_notes_wait_behind_its_own_events() 
     assert_eq!(all.on(1, async { rt::timeout(secs(9), next).await.ok() }), Some(Some(())));
 }
 
+#[test]
+fn a_member_that_has_left_the_jobs_to_others_promises_no_more_time() {
+    for is_cut in [false, true] {
+        let (mut all, [near, _far], _jobs, job) = with_a_job();
+        let refused = all.begin(0, async move {
+            loop {
+                if let Err(why) = job.more_time().await {
+                    return (why, job);
+                }
+                rt::sleep(secs(5)).await;
+            }
+        });
+        if is_cut {
+            all.world.partition(&[0], &[1, 2], true);
+        } else {
+            flood(&mut all, 70);
+            near[0].publish("plant0", &2).expect("room");
+        }
+        let joining = all.node(1).subscribe("plant0").group("workers");
+        let again = all.begin(1, async {
+            let mut jobs = joining.await.expect("it subscribes");
+            while jobs.next().await.expect("a job").position.minor > 1 {}
+        });
+        all.world.eventually(secs(60), "the job comes again", |_| again.lock().unwrap().is_some()).unwrap();
+        let refused = refused.lock().unwrap().take().map(|(why, _)| why);
+        assert_eq!(refused, Some(ChannelError::Late), "it is cut off: {is_cut}");
+    }
+}
+
 /// It may come again at another member, and is known there by its publisher and its position.
 #[test]
 fn a_dead_letter_is_the_event_that_the_workers_had() {

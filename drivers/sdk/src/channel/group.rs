@@ -302,7 +302,8 @@ impl Job {
         said
     }
 
-    /// Extends the time for this job. `Ok`: no other worker gets it in the next 30 s. Errors as for [`Self::done`].
+    /// Extends the time for this job. `Ok`: no other worker gets it in the next 30 s; [in a replicated log](super::Opening::on), unless another
+    /// member takes over. Errors as for [`Self::done`]; [`ChannelError::Late`] also while its member leaves the jobs to the others.
     pub async fn more_time(&self) -> Result<()> {
         self.say(Work::GoesOn).await
     }

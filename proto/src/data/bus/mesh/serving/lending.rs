@@ -178,7 +178,8 @@ impl Served {
         if call != 0 && counts && work == Work::Done && logs.lacks(&self.topic, finished) {
             self.finished.push(finished);
         } else if call != 0 {
-            self.out.push_back(if !counts {
+            // Else it would promise time for a job that another member lends by now.
+            self.out.push_back(if !counts || work != Work::Done && logs.has_withdrawn(&self.topic) {
                 Frame::Refused { call, why: Why::Taken }
             } else if work != Work::Done && groups.is_stalled(group) {
                 // The pause holds: else the event would come again at once, and soon be put aside.

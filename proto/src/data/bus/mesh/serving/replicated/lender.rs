@@ -149,6 +149,11 @@ impl Logs {
         self.all.get(of).is_some_and(|logged| !logged.lending.places.values().any(has))
     }
 
+    /// Whether this member leaves the jobs of a name to the others.
+    pub(in super::super) fn has_withdrawn(&self, of: &str) -> bool {
+        self.all.get(of).is_some_and(|logged| !logged.is_served || logged.is_late)
+    }
+
     /// What becomes of the read of a group that this member does not lend to. If nobody else does, it claims that, and the read waits.
     pub(in super::super) fn holds_back(
         &mut self,
