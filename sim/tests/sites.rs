@@ -247,3 +247,24 @@ fn readers_that_keep_up_return_too() {
         site.catches_up();
     }
 }
+
+#[test]
+fn a_member_is_late_while_it_catches_up_after_a_cut_and_who_begins_then_gets_no_old_events() {
+    let mut site = Site::new();
+    site.subscribe(6, 6_000);
+    site.cut();
+    site.all.run_for(secs(4));
+    assert!(site.is_late("chan:plant"));
+    let (mesh, sent) = (site.all.node(0), site.sent.get());
+    let first: u32 = site.all.on(0, async move {
+        let mut items = mesh.subscribe("plant").await.expect("it subscribes");
+        loop {
+            if let Some(Item::Event(event)) = items.next().await {
+                return String::from_utf8_lossy(&event.bytes).trim().parse().expect("its number");
+            }
+        }
+    });
+    // A subscriber asks for somewhat more than is new, as its question takes time.
+    assert!(PACE * sent.saturating_sub(first) <= secs(4), "it gets event {first} of {sent}");
+    site.catches_up();
+}

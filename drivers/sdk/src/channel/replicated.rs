@@ -94,10 +94,15 @@ pub(super) fn members(mesh: &Mesh, log: Mark, channel: &str) -> Vec<Server> {
     mesh.servers_of(&mesh.inner.channels, channel, log)
 }
 
-/// Those that are of use to who begins so: one that is late has no jobs.
-fn useful(mesh: &Mesh, log: Mark, channel: &str, start: Start) -> Vec<Server> {
+/// Those that are of use to who begins so, and stands there. One that is late has no jobs, and takes old events for new ones.
+fn useful(
+    mesh: &Mesh,
+    log: Mark,
+    channel: &str,
+    (start, _, stands): (Start, Duration, Stands),
+) -> Vec<Server> {
     let all = members(mesh, log, channel);
-    if matches!(start, Start::Group(_)) { timely(all) } else { all }
+    if matches!(start, Start::Group(_)) || stands.at.is_none() { timely(all) } else { all }
 }
 
 /// Whether its node has the name in another log by now, and the mesh does not show that yet.
@@ -138,11 +143,11 @@ impl Reader {
                 }
                 return std::mem::take(&mut self.joined).then_some(Told::Left(false));
             };
-            let (to, start) = (follower.to, self.begins.0);
+            let (to, begins) = (follower.to, self.begins);
             let replaced = async {
                 loop {
                     self.watch.next().await?;
-                    match &useful(&self.mesh, self.log, &self.channel, start)[..] {
+                    match &useful(&self.mesh, self.log, &self.channel, begins)[..] {
                         // What it has sent is still read.
                         [] => _ = news.try_send(()),
                         all if !has(all, to) => return Some(()),
@@ -158,7 +163,7 @@ impl Reader {
                 let runtime = &*mesh.inner.runtime;
                 loop {
                     rt::sleep_until(runtime, runtime.now() + AGAIN).await;
-                    if useful(mesh, log, channel, start).iter().any(|member| member.id != to) {
+                    if useful(mesh, log, channel, begins).iter().any(|member| member.id != to) {
                         return;
                     }
                 }
@@ -223,7 +228,7 @@ impl Reader {
     }
 
     fn useful(&self) -> Vec<Server> {
-        useful(&self.mesh, self.log, &self.channel, self.begins.0)
+        useful(&self.mesh, self.log, &self.channel, self.begins)
     }
 
     /// Begins to read the best member, if possible one that has not failed. Whether there is any.

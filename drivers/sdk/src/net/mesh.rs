@@ -25,7 +25,7 @@ use super::awaited::may_come;
 use super::{Result, SdkError};
 use crate::call::CROSSED;
 use crate::port::{Events, Port};
-use crate::replicated::mark::{Looks, Mark};
+use crate::replicated::mark::{Looks, Mark, timely};
 use crate::{EntityId, Error, Mesh, NodeWatch, ReplicatedLog, Ticket, offers, places, rt};
 use members::{Linked, members};
 
@@ -171,8 +171,8 @@ pub struct MeshAdapter {
     found: bool,
     /// The replicated log in which those that the mesh named have them: any of its members will do, and nobody else.
     log: Mutex<Option<Mark>>,
-    /// For a better one of those.
-    looks: Mutex<Looks>,
+    /// For a better one of those; and how long reads have taken since the last look.
+    looks: Mutex<(Looks, Duration)>,
     /// It has opened a link, so a member has to let it write.
     writes: AtomicBool,
     /// How often that has failed. While the member that it reads is late, the others take turns by this.
@@ -224,7 +224,7 @@ impl MeshAdapter {
         let hosts: Arc<[Ticket]> = hosts.into_iter().collect();
         let (found, longest) = (hosts.is_empty(), AtomicU32::new(MAX_EVENT));
         let (hosts, log, watches) = (Arc::new(Mutex::new(hosts)), Mutex::default(), Mutex::default());
-        let looks = Mutex::new(Looks::new(mesh.inner.runtime.now()));
+        let looks = Mutex::new((Looks::new(mesh.inner.runtime.now()), Duration::ZERO));
         let (mesh, name, (writes, failures)) = (mesh.clone(), name.into(), Default::default());
         Self { mesh, ports, name, hosts, found, log, looks, writes, failures, watches, longest }
     }
@@ -288,7 +288,8 @@ impl MeshAdapter {
         let one = async {
             while changes.next().await.is_some() {
                 if let Some(id) = self.choice().first() {
-                    return Ok(*id);
+                    // One that is late takes old events for the newest.
+                    return Ok(timely(self.members()).first().map_or(*id, |member| member.id));
                 }
             }
             Err(AdapterError::Shutdown)

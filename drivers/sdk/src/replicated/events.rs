@@ -718,6 +718,27 @@ impl Keeper {
         last.as_ref()?.1.clone()
     }
 
+    async fn be_late(&self) -> Result<(), LogError> {
+        self.tell(Keeping::Late).await?;
+        self.offers.mark(&self.name, self.feed.number(), self.mark.said(true));
+        Ok(())
+    }
+
+    /// As [`Self::serve_later`], and late meanwhile if another member serves. Else those who were cut off with this one would all read that,
+    /// over the link by which it has to catch up.
+    async fn come_back(&self, given: Option<&AtomicU64>) -> Result<(), LogError> {
+        let meanwhile = async {
+            pause(&self.log.mesh, AGAIN).await;
+            let mut changes = self.log.mesh.inner.known.watch(self.offers.query(&self.name));
+            while self.others().is_empty() {
+                poll_fn(|cx| changes.poll_next(cx)).await.ok_or(LogError::Closed)?;
+            }
+            self.be_late().await?;
+            pending().await
+        };
+        rt::first(self.serve_later(given), meanwhile).await.unwrap_or_else(|failed| failed)
+    }
+
     /// Says that this member is late from when a batch `was_slow` because it lags, until it keeps up again. It ends only with an error.
     async fn tell_lags(
         &self,
@@ -728,8 +749,7 @@ impl Keeper {
             && was_slow.recv().await.is_ok()
         {
             if self.lags().await {
-                self.offers.mark(&self.name, self.feed.number(), self.mark.said(true));
-                self.tell(Keeping::Late).await?;
+                self.be_late().await?;
                 rt::first(self.keeps_up(), self.is_alone()).await.unwrap_or(Ok(()))?;
                 self.serve_later(given).await?;
             }
@@ -781,15 +801,22 @@ impl Keeper {
                 }
             }
         };
-        while rt::first(stands(), self.tell_lags(given, was_slow))
-            .await
-            .or_else(|end| end.map(|()| Ok(false)))??
-        {
+        let mut was_away = false;
+        loop {
+            let serves = async {
+                if was_away {
+                    self.come_back(given).await?;
+                }
+                self.tell_lags(given, was_slow).await.map(|()| false)
+            };
+            was_away = rt::first(stands(), serves).await.unwrap_or_else(|failed| failed)?;
+            if !was_away {
+                break;
+            }
             self.offers.change(&self.name, self.feed.number(), false);
             self.tell(Keeping::Serve(false)).await?;
             let upto = group.status().committed;
             group.until(|now| is_over(now, upto)).await?;
-            self.serve_later(given).await?;
         }
         Err(LogError::Members("the log was recovered: open what keeps events in it again".into()))
     }

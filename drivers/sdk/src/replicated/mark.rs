@@ -104,24 +104,29 @@ pub(crate) fn better(all: &[Server], than: EntityId) -> Option<EntityId> {
 #[derive(Debug)]
 pub(crate) struct Looks {
     last: Instant,
-    /// It has had all that there was at some time since.
+    /// It has had all that there was, then or at some time since; and with what it got last.
     has_kept_up: bool,
+    has_all: bool,
 }
 
 impl Looks {
     pub const fn new(now: Instant) -> Self {
-        Self { last: now, has_kept_up: false }
+        Self { last: now, has_kept_up: false, has_all: false }
     }
 
     /// It has got something, and there is `more` or not.
     pub const fn read(&mut self, more: bool) {
+        self.has_all = !more;
         self.has_kept_up |= !more;
     }
 
     /// If a look is due: whether the reader has been behind ever since the last. Then it waits for a better member that lacks what it has read,
     /// as it may be the reader who takes the link that this needs.
     pub fn due(&mut self, now: Instant) -> Option<bool> {
-        (now.since(self.last) >= LOOK).then(|| !std::mem::replace(self, Self::new(now)).has_kept_up)
+        (now.since(self.last) >= LOOK).then(|| {
+            self.last = now;
+            !std::mem::replace(&mut self.has_kept_up, self.has_all)
+        })
     }
 }
 

@@ -75,11 +75,11 @@ impl Linked {
 
 impl MeshAdapter {
     /// Empty if the events are in no replicated log.
-    fn members(&self) -> Vec<Server> {
+    pub(super) fn members(&self) -> Vec<Server> {
         self.log().map(|log| members(&self.mesh, &self.name, log)).unwrap_or_default()
     }
 
-    fn looks(&self) -> MutexGuard<'_, Looks> {
+    fn looks(&self) -> MutexGuard<'_, (Looks, Duration)> {
         self.looks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -104,42 +104,51 @@ impl MeshAdapter {
         limit: usize,
         wait: Duration,
     ) -> Result<Vec<Page>, AdapterError> {
-        let pages = match self.look() {
-            None => self.read_all(from, limit, wait).await,
-            Some((host, better, is_behind)) => {
-                let passes = Box::pin(self.within(LOOK, "", self.catches_up(better, from)));
-                let passes = async { matches!(passes.await, Ok(Ok(()))) };
-                let has_passed = if is_behind {
-                    passes.await
-                } else {
-                    let passed = async {
-                        if !passes.await {
-                            pending::<()>().await
-                        }
-                    };
-                    match rt::first(passed, Box::pin(self.read_all(from, limit, wait))).await {
-                        Ok(()) => true,
-                        Err(pages) => return self.noted(pages),
-                    }
-                };
-                if has_passed {
-                    self.change_host(host, better);
-                }
-                Box::pin(self.read_all(from, limit, wait)).await
-            }
+        let read = || self.read_timed(from, limit, wait);
+        let Some((host, better, spent)) = self.look() else { return read().await };
+        let passes = Box::pin(self.within(spent.unwrap_or(LOOK), "", self.catches_up(better, from)));
+        let passes = async { matches!(passes.await, Ok(Ok(()))) };
+        let outcome = if spent.is_some() {
+            Ok(passes.await)
+        } else {
+            rt::first(async { passes.await || pending().await }, Box::pin(read())).await
         };
-        self.noted(pages)
+        if matches!(outcome, Ok(true)) {
+            self.change_host(host, better);
+        } else {
+            self.ports.tell(Command::Leave { to: better, name: self.name.clone() });
+        }
+        match outcome {
+            Ok(_) => Box::pin(read()).await,
+            Err(pages) => pages,
+        }
     }
 
-    fn noted(&self, pages: Result<Vec<Page>, AdapterError>) -> Result<Vec<Page>, AdapterError> {
-        pages.inspect(|pages| self.looks().read(pages.iter().any(|page| page.more)))
+    async fn read_timed(
+        &self,
+        from: &[(Shard, Option<Position>)],
+        limit: usize,
+        wait: Duration,
+    ) -> Result<Vec<Page>, AdapterError> {
+        let since = self.mesh.inner.runtime.now();
+        let pages = self.read_all(from, limit, wait).await?;
+        let (looks, spent) = &mut *self.looks();
+        looks.read(pages.iter().any(|page| page.more));
+        *spent += self.mesh.inner.runtime.now().since(since);
+        Ok(pages)
     }
 
-    /// If a look is due and finds one: the member that is read, a better one, and whether the reader is behind.
-    fn look(&self) -> Option<(EntityId, EntityId, bool)> {
-        let is_behind = self.looks().due(self.mesh.inner.runtime.now())?;
+    /// If a look is due and finds one: the member that is read, and a better one. For a reader that is behind also how long it has used the
+    /// link since the last look: for as long it leaves that to the better one.
+    fn look(&self) -> Option<(EntityId, EntityId, Option<Duration>)> {
+        let spent = {
+            let (looks, spent) = &mut *self.looks();
+            let is_behind = looks.due(self.mesh.inner.runtime.now())?;
+            is_behind.then_some(std::mem::take(spent))
+        };
         let host = self.hosts().first()?.entity;
-        Some((host, better(&self.members(), host)?, is_behind))
+        // Else the time might not do for one question.
+        Some((host, better(&self.members(), host)?, spent.filter(|spent| *spent >= PAUSES.1)))
     }
 
     /// Waits until a member has all up to these positions. `Ok`: it lets this bus do what that does.

@@ -99,7 +99,7 @@ pub enum Keeping {
     },
     /// Nobody collects the notes of groups, so workers are refused: their reads would wait for ever.
     NoGroups,
-    /// This member lags: it lends nothing until it is told to [serve](Self::Serve) again. Readers stay.
+    /// This member lags: it may be read, but lends nothing until it is told to [serve](Self::Serve) again.
     Late,
 }
 
@@ -357,7 +357,7 @@ impl Serving {
             Keeping::NoGroups => logged.lending.is_refused = true,
             Keeping::Serve(true) => (logged.is_served, logged.is_late) = (true, false),
             Keeping::Late => {
-                logged.is_late = true;
+                (logged.is_served, logged.is_late) = (true, true);
                 self.dismiss(&name);
             }
             Keeping::Serve(false) => self.send_away(&name),
