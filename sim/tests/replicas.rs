@@ -117,6 +117,13 @@ at 1s on mark "a member, called 0, hands out the jobs" 1 disk 0 slow 300ms for 9
 }
 
 #[test]
+fn a_lender_that_was_away_can_serve_alone() {
+    live(&Plan::quiet("replicas", 168, 4, Duration::ZERO)).unwrap_or_else(|failure| panic!("{failure}"));
+    let reached = marks::take().marks;
+    assert!(reached.get("a member that was away serves alone").is_some_and(|(hits, _)| *hits > 0));
+}
+
+#[test]
 fn a_leader_that_was_suspended_does_not_blame_its_disk() {
     let (me, begin, second) = (EntityId([1; 32]), Instant::ZERO, Duration::from_secs(1));
     let mut copy = Replicated::new(me, Opening::Join(Voters::These(vec![me])), Sizes::default(), 7);

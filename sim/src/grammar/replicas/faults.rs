@@ -39,12 +39,14 @@ pub(super) const DONE: &str = "a job from a replicated log is done";
 pub(super) const AGAIN: &str = "a job that is done comes from a former lender";
 pub(super) const DEAD: &str = "a member reads a dead letter";
 pub(super) const BACK: &str = "a member is back that was cut off for too long to serve";
+pub(super) const ALONE: &str = "a member that was away serves alone";
 const LOST: &str = "a copy is lost";
 
 /// Marks that a few seeds must reach,
 pub const REQUIRED: &[&str] = &[LEADS, CONFIRMED, ELECTS, CHANGES, REFUSED, REPEATED, LOST, TRIMMED, HEARD];
 /// and those that take a campaign.
-pub const RARE: &[&str] = &[DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT, FLUSHED, DONE, DEAD, BACK];
+pub const RARE: &[&str] =
+    &[DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT, FLUSHED, DONE, DEAD, BACK, ALONE];
 /// Those that faults wait for.
 const MOMENTS: [&str; 4] = [LEADS, CONFIRMED, ELECTS, CHANGES];
 /// A kind that stands here twice is drawn twice as often.

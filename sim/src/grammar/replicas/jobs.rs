@@ -150,6 +150,10 @@ impl Jobs {
         self.fences.push(Fence { node, when, has, knows: None });
     }
 
+    pub fn count_done(&self) -> usize {
+        self.done.len()
+    }
+
     /// Whether this job, or one that was published later, is done.
     pub fn goes_on(&self, job: u64) -> bool {
         self.done.range(job..).next().is_some()

@@ -5,6 +5,7 @@
 //! Some runs begin with a [trial](Trial): one fault in a group that is well, where it is known exactly what has to follow. When everything
 //! is healed all write again, the voters and the leader can be chosen, and the history of all calls has to be linearizable.
 
+mod absence;
 mod archive;
 mod commits;
 mod disks;
@@ -95,8 +96,7 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
     if work.is_split {
         trial::found_apart(world, work, truth)?;
     }
-    // In other seeds faults hit the founding, and the moves.
-    if work.trial.is_some() || work.trims || work.seed.is_multiple_of(4) {
+    if work.is_founded_first() {
         zones::spread(world, work, truth, trial::FOUNDED)?;
     }
     if let Some(trial) = work.trial {
@@ -106,6 +106,9 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
         let are_calm = |_: &World| truth.all(|it| it.is_calm);
         world.eventually(trial::FOUNDED, "steady: that all compute their states", are_calm)?;
         disks::guard(world, work.clone(), truth.clone(), vec![(1, 0); work.nodes as usize]);
+    }
+    if work.has_absence() {
+        absence::stand(world, work, truth)?;
     }
     truth.enter(Phase::Errands);
     faults::schedule(world, plan, work, truth);

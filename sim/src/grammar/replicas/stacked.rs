@@ -8,6 +8,7 @@ use net_proto::identity::EntityId;
 use net_sdk::db::{Change, Models};
 use net_sdk::fold::Fold;
 
+use super::absence::Stage;
 use super::jobs::Jobs;
 use crate::grammar::work::Verdict;
 use crate::keyed::mix;
@@ -72,6 +73,7 @@ pub(super) struct Stacked {
     pub channel: Feed,
     pub shards: [Feed; SHARDS],
     pub jobs: Jobs,
+    pub stage: Stage,
 }
 
 impl Stacked {

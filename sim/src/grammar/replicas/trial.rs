@@ -26,7 +26,7 @@ const LATE: Duration = ms(450);
 /// An election takes this and eight round trips at most: the first one to stand may lack records, and disks have a long tail.
 const ELECTION: Duration = Duration::from_secs(1);
 /// By then all others have written small records again, though they pause between their calls.
-const REPLACED: Duration = Duration::from_secs(4);
+pub(super) const REPLACED: Duration = Duration::from_secs(4);
 /// Round trips in which a lane that has carried no records yet brings a MiB: five for its first two pieces of 64 KiB, as the congestion
 /// window begins with ten packets and the lane has credit for one piece; four for 1, 2, 4 and 8 more; and one for the answer.
 const FIRST_MIB: u32 = 10;

@@ -9,6 +9,7 @@ use net_proto::replica::Wish;
 use net_proto::time::{Duration, Instant};
 use net_sdk::log::{AppendName, Status};
 
+use super::absence::Stage;
 use super::archive::Archive;
 use super::commits::{has_list, synced};
 use super::jobs::Jobs;
@@ -280,6 +281,10 @@ impl Truth {
 
     pub fn jobs<T>(&self, with: impl FnOnce(&mut Jobs) -> T) -> T {
         with(&mut self.book().stacked.jobs)
+    }
+
+    pub fn stage(&self) -> Stage {
+        self.book().stacked.stage
     }
 
     /// The member that hands out the jobs, by what was read.

@@ -16,10 +16,11 @@ use std::task::Poll;
 use net_proto::identity::EntityId;
 use net_proto::replica::Wish;
 use net_proto::time::Duration;
-use net_sdk::fold::{Fold, Folded};
+use net_sdk::fold::{Fold, FoldError, Folded};
 use net_sdk::log::{Entry, Gone, LogError, MemberStatus, Refused, Start, Status};
 use net_sdk::{Mesh, ReplicatedLog, ReplicatedLogBuilder, rt};
 
+use super::absence::Stage;
 use super::faults::{
     ASIDE, CHANGES, CONFIRMED, DAMAGED, DEPOSED, ELECTS, IN_DOUBT, LEADS, PREFERRED, RECOVERED, REFUSED,
     RELIEVED, REPEATED, RESTORED, TRIMMED, UNSURE,
@@ -222,7 +223,7 @@ impl User {
         if self.truth.of(self.node, |it| it.is_damaged) {
             sometimes!(DAMAGED);
         }
-        let fold = if self.is_bare() { Ok(None) } else { log.fold::<Sum>().await.map(Some) };
+        let fold = if self.is_bare() { Ok(None) } else { self.computes(log).await.map(Some) };
         let fold = match fold {
             Ok(fold) => fold,
             Err(error) => {
@@ -318,6 +319,16 @@ impl User {
         rt::sleep(LOOK).await;
         parts.iter().for_each(rt::Task::abort);
         self.truth.of(self.node, |it| it.closed());
+    }
+
+    /// Opens the state. Nobody is shown one that lacks what the copy had before.
+    async fn computes(&self, log: &ReplicatedLog) -> Result<Folded<Sum>, FoldError> {
+        let (last, fold) = (log.last(), log.fold::<Sum>().await?);
+        let through = fold.read().await?.through();
+        if through < last {
+            self.judge(Err(format!("state: it is opened behind {last}, and goes only through {through}")));
+        }
+        Ok(fold)
     }
 
     /// Whether this is the status of a log that rests, and that all have. Only the leader knows that of the others.
@@ -584,7 +595,8 @@ impl User {
     /// How long a record is. Where members trim, the log hardly grows until all have healed: the limit for healing has no time for
     /// a copy that catches up with a log that grows.
     fn words(&self, rng: &mut Rng, most: u64) -> u64 {
-        match (self.work.trims, self.truth.is(Phase::Errands) || self.truth.is(Phase::Filling)) {
+        let fills = self.truth.is(Phase::Filling) || self.truth.stage() == Stage::Filling;
+        match (self.work.trims, self.truth.is(Phase::Errands) || fills) {
             (false, _) => magnitude(rng, most),
             (true, true) => rng.range(1, BULKY / 8),
             (true, false) => 1,

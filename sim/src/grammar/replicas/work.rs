@@ -222,6 +222,16 @@ impl Work {
         self.is_stacked && self.bare != Some(node)
     }
 
+    /// Whether the log is there before the plan begins. In other seeds faults hit the founding, and the moves.
+    pub const fn is_founded_first(&self) -> bool {
+        self.trial.is_some() || self.trims || self.seed.is_multiple_of(4)
+    }
+
+    /// Whether one member is [away](super::absence) then, while the workers go on.
+    pub const fn has_absence(&self) -> bool {
+        self.has_workers && self.least >= 3 && self.is_founded_first()
+    }
+
     /// The longest round trip of a link that is well.
     pub fn rtt(&self) -> Duration {
         (self.link.delay + self.link.jitter) * 2

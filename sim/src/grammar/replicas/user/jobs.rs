@@ -8,12 +8,14 @@ use net_proto::time::Duration;
 use net_sdk::channel::{ChannelError, Job};
 use net_sdk::{Channel, Mesh, ReplicatedLog, rt};
 
+use super::super::absence::Stage;
 use super::super::faults::{AGAIN, BACK, DEAD, DONE};
 use super::super::jobs::is_hopeless;
 use super::super::stacked::CHANNEL;
 use super::stack::event_of;
-use super::{Ended, LOOK, User, until};
+use super::{Ended, LOOK, User, both, until};
 use crate::grammar::work::ms;
+use crate::keyed::Rng;
 use crate::sometimes;
 
 /// A member that is cut off, or whose disk hangs, serves nobody after this time.
@@ -30,15 +32,31 @@ impl Drop for Open {
 }
 
 impl User {
-    /// Works for as long as the machine runs. It gives some jobs back, and does not wait for the answer to `done`.
+    /// Works for as long as the machine runs.
     pub(super) async fn works(self, mesh: Mesh) {
         let mut rng = self.rng(9);
         let (prefetch, longest) = (rng.range(1, 4) as u32, rng.range(1, self.work.pace / 4));
+        loop {
+            let is_back = async {
+                if !self.work.has_absence() {
+                    return pending().await;
+                }
+                rt::sleep(LOOK).await;
+                while self.truth.stage() != Stage::Back(self.node) {
+                    rt::sleep(LOOK).await;
+                }
+                Ok(())
+            };
+            if let Err(error) = both(self.takes_jobs(&mesh, &mut rng, prefetch, longest), is_back).await {
+                return self.fails(error);
+            }
+        }
+    }
+
+    /// Joins the group. It gives some jobs back, and does not wait for the answer to `done`.
+    async fn takes_jobs(&self, mesh: &Mesh, rng: &mut Rng, prefetch: u32, longest: u64) -> Ended {
         let worker = self.truth.jobs(|it| it.joins(self.node, prefetch));
-        let mut jobs = match mesh.subscribe(CHANNEL).group("workers").prefetch(prefetch).await {
-            Ok(jobs) => jobs,
-            Err(error) => return self.fails(error),
-        };
+        let mut jobs = mesh.subscribe(CHANNEL).group("workers").prefetch(prefetch).await?;
         while let Some(job) = jobs.next().await {
             let number = event_of(&job.bytes);
             self.seat.note(&format!("attempt {} at job", job.attempt()), number);
@@ -53,10 +71,15 @@ impl User {
                 drop(rt::spawn(self.clone().finishes(job, number)));
             }
         }
+        Err("the jobs end".into())
     }
 
     async fn finishes(self, job: Job, number: u64) {
-        let attempt = job.attempt();
+        let (attempt, stage) = (job.attempt(), self.truth.stage());
+        let is_held = matches!(stage, Stage::Piling(_)) || stage == Stage::Away(self.node);
+        while is_held && self.truth.stage() == stage {
+            rt::sleep(LOOK).await;
+        }
         self.truth.jobs(|it| it.finishes(number));
         let done = job.done().await;
         self.seat.note(&format!("{done:?} for job"), number);

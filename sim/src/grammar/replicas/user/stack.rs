@@ -10,6 +10,7 @@ use net_sdk::log::{Entry, LogError, Start};
 use net_sdk::net::Hosting;
 use net_sdk::{Channel, Mesh, ReplicatedLog, rt};
 
+use super::super::absence::Stage;
 use super::super::faults::{HEARD, NO_TASK};
 use super::super::stacked::{BUS, CHANNEL};
 use super::super::truth::{Answer, Phase};
@@ -98,20 +99,30 @@ impl User {
         Ok(())
     }
 
-    /// Serves the channel, and perhaps the bus.
+    /// Serves the channel, and perhaps the bus, but not while another member is to do so alone.
     pub(super) async fn serves(self, mesh: Mesh, log: ReplicatedLog) -> Ended {
+        let mut rng = self.rng(7);
+        loop {
+            self.serves_once(&mesh, &log, &mut rng).await?;
+            self.truth.of(self.node, |it| it.is_publishing = None);
+            while self.truth.stage() != Stage::Free {
+                rt::sleep(LOOK).await;
+            }
+        }
+    }
+
+    async fn serves_once(&self, mesh: &Mesh, log: &ReplicatedLog, rng: &mut Rng) -> Ended {
         let _host = if self.work.has_workers {
-            Some(mesh.host_events_on(&log, BUS, Hosting::default()).await?)
+            Some(mesh.host_events_on(log, BUS, Hosting::default()).await?)
         } else {
             None
         };
-        let channel = mesh.channel(CHANNEL).on(&log).open().await?;
-        both(self.publishes(&log, &channel), self.reads_dead_letters(&channel)).await
+        let channel = mesh.channel(CHANNEL).on(log).open().await?;
+        both(self.publishes(log, &channel, rng), self.reads_dead_letters(&channel)).await
     }
 
-    /// Publishes a few events at a time.
-    async fn publishes(&self, log: &ReplicatedLog, channel: &Channel) -> Ended {
-        let mut rng = self.rng(7);
+    /// Publishes a few events at a time. `Ok`: it is to close the channel.
+    async fn publishes(&self, log: &ReplicatedLog, channel: &Channel, rng: &mut Rng) -> Ended {
         let opening = self.truth.of(self.node, |it| {
             it.is_publishing = Some(true);
             it.openings
@@ -120,6 +131,17 @@ impl User {
             rt::sleep(LOOK).await;
         }
         while !self.truth.is_over() {
+            let may_publish = match self.truth.stage() {
+                Stage::Free => true,
+                Stage::Piling(pile) => self.truth.stacked(|it| it.channel.count()) < pile,
+                Stage::Away(_) | Stage::Filling | Stage::Back(_) => false,
+                Stage::Alone(node) if node == self.node => self.truth.lender() == Some(node),
+                Stage::Alone(_) => return Ok(()),
+            };
+            if !may_publish {
+                rt::sleep(LOOK).await;
+                continue;
+            }
             let new = |_| self.truth.stacked(|it| it.channel.publishes((self.node, opening)));
             let most = if self.work.is_impatient { 8 } else { 3 };
             let events: Vec<u64> = (0..rng.range(1, most)).map(new).collect();
@@ -138,7 +160,7 @@ impl User {
                 self.judge(Err(format!("events: {events:?} are said to be stored, and are not committed")));
             }
             self.truth.stacked(|it| it.channel.are_stored(&events));
-            if !self.work.is_impatient {
+            if !self.work.is_impatient && !matches!(self.truth.stage(), Stage::Piling(_)) {
                 rt::sleep(ms(rng.below(4 * self.work.pace))).await;
             }
         }
