@@ -23,6 +23,8 @@ use crate::world::World;
 const PILE: u64 = 32;
 /// The mesh finds a node gone after about this time.
 const GONE: Duration = ms(6_000);
+/// One that is deaf may be unable to say that it serves no more. It is heard until it has given up its associations.
+const GIVEN_UP: Duration = ms(35_000);
 /// In this time the workers are mostly through with the pile, and the others have mostly removed what a member lacks.
 const THROUGH: Duration = ms(1_000);
 const TRIMMED: Duration = ms(4_000);
@@ -110,7 +112,8 @@ fn follow(world: &mut World, work: &Work, truth: &Truth, node: u32) -> Result<()
 /// It is cut off until the others have gone on without it; unless it lends, also until they have removed what it lacks.
 fn stay_away(world: &mut World, work: &Work, truth: &Truth, node: u32) -> Result<(), Failure> {
     let (from, to) = (all_but(node, work.nodes), Nodes::one(node));
-    let cut = What::Link { from, to, both: !(work.seed / 5).is_multiple_of(3), does: LinkFault::Cut };
+    let is_deaf = (work.seed / 5).is_multiple_of(3);
+    let cut = What::Link { from, to, both: !is_deaf, does: LinkFault::Cut };
     let until = |world: &mut World, most: Duration, is_over: &dyn Fn(&World) -> bool| {
         let end = world.now() + most;
         while !is_over(world) && world.now() < end {
@@ -124,7 +127,8 @@ fn stay_away(world: &mut World, work: &Work, truth: &Truth, node: u32) -> Result
     world.schedule_fault(Fault::new(Duration::ZERO, STEP, cut.clone()));
     world.run_for(work.rtt())?;
     truth.stacked(|it| it.stage = Stage::Away(node));
-    let (since, limit) = (truth.now(), GONE + REPLACED + election(work));
+    let gone = if is_deaf { GIVEN_UP + GONE } else { GONE };
+    let (since, limit) = (truth.now(), gone + REPLACED + election(work));
     let go_on = |_: &World| {
         truth.lender() != Some(node)
             && truth.jobs(|it| it.count_done()) > done
