@@ -263,7 +263,7 @@ impl User {
         }
         if self.work.has_workers {
             parts.push(rt::spawn(self.clone().learns_of_claims(log.clone())));
-            parts.push(rt::spawn(self.clone().is_cut_off(log.clone())));
+            parts.push(rt::spawn(self.clone().times_cuts(log.clone())));
         }
         if self.work.archive == Some(self.node) && self.truth.is(Phase::Founding) {
             _ = rt::timeout(PATIENCE, log.elect(mesh.id())).await;

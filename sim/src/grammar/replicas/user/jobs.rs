@@ -119,7 +119,7 @@ impl User {
     }
 
     /// Notes when the member must have noticed that it is cut off, and what it misses then.
-    pub(super) async fn is_cut_off(self, log: ReplicatedLog) -> Ended {
+    pub(super) async fn times_cuts(self, log: ReplicatedLog) -> Ended {
         let stays = async |time| {
             let back = rt::timeout(time, until(&log, |status| status.is_current)).await;
             back.ok().transpose().map(|back| back.is_none())
