@@ -268,3 +268,18 @@ fn a_member_is_late_while_it_catches_up_after_a_cut_and_who_begins_then_gets_no_
     assert!(PACE * sent.saturating_sub(first) <= secs(4), "it gets event {first} of {sent}");
     site.catches_up();
 }
+
+#[test]
+fn a_member_that_lags_keeps_its_readers_through_an_election() {
+    let mut site = Site::new();
+    site.subscribe(3, 1_000);
+    site.cut();
+    site.flood(700_000);
+    for host in [2, 1] {
+        let log = site.all.log(host);
+        site.all.on(host, async move { log.elect(id(host)).await.expect("it leads") });
+    }
+    site.all.run_for(secs(8));
+    assert!(!site.all.status(0).is_current && site.is_late("chan:plant"));
+    site.catches_up();
+}

@@ -788,7 +788,7 @@ impl Keeper {
             status.committed.saturating_sub(me.and_then(|me| me.lag).unwrap_or(0))
         };
         let is_well =
-            |status: &Status, upto: u64| status.is_current && !status.is_full && has(status) >= upto;
+            |status: &Status, upto: u64| status.is_following && !status.is_full && has(status) >= upto;
         let is_over = |now: &Status, upto: u64| is_well(now, upto) || now.log != self.number;
         // Whether it is cut off; else the log is another one.
         let stands = || async move {

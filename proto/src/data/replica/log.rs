@@ -315,7 +315,9 @@ impl Replicated {
             status = Status::of(replica);
             self.steering.complete(&mut status, replica.is_leader());
             let is_member = replica.members().list.iter().any(|member| member.replica == replica.copy());
-            status.is_current = is_member && status.leader.is_some() && self.is_current(replica);
+            let takes_records = !self.mending.is_renewed && !self.trimming.is_before_base();
+            status.is_following = is_member && status.leader.is_some() && takes_records;
+            status.is_current = status.is_following && self.is_current(replica);
             // Who opens it is not told so before a recovery is durable.
             let is_opened = matches!(stand, Stand::Keeps(_)) && !replica.is_unfit && !self.mending.is_renewed;
             status.is_jammed = is_member && is_opened && self.waits_for_snapshot(replica);
@@ -331,7 +333,6 @@ impl Replicated {
         status.folds.extend(self.trimming.snapshots.known.iter().cloned());
         (status.unsure, status.aside) = (self.unsure, self.aside.records);
         status.is_full = status.full.contains(&self.me);
-        status.is_current &= !self.mending.is_renewed && !self.trimming.is_before_base();
         status
     }
 

@@ -36,6 +36,8 @@ pub struct Status {
     /// Whether this node has a leader, and all records of the leaders before it, and is not making up for records that the leader has
     /// removed. Else what it appends waits.
     pub is_current: bool,
+    /// The same, but it may still lack records of the leaders before: after an election one that lags is not current until it has come so far.
+    pub is_following: bool,
     /// How many records that this node appended may be in the log or not, since it opened it: it had sent them, and then missed records
     /// that all have trimmed. Their receipts say so, too.
     pub unsure: u64,
