@@ -283,3 +283,39 @@ fn a_member_that_lags_keeps_its_readers_through_an_election() {
     assert!(!site.all.status(0).is_current && site.is_late("chan:plant"));
     site.catches_up();
 }
+
+#[test]
+fn a_member_that_has_what_it_missed_in_a_cut_stays_late_until_it_keeps_up() {
+    let mut site = Site::new();
+    site.subscribe(1, 1_000);
+    site.cut();
+    // The link is never idle, and each of these takes it for 6 s.
+    for _ in 0..5 {
+        site.flood(300_000);
+        site.all.run_for(secs(5));
+        assert!(site.is_late("chan:plant"));
+    }
+    site.catches_up();
+    site.all.run_for(secs(2));
+    assert!(!site.is_late("chan:plant"));
+}
+
+#[test]
+fn so_does_one_that_opens_a_name_while_it_lags() {
+    let mut site = Site::new();
+    site.subscribe(1, 1_000);
+    let (mesh, log) = (site.all.node(1), site.all.log(1));
+    let _far = site.all.on(1, async move { mesh.channel("dock").on(&log).open().await.expect("it opens") });
+    site.flood(400_000);
+    let (mesh, log) = (site.all.node(0), site.all.log(0));
+    let near =
+        site.all.begin(0, async move { mesh.channel("dock").on(&log).open().await.expect("it opens") });
+    site.all.run_for(secs(2));
+    site.flood(900_000);
+    let _near = site.all.end(&near);
+    site.all.run_for(secs(2));
+    assert!(site.all.status(1).members[0].lag_time > Some(secs(3)) && site.is_late("chan:dock"));
+    site.catches_up();
+    site.all.run_for(secs(2));
+    assert!(!site.is_late("chan:dock"));
+}

@@ -64,6 +64,8 @@ struct Reading {
     has_skipped: bool,
     /// It was opened while the log stood for want of room, and may lack events that were confirmed before.
     is_early: bool,
+    /// Opening took so long that it may be as far behind again.
+    is_late: bool,
     /// The last snapshot, which may not be durable yet. It is tried again until the sender is dropped.
     saving: Option<(Sender<()>, rt::Task<()>)>,
 }
@@ -160,12 +162,12 @@ impl Outlet {
 
     /// Subscribers may read it here from now on. Whether the mesh is told so.
     pub(crate) async fn serve(&self) -> Result<bool, LogError> {
-        self.0.serve().await
+        self.0.serve(false).await
     }
 
     /// Sends them to other members while this one cannot go on. It ends only with an error.
     pub(crate) async fn watch(&self) -> Result<(), LogError> {
-        self.0.watch(None, None).await
+        self.0.watch(None, None, false).await
     }
 
     /// Whether the log was recovered since this was opened. Then [`Self::watch`] ends, and another one has to take its place.
@@ -281,6 +283,7 @@ impl ReplicatedLog {
             shortage: None,
             has_skipped: false,
             is_early: false,
+            is_late: false,
             saving: None,
         };
         let is_told = rt::enter(mesh.rt(), Box::pin(keeper.open(&mut reading))).await;
@@ -306,16 +309,17 @@ impl Keeper {
         Why::Disk
     }
 
-    /// Others may use the events here. Whether the mesh is told so.
-    async fn serve(&self) -> Result<bool, LogError> {
-        self.tell(Keeping::Serve(true)).await?;
-        Ok(self.offers.mark(&self.name, self.feed.number(), self.mark.said(false)))
+    /// Others may use the events here, or only read them. Whether the mesh is told so.
+    async fn serve(&self, is_late: bool) -> Result<bool, LogError> {
+        self.tell(if is_late { Keeping::Late } else { Keeping::Serve(true) }).await?;
+        Ok(self.offers.mark(&self.name, self.feed.number(), self.mark.said(is_late)))
     }
 
     /// Gives the plane all that was confirmed, and then as [`Self::serve`]. False, too, if the log trims and has no room for its fold.
     async fn open(&self, reading: &mut Reading) -> Result<bool, LogError> {
         let age = if self.shelf.is_new(&self.fold).await { Age::Unused } else { Age::Old };
         let has_snapshot = self.load(reading, None).await?;
+        let since = rt::now();
         let end = rt::first(self.log.latest(), self.jammed(age)).await;
         reading.is_early = end.is_err();
         self.catch_up(reading, age, end.unwrap_or_else(|()| Ok(self.log.last()))?).await?;
@@ -340,7 +344,8 @@ impl Keeper {
         }
         self.tell(Keeping::Bar(self.bar().await?)).await?;
         self.tell(Keeping::Others(self.others())).await?;
-        Ok(reading.is_early || self.serve().await?)
+        reading.is_late = self.is_late(since);
+        Ok(reading.is_early || self.serve(reading.is_late).await?)
     }
 
     /// Waits until the log may stand for want of a newer snapshot of this name, or of one that the program opens next.
@@ -362,13 +367,13 @@ impl Keeper {
 
     async fn run(self, reading: Reading) {
         let told = async { rt::first(self.look(), self.ask()).await.unwrap_or_else(|ended| ended) };
-        let (given, is_early) = (AtomicU64::new(reading.at), reading.is_early);
+        let (given, is_early, is_late) = (AtomicU64::new(reading.at), reading.is_early, reading.is_late);
         let (is_slow, was_slow) = async_channel::bounded(1);
         let served = async {
             if is_early {
-                self.serve_later(Some(&given)).await?;
+                self.log.latest().await?;
             }
-            self.watch(Some(&given), Some(&was_slow)).await
+            self.watch(Some(&given), Some(&was_slow), is_early || is_late).await
         };
         let records = rt::first(self.submit(&is_slow), self.follow(reading, &given));
         let rest = rt::first(served, told);
@@ -677,17 +682,27 @@ impl Keeper {
         voters.iter().find_map(|voter| refusals.get(&key(voter)).copied())
     }
 
-    /// Serves others once the plane was `given` all that it has missed: before that it does not know who hands out the jobs by now, nor
-    /// which are done.
+    /// Whether another member would do better than this one, which has by now what was confirmed then. The leader is not asked: its answer
+    /// may not come over a link that is full.
+    fn is_late(&self, since: rt::Instant) -> bool {
+        rt::now().since(since) >= CUT_OFF && !self.others().is_empty()
+    }
+
+    /// Serves others once the plane was `given` all that it has missed, and keeps up: before that it does not know who hands out the jobs by
+    /// now, nor which are done.
     async fn serve_later(&self, given: Option<&AtomicU64>) -> Result<(), LogError> {
-        if let Some(given) = given {
+        loop {
+            let since = rt::now();
             let end = self.log.latest().await?;
-            while given.load(Ordering::Relaxed) < end {
+            while given.is_some_and(|given| given.load(Ordering::Relaxed) < end) {
                 pause(&self.log.mesh, AGAIN).await;
+            }
+            if !self.is_late(since) {
+                break;
             }
         }
         if self.log.status().log == self.number {
-            self.serve().await?;
+            self.serve(false).await?;
         }
         Ok(())
     }
@@ -718,12 +733,6 @@ impl Keeper {
         last.as_ref()?.1.clone()
     }
 
-    async fn be_late(&self) -> Result<(), LogError> {
-        self.tell(Keeping::Late).await?;
-        self.offers.mark(&self.name, self.feed.number(), self.mark.said(true));
-        Ok(())
-    }
-
     /// As [`Self::serve_later`], and late meanwhile if another member serves. Else those who were cut off with this one would all read that,
     /// over the link by which it has to catch up.
     async fn come_back(&self, given: Option<&AtomicU64>) -> Result<(), LogError> {
@@ -733,7 +742,7 @@ impl Keeper {
             while self.others().is_empty() {
                 poll_fn(|cx| changes.poll_next(cx)).await.ok_or(LogError::Closed)?;
             }
-            self.be_late().await?;
+            self.serve(true).await?;
             pending().await
         };
         rt::first(self.serve_later(given), meanwhile).await.unwrap_or_else(|failed| failed)
@@ -749,30 +758,11 @@ impl Keeper {
             && was_slow.recv().await.is_ok()
         {
             if self.lags().await {
-                self.be_late().await?;
-                rt::first(self.keeps_up(), self.is_alone()).await.unwrap_or(Ok(()))?;
+                self.serve(true).await?;
                 self.serve_later(given).await?;
             }
         }
         pending().await
-    }
-
-    /// Waits until it learns the latest position in time. The leader is not asked: the answers for many names would fill a slow link.
-    async fn keeps_up(&self) -> Result<(), LogError> {
-        loop {
-            let since = rt::now();
-            self.log.latest().await?;
-            if rt::now().since(since) < CUT_OFF {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Waits until no other member would do better.
-    async fn is_alone(&self) {
-        while !self.others().is_empty() {
-            pause(&self.log.mesh, LOOK).await;
-        }
     }
 
     /// Serves others only while this member can go on, and tells them if it lags. Ends when the log is another one.
@@ -780,6 +770,7 @@ impl Keeper {
         &self,
         given: Option<&AtomicU64>,
         was_slow: Option<&Receiver<()>>,
+        mut was_away: bool,
     ) -> Result<(), LogError> {
         let ReplicatedLog { group, mesh, .. } = &self.log;
         // How far its disk has what it knows to be committed. One that hangs shows only by that.
@@ -801,7 +792,6 @@ impl Keeper {
                 }
             }
         };
-        let mut was_away = false;
         loop {
             let serves = async {
                 if was_away {
