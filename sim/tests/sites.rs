@@ -319,3 +319,19 @@ fn so_does_one_that_opens_a_name_while_it_lags() {
     site.all.run_for(secs(2));
     assert!(!site.is_late("chan:dock"));
 }
+
+/// What it sent as the leader arrives after the cut, and is answered behind the first frame of the new one.
+#[test]
+fn a_leader_that_was_cut_off_follows_the_next_one_while_its_records_are_on_their_way() {
+    let mut site = Site::new();
+    let log = site.all.log(0);
+    site.all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
+    site.all.world.partition(&[0], &[1, 2], true);
+    let log = site.all.log(0);
+    site.all.on(0, async move { drop(log.append("one").expect("room")) });
+    site.all.run_for(secs(5));
+    site.flood(700_000);
+    site.all.world.partition(&[0], &[1, 2], false);
+    site.all.run_for(secs(4));
+    assert_eq!(site.all.status(0).leader, site.all.status(1).leader);
+}

@@ -21,7 +21,10 @@ impl Replica {
         }
         if term < self.kept.term {
             // Who leads or stands in a term that is over has to hear that; it would never win against who has a later one.
-            if matches!(say, Say::Batch { .. } | Say::Base { .. } | Say::Vote { .. } | Say::Lead) {
+            // A leader has told its followers, who would take this for the end of its own lead.
+            if matches!(say, Say::Batch { .. } | Say::Base { .. } | Say::Vote { .. } | Say::Lead)
+                && !self.lead.progress.contains_key(&from)
+            {
                 self.say(from, Say::Over, out);
             }
             return;

@@ -107,7 +107,7 @@ fn the_table_holds() {
     let fork = Say::Fork { ends: [place(0, 0), place(1, 2)].into() };
     let (asked, granted) = (Say::Grant { is_asking: true }, Say::Grant { is_asking: false });
     let rows = [
-        (1, -1, batch(place(2, 3)), ["follower OVER", "asking OVER", "candidate OVER", "leader OVER"]),
+        (1, -1, batch(place(2, 3)), ["follower OVER", "asking OVER", "candidate OVER", "leader"]),
         (1, 0, batch(place(2, 3)), ["follower ACK", "follower ACK", "follower ACK", "leader"]),
         (1, 0, batch(place(2, 9)), ["follower FORK", "follower FORK", "follower FORK", "leader"]),
         (1, 0, base, ["follower ACK", "follower ACK", "follower ACK", "leader"]),
