@@ -335,3 +335,24 @@ fn a_leader_that_was_cut_off_follows_the_next_one_while_its_records_are_on_their
     site.all.run_for(secs(4));
     assert_eq!(site.all.status(0).leader, site.all.status(1).leader);
 }
+
+#[test]
+fn a_member_that_is_seconds_away_is_not_late_while_the_log_rests() {
+    let mut site = Site::new();
+    let open = |site: &mut Site, host| {
+        let (mesh, log) = (site.all.node(host), site.all.log(host));
+        site.all.on(host, async move { mesh.channel("dock").on(&log).open().await.expect("it opens") })
+    };
+    let _far = open(&mut site, 1);
+    for delay in [200, 800, 1_600] {
+        for host in [1, 2] {
+            site.all.world.set_links(0, host, &LinkConfig::delay(delay * MS));
+        }
+        site.all.run_for(secs(10));
+    }
+    let _near = open(&mut site, 0);
+    site.all.run_for(secs(30));
+    let committed = site.all.status(1).committed;
+    site.all.run_for(secs(30));
+    assert_eq!((site.is_late("chan:dock"), site.all.status(1).committed), (false, committed));
+}

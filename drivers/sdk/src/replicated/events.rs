@@ -691,13 +691,15 @@ impl Keeper {
     /// Serves others once the plane was `given` all that it has missed, and keeps up: before that it does not know who hands out the jobs by
     /// now, nor which are done.
     async fn serve_later(&self, given: Option<&AtomicU64>) -> Result<(), LogError> {
+        let mut had = None;
         loop {
             let since = rt::now();
             let end = self.log.latest().await?;
             while given.is_some_and(|given| given.load(Ordering::Relaxed) < end) {
                 pause(&self.log.mesh, AGAIN).await;
             }
-            if !self.is_late(since) {
+            // While nothing comes it lacks nothing, however long the question takes.
+            if !self.is_late(since) || had.replace(end) == Some(end) {
                 break;
             }
         }
