@@ -175,7 +175,8 @@ pub enum Item {
     /// Its publisher does not let this node read it. It is asked again after a second, then less often, at least every 5 s.
     ///
     /// With [`Why::Ahead`] a durable channel has lost events that this subscriber had, as when it was put back to a backup. [`Item::Lost`]
-    /// follows, and then all that the channel keeps, also what came before.
+    /// follows, and then all that the channel keeps, also what came before. Of a channel in a replicated log it only says that the members in
+    /// reach lag behind this subscriber: nothing is lost, and it reads on when one has caught up.
     Refused {
         /// Who.
         publisher: EntityId,
