@@ -387,3 +387,21 @@ fn a_spare_gets_a_vote_if_it_alone_can_go_by_the_settings() {
     all.run_for(secs(60));
     assert_eq!(all.on(3, async move { count.call::<u64>(&()).await }), Ok(0));
 }
+
+#[test]
+fn a_member_that_learns_of_new_settings_as_it_comes_back_from_a_cut_serves_its_channels_again() {
+    let mut all = Machines::new(&[""; 4]);
+    let [count, ..] = &spawn(&mut all, [0, 1, 2], |it| it.publishes("old"));
+    lead(&mut all, count, 0);
+    all.world.partition(&[2], &[0, 1, 3], true);
+    let _later = spawn(&mut all, [3], |it| it.publishes("old").publishes("new"));
+    lead(&mut all, count, 1);
+    all.run_for(secs(5));
+    all.world.partition(&[2], &[0, 1, 3], false);
+    all.run_for(secs(10));
+    let mesh = all.node(0);
+    let said = all.on(0, async move { mesh.caps_of(id(2)).expect("it is there") });
+    // A member that is late says a negative number.
+    let serves = |tag| said.get(tag).and_then(|mark| mark.number()).is_some_and(|mark| mark.whole() > 0);
+    assert_eq!(["chan:old", "chan:new"].map(serves), [true; 2]);
+}

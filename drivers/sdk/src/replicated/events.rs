@@ -1,7 +1,7 @@
 //! Events of the bus, or of a channel, in a replicated log: a task carries records between the log and the plane that serves them.
 
 use std::future::{pending, poll_fn};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -64,8 +64,6 @@ struct Reading {
     has_skipped: bool,
     /// It was opened while the log stood for want of room, and may lack events that were confirmed before.
     is_early: bool,
-    /// Opening took so long that it may be as far behind again.
-    is_late: bool,
     /// The last snapshot, which may not be durable yet. It is tried again until the sender is dropped.
     saving: Option<(Sender<()>, rt::Task<()>)>,
 }
@@ -103,6 +101,8 @@ struct Keeper {
     offers: Arc<Offers>,
     /// The plane may keep the name, and nobody has a handle yet that would end that.
     is_opening: bool,
+    /// It serves others, and is not late.
+    is_timely: AtomicBool,
 }
 
 impl Drop for Keeper {
@@ -165,9 +165,9 @@ impl Outlet {
         self.0.serve(false).await
     }
 
-    /// Sends them to other members while this one cannot go on. It ends only with an error.
+    /// Sends them to other members while this one cannot go on. It ends only with an error. Dropping the future leaves it to the next one.
     pub(crate) async fn watch(&self) -> Result<(), LogError> {
-        self.0.watch(None, None, false).await
+        self.0.watch(None, None).await
     }
 
     /// Whether the log was recovered since this was opened. Then [`Self::watch`] ends, and another one has to take its place.
@@ -252,6 +252,7 @@ impl ReplicatedLog {
             feed,
             offers,
             is_opening: true,
+            is_timely: AtomicBool::new(false),
         };
         let random = mesh.inner.runtime.entropy().first_chunk().copied().map_or(0, u64::from_le_bytes);
         keeper
@@ -283,7 +284,6 @@ impl ReplicatedLog {
             shortage: None,
             has_skipped: false,
             is_early: false,
-            is_late: false,
             saving: None,
         };
         let is_told = rt::enter(mesh.rt(), Box::pin(keeper.open(&mut reading))).await;
@@ -312,6 +312,7 @@ impl Keeper {
     /// Others may use the events here, or only read them. Whether the mesh is told so.
     async fn serve(&self, is_late: bool) -> Result<bool, LogError> {
         self.tell(if is_late { Keeping::Late } else { Keeping::Serve(true) }).await?;
+        self.is_timely.store(!is_late, Ordering::Relaxed);
         Ok(self.offers.mark(&self.name, self.feed.number(), self.mark.said(is_late)))
     }
 
@@ -344,8 +345,8 @@ impl Keeper {
         }
         self.tell(Keeping::Bar(self.bar().await?)).await?;
         self.tell(Keeping::Others(self.others())).await?;
-        reading.is_late = self.is_late(since);
-        Ok(reading.is_early || self.serve(reading.is_late).await?)
+        // It may be as far behind again by now.
+        Ok(reading.is_early || self.serve(self.is_late(since)).await?)
     }
 
     /// Waits until the log may stand for want of a newer snapshot of this name, or of one that the program opens next.
@@ -367,13 +368,13 @@ impl Keeper {
 
     async fn run(self, reading: Reading) {
         let told = async { rt::first(self.look(), self.ask()).await.unwrap_or_else(|ended| ended) };
-        let (given, is_early, is_late) = (AtomicU64::new(reading.at), reading.is_early, reading.is_late);
+        let (given, is_early) = (AtomicU64::new(reading.at), reading.is_early);
         let (is_slow, was_slow) = async_channel::bounded(1);
         let served = async {
             if is_early {
                 self.log.latest().await?;
             }
-            self.watch(Some(&given), Some(&was_slow), is_early || is_late).await
+            self.watch(Some(&given), Some(&was_slow)).await
         };
         let records = rt::first(self.submit(&is_slow), self.follow(reading, &given));
         let rest = rt::first(served, told);
@@ -772,7 +773,6 @@ impl Keeper {
         &self,
         given: Option<&AtomicU64>,
         was_slow: Option<&Receiver<()>>,
-        mut was_away: bool,
     ) -> Result<(), LogError> {
         let ReplicatedLog { group, mesh, .. } = &self.log;
         // How far its disk has what it knows to be committed. One that hangs shows only by that.
@@ -796,15 +796,15 @@ impl Keeper {
         };
         loop {
             let serves = async {
-                if was_away {
+                if !self.is_timely.load(Ordering::Relaxed) {
                     self.come_back(given).await?;
                 }
                 self.tell_lags(given, was_slow).await.map(|()| false)
             };
-            was_away = rt::first(stands(), serves).await.unwrap_or_else(|failed| failed)?;
-            if !was_away {
+            if !rt::first(stands(), serves).await.unwrap_or_else(|failed| failed)? {
                 break;
             }
+            self.is_timely.store(false, Ordering::Relaxed);
             self.offers.change(&self.name, self.feed.number(), false);
             self.tell(Keeping::Serve(false)).await?;
             let upto = group.status().committed;
