@@ -59,7 +59,7 @@ fn no_order_within_small_limits_breaks_a_promise() {
 
 #[cfg(not(feature = "planted"))]
 #[test]
-#[ignore = "goes through ten million states"]
+#[ignore = "goes through seven million states"]
 fn no_order_within_larger_limits_breaks_a_promise() {
     cases::large().iter().for_each(exhaust::search);
 }
