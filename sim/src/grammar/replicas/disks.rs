@@ -333,6 +333,14 @@ pub(super) fn has_trimmed(world: &World, truth: &Truth, node: u32, position: u64
         && world.disk(node, path(disk) + "/snapshots").find_synced(second).is_none()
 }
 
+/// What takes the room of a copy.
+pub(super) fn stock(world: &World, truth: &Truth, node: u32) -> String {
+    let disk = truth.of(node, |it| it.disk);
+    let (records, snapshots) =
+        (folder(world, node, disk), names(&world.disk(node, path(disk) + "/snapshots")));
+    format!("{} bytes from {:?} on, and {snapshots:?}", size(&records), oldest(&records))
+}
+
 /// Whether it has as much as it is to keep, unless it has had to begin anew behind this position.
 pub(super) fn keeps_enough(world: &World, truth: &Truth, node: u32, position: u64) -> Verdict {
     let records = folder(world, node, truth.of(node, |it| it.disk));

@@ -121,11 +121,11 @@ impl User {
     /// Notes when the member must have noticed that it is cut off, and what it misses then.
     pub(super) async fn times_cuts(self, log: ReplicatedLog) -> Ended {
         let stays = async |time| {
-            let back = rt::timeout(time, until(&log, |status| status.is_current)).await;
+            let back = rt::timeout(time, until(&log, |status| status.is_following)).await;
             back.ok().transpose().map(|back| back.is_none())
         };
         loop {
-            until(&log, |status| !status.is_current).await?;
+            until(&log, |status| !status.is_following).await?;
             if stays(CUT_OFF).await? && stays(LOOK).await? {
                 let fence = self.truth.jobs(|it| it.learns(self.node, log.last(), 0));
                 while stays(LOOK).await? {
