@@ -200,7 +200,7 @@ struct Keeper {
     rivals: BTreeMap<String, Rival>,
     /// and what is to take its place.
     fetching: BTreeMap<String, (Saved, Running)>,
-    /// What the disk would not remove. That is tried again with each snapshot.
+    /// What the disk would not remove, or could not yet do without. That is tried again with each snapshot.
     replaced: BTreeSet<Saved>,
     offers: Offers,
     /// That this node's folds are needed, or forgotten, until the folder says so.
@@ -338,9 +338,10 @@ impl Keeper {
     async fn lose(&mut self, saved: Saved) {
         tracing::warn!(fold = %saved.name, "a snapshot is damaged, and is fetched from other members");
         let needed = Saved { name: saved.name.clone(), through: 0, form: Form::Needed };
-        // Else the damaged file stays, and says the same at the next start.
-        if self.store.write(&needed, Vec::new()).await.is_ok() {
-            self.store.remove(self.store.file(&saved)).await;
+        // Without that note the damaged file says the same at the next start: so it stays until another one takes its place.
+        let is_noted = self.store.write(&needed, Vec::new()).await.is_ok();
+        if !is_noted || !self.store.is_removed(self.store.file(&saved)).await {
+            self.replaced.insert(saved);
         }
         self.hold(needed, None);
     }
