@@ -129,3 +129,35 @@ fn who_restarted_during_a_cut_is_soon_reached_directly_again() {
     all.run_for(secs(1));
     assert!(!is_relayed(&mut all, &peer));
 }
+
+/// Its questions arrive, but not that its links are gone: nothing of it is acknowledged, so its windows are full.
+#[test]
+fn who_hears_nobody_is_not_shown_though_it_is_heard() {
+    let mut all = Machines::apart(&["", "", ""], |_, _| 20 * MS);
+    all.run_for(secs(10));
+    let near = all.node(0);
+    let streams = all.on(0, async move {
+        let mut streams = Vec::new();
+        for other in [1, 2] {
+            let peer = near.connect(id(other)).await.unwrap();
+            streams.push(peer.open_stream("bulk", Reliable).await.unwrap());
+        }
+        streams
+    });
+    let deafen = |all: &mut Machines, cut| (1..3).for_each(|from| all.world.link(from, 0).config.cut = cut);
+    let shown = |all: &mut Machines| {
+        [1, 2].map(|host| {
+            let node = all.node(host);
+            all.on(host, async move { !node.path_to(id(0)).is_empty() })
+        })
+    };
+    deafen(&mut all, true);
+    for stream in streams {
+        all.begin(0, async move { while stream.send(&[7; KB]).await.is_ok() {} });
+    }
+    all.run_for(secs(6));
+    assert_eq!(shown(&mut all), [false; 2]);
+    deafen(&mut all, false);
+    all.run_for(secs(5));
+    assert_eq!(shown(&mut all), [true; 2]);
+}

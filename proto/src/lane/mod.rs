@@ -16,6 +16,7 @@ mod compose;
 pub mod forge;
 mod job;
 mod none;
+mod silence;
 #[cfg(test)]
 mod tests;
 
@@ -38,6 +39,7 @@ pub use none::{Never, NoPlanes};
 /// For the code that `planes!` makes.
 #[doc(hidden)]
 pub use serde;
+pub(crate) use silence::Silence;
 
 /// Longest head of a lane, in bytes. It travels in the label, where a byte takes up to two.
 pub const MAX_HEAD: usize = 127;

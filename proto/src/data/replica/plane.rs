@@ -6,7 +6,6 @@
 //! Silence is mutual. A node that hears nothing gets neither acknowledgements nor credit, so what its logs say stays behind their records,
 //! while its questions go on arriving. So it opens a lane without a name, which waits for neither: *I do not hear you*, until that is closed.
 
-use alloc::collections::btree_map::Entry;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -18,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::message::MAX_MESSAGE;
 use crate::authority::{Pass, Right};
 use crate::identity::EntityId;
-use crate::lane::{Effects, In, Lane, LaneSpec, Plane, Refusal};
+use crate::lane::{Effects, In, Lane, LaneSpec, Plane, Refusal, Silence};
 use crate::session::Peer;
 use crate::stream::Mode;
 use crate::time::{Duration, Instant, Reason};
@@ -154,12 +153,8 @@ pub struct ReplicaPlane {
     dirty: BTreeSet<Key>,
     /// and nodes that got a link or lost one, or that hear or are heard otherwise than before.
     changed: BTreeSet<EntityId>,
-    /// Who is not heard, and the lanes that tell them so.
-    unheard: BTreeSet<EntityId>,
-    complaints: BTreeMap<EntityId, Lane>,
-    /// Such lanes of others.
-    deaf: BTreeMap<Lane, EntityId>,
-    /// The nodes of both kinds, as far as logs were told.
+    silence: Silence<EntityId>,
+    /// Who is silent, as far as logs were told.
     silent: BTreeSet<EntityId>,
     /// Of the nodes that have a link: the round trip that logs were told, and when those are looked at next.
     rtts: BTreeMap<EntityId, Option<Duration>>,
@@ -189,9 +184,7 @@ impl ReplicaPlane {
             resting: BTreeSet::new(),
             dirty: BTreeSet::new(),
             changed: BTreeSet::new(),
-            unheard: BTreeSet::new(),
-            complaints: BTreeMap::new(),
-            deaf: BTreeMap::new(),
+            silence: Silence::new(KIND, &[VERSION]),
             silent: BTreeSet::new(),
             rtts: BTreeMap::new(),
             measures: Instant::ZERO,
@@ -274,10 +267,9 @@ impl ReplicaPlane {
             self.remove(key, None);
         }
         if !planted!(SilenceStays) {
-            self.unheard.remove(&node);
+            self.silence.hear(node, true);
         }
-        self.closing.extend(self.complaints.remove(&node).map(|lane| (lane, OVER)));
-        self.deaf.retain(|_, other| *other != node);
+        self.closing.extend(self.silence.down(node).map(|lane| (lane, OVER)));
         self.tell_silence(node);
     }
 
@@ -290,9 +282,9 @@ impl ReplicaPlane {
     }
 
     fn opened(&mut self, peer: Peer, lane: Lane, head: &[u8]) {
-        if let (Some(node), [VERSION]) = (self.nodes.get(&peer).copied(), head) {
+        if let Some(node) = self.nodes.get(&peer).copied().filter(|_| self.silence.is_complaint(head)) {
             // Logs hear of it in the next turn: after a cut its end comes with it.
-            self.deaf.insert(lane, node);
+            self.silence.opened(node, lane);
             self.changed.insert(node);
             return;
         }
@@ -335,32 +327,17 @@ impl ReplicaPlane {
 
     fn hear(&mut self, peer: Peer, is_heard: bool) {
         let Some(node) = self.nodes.get(&peer).copied() else { return };
-        _ = if is_heard { self.unheard.remove(&node) } else { self.unheard.insert(node) };
+        self.silence.hear(node, is_heard);
         self.changed.insert(node);
         self.tell_silence(node);
     }
 
     /// Tells logs whether this node and another one hear each other, if that is news.
     fn tell_silence(&mut self, node: EntityId) {
-        let is_silent = self.unheard.contains(&node) || self.deaf.values().any(|other| *other == node);
+        let is_silent = self.silence.is_silent(node);
         let is_news = if is_silent { self.silent.insert(node) } else { self.silent.remove(&node) };
         if is_news {
             self.tell_all(node, &if is_silent { Link::Silent } else { Link::Back });
-        }
-    }
-
-    /// Keeps a lane without a name open to a node for as long as it is not heard.
-    fn complain(&mut self, fx: &mut dyn Effects, node: EntityId) {
-        if !self.unheard.contains(&node) {
-            self.closing.extend(self.complaints.remove(&node).map(|lane| (lane, OVER)));
-        } else if let (Some(peer), Entry::Vacant(place)) =
-            (self.peers.get(&node), self.complaints.entry(node))
-        {
-            let spec =
-                LaneSpec { kind: KIND, mode: Mode::Reliable, priority: 32, head: &[VERSION], control: true };
-            if let Some(lane) = fx.open(*peer, &spec) {
-                place.insert(lane);
-            }
         }
     }
 
@@ -445,7 +422,7 @@ impl ReplicaPlane {
         let within = up.filter_map(|((_, seat), _)| Some(self.seats.get(seat)?.silence)).min();
         if within.is_none() && !planted!(SilenceStays) {
             self.rtts.remove(&node);
-            self.unheard.remove(&node);
+            self.silence.hear(node, true);
         }
         if let Some(peer) = self.peers.get(&node) {
             let silence = within.unwrap_or(Duration::ZERO);
@@ -493,12 +470,9 @@ impl Plane for ReplicaPlane {
             In::Closed(lane, _) => {
                 if let Some(key) = self.lanes.get(&lane).copied() {
                     self.cut(key, None);
-                } else if let Some(node) = self.deaf.remove(&lane) {
-                    self.tell_silence(node);
-                } else if let Some((&node, _)) = self.complaints.iter().find(|(_, own)| **own == lane) {
-                    // Another one is opened if the node is still not heard.
-                    self.complaints.remove(&node);
+                } else if let Some(node) = self.silence.closed(lane) {
                     self.changed.insert(node);
+                    self.tell_silence(node);
                 }
             }
             In::Writable(lane) => self.dirty.extend(self.lanes.get(&lane)),
@@ -507,7 +481,7 @@ impl Plane for ReplicaPlane {
                     let waiting = self.lines_to(node).filter(|(_, line)| line.lane.is_none());
                     let waiting: Vec<Key> = waiting.map(|(key, _)| *key).collect();
                     self.dirty.extend(waiting);
-                    self.changed.extend(self.unheard.get(&node));
+                    self.changed.extend(self.silence.is_unheard(node).then_some(node));
                 }
             }
             In::Acked(..) | In::Stored(..) | In::Job(..) | In::Wall(_) | In::Unreached(_) => {}
@@ -573,7 +547,8 @@ impl Plane for ReplicaPlane {
         }
         for node in mem::take(&mut self.changed) {
             self.watch(fx, node);
-            self.complain(fx, node);
+            let over = self.silence.complain(fx, node, self.peers.get(&node).copied());
+            self.closing.extend(over.map(|lane| (lane, OVER)));
             self.tell_silence(node);
         }
         self.measure(fx);
@@ -596,7 +571,7 @@ impl Plane for ReplicaPlane {
     }
 
     fn ceiling(&self) -> u64 {
-        let peers = (self.peers.len() + self.deaf.len()) * 4 * size_of::<(EntityId, Peer)>();
+        let peers = self.peers.len() * 4 * size_of::<(EntityId, Peer)>() + self.silence.footprint();
         (size_of::<Self>() + peers) as u64 + self.lines.len() as u64 * (MAX_QUEUED + 2 * MAX_MESSAGE) as u64
     }
 

@@ -16,6 +16,8 @@ use super::{APART, KIND, MeshPlane, Neighbour, UNWANTED, VIOLATION};
 const FLOOD: [u8; 2] = [1, 1];
 /// The same from who knows the subnets of the other end, and that they are others.
 const ANSWER: [u8; 2] = [1, 3];
+/// The whole head of a lane that is open while who opened it does not hear the other end.
+pub(super) const COMPLAINT: [u8; 2] = [1, 4];
 /// Code of a lane that was opened as if both ends were in the same subnets.
 pub(super) const OTHERS: u16 = 3;
 
@@ -107,6 +109,21 @@ impl MeshPlane {
         }
         self.lanes.insert(lane, peer);
         self.renewed(peer);
+    }
+
+    /// Two nodes have no link while one does not hear the other. That is looked at once a turn: after a cut the end of a complaint often comes
+    /// with it.
+    pub(super) fn hush(&mut self, fx: &mut dyn Effects) {
+        for peer in core::mem::take(&mut self.hushed) {
+            if let Some(over) = self.silence.complain(fx, peer, Some(peer)) {
+                fx.close(over, UNWANTED);
+            }
+            let Some(neighbour) = self.peers.get_mut(&peer) else { continue };
+            let is_silent = self.silence.is_silent(peer);
+            if core::mem::replace(&mut neighbour.silent, is_silent) != is_silent {
+                self.linked(peer);
+            }
+        }
     }
 
     pub(super) fn unlink(&mut self, lane: Lane) {

@@ -14,6 +14,7 @@ mod kept;
 mod known;
 mod lanes;
 mod members;
+mod neighbour;
 mod own;
 mod proofs;
 #[cfg(test)]
@@ -30,7 +31,7 @@ use crate::codec::Wire;
 use crate::graph::Tree;
 use crate::handshake::MAX_PATHS;
 use crate::identity::{EntityId, Identity, Incarnation, MeshId};
-use crate::lane::{Effects, Ended, Gone, In, Job, JobDone, Lane, Plane, Refusal, Trouble, Verdict};
+use crate::lane::{Effects, Ended, Gone, In, Job, JobDone, Lane, Plane, Refusal, Silence, Trouble, Verdict};
 use crate::mesh::flood::Flood;
 use crate::mesh::index::TAGS;
 use crate::mesh::overlay::{Overlay, Step};
@@ -50,8 +51,9 @@ use file::File;
 pub use file::held;
 use kept::Kept;
 pub use known::{Known, View};
-use lanes::OTHERS;
+use lanes::{COMPLAINT, OTHERS};
 pub use members::{Granted, hosted};
+use neighbour::Neighbour;
 use own::Own;
 pub(crate) use proofs::Frame as ProofFrame;
 use proofs::{PROOFS, Proofs};
@@ -84,60 +86,6 @@ const UNWANTED: u16 = 0;
 const VIOLATION: u16 = 1;
 const APART: u16 = 2;
 
-/// A connected peer.
-#[derive(Debug)]
-struct Neighbour {
-    id: EntityId,
-    /// The boot epoch of its life.
-    life: u64,
-    lane: Option<Lane>,
-    /// Whether this node opened it.
-    mine: bool,
-    /// Where it takes part, once it said so; and whether who opened the lane knew that of the other end.
-    subnets: Option<Subnets>,
-    knows: bool,
-    /// This node opens a lane as soon as there is a direct path: it dialled for one, or the other end took it to be in its own subnets.
-    opens: bool,
-    /// It has just come while a link with it was waited for.
-    awaited: bool,
-    /// Whether the overlay was told of it.
-    linked: bool,
-    /// Whether the flood has a place for it.
-    seated: bool,
-    /// Whether this node wants to hear of its silence.
-    watched: bool,
-    silent: bool,
-    /// This node wants the link, and has still to say so, or that it does not; and when it did.
-    ours: bool,
-    untold: bool,
-    told: Instant,
-    /// It tells no time, and goes by that of the mesh.
-    follows: bool,
-    /// The other end wants it. Who comes does, until it says more.
-    theirs: bool,
-    /// It takes no part in the mesh, as far as is known: it is offered no lane.
-    left_alone: bool,
-    /// It broke the protocol: it gets none, either.
-    broke_it: bool,
-    /// It is a peer since before this node moved: that it came says nothing about where the node is now.
-    from_before: bool,
-    /// Where it is seen, if it dialled this node.
-    from: Option<SocketAddr>,
-    /// The round trip of the direct path. `None`: there is none, and so no link.
-    rtt: Option<Duration>,
-    /// The relays over which it is reached, or would be.
-    over: Vec<EntityId>,
-    /// What found no room on its lane.
-    next: Option<Vec<u8>>,
-    blocked: bool,
-}
-
-impl Neighbour {
-    const fn is_link(&self) -> bool {
-        self.seated && !self.silent && self.rtt.is_some()
-    }
-}
-
 /// The plane of a node: it has the machines of the mesh speak with its neighbours.
 #[derive(Debug)]
 pub struct MeshPlane {
@@ -164,6 +112,9 @@ pub struct MeshPlane {
     ids: BTreeMap<EntityId, Peer>,
     lanes: BTreeMap<Lane, Peer>,
     closing: Vec<(Lane, u16)>,
+    silence: Silence<Peer>,
+    /// Peers that may hear, or be heard, otherwise than before.
+    hushed: Vec<Peer>,
     /// When all were last served, and whether there may be more for them.
     served: Instant,
     unserved: bool,
@@ -238,6 +189,8 @@ impl MeshPlane {
             ids: BTreeMap::new(),
             lanes: BTreeMap::new(),
             closing: Vec::new(),
+            silence: Silence::new(KIND, &COMPLAINT),
+            hushed: Vec::new(),
             served: Instant::ZERO,
             unserved: false,
             parting: Vec::new(),
@@ -579,7 +532,8 @@ impl MeshPlane {
         match neighbour.lane {
             None => {
                 if core::mem::take(&mut neighbour.watched) {
-                    neighbour.silent = false;
+                    self.silence.hear(peer, true);
+                    self.hushed.push(peer);
                     fx.watch(peer, Duration::ZERO);
                 }
                 // One of the two ends opens the lane.
@@ -628,6 +582,7 @@ impl MeshPlane {
 
     /// Does all that is due, and says what there is to say.
     fn speak(&mut self, fx: &mut dyn Effects, wall: Micros) {
+        self.hush(fx);
         self.measure(fx);
         self.look_anew(fx);
         while let Some(check) = self.flood.poll_check() {
@@ -685,33 +640,7 @@ impl Plane for MeshPlane {
                 self.troubles.extend(self.clock.judge(now));
             }
             In::Up(peer, id, life) => {
-                let neighbour = Neighbour {
-                    id,
-                    life: life.epoch,
-                    lane: None,
-                    mine: false,
-                    subnets: None,
-                    knows: false,
-                    opens: false,
-                    awaited: self.overlay.awaits(&id),
-                    linked: false,
-                    seated: false,
-                    watched: false,
-                    silent: false,
-                    ours: false,
-                    untold: false,
-                    told: now,
-                    follows: false,
-                    theirs: true,
-                    left_alone: false,
-                    broke_it: false,
-                    from_before: false,
-                    from: None,
-                    rtt: None,
-                    over: Vec::new(),
-                    next: None,
-                    blocked: false,
-                };
+                let neighbour = Neighbour::new(now, id, life, self.overlay.awaits(&id));
                 self.peers.insert(peer, neighbour);
                 self.proofs.up(peer, id);
                 self.ids.insert(id, peer);
@@ -719,6 +648,8 @@ impl Plane for MeshPlane {
             }
             In::Down(peer, why) => {
                 self.proofs.down(peer);
+                self.silence.hear(peer, true);
+                self.silence.down(peer);
                 let Some(neighbour) = self.peers.remove(&peer) else { return };
                 if self.ids.get(&neighbour.id) == Some(&peer) {
                     self.ids.remove(&neighbour.id);
@@ -745,10 +676,8 @@ impl Plane for MeshPlane {
                 }
             }
             In::Silent(peer) | In::Back(peer) => {
-                if let Some(neighbour) = self.peers.get_mut(&peer) {
-                    neighbour.silent = matches!(input, In::Silent(_));
-                    self.linked(peer);
-                }
+                self.silence.hear(peer, matches!(input, In::Back(_)));
+                self.hushed.push(peer);
                 if matches!(input, In::Back(_)) {
                     // It may be heard over others now, which is no link.
                     self.renewed(peer);
@@ -756,6 +685,10 @@ impl Plane for MeshPlane {
             }
             In::Opened(peer, lane, head) if head == PROOFS => self.proofs.opened(peer, lane),
             In::Opened(_, lane, _) if self.bound.is_none() => self.closing.push((lane, APART)),
+            In::Opened(peer, lane, head) if self.silence.is_complaint(head) => {
+                self.silence.opened(peer, lane);
+                self.hushed.push(peer);
+            }
             In::Opened(peer, lane, head) => self.offered(peer, lane, head),
             In::Msg(_, lane, _, frame) if self.proofs.has(lane) => self.proofs.received(now, lane, frame),
             In::Msg(peer, lane, _, frame) => {
@@ -792,6 +725,10 @@ impl Plane for MeshPlane {
             }
             In::Closed(lane, _) if self.proofs.has(lane) => self.proofs.closed(lane),
             In::Closed(lane, why) => {
+                if let Some(peer) = self.silence.closed(lane) {
+                    // A node that does not know the lane would close the next one, too.
+                    return self.hushed.extend((!self.silence.is_unheard(peer)).then_some(peer));
+                }
                 if let Some((_, neighbour)) = self.neighbour(lane) {
                     neighbour.left_alone |= matches!(why, Ended::Refused(_) | Ended::ByPeer(APART));
                     let id = neighbour.id;
@@ -932,7 +869,7 @@ impl Plane for MeshPlane {
         if self.bound.is_none() {
             return apart.map(|at| (at, Reason::Plane));
         }
-        if !self.fresh.is_empty() {
+        if !self.fresh.is_empty() || !self.hushed.is_empty() {
             return Some((self.now, Reason::Output));
         }
         let measure = (!self.peers.is_empty()).then_some(self.measure);
@@ -955,7 +892,7 @@ impl Plane for MeshPlane {
     fn ceiling(&self) -> u64 {
         // What all say is kept as statements, and as what others read of them.
         let known = if self.bound.is_some() { self.flood.ceiling() + known::MOST as u64 } else { 0 };
-        known + self.bridge.footprint() + size_of::<Self>() as u64
+        known + self.bridge.footprint() + (size_of::<Self>() + self.silence.footprint()) as u64
     }
 
     fn leave(&mut self, now: Instant) {

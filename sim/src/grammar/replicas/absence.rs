@@ -23,8 +23,6 @@ use crate::world::World;
 const PILE: u64 = 32;
 /// The mesh finds a node gone after about this time.
 const GONE: Duration = ms(6_000);
-/// One that is deaf may be unable to say that it serves no more. It is heard until it has given up its associations.
-const GIVEN_UP: Duration = ms(35_000);
 /// In this time the workers are mostly through with the pile, and the others have mostly removed what a member lacks.
 const THROUGH: Duration = ms(1_000);
 const TRIMMED: Duration = ms(4_000);
@@ -127,8 +125,7 @@ fn stay_away(world: &mut World, work: &Work, truth: &Truth, node: u32) -> Result
     world.schedule_fault(Fault::new(Duration::ZERO, STEP, cut.clone()));
     world.run_for(work.rtt())?;
     truth.stacked(|it| it.stage = Stage::Away(node));
-    let gone = if is_deaf { GIVEN_UP + GONE } else { GONE };
-    let (since, limit) = (truth.now(), gone + REPLACED + election(work));
+    let (since, limit) = (truth.now(), GONE + REPLACED + election(work));
     let go_on = |_: &World| {
         truth.lender() != Some(node)
             && truth.jobs(|it| it.count_done()) > done
