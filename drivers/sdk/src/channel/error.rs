@@ -144,7 +144,7 @@ impl std::fmt::Debug for ChannelError {
 impl ChannelError {
     /// Whether the same call may succeed later without a change of arguments.
     pub const fn is_retryable(&self) -> bool {
-        matches!(self, Self::Behind | Self::Unreachable { .. })
+        matches!(self, Self::Behind | Self::Unreachable { .. } | Self::Refused { why: Why::Ahead, .. })
     }
 }
 
