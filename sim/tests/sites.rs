@@ -356,3 +356,42 @@ fn a_member_that_is_seconds_away_is_not_late_while_the_log_rests() {
     site.all.run_for(secs(30));
     assert_eq!((site.is_late("chan:dock"), site.all.status(1).committed), (false, committed));
 }
+
+/// A bus at the site that has flushed one event at another member, as its own is late.
+fn having_flushed() -> (Site, Net) {
+    let mut site = Site::new();
+    let bus = site.all.on(0, bus(site.all.node(0)));
+    (0..3).for_each(|_| site.flood(700_000));
+    let bus = site.all.on(0, async move {
+        bus.emit_to(0, OWN).expect("room");
+        bus.flush().await.expect("another member takes it");
+        bus
+    });
+    assert!(site.is_late("log:readings"));
+    (site, bus)
+}
+
+#[test]
+fn a_poll_says_that_there_is_more_until_it_has_what_its_bus_has_flushed() {
+    let (mut site, bus) = having_flushed();
+    site.all.on(0, async move {
+        let poll = || async { bus.poll(net::PollRequest::new()).await.expect("its member serves") };
+        let mut found = poll().await;
+        assert!(found.events.is_empty(), "it does not read over the link");
+        while found.has_more {
+            found = poll().await;
+        }
+        assert_eq!(found.events.len(), 1);
+    });
+}
+
+#[test]
+fn a_subscription_that_ends_with_its_bus_waits_for_what_that_has_flushed() {
+    let (mut site, bus) = having_flushed();
+    site.all.on(0, async move {
+        let mut items = bus.subscribe().await.expect("it subscribes");
+        _ = bus.shutdown().await;
+        assert!(matches!(items.next().await, Some(Ok(net::Item::Event(event))) if event.raw == OWN));
+        assert!(items.next().await.is_none());
+    });
+}

@@ -87,6 +87,13 @@ impl Adapter for Awaited {
         Box::pin(async move { self.started().await?.tail(shards).await })
     }
 
+    fn written<'a>(
+        &'a self,
+        shards: &'a [Shard],
+    ) -> BoxFut<'a, Result<Vec<(Shard, Position)>, AdapterError>> {
+        Box::pin(async move { self.started().await?.written(shards).await })
+    }
+
     fn shards(&self) -> BoxFut<'_, Result<Vec<Shard>, AdapterError>> {
         Box::pin(async { self.started().await?.shards().await })
     }

@@ -1,6 +1,7 @@
 //! The event bus over the mesh: nodes that keep events, and the adapter that uses them.
 
 mod members;
+mod own;
 
 use std::fmt;
 use std::future::{Future, pending, poll_fn};
@@ -16,7 +17,6 @@ use net_proto::bus::mesh::{
     BusPlane, Command, Counts, Event, Hosting, MAX_REPLICATED, PART, Part, Run, RunBuilder, Until, Why,
 };
 use net_proto::bus::{Position, Shard};
-use net_proto::replica::MAX_MEMBERS;
 use net_shell::bus::adapter::{
     Ack, Adapter, AdapterCaps, AdapterError, Batch, BoxFut, Extent, Incoming, Link, Page, Setup,
 };
@@ -28,6 +28,7 @@ use crate::port::{Events, Port};
 use crate::replicated::mark::{Looks, Mark, timely};
 use crate::{EntityId, Error, Mesh, NodeWatch, ReplicatedLog, Ticket, offers, places, rt};
 use members::{Linked, members};
+use own::Own;
 
 /// How long a node may take to be reached, and to answer before it is asked whether it is there.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -173,6 +174,8 @@ pub struct MeshAdapter {
     log: Mutex<Option<Mark>>,
     /// For a better one of those; and how long reads have taken since the last look.
     looks: Mutex<(Looks, Duration)>,
+    /// What the members have acknowledged.
+    own: Arc<Own>,
     /// It has opened a link, so a member has to let it write.
     writes: AtomicBool,
     /// How often that has failed. While the member that it reads is late, the others take turns by this.
@@ -225,8 +228,8 @@ impl MeshAdapter {
         let (found, longest) = (hosts.is_empty(), AtomicU32::new(MAX_EVENT));
         let (hosts, log, watches) = (Arc::new(Mutex::new(hosts)), Mutex::default(), Mutex::default());
         let looks = Mutex::new((Looks::new(mesh.inner.runtime.now()), Duration::ZERO));
-        let (mesh, name, (writes, failures)) = (mesh.clone(), name.into(), Default::default());
-        Self { mesh, ports, name, hosts, found, log, looks, writes, failures, watches, longest }
+        let (mesh, name, (own, writes, failures)) = (mesh.clone(), name.into(), Default::default());
+        Self { mesh, ports, name, hosts, found, log, looks, own, writes, failures, watches, longest }
     }
 
     fn hosts(&self) -> Arc<[Ticket]> {
@@ -640,21 +643,22 @@ impl Adapter for MeshAdapter {
         limit: usize,
         wait: Duration,
     ) -> BoxFut<'a, Result<Vec<Page>, AdapterError>> {
-        Box::pin(async move {
-            let mut others = if self.log().is_some() { MAX_MEMBERS } else { 0 };
-            loop {
-                let asked = self.hosts();
-                match self.read_nearby(from, limit, wait).await {
-                    // Another member has taken over: the reader need not know.
-                    Err(why) if may_come(&why) && others > 0 && self.hosts() != asked => others -= 1,
-                    pages => return pages,
-                }
-            }
-        })
+        if wait.is_zero() {
+            Box::pin(self.read_with_own(from, limit))
+        } else {
+            Box::pin(self.read_any(from, limit, wait))
+        }
     }
 
     fn tail<'a>(&'a self, shards: &'a [Shard]) -> BoxFut<'a, Result<Vec<(Shard, Position)>, AdapterError>> {
         Box::pin(self.ends_of(Some(shards)))
+    }
+
+    fn written<'a>(
+        &'a self,
+        shards: &'a [Shard],
+    ) -> BoxFut<'a, Result<Vec<(Shard, Position)>, AdapterError>> {
+        Box::pin(self.ends_with_own(shards))
     }
 
     fn extents<'a>(&'a self, shards: &'a [Shard]) -> BoxFut<'a, Result<Vec<Extent>, AdapterError>> {
@@ -780,7 +784,10 @@ impl Link for MeshLink {
         *acks = next(heard);
         Poll::Ready(match event {
             _ if missed > 0 => Err(AdapterError::Protocol(format!("{missed} acknowledgements too many"))),
-            Some(Event::Acked { upto, .. }) => Ok(Ack { upto }),
+            Some(Event::Acked { upto, .. }) => {
+                self.member.iter().for_each(|member| member.has_taken());
+                Ok(Ack { upto })
+            }
             Some(Event::Broken { why, .. }) => Err(failed(why).for_now()),
             Some(other) => Err(AdapterError::Protocol(format!("{other:?}"))),
             None => Err(AdapterError::Shutdown),

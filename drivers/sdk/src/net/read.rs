@@ -106,7 +106,7 @@ pub struct PollResponse {
     pub lost: Vec<(Shard, Position, Position)>,
     /// Where to read on.
     pub cursor: Cursor,
-    /// More is there already.
+    /// More is there already; or on its way to the member of a replicated log that is read, if that lacks what this bus has flushed.
     pub has_more: bool,
 }
 

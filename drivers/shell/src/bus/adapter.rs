@@ -65,6 +65,15 @@ pub trait Adapter: Send + Sync + 'static {
     /// only what comes from now on.
     fn tail<'a>(&'a self, shards: &'a [Shard]) -> BoxFut<'a, Result<Vec<(Shard, Position)>, AdapterError>>;
 
+    /// As [`Adapter::tail`], but not before any event that a link of this adapter has had acknowledged: a subscription that ends with its bus
+    /// reads up to there. That differs only where reads go to a replica that lags, whose pages then say that there are [more](Page::more).
+    fn written<'a>(
+        &'a self,
+        shards: &'a [Shard],
+    ) -> BoxFut<'a, Result<Vec<(Shard, Position)>, AdapterError>> {
+        self.tail(shards)
+    }
+
     /// The shards that the engine holds anything of, retired ones included. Subscriptions to all shards ask
     /// every two seconds, so that they find what others write to.
     fn shards(&self) -> BoxFut<'_, Result<Vec<Shard>, AdapterError>>;

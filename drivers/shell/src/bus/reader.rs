@@ -581,7 +581,7 @@ impl Reader {
             }
             let ends = if finds_ends {
                 let shards: Vec<_> = from.iter().map(|(shard, _)| *shard).collect();
-                adapter.tail(&shards).await.ok()
+                adapter.written(&shards).await.ok()
             } else {
                 None
             };

@@ -7,9 +7,12 @@ use std::time::Duration;
 
 use net_proto::bus::mesh::Command;
 use net_proto::bus::{Position, Shard};
+use net_proto::replica::MAX_MEMBERS;
 use net_shell::bus::adapter::{AdapterError, Page};
 
+use super::own::Own;
 use super::{Hosts, MeshAdapter};
+use crate::net::awaited::may_come;
 use crate::replicated::mark::{LOOK, Looks, Mark, Server, better, has, timely};
 use crate::{EntityId, Mesh, NodeWatch, Ticket, places, rt};
 
@@ -49,6 +52,7 @@ pub(super) struct Linked {
     /// The one that was read when it was opened, and the one that is now.
     read: EntityId,
     hosts: Hosts,
+    own: Arc<Own>,
 }
 
 impl Linked {
@@ -58,11 +62,16 @@ impl Linked {
         is_gone(&all, self.to) || self.read != self.to && has(&all, self.read)
     }
 
+    /// It has acknowledged events.
+    pub fn has_taken(&self) {
+        self.own.is_at(self.to);
+    }
+
     fn reads(&self, member: EntityId) -> bool {
         self.hosts.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|host| host.entity == member)
     }
 
-    /// Whether the bus reads another member by now. It writes there, too: else it would not find what it has flushed.
+    /// Whether the bus reads another member by now. It writes there, too: else its polls would wait for what it has flushed.
     pub fn is_left(&self) -> bool {
         !self.reads(self.read) && !self.reads(self.to)
     }
@@ -94,11 +103,28 @@ impl MeshAdapter {
 
     pub(super) fn linked(&self, to: EntityId, read: EntityId) -> Option<Arc<Linked>> {
         let (mesh, name, hosts) = (self.mesh.clone(), self.name.clone(), self.hosts.clone());
-        Some(Arc::new(Linked { mesh, name, log: self.log()?, to, read, hosts }))
+        Some(Arc::new(Linked { mesh, name, log: self.log()?, to, read, hosts, own: self.own.clone() }))
+    }
+
+    /// As [`Self::read_nearby`]. If another member takes over meanwhile, the reader need not know.
+    pub(super) async fn read_any(
+        &self,
+        from: &[(Shard, Option<Position>)],
+        limit: usize,
+        wait: Duration,
+    ) -> Result<Vec<Page>, AdapterError> {
+        let mut others = if self.log().is_some() { MAX_MEMBERS } else { 0 };
+        loop {
+            let asked = self.hosts();
+            match self.read_nearby(from, limit, wait).await {
+                Err(why) if may_come(&why) && others > 0 && self.hosts() != asked => others -= 1,
+                pages => return pages,
+            }
+        }
     }
 
     /// As [`Self::read_all`]. From time to time a better member is asked meanwhile, and read instead if it is quicker to have all up to there.
-    pub(super) async fn read_nearby(
+    async fn read_nearby(
         &self,
         from: &[(Shard, Option<Position>)],
         limit: usize,
@@ -151,16 +177,25 @@ impl MeshAdapter {
         Some((host, better(&self.members(), host)?, spent.filter(|spent| *spent >= PAUSES.1)))
     }
 
-    /// Waits until a member has all up to these positions. `Ok`: it lets this bus do what that does.
+    /// As [`Self::reaches`]. `Ok`: the member also lets this bus do what that does.
     async fn catches_up(
         &self,
         member: EntityId,
         upto: &[(Shard, Option<Position>)],
     ) -> Result<(), AdapterError> {
-        let (runtime, member, mut pause) = (&*self.mesh.inner.runtime, places::by_id(member), PAUSES.0);
         if self.writes.load(Ordering::Relaxed) {
-            self.ends(&member, true).await?;
+            self.ends(&places::by_id(member), true).await?;
         }
+        self.reaches(member, upto).await
+    }
+
+    /// Waits until a member has all up to these positions.
+    pub(super) async fn reaches(
+        &self,
+        member: EntityId,
+        upto: &[(Shard, Option<Position>)],
+    ) -> Result<(), AdapterError> {
+        let (runtime, member, mut pause) = (&*self.mesh.inner.runtime, places::by_id(member), PAUSES.0);
         loop {
             let ends = self.ends(&member, false).await?;
             let has = |(shard, at): &(Shard, Option<Position>)| {
