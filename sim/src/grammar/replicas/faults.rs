@@ -40,6 +40,9 @@ pub(super) const AGAIN: &str = "a job that is done comes from a former lender";
 pub(super) const DEAD: &str = "a member reads a dead letter";
 pub(super) const BACK: &str = "a member is back that was cut off for too long to serve";
 pub(super) const ALONE: &str = "a member that was away serves alone";
+pub(super) const ORDERED: &str = "the voters are changed through another member";
+pub(super) const DISCARDED: &str = "a subscriber is told that a replicated channel has discarded events";
+pub(super) const AWAITED: &str = "a poll waits for what its bus has flushed at another member";
 const LOST: &str = "a copy is lost";
 
 /// Marks that a few seeds must reach,

@@ -16,6 +16,8 @@ use crate::keyed::mix;
 pub(super) const CHANNEL: &str = "plant";
 pub(super) const BUS: &str = "readings";
 pub(super) const SHARDS: usize = 2;
+/// Events of a channel that discards the older ones.
+pub(super) const KEPT: u64 = 6;
 /// Set in the number of a record that no call has numbered. The same one may be in the log twice.
 pub(super) const FOREIGN: u64 = 1 << 63;
 /// Such numbers, each with an id or a hash in the bits of `REST`.
@@ -93,7 +95,7 @@ impl Stacked {
 
     /// The events that are known to be in the channel, and that a worker has yet to do.
     pub fn open_jobs(&self) -> impl Iterator<Item = u64> {
-        let all = self.channel.heard.iter().map(|(_, event)| event).chain(&self.channel.owed);
+        let all = self.channel.heard.iter().flatten().map(|(_, event)| event).chain(&self.channel.owed);
         all.copied().filter(|job| !self.jobs.is_over(*job))
     }
 }
@@ -103,9 +105,8 @@ impl Stacked {
 pub(super) struct Feed {
     /// By an event's number: who published it, in which opening or life.
     published: Vec<(u32, u32)>,
-    /// Those that somebody has got, in their order; and the last one of each publisher.
-    heard: Vec<(Position, u64)>,
-    newest: BTreeMap<(u32, u32), u64>,
+    /// Those that somebody has got, in their order. `None`: all who came so far were told that it is discarded.
+    heard: Vec<Option<(Position, u64)>>,
     /// Those that are said to be stored, and that nobody has got yet.
     owed: BTreeSet<u64>,
 }
@@ -123,28 +124,46 @@ impl Feed {
     }
 
     pub fn are_stored(&mut self, events: &[u64]) {
-        self.owed.extend(events.iter().filter(|event| !self.heard.iter().any(|(_, it)| it == *event)));
+        self.owed
+            .extend(events.iter().filter(|event| !self.heard.iter().flatten().any(|(_, it)| it == *event)));
     }
 
     /// A subscriber that has had so many events from the first one on gets the next.
     pub fn hears(&mut self, index: usize, found: (Position, u64)) -> Verdict {
         let (at, event) = found;
-        if let Some((other_at, other)) = self.heard.get(index) {
+        if let Some(Some((other_at, other))) = self.heard.get(index) {
             let differs = || format!("events: it gets event {event} at {at}, others {other} at {other_at}");
             return (found == (*other_at, *other)).then_some(()).ok_or_else(differs);
         }
         let by = self.published.get(event as usize).ok_or("events: it gets what nobody published")?;
-        let previous = self.newest.insert(*by, event);
-        if previous >= Some(event) || self.heard.last().is_some_and(|(last, _)| *last >= at) {
+        let fits = |(place, known): (usize, &Option<(Position, u64)>)| {
+            known.is_none_or(|(other_at, other)| {
+                let is_in_order =
+                    self.published[other as usize] != *by || other.cmp(&event) == place.cmp(&index);
+                is_in_order && other_at.cmp(&at) == place.cmp(&index)
+            })
+        };
+        if !self.heard.iter().enumerate().all(fits) {
             return Err(format!("events: event {event} at {at} comes again, or too late"));
         }
         self.owed.remove(&event);
-        self.heard.push(found);
+        self.heard.resize(self.heard.len().max(index + 1), None);
+        self.heard[index] = Some(found);
         Ok(())
+    }
+
+    /// Such a subscriber is told that those behind `from` are discarded, up to `to`. Answers how many it has had with them.
+    pub fn loses(&mut self, index: usize, from: Position, to: Position) -> Result<usize, String> {
+        if from.minor != index as u64 || to.minor <= from.minor || to.minor + KEPT > self.count() {
+            let all = self.count();
+            return Err(format!("events: it has had {index} of {all}, and loses those from {from} to {to}"));
+        }
+        self.heard.resize(self.heard.len().max(to.minor as usize), None);
+        Ok(to.minor as usize)
     }
 
     /// Whether so many events are all that anybody has got, or has stored.
     pub fn are_all(&self, count: usize) -> bool {
-        self.owed.is_empty() && count == self.heard.len()
+        self.owed.len() <= self.heard.iter().filter(|it| it.is_none()).count() && count == self.heard.len()
     }
 }

@@ -200,7 +200,11 @@ impl User {
             self.truth.archive(&self.work, self.node, |it| it.opens(self.disk));
             let is_backup =
                 self.disk > 0 && self.truth.of(self.node, |it| it.has_backup && it.reached.is_none());
-            let opened = if is_backup { log.restore().await } else { log.open().await };
+            let opened = match is_backup {
+                true => log.restore().await,
+                false if is_learner && self.work.reads_nearby() => log.nearby().await,
+                false => log.open().await,
+            };
             sometimes!(RESTORED, is_backup && opened.is_ok());
             match opened {
                 Ok(log) => self.keeps(&mesh, &log).await,
@@ -389,6 +393,7 @@ impl User {
     async fn meddles(&self, mesh: &Mesh, log: &ReplicatedLog, rng: &mut Rng) -> bool {
         let other = self.truth.id(rng.below(self.work.nodes.into()) as u32);
         match rng.below(8) {
+            0..5 if self.work.orders_remotely() => self.orders_through(mesh, other, rng).await,
             0 | 1 if self.work.is_tended => {
                 _ = rt::timeout(PATIENCE, log.prefer(rng.chance(800_000).then_some(other))).await;
             }

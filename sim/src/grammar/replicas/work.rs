@@ -131,6 +131,8 @@ pub(super) struct Work {
     pub is_stacked: bool,
     /// Then those may be the jobs of a group, too, and the log has the events of a bus.
     pub has_workers: bool,
+    /// Or the channel keeps only its newest events, and subscribers begin anew from their cursors.
+    pub discards: bool,
     /// This node trims, and computes no state.
     pub bare: Option<u32>,
     /// A new leader often asks for other voters at once.
@@ -197,6 +199,7 @@ impl Work {
             visits: is_among(46..60),
             is_stacked,
             has_workers: is_stacked && seed / 100 % 2 == 1,
+            discards: is_stacked && seed / 100 % 4 == 2,
             bare: (trims && seed.is_multiple_of(3) && nodes >= 4).then_some(2 + (seed / 30 % 2) as u32),
             is_hasty: seed % 4 == 3,
             dawdles: seed % 6 == 1,
@@ -255,6 +258,16 @@ impl Work {
     /// Whether the last leader is preferred instead of elected. That takes seconds, so it is rare.
     pub const fn ends_preferred(&self) -> bool {
         self.is_tended && self.seed % 3 == 2
+    }
+
+    /// Whether the node that wants no vote only asks for a copy nearby.
+    pub const fn reads_nearby(&self) -> bool {
+        self.seed / 100 % 2 == 1
+    }
+
+    /// Whether orders go through other members, where those are visited.
+    pub const fn orders_remotely(&self) -> bool {
+        self.visits && self.seed / 100 % 2 == 1
     }
 
     /// The node whose copy is recovered in the end.

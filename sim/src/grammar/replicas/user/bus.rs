@@ -1,9 +1,10 @@
 //! A bus whose events are in the log. Each machine has one for as long as it runs, whatever becomes of its own copy.
 
-use net_sdk::net::{Item, SdkError};
+use net_sdk::net::{Cursor, Item, PollRequest, SdkError};
 use net_sdk::{Mesh, Net, rt};
 
-use super::super::faults::{FLUSHED, UNSERVED};
+use super::super::absence::Stage;
+use super::super::faults::{AWAITED, FLUSHED, UNSERVED};
 use super::super::stacked::{BUS, SHARDS};
 use super::super::truth::Phase;
 use super::super::work::{body, number};
@@ -38,9 +39,12 @@ impl User {
                 bus.emit_to(shard as u16, body(event, 1))?;
                 open.push((shard, event));
             }
-            let began = self.truth.now();
+            let (began, was_back) = (self.truth.now(), self.truth.stage() == Stage::Back(self.node));
             if let Ok(flushed) = rt::timeout(ms(rng.range(1, 4 * self.work.pace)), bus.flush()).await {
                 flushed.map_err(|error| format!("flush: {error}"))?;
+                if was_back {
+                    self.finds(bus, &open).await;
+                }
                 for (shard, event) in open.drain(..) {
                     self.truth.stacked(|it| it.shards[shard].are_stored(&[event]));
                 }
@@ -51,6 +55,25 @@ impl User {
         }
         self.truth.of(self.node, |it| it.life.has_emitted = true);
         std::future::pending().await
+    }
+
+    /// Polls until there is no more. Its member lags, and none is gone that may have taken these events, which it has flushed.
+    async fn finds(&self, bus: &Net, flushed: &[(usize, u64)]) {
+        let (mut missing, mut cursor) = (flushed.to_vec(), Cursor::new());
+        loop {
+            let Ok(found) = bus.poll(PollRequest::new().limit(1_000).cursor(cursor)).await else { return };
+            for event in &found.events {
+                missing.retain(|it| Some(*it) != number(&event.raw).map(|it| (event.shard.into(), it)));
+            }
+            if !found.has_more {
+                break;
+            }
+            sometimes!(AWAITED, found.events.is_empty());
+            cursor = found.cursor;
+        }
+        if !missing.is_empty() && self.truth.stage() == Stage::Back(self.node) {
+            self.judge(Err(format!("bus: a poll finds no more, and lacks {missing:?}, which are flushed")));
+        }
     }
 
     /// Reads all events from the first one on. After an error it goes on by itself.

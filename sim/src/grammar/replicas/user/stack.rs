@@ -3,7 +3,7 @@
 use std::future::pending;
 
 use net_proto::bus::mesh::Entry as Events;
-use net_sdk::channel::{Cursor, Item};
+use net_sdk::channel::{Cursor, Item, Subscription};
 use net_sdk::db::{NetDb, Status};
 use net_sdk::fold::FoldError;
 use net_sdk::log::{Entry, LogError, Start};
@@ -11,8 +11,8 @@ use net_sdk::net::Hosting;
 use net_sdk::{Channel, Mesh, ReplicatedLog, rt};
 
 use super::super::absence::Stage;
-use super::super::faults::{HEARD, NO_TASK};
-use super::super::stacked::{BUS, CHANNEL};
+use super::super::faults::{DISCARDED, HEARD, NO_TASK};
+use super::super::stacked::{BUS, CHANNEL, KEPT};
 use super::super::truth::{Answer, Phase};
 use super::super::work::{body, number};
 use super::{Ended, LOOK, User, both, is_in_doubt};
@@ -117,7 +117,8 @@ impl User {
         } else {
             None
         };
-        let channel = mesh.channel(CHANNEL).on(log).open().await?;
+        let opening = mesh.channel(CHANNEL).on(log);
+        let channel = if self.work.discards { opening.keep(KEPT, 1 << 20) } else { opening }.open().await?;
         both(self.publishes(log, &channel, rng), self.reads_dead_letters(&channel)).await
     }
 
@@ -170,22 +171,43 @@ impl User {
 
     /// Reads all events for as long as the machine runs: at other members while its own copy is closed, or of no use.
     pub(super) async fn subscribes(self, mesh: Mesh) {
-        let mut items = match mesh.subscribe(CHANNEL).after(Cursor::default()).await {
-            Ok(items) => items,
-            Err(error) => return self.fails(error),
-        };
-        while let Some(item) = items.next().await {
+        let (mut rng, mut cursor) = (self.rng(11), Cursor::default());
+        loop {
+            let mut items = match mesh.subscribe(CHANNEL).after(cursor).await {
+                Ok(items) => items,
+                Err(error) => return self.fails(error),
+            };
+            let count = if self.work.discards { rng.range(1, 30) } else { u64::MAX };
+            if self.takes_items(&mut items, count).await.is_none() {
+                return;
+            }
+            cursor = items.cursor();
+            drop(items);
+            rt::sleep(ms(rng.below(2 * self.work.pace))).await;
+        }
+    }
+
+    /// `None`: the subscription ends before it has had so many.
+    async fn takes_items(&self, items: &mut Subscription, count: u64) -> Option<()> {
+        for _ in 0..count {
+            let item = items.next().await?;
+            let index = self.truth.of(self.node, |it| it.life.heard);
             match item {
                 Item::Event(event) => {
-                    let index = self.truth.of(self.node, |it| it.life.heard);
                     let found = (event.position, event_of(&event.bytes));
                     self.judge(self.truth.stacked(|it| it.channel.hears(index, found)));
                     self.truth.of(self.node, |it| it.life.heard += 1);
                     sometimes!(HEARD);
                 }
+                Item::Lost { from, to, .. } if self.work.discards => {
+                    let had = self.truth.stacked(|it| it.channel.loses(index, from, to));
+                    self.judge(had.map(|had| self.truth.of(self.node, |it| it.life.heard = had)));
+                    sometimes!(DISCARDED);
+                }
                 Item::Lost { .. } => self.judge(Err(format!("events: all are kept, but it gets {item:?}"))),
                 _ => {}
             }
         }
+        Some(())
     }
 }

@@ -4,13 +4,14 @@ use std::future::pending;
 
 use net_proto::rpc::Ran;
 use net_sdk::log::Entry;
-use net_sdk::{Mesh, RemoteLog, rt};
+use net_sdk::{EntityId, Mesh, RemoteLog, rt};
 
-use super::super::faults::{HAS_RUN, VISITED};
+use super::super::faults::{HAS_RUN, ORDERED, VISITED};
 use super::super::truth::{Answer, Phase};
 use super::super::work::{body, number};
-use super::{Ended, Sum, User};
+use super::{Ended, PATIENCE, Sum, User};
 use crate::grammar::work::ms;
+use crate::keyed::Rng;
 use crate::sometimes;
 
 impl User {
@@ -29,6 +30,27 @@ impl User {
             rt::sleep(ms(rng.range(1, self.work.pace))).await;
         }
         pending().await
+    }
+
+    /// Has another member move the lead to this node or change the voters, as an operator does; or asks it for the latest record.
+    pub(super) async fn orders_through(&self, mesh: &Mesh, leader: EntityId, rng: &mut Rng) {
+        let Some(log) = self.log_at(mesh, rng.below(self.work.nodes.into()) as u32) else { return };
+        match rng.below(3) {
+            0 => _ = rt::timeout(PATIENCE, log.elect(leader)).await,
+            1 => {
+                let voters = self.voters(rng);
+                if let Ok(Ok(_)) = rt::timeout(PATIENCE, log.members(voters.clone())).await {
+                    self.judge(self.truth.is_listed(&voters));
+                    sometimes!(ORDERED);
+                }
+            }
+            _ => {
+                let call = self.truth.now();
+                if let Ok(Ok(latest)) = rt::timeout(PATIENCE, log.latest()).await {
+                    self.truth.answers(call, Answer::Last(latest));
+                }
+            }
+        }
     }
 
     /// Begins one such call.
