@@ -1,24 +1,62 @@
-//! The task of a replicated log does not run for a while, though its node does.
+//! Tasks of a node with a replicated log do not run for a while, though its machine does.
 
 use std::future::{pending, poll_fn};
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
-use std::task::Poll;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::task::{Context, Poll};
 
-use net_proto::storage::Storage;
+use net_proto::storage::{Storage, StoreOp, StoreResult, Ticket};
 use net_proto::time::{Instant, WallClock};
 use net_sdk::{Mesh, rt};
 use net_shell::runtime::{Bound, BoxFuture, Runtime, Timer, UdpOptions};
+use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id, identity};
+use crate::common::tally::{KEEP, RECORD, Tally};
 use crate::common::{MS, secs};
 
 /// A runtime on which logs stand still until a time.
 struct Starving {
     inner: Arc<dyn Runtime>,
     until: Arc<OnceLock<Instant>>,
+    waits: Arc<Mutex<Waits>>,
+}
+
+/// A real storage that is dropped waits for what was submitted.
+#[derive(Default)]
+struct Waits {
+    /// Work is being done that may block.
+    is_apart: bool,
+    /// The same, for each storage that would have waited.
+    all: Vec<bool>,
+}
+
+struct Watched {
+    inner: Box<dyn Storage>,
+    under_way: usize,
+    waits: Arc<Mutex<Waits>>,
+}
+
+impl Storage for Watched {
+    fn submit(&mut self, ticket: Ticket, op: StoreOp) {
+        self.under_way += 1;
+        self.inner.submit(ticket, op);
+    }
+
+    fn poll_done(&mut self, cx: &mut Context<'_>) -> Poll<(Ticket, StoreResult)> {
+        let done = self.inner.poll_done(cx);
+        self.under_way -= usize::from(done.is_ready());
+        done
+    }
+}
+
+impl Drop for Watched {
+    fn drop(&mut self) {
+        let Waits { is_apart, all } = &mut *self.waits.lock().unwrap();
+        all.extend((self.under_way > 0).then_some(*is_apart));
+    }
 }
 
 impl Runtime for Starving {
@@ -44,11 +82,16 @@ impl Runtime for Starving {
     }
 
     fn blocking(&self, work: Box<dyn FnOnce() + Send>) {
-        self.inner.blocking(work);
+        let waits = self.waits.clone();
+        self.inner.blocking(Box::new(move || {
+            waits.lock().unwrap().is_apart = true;
+            work();
+            waits.lock().unwrap().is_apart = false;
+        }));
     }
 
     fn storage(&self, dir: &Path) -> io::Result<Box<dyn Storage>> {
-        self.inner.storage(dir)
+        Ok(Box::new(Watched { inner: self.inner.storage(dir)?, under_way: 0, waits: self.waits.clone() }))
     }
 
     fn now(&self) -> Instant {
@@ -64,14 +107,13 @@ impl Runtime for Starving {
     }
 }
 
-#[test]
-fn a_record_is_sent_again_if_its_leader_had_no_room_for_all_messages() {
-    let mut all = Machines::new(&[""; 2]);
+/// Machine 1 starts again on such a runtime, and opens a log of which this one is the only voter.
+fn restart(all: &mut Machines, voter: u32) -> (Arc<OnceLock<Instant>>, Arc<Mutex<Waits>>) {
     all.crash(1);
-    let (invite, until) = (all.node(0).invite(), Arc::new(OnceLock::new()));
-    let its_until = until.clone();
+    let (invite, shared) = (all.node(0).invite(), (Arc::default(), Arc::default()));
+    let (until, waits) = shared.clone();
     all.world.start_task(1, move |inner| {
-        rt::enter(Arc::new(Starving { inner, until: its_until }), async move {
+        rt::enter(Arc::new(Starving { inner, until, waits }), async move {
             let mesh = Mesh::builder()
                 .dir("node")
                 .identity(identity(1))
@@ -79,10 +121,17 @@ fn a_record_is_sent_again_if_its_leader_had_no_room_for_all_messages() {
                 .start()
                 .await
                 .expect("it starts");
-            let _log = mesh.log("orders").voters([id(1)]).open().await.expect("it opens");
+            let _log = mesh.log("orders").voters([id(voter)]).open().await.expect("it opens");
             pending().await
         })
     });
+    shared
+}
+
+#[test]
+fn a_record_is_sent_again_if_its_leader_had_no_room_for_all_messages() {
+    let mut all = Machines::new(&[""; 2]);
+    let (until, _) = restart(&mut all, 1);
     all.open([0], |log| log.voters([id(1)]));
     let before = all.append(0);
     all.run_for(secs(3));
@@ -96,4 +145,23 @@ fn a_record_is_sent_again_if_its_leader_had_no_room_for_all_messages() {
         log.append("two").expect("room").await.expect("it is committed")
     });
     assert_eq!([position, all.append(0)], [before + 1, before + 2]);
+}
+
+#[test]
+fn a_fetch_that_is_given_up_while_the_disk_hangs_holds_up_no_other_task() {
+    let mut all = Machines::new(&[""; 2]);
+    let (_, waits) = restart(&mut all, 0);
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    let log = all.log(0);
+    let fold = all.on(0, async move { log.fold::<Tally<false>>().await.expect("there is a state") });
+    all.run_for(secs(3));
+    all.world.disk(1, "node/net-logs/orders/snapshots").worsen(0, &DiskFault::Slow(secs(100_000)));
+    all.on(0, async move {
+        for _ in 0..30 {
+            fold.log().append(RECORD).expect("room").await.expect("it is committed");
+            rt::sleep(20 * MS).await;
+        }
+    });
+    let waits = waits.lock().unwrap().all.clone();
+    assert!(!waits.is_empty() && !waits.contains(&false), "{waits:?}");
 }
