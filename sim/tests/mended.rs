@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use net_proto::storage::{StoreOp, Stored};
+use net_sdk::db::NetDb;
 use net_sdk::log::{Entry, LogError, ReplicaFailure, Start};
 use net_sim::LinkConfig;
 use net_sim::disk::Disk;
@@ -14,6 +15,7 @@ use crate::common::tally::{KEEP, RECORD, Tally};
 use crate::common::{MS, secs};
 
 const LOG: &str = "node/net-logs/orders";
+const SNAPSHOTS: &str = "node/net-logs/orders/snapshots";
 
 /// The positions of so many new records.
 fn write(all: &mut Machines, host: u32, records: usize) -> Vec<u64> {
@@ -694,4 +696,54 @@ fn a_voter_that_waits_for_damaged_records_is_elected_if_no_other_can_be() {
     all.open([behind], |log| log.keep(2 * KEEP));
     let log = all.log(damaged);
     all.world.eventually(secs(8), "it leads", |_| log.status().leader == Some(id(damaged))).unwrap();
+}
+
+/// The files of the fold `count` among the snapshots of a machine.
+fn counts(all: &Machines, host: u32) -> Vec<String> {
+    let Ok(Stored::Names(names)) = all.world.disk(host, SNAPSHOTS).hold().run(StoreOp::List) else {
+        panic!("it has names")
+    };
+    names.into_iter().filter(|name| name.contains(".count.")).collect()
+}
+
+/// The only voter, which has crashed, and the file of its snapshot.
+fn with_snapshot() -> (Machines, String) {
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    let log = all.log(0);
+    let _fold = all.on(0, async move { log.fold::<Tally<false>>().await.expect("there is a state") });
+    write(&mut all, 0, 20);
+    all.crash(0);
+    let [file] = counts(&all, 0).try_into().expect("it has one");
+    (all, file)
+}
+
+#[test]
+fn a_fold_whose_snapshot_is_damaged_on_a_full_disk_stays_needed_when_another_one_is_noted() {
+    let (mut all, file) = with_snapshot();
+    let disk = all.world.disk(0, SNAPSHOTS);
+    disk.put(&file, b"damaged");
+    disk.worsen(0, &DiskFault::Full);
+    all.start(0);
+    all.open([0], |log| log.keep(KEEP));
+    write(&mut all, 0, 1);
+    disk.mend(0);
+    let log = all.log(0);
+    let _db = all.on(0, async move { NetDb::on(&log).await.expect("it opens") });
+    all.run_for(secs(1));
+    assert!(matches!(&counts(&all, 0)[..], [note] if note.ends_with(".needed")), "{:?}", counts(&all, 0));
+}
+
+/// As when a crash has come between the name of one and the removal of the other.
+#[test]
+fn a_whole_snapshot_stays_if_a_newer_one_is_damaged() {
+    let (mut all, file) = with_snapshot();
+    let mut newer: Vec<&str> = file.split('.').collect();
+    newer[2] = "16";
+    all.world.disk(0, SNAPSHOTS).put(&newer.join("."), b"damaged");
+    assert_eq!(counts(&all, 0).len(), 2);
+    all.start(0);
+    all.open([0], |log| log.keep(KEEP));
+    write(&mut all, 0, 1);
+    assert_eq!(counts(&all, 0), [file]);
 }

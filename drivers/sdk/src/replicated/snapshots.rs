@@ -141,6 +141,11 @@ fn check_recovery(store: &Store, folds: &[Saved], end: u64) -> Result<(), String
     ))
 }
 
+/// What a copy holds of a fold whose snapshot it has lost.
+fn lost(saved: &Saved) -> Saved {
+    Saved { name: saved.name.clone(), through: 0, form: Form::Needed }
+}
+
 /// A blob that is given or fetched, until this is dropped.
 struct Running {
     on: On,
@@ -244,13 +249,19 @@ impl Keeper {
     /// Finds the newest of each fold that is whole. `insists`: it fails if one cannot be read.
     async fn open(&mut self, insists: bool) -> Result<(), StateError> {
         for saved in self.store.list().await?.into_iter().rev() {
+            // A newer one may be damaged, or cannot be read.
+            let is_lost = self.held(&saved.name).is_some_and(|held| *held == lost(&saved));
+            let may_stand_in = is_lost && saved.covers() > 0;
             match saved.form {
                 _ if self
                     .held(&saved.name)
                     .is_some_and(|held| self.store.file(held) == self.store.file(&saved)) => {}
-                _ if self.held.contains_key(&saved.name) => self.store.remove(self.store.file(&saved)).await,
+                _ if self.held.contains_key(&saved.name) && !may_stand_in => {
+                    self.store.remove(self.store.file(&saved)).await
+                }
                 Form::Blob { version, .. } => match self.store.load(&saved).await {
                     Ok(Some((_, list))) => {
+                        self.replaced.extend(is_lost.then(|| lost(&saved)));
                         self.hold(Saved { form: Form::Blob { version, id: list.id() }, ..saved }, Some(list))
                     }
                     Ok(None) => self.lose(saved).await,
@@ -258,12 +269,13 @@ impl Keeper {
                     // The file stays for the next start: it may be whole, and the only one.
                     Err(why) => {
                         tracing::warn!(fold = %saved.name, %why, "a snapshot cannot be read, and is fetched from other members");
-                        self.hold(Saved { through: 0, form: Form::Needed, ..saved }, None);
+                        self.hold(lost(&saved), None);
                     }
                 },
                 Form::Needed | Form::Forgotten => self.hold(saved, None),
             }
         }
+        self.remove_replaced().await;
         Ok(())
     }
 
@@ -325,10 +337,19 @@ impl Keeper {
         self.hold(saved, list);
         self.refused(false);
         self.say();
+        self.remove_replaced().await;
+    }
+
+    async fn remove_replaced(&mut self) {
         for old in mem::take(&mut self.replaced) {
-            let file = self.store.file(&old);
-            let is_held = self.held(&old.name).is_some_and(|held| self.store.file(held) == file);
-            if !is_held && !self.store.is_removed(file).await {
+            let (file, held) = (self.store.file(&old), self.held(&old.name));
+            if held.is_some_and(|held| self.store.file(held) == file) {
+                continue;
+            }
+            // Without that note only a damaged file says at the next start that its fold is needed.
+            let note = lost(&old);
+            let is_noted = held != Some(&note) || self.store.write(&note, Vec::new()).await.is_ok();
+            if !is_noted || !self.store.is_removed(file).await {
                 self.replaced.insert(old);
             }
         }
@@ -337,13 +358,9 @@ impl Keeper {
     /// A snapshot is damaged. The fold is still needed, so it is fetched again.
     async fn lose(&mut self, saved: Saved) {
         tracing::warn!(fold = %saved.name, "a snapshot is damaged, and is fetched from other members");
-        let needed = Saved { name: saved.name.clone(), through: 0, form: Form::Needed };
-        // Without that note the damaged file says the same at the next start: so it stays until another one takes its place.
-        let is_noted = self.store.write(&needed, Vec::new()).await.is_ok();
-        if !is_noted || !self.store.is_removed(self.store.file(&saved)).await {
-            self.replaced.insert(saved);
-        }
-        self.hold(needed, None);
+        self.hold(lost(&saved), None);
+        self.replaced.insert(saved);
+        self.remove_replaced().await;
     }
 
     async fn heard(&mut self, news: News) {
