@@ -747,3 +747,45 @@ fn a_whole_snapshot_stays_if_a_newer_one_is_damaged() {
     write(&mut all, 0, 1);
     assert_eq!(counts(&all, 0), [file]);
 }
+
+#[test]
+fn a_fold_that_is_opened_replaces_the_only_snapshot_if_that_is_damaged() {
+    let (mut all, file) = with_snapshot();
+    all.world.disk(0, SNAPSHOTS).put(&file, b"damaged");
+    all.start(0);
+    all.open([0], |log| log.keep(KEEP));
+    let log = all.log(0);
+    let _fold = all.on(0, async move { log.fold::<Tally<false>>().await.expect("there is a state") });
+    all.run_for(secs(1));
+    assert!(matches!(&counts(&all, 0)[..], [new] if !new.ends_with(".needed")), "{:?}", counts(&all, 0));
+}
+
+#[test]
+fn events_outlast_a_restart_after_their_only_snapshot_was_found_damaged() {
+    let mut all = Machines::new(&[""; 2]);
+    let channel = |all: &mut Machines| {
+        all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+        let (mesh, log) = (all.node(0), all.log(0));
+        all.on(0, async move { mesh.channel("plant").on(&log).open().await.expect("it has all events") })
+    };
+    let plant = channel(&mut all);
+    let _plant = all.on(0, async move {
+        for _ in 0..100 {
+            plant.publish_bytes("plant", RECORD).expect("room");
+            plant.stored().await.expect("it is committed");
+        }
+        plant
+    });
+    all.run_for(secs(2));
+    let disk = all.world.disk(0, SNAPSHOTS);
+    let Ok(Stored::Names(files)) = disk.hold().run(StoreOp::List) else { panic!("it has names") };
+    files.iter().for_each(|file| disk.put(file, b"damaged"));
+    // It asks for the snapshot.
+    all.open([1], |log| log.voters([id(0)]).keep(KEEP));
+    all.log(1);
+    all.run_for(secs(2));
+    all.crash(1);
+    all.crash(0);
+    all.start(0);
+    channel(&mut all);
+}

@@ -20,7 +20,7 @@ use net_proto::fold::{Pace, Progress, Skipped, Slots};
 use net_shell::runtime::Runtime;
 
 use super::{Fold, FoldError, Held, Lock, Shared, files, last_words};
-use crate::log::shelf::{InUse, Shelf, Shortage, mark};
+use crate::log::shelf::{InUse, Shortage, mark};
 use crate::log::{Entry, LogError, Start, Tail};
 use crate::rt;
 
@@ -82,10 +82,10 @@ async fn written(
     }
 }
 
-/// See [`Shelf::due`]. In a log of one machine only records for readers make a snapshot due.
-async fn due(shelf: Option<&Shelf>, through: u64, pace: Pace, shortage: &mut Option<Shortage>) -> u64 {
-    let Some(shelf) = shelf else { return pending().await };
-    shelf.due(through, pace, shortage).await
+/// See [`InUse::due`]. In a log of one machine only records for readers make a snapshot due.
+async fn due(in_use: Option<&InUse>, through: u64, pace: Pace, shortage: &mut Option<Shortage>) -> u64 {
+    let Some(in_use) = in_use else { return pending().await };
+    in_use.due(through, pace, shortage).await
 }
 
 pub(super) struct Task<F: Fold> {
@@ -113,7 +113,7 @@ pub(super) struct Task<F: Fold> {
     /// Records at which the code that applies them panicked, and why.
     panics: BTreeMap<u64, String>,
     end: FoldError,
-    _in_use: Option<InUse>,
+    in_use: Option<InUse>,
     /// Another fold of this name may begin when this is gone.
     _running: Sender<()>,
 }
@@ -144,7 +144,7 @@ impl<F: Fold> Task<F> {
         let folder = shared.log.path().map(|log| files::beside(log, F::NAME));
         let kept = state(F::default(), Progress::default());
         Self {
-            _in_use: shared.log.shelf().map(|shelf| shelf.uses(F::NAME)),
+            in_use: shared.log.shelf().map(|shelf| shelf.uses(F::NAME)),
             shared,
             runtime,
             life,
@@ -225,7 +225,7 @@ impl<F: Fold> Task<F> {
             }
             let mut batch = VecDeque::new();
             let next = rt::first(tail.next(), self.life.recv());
-            let next = rt::first(next, due(self.shared.log.shelf(), through, self.pace, &mut shortage));
+            let next = rt::first(next, due(self.in_use.as_ref(), through, self.pace, &mut shortage));
             let next = match rt::first(written(&mut self.saving, self.again, &*self.runtime), next).await {
                 // No record may come before the log has room again, and that takes this snapshot.
                 Ok(Some(result)) => {

@@ -1,12 +1,13 @@
 //! How a fold reaches the snapshots that the members of its replicated log pass on.
 
+use std::collections::BTreeMap;
 use std::future::pending;
 use std::ops::Range;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use async_channel::Sender;
+use async_channel::{Receiver, Sender};
 use net_proto::fold::{Pace, Snapshot};
 use net_proto::replica::Status;
 use net_shell::log::{Group, LogError};
@@ -54,7 +55,12 @@ pub(crate) struct Shelf {
     pub bytes: Arc<AtomicU64>,
     /// For the names of events among them, which ask the leader in turn.
     pub at_leader: Arc<async_lock::Mutex<Option<Answer>>>,
+    /// By the name of the fold.
+    pub losses: Arc<Mutex<BTreeMap<String, Loss>>>,
 }
+
+/// Has something from when the snapshot of a fold is found damaged, until another one is there or is being made.
+type Loss = (Sender<()>, Receiver<()>);
 
 /// When a question for a status was over, and what it has brought.
 type Answer = (rt::Instant, Option<Status>);
@@ -81,7 +87,25 @@ async fn not_before(at: rt::Instant) {
 }
 
 /// A fold counts as open on this node until this is dropped.
-pub(crate) struct InUse(Shelf, String);
+pub(crate) struct InUse(Shelf, String, Receiver<()>);
+
+impl InUse {
+    /// Waits until a snapshot is due though no record for readers has come behind the position `through`: so many others have, a member
+    /// stays full, or the last one is damaged. The position of the last record. Cancel safe.
+    pub async fn due(&self, through: u64, pace: Pace, shortage: &mut Option<Shortage>) -> u64 {
+        let Self(shelf, _, loss) = self;
+        let Some(every) = shelf.every else { return pending().await };
+        let hidden = shelf.group.hides(through, through.saturating_add(pace.hidden_until(every)));
+        // No other member may have one, and then the state is all that is left of its records.
+        let lost = async {
+            let last = shelf.group.hides(through, through.max(1)).await;
+            _ = loss.recv().await;
+            last
+        };
+        let other = async { rt::first(hidden, lost).await.unwrap_or_else(|last| last) };
+        rt::first(other, shelf.due_for_room(through, shortage)).await.unwrap_or_else(|last| last)
+    }
+}
 
 impl Drop for InUse {
     fn drop(&mut self) {
@@ -103,7 +127,22 @@ impl Shelf {
         let mut open = self.open();
         open.push(name.into());
         self.group.has_open(open.clone());
-        InUse(self.clone(), name.into())
+        InUse(self.clone(), name.into(), self.loss(name).1)
+    }
+
+    fn loss(&self, name: &str) -> Loss {
+        let mut losses = self.losses.lock().unwrap_or_else(PoisonError::into_inner);
+        losses.entry(name.into()).or_insert_with(|| async_channel::bounded(1)).clone()
+    }
+
+    /// Whether this copy has lost its snapshot of this fold. Then that makes another one, as soon as it is open here and has all records.
+    pub fn set_lost(&self, name: &str, is_lost: bool) {
+        let (tells, told) = self.loss(name);
+        if is_lost {
+            _ = tells.try_send(());
+        } else {
+            _ = told.try_recv();
+        }
     }
 
     /// Unless this fold is open here, the copy keeps no more records for it than the other members do.
@@ -146,14 +185,6 @@ impl Shelf {
                 Err(false) => {}
             }
         }
-    }
-
-    /// Waits until a snapshot is due though no record for readers has come behind the position `through`: so many others have, or a
-    /// member stays full. The position of the last record. Cancel safe.
-    pub async fn due(&self, through: u64, pace: Pace, shortage: &mut Option<Shortage>) -> u64 {
-        let Some(every) = self.every else { return pending().await };
-        let hidden = self.group.hides(through, through.saturating_add(pace.hidden_until(every)));
-        rt::first(hidden, self.due_for_room(through, shortage)).await.unwrap_or_else(|last| last)
     }
 
     async fn due_for_room(&self, through: u64, shortage: &mut Option<Shortage>) -> u64 {

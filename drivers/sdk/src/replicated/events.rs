@@ -90,7 +90,7 @@ struct Keeper {
     /// To the log the events are a fold of this name.
     fold: String,
     shelf: Shelf,
-    _in_use: InUse,
+    in_use: InUse,
     /// The log's number: positions mean nothing in another one.
     number: Option<u64>,
     /// Tells the mesh in which log the events are.
@@ -241,7 +241,7 @@ impl ReplicatedLog {
         let (name, offers) = (name.to_string(), offers.clone());
         let (fold, shelf) = (Image::fold(&name), self.shelf().cloned().ok_or(Some(Why::Disk))?);
         let keeper = Keeper {
-            _in_use: shelf.uses(&fold),
+            in_use: shelf.uses(&fold),
             log,
             fold,
             shelf,
@@ -419,7 +419,7 @@ impl Keeper {
                 rt::first(reading.tail.next(), over).await
             }
             Age::New => {
-                let due = self.shelf.due(reading.at, reading.pace, &mut reading.shortage);
+                let due = self.in_use.due(reading.at, reading.pace, &mut reading.shortage);
                 rt::first(reading.tail.next(), due).await
             }
             Age::Unused | Age::Old => Ok(reading.tail.next().await),

@@ -41,8 +41,8 @@ const GRACE: Duration = Duration::from_secs(60);
 pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping: Keeping) -> Shelf {
     let ((asks, asked), (tells, told)) = (async_channel::unbounded(), async_channel::unbounded());
     let every = keeping.trims().then(|| keeping.sizes().file);
-    let (open, bytes, at_leader) = Default::default();
-    let shelf = Shelf { asks, group: group.clone(), every, open, bytes, at_leader };
+    let (open, bytes, at_leader, losses) = Default::default();
+    let shelf = Shelf { asks, group: group.clone(), every, open, bytes, at_leader, losses };
     let grace = grace(tells.clone());
     let keeper = Keeper {
         store: Store::new(mesh.rt(), folder, log),
@@ -309,6 +309,7 @@ impl Keeper {
     /// This is durable. Whoever knows its id may fetch it: only members of the log are told that.
     fn hold(&mut self, saved: Saved, list: Option<List>) {
         self.origins.remove(&saved.name);
+        self.shelf.set_lost(&saved.name, false);
         self.sizes.insert(saved.name.clone(), list.as_ref().map_or(0, List::size));
         let giving = list.map(|list| {
             let (store, port, tells, saved) =
@@ -355,10 +356,11 @@ impl Keeper {
         }
     }
 
-    /// A snapshot is damaged. The fold is still needed, so it is fetched again.
+    /// A snapshot is damaged. The fold is still needed, so it is fetched again, or made anew.
     async fn lose(&mut self, saved: Saved) {
         tracing::warn!(fold = %saved.name, "a snapshot is damaged, and is fetched from other members");
         self.hold(lost(&saved), None);
+        self.shelf.set_lost(&saved.name, true);
         self.replaced.insert(saved);
         self.remove_replaced().await;
     }
