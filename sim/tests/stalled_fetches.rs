@@ -50,3 +50,39 @@ fn a_voter_whose_disk_hangs_keeps_no_majority_from_trimming() {
     let bytes: usize = files.iter().filter_map(|file| disk.content(file)).map(|it| it.len()).sum();
     assert!(bytes < 1 << 20, "the leader keeps {bytes} bytes");
 }
+
+/// A full voter takes the snapshot of its leader only, and the leader none with records that it does not know to be committed.
+#[test]
+fn a_leader_that_has_restarted_learns_from_a_learner_how_far_it_may_take_a_snapshot() {
+    let mut all = Machines::new(&[""; 4]);
+    let voters = [0, 1, 2].map(id);
+    all.open([0, 2, 3], |log| log.voters(voters).keep(KEEP));
+    all.open([1], |log| log.voters(voters).when_full(WhenFull::Trim));
+    let log = all.log(3);
+    let _fold = all.on(3, async move { log.fold::<Count>().await.expect("there is a state") });
+    let log = all.log(0);
+    all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
+    all.run_for(secs(1));
+    all.crash(1);
+    all.world.disk(1, LOG).resize(3 << 20);
+    all.world.disk(0, SNAPSHOTS).resize(0);
+    let log = all.log(0);
+    all.on(0, async move {
+        for _ in 0..400 {
+            log.append(RECORD).expect("room").await.expect("it is committed");
+        }
+        // The leader's disk will call all committed but the last one.
+        rt::sleep(secs(2)).await;
+        log.append(RECORD).expect("room").await.expect("it is committed");
+        rt::sleep(300 * MS).await;
+    });
+    [0, 2].into_iter().for_each(|host| all.crash(host));
+    (0..2).for_each(|host| all.start(host));
+    all.open([0], |log| log.voters(voters).keep(KEEP));
+    all.open([1], |log| log.voters(voters).when_full(WhenFull::Trim));
+    all.run_for(secs(30));
+    let status = all.status(3);
+    assert!(status.full == [id(1)] && status.leader == Some(id(0)), "{status:?}");
+    all.world.disk(0, SNAPSHOTS).resize(u64::MAX);
+    all.append(3);
+}

@@ -51,9 +51,10 @@ impl Replicated {
     }
 
     /// If this copy is full and has no leader: who has a snapshot that it would take, if it knew that its own records are committed.
-    /// After a restart its disk does not say that of the last ones.
+    /// After a restart its disk does not say that of the last ones. The same if it leads full voters: they take only its snapshots.
     fn holders_ahead(&self, replica: &Replica) -> Vec<EntityId> {
-        if replica.hears_leader() || !self.full().contains(&self.me) {
+        let is_full = !replica.hears_leader() && self.full().contains(&self.me);
+        if !is_full && !self.may_know_less(replica) {
             return Vec::new();
         }
         let offers = self.trimming.snapshots.offers(replica.last().position, 0);
@@ -90,7 +91,10 @@ impl Replicated {
         if self.jam.due.is_some() || holders.is_empty() && !replica.writes.is_empty() {
             return;
         }
-        let sources = if holders.is_empty() { self.full_voters(replica).collect() } else { holders };
+        let mut sources = holders;
+        if sources.is_empty() || replica.is_leader() {
+            sources.extend(self.full_voters(replica));
+        }
         let Some(node) = sources.get(self.jam.turn % sources.len().max(1)).copied() else { return };
         let pull = Upkeep::Pull { from: replica.committed + 1, through: VARINT_MAX };
         self.jam.due = Some(now + REST);
