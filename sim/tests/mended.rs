@@ -787,5 +787,5 @@ fn events_outlast_a_restart_after_their_only_snapshot_was_found_damaged() {
     all.crash(1);
     all.crash(0);
     all.start(0);
-    channel(&mut all);
+    drop(channel(&mut all));
 }
