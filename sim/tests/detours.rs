@@ -130,11 +130,11 @@ fn who_restarted_during_a_cut_is_soon_reached_directly_again() {
     assert!(!is_relayed(&mut all, &peer));
 }
 
-/// Its questions arrive, but not that its links are gone: nothing of it is acknowledged, so its windows are full.
-#[test]
-fn who_hears_nobody_is_not_shown_though_it_is_heard() {
+/// A node hears nobody from some time on, and at first it is `unheard`, too. Then its questions arrive, but not that its links are gone:
+/// nothing of it is acknowledged, so its windows are full.
+fn is_not_shown_while_deaf(from: Duration, unheard: Duration) {
     let mut all = Machines::apart(&["", "", ""], |_, _| 20 * MS);
-    all.run_for(secs(10));
+    all.run_for(from);
     let near = all.node(0);
     let streams = all.on(0, async move {
         let mut streams = Vec::new();
@@ -145,6 +145,7 @@ fn who_hears_nobody_is_not_shown_though_it_is_heard() {
         streams
     });
     let deafen = |all: &mut Machines, cut| (1..3).for_each(|from| all.world.link(from, 0).config.cut = cut);
+    let mute = |all: &mut Machines, cut| (1..3).for_each(|to| all.world.link(0, to).config.cut = cut);
     let shown = |all: &mut Machines| {
         [1, 2].map(|host| {
             let node = all.node(host);
@@ -155,9 +156,22 @@ fn who_hears_nobody_is_not_shown_though_it_is_heard() {
     for stream in streams {
         all.begin(0, async move { while stream.send(&[7; KB]).await.is_ok() {} });
     }
+    mute(&mut all, true);
+    all.run_for(unheard);
+    mute(&mut all, false);
     all.run_for(secs(6));
     assert_eq!(shown(&mut all), [false; 2]);
     deafen(&mut all, false);
     all.run_for(secs(5));
     assert_eq!(shown(&mut all), [true; 2]);
+}
+
+#[test]
+fn who_hears_nobody_is_not_shown_though_it_is_heard() {
+    is_not_shown_while_deaf(secs(10), Duration::ZERO);
+}
+
+#[test]
+fn who_hears_nobody_is_not_shown_though_its_first_complaints_are_lost() {
+    is_not_shown_while_deaf(secs(10), secs(6));
 }

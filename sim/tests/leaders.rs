@@ -518,3 +518,25 @@ fn a_voter_with_a_slow_disk_is_elected_under_load() {
     assert!(matches!(elected, Ok(Ok(()))));
     assert_eq!(write(&mut all, 1, 1).leader, Some(id(2)));
 }
+
+/// Its window is full of records, and nothing tells it what was lost.
+#[test]
+fn a_leader_that_hears_nobody_is_replaced_though_its_first_complaints_are_lost() {
+    let mut all = Machines::apart(&[""; 3], |_, _| 20 * MS);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    let log = all.log(0);
+    all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
+    let log = all.log(0);
+    all.begin(0, async move {
+        while log.append(vec![7; 10_000]).is_ok() {
+            rt::sleep(20 * MS).await;
+        }
+    });
+    all.run_for(secs(2));
+    (1..3).for_each(|from| all.world.link(from, 0).config.cut = true);
+    for cut in [false, true, false] {
+        (1..3).for_each(|to| all.world.link(0, to).config.cut = cut);
+        all.run_for(secs(1));
+    }
+    assert!([1, 2].map(|host| Some(id(host))).contains(&all.status(1).leader));
+}

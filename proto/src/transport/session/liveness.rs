@@ -383,6 +383,10 @@ impl Session {
     pub(super) fn ask(&mut self, now: Instant) {
         self.ping = true;
         self.last_ping = now;
+        // Nothing tells whether a complaint has arrived, and probes repeat only the oldest packets.
+        if self.watches().any(|watch| watch.silent) {
+            self.streams.repeat_control_opens();
+        }
         // It asks whether the peer lives, so a full window does not hold it back.
         let active = self.paths.active().0;
         if let Some(p) = self.on_path.iter_mut().find(|p| p.id == active) {

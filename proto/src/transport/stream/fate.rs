@@ -20,6 +20,15 @@ impl Streams {
         }
     }
 
+    /// Says again which control lanes this side has opened, as far as that is not acknowledged.
+    pub fn repeat_control_opens(&mut self) {
+        for slot in 0..self.table.slots.len() as u32 {
+            if self.table.get(slot).is_some_and(|s| !s.known && s.about.class == Class::Control) {
+                self.owe(slot, owed::OPEN);
+            }
+        }
+    }
+
     pub(super) fn leave_active(&mut self, slot: u32) {
         let Some(s) = self.table.get_mut(slot) else { return };
         if core::mem::take(&mut s.in_active) {
