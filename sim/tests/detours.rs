@@ -175,3 +175,9 @@ fn who_hears_nobody_is_not_shown_though_it_is_heard() {
 fn who_hears_nobody_is_not_shown_though_its_first_complaints_are_lost() {
     is_not_shown_while_deaf(secs(10), secs(6));
 }
+
+/// Links are looked at every 10 s, so also while the peer is searched for and not silent yet.
+#[test]
+fn who_hears_nobody_is_not_shown_whenever_that_begins() {
+    (10..20).step_by(2).for_each(|from| is_not_shown_while_deaf(secs(from), secs(4)));
+}

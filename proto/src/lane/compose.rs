@@ -62,6 +62,10 @@ impl Effects for Scoped<'_> {
         self.fx.direct(peer)
     }
 
+    fn is_sought(&self, peer: Peer) -> bool {
+        self.fx.is_sought(peer)
+    }
+
     fn least_rtt(&self, peer: Peer) -> Option<Duration> {
         self.fx.least_rtt(peer)
     }

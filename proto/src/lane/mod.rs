@@ -320,6 +320,10 @@ pub trait Effects {
     fn direct(&self, _peer: Peer) -> Option<Direct> {
         None
     }
+    /// Whether a peer has stopped answering, and is searched for. Nobody knows yet by which path it will be found.
+    fn is_sought(&self, _peer: Peer) -> bool {
+        false
+    }
     /// The shortest round trip that was measured on the path to a peer, also through others; `None` before the first.
     fn least_rtt(&self, _peer: Peer) -> Option<Duration> {
         None

@@ -256,6 +256,10 @@ impl Effects for Fx<'_> {
         Some(Direct { rtt: session.rtt(), came, from: session.path().udp_addr() })
     }
 
+    fn is_sought(&self, peer: Peer) -> bool {
+        self.node.session(peer).is_some_and(|session| !session.is_up())
+    }
+
     fn least_rtt(&self, peer: Peer) -> Option<Duration> {
         self.node.session(peer)?.least_rtt()
     }

@@ -511,6 +511,10 @@ impl MeshPlane {
     }
 
     fn look(&mut self, fx: &mut dyn Effects, peer: Peer, again: bool) {
+        // Its watch decides. That would end with the lane, and there would be no complaint.
+        if fx.is_sought(peer) && self.peers.get(&peer).is_some_and(|it| it.linked && !it.silent) {
+            return;
+        }
         let direct = fx.direct(peer);
         self.came(peer, direct);
         let Some(neighbour) = self.peers.get_mut(&peer) else { return };
