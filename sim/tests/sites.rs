@@ -395,3 +395,33 @@ fn a_subscription_that_ends_with_its_bus_waits_for_what_that_has_flushed() {
         assert!(items.next().await.is_none());
     });
 }
+
+/// The bus writes at one member after the other, and each is further away than a poll waits.
+#[test]
+fn a_poll_from_far_away_says_that_there_is_no_more_when_it_has_all() {
+    let mut all = Machines::apart(&[""; 3], |_, to| if to == 2 { 300 * MS } else { MS });
+    all.open(0..2, |log| log.voters([0, 1].map(id)));
+    let serve = |all: &mut Machines, host| {
+        let (mesh, log) = (all.node(host), all.log(host));
+        let name = async move { mesh.host_events_on(&log, "readings", Default::default()).await };
+        let kept = all.on(host, name).expect("it opens");
+        all.run_for(secs(5));
+        kept
+    };
+    let first = serve(&mut all, 0);
+    let bus = Arc::new(all.on(2, bus(all.node(2))));
+    let flush = |all: &mut Machines| {
+        let bus = bus.clone();
+        all.on(2, async move {
+            bus.emit_to(0, OWN).expect("room");
+            bus.flush().await.expect("a member takes it");
+        });
+    };
+    flush(&mut all);
+    let _second = serve(&mut all, 1);
+    all.on(0, async move { drop(first) });
+    flush(&mut all);
+    let _first = serve(&mut all, 0);
+    let found = all.on(2, async move { bus.poll(net::PollRequest::new()).await.expect("its member serves") });
+    assert_eq!((found.events.len(), found.has_more), (2, false));
+}

@@ -195,21 +195,28 @@ impl MeshAdapter {
         member: EntityId,
         upto: &[(Shard, Option<Position>)],
     ) -> Result<(), AdapterError> {
-        let (runtime, member, mut pause) = (&*self.mesh.inner.runtime, places::by_id(member), PAUSES.0);
-        loop {
-            let ends = self.ends(&member, false).await?;
-            let has = |(shard, at): &(Shard, Option<Position>)| {
-                let is_there = |at: Position| {
-                    let reaches = |end: &Position| end.major != at.major || end.minor >= at.minor;
-                    at.minor == 0 || ends.iter().any(|(of, end)| of == shard && reaches(end))
-                };
-                at.is_none_or(is_there)
-            };
-            if upto.iter().all(has) {
-                return Ok(());
-            }
+        let (runtime, mut pause) = (&*self.mesh.inner.runtime, PAUSES.0);
+        while !self.has_reached(member, upto).await? {
             rt::sleep_until(runtime, runtime.now() + pause).await;
             pause = PAUSES.1.min(pause * 2);
         }
+        Ok(())
+    }
+
+    /// Whether it has them now.
+    pub(super) async fn has_reached(
+        &self,
+        member: EntityId,
+        upto: &[(Shard, Option<Position>)],
+    ) -> Result<bool, AdapterError> {
+        let ends = self.ends(&places::by_id(member), false).await?;
+        let has = |(shard, at): &(Shard, Option<Position>)| {
+            let is_there = |at: Position| {
+                let reaches = |end: &Position| end.major != at.major || end.minor >= at.minor;
+                at.minor == 0 || ends.iter().any(|(of, end)| of == shard && reaches(end))
+            };
+            at.is_none_or(is_there)
+        };
+        Ok(upto.iter().all(has))
     }
 }

@@ -83,7 +83,9 @@ impl MeshAdapter {
     async fn has_own(&self, read: EntityId) -> bool {
         let ends = self.own_ends(read).await;
         let upto: Vec<_> = ends.iter().map(|(shard, end)| (*shard, Some(*end))).collect();
-        let has_all = matches!(self.within(WAIT, "", self.reaches(read, &upto)).await, Ok(Ok(())));
+        // One answer is waited for, however far away the member is.
+        let has_all = matches!(self.has_reached(read, &upto).await, Ok(true))
+            || matches!(self.within(WAIT, "", self.reaches(read, &upto)).await, Ok(Ok(())));
         if has_all {
             self.own.is_at(read);
             self.own.lock().ends.retain(|shard, end| ends.get(shard) != Some(end));
