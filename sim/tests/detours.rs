@@ -181,3 +181,19 @@ fn who_hears_nobody_is_not_shown_though_its_first_complaints_are_lost() {
 fn who_hears_nobody_is_not_shown_whenever_that_begins() {
     (10..20).step_by(2).for_each(|from| is_not_shown_while_deaf(secs(from), secs(4)));
 }
+
+/// No neighbour of either has a link with the other, so only the mesh knows the way.
+#[test]
+fn a_long_way_is_found_as_soon_as_a_neighbour_is_silent() {
+    for from in (20..30).step_by(3) {
+        let mut all = Machines::apart(&[""; 4], |_, _| 20 * MS);
+        all.open([0, 3], |log| log.voters([0, 3].map(id)));
+        all.run_for(secs(20));
+        all.world.partition(&[0], &[2], true);
+        all.world.partition(&[1], &[3], true);
+        all.run_for(secs(from));
+        all.world.partition(&[0], &[3], true);
+        all.run_for(secs(9));
+        assert!(all.status(0).members.iter().all(|member| member.is_heard), "from {from}");
+    }
+}

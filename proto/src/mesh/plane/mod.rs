@@ -682,10 +682,8 @@ impl Plane for MeshPlane {
             In::Silent(peer) | In::Back(peer) => {
                 self.silence.hear(peer, matches!(input, In::Back(_)));
                 self.hushed.push(peer);
-                if matches!(input, In::Back(_)) {
-                    // It may be heard over others now, which is no link.
-                    self.renewed(peer);
-                }
+                // It needs ways over others now; or it is heard over one, which is no link.
+                self.renewed(peer);
             }
             In::Opened(peer, lane, head) if head == PROOFS => self.proofs.opened(peer, lane),
             In::Opened(_, lane, _) if self.bound.is_none() => self.closing.push((lane, APART)),
