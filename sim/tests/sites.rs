@@ -386,6 +386,23 @@ fn a_poll_says_that_there_is_more_until_it_has_what_its_bus_has_flushed() {
 }
 
 #[test]
+fn a_poll_during_a_cut_does_not_forget_what_its_bus_has_flushed() {
+    let (mut site, bus) = having_flushed();
+    site.all.world.partition(&[0], &[1, 2], true);
+    let found = site.all.begin(0, async move {
+        loop {
+            let found = bus.poll(net::PollRequest::new()).await.expect("its member is on this node");
+            if !found.has_more {
+                return found.events.len();
+            }
+        }
+    });
+    site.all.run_for(secs(8));
+    site.all.world.partition(&[0], &[1, 2], false);
+    assert_eq!(site.all.end(&found), 1);
+}
+
+#[test]
 fn a_subscription_that_ends_with_its_bus_waits_for_what_that_has_flushed() {
     let (mut site, bus) = having_flushed();
     site.all.on(0, async move {

@@ -12,7 +12,7 @@ use net_shell::bus::adapter::{AdapterError, Page};
 
 use super::MeshAdapter;
 use crate::replicated::mark::has;
-use crate::{EntityId, places};
+use crate::{EntityId, places, rt};
 
 /// So long a read that is not to wait for events does for its member to have those of its own bus.
 const WAIT: Duration = Duration::from_millis(500);
@@ -59,15 +59,16 @@ fn raise(ends: &mut BTreeMap<Shard, Position>, (shard, to): (Shard, Position)) {
 }
 
 impl MeshAdapter {
-    /// How far a member has to be that has all events which others have acknowledged. One that is gone, or refuses, cannot tell.
-    async fn own_ends(&self, read: EntityId) -> BTreeMap<Shard, Position> {
+    /// How far a member has to be that has all events which others have acknowledged. For one that is gone another one tells that, which is not
+    /// late; one that refuses tells nothing. `None`: there is nobody to ask now, as during a cut.
+    async fn own_ends(&self, read: EntityId) -> Option<BTreeMap<Shard, Position>> {
         let members = self.own.lock().members.clone();
         for (member, news) in members.into_iter().filter(|(member, _)| *member != read) {
-            let mut ends = Vec::new();
-            if has(&self.members(), member) {
-                ends = self.ends(&places::by_id(member), false).await.unwrap_or_default();
-                self.ports.tell(Command::Leave { to: member, name: self.name.clone() });
-            }
+            let all = self.members();
+            let to = if has(&all, member) { member } else { all.iter().find(|it| !it.is_late)?.id };
+            let ends = self.ends(&places::by_id(to), false).await;
+            self.ports.tell(Command::Leave { to, name: self.name.clone() });
+            let ends = ends.ok().or_else(|| has(&self.members(), to).then(Vec::new))?;
             let mut own = self.own.lock();
             own.members.retain(|it, latest| (*it, *latest) != (member, news));
             ends.into_iter().for_each(|end| raise(&mut own.ends, end));
@@ -76,12 +77,16 @@ impl MeshAdapter {
         let mut own = self.own.lock();
         // A log that was recovered never comes so far.
         own.ends.retain(|_, end| mark.is_none_or(|mark| mark.fits(end.major)));
-        own.ends.clone()
+        Some(own.ends.clone())
     }
 
     /// Whether this member has all that the bus has flushed, or gets it in a moment.
     async fn has_own(&self, read: EntityId) -> bool {
-        let ends = self.own_ends(read).await;
+        let Some(ends) = self.own_ends(read).await else {
+            let runtime = &*self.mesh.inner.runtime;
+            rt::sleep_until(runtime, runtime.now() + WAIT).await;
+            return false;
+        };
         let upto: Vec<_> = ends.iter().map(|(shard, end)| (*shard, Some(*end))).collect();
         // One answer is waited for, however far away the member is.
         let has_all = matches!(self.has_reached(read, &upto).await, Ok(true))
@@ -115,14 +120,15 @@ impl MeshAdapter {
         Ok(pages)
     }
 
-    /// The ends of these shards, and none before what the bus has flushed.
+    /// The ends of these shards, and none before what the bus has flushed, as far as somebody tells that.
     pub(super) async fn ends_with_own(
         &self,
         shards: &[Shard],
     ) -> Result<Vec<(Shard, Position)>, AdapterError> {
         let mut ends = BTreeMap::new();
         if let Some(read) = self.member() {
-            ends = self.own_ends(read).await;
+            // No end waits for a cut on a guess: the member may have had them for long.
+            ends = self.own_ends(read).await.unwrap_or_else(|| self.own.lock().ends.clone());
             ends.retain(|shard, _| shards.contains(shard));
         }
         self.ends_of(Some(shards)).await?.into_iter().for_each(|end| raise(&mut ends, end));
