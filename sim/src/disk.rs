@@ -75,6 +75,8 @@ struct Medium {
     /// Rises with every crash: handles from before are dead.
     life: u64,
     faults: BTreeMap<usize, DiskFault>,
+    /// What the next operation takes longer.
+    delay: Duration,
     injured: u64,
     /// Most bytes in files.
     size: u64,
@@ -148,6 +150,7 @@ impl Disk {
             holders: 0,
             life: 0,
             faults: BTreeMap::new(),
+            delay: Duration::ZERO,
             injured: 0,
             size: u64::MAX,
             beside: Vec::new(),
@@ -212,6 +215,17 @@ impl Disk {
         let slow: u64 = slow.sum();
         medium.asked += 1;
         Duration::from_nanos(slow + time(medium.draw(Chance::Time, medium.asked)))
+            + std::mem::take(&mut medium.delay)
+    }
+
+    /// The next operation takes so much longer, as when the thread that does it stands still.
+    pub fn delay_next(&self, by: Duration) {
+        self.medium().delay = by;
+    }
+
+    /// Whether that has not been asked for yet.
+    pub fn will_delay(&self) -> bool {
+        !self.medium().delay.is_zero()
     }
 
     /// The power fails. Of what was not synced any part may have reached the medium; the seed picks

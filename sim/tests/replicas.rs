@@ -57,6 +57,15 @@ fn a_far_leader_and_a_full_voter_make_way() {
     }
 }
 
+/// In the other two seeds the leader stands still amid a write.
+#[test]
+fn wishes_that_were_given_up_undo_nothing_and_a_busy_leader_stays() {
+    for seed in [11, 84, 164] {
+        let plan = Plan::quiet("replicas", seed, 4, Duration::ZERO);
+        live(&plan).unwrap_or_else(|failure| panic!("seed {seed}: {failure}"));
+    }
+}
+
 #[test]
 fn a_member_that_closes_its_log_does_not_refuse_a_record_that_it_has_passed_on() {
     live(&Plan::quiet("replicas", 41, 4, Duration::ZERO)).unwrap_or_else(|failure| panic!("{failure}"));
@@ -120,7 +129,11 @@ at 1s on mark "a member, called 0, hands out the jobs" 1 disk 0 slow 300ms for 9
 fn a_lender_that_was_away_can_serve_alone() {
     live(&Plan::quiet("replicas", 168, 4, Duration::ZERO)).unwrap_or_else(|failure| panic!("{failure}"));
     let reached = marks::take().marks;
-    assert!(reached.get("a member that was away serves alone").is_some_and(|(hits, _)| *hits > 0));
+    for mark in
+        ["a member that was away serves alone", "a poll waits for what its bus has flushed at another member"]
+    {
+        assert!(reached.get(mark).is_some_and(|(hits, _)| *hits > 0), "never reached: {mark}");
+    }
 }
 
 #[test]

@@ -140,7 +140,7 @@ fn stay_away(world: &mut World, work: &Work, truth: &Truth, node: u32) -> Result
         let before = truth.furthest();
         truth.stacked(|it| it.stage = Stage::Filling);
         let has_trimmed =
-            |world: &World, it| !work.is_trimming(it) || disks::has_trimmed(world, truth, it, before);
+            |world: &World, it| !work.is_trimming(it) || disks::has_trimmed(world, work, truth, it, before);
         until(world, TRIMMED, &|world| others().all(|it| has_trimmed(world, it)))?;
     }
     Ok(())

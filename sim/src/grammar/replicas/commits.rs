@@ -71,10 +71,10 @@ pub(super) fn commits(file: &[u8]) -> Vec<Commit> {
     all
 }
 
-/// The same, and those behind one whose content is damaged.
-pub(super) fn readable(file: &[u8]) -> Vec<Commit> {
+/// The same from the last one on, with those behind one whose content is damaged.
+pub(super) fn backwards(file: &[u8]) -> impl Iterator<Item = Commit> {
     let offsets = std::iter::successors(Some(0), |offset| Some(Commit::header(file, *offset)?.2));
-    offsets.filter_map(|offset| Some(Commit::at(file, offset)?.0)).collect()
+    Vec::from_iter(offsets).into_iter().rev().filter_map(|offset| Some(Commit::at(file, offset)?.0))
 }
 
 /// The record that a copy would have at this position, if the power failed now.
@@ -100,7 +100,7 @@ pub(super) fn has_list(disk: &Disk, voters: &[EntityId]) -> bool {
         voting().count() == voters.len() && voting().all(|member| voters.contains(&member.node))
     };
     let found = disk.find_synced(|_, file| {
-        readable(file).into_iter().find(|commit| {
+        backwards(file).find(|commit| {
             let mut own =
                 commit.content.runs.iter().filter(|run| run.is_hidden()).flat_map(|run| run.events());
             own.any(|event| Members::decode_exact(event.body).is_ok_and(is_theirs))
@@ -123,7 +123,7 @@ pub(super) fn oldest(disk: &Disk) -> Option<u64> {
 pub(super) fn most(disk: &Disk, of: impl Fn(&Commit) -> Option<u64>) -> u64 {
     let mut most = None;
     disk.find_synced(|_, file| {
-        most = most.max(readable(file).iter().filter_map(&of).max());
+        most = most.max(backwards(file).filter_map(|commit| of(&commit)).max());
         None::<()>
     });
     most.unwrap_or(0)

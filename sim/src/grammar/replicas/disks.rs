@@ -10,10 +10,10 @@ use net_proto::log::REPLICA;
 use net_proto::replica::Members;
 use net_proto::storage::{StoreOp, Stored};
 
-use super::commits::{Commit, HEADER, commits, most, oldest, readable};
+use super::commits::{Commit, HEADER, backwards, commits, most, oldest};
 use super::stacked::{BUS, CHANNEL};
 use super::truth::{Phase, Truth};
-use super::work::{KEEP, Work};
+use super::work::{HEAVY, KEEP, Work};
 use crate::disk::Disk;
 use crate::grammar::work::{Verdict, ms};
 use crate::world::World;
@@ -230,9 +230,15 @@ pub(super) fn recount(world: &mut World, nodes: u32, truth: &Truth) {
     }
 }
 
+/// The term and the vote that this copy would have, if the power failed now.
+pub(super) fn last_vote(disk: &Disk, copy: u64) -> Option<(u64, u64)> {
+    let of = |commit: Commit| Mark::of(&commit).filter(|it| it.copy == copy).map(|it| (it.term, it.vote));
+    disk.find_synced(|name, file| name.starts_with('0').then(|| backwards(file).find_map(of)).flatten())
+}
+
 /// The numbers that a copy has had. The last commit of a file may be torn.
 fn numbers(files: &[(String, Vec<u8>)]) -> BTreeSet<u64> {
-    let whole = files.iter().flat_map(|(_, bytes)| readable(bytes).into_iter().rev().skip(1));
+    let whole = files.iter().flat_map(|(_, bytes)| backwards(bytes).skip(1));
     whole.filter_map(|it| Reader::new(it.content.marks.get(REPLICA)?.get(1..)?).u64("copy").ok()).collect()
 }
 
@@ -248,14 +254,28 @@ fn unsynced(disk: &Disk, stands_in: impl Fn(&str) -> bool) -> Option<String> {
         .find(|name| disk.content(name) != disk.find_synced(|it, bytes| (it == name).then(|| bytes.to_vec())))
 }
 
+/// The fold of which a file has a snapshot, and how far that goes.
+fn snapshot_in(file: &str) -> Option<(&str, u64)> {
+    let [_, fold, through, form] = file.split('.').collect::<Vec<_>>()[..] else { return None };
+    Some(fold).filter(|_| form.contains('-')).zip(u64::from_str_radix(through, 16).ok())
+}
+
 /// Whether a snapshot of this fold has the records before that position.
 fn covers(snapshots: &Disk, fold: &str, first: u64) -> bool {
-    let found = snapshots.find_synced(|file, _| {
-        let [_, name, through, form] = file.split('.').collect::<Vec<_>>()[..] else { return None };
-        let through = u64::from_str_radix(through, 16).ok()?;
-        (name == fold && form.contains('-') && through + 1 >= first).then_some(())
+    let reaches = |(name, through): (&str, u64)| name == fold && through + 1 >= first;
+    snapshots.find_synced(|file, _| snapshot_in(file).is_some_and(reaches).then_some(())).is_some()
+}
+
+/// Whether each state has all records of a call or none: a copy that is recovered may go on from its snapshot alone. Events are in no
+/// such calls.
+fn are_whole(snapshots: &Disk, truth: &Truth) -> Verdict {
+    let torn = snapshots.find_synced(|file, _| {
+        let (fold, through) = snapshot_in(file).filter(|(fold, _)| !fold.starts_with("events-"))?;
+        let what =
+            || format!("whole: a snapshot of `{fold}` ends at {through}, amid the records of one call");
+        truth.is_amid_call(through).then(what)
     });
-    found.is_some()
+    torn.map_or(Ok(()), Err)
 }
 
 /// Whether a copy may begin at this position, even if the power failed now. `is_new`: it has just come to.
@@ -300,9 +320,12 @@ pub(super) fn guard(world: &mut World, work: Work, truth: Truth, mut looks: Vec<
             continue;
         }
         let disk = truth.of(node, |it| it.disk);
-        let Some(first) = oldest(&folder(world, node, disk)).filter(|first| *first > 1) else { continue };
-        // A copy that is recovered is the only voter.
+        // A copy that is recovered is the only voter, and gets other records.
         let is_alone = truth.is(Phase::Recovery(node)) || truth.is(Phase::Recovered);
+        if !is_alone && let Err(what) = are_whole(&world.disk(node, path(disk) + "/snapshots"), &truth) {
+            world.fail(Some(node), what);
+        }
+        let Some(first) = oldest(&folder(world, node, disk)).filter(|first| *first > 1) else { continue };
         let is_new = replace(before, first) != first && !is_alone;
         if let Err(what) = may_begin(world, &work, (node, disk), first, is_new) {
             world.fail(Some(node), what);
@@ -322,14 +345,16 @@ fn size(disk: &Disk) -> u64 {
 }
 
 /// Whether a copy has no records up to this position, not too many others, and one snapshot of each fold.
-pub(super) fn has_trimmed(world: &World, truth: &Truth, node: u32, position: u64) -> bool {
+pub(super) fn has_trimmed(world: &World, work: &Work, truth: &Truth, node: u32, position: u64) -> bool {
     let disk = truth.of(node, |it| it.disk);
     let (records, mut folds) = (folder(world, node, disk), BTreeSet::new());
     let second = |file: &str, _: &[u8]| {
         (is_named(file) && !folds.insert(file.split('.').nth(1)?.to_owned())).then_some(())
     };
+    // No snapshot is due before the records take as much as the last one did, and a fold keeps those behind the older of its two.
+    let room = if work.is_heavy { ROOM + HEAVY } else { ROOM };
     oldest(&records) > Some(position)
-        && size(&records) <= ROOM
+        && size(&records) <= room
         && world.disk(node, path(disk) + "/snapshots").find_synced(second).is_none()
 }
 

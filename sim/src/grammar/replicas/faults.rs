@@ -43,13 +43,15 @@ pub(super) const ALONE: &str = "a member that was away serves alone";
 pub(super) const ORDERED: &str = "the voters are changed through another member";
 pub(super) const DISCARDED: &str = "a subscriber is told that a replicated channel has discarded events";
 pub(super) const AWAITED: &str = "a poll waits for what its bus has flushed at another member";
+pub(super) const VOTED: &str = "a vote leaves, and is on disk";
 const LOST: &str = "a copy is lost";
 
 /// Marks that a few seeds must reach,
-pub const REQUIRED: &[&str] = &[LEADS, CONFIRMED, ELECTS, CHANGES, REFUSED, REPEATED, LOST, TRIMMED, HEARD];
+pub const REQUIRED: &[&str] =
+    &[LEADS, CONFIRMED, ELECTS, CHANGES, REFUSED, REPEATED, LOST, TRIMMED, HEARD, VOTED];
 /// and those that take a campaign.
 pub const RARE: &[&str] =
-    &[DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT, FLUSHED, DONE, DEAD, BACK, ALONE];
+    &[DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT, FLUSHED, DONE, DEAD, BACK, ALONE, AWAITED];
 /// Those that faults wait for.
 const MOMENTS: [&str; 4] = [LEADS, CONFIRMED, ELECTS, CHANGES];
 /// A kind that stands here twice is drawn twice as often.

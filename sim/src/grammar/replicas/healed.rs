@@ -108,15 +108,15 @@ fn make_room(world: &mut World, work: &Work, truth: &Truth, limit: Duration) -> 
     truth.enter(Phase::Filling);
     for node in (0..work.nodes).filter(|node| work.is_trimming(*node)) {
         let what = format!("room: that node {node} removes old records and snapshots");
-        world.eventually(limit, &what, |world| disks::has_trimmed(world, truth, node, before)).map_err(
-            |failure| {
+        world
+            .eventually(limit, &what, |world| disks::has_trimmed(world, work, truth, node, before))
+            .map_err(|failure| {
                 let has = disks::stock(world, truth, node);
                 Failure {
                     what: format!("{}; up to {before} all should be gone, and it has {has}", failure.what),
                     ..failure
                 }
-            },
-        )?;
+            })?;
         if let Err(what) = disks::keeps_enough(world, truth, node, before) {
             world.fail(Some(node), what);
         }

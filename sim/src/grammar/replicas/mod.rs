@@ -7,6 +7,7 @@
 
 mod absence;
 mod archive;
+mod ballots;
 mod commits;
 mod disks;
 mod faults;
@@ -30,6 +31,7 @@ use crate::plan::{DiskFault, Plan, What};
 use crate::run::Failure;
 use crate::topology::Topology;
 use crate::world::{World, WorldConfig};
+use ballots::Ballots;
 use truth::{Phase, Truth};
 use user::User;
 use work::{LARGE, SMALL, Trial, Work};
@@ -54,6 +56,7 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
                 | Trial::SuccessorHangs
                 | Trial::Preference
                 | Trial::LeaderFar
+                | Trial::WishesGivenUp
         )
     ) {
         work.size = SMALL;
@@ -85,6 +88,7 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
 }
 
 fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(), Failure> {
+    world.check(Ballots::new(truth.clone(), disks::folders(world, work.nodes)));
     if !work.trims {
         truth.watches(disks::folders(world, work.nodes));
     }

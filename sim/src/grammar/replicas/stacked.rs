@@ -146,6 +146,12 @@ impl Feed {
         if !self.heard.iter().enumerate().all(fits) {
             return Err(format!("events: event {event} at {at} comes again, or too late"));
         }
+        // Not only those that are said to be stored: their writer may end before it hears that.
+        let before = (0..event).rfind(|other| self.published[*other as usize] == *by);
+        let is_left_out = |other: &u64| self.heard.iter().all(|it| it.is_some_and(|(_, it)| it != *other));
+        if let Some(missing) = before.filter(is_left_out) {
+            return Err(format!("events: event {event} is at {at}, without event {missing} of its node"));
+        }
         self.owed.remove(&event);
         self.heard.resize(self.heard.len().max(index + 1), None);
         self.heard[index] = Some(found);

@@ -9,6 +9,7 @@ use super::truth::{Phase, Truth};
 use super::work::{LARGE, LINGER, Trial, Work};
 use crate::LinkConfig;
 use crate::grammar::work::ms;
+use crate::keyed::mix;
 use crate::plan::{DiskFault, Fault, LinkFault, Nodes, What};
 use crate::run::Failure;
 use crate::world::World;
@@ -203,6 +204,44 @@ fn leave_in_doubt(world: &mut World, work: &Work, truth: &Truth, leader: u32) ->
     world.eventually(FOUNDED, "steady: that all follow one leader again", |_| truth.lead().is_some())
 }
 
+/// The wishes of a follower wait in its lane while the leader is asked for something else, or for what is so already.
+fn wish_in_vain(world: &mut World, work: &Work, truth: &Truth, leader: u32) -> Result<(), Failure> {
+    let Some(away) = first_follower(work, truth, leader) else { return Ok(()) };
+    let stands = || {
+        let status = truth.of(leader, |it| it.status.clone());
+        let aim: Vec<_> = status.members.iter().filter(|it| it.is_to_vote).map(|it| it.node).collect();
+        (aim, status.preferred, status.term)
+    };
+    let ask = |world: &mut World, node: u32, wish: Wish| {
+        truth.of(node, |it| it.wants = Some(wish));
+        world.eventually(APART, "asked: that a call ends", |_| truth.of(node, |it| it.wants.is_none()))
+    };
+    let (id, (voters, ..)) = (truth.id(away), stands());
+    let reversed: Vec<_> = voters.iter().rev().copied().collect();
+    truth.nominates(&voters);
+    // With named voters the next one changes no list.
+    ask(world, leader, Wish::Voters(voters.clone()))?;
+    let alone = What::partition(Nodes::one(away), all_but(away, work.nodes));
+    world.schedule_fault(Fault::new(Duration::ZERO, APART, alone));
+    let end = world.now() + APART;
+    let mut wishes = [Wish::Prefer(Some(id)), Wish::Voters(reversed), Wish::Leader(id)];
+    wishes.rotate_left((work.seed / 10 % 3) as usize);
+    truth.of(away, |it| it.is_fickle = true);
+    wishes.into_iter().try_for_each(|wish| ask(world, away, wish))?;
+    truth.of(away, |it| it.is_fickle = false);
+    let liked = truth.id(leader);
+    let later = [Wish::Voters(voters), Wish::Prefer(None), Wish::Leader(liked), Wish::Prefer(Some(liked))];
+    ask(world, leader, later[(mix(work.seed) % 4) as usize].clone())?;
+    world.run_for(end.saturating_sub(world.now()))?;
+    let (asked, since) = (stands(), truth.now());
+    world.eventually(FOUNDED, "steady: that a member is back", |_| truth.of(away, |it| it.served > since))?;
+    world.run_for(election(work))?;
+    if stands() != asked {
+        world.fail(Some(away), "asked: a wish that it had given up has undone a later one");
+    }
+    ask(world, leader, Wish::Prefer(None))
+}
+
 /// A follower ends its association with the leader, again and again: it could only win at a moment when it has all records.
 fn hang_up(world: &mut World, work: &Work, truth: &Truth, leader: u32, term: u64) -> Result<(), Failure> {
     // Always the same: another one may reach the leader through it by now.
@@ -245,12 +284,18 @@ pub(super) fn stand(world: &mut World, work: &Work, truth: &Truth, trial: Trial)
         Trial::Preference => return prefer(world, work, truth, leader),
         Trial::LeaderFar => return lead_from_afar(world, work, truth),
         Trial::CallInDoubt => return leave_in_doubt(world, work, truth, leader),
+        Trial::WishesGivenUp => return wish_in_vain(world, work, truth, leader),
         Trial::VoterFull => return step_aside(world, work, truth, leader),
     };
     if work.loads_leader() {
         truth.of(leader, |it| it.floods = true);
         let is_loaded = |_: &World| truth.of(leader, |it| !it.floods);
         world.eventually(BUSY, "steady: that the leader appends a large record", is_loaded)?;
+    }
+    if work.stops_amid_write() {
+        let records = disks::folder(world, leader, 0);
+        records.delay_next(BUSY + ms(50));
+        world.eventually(REPLACED, "steady: that the leader writes", |_| !records.will_delay())?;
     }
     for what in faults {
         world.schedule_fault(Fault::new(Duration::ZERO, lasting, what));

@@ -1,6 +1,6 @@
 //! What all nodes of a run have asked, were told and have read. It outlives their crashes, and says when that does not fit together.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -91,6 +91,8 @@ pub(super) struct Member {
     pub rests_at: Option<u64>,
     /// When the last round of calls began that were all answered.
     pub served: Duration,
+    /// A caller has got a snapshot from it.
+    pub has_given: bool,
     /// It does not meddle; it appends no more.
     pub is_calm: bool,
     pub is_done: bool,
@@ -106,6 +108,8 @@ pub(super) struct Member {
     pub closes: bool,
     /// It is to ask for this, and has not yet.
     pub wants: Option<Wish>,
+    /// It gives that up after a moment.
+    pub is_fickle: bool,
     /// When it began to close the log, by its own clock.
     pub closing: Option<Instant>,
 }
@@ -161,8 +165,12 @@ struct Book {
     /// By a record's number: who appended it in which opening, when, and behind which position alone.
     calls: Vec<((u32, u32), Duration, Option<u64>)>,
     refused: Vec<u64>,
+    /// Records behind which their call has another one.
+    followed: BTreeSet<u64>,
     /// Appends with a name that nobody has repeated yet, each with its node.
     named: Vec<(u32, Named)>,
+    /// The others, the oldest first.
+    repeated: VecDeque<Named>,
     /// Each with the time of its call and its own.
     answers: Vec<(Answer, Duration, Duration)>,
     /// The furthest position in them.
@@ -431,12 +439,26 @@ impl Truth {
         book.calls.len() as u64 - 1
     }
 
+    /// The same for so many in one call.
+    pub fn appends_all(&self, node: u32, after: Option<u64>, count: u64) -> Vec<u64> {
+        let records: Vec<u64> = (0..count).map(|_| self.appends(node, after)).collect();
+        self.book().followed.extend(records.iter().rev().skip(1));
+        records
+    }
+
+    /// Whether a record was read at this position behind which its call has another one.
+    pub fn is_amid_call(&self, position: u64) -> bool {
+        let Book { records, followed, .. } = &*self.book();
+        records.get(&position).is_some_and(|(record, _)| followed.contains(record))
+    }
+
     /// A node appends so many records under a name. They have no order among its others, so they count as those of a writer of their own.
     pub fn names(&self, node: u32, name: AppendName, count: u64) -> Named {
         let mut book = self.book();
         let (first, call) = (book.calls.len() as u64, book.tick());
         book.calls.extend((0..count).map(|_| ((u32::MAX, first as u32), call, None)));
         let named = Named { name, records: (first..first + count).collect(), call };
+        book.followed.extend(named.records.iter().rev().skip(1));
         book.named.push((node, named.clone()));
         named
     }
@@ -456,9 +478,15 @@ impl Truth {
 
     /// Takes the oldest append with a name that is of another node, whatever has become of it there.
     pub fn repeats(&self, node: u32) -> Option<Named> {
-        let named = &mut self.book().named;
+        let Book { named, repeated, .. } = &mut *self.book();
         let at = named.iter().position(|(by, _)| *by != node)?;
-        Some(named.remove(at).1)
+        repeated.push_back(named.remove(at).1);
+        repeated.back().cloned()
+    }
+
+    /// Takes the oldest one that was repeated already.
+    pub fn repeats_again(&self) -> Option<Named> {
+        self.book().repeated.pop_front()
     }
 
     /// A call that began then is answered.

@@ -27,7 +27,7 @@ use super::faults::{
 };
 use super::lists::Lists;
 use super::trial::hand_over;
-use super::truth::{Answer, Life, Phase, Truth, sum};
+use super::truth::{Answer, Life, Named, Phase, Truth, sum};
 use super::work::{BULKY, KEEP, LARGE, LINGER, Work, body, number};
 use crate::fleet::Seat;
 use crate::grammar::work::{Verdict, magnitude, ms};
@@ -297,10 +297,9 @@ impl User {
                 self.visit(mesh, other);
             }
             if let Some(wish) = self.truth.of(self.node, |it| it.wants.clone()) {
-                let done = match wish {
-                    Wish::Voters(voters) => self.changes(log, &voters).await,
-                    Wish::Leader(node) => rt::timeout(PATIENCE, log.elect(node)).await.unwrap_or(Ok(())),
-                    Wish::Prefer(node) => log.prefer(node).await,
+                let done = match self.truth.of(self.node, |it| it.is_fickle) {
+                    true => rt::timeout(LOOK / 2, self.wishes(log, wish)).await.unwrap_or(Ok(())),
+                    false => self.wishes(log, wish).await,
                 };
                 self.truth.of(self.node, |it| it.wants.take_if(|_| done.is_ok()));
             }
@@ -389,6 +388,14 @@ impl User {
         Ok(())
     }
 
+    async fn wishes(&self, log: &ReplicatedLog, wish: Wish) -> Result<(), LogError> {
+        match wish {
+            Wish::Voters(voters) => self.changes(log, &voters).await,
+            Wish::Leader(node) => rt::timeout(PATIENCE, log.elect(node)).await.unwrap_or(Ok(())),
+            Wish::Prefer(node) => log.prefer(node).await,
+        }
+    }
+
     /// Moves the lead, changes the voters or ends an association. `false`: it is to close the log instead.
     async fn meddles(&self, mesh: &Mesh, log: &ReplicatedLog, rng: &mut Rng) -> bool {
         let other = self.truth.id(rng.below(self.work.nodes.into()) as u32);
@@ -469,8 +476,8 @@ impl User {
         self.until_errands().await;
         while self.truth.is(Phase::Errands) {
             if self.truth.of(self.node, |it| std::mem::take(&mut it.is_hit)) {
-                let records = (0..rng.range(10, 40)).map(|_| self.truth.appends(self.node, None));
-                let bodies: Vec<_> = records.map(|record| body(record, 1)).collect();
+                let records = self.truth.appends_all(self.node, None, rng.range(10, 40));
+                let bodies: Vec<_> = records.into_iter().map(|record| body(record, 1)).collect();
                 drop(log.append_all(&bodies)?);
                 let term = log.status().term;
                 if self.work.regroups {
@@ -620,7 +627,7 @@ impl User {
                 let after = rng.chance(300_000).then(|| self.last(&log, &mut rng));
                 let count = if after.is_none() && rng.chance(100_000) { rng.range(2, 4) } else { 1 };
                 let call = self.truth.now();
-                let records: Vec<u64> = (0..count).map(|_| self.truth.appends(self.node, after)).collect();
+                let records = self.truth.appends_all(self.node, after, count);
                 let most = if rng.chance(100_000) { self.work.size / 8 } else { 4 };
                 let bodies: Vec<_> = records.iter().map(|it| body(*it, self.words(&mut rng, most))).collect();
                 let receipt = match after {
@@ -662,6 +669,10 @@ impl User {
                 self.appends_once(&log, &mut rng).await?;
             }
             rt::sleep(ms(rng.below(self.work.pace))).await;
+        }
+        // By now other nodes may have led, and its records may be removed.
+        if let Some(named) = self.truth.repeats_again() {
+            self.appends_named(&log, &named).await?;
         }
         self.hangs_up(&mesh, &log).await?;
         self.truth.of(self.node, |it| it.is_done = true);
@@ -705,17 +716,21 @@ impl User {
         let other = self.truth.repeats(self.node);
         let is_repeated = other.is_some();
         let named = other.unwrap_or_else(|| self.truth.names(self.node, log.append_name(), rng.range(1, 3)));
+        let is_confirmed = self.appends_named(log, &named).await?;
+        sometimes!(REPEATED, is_repeated && is_confirmed);
+        Ok(())
+    }
+
+    /// Whether they are confirmed.
+    async fn appends_named(&self, log: &ReplicatedLog, named: &Named) -> Result<bool, LogError> {
         let bodies: Vec<_> = named.records.iter().map(|record| body(*record, 1)).collect();
         match log.append_once(named.name, &bodies).await {
-            Ok(position) => {
-                self.confirms(log, named.call, &named.records, position);
-                sometimes!(REPEATED, is_repeated);
-            }
+            Ok(position) => self.confirms(log, named.call, &named.records, position),
             // They may be among those that this copy has removed.
-            Err(LogError::Unsure) if self.work.trims => {}
-            Err(error) => return Err(error.into()),
+            Err(LogError::Unsure) if self.work.trims => return Ok(false),
+            Err(error) => return Err(error),
         }
-        Ok(())
+        Ok(true)
     }
 
     /// The node before the leader loses its last record with their association. No election follows that would make up for it.

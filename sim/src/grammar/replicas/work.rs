@@ -18,6 +18,8 @@ pub(super) const SMALL: u64 = 100;
 pub(super) const BULKY: u64 = 12_000;
 /// What such members keep: one file of the smallest size.
 pub(super) const KEEP: u64 = 64 << 10;
+/// Bytes of a state whose snapshots have two chunks, and are two pieces for a caller; up to an eighth more.
+pub(super) const HEAVY: u64 = 256 << 10;
 /// So long `close` waits for what was appended.
 pub(super) const LINGER: Duration = ms(5_000);
 /// Keeps these draws apart from those of others.
@@ -72,6 +74,8 @@ pub(super) enum Trial {
     VoterFull,
     /// A member hears nothing more once it has passed a caller's record on, and closes its log. The caller is not told that it was refused.
     CallInDoubt,
+    /// A member that is cut off asks for other voters and another leader, and gives up. That undoes nothing that was confirmed since.
+    WishesGivenUp,
 }
 
 impl Trial {
@@ -111,6 +115,8 @@ pub(super) struct Work {
     /// All members remove old records; and the first one computes a state that the others do not.
     pub trims: bool,
     pub has_spare: bool,
+    /// That state is large.
+    pub is_heavy: bool,
     /// Some appends have a name, and another member repeats each of them.
     pub repeats: bool,
     /// Faults aim at the leaders, and those make the worst of it.
@@ -157,6 +163,7 @@ impl Work {
             25 | 95 if nodes >= 3 => Some(Trial::Preference),
             35 if nodes >= 3 => Some(Trial::LeaderFar),
             41 if nodes >= 3 => Some(Trial::CallInDoubt),
+            11 | 31 if nodes >= 3 => Some(Trial::WishesGivenUp),
             15 if nodes >= 4 => Some(Trial::VoterFull),
             _ => trial,
         };
@@ -189,6 +196,7 @@ impl Work {
             size: if rng.chance(100_000) { LARGE } else { SMALL },
             trims,
             has_spare: trims && seed % 2 == 1,
+            is_heavy: matches!(seed % 100, 37 | 57),
             repeats: seed % 3 == 1,
             hunts: (is_among(60..80) || regroups) && least >= 3,
             regroups,
@@ -253,6 +261,11 @@ impl Work {
     /// Whether the lanes of the leader are full when the cut of the trial begins: all that it says later waits behind records.
     pub fn loads_leader(&self) -> bool {
         matches!(self.trial, Some(Trial::LeaderDeaf | Trial::LeaderUnheard)) && self.seed / 50 % 2 == 1
+    }
+
+    /// Whether the leader stands still in the trial together with a write. Else its disk goes on, and has answered by then.
+    pub fn stops_amid_write(&self) -> bool {
+        matches!(self.trial, Some(Trial::LeaderBusy | Trial::LeaderSuspended)) && self.seed / 50 % 2 == 1
     }
 
     /// Whether the last leader is preferred instead of elected. That takes seconds, so it is rare.

@@ -1,5 +1,7 @@
 //! A bus whose events are in the log. Each machine has one for as long as it runs, whatever becomes of its own copy.
 
+use std::future::pending;
+
 use net_sdk::net::{Cursor, Item, PollRequest, SdkError};
 use net_sdk::{Mesh, Net, rt};
 
@@ -12,17 +14,46 @@ use super::{Ended, LOOK, User, both};
 use crate::grammar::work::ms;
 use crate::sometimes;
 
+async fn build(mesh: &Mesh) -> Net {
+    loop {
+        // It fails while no member serves.
+        if let Ok(bus) = Net::builder().shards(SHARDS as u16).mesh(mesh, BUS, []).build().await {
+            return bus;
+        }
+        rt::sleep(LOOK).await;
+    }
+}
+
 impl User {
     pub(super) async fn uses_bus(self, mesh: Mesh) {
-        let bus = loop {
-            // It fails while no member serves.
-            if let Ok(bus) = Net::builder().shards(SHARDS as u16).mesh(&mesh, BUS, []).build().await {
-                break bus;
+        let bus = build(&mesh).await;
+        let ended = both(both(self.emits(&bus), self.polls(&bus)), self.wakes_up(&mesh)).await;
+        self.judge(ended.map_err(|error| format!("bus: {error}")));
+    }
+
+    /// The bus of a member that is away goes elsewhere. A second one rests until that is back: so it reads there while that is late, and
+    /// writes at another one.
+    async fn wakes_up(&self, mesh: &Mesh) -> Ended {
+        self.until_stage(|stage| matches!(stage, Stage::Piling(_))).await;
+        let bus = build(mesh).await;
+        let serves = || mesh.caps_of(mesh.id()).is_some_and(|said| said.get(&format!("log:{BUS}")).is_some());
+        self.until_stage(|stage| stage == Stage::Back(self.node) && serves()).await;
+        let event = self.truth.stacked(|it| it.shards[0].publishes((self.node, u32::MAX)));
+        bus.emit_to(0, body(event, 1))?;
+        bus.flush().await.map_err(|error| format!("flush: {error}"))?;
+        self.truth.stacked(|it| it.shards[0].are_stored(&[event]));
+        self.finds(&bus, &[(0, event)]).await;
+        pending().await
+    }
+
+    /// Waits for such a stage of the absence; for ever if there is none.
+    async fn until_stage(&self, is: impl Fn(Stage) -> bool) {
+        while !is(self.truth.stage()) {
+            if !self.work.has_absence() || self.truth.is(Phase::Errands) {
+                return pending().await;
             }
             rt::sleep(LOOK).await;
-        };
-        let ended = both(self.emits(&bus), self.polls(&bus)).await;
-        self.judge(ended.map_err(|error| format!("bus: {error}")));
+        }
     }
 
     /// Emits a few events at a time, and often the next ones before those are confirmed.
@@ -54,7 +85,7 @@ impl User {
             }
         }
         self.truth.of(self.node, |it| it.life.has_emitted = true);
-        std::future::pending().await
+        pending().await
     }
 
     /// Polls until there is no more. Its member lags, and none is gone that may have taken these events, which it has flushed.

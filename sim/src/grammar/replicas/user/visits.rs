@@ -7,7 +7,8 @@ use net_sdk::log::Entry;
 use net_sdk::{EntityId, Mesh, RemoteLog, rt};
 
 use super::super::faults::{HAS_RUN, ORDERED, VISITED};
-use super::super::truth::{Answer, Phase};
+use super::super::lists::Heavy;
+use super::super::truth::{Answer, Member, Phase};
 use super::super::work::{body, number};
 use super::{Ended, PATIENCE, Sum, User};
 use crate::grammar::work::ms;
@@ -20,10 +21,12 @@ impl User {
         let mut rng = self.rng(5);
         self.until_errands().await;
         while self.truth.is(Phase::Errands) {
-            let logs = [(); 2].map(|()| self.log_at(&mesh, rng.below(self.work.nodes.into()) as u32));
-            match (logs, rng.below(4)) {
+            let nodes = [(); 2].map(|()| rng.below(self.work.nodes.into()) as u32);
+            match (nodes.map(|node| self.log_at(&mesh, node)), rng.below(4)) {
                 ([Some(one), Some(other)], 0) => drop(rt::spawn(self.clone().calls_twice([one, other]))),
-                ([Some(log), _], 1) if self.work.trims => drop(rt::spawn(self.clone().fetches(log))),
+                ([Some(log), _], 1) if self.work.trims => {
+                    drop(rt::spawn(self.clone().fetches(nodes[0], log)))
+                }
                 ([Some(log), _], _) => drop(rt::spawn(self.clone().calls(log))),
                 _ => {}
             }
@@ -99,13 +102,32 @@ impl User {
         }
     }
 
-    async fn fetches(self, log: RemoteLog) {
-        if let Ok(Some((Sum(found), through))) = log.snapshot().await
-            && self.truth.sum_through(through).is_some_and(|read| read != found)
-        {
-            self.judge(Err(format!(
-                "state: a member's snapshot through {through} is not what the records give"
-            )));
+    /// Takes a snapshot from that node, which has one for as long as it has the log open once it has given one.
+    async fn fetches(self, node: u32, log: RemoteLog) {
+        let sound = |it: &mut Member| it.closing.is_none() && !it.may_fail && !it.is_damaged;
+        let opening =
+            || self.truth.of(node, |it| (it.status.log.is_some() && sound(it)).then_some(it.openings));
+        let (began, has_given) = (opening(), self.truth.of(node, |it| it.has_given));
+        let found = match self.work.is_heavy {
+            true => log.snapshot().await.map(|it| it.map(|(Heavy(found), through)| (found, through))),
+            false => log.snapshot().await.map(|it| it.map(|(Sum(found), through)| (found, through))),
+        };
+        let has_stayed = began.is_some() && began == opening();
+        match found {
+            Ok(Some((found, through)))
+                if self.truth.sum_through(through).is_some_and(|read| read != found) =>
+            {
+                self.judge(Err(format!(
+                    "state: a member's snapshot through {through} is not what the records give"
+                )));
+            }
+            Ok(Some(_)) => self.truth.of(node, |it| it.has_given |= has_stayed),
+            Ok(None) if has_given && has_stayed => {
+                self.judge(Err(format!(
+                    "state: node {node} has given a snapshot, and now is said to have none"
+                )));
+            }
+            Ok(None) | Err(_) => {}
         }
     }
 }
