@@ -88,7 +88,6 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
 }
 
 fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(), Failure> {
-    world.check(Ballots::new(truth.clone(), disks::folders(world, work.nodes)));
     if !work.trims {
         truth.watches(disks::folders(world, work.nodes));
     }
@@ -111,6 +110,7 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
         world.eventually(trial::FOUNDED, "steady: that all compute their states", are_calm)?;
         disks::guard(world, work.clone(), truth.clone(), vec![(1, 0); work.nodes as usize]);
     }
+    world.check(Ballots::new(truth.clone(), disks::folders(world, work.nodes)));
     if work.has_absence() {
         absence::stand(world, work, truth)?;
     }
