@@ -24,24 +24,19 @@ struct Starving {
     waits: Arc<Mutex<Waits>>,
 }
 
-/// A real storage that is dropped waits for what was submitted.
-#[derive(Default)]
-struct Waits {
-    /// Work is being done that may block.
-    is_apart: bool,
-    /// The same, for each storage that would have waited.
-    all: Vec<bool>,
-}
+/// For each storage that was dropped with operations under way: whether a real one would have waited for them.
+type Waits = Vec<bool>;
 
 struct Watched {
     inner: Box<dyn Storage>,
     under_way: usize,
+    is_given_up: bool,
     waits: Arc<Mutex<Waits>>,
 }
 
 impl Storage for Watched {
     fn submit(&mut self, ticket: Ticket, op: StoreOp) {
-        self.under_way += 1;
+        (self.under_way, self.is_given_up) = (self.under_way + 1, false);
         self.inner.submit(ticket, op);
     }
 
@@ -50,12 +45,15 @@ impl Storage for Watched {
         self.under_way -= usize::from(done.is_ready());
         done
     }
+
+    fn give_up(&mut self) {
+        self.is_given_up = true;
+    }
 }
 
 impl Drop for Watched {
     fn drop(&mut self) {
-        let Waits { is_apart, all } = &mut *self.waits.lock().unwrap();
-        all.extend((self.under_way > 0).then_some(*is_apart));
+        self.waits.lock().unwrap().extend((self.under_way > 0).then_some(!self.is_given_up));
     }
 }
 
@@ -82,16 +80,12 @@ impl Runtime for Starving {
     }
 
     fn blocking(&self, work: Box<dyn FnOnce() + Send>) {
-        let waits = self.waits.clone();
-        self.inner.blocking(Box::new(move || {
-            waits.lock().unwrap().is_apart = true;
-            work();
-            waits.lock().unwrap().is_apart = false;
-        }));
+        self.inner.blocking(work);
     }
 
     fn storage(&self, dir: &Path) -> io::Result<Box<dyn Storage>> {
-        Ok(Box::new(Watched { inner: self.inner.storage(dir)?, under_way: 0, waits: self.waits.clone() }))
+        let (inner, waits) = (self.inner.storage(dir)?, self.waits.clone());
+        Ok(Box::new(Watched { inner, under_way: 0, is_given_up: false, waits }))
     }
 
     fn now(&self) -> Instant {
@@ -162,6 +156,29 @@ fn a_fetch_that_is_given_up_while_the_disk_hangs_holds_up_no_other_task() {
             rt::sleep(20 * MS).await;
         }
     });
-    let waits = waits.lock().unwrap().all.clone();
-    assert!(!waits.is_empty() && !waits.contains(&false), "{waits:?}");
+    let waits = waits.lock().unwrap().clone();
+    assert!(!waits.is_empty() && !waits.contains(&true), "{waits:?}");
+}
+
+#[test]
+fn an_opening_that_is_given_up_while_the_disk_hangs_holds_up_no_other_task() {
+    let mut all = Machines::new(&[""]);
+    all.crash(0);
+    for folder in ["node/net-logs/stuck", "alone", "other"] {
+        all.world.disk(0, folder).worsen(0, &DiskFault::Slow(secs(100_000)));
+    }
+    let (waits, is_over) = (Arc::<Mutex<Waits>>::default(), Arc::new(OnceLock::new()));
+    let (its_waits, ends) = (waits.clone(), is_over.clone());
+    all.world.start_task(0, move |inner| {
+        rt::enter(Arc::new(Starving { inner, until: Arc::default(), waits: its_waits }), async move {
+            let mesh = Mesh::builder().dir("node").identity(identity(0)).start().await.expect("it starts");
+            assert!(rt::timeout(secs(1), mesh.log("stuck").voters([id(0)]).open()).await.is_err());
+            assert!(rt::timeout(secs(1), net_sdk::Log::folder("alone").open()).await.is_err());
+            assert!(rt::timeout(secs(1), Mesh::builder().dir("other").start()).await.is_err());
+            ends.get_or_init(|| ());
+            pending().await
+        })
+    });
+    all.world.eventually(secs(30), "all are given up", |_| is_over.get().is_some()).unwrap();
+    assert_eq!(*waits.lock().unwrap(), [false; 3]);
 }

@@ -313,7 +313,7 @@ impl Log {
             if let Some(Event::Opened { log, next }) = files.poll_event() {
                 break (log, next);
             }
-            let (ticket, result) = poll_fn(|cx| storage.poll_done(cx)).await;
+            let (ticket, result) = crate::storage::next_done(&mut *storage).await;
             files.handle_stored(ticket, result);
         };
         if files.marked(REPLICA).is_some() {

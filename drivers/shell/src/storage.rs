@@ -12,10 +12,29 @@ pub(crate) use file::folders;
 pub use file::{FileStorage, sync_names};
 pub use forgetting::{Change, Disk, Forgetting};
 
-use net_proto::storage::{StoreError, StoreOp};
+use std::future::poll_fn;
+
+use net_proto::storage::{Storage, StoreError, StoreOp, StoreResult, Ticket};
 
 /// Longest file name, in bytes.
 pub const MAX_NAME: usize = 100;
+
+/// The next result of a storage. Dropping the future [gives up](Storage::give_up) all that was submitted, so whoever has a time limit
+/// does not wait for a disk that hangs.
+pub async fn next_done(storage: &mut dyn Storage) -> (Ticket, StoreResult) {
+    struct Waiting<'a>(&'a mut dyn Storage, bool);
+    impl Drop for Waiting<'_> {
+        fn drop(&mut self) {
+            if self.1 {
+                self.0.give_up();
+            }
+        }
+    }
+    let mut waiting = Waiting(storage, true);
+    let done = poll_fn(|cx| waiting.0.poll_done(cx)).await;
+    waiting.1 = false;
+    done
+}
 
 /// Checks the name of a file, or of one in a folder: letters, digits, `.`, `_` and `-`, not beginning with a dot, at most
 /// [`MAX_NAME`] bytes; one `/` between the names of folder and file. The same on every system, so that no name works on

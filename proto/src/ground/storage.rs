@@ -170,4 +170,7 @@ pub trait Storage: Send {
     fn inline(&mut self) -> bool {
         false
     }
+    /// Nobody waits any more for what was submitted so far. If the storage is dropped next, that does not wait either: what has not
+    /// begun is left undone, as when a program is killed, and a later storage of the directory begins when the rest is over.
+    fn give_up(&mut self) {}
 }

@@ -1,7 +1,6 @@
 //! How a bus is configured and started.
 
 use std::fmt;
-use std::future::poll_fn;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -421,7 +420,7 @@ async fn take(
         }
         let Some((ticket, op)) = file.poll_store() else { return Err(failed(StoreError::Io.into())) };
         storage.submit(ticket, op);
-        let (ticket, result) = poll_fn(|cx| storage.poll_done(cx)).await;
+        let (ticket, result) = net_shell::storage::next_done(&mut *storage).await;
         file.handle_stored(ticket, result);
     }
 }

@@ -2,16 +2,15 @@
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use async_channel::Receiver;
 use bytes::Bytes;
 use net_proto::codec::Wire;
 use net_proto::exchange::{BlobId, Command, Event, Exchange, Has, List, State};
 use net_proto::fold::Snapshot;
 use net_proto::replica::{Form, Saved};
-use net_proto::storage::{Storage, StoreError, StoreOp, Stored};
+use net_proto::storage::{StoreError, StoreOp, Stored};
 use net_shell::runtime::Runtime;
 use net_shell::storage::state::{Files, StateError};
 
@@ -34,35 +33,11 @@ pub(super) struct Store {
     folder: PathBuf,
     /// Of the number of the log's files: snapshots that lay beside others may be of another log.
     log: u32,
-    /// For each [`Opened`] that was dropped half-way: closed when its operation is over.
-    left: Arc<Mutex<Vec<Receiver<()>>>>,
-}
-
-/// The folder while it is used. A storage that is dropped waits for the disk, and that must not hold up a thread with all its tasks.
-struct Opened<'a> {
-    store: &'a Store,
-    storage: Option<Box<dyn Storage>>,
-}
-
-impl Drop for Opened<'_> {
-    fn drop(&mut self) {
-        if let Some(storage) = self.storage.take() {
-            let (waits, over) = async_channel::bounded(1);
-            self.store.left().push(over);
-            self.store.runtime.blocking(Box::new(move || drop((storage, waits))));
-        }
-    }
 }
 
 impl Store {
     pub fn new(runtime: Arc<dyn Runtime>, log_folder: &Path, log: u64) -> Self {
-        Self { runtime, folder: log_folder.join("snapshots"), log: log as u32, left: Arc::default() }
-    }
-
-    fn left(&self) -> MutexGuard<'_, Vec<Receiver<()>>> {
-        let mut left = self.left.lock().unwrap_or_else(PoisonError::into_inner);
-        left.retain(|over| !over.is_closed());
-        left
+        Self { runtime, folder: log_folder.join("snapshots"), log: log as u32 }
     }
 
     /// Its name has room for three bytes of its id.
@@ -97,26 +72,16 @@ impl Store {
         (Saved::is_name(name) && self.file(&saved) == file).then_some(saved)
     }
 
-    /// The result of the last of these operations. They wait for those that were given up, which may be on the same file.
+    /// The result of the last of these operations.
     async fn run(&self, ops: impl IntoIterator<Item = StoreOp>) -> Result<Stored, StateError> {
-        let (folder, ops, left) =
-            (self.folder.display().to_string(), Vec::from_iter(ops), self.left().clone());
-        for over in left {
-            _ = over.recv().await;
-        }
+        let (folder, ops) = (self.folder.display().to_string(), Vec::from_iter(ops));
         let storage = self.runtime.storage(&self.folder);
-        let storage = storage.map_err(|why| StateError::Open(folder.clone(), why.to_string()))?;
-        let mut opened = Opened { store: self, storage: None };
-        let (mut files, mut last) = (Files::new(&mut **opened.storage.insert(storage)), Ok(Stored::Done));
+        let mut storage = storage.map_err(|why| StateError::Open(folder.clone(), why.to_string()))?;
+        let (mut files, mut last) = (Files::new(&mut *storage), Stored::Done);
         for op in ops {
-            last = files.run(&folder, op).await;
-            if last.is_err() {
-                break;
-            }
+            last = files.run(&folder, op).await?;
         }
-        // Nothing is under way.
-        drop(opened.storage.take());
-        last
+        Ok(last)
     }
 
     /// What the folder has, by name, the newest of each last; of ids only the first bytes. What is of no use is removed; parts stay, for the next fetch.

@@ -136,7 +136,7 @@ impl Recovered {
             if machine.is_idle() {
                 break;
             }
-            let (ticket, result) = poll_fn(|cx| storage.poll_done(cx)).await;
+            let (ticket, result) = crate::storage::next_done(&mut *storage).await;
             machine.handle_stored(ticket, result);
         }
         if let Some(error) = machine.error() {

@@ -430,7 +430,7 @@ impl Log {
             if let Some(number) = copy.copy() {
                 break number;
             }
-            let (ticket, result) = poll_fn(|cx| storage.poll_done(cx)).await;
+            let (ticket, result) = crate::storage::next_done(&mut *storage).await;
             copy.handle_stored(runtime.now(), ticket, result);
         };
         let desk = Desk {

@@ -5,7 +5,7 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError, Weak};
 use std::task::{Context, Poll, Waker};
 
 use net_proto::storage::{Storage, StoreError, StoreOp, StoreResult, Stored, Ticket};
@@ -22,16 +22,28 @@ const THREADS: usize = 4;
 /// Operations that are looked through for one that need not wait.
 const AHEAD: usize = 64;
 
-/// Files of a directory. Dropping it waits for what was submitted and releases the locks.
+/// The storages that were dropped with operations under way for which nobody waits.
+static LEFT: Mutex<Vec<Left>> = Mutex::new(Vec::new());
+
+struct Left {
+    dir: PathBuf,
+    shared: Arc<Shared>,
+    /// Those that were opened there since.
+    later: Vec<Weak<Shared>>,
+}
+
+/// Files of a directory. Dropping it waits for what was submitted, unless that was [given up](Storage::give_up), and releases the locks.
 pub struct FileStorage {
     shared: Arc<Shared>,
+    dir: PathBuf,
     /// Whoever polls does the work.
     inline: bool,
+    is_given_up: bool,
 }
 
 struct Shared {
     turns: Mutex<Turns>,
-    /// An operation is done, after the pool was told to begin no more.
+    /// An operation is done, after the pool was told to begin no more; or an earlier storage is.
     done: Condvar,
     files: Mutex<Files>,
     /// [`run`], unless a test wants something to go wrong.
@@ -46,6 +58,19 @@ impl Shared {
             Err(StoreError::Io)
         })
     }
+
+    /// The same on a thread that is not of the pool.
+    fn run_here(&self, op: &StoreOp) -> StoreResult {
+        drop(self.done.wait_while(lock(&self.turns), |turns| turns.earlier > 0));
+        self.run(op)
+    }
+
+    /// The locks go now, though a thread that was called may come later.
+    fn close(&self) {
+        let mut files = lock(&self.files);
+        let closed = Files::new(&files.dir);
+        *files = closed;
+    }
 }
 
 /// What was submitted, and what came of it.
@@ -59,12 +84,16 @@ struct Turns {
     has_called: bool,
     /// The pool begins nothing more.
     over: bool,
+    /// It is among those that are [`LEFT`],
+    is_left: bool,
+    /// or waits for so many of them, without a thread.
+    earlier: usize,
 }
 
 impl Turns {
     /// The first operation that a thread may begin: it need not wait for one before it.
     fn free(&self) -> Option<usize> {
-        if self.over || self.under_way.len() >= THREADS {
+        if self.over || self.earlier > 0 || self.under_way.len() >= THREADS {
             return None;
         }
         (0..self.waiting.len().min(AHEAD)).find(|at| {
@@ -99,7 +128,24 @@ impl FileStorage {
         make_dir(dir)?;
         POOL.ready()?;
         let (turns, done, files) = (Mutex::default(), Condvar::new(), Mutex::new(Files::new(dir)));
-        Ok(Self { shared: Arc::new(Shared { turns, done, files, work: run }), inline: false })
+        let shared = Arc::new(Shared { turns, done, files, work: run });
+        for left in lock(&LEFT).iter_mut().filter(|left| left.dir == dir) {
+            left.later.retain(|later| later.strong_count() > 0);
+            left.later.push(Arc::downgrade(&shared));
+            lock(&shared.turns).earlier += 1;
+        }
+        Ok(Self { shared, dir: dir.into(), inline: false, is_given_up: false })
+    }
+
+    /// Forgets what has not begun. Whether something is under way: then the thread that ends that closes the files.
+    fn leave(&self) -> bool {
+        let (mut left, mut turns) = (lock(&LEFT), lock(&self.shared.turns));
+        turns.waiting.clear();
+        turns.is_left = !turns.under_way.is_empty();
+        if turns.is_left {
+            left.push(Left { dir: self.dir.clone(), shared: self.shared.clone(), later: Vec::new() });
+        }
+        turns.is_left
     }
 
     /// Waits for what is under way. What has not begun is left to the caller, as the pool may have no thread for it.
@@ -188,6 +234,10 @@ fn serve(shared: &Arc<Shared>) {
         if turns.over {
             shared.done.notify_all();
         }
+        if turns.is_left && turns.under_way.is_empty() {
+            drop(turns);
+            return make_way(shared);
+        }
         let waker = turns.waker.take();
         drop(turns);
         waker.into_iter().for_each(Waker::wake);
@@ -198,8 +248,21 @@ fn serve(shared: &Arc<Shared>) {
     }
 }
 
+/// The last operation of a storage that was left is over.
+fn make_way(shared: &Arc<Shared>) {
+    shared.close();
+    let left: Vec<Left> = lock(&LEFT).extract_if(.., |left| Arc::ptr_eq(&left.shared, shared)).collect();
+    for later in left.iter().flat_map(|left| &left.later).filter_map(Weak::upgrade) {
+        let mut turns = lock(&later.turns);
+        turns.earlier -= 1;
+        later.done.notify_all();
+        help(&later, &mut turns);
+    }
+}
+
 impl Storage for FileStorage {
     fn submit(&mut self, ticket: Ticket, op: StoreOp) {
+        self.is_given_up = false;
         let mut turns = lock(&self.shared.turns);
         turns.waiting.push_back((ticket, Arc::new(op)));
         help(&self.shared, &mut turns);
@@ -214,7 +277,7 @@ impl Storage for FileStorage {
             // Nothing waits: nobody will have to be woken.
             let Some((ticket, op)) = turns.waiting.pop_front() else { return Poll::Pending };
             drop(turns);
-            return Poll::Ready((ticket, self.shared.run(&op)));
+            return Poll::Ready((ticket, self.shared.run_here(&op)));
         }
         turns.waker = Some(cx.waker().clone());
         Poll::Pending
@@ -225,17 +288,21 @@ impl Storage for FileStorage {
         self.inline = true;
         true
     }
+
+    fn give_up(&mut self) {
+        self.is_given_up = true;
+    }
 }
 
 impl Drop for FileStorage {
     fn drop(&mut self) {
+        if self.is_given_up && self.leave() {
+            return;
+        }
         self.end();
-        let left = std::mem::take(&mut lock(&self.shared.turns).waiting);
-        left.into_iter().for_each(|(_, op)| _ = self.shared.run(&op));
-        // The locks go now, though a thread that was called may come later.
-        let mut files = lock(&self.shared.files);
-        let closed = Files::new(&files.dir);
-        *files = closed;
+        let waiting = std::mem::take(&mut lock(&self.shared.turns).waiting);
+        waiting.into_iter().for_each(|(_, op)| _ = self.shared.run_here(&op));
+        self.shared.close();
     }
 }
 
@@ -576,6 +643,49 @@ mod tests {
         });
         let errors = told.recv_timeout(std::time::Duration::from_secs(60));
         assert_eq!(errors, Ok([Some(StoreError::Io), Some(StoreError::Poisoned)]));
+    }
+
+    #[test]
+    fn a_storage_that_was_given_up_is_dropped_while_its_disk_hangs_and_the_next_one_waits_for_that() {
+        static DISK: std::sync::Barrier = std::sync::Barrier::new(2);
+        let result = |storage: &mut FileStorage| loop {
+            match storage.poll_done(&mut Context::from_waker(Waker::noop())) {
+                Poll::Ready((_, result)) => break result,
+                Poll::Pending => std::thread::yield_now(),
+            }
+        };
+        let write = |data: &[u8]| StoreOp::Write { file: "f".into(), offset: 0, data: data.into() };
+        let open = || StoreOp::Open { file: "f".into(), exclusive: true };
+        let dir = std::env::temp_dir().join(format!("net-shell-left-{}", std::process::id()));
+        let mut first = FileStorage::open(&dir).unwrap();
+        Arc::get_mut(&mut first.shared).unwrap().work = |files, op| {
+            if matches!(op, StoreOp::Write { .. }) {
+                // It has begun, and then it may end.
+                (0..2).for_each(|_| _ = DISK.wait());
+            }
+            run(files, op)
+        };
+        for op in [open(), write(b"begun"), StoreOp::Truncate { file: "f".into(), len: 0 }] {
+            first.submit(Ticket(0), op);
+        }
+        DISK.wait();
+        first.give_up();
+        drop(first);
+
+        // Attempts that are given up in turn keep no threads.
+        let mut second = FileStorage::open(&dir).unwrap();
+        second.submit(Ticket(0), StoreOp::Remove { file: "f".into() });
+        assert!(!lock(&second.shared.turns).has_called && lock(&second.shared.turns).under_way.is_empty());
+        second.give_up();
+        drop(second);
+
+        let mut third = FileStorage::open(&dir).unwrap();
+        third.submit(Ticket(0), open());
+        DISK.wait();
+        assert_eq!(result(&mut third), Ok(Stored::Opened { len: 5 }));
+        assert!(!lock(&LEFT).iter().any(|left| left.dir == dir));
+        drop(third);
+        fs::remove_dir_all(&dir).unwrap();
     }
 
     #[test]

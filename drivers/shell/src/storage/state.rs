@@ -3,8 +3,6 @@
 //! Layout: `net ` and the name cut or filled with zeros to four bytes, version 1, length of the
 //! payload (u32, little-endian), the payload, and the first 16 bytes of SHA-256 over all before.
 
-use std::future::poll_fn;
-
 use net_proto::identity::Incarnation;
 use net_proto::node::boot::{Boot, BootError};
 use net_proto::storage::{Storage, StoreError, StoreOp, StoreResult, Stored, Ticket};
@@ -88,7 +86,7 @@ impl<'a> Files<'a> {
         self.storage.submit(ticket, op);
         loop {
             // A result under another ticket belongs to a call that was dropped half-way.
-            let (done, result) = poll_fn(|cx| self.storage.poll_done(cx)).await;
+            let (done, result) = super::next_done(self.storage).await;
             if done == ticket {
                 return result;
             }
