@@ -761,6 +761,25 @@ fn a_fold_that_is_opened_replaces_the_only_snapshot_if_that_is_damaged() {
 }
 
 #[test]
+fn a_snapshot_that_a_caller_finds_damaged_is_replaced() {
+    let mut all = Machines::new(&[""; 2]);
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    let log = all.log(0);
+    let _fold = all.on(0, async move { log.fold::<Tally<false>>().await.expect("there is a state") });
+    write(&mut all, 0, 20);
+    let [file] = counts(&all, 0).try_into().expect("it has one");
+    all.world.disk(0, SNAPSHOTS).put(&file, b"damaged");
+    let node = all.node(1);
+    let found = all.on(1, async move {
+        let log = node.connect(id(0)).await.expect("it is there").log("orders");
+        assert!(log.snapshot::<Tally<false>>().await.expect("it answers").is_none());
+        net_sdk::rt::sleep(secs(2)).await;
+        log.snapshot::<Tally<false>>().await.expect("it answers")
+    });
+    assert_eq!(found.map(|(count, _)| count.0), Some(20));
+}
+
+#[test]
 fn events_outlast_a_restart_after_their_only_snapshot_was_found_damaged() {
     let mut all = Machines::new(&[""; 2]);
     let channel = |all: &mut Machines| {

@@ -53,7 +53,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         opened: mesh.rt().now(),
         tells,
         held: BTreeMap::new(),
-        sizes: BTreeMap::new(),
+        lists: BTreeMap::new(),
         origins: BTreeMap::new(),
         rivals: BTreeMap::new(),
         fetching: BTreeMap::new(),
@@ -197,8 +197,8 @@ struct Keeper {
     tells: Sender<News>,
     /// By the name of the fold: what is durable,
     held: BTreeMap<String, (Saved, Option<Running>)>,
-    /// how many bytes that has,
-    sizes: BTreeMap<String, u64>,
+    /// which chunks that has,
+    lists: BTreeMap<String, Arc<List>>,
     /// which program made it, once a fold here has asked,
     origins: BTreeMap<String, Origin>,
     /// what others hold of a newer one,
@@ -295,7 +295,7 @@ impl Keeper {
     }
 
     fn say(&self) {
-        let bytes: u64 = self.sizes.values().sum();
+        let bytes: u64 = self.lists.values().map(|list| list.size()).sum();
         self.shelf.bytes.store(bytes, Ordering::Relaxed);
         self.group.saved(self.held.values().map(|(saved, _)| saved.clone()).collect(), bytes);
     }
@@ -310,7 +310,8 @@ impl Keeper {
     fn hold(&mut self, saved: Saved, list: Option<List>) {
         self.origins.remove(&saved.name);
         self.shelf.set_lost(&saved.name, false);
-        self.sizes.insert(saved.name.clone(), list.as_ref().map_or(0, List::size));
+        let list = list.map(Arc::new);
+        self.lists.insert(saved.name.clone(), list.clone().unwrap_or_default());
         let giving = list.map(|list| {
             let (store, port, tells, saved) =
                 (self.store.clone(), self.port.clone(), self.tells.clone(), saved.clone());
@@ -446,8 +447,11 @@ impl Keeper {
             Ask::Load(name, lacks, answer) => self.loads.push((name, lacks, answer)),
             Ask::Piece(name, bytes, answer) => {
                 let Some(saved) = self.held(&name).filter(|held| held.covers() > 0).cloned() else { return };
-                if let Ok(piece) = self.store.piece(&saved, bytes).await {
-                    _ = answer.try_send((saved.through, piece));
+                let list = self.lists.get(&name).cloned().unwrap_or_default();
+                match self.store.piece(&saved, &list, bytes).await {
+                    Ok(Some(piece)) => _ = answer.try_send((saved.through, piece)),
+                    Ok(None) => self.heard(News::Damaged(saved)).await,
+                    Err(_) => {}
                 }
             }
             Ask::Offer(name, _, false, done)
@@ -513,7 +517,8 @@ impl Keeper {
             );
             return None;
         }
-        let (every, size) = (self.shelf.every.unwrap_or(0), self.sizes.get(name).copied().unwrap_or(0));
+        let (every, size) =
+            (self.shelf.every.unwrap_or(0), self.lists.get(name).map_or(0, |list| list.size()));
         if !held.is_left_behind(bytes.max(every), size.max(every)) {
             return None;
         }

@@ -131,14 +131,20 @@ impl Store {
         Ok(checked.await.ok().flatten())
     }
 
-    /// These bytes of a snapshot, as far as it has them. They are not checked.
-    pub async fn piece(&self, saved: &Saved, bytes: Range<u64>) -> Result<Vec<u8>, StateError> {
-        let file = self.file(saved);
-        let end = self.len(&file).await?.min(bytes.end);
-        if end <= bytes.start {
-            return Ok(Vec::new());
-        }
-        self.read(&file, bytes.start, end - bytes.start).await
+    /// These bytes of a snapshot, as far as their first chunk has them; `None`: that is damaged.
+    pub async fn piece(
+        &self,
+        saved: &Saved,
+        list: &List,
+        bytes: Range<u64>,
+    ) -> Result<Option<Vec<u8>>, StateError> {
+        let item = u32::try_from(bytes.start / CHUNK as u64 + 1).unwrap_or(u32::MAX);
+        let Some(place) = list.place(item).filter(|place| bytes.start < place.end) else {
+            return Ok(Some(Vec::new()));
+        };
+        let chunk = self.read(&self.file(saved), place.start, place.end - place.start).await?;
+        let part = (bytes.start - place.start) as usize..(bytes.end.min(place.end) - place.start) as usize;
+        Ok(chunk.get(part).filter(|_| list.is(item, &chunk)).map(Vec::from))
     }
 
     /// Makes a file. It has its name when it is durable.
