@@ -221,6 +221,54 @@ fn a_voter_that_lags_gets_past_oldest_records_that_the_leader_has_lost_and_the_o
     all.append(2);
 }
 
+#[test]
+fn a_voter_that_lags_gets_past_a_damaged_record_that_only_the_leader_has_kept() {
+    for keep in [Some(KEEP), None] {
+        let mut all = Machines::new(&[""; 3]);
+        let limited = |log: net_sdk::ReplicatedLogBuilder| keep.iter().fold(log, |log, keep| log.keep(*keep));
+        all.open([0], |log| log.voters([0, 1, 2].map(id)));
+        all.open([1], |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+        all.open([2], |log| limited(log.voters([0, 1, 2].map(id))));
+        let log = all.log(1);
+        let _count = all.on(1, async move { log.fold::<Tally<false>>().await.expect("it opens") });
+        write(&mut all, 2, 5);
+        all.crash(2);
+        let mut written = write(&mut all, 0, 10);
+        let log = all.log(0);
+        all.on(0, async move { log.append("only here").expect("room").await.expect("it is committed") });
+        written.extend(write(&mut all, 0, 100));
+        all.crash(0);
+        let disk = all.world.disk(0, LOG);
+        let file = names(&disk).into_iter().min().expect("it has records");
+        let mut bytes = disk.content(&file).expect("a file");
+        let at = bytes.windows(9).position(|it| it == b"only here").expect("it has the record");
+        bytes[at] ^= 1;
+        disk.put(&file, &bytes);
+        all.start(0);
+        all.open([0], |log| log);
+        let log = all.log(0);
+        all.on(0, async move { log.elect(id(0)).await.expect("it leads") });
+
+        all.start(2);
+        all.open([2], limited);
+        all.run_for(secs(20));
+        // The two that are left are a majority.
+        all.crash(1);
+        all.append(2);
+        let log = all.log(2);
+        let count = all.on(2, async move {
+            let count = log.fold::<Tally<false>>().await.expect("it opens");
+            count.through(log.last()).await.expect("it has all").0
+        });
+        assert_eq!(count, 117);
+        all.start(1);
+        all.open([1], |log| log.keep(KEEP));
+        for host in [0].into_iter().chain(keep.is_none().then_some(2)) {
+            assert_eq!(read(&mut all, host, &written), written, "only that record is lost");
+        }
+    }
+}
+
 fn names(disk: &Disk) -> Vec<String> {
     let Ok(Stored::Names(names)) = disk.hold().run(StoreOp::List) else { panic!("it has names") };
     names

@@ -308,7 +308,7 @@ impl Replicated {
             }
         }
         for (first, mut damage) in mem::take(&mut self.mending.damaged) {
-            self.ask_for(first, &mut damage);
+            self.ask_for(now, first, &mut damage);
             if !damage.pages.is_empty() {
                 self.mending.damaged.insert(first, damage);
             }
@@ -340,7 +340,7 @@ impl Replicated {
     }
 
     /// Asks the next member for damaged records. If none is left, those who wait hear of it; readers only when no voter can have them.
-    fn ask_for(&mut self, first: u64, damage: &mut Damage) {
+    fn ask_for(&mut self, now: Instant, first: u64, damage: &mut Damage) {
         if damage.is_reading {
             return;
         }
@@ -385,14 +385,23 @@ impl Replicated {
         };
         let is_stuck = self.others.keys().any(waits)
             && replica.members().voters().all(|voter| lacks(voter.node) || waits(&voter.node));
+        // The others may have trimmed them. A follower would wait for them for ever.
         if is_stuck {
-            // The others may have trimmed them. A follower would wait for them for ever.
             self.disk.files.release_lost(first);
         }
+        let is_covered = || {
+            let voters: Vec<_> = replica.members().voters().map(|voter| voter.node).collect();
+            (damage.end - 1..u64::MAX).contains(&self.trimming.snapshots.bound(self.me, &voters))
+        };
+        // Without snapshots nothing shows that anybody does without old records, and a new member may be meant to take this one's place.
+        let is_passed = is_stuck && damage.pages.iter().all(|page| page.parts.is_ok()) && is_covered();
+        if is_passed {
+            self.raft(now, In::Trimmed(damage.end - 1));
+        }
         for page in mem::take(&mut damage.pages) {
-            if page.reader > OWN {
+            if page.reader > OWN && !is_passed {
                 self.mending.starved.push(page.reader - OWN);
-            } else if is_lost || page.parts.is_err() {
+            } else if page.reader > OWN || is_lost || page.parts.is_err() {
                 self.hand_out(page);
             } else {
                 damage.pages.push(page);
