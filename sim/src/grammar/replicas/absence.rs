@@ -22,7 +22,7 @@ use crate::world::World;
 /// So many jobs pile up: more than all workers fetch ahead.
 const PILE: u64 = 32;
 /// The mesh finds a node gone after about this time.
-const GONE: Duration = ms(6_000);
+pub(super) const GONE: Duration = ms(6_000);
 /// In this time the workers are mostly through with the pile, and the others have mostly removed what a member lacks.
 const THROUGH: Duration = ms(1_000);
 const TRIMMED: Duration = ms(4_000);

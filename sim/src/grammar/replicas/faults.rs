@@ -44,14 +44,18 @@ pub(super) const ORDERED: &str = "the voters are changed through another member"
 pub(super) const DISCARDED: &str = "a subscriber is told that a replicated channel has discarded events";
 pub(super) const AWAITED: &str = "a poll waits for what its bus has flushed at another member";
 pub(super) const VOTED: &str = "a vote leaves, and is on disk";
+pub(super) const WOKEN: &str = "a member that has rested asks behind records that are gone";
+pub(super) const FORGOTTEN: &str = "an append is repeated behind more names than a leader remembers";
 const LOST: &str = "a copy is lost";
 
 /// Marks that a few seeds must reach,
 pub const REQUIRED: &[&str] =
     &[LEADS, CONFIRMED, ELECTS, CHANGES, REFUSED, REPEATED, LOST, TRIMMED, HEARD, VOTED];
 /// and those that take a campaign.
-pub const RARE: &[&str] =
-    &[DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT, FLUSHED, DONE, DEAD, BACK, ALONE, AWAITED];
+pub const RARE: &[&str] = &[
+    DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT, FLUSHED, DONE, DEAD, BACK, ALONE, AWAITED, WOKEN,
+    FORGOTTEN,
+];
 /// Those that faults wait for.
 const MOMENTS: [&str; 4] = [LEADS, CONFIRMED, ELECTS, CHANGES];
 /// A kind that stands here twice is drawn twice as often.

@@ -7,7 +7,7 @@ use super::hunt::Aim;
 use super::trial::{election, hand_over};
 use super::truth::{Phase, Truth};
 use super::work::Work;
-use super::{disks, zones};
+use super::{disks, later, zones};
 use crate::grammar::work::ms;
 use crate::plan::{DiskFault, Plan, What};
 use crate::run::Failure;
@@ -62,6 +62,9 @@ pub(super) fn stand(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) 
         world.eventually(end.saturating_sub(world.now()), "healed: that new jobs are done", works)?;
     }
     zones::spread(world, work, truth, limit)?;
+    if work.is_crowded() {
+        later::crowd(world, work, truth, limit)?;
+    }
     if work.trims {
         make_room(world, work, truth, limit)?;
     }

@@ -14,6 +14,7 @@ mod faults;
 mod healed;
 mod hunt;
 mod jobs;
+mod later;
 mod lists;
 mod stacked;
 mod trial;
@@ -113,6 +114,9 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
     world.check(Ballots::new(truth.clone(), disks::folders(world, work.nodes)));
     if work.has_absence() {
         absence::stand(world, work, truth)?;
+    }
+    if work.naps() {
+        later::nap(world, work, truth)?;
     }
     truth.enter(Phase::Errands);
     faults::schedule(world, plan, work, truth);

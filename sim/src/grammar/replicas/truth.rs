@@ -13,6 +13,7 @@ use super::absence::Stage;
 use super::archive::Archive;
 use super::commits::{has_list, synced};
 use super::jobs::Jobs;
+use super::later::Crowd;
 use super::stacked::{self, FOREIGN, SHARDS, Stacked, Tasks};
 use super::work::Work;
 use crate::checkers::history::Log;
@@ -104,6 +105,11 @@ pub(super) struct Member {
     pub floods: bool,
     /// It is to append a record through that node.
     pub visits: Option<u32>,
+    /// It is not to append for now, or to ask for the latest.
+    pub writes_nothing: bool,
+    pub asks_nothing: bool,
+    /// It is to do this, and is not through yet.
+    pub crowd: Option<Crowd>,
     /// It is to close the log, and open it again.
     pub closes: bool,
     /// It is to ask for this, and has not yet.

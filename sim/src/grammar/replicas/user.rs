@@ -1,6 +1,7 @@
 //! An application on the whole SDK that keeps the log, and does everything that one can do with it.
 
 mod bus;
+mod crowd;
 mod jobs;
 mod lags;
 mod stack;
@@ -257,6 +258,9 @@ impl User {
         }
         if self.work.is_impatient {
             parts.push(rt::spawn(self.clone().gives_leaders_up(mesh.clone(), log.clone())));
+        }
+        if self.work.is_crowded() {
+            parts.push(rt::spawn(self.clone().crowds(log.clone())));
         }
         if self.work.visits {
             parts.push(rt::spawn(self.clone().visits(mesh.clone())));
@@ -622,6 +626,9 @@ impl User {
             rt::sleep(LOOK).await;
         }
         while !self.truth.is_over() {
+            while self.truth.of(self.node, |it| it.writes_nothing) {
+                rt::sleep(LOOK).await;
+            }
             let (began, mut receipts) = (self.truth.now(), Vec::new());
             for _ in 0..magnitude(&mut rng, self.work.calls) {
                 let after = rng.chance(300_000).then(|| self.last(&log, &mut rng));
@@ -753,6 +760,9 @@ impl User {
         loop {
             let pause = if self.truth.is(Phase::Over) { 100 } else { 3 * self.work.pace };
             rt::sleep(ms(rng.below(pause))).await;
+            while self.truth.of(self.node, |it| it.asks_nothing) {
+                rt::sleep(LOOK).await;
+            }
             if self.truth.is_over() && !self.truth.is(Phase::Over) {
                 return pending().await;
             }

@@ -283,6 +283,16 @@ impl Work {
         self.visits && self.seed / 100 % 2 == 1
     }
 
+    /// Whether a member [makes no call](super::later::nap) for a while. Databases and channels would not let it rest.
+    pub const fn naps(&self) -> bool {
+        matches!(self.seed % 100, 12 | 52 | 72 | 77 | 92 | 97) && self.least >= 3
+    }
+
+    /// Whether there are [more names](super::later::crowd) than a leader remembers.
+    pub const fn is_crowded(&self) -> bool {
+        matches!(self.seed % 100, 26 | 66 | 86)
+    }
+
     /// The node whose copy is recovered in the end.
     pub fn recovers(&self) -> Option<u32> {
         (self.seed % 7 == 2).then(|| (self.seed / 7 % u64::from(self.nodes)) as u32)
