@@ -26,8 +26,10 @@ const SCENARIOS: [(&str, u32, u64); 14] = [
     ("watchers", 4, 100),
     ("discover", 7, 100),
 ];
-/// From so many seeds on, everything that must be reached has been. It takes a hundred of `replicas` to have all its cases.
+/// From so many seeds on, everything that must be reached has been.
 const ENOUGH: u64 = 500;
+/// Then `replicas` gets at least so many: only every second hundred has a bus and workers.
+const OF_REPLICAS: u64 = 200;
 
 fn numbers(args: &[String], names: &[&str]) -> Result<Vec<Option<u64>>, String> {
     let mut found = vec![None; names.len()];
@@ -54,7 +56,8 @@ pub fn run(args: &[String]) -> Result<ExitCode, String> {
     let (mut failed, mut simulated, mut tried) = (0, 0.0, 0);
     for (name, nodes, share) in SCENARIOS {
         let template = scenario::swarm(name, nodes, Duration::from_secs(seconds)).at_most(faults);
-        let count = (runs * share).div_ceil(1_000);
+        let least = if name == "replicas" && runs >= ENOUGH { OF_REPLICAS } else { 0 };
+        let count = (runs * share).div_ceil(1_000).max(least);
         for seed in from..from + count {
             let plan = Plan::random(seed, &template);
             simulated += f64::from(plan.nodes) * plan.time.as_secs_f64();
