@@ -36,7 +36,8 @@ impl World {
         }
     }
 
-    /// Lets one fault happen at its time, counted from now.
+    /// Lets one fault happen at its time, counted from now. After [`Self::heal`] it does not, unless a plan was
+    /// [scheduled](Self::schedule) since.
     pub fn schedule_fault(&mut self, fault: Fault) {
         let number = self.faults.number();
         let Fault { at, lasting, on, what } = fault;
