@@ -376,20 +376,38 @@ pub(super) fn keeps_enough(world: &World, truth: &Truth, node: u32, position: u6
     Ok(())
 }
 
+/// Whether the records are gone of which the readers of a copy were told so.
+fn has_removed(world: &World, truth: &Truth, node: u32) -> Verdict {
+    let (disk, expired) = truth.of(node, |it| (it.disk, it.expired));
+    let records = folder(world, node, disk);
+    let first = oldest(&records).unwrap_or(0).max(most(&records, Commit::gone) + 1);
+    if expired > first {
+        return Err(format!(
+            "kept: a reader is told that all before {expired} is gone, and the copy begins at {first}"
+        ));
+    }
+    Ok(())
+}
+
 /// Fails the run if a copy gave up its vote though its disk has kept all that was synced, or kept it though commits are lost.
 /// Each rarely does harm, but the marks show it.
 pub(super) fn audit(world: &mut World, work: &Work, truth: &Truth) {
     for node in 0..work.nodes {
+        if let Err(what) = has_removed(world, truth, node) {
+            world.fail(Some(node), what);
+        }
+        let mut before = BTreeSet::new();
         for disk in 0..=truth.of(node, |it| it.disk) {
             let all = files(&folder(world, node, disk));
             let (numbers, is_cut_back) =
-                (numbers(&all).len(), disk > 0 && truth.of(node, |it| it.is_cut_back || it.has_backup));
-            // Who trims may have removed all commits with the old number.
-            if is_cut_back && numbers == 1 && !work.trims {
+                (numbers(&all), disk > 0 && truth.of(node, |it| it.is_cut_back || it.has_backup));
+            // Who trims may have removed all commits with the old number from this disk, but not from the one before.
+            if is_cut_back && !numbers.is_empty() && numbers.is_subset(&before) {
                 world.fail(Some(node), "renewed: a copy that has lost commits went on as the same one");
-            } else if !is_cut_back && numbers > 1 {
+            } else if !is_cut_back && numbers.len() > 1 {
                 world.fail(Some(node), "renewed: a copy that has lost nothing went on as a new one");
             }
+            before = numbers;
             if let Err(what) = remembers(&all) {
                 world.fail(Some(node), what);
             }

@@ -84,7 +84,9 @@ pub(super) struct Member {
     /// The last position that it has read, and the one that its state goes through.
     pub read: u64,
     pub folded: u64,
-    /// The one that its database goes through.
+    /// The one behind those that a reader was told have been removed.
+    pub expired: u64,
+    /// The position that its database goes through.
     pub filed: Option<u64>,
     /// Once it has the channel open: whether more events may come.
     pub is_publishing: Option<bool>,
@@ -504,6 +506,19 @@ impl Truth {
         book.answers.push((answer, call, now));
     }
 
+    /// The same for one that is told where the log ends. The history shows an old answer, too, but not who got it, or when.
+    pub fn ends_at(&self, call: Duration, last: u64) -> Verdict {
+        self.answers(call, Answer::Last(last));
+        let Book { answers, told, .. } = &*self.book();
+        let earlier = answers.iter().take_while(|(.., returned)| *told > last && *returned < call);
+        match earlier.map(|(Answer::At(_, at) | Answer::Last(at), ..)| *at).max() {
+            Some(at) if at > last => Err(format!(
+                "linearizable: it is told that the log ends at {last}, though {at} was confirmed before it asked"
+            )),
+            _ => Ok(()),
+        }
+    }
+
     /// From now on it looks into these, which must not be trimmed.
     pub fn watches(&self, folders: Vec<[Disk; 2]>) {
         self.book().folders = folders;
@@ -562,8 +577,16 @@ impl Truth {
         let Book { calls, records, newest, has_gaps, .. } = &mut *self.book();
         match records.range(before + 1..).next().map(|(at, (record, _))| (*at, *record)) {
             Some(next) if next == (position, record) => return Ok(()),
-            Some((at, other)) => {
-                return Err(format!("same: read record {record} at {position}, others {other} at {at}"));
+            Some((at, _)) if at < position => {
+                return Err(format!(
+                    "same: it reads {position} behind {before}, and so skips the record at {at}"
+                ));
+            }
+            Some((at, _)) if at > position => {
+                return Err(format!("same: it reads a record at {position}, where others have none"));
+            }
+            Some((_, other)) => {
+                return Err(format!("same: it reads record {record} at {position}, and others {other}"));
             }
             None => {}
         }

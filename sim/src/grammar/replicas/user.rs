@@ -559,6 +559,7 @@ impl User {
 
     /// A reader is told that these records were removed.
     fn lacks(&self, positions: &Range<u64>) {
+        self.truth.of(self.node, |it| it.expired = it.expired.max(positions.end));
         self.judge(self.truth.archive(&self.work, self.node, |it| it.may_lack(positions)).unwrap_or(Ok(())));
     }
 
@@ -659,7 +660,7 @@ impl User {
                             self.judge(Err(format!("condition: record {record} is refused for no reason")));
                         }
                         self.truth.refuses(record);
-                        self.truth.answers(call, Answer::Last(last));
+                        self.judge(self.truth.ends_at(call, last));
                         sometimes!(REFUSED);
                     }
                     Err(error) => {
@@ -774,7 +775,7 @@ impl User {
                 sometimes!(ASIDE, !aside.is_empty());
                 self.judge(self.truth.keeps_aside(read, &aside));
             }
-            self.truth.answers(call, Answer::Last(latest));
+            self.judge(self.truth.ends_at(call, latest));
             if log.last() < latest {
                 self.judge(Err(format!("latest: it is {latest}, but this copy ends at {}", log.last())));
             }

@@ -50,7 +50,7 @@ impl User {
             _ => {
                 let call = self.truth.now();
                 if let Ok(Ok(latest)) = rt::timeout(PATIENCE, log.latest()).await {
-                    self.truth.answers(call, Answer::Last(latest));
+                    self.judge(self.truth.ends_at(call, latest));
                 }
             }
         }
