@@ -402,6 +402,25 @@ fn a_poll_during_a_cut_does_not_forget_what_its_bus_has_flushed() {
     assert_eq!(site.all.end(&found), 1);
 }
 
+/// For a moment the mesh still shows what it served before.
+#[test]
+fn a_poll_does_not_forget_what_its_bus_has_flushed_at_a_member_that_has_just_restarted() {
+    let (mut site, bus) = having_flushed();
+    site.all.crash(1);
+    site.all.start(1);
+    site.all.open([1], |log| log);
+    let found = site.all.on(0, async move {
+        loop {
+            match bus.poll(net::PollRequest::new()).await {
+                Ok(found) if !found.has_more => return found.events.len(),
+                Ok(_) => {}
+                Err(_) => rt::sleep(PACE).await,
+            }
+        }
+    });
+    assert_eq!(found, 1);
+}
+
 #[test]
 fn a_subscription_that_ends_with_its_bus_waits_for_what_that_has_flushed() {
     let (mut site, bus) = having_flushed();

@@ -11,6 +11,7 @@ use net_proto::bus::{Position, Shard};
 use net_shell::bus::adapter::{AdapterError, Page};
 
 use super::MeshAdapter;
+use crate::net::awaited::may_come;
 use crate::replicated::mark::has;
 use crate::{EntityId, places, rt};
 
@@ -60,7 +61,7 @@ fn raise(ends: &mut BTreeMap<Shard, Position>, (shard, to): (Shard, Position)) {
 
 impl MeshAdapter {
     /// How far a member has to be that has all events which others have acknowledged. For one that is gone another one tells that, which is not
-    /// late; one that refuses tells nothing. `None`: there is nobody to ask now, as during a cut.
+    /// late; one that refuses tells nothing. `None`: nobody answers now, as during a cut.
     async fn own_ends(&self, read: EntityId) -> Option<BTreeMap<Shard, Position>> {
         let members = self.own.lock().members.clone();
         for (member, news) in members.into_iter().filter(|(member, _)| *member != read) {
@@ -68,7 +69,11 @@ impl MeshAdapter {
             let to = if has(&all, member) { member } else { all.iter().find(|it| !it.is_late)?.id };
             let ends = self.ends(&places::by_id(to), false).await;
             self.ports.tell(Command::Leave { to, name: self.name.clone() });
-            let ends = ends.ok().or_else(|| has(&self.members(), to).then(Vec::new))?;
+            let ends = match ends {
+                // The mesh may go on showing one that has just restarted.
+                Err(why) if may_come(&why) || !has(&self.members(), to) => return None,
+                ends => ends.unwrap_or_default(),
+            };
             let mut own = self.own.lock();
             own.members.retain(|it, latest| (*it, *latest) != (member, news));
             ends.into_iter().for_each(|end| raise(&mut own.ends, end));
