@@ -197,3 +197,34 @@ fn a_long_way_is_found_as_soon_as_a_neighbour_is_silent() {
         assert!(all.status(0).members.iter().all(|member| member.is_heard), "from {from}");
     }
 }
+
+/// The dials of the voters 1 to 3 cross, directly and over others. So the first one knows ways that the others have not proven.
+fn having_just_met() -> Machines {
+    let delays = [[0, 17, 8, 4], [0, 0, 22, 1], [0, 0, 0, 3]];
+    Machines::seeded(36, &[""; 4], |a, b| delays[a as usize][b as usize] * MS)
+}
+
+#[test]
+fn a_log_is_founded_though_one_link_carries_nothing_in_one_direction() {
+    let mut all = having_just_met();
+    all.world.link(1, 2).config.cut = true;
+    all.open(1..4, |log| log.voters([1, 2, 3].map(id)));
+    all.append(2);
+}
+
+#[test]
+fn a_log_goes_on_if_only_the_challenges_of_its_leader_arrive_over_a_way() {
+    let mut all = having_just_met();
+    all.open(1..4, |log| log.voters([1, 2, 3].map(id)));
+    let log = all.log(1);
+    all.on(1, async move { log.elect(id(1)).await.expect("it leads") });
+    (2..4).for_each(|host| drop(all.log(host)));
+    all.run_for(2_218 * MS);
+    (2..4).for_each(|to| all.world.link(1, to).config.cut = true);
+    let done = [2, 3].map(|host| {
+        let log = all.log(host);
+        all.begin(host, async move { log.append("one").expect("room").await.expect("it is committed") })
+    });
+    all.run_for(secs(15));
+    assert!(done.iter().all(|done| done.lock().unwrap().is_some()), "{:?}", all.status(1));
+}

@@ -312,6 +312,8 @@ struct Round {
     switch_at: Option<Instant>,
     /// The others got time once already.
     waited: bool,
+    /// The active path has failed a challenge, so only an answer saves it: what arrives there proves the other direction.
+    is_doubted: bool,
 }
 
 impl Paths {
@@ -399,7 +401,7 @@ impl Paths {
         }
         self.latest = id;
         if id == self.active.id {
-            self.incumbent_lives(now);
+            self.incumbent_sends(now);
             if !self.active.validated && now >= self.next_round {
                 self.next_round = now + self.trial();
                 self.ask_active(now);
@@ -527,7 +529,7 @@ impl Paths {
         self.peer_wish = Some(number);
         self.wish_open = on != self.active.id;
         if !self.wish_open {
-            self.incumbent_lives(now);
+            self.incumbent_sends(now);
         } else if self.get(on).is_some_and(|p| p.confirmed) {
             self.switch(now, on, false);
         } else {
@@ -833,13 +835,20 @@ impl Paths {
 
     fn start_round(&mut self, now: Instant) {
         if self.round.is_none() {
-            self.round = Some(Round { switch_at: None, waited: false });
+            self.round = Some(Round { switch_at: None, waited: false, is_doubted: false });
             self.next_round = now + self.trial();
             self.ask_active(now);
         }
     }
 
-    /// The active path answered, or sent something newer than all others.
+    /// The active path has brought something newer than all others.
+    fn incumbent_sends(&mut self, now: Instant) {
+        if !self.round.as_ref().is_some_and(|round| round.is_doubted) {
+            self.incumbent_lives(now);
+        }
+    }
+
+    /// The active path stays.
     fn incumbent_lives(&mut self, now: Instant) {
         // A path that the peer uses outdoes one that only passes packets on.
         if !self.active.confirmed && self.candidates.iter().any(|p| p.answered && p.confirmed) {
@@ -866,6 +875,7 @@ impl Paths {
             }
             self.start_round(now);
         }
+        self.round.iter_mut().for_each(|round| round.is_doubted = true);
     }
 
     /// Ends a round that no candidate can win any more.

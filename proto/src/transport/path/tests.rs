@@ -445,6 +445,30 @@ fn a_silent_active_path_gives_way_to_a_resting_one_that_answers() {
 }
 
 #[test]
+fn a_path_that_has_failed_its_challenge_stays_only_if_it_answers_whatever_else_comes_from_there() {
+    for answers in [false, true] {
+        let mut p = paths(true);
+        let way = p.on_authenticated(at(10), via(), 1200, true).unwrap();
+        let asked = frames(&mut p);
+        p.on_response(at(20), way, challenge(&asked, way), PTO);
+        p.on_response(at(20), PathId(0), challenge(&asked, PathId(0)), PTO);
+        p.revalidate(at(100), PTO);
+        for ms in (100..1_500).step_by(10) {
+            p.handle_timeout(at(ms), PTO);
+            for (id, frame) in frames(&mut p) {
+                if let PathFrame::Challenge(data) = frame
+                    && (id == way || answers && ms > 1_100)
+                {
+                    p.on_response(at(ms), id, data, PTO);
+                }
+            }
+            p.on_authenticated(at(ms), addr(1, 1), 50, true);
+        }
+        assert_eq!(p.active(), if answers { PathId(0) } else { way });
+    }
+}
+
+#[test]
 fn local_addresses_matter_only_when_both_are_known() {
     let mut p = paths(true);
     let here = |last: u8| Some(core::net::IpAddr::from([192, 168, 0, last]));
