@@ -828,6 +828,29 @@ fn a_snapshot_that_a_caller_finds_damaged_is_replaced() {
 }
 
 #[test]
+fn a_new_member_waits_for_the_snapshot_that_is_made_in_the_place_of_the_only_one() {
+    for slow in [20 * MS, 300 * MS] {
+        let mut all = Machines::new(&[""; 2]);
+        all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+        let log = all.log(0);
+        let _fold = all.on(0, async move { log.fold::<Tally<true>>().await.expect("there is a state") });
+        write(&mut all, 0, 100);
+        let [file] = counts(&all, 0).try_into().expect("it has one");
+        all.world.disk(0, SNAPSHOTS).put(&file, b"damaged");
+        for folder in ["", "/snapshots", "/fold-count"] {
+            all.world.disk(0, format!("{LOG}{folder}")).worsen(0, &DiskFault::Slow(slow));
+        }
+        let builder = all.node(1).log("orders").voters([id(0)]).keep(KEEP);
+        let count = all.on(1, async move {
+            let log = builder.open().await.expect("it opens");
+            let fold = log.fold::<Tally<true>>().await.expect("there is a state");
+            fold.through(log.latest().await.expect("it is open")).await.expect("it has all").0
+        });
+        assert_eq!(count, 100);
+    }
+}
+
+#[test]
 fn events_outlast_a_restart_after_their_only_snapshot_was_found_damaged() {
     let mut all = Machines::new(&[""; 2]);
     let channel = |all: &mut Machines| {

@@ -145,6 +145,11 @@ impl Shelf {
         }
     }
 
+    /// Whether a fold here would make another snapshot in the place of one that is lost.
+    pub fn makes(&self, name: &str) -> bool {
+        self.every.is_some() && self.open().iter().any(|it| it == name)
+    }
+
     /// Unless this fold is open here, the copy keeps no more records for it than the other members do.
     pub fn release(&self, name: &str) {
         // Locked until it is done: a fold that is opened meanwhile sets its mark afterwards.

@@ -34,6 +34,8 @@ const TRIES: u8 = 10;
 const LEARNERS: Duration = Duration::from_secs(10);
 /// A fetch that makes no progress for so long gives way to that of another snapshot.
 const STALL: Duration = Duration::from_secs(30);
+/// So long a fold has to replace a damaged snapshot, before others hear that there is none.
+const REMAKE: Duration = Duration::from_secs(30);
 /// So long after the log was opened, it keeps the records for the folds that were open when its program ended.
 const GRACE: Duration = Duration::from_secs(60);
 
@@ -57,6 +59,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         origins: BTreeMap::new(),
         rivals: BTreeMap::new(),
         fetching: BTreeMap::new(),
+        remaking: BTreeMap::new(),
         replaced: BTreeSet::new(),
         offers: Offers::new(),
         own: Vec::new(),
@@ -205,6 +208,8 @@ struct Keeper {
     rivals: BTreeMap<String, Rival>,
     /// and what is to take its place.
     fetching: BTreeMap<String, (Saved, Running)>,
+    /// Damaged snapshots that are still told of, until this time at most. Who heard that there is none would go on without their records.
+    remaking: BTreeMap<String, (Saved, rt::Instant)>,
     /// What the disk would not remove, or could not yet do without. That is tried again with each snapshot.
     replaced: BTreeSet<Saved>,
     offers: Offers,
@@ -230,7 +235,7 @@ impl Keeper {
                 self.settle().await.inspect_err(|why| tracing::debug!(%why, "tried again soon")).is_ok();
             // Nothing tells when a voter is back for which a fold waits, nor when a majority knows one that is not noted here.
             let are_noted = self.fetching.keys().all(|name| self.held.contains_key(name));
-            let is_settled = is_settled && self.loads.is_empty() && are_noted;
+            let is_settled = is_settled && self.loads.is_empty() && self.remaking.is_empty() && are_noted;
             let again =
                 async { if is_settled { std::future::pending().await } else { rt::sleep(AGAIN).await } };
             // Offers go before the folds of this node, which may always have another snapshot.
@@ -297,7 +302,8 @@ impl Keeper {
     fn say(&self) {
         let bytes: u64 = self.lists.values().map(|list| list.size()).sum();
         self.shelf.bytes.store(bytes, Ordering::Relaxed);
-        self.group.saved(self.held.values().map(|(saved, _)| saved.clone()).collect(), bytes);
+        let told = |held: &Saved| self.remaking.get(&held.name).map_or(held, |(damaged, _)| damaged).clone();
+        self.group.saved(self.held.values().map(|(held, _)| told(held)).collect(), bytes);
     }
 
     fn refused(&mut self, is_refused: bool) {
@@ -309,6 +315,7 @@ impl Keeper {
     /// This is durable. Whoever knows its id may fetch it: only members of the log are told that.
     fn hold(&mut self, saved: Saved, list: Option<List>) {
         self.origins.remove(&saved.name);
+        self.remaking.remove(&saved.name);
         self.shelf.set_lost(&saved.name, false);
         let list = list.map(Arc::new);
         self.lists.insert(saved.name.clone(), list.clone().unwrap_or_default());
@@ -362,6 +369,9 @@ impl Keeper {
         tracing::warn!(fold = %saved.name, "a snapshot is damaged, and is fetched from other members");
         self.hold(lost(&saved), None);
         self.shelf.set_lost(&saved.name, true);
+        if self.shelf.makes(&saved.name) {
+            self.remaking.insert(saved.name.clone(), (saved.clone(), rt::now() + REMAKE));
+        }
         self.replaced.insert(saved);
         self.remove_replaced().await;
     }
@@ -632,22 +642,27 @@ impl Keeper {
 
     /// Gives folds what they wait for. Those for which nothing is coming hear that.
     async fn answer(&mut self) -> Result<(), StateError> {
+        let (now, before) = (rt::now(), self.remaking.len());
+        self.remaking.retain(|name, (_, until)| now < *until && self.shelf.makes(name));
+        if self.remaking.len() < before {
+            self.say();
+        }
         let mut result = Ok(());
         for (name, lacks, answer) in mem::take(&mut self.loads) {
-            let held = self.held(&name).filter(|held| held.covers() >= lacks.unwrap_or(1)).cloned();
-            let mut waits = false;
-            if let Some(saved) = held {
+            let (had, mut waits) = (self.held(&name).cloned(), false);
+            if let Some(saved) = had.clone().filter(|held| held.covers() >= lacks.unwrap_or(1)) {
                 match self.store.load(&saved).await {
                     Ok(Some((snapshot, _))) => {
                         _ = answer.try_send(snapshot);
                         continue;
                     }
-                    Ok(None) => {
-                        self.lose(saved).await;
-                        self.say();
-                    }
+                    Ok(None) => self.lose(saved).await,
                     Err(why) => (result, waits) = (Err(why), true),
                 }
+            }
+            // A fold that waits for a snapshot makes none.
+            if self.remaking.remove(&name).is_some() || had != self.held(&name).cloned() {
+                self.say();
             }
             if !answer.is_closed() && (waits || self.may_come(&name, lacks).await) {
                 self.loads.push((name, lacks, answer));
