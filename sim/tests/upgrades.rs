@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use net_proto::storage::{StoreOp, Stored};
 use net_sdk::ReplicatedLog;
 use net_sdk::fold::{Fold, Folded, Old};
 use net_sdk::log::{Gone, WhenFull};
@@ -404,4 +405,41 @@ fn an_old_program_that_went_on_from_a_snapshot_has_its_state_when_that_was_repla
     open(&mut all, 2..3);
     let again = fold::<First>(&mut all, 2);
     assert_eq!(all.on(2, async move { again.read().await.map(|it| First::clone(&it).0) }), Ok(104));
+}
+
+#[test]
+fn an_old_program_does_not_replace_a_damaged_snapshot_of_a_newer_one_that_others_have() {
+    // The damage is found when the old program offers a snapshot, or by a caller.
+    for is_early in [true, false] {
+        let mut all = three(Machines::new(&[""; 4]));
+        let _old = [0, 1].map(|host| fold::<Count<1, false>>(&mut all, host));
+        let new = fold::<Count<2, false>>(&mut all, 2);
+        write(&mut all, 0, 60);
+        all.on(2, async move { new.close().await });
+        all.run_for(secs(2));
+        all.crash(2);
+        let disk = all.world.disk(0, "node/net-logs/orders/snapshots");
+        let damage = || {
+            let Ok(Stored::Names(files)) = disk.hold().run(StoreOp::List) else { panic!("it has names") };
+            files.iter().for_each(|file| disk.put(file, b"damaged"));
+        };
+        if is_early {
+            damage();
+        }
+        let log = all.log(0);
+        all.on(0, async move { log.append(NEW).expect("room").await.expect("it is committed") });
+        write(&mut all, 0, 20);
+        if !is_early {
+            damage();
+        }
+        let node = all.node(3);
+        all.on(3, async move {
+            let log = node.connect(id(0)).await.expect("it is there").log("orders");
+            log.snapshot::<Count<2, false>>().await.expect("it answers");
+        });
+        all.run_for(secs(40));
+        open(&mut all, 3..4);
+        let log = all.log(3);
+        assert_eq!(all.on(3, count::<2, false>(log)), Ok(84));
+    }
 }

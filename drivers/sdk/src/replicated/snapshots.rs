@@ -545,6 +545,12 @@ impl Keeper {
 
     /// The same once more, for a snapshot that has this `rank` by what is held here: another member may hold one of a newer program.
     async fn rank_among_others(&mut self, name: &str, new: &Origin, rank: u8) -> Option<u8> {
+        // While the copy tells of a damaged one of a newer program as its own, it names none of those that others hold.
+        if self.remaking.get(name).is_some_and(|(damaged, _)| damaged.rank() > rank) {
+            self.remaking.remove(name);
+            self.say();
+            self.group.offers_now().await.ok()?;
+        }
         let Some(newer) = self.group.newer_elsewhere(name).filter(|newer| newer.rank() > rank) else {
             self.rivals.remove(name);
             return Some(rank);
