@@ -14,11 +14,11 @@ use crate::common::machines::{Machines, id};
 use crate::common::tally::{KEEP, RECORD, Tally};
 use crate::common::{MS, secs};
 
-const LOG: &str = "node/net-logs/orders";
-const SNAPSHOTS: &str = "node/net-logs/orders/snapshots";
+pub const LOG: &str = "node/net-logs/orders";
+pub const SNAPSHOTS: &str = "node/net-logs/orders/snapshots";
 
 /// The positions of so many new records.
-fn write(all: &mut Machines, host: u32, records: usize) -> Vec<u64> {
+pub fn write(all: &mut Machines, host: u32, records: usize) -> Vec<u64> {
     let log = all.log(host);
     let positions = all.on(host, async move {
         let mut positions = Vec::new();
@@ -32,7 +32,7 @@ fn write(all: &mut Machines, host: u32, records: usize) -> Vec<u64> {
 }
 
 /// Which of these records a reader on this machine gets.
-fn read(all: &mut Machines, host: u32, positions: &[u64]) -> Vec<u64> {
+pub fn read(all: &mut Machines, host: u32, positions: &[u64]) -> Vec<u64> {
     let (log, first, last) = (all.log(host), positions[0], positions[positions.len() - 1]);
     all.on(host, async move {
         let (mut tail, mut next, mut found) = (log.tail(Start::At(first)), first, Vec::new());
@@ -269,7 +269,7 @@ fn a_voter_that_lags_gets_past_a_damaged_record_that_only_the_leader_has_kept() 
     }
 }
 
-fn names(disk: &Disk) -> Vec<String> {
+pub fn names(disk: &Disk) -> Vec<String> {
     let Ok(Stored::Names(names)) = disk.hold().run(StoreOp::List) else { panic!("it has names") };
     names
 }
@@ -747,7 +747,7 @@ fn a_voter_that_waits_for_damaged_records_is_elected_if_no_other_can_be() {
 }
 
 /// The files of the fold `count` among the snapshots of a machine.
-fn counts(all: &Machines, host: u32) -> Vec<String> {
+pub fn counts(all: &Machines, host: u32) -> Vec<String> {
     let Ok(Stored::Names(names)) = all.world.disk(host, SNAPSHOTS).hold().run(StoreOp::List) else {
         panic!("it has names")
     };

@@ -236,7 +236,7 @@ impl<F: Fold> Task<F> {
                     continue;
                 }
                 // It would be held back for a member. As soon as that ends, a full disk may wait for it.
-                Ok(None) if self.shared.log.shelf().is_some_and(|shelf| shelf.group.lends()) => {
+                Ok(None) if self.shared.log.shelf().is_some_and(|shelf| shelf.lends(F::NAME)) => {
                     (self.pause, self.again) = (PAUSES.0, Some(self.runtime.now() + PAUSES.0));
                     continue;
                 }

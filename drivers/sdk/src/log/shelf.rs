@@ -57,6 +57,8 @@ pub(crate) struct Shelf {
     pub at_leader: Arc<async_lock::Mutex<Option<Answer>>>,
     /// By the name of the fold.
     pub losses: Arc<Mutex<BTreeMap<String, Loss>>>,
+    /// The folds of which this copy holds a whole snapshot.
+    pub whole: Arc<Mutex<Vec<String>>>,
 }
 
 /// Has something from when the snapshot of a fold is found damaged, until another one is there or is being made.
@@ -143,6 +145,12 @@ impl Shelf {
         } else {
             _ = told.try_recv();
         }
+    }
+
+    /// Whether a snapshot of this fold would be held back for a member that needs the one before.
+    pub fn lends(&self, name: &str) -> bool {
+        let is_whole = self.whole.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|it| it == name);
+        is_whole && self.group.lends()
     }
 
     /// Whether a fold here would make another snapshot in the place of one that is lost.

@@ -529,7 +529,7 @@ impl Keeper {
                 }
                 wait = PAUSES.1.min(wait * 2);
                 // It would be held back for a member. As soon as that ends, a full disk may wait for it.
-                while !is_awaited && shelf.group.lends() {
+                while !is_awaited && shelf.lends(&fold) {
                     wait = PAUSES.0;
                     if rt::timeout(wait, unwanted.recv()).await.is_ok() {
                         return;

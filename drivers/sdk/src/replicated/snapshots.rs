@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::mem;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
@@ -43,8 +43,8 @@ const GRACE: Duration = Duration::from_secs(60);
 pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping: Keeping) -> Shelf {
     let ((asks, asked), (tells, told)) = (async_channel::unbounded(), async_channel::unbounded());
     let every = keeping.trims().then(|| keeping.sizes().file);
-    let (open, bytes, at_leader, losses) = Default::default();
-    let shelf = Shelf { asks, group: group.clone(), every, open, bytes, at_leader, losses };
+    let (open, bytes, at_leader, losses, whole) = Default::default();
+    let shelf = Shelf { asks, group: group.clone(), every, open, bytes, at_leader, losses, whole };
     let grace = grace(tells.clone());
     let keeper = Keeper {
         store: Store::new(mesh.rt(), folder, log),
@@ -302,6 +302,9 @@ impl Keeper {
     fn say(&self) {
         let bytes: u64 = self.lists.values().map(|list| list.size()).sum();
         self.shelf.bytes.store(bytes, Ordering::Relaxed);
+        let whole =
+            self.held.values().filter(|(held, _)| held.covers() > 0).map(|(held, _)| held.name.clone());
+        *self.shelf.whole.lock().unwrap_or_else(PoisonError::into_inner) = whole.collect();
         let told = |held: &Saved| self.remaking.get(&held.name).map_or(held, |(damaged, _)| damaged).clone();
         self.group.saved(self.held.values().map(|(held, _)| told(held)).collect(), bytes);
     }

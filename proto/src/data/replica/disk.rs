@@ -188,8 +188,15 @@ impl Disk {
     pub fn keep_first(&mut self, kept: &Kept) -> Result<(), Unsound> {
         let kept = kept.to_vec();
         self.summary.kept = crate::hash::of(&kept);
-        self.files.mark(REPLICA, &kept).then_some(()).ok_or(Unsound)?;
+        self.mark_kept(&kept)?;
         self.mark_summary()
+    }
+
+    /// [`EARLIER`] goes with it: a copy opens only if the newest such commit is whole, and without that mark it would remove its old files.
+    fn mark_kept(&mut self, kept: &[u8]) -> Result<(), Unsound> {
+        let earlier = self.files.marked(EARLIER).map(<[u8]>::to_vec);
+        let fits = self.files.mark(REPLICA, kept) && earlier.is_none_or(|it| self.files.mark(EARLIER, &it));
+        fits.then_some(()).ok_or(Unsound)
     }
 
     /// The runs that a write takes away, and that readers have not seen.
@@ -349,7 +356,7 @@ impl Disk {
             // Should that file be lost, the records that it has replaced must not count again: snapshots may have the new ones.
             self.summary.end = self.summary.end.min(first.after);
             let kept = self.files.marked(REPLICA).unwrap_or_default().to_vec();
-            self.files.mark(REPLICA, &kept).then_some(()).ok_or(Unsound)?;
+            self.mark_kept(&kept)?;
             self.mark_summary()?;
             return self.files.commit(Vec::new()).map_err(|_| Unsound);
         }
@@ -387,7 +394,7 @@ impl Disk {
         }
         if let Some(kept) = kept.map(|kept| kept.to_vec()) {
             self.summary.kept = crate::hash::of(&kept);
-            self.files.mark(REPLICA, &kept).then_some(()).ok_or(Unsound)?;
+            self.mark_kept(&kept)?;
         }
         self.mark_summary()?;
         self.files.commit(runs).map_err(|_| Unsound)

@@ -383,8 +383,10 @@ impl Replicated {
             let feed = self.others.get(node).map(|other| OWN | other.link);
             damage.pages.iter().any(|page| Some(page.reader) == feed)
         };
+        // The page for another follower may come later, or have been given up for a second.
+        let needs = |node: &EntityId| self.others.get(node).is_some_and(|it| it.feed.asked == Some(first));
         let is_stuck = self.others.keys().any(waits)
-            && replica.members().voters().all(|voter| lacks(voter.node) || waits(&voter.node));
+            && replica.members().voters().all(|it| lacks(it.node) || waits(&it.node) || needs(&it.node));
         // The others may have trimmed them. A follower would wait for them for ever.
         if is_stuck {
             self.disk.files.release_lost(first);
