@@ -88,7 +88,8 @@ impl LogBuilder {
     }
 }
 
-/// A log. All clones are the same one; it is closed when the last is dropped.
+/// A log. All clones are the same one; it is closed when the last is dropped. That takes a moment, in which its folder cannot be opened:
+/// [`close`](Self::close) waits for it.
 #[derive(Clone, Debug)]
 pub struct Log {
     inner: net_shell::log::Log,

@@ -175,6 +175,11 @@ impl Printer {
     fn write(&mut self, found: &Finding) -> io::Result<bool> {
         for part in &found.parts {
             let end = match part {
+                Part::Records { first, run } if run.is_hole() => {
+                    let end = first + u64::from(run.len());
+                    self.lose(&found.file, &(*first..end), &Gone::Damaged.to_string())?;
+                    end
+                }
                 Part::Records { first, run } => {
                     for (position, event) in (*first..=self.to).zip(run.events().filter(|_| !run.is_hidden()))
                     {

@@ -22,6 +22,7 @@ use core::ops::Range;
 pub use files::{Cursor, Event, Files, FilesError, Page, Sizes};
 pub use format::{Content, MAX_KEY, MAX_MARKS, Marks, REPLICA};
 pub use inspect::{Finding, Inspector};
+pub(crate) use run::HOLE;
 pub use run::{MAX_RUN, Run, RunBuilder, RunEvent, RunEvents};
 pub use tail::{Batch, MAX_APPEND, MAX_WAITING, Refused, Seen, Tail};
 

@@ -10,6 +10,8 @@ use crate::data::event::{EventId, MAX_EVENT, ProducerId, Shard, name};
 
 /// Most events of a run.
 pub const MAX_RUN: u32 = 1 << 16;
+/// The name of a [hole](Run::is_hole).
+pub(crate) const HOLE: &str = "\0hole";
 
 /// Events next to each other, of one name and one life of one producer, with consecutive sequences.
 ///
@@ -67,6 +69,11 @@ impl Run {
     /// Whether a replicated log wrote it for itself. Its records have positions, and readers do not see them.
     pub fn is_hidden(&self) -> bool {
         self.name.first() == Some(&0)
+    }
+
+    /// Whether it stands for records of a replicated log that were lost before this copy could get them.
+    pub fn is_hole(&self) -> bool {
+        self.name == HOLE
     }
 
     /// The events, in order.

@@ -8,7 +8,7 @@ use core::ops::Range;
 use super::message::MAX_RUNS;
 use super::reserve::{MARKS, Outlook, Reserve};
 use super::wire::is_own;
-use super::{Kept, Write};
+use super::{Hole, Kept, Write};
 use crate::codec::Wire;
 use crate::log::{Files, REPLICA, Run};
 use crate::time::Instant;
@@ -168,6 +168,17 @@ impl Disk {
         };
         // A damaged commit may have had a newer one.
         let mut kept = Kept::decode_exact(kept).ok().filter(|kept| summary.is_of(kept)).ok_or(Unsound)?;
+        self.go_on_from(summary)?;
+        kept.take_back(self.summary.end);
+        Ok(Some(kept))
+    }
+
+    /// The same for a copy that needs none of its promises, and finds out by itself what else they came with.
+    pub fn opened_without_kept(&mut self) -> Result<(), Unsound> {
+        self.go_on_from(self.files.marked(SUMMARY).and_then(Summary::read).ok_or(Unsound)?)
+    }
+
+    fn go_on_from(&mut self, summary: Summary) -> Result<(), Unsound> {
         // A crash may leave a new file without its first commit. One that was to begin further on is hidden; one that was to replace
         // records has taken them away, and as the leader had others they were not committed.
         let end = summary.end.min(self.files.next() - 1);
@@ -178,10 +189,9 @@ impl Disk {
         if !self.keeps_all {
             self.files.may_take(0);
         }
-        kept.take_back(end);
         (self.marked, self.settled) = (summary.applied, summary.applied);
         (self.summary, self.start) = (Summary { end, ..summary }, summary.applied + 1);
-        Ok(Some(kept))
+        Ok(())
     }
 
     /// This is in the very next commit, which may come before that of the first write.
@@ -491,6 +501,8 @@ impl Disk {
                 self.hidden.push(before);
             }
             summary.visible = summary.applied;
+        } else if let Ok(Some(hole)) = Hole::of(&run) {
+            summary.visible = summary.visible.max(hole.visible.min(summary.applied));
         }
         self.held += run.bytes() + EACH;
         while self.held > RECENT

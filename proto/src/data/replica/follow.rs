@@ -5,7 +5,7 @@ use core::mem;
 
 use super::kept::{Members, Outline, Place};
 use super::lead::{Flow, Lead};
-use super::{Frame, Out, Replica, Role, Say, Write, wire};
+use super::{Frame, Hole, Out, Replica, Role, Say, Write, wire};
 use crate::identity::EntityId;
 use crate::log::Run;
 use crate::time::Instant;
@@ -109,7 +109,7 @@ impl Replica {
         runs: Vec<Run>,
         out: &mut Vec<Out>,
     ) {
-        if runs.iter().any(|run| wire::members_in(run).is_err()) {
+        if runs.iter().any(|run| wire::members_in(run).is_err() || Hole::of(run).is_err()) {
             // A newer version wrote it. Whoever voted by another list than the others would break the log.
             return;
         }

@@ -87,7 +87,7 @@ impl Replica {
     /// appended if a [`Write`](super::Write) replaces them before.
     pub fn append(&mut self, now: Instant, runs: Vec<Run>, out: &mut Vec<Out>) -> Result<u64, Refused> {
         self.can_lead()?;
-        if runs.is_empty() || runs.iter().any(|run| run.is_empty() || wire::is_own(run)) {
+        if runs.is_empty() || runs.iter().any(|run| run.is_empty() || wire::is_own(run) || run.is_hole()) {
             return Err(Refused::Run);
         }
         self.push(now, self.last().position, self.kept.term, runs, out);

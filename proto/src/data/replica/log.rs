@@ -78,7 +78,10 @@ pub enum Failure {
     #[error("it is the copy of another node: remove the folder, and the records come from the other members")]
     Foreign,
     /// What it promised is not there any more.
-    #[error("this copy is damaged: remove the folder, and the records come from the other members")]
+    #[error(
+        "this copy is damaged: if a majority of the voters has the log, remove the folder, and the records come from them; else keep it, and \
+         recover the log on the node that has most of it"
+    )]
     Damaged,
     /// It may be older than what it promised, and knows of no other voter that could bring it up to date. One that is
     /// [restored](Opening::Restore), or knows of others that were to vote, has waited 30 s for a leader.
@@ -187,6 +190,8 @@ struct Feed {
     cursor: Option<Cursor>,
     /// It was sent a BASE, and has not caught up since.
     is_behind: bool,
+    /// It waits for records that this copy cannot give, and that another voter does without.
+    is_starved: bool,
 }
 
 #[derive(Debug)]
@@ -521,7 +526,8 @@ impl Replicated {
 
     fn opened(&mut self) -> Result<(), Failure> {
         let is_begun = self.disk.files.next() > 1;
-        match (self.disk.opened()?, &self.opening) {
+        let found = self.disk.opened().or_else(|Unsound| self.begin_to_rebuild().map(Some))?;
+        match (found, &self.opening) {
             // Only a copy has a note. A crash has left a new file without its first commit, and the older ones are lost.
             (None, Opening::Join(_)) if is_begun && self.beside.has_note => {
                 self.disk.files.discard(self.random.max(1));
@@ -545,20 +551,26 @@ impl Replicated {
             }
             (Some(kept), _) => {
                 self.miss_lost_files(kept.outline.base.position);
+                let first = if self.mending.rebuilds { self.gone() + 1 } else { self.disk.start };
                 self.phase = Phase::Loading(kept);
                 self.told.push_back(Told::From(self.disk.start));
-                self.load(Cursor::new(self.disk.start))
+                self.load(Cursor::new(first))
             }
         }
     }
 
     fn loaded(&mut self, page: Page) -> Result<(), Failure> {
         for part in page.parts.map_err(FilesError::from)? {
+            self.rebuild(&part);
             match part {
+                Part::Records { first, .. } if first < self.disk.start => {}
+                Part::Lost { positions, .. }
+                    if positions.start < self.disk.start && positions.end <= self.disk.start => {}
                 Part::Records { first, run } => self.disk.recent.0.push_back((first, run)),
                 // Nobody may have them any more, and nobody can say whether they count.
                 Part::Lost { positions, .. } => {
-                    (self.disk.summary.end, self.mending.is_cut) = (positions.start - 1, true);
+                    (self.disk.summary.end, self.mending.is_cut) =
+                        (positions.start.max(self.disk.start) - 1, true);
                     break;
                 }
             }
@@ -757,6 +769,7 @@ impl Replicated {
             }
             let count: u64 = runs.iter().map(|run| u64::from(run.len())).sum();
             feed.sent.extend((count > 0).then_some(from + count - 1));
+            feed.is_starved &= count == 0;
             (feed.wanted, feed.asked) = (None, None);
             read.push(In::Read { to: *node, term: feed.term, from, runs });
         }
@@ -792,7 +805,9 @@ impl Replicated {
                     match (self.others.get_mut(&to), &frame.say) {
                         (Some(other), Say::Ack { .. }) => other.fits = true,
                         (Some(other), Say::Fork { .. }) => other.fits = false,
-                        (Some(other), Say::Base { .. }) => other.feed.is_behind = true,
+                        (Some(other), Say::Base { .. }) => {
+                            (other.feed.is_behind, other.feed.is_starved) = (true, false)
+                        }
                         _ => {}
                     }
                     self.send(to, &Message::Frame(frame));
@@ -807,7 +822,7 @@ impl Replicated {
                 Out::Read { to, term, from, through } => {
                     let Some(Other { feed, .. }) = self.others.get_mut(&to) else { continue };
                     if mem::replace(&mut feed.term, term) != term {
-                        feed.sent.clear();
+                        (feed.sent, feed.is_starved) = (VecDeque::new(), false);
                     }
                     feed.wanted = Some((from, through));
                 }
@@ -819,19 +834,16 @@ impl Replicated {
     /// Shows readers what is committed and durable here.
     fn apply(&mut self) {
         let Phase::Keeping(replica, _) = &self.phase else { return };
-        let upto = replica.committed.min(replica.durable);
+        let (upto, is_founded) =
+            (replica.committed.min(replica.durable), replica.kept.settled.1.is_founded());
         if self.disk.skip(upto) {
-            self.told.push_back(Told::From(self.disk.start));
-            while let Some(Submission { run, last, .. }) = self.outbox.pop() {
-                // A condition that cannot hold makes a read: no record is in doubt.
-                if last != Some(u64::MAX) {
-                    self.unsure += u64::from(run.len());
-                    self.aside.keep(&run);
-                }
-                self.told.push_back(Told::Settled(run, Outcome::Unknown));
-            }
+            self.has_missed();
         }
         while let Some(run) = self.disk.apply(upto) {
+            if run.is_hole() {
+                self.has_missed();
+                continue;
+            }
             let settled = self.outbox.settle(&run, self.disk.summary.visible);
             self.aside.settle(&run);
             self.told.push_back(Told::Committed(run));
@@ -839,7 +851,20 @@ impl Replicated {
         }
         // Nobody appends before, so a record shows it, too.
         let has_records = self.disk.summary.visible > 0 || self.disk.summary.gone > 0;
-        self.is_founded |= has_records || replica.kept.settled.1.is_founded();
+        self.is_founded |= has_records || is_founded;
+    }
+
+    /// It has gone past records without seeing them. Its own submissions may be among them.
+    fn has_missed(&mut self) {
+        self.told.push_back(Told::From(self.disk.summary.applied + 1));
+        while let Some(Submission { run, last, .. }) = self.outbox.pop() {
+            // A condition that cannot hold makes a read: no record is in doubt.
+            if last != Some(u64::MAX) {
+                self.unsure += u64::from(run.len());
+                self.aside.keep(&run);
+            }
+            self.told.push_back(Told::Settled(run, Outcome::Unknown));
+        }
     }
 
     /// Hands the leader what it does not have yet.

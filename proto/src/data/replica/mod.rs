@@ -15,6 +15,7 @@ mod beside;
 mod disk;
 mod follow;
 mod founding;
+mod hole;
 mod kept;
 mod lag;
 mod lead;
@@ -41,6 +42,7 @@ use thiserror::Error;
 use crate::identity::EntityId;
 use crate::log::Run;
 use crate::time::{Duration, Instant, Reason};
+use hole::Hole;
 use lead::{Flow, Lead};
 use pace::Pace;
 
@@ -519,12 +521,17 @@ impl Replica {
     fn push(&mut self, now: Instant, after: u64, term: u64, runs: Vec<Run>, out: &mut Vec<Out>) {
         let mut at = after;
         for run in &runs {
-            // A list that was learnt together with a base may be newer than records that come later.
+            // A list that was learnt together with a base or a hole may be newer than records that come later.
             if let Ok(Some(members)) = wire::members_in(run)
                 && at >= self.kept.newest().0
             {
                 self.kept.list(at + 1, members);
                 self.is_changed = true;
+            }
+            if let Ok(Some(Hole { settled, .. })) = Hole::of(run)
+                && settled.0 > self.kept.newest().0
+            {
+                (self.kept.settled, self.kept.later, self.is_changed) = (settled, Vec::new(), true);
             }
             at += u64::from(run.len());
         }

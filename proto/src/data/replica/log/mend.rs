@@ -8,12 +8,13 @@ use core::ops::Range;
 
 use super::{Failure, OWN, Opening, Other, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
-use crate::log::{Cursor, Gone, Page, Part, Run};
-use crate::replica::disk::Runs;
+use crate::log::{Cursor, Gone, MAX_RUN, Page, Part, Run};
+use crate::replica::disk::{Runs, Unsound};
 use crate::replica::founding::Founding;
+use crate::replica::kept::Outline;
 use crate::replica::message::Message;
 use crate::replica::upkeep::Upkeep;
-use crate::replica::{Frame, In, Kept, Say, Stand, beside};
+use crate::replica::{Frame, Hole, In, Kept, Place, Say, Stand, beside, wire};
 use crate::storage::StoreError;
 use crate::time::Instant;
 
@@ -32,6 +33,10 @@ pub(super) struct Mending {
     starved: Vec<u64>,
     /// When both are tried again.
     pub due: Option<Instant>,
+    /// The last position of which a reader has heard that it is lost.
+    pub lost: u64,
+    /// It is being recovered without its [`Kept`], and takes the terms from the records.
+    pub rebuilds: bool,
     /// Records that were not known to be committed are damaged, and were given up.
     pub is_cut: bool,
     /// It has become a new copy, and does not have all that was committed before that yet.
@@ -66,6 +71,8 @@ struct Damage {
     waited: u8,
     /// A patch has them, and could not be read.
     is_unread: bool,
+    /// The files have a [`Hole`] there: all voters were asked before.
+    is_hole: bool,
     /// Who lacks them, and whether for good: others have not come so far yet, or cannot read them now.
     lacking: BTreeMap<EntityId, bool>,
 }
@@ -151,6 +158,14 @@ impl Replicated {
 
     /// The files answer a reader. What they have lost is looked for elsewhere first.
     pub(super) fn paged(&mut self, mut page: Page) {
+        let is_hole = matches!(page.parts.as_deref(), Ok([Part::Records { run, .. }, ..]) if run.is_hole());
+        for part in page.parts.iter_mut().flatten() {
+            if let Part::Records { first, run } = part
+                && run.is_hole()
+            {
+                *part = Part::Lost { positions: *first..*first + u64::from(run.len()), why: Gone::Damaged };
+            }
+        }
         let is_damaged = |part: &Part| matches!(part, Part::Lost { why: Gone::Damaged, .. });
         let positions = match &mut page.parts {
             // Nobody knows how far that goes.
@@ -173,7 +188,7 @@ impl Replicated {
         };
         let Some(Range { start, end }) = positions else { return self.hand_out(page) };
         let end = self.beside.next_patch(start).map_or(end, |first| first.min(end));
-        let new = || Damage { end, is_reading: self.beside.look_for(start), ..Damage::default() };
+        let new = || Damage { end, is_hole, is_reading: self.beside.look_for(start), ..Damage::default() };
         let damage = self.mending.damaged.entry(start).or_insert_with(new);
         if damage.is_unread {
             (page.parts, page.next) = (Err(StoreError::Io), Cursor::new(start));
@@ -285,7 +300,7 @@ impl Replicated {
         }
     }
 
-    /// Does what follows from the state that it is in. Whether the replica was told something.
+    /// Does what follows from the state that it is in. Whether more may follow from that.
     pub(super) fn mend(&mut self, now: Instant) -> bool {
         if self.mending.due.take_if(|due| *due <= now).is_some() {
             self.mending.alone = self.mending.alone.map(|left| left.saturating_sub(1));
@@ -307,12 +322,14 @@ impl Replicated {
                 damage.lacking.extend(late.map(|(node, _)| (node, false)));
             }
         }
+        let lost = self.mending.lost;
         for (first, mut damage) in mem::take(&mut self.mending.damaged) {
-            self.ask_for(now, first, &mut damage);
+            self.ask_for(first, &mut damage);
             if !damage.pages.is_empty() {
                 self.mending.damaged.insert(first, damage);
             }
         }
+        let has_lost_more = lost < self.mending.lost;
         let Mending { damaged, starved, due, is_renewed, awaits_note, alone, .. } = &mut self.mending;
         *alone = alone.filter(|_| !matches!(&self.phase, Phase::Keeping(it, _) if it.leader().is_some()));
         if alone.take_if(|left| *left == 0).is_some() {
@@ -336,11 +353,11 @@ impl Replicated {
         if is_news {
             self.raft(now, In::Unfit(is_unfit));
         }
-        is_news
+        is_news || has_lost_more
     }
 
     /// Asks the next member for damaged records. If none is left, those who wait hear of it; readers only when no voter can have them.
-    fn ask_for(&mut self, now: Instant, first: u64, damage: &mut Damage) {
+    fn ask_for(&mut self, first: u64, damage: &mut Damage) {
         if damage.is_reading {
             return;
         }
@@ -366,7 +383,7 @@ impl Replicated {
         if damage.pages.is_empty() {
             return;
         }
-        if !heard.clone().any(|it| Some(it) == damage.asked) {
+        if !damage.is_hole && !heard.clone().any(|it| Some(it) == damage.asked) {
             (damage.asked, damage.waited) = (heard.find(|(node, _)| !damage.lacking.contains_key(node)), 0);
         }
         if let Some((node, _)) = damage.asked {
@@ -377,41 +394,83 @@ impl Replicated {
             }
             return;
         }
-        let lacks = |node: EntityId| node == self.me || damage.lacking.get(&node) == Some(&true);
-        let is_lost = replica.members().voters().all(|voter| lacks(voter.node));
+        let has_lost = |node: &EntityId| damage.lacking.get(node) == Some(&true);
+        let lacks = |node: &EntityId| damage.is_hole || *node == self.me || has_lost(node);
+        let voters = || replica.members().voters().map(|voter| &voter.node);
         let waits = |node: &EntityId| {
             let feed = self.others.get(node).map(|other| OWN | other.link);
             damage.pages.iter().any(|page| Some(page.reader) == feed)
         };
         // The page for another follower may come later, or have been given up for a second.
         let needs = |node: &EntityId| self.others.get(node).is_some_and(|it| it.feed.asked == Some(first));
-        let is_stuck = self.others.keys().any(waits)
-            && replica.members().voters().all(|it| lacks(it.node) || waits(&it.node) || needs(&it.node));
-        // The others may have trimmed them. A follower would wait for them for ever.
-        if is_stuck {
-            self.disk.files.release_lost(first);
-        }
-        let is_covered = || {
-            let voters: Vec<_> = replica.members().voters().map(|voter| voter.node).collect();
-            (damage.end - 1..u64::MAX).contains(&self.trimming.snapshots.bound(self.me, &voters))
-        };
-        // Without snapshots nothing shows that anybody does without old records, and a new member may be meant to take this one's place.
-        let is_passed = is_stuck && damage.pages.iter().all(|page| page.parts.is_ok()) && is_covered();
-        if is_passed {
-            self.raft(now, In::Trimmed(damage.end - 1));
-        }
+        let is_lost = voters().all(lacks);
+        let is_stuck =
+            self.others.keys().any(waits) && voters().all(|it| lacks(it) || waits(it) || needs(it));
+        let is_done_without = voters().any(has_lost);
+        // A follower would wait for them for ever. Where they would have been trimmed next, a BASE follows.
+        let is_released = is_stuck && self.disk.files.release_lost(first);
+        let hole = (is_stuck && !is_released).then(|| self.hole(first..damage.end)).flatten();
         for page in mem::take(&mut damage.pages) {
-            if page.reader > OWN && !is_passed {
-                self.mending.starved.push(page.reader - OWN);
-            } else if page.reader > OWN || is_lost || page.parts.is_err() {
-                self.hand_out(page);
-            } else {
-                damage.pages.push(page);
+            match (&hole, page.reader > OWN) {
+                (Some(run), true) if page.parts.is_ok() => {
+                    let next = Cursor::new(first + u64::from(run.len()));
+                    let parts = Ok([Part::Records { first, run: run.clone() }].into());
+                    self.hand_out(Page { reader: page.reader, parts, next });
+                }
+                (_, true) => {
+                    let link = page.reader - OWN;
+                    self.mending.starved.push(link);
+                    let waiting = self.others.values_mut().filter(|other| other.link == link);
+                    waiting.for_each(|other| other.feed.is_starved = is_done_without);
+                }
+                _ if page.parts.is_err() => self.hand_out(page),
+                _ if is_lost => {
+                    self.mending.lost = self.mending.lost.max(damage.end.saturating_sub(1));
+                    self.hand_out(page);
+                }
+                _ => damage.pages.push(page),
             }
         }
     }
 
+    /// What a follower gets for the first ones of these records.
+    fn hole(&self, lost: Range<u64>) -> Option<Run> {
+        let Phase::Keeping(replica, _) = &self.phase else { return None };
+        let (outline, settled) = (&replica.kept.outline, replica.kept.settled.clone());
+        let first = outline.at(lost.start).filter(|_| !lost.is_empty())?;
+        let last = (lost.end.min(lost.start + u64::from(MAX_RUN)) - 1).min(outline.end_at(lost.start));
+        Some(Hole { visible: self.disk.visible_at(last), settled }.run(replica.log, first, last))
+    }
+
     // --- promises
+
+    /// Its marks are damaged. A log that is recovered is a new one, to which no vote and no list of members of the old one matters.
+    pub(super) fn begin_to_rebuild(&mut self) -> Result<Kept, Unsound> {
+        if self.opening != Opening::Recover {
+            return Err(Unsound);
+        }
+        self.disk.opened_without_kept()?;
+        self.mending.rebuilds = true;
+        let outline = Outline::new(Place { term: (self.gone() > 0).into(), position: self.gone() });
+        Ok(Kept { term: 1, outline, ..Kept::new(self.random.max(1)) })
+    }
+
+    /// The next records of such a copy. They get the terms that a member would give them which fetches them before a base.
+    pub(super) fn rebuild(&mut self, part: &Part) {
+        let (true, Phase::Loading(kept)) = (self.mending.rebuilds, &mut self.phase) else { return };
+        let end = match part {
+            Part::Records { first, run } => {
+                kept.term = kept.term.max(if wire::is_own(run) { run.incarnation } else { 0 });
+                first + u64::from(run.len())
+            }
+            Part::Lost { positions, .. } => positions.end,
+        };
+        let count = end.saturating_sub(kept.outline.last().position + 1);
+        if count > 0 {
+            kept.outline.push(kept.term, count);
+            kept.outline.forget(self.disk.summary.applied);
+        }
+    }
 
     /// Makes the copy that is being opened a new one if it may have forgotten something. Whether it did.
     pub(super) fn renew(&mut self, kept: &mut Kept) -> Result<bool, Failure> {
