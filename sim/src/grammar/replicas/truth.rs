@@ -173,6 +173,8 @@ struct Book {
     /// By a record's number: who appended it in which opening, when, and behind which position alone.
     calls: Vec<((u32, u32), Duration, Option<u64>)>,
     refused: Vec<u64>,
+    /// Positions in conditions at which readers may find no record.
+    left_out: BTreeSet<u64>,
     /// Records behind which their call has another one.
     followed: BTreeSet<u64>,
     /// Appends with a name that nobody has repeated yet, each with its node.
@@ -216,10 +218,15 @@ impl Book {
             let length = lengths.get(&position).copied();
             length.ok_or_else(|| format!("a call was told of a record at {position}, which is lost"))
         };
+        let counts_as = |position: u64| match self.left_out.contains(&position) {
+            true => self.records.range(..=position).next_back().map_or(0, |(at, _)| *at),
+            false => position,
+        };
         let mut log = Log { refused: self.refused.iter().copied().collect(), ..Log::default() };
         for (record, (_, call, after)) in (0..).zip(&self.calls) {
             log.called.insert(record, *call);
-            log.conditions.extend(after.map(length).transpose()?.map(|offset| (record, offset)));
+            log.conditions
+                .extend(after.map(counts_as).map(length).transpose()?.map(|offset| (record, offset)));
         }
         for (answer, call, ret) in self.answers.iter().copied() {
             match answer {
@@ -565,6 +572,12 @@ impl Truth {
             ));
         }
         Ok(())
+    }
+
+    /// A condition is about to name this position. If it was left out, it counts as that of the record before it.
+    pub fn may_be_left_out(&self, position: u64) -> u64 {
+        self.book().left_out.insert(position);
+        position
     }
 
     /// This record will never be in the log.

@@ -599,8 +599,11 @@ impl User {
     }
 
     /// The position of the last record that it knows. A copy that has just begun behind records may end at one without any.
-    /// Who dawdles may name one before that, also amid the records of one call.
+    /// Who dawdles may name one before that, also amid the records of one call; others one that was left out behind it.
     fn last(&self, log: &ReplicatedLog, rng: &mut Rng) -> u64 {
+        if self.work.names_left_out() && rng.chance(500_000) {
+            return self.truth.may_be_left_out(log.status().committed);
+        }
         let last = if self.work.trims { self.truth.of(self.node, |it| it.read) } else { log.last() };
         if self.work.dawdles && rng.chance(500_000) {
             self.truth.before(last, rng.below(2) as usize)
@@ -656,7 +659,7 @@ impl User {
                 match receipt.await {
                     Ok(position) => self.confirms(&log, call, &records, position),
                     Err(LogError::Refused(Refused::Changed(last))) => {
-                        if after.is_none_or(|after| after == last) {
+                        if after.is_none_or(|after| after >= last) {
                             self.judge(Err(format!("condition: record {record} is refused for no reason")));
                         }
                         self.truth.refuses(record);

@@ -268,6 +268,11 @@ impl Work {
         matches!(self.trial, Some(Trial::LeaderBusy | Trial::LeaderSuspended)) && self.seed / 50 % 2 == 1
     }
 
+    /// Whether some conditions name how far the log is committed, which may be a record of its own.
+    pub const fn names_left_out(&self) -> bool {
+        self.seed % 6 == 4
+    }
+
     /// Whether the last leader is preferred instead of elected. That takes seconds, so it is rare.
     pub const fn ends_preferred(&self) -> bool {
         self.is_tended && self.seed % 3 == 2
