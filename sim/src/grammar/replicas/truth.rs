@@ -187,6 +187,8 @@ struct Book {
     told: u64,
     /// By position: the record that was read there, and the [`sum`] up to it.
     records: BTreeMap<u64, (u64, u64)>,
+    /// By position: the time that the first reader or state was given for it.
+    times: BTreeMap<u64, Duration>,
     /// The last record of each opening among them.
     newest: BTreeMap<(u32, u32), u64>,
     archive: Archive,
@@ -622,6 +624,14 @@ impl Truth {
             ));
         }
         Ok(())
+    }
+
+    /// A reader or a state is given this time for the record at that position.
+    pub fn is_timed(&self, who: &str, position: u64, time: Duration) -> Verdict {
+        let first = *self.book().times.entry(position).or_insert(time);
+        let differs =
+            || format!("time: {who} has {time:?} for the record at {position}, and others {first:?}");
+        (time == first).then_some(()).ok_or_else(differs)
     }
 
     /// The position of a record that was read before this one, with so many between them.

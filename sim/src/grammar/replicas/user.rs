@@ -40,17 +40,17 @@ const LOOK: Duration = ms(100);
 /// So long it waits for other voters or another leader, while things break.
 const PATIENCE: Duration = ms(600);
 
-/// The state that is computed from the log.
+/// The state that is computed from the log; and the position and the time of its last record.
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
-struct Sum(u64);
+struct Sum(u64, (u64, Duration));
 
 impl Fold for Sum {
     type Record = u64;
     const NAME: &'static str = "sum";
     const VERSION: u8 = 1;
 
-    fn apply(&mut self, position: u64, _time: Duration, record: u64) -> Result<(), String> {
-        self.0 = sum(self.0, position, record);
+    fn apply(&mut self, position: u64, time: Duration, record: u64) -> Result<(), String> {
+        *self = Self(sum(self.0, position, record), (position, time));
         Ok(())
     }
 
@@ -522,6 +522,7 @@ impl User {
             let found = match entry {
                 Entry::Record(record) => {
                     self.truth.archive(&self.work, self.node, |it| it.shows(record.position));
+                    self.judge(self.truth.is_timed("a reader", record.position, record.time));
                     vec![(record.position, number(&record.value).unwrap_or(u64::MAX))]
                 }
                 Entry::Lost { positions, why: Gone::Expired } if self.work.trims => {
@@ -593,6 +594,7 @@ impl User {
                 };
                 let found = number(&record.value).unwrap_or(u64::MAX);
                 self.judge(self.truth.reads(before, record.position, found));
+                self.judge(self.truth.is_timed("a reader", record.position, record.time));
                 before = record.position;
             }
         }
@@ -786,7 +788,9 @@ impl User {
                 self.truth.of(self.node, |it| it.folded = latest);
                 continue;
             };
-            let (through, found) = fold.through(latest).await.map(|state| (state.through(), state.0))?;
+            let (through, Sum(found, (position, time))) =
+                fold.through(latest).await.map(|state| (state.through(), state.clone()))?;
+            self.judge(self.truth.is_timed("a state", position, time));
             let mut last = through;
             while self.truth.sum_through(last).is_none() {
                 rt::sleep(LOOK).await;

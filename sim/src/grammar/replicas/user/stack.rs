@@ -64,6 +64,9 @@ impl User {
                     "state: through {through} the database is not what the records give"
                 )));
             }
+            self.judge(
+                state.tasks.iter().try_for_each(|(id, it)| self.truth.is_timed("a task", *id, it.created)),
+            );
             self.truth.of(self.node, |it| it.filed = Some(through));
         }
     }

@@ -110,7 +110,7 @@ impl User {
         let (began, has_given) = (opening(), self.truth.of(node, |it| it.has_given));
         let found = match self.work.is_heavy {
             true => log.snapshot().await.map(|it| it.map(|(Heavy(found), through)| (found, through))),
-            false => log.snapshot().await.map(|it| it.map(|(Sum(found), through)| (found, through))),
+            false => log.snapshot().await.map(|it| it.map(|(Sum(found, _), through)| (found, through))),
         };
         let has_stayed = began.is_some() && began == opening();
         match found {
