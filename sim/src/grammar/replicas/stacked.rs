@@ -93,6 +93,17 @@ impl Stacked {
         tasks
     }
 
+    /// For each of these records, by position: whether a database skips it. It reads no others than its own, and leaves events alone.
+    pub fn skips_of(&self, records: impl Iterator<Item = (u64, u64)>) -> Vec<(u64, bool)> {
+        let mut ids = BTreeSet::new();
+        let is_applied = |ids: &mut BTreeSet<u64>, position, record: u64| match record & !REST {
+            COMPLETED => ids.contains(&(record & REST)),
+            DELETED => ids.remove(&(record & REST)),
+            _ => record >= FOREIGN || self.tasks.contains(&record) && ids.insert(position),
+        };
+        records.map(|(position, record)| (position, !is_applied(&mut ids, position, record))).collect()
+    }
+
     /// The events that are known to be in the channel, and that a worker has yet to do.
     pub fn open_jobs(&self) -> impl Iterator<Item = u64> {
         let all = self.channel.heard.iter().flatten().map(|(_, event)| event).chain(&self.channel.owed);

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use net_proto::fold::{MAX_SKIPPED, Skipped};
 use net_proto::identity::EntityId;
 use net_proto::replica::Wish;
 use net_proto::time::{Duration, Instant};
@@ -661,6 +662,25 @@ impl Truth {
         self.sum_through(position)?;
         let Book { records, stacked, .. } = &*self.book();
         Some(stacked.tasks_of(records.range(..=position).map(|(at, (record, _))| (*at, *record))))
+    }
+
+    /// Whether a database that goes through this position names exactly the records that it has to skip, as far as somebody has read them.
+    pub fn are_skipped(&self, through: u64, said: &[&Skipped]) -> Verdict {
+        let Book { records, stacked, .. } = &*self.book();
+        // With so many it may have forgotten older ones, and merged them into the first.
+        let from = if said.len() < MAX_SKIPPED { 0 } else { said[1].positions.start };
+        let is_said = |position: u64| {
+            let range = said.get(said.partition_point(|it| it.positions.end <= position));
+            range.is_some_and(|it| it.positions.contains(&position))
+        };
+        let all = stacked.skips_of(records.range(..=through).map(|(at, (record, _))| (*at, *record)));
+        match all.into_iter().find(|(at, is_skipped)| *at >= from && *is_skipped != is_said(*at)) {
+            Some((at, true)) => {
+                Err(format!("skipped: the database lacks the record at {at}, and does not say so"))
+            }
+            Some((at, false)) => Err(format!("skipped: the database is said to lack the record at {at}")),
+            None => Ok(()),
+        }
     }
 
     /// Whether nobody publishes any more, each reader has all events, and each database all records.

@@ -67,6 +67,7 @@ impl User {
             self.judge(
                 state.tasks.iter().try_for_each(|(id, it)| self.truth.is_timed("a task", *id, it.created)),
             );
+            self.judge(self.truth.are_skipped(through, &Vec::from_iter(state.skipped())));
             self.truth.of(self.node, |it| it.filed = Some(through));
         }
     }
