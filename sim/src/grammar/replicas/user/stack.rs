@@ -3,9 +3,10 @@
 use std::future::pending;
 
 use net_proto::bus::mesh::Entry as Events;
+use net_proto::time::Duration;
 use net_sdk::channel::{Cursor, Item, Subscription};
-use net_sdk::db::{NetDb, Status};
-use net_sdk::fold::FoldError;
+use net_sdk::db::{NetDb, Status, Task};
+use net_sdk::fold::{FoldError, Table};
 use net_sdk::log::{Entry, LogError, Start};
 use net_sdk::net::Hosting;
 use net_sdk::{Channel, Mesh, ReplicatedLog, rt};
@@ -16,7 +17,7 @@ use super::super::stacked::{BUS, CHANNEL, KEPT};
 use super::super::truth::{Answer, Phase};
 use super::super::work::{body, number};
 use super::{Ended, LOOK, User, both, is_in_doubt};
-use crate::grammar::work::ms;
+use crate::grammar::work::{Verdict, ms};
 use crate::keyed::Rng;
 use crate::sometimes;
 
@@ -39,6 +40,23 @@ async fn may_have(log: &ReplicatedLog, mut before: u64, bytes: &[u8]) -> Result<
         before = record.position;
     }
     Ok(false)
+}
+
+/// Whether each index finds what a look at all tasks does. They are in no snapshot, so a member that goes on from one makes them anew.
+fn are_indexed(tasks: &Table<u64, Task>) -> Verdict {
+    let all = || tasks.iter().map(|(_, task)| task);
+    let with = |status| all().filter(move |task| task.status == status);
+    let mut by_time: Vec<&Task> = all().collect();
+    by_time.sort_by_key(|task| task.updated);
+    let indexes = [
+        ("open", tasks.open().eq(with(Status::Open))),
+        ("done", tasks.done().eq(with(Status::Done))),
+        ("updated_since", tasks.updated_since(Duration::ZERO).eq(by_time)),
+    ];
+    match indexes.into_iter().find(|(_, fits)| !fits) {
+        Some((name, _)) => Err(format!("indexed: `{name}` does not find the tasks that the database has")),
+        None => Ok(()),
+    }
 }
 
 impl User {
@@ -68,6 +86,7 @@ impl User {
                 state.tasks.iter().try_for_each(|(id, it)| self.truth.is_timed("a task", *id, it.created)),
             );
             self.judge(self.truth.are_skipped(through, &Vec::from_iter(state.skipped())));
+            self.judge(are_indexed(&state.tasks));
             self.truth.of(self.node, |it| it.filed = Some(through));
         }
     }
