@@ -46,6 +46,7 @@ pub(super) const AWAITED: &str = "a poll waits for what its bus has flushed at a
 pub(super) const VOTED: &str = "a vote leaves, and is on disk";
 pub(super) const WOKEN: &str = "a member that has rested asks behind records that are gone";
 pub(super) const FORGOTTEN: &str = "an append is repeated behind more names than a leader remembers";
+pub(super) const OUTRUN: &str = "a reader of every change finds its next record removed";
 const LOST: &str = "a copy is lost";
 
 /// Marks that a few seeds must reach,
@@ -54,7 +55,7 @@ pub const REQUIRED: &[&str] =
 /// and those that take a campaign.
 pub const RARE: &[&str] = &[
     DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT, FLUSHED, DONE, DEAD, BACK, ALONE, AWAITED, WOKEN,
-    FORGOTTEN,
+    FORGOTTEN, OUTRUN,
 ];
 /// Those that faults wait for.
 const MOMENTS: [&str; 4] = [LEADS, CONFIRMED, ELECTS, CHANGES];

@@ -87,6 +87,8 @@ pub(super) struct Member {
     pub folded: u64,
     /// The one behind those that a reader was told have been removed.
     pub expired: u64,
+    /// The position of the last change of its state that it was told, if it asks for each.
+    pub followed: Option<u64>,
     /// The position that its database goes through.
     pub filed: Option<u64>,
     /// Once it has the channel open: whether more events may come.
@@ -699,7 +701,8 @@ impl Truth {
     /// Whether all are well, know the same to be committed, and have read all of it.
     pub fn rests(&self) -> bool {
         let (last, committed) = (self.furthest(), self.of(0, |it| it.rests_at));
-        committed >= Some(last) && self.all(|it| it.is_done && (it.rests_at, it.read) == (committed, last))
+        let has_all = |it: &Member| it.read == last && it.followed.is_none_or(|at| at == last);
+        committed >= Some(last) && self.all(|it| it.is_done && it.rests_at == committed && has_all(it))
     }
 
     /// Whether nobody appends any more, and all have read and folded all that anybody has, or was told of.

@@ -2,6 +2,7 @@
 
 mod bus;
 mod crowd;
+mod each;
 mod jobs;
 mod lags;
 mod stack;
@@ -252,6 +253,9 @@ impl User {
         ];
         if self.work.trims {
             parts.push(rt::spawn(self.clone().compares(lists.clone())));
+        }
+        if let Some(fold) = fold.as_ref().filter(|_| self.work.follows()) {
+            parts.push(rt::spawn(self.clone().follows(fold.clone())));
         }
         if self.work.hunts {
             parts.push(rt::spawn(self.clone().diverges(mesh.clone(), log.clone())));

@@ -273,6 +273,11 @@ impl Work {
         self.seed % 6 == 4
     }
 
+    /// Whether the members read every change of their state.
+    pub const fn follows(&self) -> bool {
+        self.trims || self.seed % 5 == 1
+    }
+
     /// Whether the last leader is preferred instead of elected. That takes seconds, so it is rare.
     pub const fn ends_preferred(&self) -> bool {
         self.is_tended && self.seed % 3 == 2
