@@ -128,3 +128,17 @@ pub(super) fn most(disk: &Disk, of: impl Fn(&Commit) -> Option<u64>) -> u64 {
     });
     most.unwrap_or(0)
 }
+
+/// The records in the synced commits of a copy's newest file that end behind this position. Not those of the last one, which may be torn.
+pub(super) fn behind(disk: &Disk, position: u64) -> Vec<u64> {
+    let found = disk.find_synced(|name, file| {
+        let mut records = Vec::new();
+        let whole = name.starts_with('0').then(|| backwards(file).skip(1))?;
+        for commit in whole.take_while(|commit| commit.end > position + 1) {
+            let runs = commit.content.runs.iter().filter(|run| !run.is_hidden());
+            records.extend(runs.flat_map(|run| run.events()).filter_map(|event| number(event.body)));
+        }
+        Some(records)
+    });
+    found.unwrap_or_default()
+}

@@ -47,6 +47,7 @@ pub(super) const VOTED: &str = "a vote leaves, and is on disk";
 pub(super) const WOKEN: &str = "a member that has rested asks behind records that are gone";
 pub(super) const FORGOTTEN: &str = "an append is repeated behind more names than a leader remembers";
 pub(super) const OUTRUN: &str = "a reader of every change finds its next record removed";
+pub(super) const GIVEN_UP: &str = "a record that a copy had is nowhere but aside";
 const LOST: &str = "a copy is lost";
 
 /// Marks that a few seeds must reach,
@@ -55,7 +56,7 @@ pub const REQUIRED: &[&str] =
 /// and those that take a campaign.
 pub const RARE: &[&str] = &[
     DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT, FLUSHED, DONE, DEAD, BACK, ALONE, AWAITED, WOKEN,
-    FORGOTTEN, OUTRUN,
+    FORGOTTEN, OUTRUN, GIVEN_UP,
 ];
 /// Those that faults wait for.
 const MOMENTS: [&str; 4] = [LEADS, CONFIRMED, ELECTS, CHANGES];

@@ -123,6 +123,11 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
     world.run_for(plan.time)?;
     healed::stand(world, plan, work, truth)?;
     disks::audit(world, work, truth);
+    for node in 0..work.nodes {
+        if let Err(what) = truth.has_set_aside(node) {
+            world.fail(Some(node), what);
+        }
+    }
     if !work.trims && truth.all(|it| !it.is_damaged) {
         disks::recount(world, work.nodes, truth);
     }

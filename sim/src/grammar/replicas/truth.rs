@@ -12,7 +12,8 @@ use net_sdk::log::{AppendName, Status};
 
 use super::absence::Stage;
 use super::archive::Archive;
-use super::commits::{has_list, synced};
+use super::commits::{behind, has_list, synced};
+use super::faults::GIVEN_UP;
 use super::jobs::Jobs;
 use super::later::Crowd;
 use super::stacked::{self, FOREIGN, SHARDS, Stacked, Tasks};
@@ -22,6 +23,7 @@ use crate::checkers::{Broken, Checker, Seen, Wants};
 use crate::disk::Disk;
 use crate::grammar::work::Verdict;
 use crate::keyed::mix;
+use crate::sometimes;
 
 /// What everybody does now.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -89,6 +91,9 @@ pub(super) struct Member {
     pub expired: u64,
     /// The position of the last change of its state that it was told, if it asks for each.
     pub followed: Option<u64>,
+    /// Records that its disk had before it read them; and in the end those that it keeps aside, unless they were too many.
+    pub unread: BTreeSet<u64>,
+    pub aside: Option<BTreeSet<u64>>,
     /// The position that its database goes through.
     pub filed: Option<u64>,
     /// Once it has the channel open: whether more events may come.
@@ -650,6 +655,34 @@ impl Truth {
             }
             None => Ok(()),
         }
+    }
+
+    /// Notes what the first disk of a node has behind all that was read from it. Only where nothing is trimmed.
+    pub fn looks_ahead(&self, node: u32) {
+        let Book { members, folders, .. } = &mut *self.book();
+        let member = &mut members[node as usize];
+        if let Some([disk, _]) = folders.get(node as usize).filter(|_| member.disk == 0) {
+            member.unread.extend(behind(disk, member.reached.unwrap_or(0)));
+        }
+    }
+
+    /// Whether each record that a sound copy has had since it was opened is in the log, which rests, or aside. One with a condition or a
+    /// name may have been refused instead.
+    pub fn has_set_aside(&self, node: u32) -> Verdict {
+        let Book { members, records, calls, .. } = &*self.book();
+        let member = &members[node as usize];
+        let Some(aside) = member.aside.as_ref().filter(|_| !member.may_fail && !member.is_damaged) else {
+            return Ok(());
+        };
+        let read: BTreeSet<u64> = records.values().map(|(record, _)| *record).collect();
+        let is_plain = |record: &&u64| matches!(calls.get(**record as usize), Some(((by, _), _, None)) if *by != u32::MAX);
+        for record in member.unread.difference(&read).filter(is_plain) {
+            if !aside.contains(record) {
+                return Err(format!("aside: it had record {record}, which is neither in the log nor aside"));
+            }
+            sometimes!(GIVEN_UP);
+        }
+        Ok(())
     }
 
     /// The sum of the records up to this position, once somebody has read that far.

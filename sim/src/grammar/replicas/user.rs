@@ -200,6 +200,8 @@ impl User {
                 return pending().await;
             }
             self.truth.archive(&self.work, self.node, |it| it.opens(self.disk));
+            self.truth.of(self.node, |it| it.unread.clear());
+            self.truth.looks_ahead(self.node);
             let is_backup =
                 self.disk > 0 && self.truth.of(self.node, |it| it.has_backup && it.reached.is_none());
             let opened = match is_backup {
@@ -287,6 +289,7 @@ impl User {
                 self.fails(format!("{:?}", part.await));
                 break;
             }
+            self.notes_aside(log);
             let is_calm = !self.truth.is(Phase::Errands);
             let well = self.truth.is_over().then(|| log.status()).filter(|status| self.is_well(status));
             self.truth.of(self.node, |it| {
@@ -330,6 +333,17 @@ impl User {
         rt::sleep(LOOK).await;
         parts.iter().for_each(rt::Task::abort);
         self.truth.of(self.node, |it| it.closed());
+    }
+
+    /// Notes what the copy may have to give up, and in the end what it has kept of that.
+    fn notes_aside(&self, log: &ReplicatedLog) {
+        if !self.truth.is_over() {
+            return self.truth.looks_ahead(self.node);
+        }
+        let aside = log.aside();
+        let are_all = aside.len() as u64 >= log.status().aside;
+        let aside = are_all.then(|| aside.iter().filter_map(|it| number(&it.value)).collect());
+        self.truth.of(self.node, |it| it.aside = aside);
     }
 
     /// Opens the state. Nobody is shown one that lacks what the copy had before.
