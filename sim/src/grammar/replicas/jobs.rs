@@ -1,4 +1,4 @@
-//! What is known of the group of workers on the channel.
+//! What is known of the groups of workers on the channel.
 //!
 //! A worker does not see which member has handed a job out, nor when. But the log says who was the lender in each turn, a member can only hand
 //! out what its copy has, and only so many jobs are on their way to a worker as it fetches ahead. That bounds what may come again.
@@ -9,6 +9,9 @@ use std::sync::{Arc, Weak};
 use net_sdk::ReplicatedLog;
 
 use crate::grammar::work::Verdict;
+
+/// The names of the groups. Each has to do all jobs; some runs have only the first.
+pub(super) const GROUPS: [&str; 2] = ["workers", "auditors"];
 
 /// Whether no worker can do this job.
 pub(super) const fn is_hopeless(job: u64) -> bool {
@@ -22,10 +25,11 @@ struct When {
     committed: u64,
 }
 
-/// One life of a machine.
+/// One life of a machine, in one group.
 #[derive(Clone, Copy, Debug)]
 struct Worker {
     node: u32,
+    group: usize,
     prefetch: usize,
     since: When,
 }
@@ -71,11 +75,11 @@ pub(super) struct Jobs {
     workers: Vec<Worker>,
     attempts: Vec<Attempt>,
     fences: Vec<Fence>,
-    /// The first `Ok` of `done`: for which attempt, and when.
-    done: BTreeMap<u64, (u32, When)>,
+    /// By group and job, the first `Ok` of `done`: for which attempt, and when.
+    done: BTreeMap<(usize, u64), (u32, When)>,
     /// How many calls of `done` may count, as they were not told `Late`.
-    said: BTreeMap<u64, u32>,
-    dead: BTreeSet<u64>,
+    said: BTreeMap<(usize, u64), u32>,
+    dead: BTreeSet<(usize, u64)>,
 }
 
 impl Jobs {
@@ -95,9 +99,9 @@ impl Jobs {
     }
 
     /// The number of a new worker.
-    pub fn joins(&mut self, node: u32, prefetch: u32) -> usize {
+    pub fn joins(&mut self, node: u32, group: usize, prefetch: u32) -> usize {
         let since = self.tick();
-        self.workers.push(Worker { node, prefetch: prefetch as usize, since });
+        self.workers.push(Worker { node, group, prefetch: prefetch as usize, since });
         self.workers.len() - 1
     }
 
@@ -108,27 +112,28 @@ impl Jobs {
         }
         let when = self.tick();
         self.attempts.push(Attempt { job, number, worker, when });
-        Ok(self.done.contains_key(&job))
+        Ok(self.done.contains_key(&(self.workers[worker].group, job)))
     }
 
     /// A worker calls `done`,
-    pub fn finishes(&mut self, job: u64) {
-        *self.said.entry(job).or_default() += 1;
+    pub fn finishes(&mut self, group: usize, job: u64) {
+        *self.said.entry((group, job)).or_default() += 1;
     }
 
     /// and is told that this counts,
-    pub fn is_done(&mut self, job: u64, attempt: u32) {
+    pub fn is_done(&mut self, group: usize, job: u64, attempt: u32) {
         let now = self.tick();
-        self.done.entry(job).or_insert((attempt, now));
+        self.done.entry((group, job)).or_insert((attempt, now));
     }
 
     /// or that it does not.
-    pub fn is_late(&mut self, job: u64) {
-        self.said.entry(job).and_modify(|count| *count -= 1);
+    pub fn is_late(&mut self, group: usize, job: u64) {
+        self.said.entry((group, job)).and_modify(|count| *count -= 1);
     }
 
-    pub fn is_dead(&mut self, job: u64) -> Verdict {
-        self.dead.insert(job);
+    pub fn is_dead(&mut self, group: &str, job: u64) -> Verdict {
+        let group = GROUPS.iter().position(|it| *it == group).ok_or("jobs: a dead letter is of no group")?;
+        self.dead.insert((group, job));
         let is_known = self.published.contains_key(&job);
         is_known.then_some(()).ok_or_else(|| "jobs: nobody has published this dead letter".into())
     }
@@ -150,18 +155,20 @@ impl Jobs {
         self.fences.push(Fence { node, when, has, knows: None });
     }
 
+    /// In the first group.
     pub fn count_done(&self) -> usize {
-        self.done.len()
+        self.done.range(..(1, 0)).count()
     }
 
-    /// Whether this job, or one that was published later, is done.
+    /// Whether this job, or one that was published later, is done in the first group.
     pub fn goes_on(&self, job: u64) -> bool {
-        self.done.range(job..).next().is_some()
+        self.done.range((0, job)..(1, 0)).next().is_some()
     }
 
     /// Whether nobody has to get this job any more.
     pub fn is_over(&self, job: u64) -> bool {
-        self.dead.contains(&job) || self.said.get(&job).is_some_and(|count| *count > 0)
+        let is_over = |key| self.dead.contains(&key) || self.said.get(&key).is_some_and(|count| *count > 0);
+        is_over((0, job)) && self.workers.iter().all(|worker| is_over((worker.group, job)))
     }
 
     /// Whether the job may have been on its way to its worker at that moment.
@@ -199,13 +206,19 @@ impl Jobs {
         let (turns, mut latest) = (self.turns(lenders), BTreeMap::new());
         for attempt in &self.attempts {
             let Attempt { job, number, worker, when } = *attempt;
-            let (published, node) = (self.published[&job], self.workers[worker].node);
+            let (published, Worker { node, group, .. }) = (self.published[&job], self.workers[worker]);
             // The turns that may have had this job, and were over at that moment.
             let before = |then: When| {
                 turns.iter().filter(move |it| it.next <= then.committed && published.committed < it.reach)
             };
-            let story = || format!("published {published:?}, got {when:?}, lenders {lenders:?}, {turns:?}");
-            if let Some((finished, done)) = self.done.get(&job).filter(|(_, done)| done.tick < when.tick) {
+            let story = || {
+                format!(
+                    "group {group}, published {published:?}, got {when:?}, lenders {lenders:?}, {turns:?}"
+                )
+            };
+            if let Some((finished, done)) =
+                self.done.get(&(group, job)).filter(|(_, done)| done.tick < when.tick)
+            {
                 let is_of_former = before(*done).any(|it| self.may_be_of(attempt, it));
                 // Its lender had taken it from one of the two workers.
                 let was_taken = number != *finished && self.was_ahead(attempt, *done);
@@ -216,7 +229,7 @@ impl Jobs {
                     ));
                 }
             }
-            if let Some(Attempt { number: last, when: then, .. }) = latest.insert(job, *attempt) {
+            if let Some(Attempt { number: last, when: then, .. }) = latest.insert((group, job), *attempt) {
                 let is_overtaken = number < last && self.was_ahead(attempt, then);
                 if number <= last && !is_overtaken && before(when).next().is_none() {
                     return Err(format!(

@@ -178,7 +178,9 @@ impl User {
             drop(rt::spawn(self.clone().subscribes(mesh.clone())));
         }
         if self.work.has_workers {
-            drop(rt::spawn(self.clone().works(mesh.clone())));
+            for group in 0..self.work.groups() {
+                drop(rt::spawn(self.clone().works(mesh.clone(), group)));
+            }
             drop(rt::spawn(self.clone().uses_bus(mesh.clone())));
         }
         let is_learner = self.work.learner == Some(self.node);

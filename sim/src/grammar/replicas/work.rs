@@ -278,6 +278,11 @@ impl Work {
         self.trims || self.seed % 5 == 1
     }
 
+    /// How many groups do the jobs, where there are workers.
+    pub const fn groups(&self) -> usize {
+        if self.seed.is_multiple_of(3) { 1 } else { 2 }
+    }
+
     /// Whether the last leader is preferred instead of elected. That takes seconds, so it is rare.
     pub const fn ends_preferred(&self) -> bool {
         self.is_tended && self.seed % 3 == 2

@@ -1,4 +1,4 @@
-//! The events of the channel are jobs, too: each machine has a worker, and each member reads the dead letters.
+//! The events of the channel are jobs, too: each machine has a worker in each group, and each member reads the dead letters.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -10,7 +10,7 @@ use net_sdk::{Channel, Mesh, ReplicatedLog, rt};
 
 use super::super::absence::Stage;
 use super::super::faults::{AGAIN, BACK, DEAD, DONE};
-use super::super::jobs::is_hopeless;
+use super::super::jobs::{GROUPS, is_hopeless};
 use super::super::stacked::CHANNEL;
 use super::stack::event_of;
 use super::{Ended, LOOK, User, both, until};
@@ -32,9 +32,9 @@ impl Drop for Open {
 }
 
 impl User {
-    /// Works for as long as the machine runs.
-    pub(super) async fn works(self, mesh: Mesh) {
-        let mut rng = self.rng(9);
+    /// Works for as long as the machine runs. Each worker has a pace of its own, so one group is ahead of the other.
+    pub(super) async fn works(self, mesh: Mesh, group: usize) {
+        let mut rng = self.rng([9, 13][group]);
         let (prefetch, longest) = (rng.range(1, 4) as u32, rng.range(1, self.work.pace / 4));
         loop {
             let is_back = async {
@@ -47,16 +47,25 @@ impl User {
                 }
                 Ok(())
             };
-            if let Err(error) = both(self.takes_jobs(&mesh, &mut rng, prefetch, longest), is_back).await {
+            if let Err(error) =
+                both(self.takes_jobs(&mesh, group, &mut rng, prefetch, longest), is_back).await
+            {
                 return self.fails(error);
             }
         }
     }
 
     /// Joins the group. It gives some jobs back, and does not wait for the answer to `done`.
-    async fn takes_jobs(&self, mesh: &Mesh, rng: &mut Rng, prefetch: u32, longest: u64) -> Ended {
-        let worker = self.truth.jobs(|it| it.joins(self.node, prefetch));
-        let mut jobs = mesh.subscribe(CHANNEL).group("workers").prefetch(prefetch).await?;
+    async fn takes_jobs(
+        &self,
+        mesh: &Mesh,
+        group: usize,
+        rng: &mut Rng,
+        prefetch: u32,
+        longest: u64,
+    ) -> Ended {
+        let worker = self.truth.jobs(|it| it.joins(self.node, group, prefetch));
+        let mut jobs = mesh.subscribe(CHANNEL).group(GROUPS[group]).prefetch(prefetch).await?;
         while let Some(job) = jobs.next().await {
             let number = event_of(&job.bytes);
             self.seat.note(&format!("attempt {} at job", job.attempt()), number);
@@ -68,27 +77,27 @@ impl User {
             }
             rt::sleep(ms(rng.below(longest))).await;
             if !is_hopeless(number) && rng.chance(900_000) {
-                drop(rt::spawn(self.clone().finishes(job, number)));
+                drop(rt::spawn(self.clone().finishes(group, job, number)));
             }
         }
         Err("the jobs end".into())
     }
 
-    async fn finishes(self, job: Job, number: u64) {
+    async fn finishes(self, group: usize, job: Job, number: u64) {
         let (attempt, stage) = (job.attempt(), self.truth.stage());
         let is_held = matches!(stage, Stage::Piling(_)) || stage == Stage::Away(self.node);
         while is_held && self.truth.stage() == stage {
             rt::sleep(LOOK).await;
         }
-        self.truth.jobs(|it| it.finishes(number));
+        self.truth.jobs(|it| it.finishes(group, number));
         let done = job.done().await;
         self.seat.note(&format!("{done:?} for job"), number);
         match done {
             Ok(()) => {
-                self.truth.jobs(|it| it.is_done(number, attempt));
+                self.truth.jobs(|it| it.is_done(group, number, attempt));
                 sometimes!(DONE);
             }
-            Err(ChannelError::Late) => self.truth.jobs(|it| it.is_late(number)),
+            Err(ChannelError::Late) => self.truth.jobs(|it| it.is_late(group, number)),
             Err(ChannelError::Unreachable { .. }) => {}
             Err(error) => self.fails(error),
         }
@@ -100,7 +109,7 @@ impl User {
         }
         let mut letters = channel.dead_letters();
         while let Some(letter) = letters.next().await {
-            self.judge(self.truth.jobs(|it| it.is_dead(event_of(&letter.event.bytes))));
+            self.judge(self.truth.jobs(|it| it.is_dead(&letter.group, event_of(&letter.event.bytes))));
             sometimes!(DEAD);
         }
         Err("the dead letters end".into())
