@@ -48,6 +48,8 @@ pub(super) const WOKEN: &str = "a member that has rested asks behind records tha
 pub(super) const FORGOTTEN: &str = "an append is repeated behind more names than a leader remembers";
 pub(super) const OUTRUN: &str = "a reader of every change finds its next record removed";
 pub(super) const GIVEN_UP: &str = "a record that a copy had is nowhere but aside";
+pub(super) const DOUBTED: &str =
+    "a member has published into a cut, and is back behind records that are gone";
 const LOST: &str = "a copy is lost";
 
 /// Marks that a few seeds must reach,
@@ -56,7 +58,7 @@ pub const REQUIRED: &[&str] =
 /// and those that take a campaign.
 pub const RARE: &[&str] = &[
     DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT, FLUSHED, DONE, DEAD, BACK, ALONE, AWAITED, WOKEN,
-    FORGOTTEN, OUTRUN, GIVEN_UP,
+    FORGOTTEN, OUTRUN, GIVEN_UP, DOUBTED,
 ];
 /// Those that faults wait for.
 const MOMENTS: [&str; 4] = [LEADS, CONFIRMED, ELECTS, CHANGES];

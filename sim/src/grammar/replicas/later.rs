@@ -1,10 +1,10 @@
-//! What the busy applications of a plan never do: nothing at all, and more than a leader remembers.
+//! What the busy applications of a plan never do: nothing at all, go on without an answer, and more than a leader remembers.
 
 use net_proto::time::Duration;
 
 use super::absence::GONE;
 use super::disks;
-use super::faults::WOKEN;
+use super::faults::{DOUBTED, WOKEN};
 use super::hunt::all_but;
 use super::trial::{REPLACED, election};
 use super::truth::{Phase, Truth};
@@ -33,6 +33,73 @@ pub(super) enum Crowd {
     Repeats,
 }
 
+/// How far a node is with publishing into a cut.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Stream {
+    #[default]
+    Off,
+    /// It is to publish nothing more,
+    Asked,
+    /// and all that it has is stored.
+    Ready,
+    /// It publishes all the time, and does not wait until that is stored.
+    Flows,
+}
+
+/// A member is cut off for so many steps.
+fn cut(world: &mut World, work: &Work, node: u32, steps: u32) -> Result<(), Failure> {
+    (0..steps).try_for_each(|_| {
+        let alone = What::partition(Nodes::one(node), all_but(node, work.nodes));
+        world.schedule_fault(Fault::new(Duration::ZERO, STEP + ms(1), alone));
+        world.run_for(STEP)
+    })
+}
+
+/// It stays so until the others have removed what it lacks. Answers whether they have.
+fn leave_behind(world: &mut World, work: &Work, truth: &Truth, node: u32) -> Result<bool, Failure> {
+    let (before, end) = (truth.furthest(), world.now() + TRIMMED);
+    let has_trimmed = |world: &World| {
+        let mut others = (0..work.nodes).filter(|it| *it != node && work.is_trimming(*it));
+        others.all(|it| disks::has_trimmed(world, work, truth, it, before))
+    };
+    truth.enter(Phase::Filling);
+    while !has_trimmed(world) && world.now() < end {
+        cut(world, work, node, 1)?;
+    }
+    truth.enter(Phase::Calm);
+    Ok(has_trimmed(world) && truth.of(node, |it| it.read) <= before)
+}
+
+/// A follower publishes into a cut, and loses what is on its way with its association. When it is back it cannot tell whether that is
+/// among the records that are gone, and later events wait behind it. The faults of a plan rarely bring all of this together.
+pub(super) fn doubt(world: &mut World, work: &Work, truth: &Truth) -> Result<(), Failure> {
+    truth.enter(Phase::Calm);
+    let limit = GONE + REPLACED + election(work);
+    world.eventually(limit, "steady: that all follow one leader", |_| truth.lead().is_some())?;
+    let leader = truth.lead().map(|(leader, _)| leader);
+    let can = |node: &u32| Some(*node) != leader && work.has_stack(*node) && work.is_trimming(*node);
+    // Nobody trims without the first node if that computes a state of its own.
+    let Some(node) = (1..work.nodes).find(can) else { return Ok(()) };
+    let unsure = truth.of(node, |it| it.status.unsure);
+    // What is under way when the cut begins has mostly arrived, and would take the room of what has not.
+    truth.of(node, |it| (it.asks_nothing, it.writes_nothing, it.stream) = (true, true, Stream::Asked));
+    let is_ready = |_: &World| truth.of(node, |it| it.stream == Stream::Ready);
+    world.eventually(limit, "steady: that the events of a member are stored", is_ready)?;
+    world.run_for(ANSWERED)?;
+    truth.of(node, |it| it.stream = Stream::Flows);
+    cut(world, work, node, 2)?;
+    truth.of(node, |it| it.hangs_up = true);
+    cut(world, work, node, 2)?;
+    truth.of(node, |it| (it.asks_nothing, it.writes_nothing, it.stream) = (false, false, Stream::Off));
+    leave_behind(world, work, truth, node)?;
+
+    let (since, count) = (truth.now(), truth.stacked(|it| it.channel.count()));
+    let go_on = |_: &World| truth.all(|it| it.served > since && it.life.heard as u64 >= count);
+    world.eventually(limit, "doubted: that all write again, and get the events", go_on)?;
+    sometimes!(DOUBTED, truth.of(node, |it| it.status.unsure) > unsure);
+    Ok(())
+}
+
 /// A member that makes no call is cut off until the others have removed what it lacks, and begins again just before it is back. The
 /// calls of a busy one are all from the first moment of a cut, when its copy was not behind yet, and further ones wait for those.
 pub(super) fn nap(world: &mut World, work: &Work, truth: &Truth) -> Result<(), Failure> {
@@ -43,26 +110,12 @@ pub(super) fn nap(world: &mut World, work: &Work, truth: &Truth) -> Result<(), F
     truth.of(node, |it| (it.asks_nothing, it.writes_nothing) = (true, true));
     world.run_for(ANSWERED)?;
 
-    let cut = |world: &mut World| {
-        let alone = What::partition(Nodes::one(node), all_but(node, work.nodes));
-        world.schedule_fault(Fault::new(Duration::ZERO, STEP + ms(1), alone));
-        world.run_for(STEP)
-    };
-    cut(world)?;
-    let (before, end) = (truth.furthest(), world.now() + TRIMMED);
-    let has_trimmed = |world: &World| {
-        let mut others = (0..work.nodes).filter(|it| *it != node && work.is_trimming(*it));
-        others.all(|it| disks::has_trimmed(world, work, truth, it, before))
-    };
-    truth.enter(Phase::Filling);
-    while !has_trimmed(world) && world.now() < end {
-        cut(world)?;
-    }
-    sometimes!(WOKEN, has_trimmed(world) && truth.of(node, |it| it.read) <= before);
-    truth.enter(Phase::Calm);
+    cut(world, work, node, 1)?;
+    let is_behind = leave_behind(world, work, truth, node)?;
+    sometimes!(WOKEN, is_behind);
     truth.of(node, |it| (it.asks_nothing, it.writes_nothing) = (false, rng.chance(700_000)));
     let last = truth.furthest();
-    (0..2).try_for_each(|_| cut(world))?;
+    cut(world, work, node, 2)?;
 
     let limit = GONE + REPLACED + election(work);
     let has_asked = |_: &World| truth.of(node, |it| it.folded >= last);

@@ -118,6 +118,9 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
     if work.naps() {
         later::nap(world, work, truth)?;
     }
+    if work.doubts() {
+        later::doubt(world, work, truth)?;
+    }
     truth.enter(Phase::Errands);
     faults::schedule(world, plan, work, truth);
     world.run_for(plan.time)?;

@@ -15,7 +15,7 @@ use super::archive::Archive;
 use super::commits::{behind, has_list, synced};
 use super::faults::GIVEN_UP;
 use super::jobs::Jobs;
-use super::later::Crowd;
+use super::later::{Crowd, Stream};
 use super::stacked::{self, FOREIGN, SHARDS, Stacked, Tasks};
 use super::work::Work;
 use crate::checkers::history::Log;
@@ -118,6 +118,7 @@ pub(super) struct Member {
     /// It is not to append for now, or to ask for the latest.
     pub writes_nothing: bool,
     pub asks_nothing: bool,
+    pub stream: Stream,
     /// It is to do this, and is not through yet.
     pub crowd: Option<Crowd>,
     /// It is to close the log, and open it again.

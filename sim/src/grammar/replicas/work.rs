@@ -303,6 +303,11 @@ impl Work {
         matches!(self.seed % 100, 12 | 52 | 72 | 77 | 92 | 97) && self.least >= 3
     }
 
+    /// Whether a member [publishes into a cut](super::later::doubt).
+    pub const fn doubts(&self) -> bool {
+        self.is_impatient && self.is_stacked && self.least >= 3
+    }
+
     /// Whether there are [more names](super::later::crowd) than a leader remembers.
     pub const fn is_crowded(&self) -> bool {
         matches!(self.seed % 100, 26 | 66 | 86)

@@ -13,6 +13,7 @@ use net_sdk::{Channel, Mesh, ReplicatedLog, rt};
 
 use super::super::absence::Stage;
 use super::super::faults::{DISCARDED, HEARD, NO_TASK};
+use super::super::later::Stream;
 use super::super::stacked::{BUS, CHANNEL, KEPT};
 use super::super::truth::{Answer, Phase};
 use super::super::work::{body, number};
@@ -167,6 +168,20 @@ impl User {
                 continue;
             }
             let new = |_| self.truth.stacked(|it| it.channel.publishes((self.node, opening)));
+            let stream = self.truth.of(self.node, |it| it.stream);
+            match stream {
+                Stream::Off | Stream::Ready => {}
+                Stream::Asked => self.truth.of(self.node, |it| it.stream = Stream::Ready),
+                Stream::Flows => {
+                    let event = new(0);
+                    self.truth.jobs(|it| it.publishes(event));
+                    channel.publish_bytes(CHANNEL, body(EVENT ^ event, 1))?;
+                }
+            }
+            if stream != Stream::Off {
+                rt::sleep(LOOK / 2).await;
+                continue;
+            }
             let most = if self.work.is_impatient { 8 } else { 3 };
             let events: Vec<u64> = (0..rng.range(1, most)).map(new).collect();
             let (before, mut last) = (log.last(), Vec::new());
