@@ -93,6 +93,9 @@ fn live(plan: &Plan) -> Result<u64, Failure> {
 
 fn swarm(args: &[String]) -> Result<ExitCode, String> {
     let o = options(args)?;
+    if o.bug.is_some() {
+        return Err("a swarm plants no bug: `world planted --bug NAME` does".into());
+    }
     let template = scenario::swarm(&o.scenario, o.nodes, Duration::from_secs(o.seconds)).at_most(o.faults);
     let mut failed = 0;
     for seed in o.from..o.from + o.runs {
