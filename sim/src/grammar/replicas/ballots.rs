@@ -1,14 +1,14 @@
-//! Votes as they leave a machine, where ciphers hide nothing. One that is on no disk does harm only if it decides an election, and its
-//! copy forgets it or gives another one just then.
+//! Votes and ACKs as they leave a machine, where ciphers hide nothing. A vote that is on no disk does harm only if it decides an election,
+//! and its copy forgets it or gives another one just then; an ACK for other records than the leader's only if it makes a majority.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use net_proto::codec::{Reader, Wire};
 use net_proto::replica::{Frame, Say};
 use net_proto::time::Duration;
 
-use super::disks::last_vote;
-use super::faults::VOTED;
+use super::disks::{last_vote, term_at};
+use super::faults::{COMPARED, VOTED};
 use super::truth::Truth;
 use crate::checkers::{Broken, Checker, Seen, Wants};
 use crate::disk::Disk;
@@ -16,6 +16,8 @@ use crate::sometimes;
 
 /// Longer datagrams are not searched: they carry records, and few of them a vote.
 const SHORT: usize = 256;
+/// So many ACKs of a copy in a term are compared. Records that the leader does not have come before those that it sends.
+const FIRST_ACKS: u8 = 3;
 
 pub(super) struct Ballots {
     truth: Truth,
@@ -23,11 +25,13 @@ pub(super) struct Ballots {
     log: Option<u64>,
     /// Copy, term, and whether it stood itself.
     seen: BTreeSet<(u64, u64, bool)>,
+    /// By copy and term.
+    acks: BTreeMap<(u64, u64), u8>,
 }
 
 impl Ballots {
     pub const fn new(truth: Truth, folders: Vec<[Disk; 2]>) -> Self {
-        Self { truth, folders, log: None, seen: BTreeSet::new() }
+        Self { truth, folders, log: None, seen: BTreeSet::new(), acks: BTreeMap::new() }
     }
 
     /// Whether a loss of power would leave a copy without this vote. The machine that sends it may only relay it.
@@ -37,6 +41,22 @@ impl Ballots {
         let fits = |(at, vote): (u64, u64)| at > term || at == term && vote != 0 && (vote == copy) == stands;
         let mut fitting = newest.map(fits).peekable();
         fitting.peek().is_some() && !fitting.any(|fits| fits)
+    }
+
+    /// Whether the disk of a copy has a record of another term than the leader's where it acknowledges one.
+    fn has_another(&mut self, copy: u64, term: u64, position: u64) -> bool {
+        let count = self.acks.entry((copy, term)).or_default();
+        if *count == FIRST_ACKS || !self.truth.all(|it| !it.is_damaged) {
+            return false;
+        }
+        *count += 1;
+        let leading = (0..).zip(&self.folders).filter(|(node, _)| self.truth.has_led(*node, term));
+        let leaders =
+            leading.flat_map(|(_, disks)| disks).find_map(|disk| term_at(disk, None, term, position));
+        let own = || self.folders.iter().flatten().find_map(|disk| term_at(disk, Some(copy), term, position));
+        let Some((leaders, own)) = leaders.and_then(|leaders| Some((leaders, own()?))) else { return false };
+        sometimes!(COMPARED);
+        leaders != own
     }
 }
 
@@ -61,6 +81,12 @@ impl Checker for Ballots {
             let ballot = match say {
                 Say::Vote { is_asking: false, .. } => (replica, term, true),
                 Say::Grant { is_asking: false } => (replica, term, false),
+                Say::Ack { durable } if self.has_another(replica, term, durable) => {
+                    let what = format!(
+                        "acks: {say:?} leaves in term {term}, and its leader has another record there"
+                    );
+                    return Err(Broken::at(*node, what));
+                }
                 _ => continue,
             };
             if self.seen.insert(ballot) {

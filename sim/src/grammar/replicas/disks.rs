@@ -126,6 +126,8 @@ struct Mark {
     vote: u64,
     /// Term and position of the last record.
     last: (u64, u64),
+    /// The same of the base, and of the last record of each term behind it.
+    ends: Vec<(u64, u64)>,
     /// Position of the list of members that is not known to be committed.
     listed: Option<u64>,
     voters: usize,
@@ -144,8 +146,10 @@ impl Mark {
         r.u8("version")?;
         let (copy, term, vote) = (r.u64("copy")?, r.u64("term")?, r.u64("vote")?);
         let mut last = (r.u64("term")?, r.u64("position")?);
+        let mut ends = vec![last];
         for _ in 0..r.u16("terms")? {
             last = (r.u64("term")?, r.u64("position")?);
+            ends.push(last);
         }
         r.u64("position")?;
         let settled = Members::decode(r)?;
@@ -161,7 +165,7 @@ impl Mark {
         // A new copy has had no list.
         let step = if before.is_empty() { 0 } else { before.symmetric_difference(&voters).count() };
         let drops_policy = !before.is_empty() && drops_policy(&settled, &members);
-        Ok(Self { copy, term, vote, last, listed, voters: voters.len(), step, drops_policy })
+        Ok(Self { copy, term, vote, last, ends, listed, voters: voters.len(), step, drops_policy })
     }
 }
 
@@ -234,6 +238,18 @@ pub(super) fn recount(world: &mut World, nodes: u32, truth: &Truth) {
 pub(super) fn last_vote(disk: &Disk, copy: u64) -> Option<(u64, u64)> {
     let of = |commit: Commit| Mark::of(&commit).filter(|it| it.copy == copy).map(|it| (it.term, it.vote));
     disk.find_synced(|name, file| name.starts_with('0').then(|| backwards(file).find_map(of)).flatten())
+}
+
+/// The term of the record that a copy would have at this position, if the power failed now and left it in `term`. `copy` is a follower;
+/// `None` is whichever has stood in that term.
+pub(super) fn term_at(disk: &Disk, copy: Option<u64>, term: u64, position: u64) -> Option<u64> {
+    let newest = |file: &[u8]| backwards(file).find_map(|commit| Mark::of(&commit));
+    let mark = disk.find_synced(|name, file| name.starts_with('0').then(|| newest(file)).flatten())?;
+    if mark.term != term || mark.copy != copy.unwrap_or(mark.vote) || position <= mark.ends[0].1 {
+        return None;
+    }
+    let behind = if copy.is_some() { mark.last.0 } else { term };
+    Some(mark.ends.iter().find(|(_, end)| position <= *end).map_or(behind, |(term, _)| *term))
 }
 
 /// The numbers that a copy has had. The last commit of a file may be torn.
