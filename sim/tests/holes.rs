@@ -1,10 +1,14 @@
 //! Records that no voter has any more hold up no member, and cost it no others.
 
+use std::time::Duration;
+
+use net_sdk::fold::Fold;
 use net_sdk::log::{LogError, ReplicaFailure};
+use net_sim::LinkConfig;
 
 use crate::common::machines::{Machines, id};
-use crate::common::secs;
 use crate::common::tally::{KEEP, Tally};
+use crate::common::{MS, secs};
 use crate::mended::{LOG, names, read, write};
 
 fn put(all: &mut Machines, host: u32, text: &'static str) -> u64 {
@@ -175,25 +179,6 @@ fn each_new_member_goes_on_from_a_snapshot_and_has_the_records_between_the_holes
 }
 
 #[test]
-fn a_leader_that_cannot_give_a_follower_its_records_hands_over_to_one_that_has_trimmed_them() {
-    let mut all = Machines::new(&[""; 5]);
-    let voters = [0, 1, 2, 3, 4].map(id);
-    all.open([0], |log| log.voters(voters));
-    all.open(1..5, |log| log.voters(voters).keep(KEEP));
-    write(&mut all, 3, 1);
-    all.crash(3);
-    put(&mut all, 0, "the first");
-    write(&mut all, 0, 100);
-    restart_damaged(&mut all, 0, &["the first"]);
-    elect(&mut all, 0);
-    // For all that the leader knows, this one has the record.
-    all.crash(4);
-    all.start(3);
-    all.open([3], |log| log.keep(KEEP));
-    all.append(3);
-}
-
-#[test]
 fn the_only_voter_is_opened_or_recovered_wherever_a_bit_of_its_founding_has_turned() {
     let mut recovered = 0;
     for at in (0..2_600).step_by(97) {
@@ -230,4 +215,197 @@ fn the_only_voter_is_opened_or_recovered_wherever_a_bit_of_its_founding_has_turn
         }
     }
     assert!(recovered > 0);
+}
+
+#[test]
+fn a_recovery_without_the_mark_keeps_the_records_before_a_gap() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..2, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    all.open([2], |log| log.voters([0, 1, 2].map(id)));
+    elect(&mut all, 0);
+    let had = write(&mut all, 2, 50);
+    all.crash(2);
+    write(&mut all, 0, 100);
+    all.start(2);
+    all.open([2], |log| log);
+    write(&mut all, 2, 5);
+    assert!(read(&mut all, 2, &had).starts_with(&had));
+    (0..3).for_each(|host| all.crash(host));
+    let disk = all.world.disk(2, LOG);
+    let before = Vec::from_iter(names(&disk).into_iter().filter(|it| it.starts_with('0')));
+    let mut bytes = disk.content(&before[1]).unwrap();
+    bytes[..4096].fill(0);
+    disk.put(&before[1], &bytes);
+    all.start(0);
+    all.start(2);
+    let node = all.node(2);
+    all.on(2, async move {
+        let opened = node.log("orders").open().await.map(drop);
+        assert!(matches!(opened, Err(LogError::Replica { why: ReplicaFailure::Damaged, .. })), "{opened:?}");
+        node.log("orders").recover().await.expect("it is recovered").close().await;
+    });
+    all.open([2], |log| log);
+    write(&mut all, 2, 1);
+    let found = read(&mut all, 2, &had).iter().filter(|it| had.contains(it)).count();
+    assert_eq!(found, 50);
+}
+
+/// A state of 2 MiB.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Big(u64, String);
+
+impl Fold for Big {
+    type Record = u64;
+    const NAME: &'static str = "big";
+    const VERSION: u8 = 1;
+    fn apply(&mut self, _: u64, _: Duration, _: u64) -> Result<(), String> {
+        self.0 += 1;
+        if self.1.is_empty() {
+            self.1 = "x".repeat(2 << 20);
+        }
+        Ok(())
+    }
+    fn decode(_: &[u8]) -> Result<u64, String> {
+        Ok(1)
+    }
+}
+
+#[test]
+fn a_member_behind_a_hole_gets_its_vote_only_when_it_has_the_snapshots() {
+    let mut all = Machines::new(&[""; 2]);
+    let keep = 16 * KEEP;
+    all.open([1], |log| log.voters([id(1)]).keep(keep));
+    let log = all.log(1);
+    let _big = all.on(1, async move { log.fold::<Big>().await.expect("it opens") });
+    write(&mut all, 1, 3);
+    put(&mut all, 1, "the first");
+    write(&mut all, 1, 160);
+    all.crash(1);
+    damage(&mut all, 1, b"the first");
+    all.start(1);
+    all.open([1], |log| log.keep(keep));
+    let log = all.log(1);
+    let count =
+        all.on(1, async move { log.fold::<Big>().await.unwrap().through(log.last()).await.unwrap().0 });
+    assert_eq!(count, 164, "the old voter has its state");
+
+    all.world.set_links(
+        0,
+        1,
+        &LinkConfig { rate: Some(8_000_000), queue: 64 << 10, ..LinkConfig::delay(10 * MS) },
+    );
+    all.open([0], |log| log.voters([id(1)]).keep(keep));
+    members(&mut all, 1, &[0]);
+    assert!(has_hole(&all, 0));
+    // `members` has said `Ok`: the old machine is taken away.
+    all.crash(1);
+    let log = all.log(0);
+    let count = all.on(0, async move {
+        let big = log.fold::<Big>().await.map_err(|why| why.to_string())?;
+        big.through(log.latest().await.unwrap()).await.map(|it| it.0).map_err(|why| why.to_string())
+    });
+    assert_eq!(count, Ok(164));
+}
+
+#[test]
+fn a_new_channel_opens_on_a_log_with_a_lost_record() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open([0], |log| log.voters([0, 1, 2].map(id)));
+    all.open(1..3, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    put(&mut all, 0, "the first");
+    write(&mut all, 0, 100);
+    elect(&mut all, 1);
+    restart_damaged(&mut all, 0, &["the first"]);
+    let opening = all.node(0).channel("plant/*").on(&all.log(0));
+    let opened = all.on(0, async { opening.open().await.map(drop) });
+    assert_eq!(opened, Ok(()));
+}
+
+#[test]
+fn the_lead_rests_while_a_learner_waits_for_a_voter_that_is_away() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    put(&mut all, 0, "the first");
+    write(&mut all, 0, 1);
+    all.crash(2);
+    (0..2).for_each(|host| restart_damaged(&mut all, host, &["the first"]));
+    elect(&mut all, 1);
+    let term = all.status(1).term;
+    all.open([3], |log| log.learner());
+    all.run_for(secs(600));
+    assert_eq!(all.status(1).term - term, 0, "elections in ten minutes");
+}
+
+#[test]
+fn a_hole_gives_way_to_a_record_that_a_member_has() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open([0], |log| log.voters([id(0)]));
+    all.open([1], |log| log.learner());
+    all.log(1);
+    let written = [put(&mut all, 0, "the first"), write(&mut all, 0, 1)[0]];
+    all.crash(1);
+    restart_damaged(&mut all, 0, &["the first"]);
+    all.open([2], |log| log.voters([id(0)]));
+    all.log(2);
+    all.start(1);
+    all.open([1], |log| log.voters([id(0)]));
+    members(&mut all, 0, &[0, 1, 2]);
+    all.run_for(secs(5));
+    let found = [0, 1, 2].map(|host| read(&mut all, host, &written) == written);
+    assert_eq!(found, [true; 3], "two voters of three have it");
+}
+
+#[test]
+fn a_new_member_is_sure_of_what_it_appends_while_it_catches_up() {
+    let mut all = Machines::new(&[""; 2]);
+    all.open([0], |log| log.voters([id(0)]));
+    write(&mut all, 0, 300);
+    put(&mut all, 0, "the first");
+    write(&mut all, 0, 600);
+    damage(&mut all, 0, b"the first");
+    all.world.set_links(0, 1, &LinkConfig { rate: Some(20_000_000), ..LinkConfig::delay(10 * MS) });
+    all.open([1], |log| log.learner());
+    let log = all.log(1);
+    assert_eq!(all.on(1, async move { log.append("new").unwrap().await.map(drop) }), Ok(()));
+}
+
+#[test]
+fn a_leader_that_cannot_give_a_record_hands_over_to_the_voter_that_has_trimmed_it() {
+    let mut all = Machines::apart(&[""; 5], |a, b| if a == 2 || b == 2 { 3 * MS } else { MS });
+    let voters = [0, 1, 2, 3].map(id);
+    all.open(0..2, |log| log.voters(voters));
+    all.open(2..4, |log| log.voters(voters).keep(KEEP));
+    put(&mut all, 0, "the first");
+    write(&mut all, 0, 100);
+    (0..2).for_each(|host| restart_damaged(&mut all, host, &["the first"]));
+    elect(&mut all, 0);
+    all.crash(3);
+    all.open([4], |log| log.learner().keep(KEEP));
+    all.append(4);
+    assert!(!has_hole(&all, 4), "the voter that is away may have the record");
+}
+
+#[test]
+fn a_copy_that_is_recovered_behind_a_hole_passes_on_no_list_of_the_old_log() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open([1], |log| log.voters([id(1)]));
+    put(&mut all, 1, "the first");
+    write(&mut all, 1, 600);
+    restart_damaged(&mut all, 1, &["the first"]);
+    all.world.set_links(0, 1, &LinkConfig { rate: Some(8_000_000), ..LinkConfig::delay(10 * MS) });
+    all.open([3], |log| log.learner());
+    all.log(3);
+    all.crash(3);
+    all.open([0], |log| log.voters([id(1)]));
+    all.run_for(2_500 * MS);
+    all.crash(1);
+    all.run_for(secs(5));
+    let node = all.node(2);
+    let status =
+        all.on(2, async move { node.connect(id(0)).await.unwrap().log("orders").recover().await.unwrap() });
+    assert!(has_hole(&all, 0) && status.committed < 600, "it had not caught up");
+    all.open([2], |log| log.voters([id(0)]));
+    members(&mut all, 0, &[0, 2]);
+    all.append(2);
+    assert_eq!(all.status(2).voters().count(), 2);
 }

@@ -447,7 +447,8 @@ impl Keeper {
                 if self.load(reading, Some(positions.end - 1)).await? {
                     return Ok(());
                 }
-                if why != Gone::Expired || !self.was_unused(age, reading.at).await? {
+                let is_passed = why == Gone::Expired || age == Age::Unused;
+                if !is_passed || !self.was_unused(age, reading.at).await? {
                     return Err(LogError::Value { position: positions.start, why: format!("it was {why}") });
                 }
                 (reading.at, reading.has_skipped) = (positions.end - 1, true);

@@ -175,7 +175,13 @@ impl Disk {
 
     /// The same for a copy that needs none of its promises, and finds out by itself what else they came with.
     pub fn opened_without_kept(&mut self) -> Result<(), Unsound> {
-        self.go_on_from(self.files.marked(SUMMARY).and_then(Summary::read).ok_or(Unsound)?)
+        self.go_on_from(self.files.marked(SUMMARY).and_then(Summary::read).ok_or(Unsound)?)?;
+        // That mark was in the same commits. Nothing shows any more where the older files are to be read, and they must not go for that.
+        let (first, end) = (self.files.oldest(), self.summary.gone + 1);
+        let is_lost = self.keeps_all && first < end && self.files.marked(EARLIER).is_none();
+        (!is_lost || self.files.mark(EARLIER, [first, end].map(u64::to_le_bytes).as_flattened()))
+            .then_some(())
+            .ok_or(Unsound)
     }
 
     fn go_on_from(&mut self, summary: Summary) -> Result<(), Unsound> {

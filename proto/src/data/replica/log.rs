@@ -8,6 +8,7 @@
 
 mod steer;
 
+mod feed;
 mod jam;
 mod mend;
 mod trim;
@@ -24,7 +25,7 @@ use thiserror::Error;
 
 use super::aside::Aside;
 use super::beside::Beside;
-use super::disk::{Disk, Runs, Unsound};
+use super::disk::{Disk, Unsound};
 use super::founding::{Begin, Founding, Stand, Voters};
 use super::message::{Message, Wish};
 use super::plane::Link;
@@ -38,13 +39,13 @@ use crate::identity::EntityId;
 use crate::log::{self, Cursor, Files, FilesError, Gone, Page, Part, Run, Sizes};
 use crate::storage::{StoreOp, StoreResult, Ticket};
 use crate::time::{Duration, Instant};
+use feed::Feed;
 use jam::Jam;
 use mend::Mending;
 use steer::{Standing, Steering};
 use trim::Trimming;
 
-/// Batches that are under way to a follower, and submissions to the leader. What comes meanwhile goes with the next one.
-const BATCHES: usize = 4;
+/// Submissions that are under way to the leader. What comes meanwhile goes with the next one.
 const SUBMISSIONS: usize = 2;
 /// How long a full disk is left alone, and how long a log rests before it is sealed.
 const REST: Duration = Duration::from_secs(1);
@@ -160,6 +161,9 @@ struct Other {
     open: Vec<String>,
     /// The last answer to its records was an ACK.
     fits: bool,
+    /// The last position that it has called committed as a leader, and trimmed when it was asked for such a one.
+    committed: u64,
+    trimmed: u64,
     /// It was asked for damaged records from this position on, and has not answered yet.
     owes: Option<u64>,
     /// It has said COMING, and the PULLED has not arrived yet.
@@ -173,25 +177,6 @@ impl Other {
     const fn is_answering(&self) -> bool {
         self.is_coming && !self.is_silent
     }
-}
-
-/// Records on their way to a follower.
-#[derive(Debug, Default)]
-struct Feed {
-    term: u64,
-    /// The first and the last position that the replica wants to send.
-    wanted: Option<(u64, u64)>,
-    /// Where the batches end that are not acknowledged.
-    sent: VecDeque<u64>,
-    /// What was read from the disk, for which position, and where that goes on.
-    ahead: Runs,
-    asked: Option<u64>,
-    is_reading: bool,
-    cursor: Option<Cursor>,
-    /// It was sent a BASE, and has not caught up since.
-    is_behind: bool,
-    /// It waits for records that this copy cannot give, and that another voter does without.
-    is_starved: bool,
 }
 
 #[derive(Debug)]
@@ -660,7 +645,8 @@ impl Replicated {
             // It was recovered, and has another log now.
             Message::Hello(stand) if other.is_up && other.stand != Some(stand) => {
                 (other.stand, other.is_up) = (Some(stand), false);
-                (other.feed, other.room) = (Feed::default(), Room::Enough);
+                (other.feed, other.room, other.committed, other.trimmed) =
+                    (Feed::default(), Room::Enough, 0, 0);
                 self.trimming.snapshots.heard.remove(&from);
                 self.raft(now, In::Down(from));
             }
@@ -671,6 +657,7 @@ impl Replicated {
             Message::Distance(distance) => self.reported(from, distance),
             Message::Frame(frame) => {
                 match frame.say {
+                    Say::Batch { committed, .. } => other.committed = committed,
                     _ if frame.term != other.feed.term => {}
                     Say::Ack { durable } => other.feed.sent.retain(|end| *end > durable),
                     Say::Fork { .. } => other.feed.sent.clear(),
@@ -750,46 +737,6 @@ impl Replicated {
         }
     }
 
-    /// Gives the replica the records that it wants to send, as far as followers have room. Whether there were any.
-    fn feed(&mut self, now: Instant) -> bool {
-        let mut read = Vec::new();
-        for (node, Other { link, feed, .. }) in &mut self.others {
-            let has_room = !feed.is_reading && feed.sent.len() < BATCHES;
-            let Some((from, through)) = feed.wanted.filter(|_| has_room) else { continue };
-            let is_recent = from >= self.disk.start;
-            let runs = if is_recent { &self.disk.recent } else { &feed.ahead }.between(from, through);
-            if runs.is_empty() && !is_recent && feed.asked != Some(from) {
-                (feed.asked, feed.is_reading) = (Some(from), true);
-                let cursor = feed.cursor.filter(|cursor| cursor.at == from).unwrap_or(Cursor::new(from));
-                self.disk.files.read_before(OWN | *link, cursor, self.disk.summary.applied + 1);
-                continue;
-            }
-            if is_recent {
-                feed.ahead = Runs::default();
-            }
-            let count: u64 = runs.iter().map(|run| u64::from(run.len())).sum();
-            feed.sent.extend((count > 0).then_some(from + count - 1));
-            feed.is_starved &= count == 0;
-            (feed.wanted, feed.asked) = (None, None);
-            read.push(In::Read { to: *node, term: feed.term, from, runs });
-        }
-        let has_any = !read.is_empty();
-        read.into_iter().for_each(|input| self.raft(now, input));
-        has_any
-    }
-
-    /// A page for a follower.
-    fn have_read(&mut self, link: u64, page: Page) {
-        let Some(Other { feed, .. }) = self.others.values_mut().find(|other| other.link == link) else {
-            return;
-        };
-        let whole = page.parts.unwrap_or_default().into_iter().map_while(|part| match part {
-            Part::Records { first, run } => Some((first, run)),
-            Part::Lost { .. } => None,
-        });
-        (feed.ahead, feed.cursor, feed.is_reading) = (Runs(whole.collect()), Some(page.next), false);
-    }
-
     // --- whatever happened
 
     fn carry_out(&mut self) {
@@ -806,7 +753,7 @@ impl Replicated {
                         (Some(other), Say::Ack { .. }) => other.fits = true,
                         (Some(other), Say::Fork { .. }) => other.fits = false,
                         (Some(other), Say::Base { .. }) => {
-                            (other.feed.is_behind, other.feed.is_starved) = (true, false)
+                            (other.feed.is_behind, other.feed.starved_at) = (true, None)
                         }
                         _ => {}
                     }
@@ -822,7 +769,7 @@ impl Replicated {
                 Out::Read { to, term, from, through } => {
                     let Some(Other { feed, .. }) = self.others.get_mut(&to) else { continue };
                     if mem::replace(&mut feed.term, term) != term {
-                        (feed.sent, feed.is_starved) = (VecDeque::new(), false);
+                        (feed.sent, feed.starved_at) = (VecDeque::new(), None);
                     }
                     feed.wanted = Some((from, through));
                 }
@@ -857,7 +804,7 @@ impl Replicated {
     /// It has gone past records without seeing them. Its own submissions may be among them.
     fn has_missed(&mut self) {
         self.told.push_back(Told::From(self.disk.summary.applied + 1));
-        while let Some(Submission { run, last, .. }) = self.outbox.pop() {
+        while let Some(Submission { run, last, .. }) = self.outbox.pop_before(self.disk.summary.applied) {
             // A condition that cannot hold makes a read: no record is in doubt.
             if last != Some(u64::MAX) {
                 self.unsure += u64::from(run.len());
@@ -879,8 +826,8 @@ impl Replicated {
         if other.is_some_and(|other| other.is_silent || !other.fits) {
             return;
         }
-        let link = other.map_or(0, |other| other.link);
-        while let Some(submission) = self.outbox.next(term, link) {
+        let (link, committed) = other.map_or((0, 0), |other| (other.link, other.committed));
+        while let Some(submission) = self.outbox.next(term, link, committed) {
             if leader == self.me {
                 self.take(leader, term, submission);
             } else {

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::founding::Stand;
 use super::kept::{MAX_VOTERS, number};
-use super::upkeep::{HOLDS, SIZE, Upkeep};
+use super::upkeep::{HOLDS, TRIMMED, Upkeep};
 use super::wire::{Frame, Say, own_run};
 use super::writers::Submission;
 use super::{Place, Site};
@@ -69,7 +69,7 @@ impl Wire for Message {
             return Frame::decode(r).map(Self::Frame);
         }
         Ok(match r.u8("kind")? {
-            kind @ HOLDS..=SIZE => Self::Upkeep(Upkeep::decode(kind, r)?),
+            kind @ HOLDS..=TRIMMED => Self::Upkeep(Upkeep::decode(kind, r)?),
             HELLO => Self::Hello(match r.u8("stand")? {
                 0 => Stand::Blank,
                 1 => Stand::Proposes(r.u64("log")?),

@@ -14,7 +14,8 @@ const PULL: u8 = 14;
 const PULLED: u8 = 15;
 const FORGOT: u8 = 16;
 const COMING: u8 = 17;
-pub(super) const SIZE: u8 = 18;
+const SIZE: u8 = 18;
+pub(super) const TRIMMED: u8 = 19;
 
 /// What a member of a replicated log does when its disk is full. In any case it says so, gives up the lead, and goes on when there is room.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -106,6 +107,8 @@ pub enum Upkeep {
     Coming,
     /// The sender's snapshots have so many bytes. Said when it changes; a new link begins with 0.
     Size(u64),
+    /// The PULLED that follows has no records because the sender does without all up to this position.
+    Trimmed(u64),
 }
 
 impl Upkeep {
@@ -132,6 +135,7 @@ impl Upkeep {
             FORGOT => Self::Forgot(r.u64("copy")?),
             COMING => Self::Coming,
             SIZE => Self::Size(number(r, "bytes")?),
+            TRIMMED => Self::Trimmed(number(r, "position")?),
             kind => return Err(DecodeError::UnknownCritical(kind.into())),
         })
     }
@@ -167,6 +171,10 @@ impl Upkeep {
                 w.u8(SIZE)?;
                 w.u64(*bytes)
             }
+            Self::Trimmed(position) => {
+                w.u8(TRIMMED)?;
+                w.u64(*position)
+            }
             Self::Forgot(copy) => {
                 w.u8(FORGOT)?;
                 w.u64(*copy)
@@ -175,7 +183,7 @@ impl Upkeep {
     }
 
     /// One of each kind, with its name.
-    pub(super) fn samples(run: Run) -> [(&'static str, Self); 6] {
+    pub(super) fn samples(run: Run) -> [(&'static str, Self); 7] {
         let saved = |name: &str, through, form| Saved { name: name.into(), through, form };
         let blob = Form::Blob { version: 1, id: BlobId([7; 32]) };
         let list = [saved("new", 0, Form::Needed), saved("old", 3, Form::Forgotten), saved("sum", 7, blob)];
@@ -186,6 +194,7 @@ impl Upkeep {
             ("FORGOT", Self::Forgot(0x22)),
             ("COMING", Self::Coming),
             ("SIZE", Self::Size(1 << 16)),
+            ("TRIMMED", Self::Trimmed(7)),
         ]
     }
 }

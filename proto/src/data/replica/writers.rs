@@ -66,8 +66,8 @@ pub(super) struct Outbox {
     /// So many of them went to the leader of this term, over this link.
     sent: usize,
     to: (u64, u64),
-    /// So many went to any leader.
-    gone_out: usize,
+    /// Of each one that went to any leader, a position that was committed before that.
+    gone_out: VecDeque<u64>,
 }
 
 impl Outbox {
@@ -83,15 +83,15 @@ impl Outbox {
         self.pending.push_back(submission);
     }
 
-    /// The next one for the leader of this term. Over a new link all go again.
-    pub fn next(&mut self, term: u64, link: u64) -> Option<Submission> {
+    /// The next one for the leader of this term, which has called that position committed. Over a new link all go again.
+    pub fn next(&mut self, term: u64, link: u64, committed: u64) -> Option<Submission> {
         let link = if planted!(LinkIgnored) { 0 } else { link };
         if self.to != (term, link) {
             (self.to, self.sent) = ((term, link), 0);
         }
         let next = self.pending.get(self.sent).filter(|_| self.sent < UNDER_WAY)?.clone();
         self.sent += 1;
-        self.gone_out = self.gone_out.max(self.sent);
+        self.gone_out.extend((self.gone_out.len() < self.sent).then_some(committed));
         Some(next)
     }
 
@@ -104,12 +104,13 @@ impl Outbox {
             REFUSED => Outcome::Changed(last),
             _ => return None,
         };
-        self.pop().map(|own| (own.run, outcome))
+        self.pop_before(u64::MAX).map(|own| (own.run, outcome))
     }
 
-    /// Gives up the oldest one, if a leader may have it.
-    pub fn pop(&mut self) -> Option<Submission> {
-        self.gone_out = self.gone_out.checked_sub(1)?;
+    /// Gives up the oldest one, if a leader may have put it at this position or before.
+    pub fn pop_before(&mut self, position: u64) -> Option<Submission> {
+        self.gone_out.front().filter(|committed| **committed < position)?;
+        self.gone_out.pop_front();
         self.sent = self.sent.saturating_sub(1);
         self.pending.pop_front()
     }

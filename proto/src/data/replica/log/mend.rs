@@ -8,13 +8,13 @@ use core::ops::Range;
 
 use super::{Failure, OWN, Opening, Other, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
-use crate::log::{Cursor, Gone, MAX_RUN, Page, Part, Run};
+use crate::log::{Cursor, Gone, Page, Part, Run};
 use crate::replica::disk::{Runs, Unsound};
 use crate::replica::founding::Founding;
 use crate::replica::kept::Outline;
 use crate::replica::message::Message;
 use crate::replica::upkeep::Upkeep;
-use crate::replica::{Frame, Hole, In, Kept, Place, Say, Stand, beside, wire};
+use crate::replica::{Frame, In, Kept, Place, Say, Stand, beside, wire};
 use crate::storage::StoreError;
 use crate::time::Instant;
 
@@ -33,8 +33,6 @@ pub(super) struct Mending {
     starved: Vec<u64>,
     /// When both are tried again.
     pub due: Option<Instant>,
-    /// The last position of which a reader has heard that it is lost.
-    pub lost: u64,
     /// It is being recovered without its [`Kept`], and takes the terms from the records.
     pub rebuilds: bool,
     /// Records that were not known to be committed are damaged, and were given up.
@@ -71,7 +69,7 @@ struct Damage {
     waited: u8,
     /// A patch has them, and could not be read.
     is_unread: bool,
-    /// The files have a [`Hole`] there: all voters were asked before.
+    /// The files have a hole there: all voters were asked before, so none that is away is waited for.
     is_hole: bool,
     /// Who lacks them, and whether for good: others have not come so far yet, or cannot read them now.
     lacking: BTreeMap<EntityId, bool>,
@@ -124,10 +122,14 @@ impl Replicated {
             }
             Upkeep::Pull { from, .. } => {
                 let applied = if from <= gone { applied.min(gone) } else { applied };
+                if from <= gone {
+                    self.send(node, &Message::Upkeep(Upkeep::Trimmed(gone)));
+                }
                 self.send(node, &Message::Upkeep(Upkeep::Pulled { from, applied, runs: Vec::new() }));
             }
             Upkeep::Coming => other.is_coming = true,
             Upkeep::Size(bytes) => other.bytes = bytes,
+            Upkeep::Trimmed(position) => other.trimmed = position,
             Upkeep::Pulled { from, applied, runs } => {
                 other.is_coming = false;
                 other.owes.take_if(|first| *first == from);
@@ -300,7 +302,7 @@ impl Replicated {
         }
     }
 
-    /// Does what follows from the state that it is in. Whether more may follow from that.
+    /// Does what follows from the state that it is in. Whether the replica was told something.
     pub(super) fn mend(&mut self, now: Instant) -> bool {
         if self.mending.due.take_if(|due| *due <= now).is_some() {
             self.mending.alone = self.mending.alone.map(|left| left.saturating_sub(1));
@@ -322,14 +324,12 @@ impl Replicated {
                 damage.lacking.extend(late.map(|(node, _)| (node, false)));
             }
         }
-        let lost = self.mending.lost;
         for (first, mut damage) in mem::take(&mut self.mending.damaged) {
             self.ask_for(first, &mut damage);
             if !damage.pages.is_empty() {
                 self.mending.damaged.insert(first, damage);
             }
         }
-        let has_lost_more = lost < self.mending.lost;
         let Mending { damaged, starved, due, is_renewed, awaits_note, alone, .. } = &mut self.mending;
         *alone = alone.filter(|_| !matches!(&self.phase, Phase::Keeping(it, _) if it.leader().is_some()));
         if alone.take_if(|left| *left == 0).is_some() {
@@ -353,7 +353,7 @@ impl Replicated {
         if is_news {
             self.raft(now, In::Unfit(is_unfit));
         }
-        is_news || has_lost_more
+        is_news
     }
 
     /// Asks the next member for damaged records. If none is left, those who wait hear of it; readers only when no voter can have them.
@@ -383,7 +383,7 @@ impl Replicated {
         if damage.pages.is_empty() {
             return;
         }
-        if !damage.is_hole && !heard.clone().any(|it| Some(it) == damage.asked) {
+        if !heard.clone().any(|it| Some(it) == damage.asked) {
             (damage.asked, damage.waited) = (heard.find(|(node, _)| !damage.lacking.contains_key(node)), 0);
         }
         if let Some((node, _)) = damage.asked {
@@ -394,8 +394,8 @@ impl Replicated {
             }
             return;
         }
-        let has_lost = |node: &EntityId| damage.lacking.get(node) == Some(&true);
-        let lacks = |node: &EntityId| damage.is_hole || *node == self.me || has_lost(node);
+        let lacks =
+            |node: &EntityId| damage.is_hole || *node == self.me || damage.lacking.get(node) == Some(&true);
         let voters = || replica.members().voters().map(|voter| &voter.node);
         let waits = |node: &EntityId| {
             let feed = self.others.get(node).map(|other| OWN | other.link);
@@ -406,7 +406,6 @@ impl Replicated {
         let is_lost = voters().all(lacks);
         let is_stuck =
             self.others.keys().any(waits) && voters().all(|it| lacks(it) || waits(it) || needs(it));
-        let is_done_without = voters().any(has_lost);
         // A follower would wait for them for ever. Where they would have been trimmed next, a BASE follows.
         let is_released = is_stuck && self.disk.files.release_lost(first);
         let hole = (is_stuck && !is_released).then(|| self.hole(first..damage.end)).flatten();
@@ -421,25 +420,12 @@ impl Replicated {
                     let link = page.reader - OWN;
                     self.mending.starved.push(link);
                     let waiting = self.others.values_mut().filter(|other| other.link == link);
-                    waiting.for_each(|other| other.feed.is_starved = is_done_without);
+                    waiting.for_each(|other| other.feed.starved_at = Some(first));
                 }
-                _ if page.parts.is_err() => self.hand_out(page),
-                _ if is_lost => {
-                    self.mending.lost = self.mending.lost.max(damage.end.saturating_sub(1));
-                    self.hand_out(page);
-                }
+                _ if is_lost || page.parts.is_err() => self.hand_out(page),
                 _ => damage.pages.push(page),
             }
         }
-    }
-
-    /// What a follower gets for the first ones of these records.
-    fn hole(&self, lost: Range<u64>) -> Option<Run> {
-        let Phase::Keeping(replica, _) = &self.phase else { return None };
-        let (outline, settled) = (&replica.kept.outline, replica.kept.settled.clone());
-        let first = outline.at(lost.start).filter(|_| !lost.is_empty())?;
-        let last = (lost.end.min(lost.start + u64::from(MAX_RUN)) - 1).min(outline.end_at(lost.start));
-        Some(Hole { visible: self.disk.visible_at(last), settled }.run(replica.log, first, last))
     }
 
     // --- promises

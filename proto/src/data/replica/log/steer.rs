@@ -339,29 +339,26 @@ impl Replicated {
         let members = replica.members();
         let is_chosen = self.steering.elected == replica.term() || members.policy.preferred == Some(self.me);
         replica.can_lead().ok()?;
-        let nearest_of = |wanted: &dyn Fn(&EntityId) -> bool| {
-            let voters = members.voters().map(|voter| voter.node).filter(wanted);
-            voters
-                .filter_map(|node| Some((self.distance_of(replica, &node)?, node)))
-                .min()
-                .map(|(_, node)| node)
-        };
         // It commits nothing, and those that hear it elect no other. It does not just give up: a full member needs a leader to make room.
         if self.standings(replica).filter(|it| !it.hangs).count() < needed(replica) {
-            return nearest_of(&|_| true);
+            let fit = members.voters().filter_map(|it| Some((self.distance_of(replica, &it.node)?, it.node)));
+            return fit.min().map(|(_, node)| node);
         }
-        // One that has trimmed what this copy cannot read lets the follower go on behind that.
-        let is_starved = |node: &EntityId| {
-            self.others.get(node).is_some_and(|it| it.feed.is_starved && it.feed.term == replica.term())
-        };
-        if self.others.keys().any(|node| is_starved(node) && replica.hears(node)) {
-            return nearest_of(&|node| !is_starved(node));
+        let staying = || members.voters().filter(|voter| members.aim.contains(&(voter.node, true)));
+        let fit = || staying().filter_map(|it| Some((self.distance_of(replica, &it.node)?, it.node)));
+        // One that has trimmed what this copy cannot give lets the follower begin behind that.
+        let heard =
+            self.others.iter().filter(|(node, it)| replica.hears(node) && it.feed.term == replica.term());
+        if let Some(position) = heard.filter_map(|(_, it)| it.feed.starved_at).min() {
+            let has_trimmed =
+                |node: &EntityId| self.others.get(node).is_some_and(|it| it.trimmed >= position);
+            if let Some((_, node)) = fit().filter(|(_, node)| has_trimmed(node)).min() {
+                return Some(node);
+            }
         }
         if is_chosen {
             return None;
         }
-        let staying = || members.voters().filter(|voter| members.aim.contains(&(voter.node, true)));
-        let fit = || staying().filter_map(|it| Some((self.distance_of(replica, &it.node)?, it.node)));
         if let Some((_, node)) = fit().find(|(_, node)| members.policy.preferred == Some(*node)) {
             return Some(node);
         }

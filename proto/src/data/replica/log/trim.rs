@@ -3,6 +3,7 @@
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::mem::discriminant;
 
 use super::mend::PATIENCE;
 use super::{Opening, Other, Phase, REST, Replicated, Told};
@@ -68,7 +69,7 @@ impl Trimming {
         !self.open.is_empty()
     }
 
-    /// Whether the copy has put off a BASE. It takes no new records meanwhile, and does not hear how far the log is committed.
+    /// Whether the copy has put off a BASE or a hole. It takes no new records meanwhile, and does not hear how far the log is committed.
     pub const fn is_before_base(&self) -> bool {
         self.base.is_some()
     }
@@ -104,7 +105,7 @@ enum Lent {
     RecordsBehind(u64),
 }
 
-/// A BASE that waits: the records before it may still be there, and else snapshots have to stand in for them.
+/// A BASE or a hole that waits: the records up to its end may still be there, and else snapshots have to stand in for them.
 #[derive(Debug)]
 struct Base {
     leader: EntityId,
@@ -263,7 +264,7 @@ impl Replicated {
         let applied = if matches!(lent, Lent::Snapshots) { 0 } else { self.disk.summary.applied };
         let base = self.trimming.base.as_ref();
         let base = base.filter(|base| base.search.is_over() || self.cannot_search(now, base));
-        let lacks = base.map_or(gone, |base| base.at.position).max(self.mending.lost);
+        let lacks = base.map_or(gone, |base| base.at.position);
         let mut offers = self.trimming.snapshots.offers(applied, lacks);
         if self.needs_room(now) {
             let useful = self.trimming.snapshots.for_room(applied);
@@ -326,8 +327,9 @@ impl Replicated {
         // Behind which position those members need the records.
         let mut needed: Option<u64> = None;
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.feed.is_behind) {
-            other.feed.is_behind =
-                !replica.lead.matched(node).is_some_and(has_caught_up) || planted!(LendsForEver);
+            other.feed.is_behind = !replica.lead.matched(node).is_some_and(has_caught_up)
+                || other.feed.awaits_hole()
+                || planted!(LendsForEver);
             let can_catch_up = replica.hears(node) && other.room == Room::Enough;
             if other.feed.is_behind && replica.is_leader() && can_catch_up {
                 let had = replica.lead.matched(node).unwrap_or(0).max(gone);
@@ -495,14 +497,21 @@ impl Replicated {
 
     // --- beginning behind what is gone
 
-    /// Gives a frame back, unless it is a BASE that would make this copy do without records.
+    /// Gives a frame back, unless it is a BASE or a hole that would make this copy do without records.
     pub(super) fn put_off(&mut self, now: Instant, leader: EntityId, frame: Frame) -> Option<Frame> {
-        let (Phase::Keeping(replica, _), Some(other), Say::Base { at, members, .. }) =
-            (&mut self.phase, self.others.get(&leader), &frame.say)
-        else {
+        let (Phase::Keeping(replica, _), Some(other)) = (&mut self.phase, self.others.get(&leader)) else {
             return Some(frame);
         };
-        let at = *at;
+        let (at, members) = match &frame.say {
+            Say::Base { at, members, .. } => (*at, Some(members)),
+            Say::Batch { before, term, runs, .. } if replica.has(*before) => match &runs[..] {
+                [run] if run.is_hole() => {
+                    (Place { term: *term, position: before.position + u64::from(run.len()) }, None)
+                }
+                _ => return Some(frame),
+            },
+            _ => return Some(frame),
+        };
         if frame.log != replica.log
             || replica.has(at)
             || !replica.heed(now, leader, frame.term, &mut self.out)
@@ -519,10 +528,17 @@ impl Replicated {
         }
         // The leader that wrote the base had these records before it, so they are committed. Nobody else may have them any more.
         replica.commit(replica.kept.outline.end_of(at.term), &mut self.out);
-        let earlier = self.trimming.base.take().filter(|base| base.link == other.link);
+        let is_alike = |base: &Base| {
+            base.link == other.link && discriminant(&base.frame.say) == discriminant(&frame.say)
+        };
+        let earlier = self.trimming.base.take().filter(is_alike);
         // Who keeps only the newest records may have no room for all that others have.
         let is_source = |node: &EntityId| self.trimming.keep.is_none() && ![self.me, leader].contains(node);
-        let sources = members.voters().map(|voter| voter.node).filter(is_source).chain([leader]).collect();
+        // For those of a hole the leader has asked them all.
+        let sources = members
+            .iter()
+            .flat_map(|it| it.voters().map(|voter| voter.node).filter(is_source).chain([leader]));
+        let sources = sources.collect();
         let search = earlier.map_or(Search { sources, ..Search::default() }, |base| base.search);
         self.trimming.base = Some(Base { leader, link: other.link, frame, at, search });
         None

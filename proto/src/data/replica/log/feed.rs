@@ -1,0 +1,106 @@
+//! How a leader's records get to its followers: from memory or from the disk, a few batches ahead of their ACKs.
+
+use alloc::collections::VecDeque;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use super::{OWN, Other, Phase, Replicated};
+use crate::log::{Cursor, MAX_RUN, Page, Part, Run};
+use crate::replica::disk::Runs;
+use crate::replica::{Hole, In};
+use crate::time::Instant;
+
+/// Batches that are under way to a follower. What comes meanwhile goes with the next one.
+const BATCHES: usize = 4;
+
+/// Records on their way to a follower.
+#[derive(Debug, Default)]
+pub(super) struct Feed {
+    pub term: u64,
+    /// The first and the last position that the replica wants to send.
+    pub wanted: Option<(u64, u64)>,
+    /// Where the batches end that are not acknowledged.
+    pub sent: VecDeque<u64>,
+    /// The last one was a hole.
+    is_at_hole: bool,
+    /// What was read from the disk, for which position, and where that goes on.
+    ahead: Runs,
+    pub asked: Option<u64>,
+    pub is_reading: bool,
+    cursor: Option<Cursor>,
+    /// It was sent a BASE or a hole, and has not caught up since.
+    pub is_behind: bool,
+    /// It waits for the record at this position, which this copy cannot give.
+    pub starved_at: Option<u64>,
+}
+
+impl Feed {
+    /// Whether the follower may have put off a hole. It could take nothing behind that.
+    pub fn awaits_hole(&self) -> bool {
+        self.is_at_hole && !self.sent.is_empty()
+    }
+}
+
+impl Replicated {
+    /// Gives the replica the records that it wants to send, as far as followers have room. Whether there were any.
+    pub(super) fn feed(&mut self, now: Instant) -> bool {
+        let mut read = Vec::new();
+        for (node, Other { link, feed, .. }) in &mut self.others {
+            let has_room = !feed.is_reading && feed.sent.len() < BATCHES && !feed.awaits_hole();
+            let Some((from, through)) = feed.wanted.filter(|_| has_room) else { continue };
+            let is_recent = from >= self.disk.start;
+            let mut runs = if is_recent { &self.disk.recent } else { &feed.ahead }.between(from, through);
+            if runs.is_empty() && !is_recent && feed.asked != Some(from) {
+                (feed.asked, feed.is_reading) = (Some(from), true);
+                let cursor = feed.cursor.filter(|cursor| cursor.at == from).unwrap_or(Cursor::new(from));
+                self.disk.files.read_before(OWN | *link, cursor, self.disk.summary.applied + 1);
+                continue;
+            }
+            if is_recent {
+                feed.ahead = Runs::default();
+            }
+            let hole = runs.iter().position(Run::is_hole);
+            runs.truncate(hole.map_or(usize::MAX, |index| index.max(1)));
+            feed.is_at_hole = hole == Some(0);
+            feed.is_behind |= feed.is_at_hole;
+            let count: u64 = runs.iter().map(|run| u64::from(run.len())).sum();
+            feed.sent.extend((count > 0).then_some(from + count - 1));
+            (feed.wanted, feed.asked, feed.starved_at) = (None, None, None);
+            read.push((*node, feed.term, from, runs));
+        }
+        let has_any = !read.is_empty();
+        for (to, term, from, mut runs) in read {
+            // One that this copy was sent may have a list from before the log was recovered.
+            if let [run] = &mut runs[..]
+                && run.is_hole()
+                && let Some(new) = self.hole(from..from + u64::from(run.len()))
+            {
+                *run = new;
+            }
+            self.raft(now, In::Read { to, term, from, runs });
+        }
+        has_any
+    }
+
+    /// A page for a follower.
+    pub(super) fn have_read(&mut self, link: u64, page: Page) {
+        let Some(Other { feed, .. }) = self.others.values_mut().find(|other| other.link == link) else {
+            return;
+        };
+        let whole = page.parts.unwrap_or_default().into_iter().map_while(|part| match part {
+            Part::Records { first, run } => Some((first, run)),
+            Part::Lost { .. } => None,
+        });
+        (feed.ahead, feed.cursor, feed.is_reading) = (Runs(whole.collect()), Some(page.next), false);
+    }
+
+    /// What a follower gets for the first ones of these records, which nobody has.
+    pub(super) fn hole(&self, lost: Range<u64>) -> Option<Run> {
+        let Phase::Keeping(replica, _) = &self.phase else { return None };
+        let (outline, settled) = (&replica.kept.outline, replica.kept.settled.clone());
+        let first = outline.at(lost.start).filter(|_| !lost.is_empty())?;
+        let last = (lost.end.min(lost.start + u64::from(MAX_RUN)) - 1).min(outline.end_at(lost.start));
+        let visible = if last <= self.disk.summary.applied { self.disk.visible_at(last) } else { last };
+        Some(Hole { visible, settled }.run(replica.log, first, last))
+    }
+}
