@@ -310,7 +310,8 @@ impl Storm {
                     let disk = self.all.world.disk(host, LOG);
                     let file = names(&disk).into_iter().filter(|it| it.starts_with('0')).max().unwrap();
                     let mut bytes = disk.content(&file).unwrap();
-                    let at = bytes.windows(32).rposition(|it| it == id(host).0).filter(|_| self.below(3) > 0);
+                    let own = id(host).0;
+                    let at = bytes.windows(32).rposition(|it| it == own).filter(|_| self.below(3) > 0);
                     if let Some(at) = at {
                         bytes[at] ^= 1;
                         disk.put(&file, &bytes);

@@ -121,6 +121,7 @@ fn a_voter_that_lags_learns_of_the_members_that_have_changed_in_a_hole() {
     // Each term has the vote and the members written again, so that the copies open without the commits that have the lists.
     [1, 3, 0].into_iter().for_each(|host| elect(&mut all, host));
     write(&mut all, 0, 1);
+    let newest = id(3).0;
     for host in [0, 1, 3] {
         all.crash(host);
         let disk = all.world.disk(host, LOG);
@@ -129,7 +130,7 @@ fn a_voter_that_lags_learns_of_the_members_that_have_changed_in_a_hole() {
             .expect("one");
         let mut bytes = disk.content(&file).expect("a file");
         let end = bytes.windows(16).position(|it| it == b"behind the lists").expect("it has the record");
-        while let Some(at) = bytes[..end].windows(32).position(|it| it == id(3).0) {
+        while let Some(at) = bytes[..end].windows(32).position(|it| it == newest) {
             bytes[at] ^= 1;
         }
         disk.put(&file, &bytes);
