@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use net_proto::storage::StoreOp;
 use net_sdk::fold::Fold;
 use net_sdk::log::{LogError, ReplicaFailure};
 use net_sim::LinkConfig;
@@ -9,7 +10,7 @@ use net_sim::LinkConfig;
 use crate::common::machines::{Machines, id};
 use crate::common::tally::{KEEP, Tally};
 use crate::common::{MS, secs};
-use crate::mended::{LOG, names, read, write};
+use crate::mended::{LOG, SNAPSHOTS, names, read, write};
 
 fn put(all: &mut Machines, host: u32, text: &'static str) -> u64 {
     let log = all.log(host);
@@ -409,4 +410,146 @@ fn a_copy_that_is_recovered_behind_a_hole_passes_on_no_list_of_the_old_log() {
     members(&mut all, 0, &[0, 2]);
     all.append(2);
     assert_eq!(all.status(2).voters().count(), 2);
+}
+
+fn files(all: &Machines, host: u32) -> Vec<String> {
+    let mut files = names(&all.world.disk(host, LOG));
+    files.retain(|it| it.starts_with('0'));
+    files.sort();
+    files
+}
+
+fn slow(all: &mut Machines, a: u32, b: u32) {
+    all.world.set_links(a, b, &LinkConfig { rate: Some(20_000_000), ..LinkConfig::delay(10 * MS) });
+}
+
+/// It would number the events that are left otherwise than the voter.
+#[test]
+fn a_member_that_lags_does_not_take_a_name_for_a_new_one_if_an_event_is_lost() {
+    for is_slow in [false, true] {
+        let mut all = Machines::new(&[""; 2]);
+        all.open([0], |log| log.voters([id(0)]));
+        all.open([1], |log| log.learner());
+        write(&mut all, 1, 1);
+        all.crash(1);
+        write(&mut all, 0, 300);
+        let opening = all.node(0).channel("plant/*").on(&all.log(0));
+        let _plant = all.on(0, async {
+            let plant = opening.open().await.unwrap();
+            for text in ["one", "the second", "three", "four"] {
+                plant.publish("plant/7", text).unwrap();
+                plant.stored().await.unwrap();
+            }
+            plant
+        });
+        // It has them only on its disk from now on.
+        write(&mut all, 0, 600);
+        damage(&mut all, 0, b"the second");
+
+        if is_slow {
+            slow(&mut all, 0, 1);
+        }
+        all.start(1);
+        all.open([1], |log| log.learner());
+        let opening = all.node(1).channel("plant/*").on(&all.log(1));
+        assert!(all.on(1, async { opening.open().await.is_err() }));
+    }
+}
+
+fn snapshot_at(all: &Machines, host: u32) -> u64 {
+    let through = |file: String| u64::from_str_radix(file.split('.').nth(2)?, 16).ok();
+    names(&all.world.disk(host, SNAPSHOTS)).into_iter().filter_map(through).max().unwrap_or(0)
+}
+
+#[test]
+fn a_fold_on_an_archive_that_catches_up_gets_the_snapshot_with_a_record_that_is_lost() {
+    let mut all = Machines::new(&[""; 2]);
+    all.open([0], |log| log.voters([id(0)]).keep(64 * KEEP));
+    all.open([1], |log| log.learner());
+    all.log(1);
+    let log = all.log(0);
+    let count = all.on(0, async move { log.fold::<Tally<true>>().await.expect("it opens") });
+    // The fold is closed once, so its snapshots do not end where the files do.
+    write(&mut all, 0, 100);
+    all.on(0, async move { drop(count) });
+    all.run_for(secs(2));
+    let log = all.log(0);
+    let _count = all.on(0, async move { log.fold::<Tally<true>>().await.expect("it opens") });
+    let add = |all: &mut Machines, text: String, size| {
+        let (log, mut record) = (all.log(0), text.into_bytes());
+        record.resize(size, 7);
+        let at = all.on(0, async move { log.append(record).unwrap().await.unwrap() });
+        all.run_for(20 * MS);
+        at
+    };
+    // Until the voter has ended a file with a record that no snapshot has yet.
+    let (mut total, mut last) = (100, 0);
+    let (lost, file) = loop {
+        let before = files(&all, 0);
+        let at = add(&mut all, format!("rec-{total:06}"), 30_000);
+        total += 1;
+        all.run_for(if files(&all, 0).last() != before.last() { secs(2) } else { MS });
+        if files(&all, 0).last() != before.last() && snapshot_at(&all, 1) < last - 1 {
+            break (format!("rec-{:06}", total - 3), before.last().unwrap().clone());
+        }
+        last = at;
+    };
+    all.crash(1);
+    damage(&mut all, 1, lost.as_bytes());
+    while files(&all, 0).contains(&file) {
+        let log = all.log(0);
+        all.on(0, async move { log.append([7; 60_000]).unwrap().await.unwrap() });
+        total += 1;
+    }
+    slow(&mut all, 0, 1);
+    all.start(1);
+    all.open([1], |log| log.learner());
+    let log = all.log(1);
+    let count = all.on(1, async move {
+        let count = log.fold::<Tally<true>>().await.map_err(|why| why.to_string())?;
+        count.through(log.latest().await.unwrap()).await.map(|it| it.0).map_err(|why| why.to_string())
+    });
+    assert_eq!(count, Ok(total));
+}
+
+#[test]
+fn a_leader_that_has_handed_over_stops_looking_for_the_record() {
+    let mut all = Machines::new(&[""; 4]);
+    let voters = [0, 1, 2].map(id);
+    all.open([0], |log| log.voters(voters));
+    all.open(1..3, |log| log.voters(voters).keep(KEEP));
+    put(&mut all, 0, "the first");
+    write(&mut all, 0, 100);
+    restart_damaged(&mut all, 0, &["the first"]);
+    elect(&mut all, 0);
+    all.crash(2);
+    all.open([3], |log| log.learner().keep(KEEP));
+    all.append(3);
+    all.run_for(secs(120));
+    assert_eq!(all.status(0).leader, Some(id(1)));
+    let before = [0, 1].map(|host| all.world.disk_operations(host));
+    all.run_for(secs(60));
+    let operations = [0, 1].map(|host| all.world.disk_operations(host) - before[host as usize]);
+    assert_eq!(operations, [0, 0], "in a minute of rest");
+}
+
+#[test]
+fn two_voters_that_wait_at_neighbouring_records_get_past_them() {
+    let mut all = Machines::new(&[""; 3]);
+    let voters = [0, 1, 2].map(id);
+    all.open(0..3, |log| log.voters(voters));
+    elect(&mut all, 0);
+    write(&mut all, 0, 3);
+    put(&mut all, 2, "the first");
+    // Without a rest its disk does not say that this is committed.
+    all.crash(2);
+    put(&mut all, 0, "the second");
+    write(&mut all, 0, 600);
+    all.crash(1);
+    let disk = all.world.disk(1, LOG);
+    names(&disk).into_iter().for_each(|file| _ = disk.hold().run(StoreOp::Remove { file }));
+    ["the first", "the second"].into_iter().for_each(|text| damage(&mut all, 0, text.as_bytes()));
+    (1..3).for_each(|host| all.start(host));
+    all.open(1..3, |log| log.voters(voters));
+    all.append(0);
 }

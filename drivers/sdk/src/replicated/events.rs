@@ -447,7 +447,9 @@ impl Keeper {
                 if self.load(reading, Some(positions.end - 1)).await? {
                     return Ok(());
                 }
-                let is_passed = why == Gone::Expired || age == Age::Unused;
+                // A copy that lags is offered the snapshots of a name only now that it lacks records.
+                let is_passed =
+                    why == Gone::Expired || age == Age::Unused && self.shelf.is_new(&self.fold).await;
                 if !is_passed || !self.was_unused(age, reading.at).await? {
                     return Err(LogError::Value { position: positions.start, why: format!("it was {why}") });
                 }

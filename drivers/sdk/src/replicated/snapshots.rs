@@ -433,7 +433,8 @@ impl Keeper {
                 self.own.push(Saved { name, through, form: Form::Needed });
             }
             Ask::IsNew(name, answer) => {
-                let is_known = self.held.contains_key(&name) || self.offers.keys().any(|it| it.name == name);
+                let Ok((offers, _)) = self.group.offers_now().await else { return };
+                let is_known = self.held.contains_key(&name) || offers.keys().any(|it| it.name == name);
                 if !is_known && self.held.len() < MAX_FOLDS {
                     _ = answer.try_send(());
                 }

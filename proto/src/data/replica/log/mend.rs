@@ -33,6 +33,8 @@ pub(super) struct Mending {
     starved: Vec<u64>,
     /// When both are tried again.
     pub due: Option<Instant>,
+    /// The last position of which a reader has heard that it is lost.
+    pub lost: u64,
     /// It is being recovered without its [`Kept`], and takes the terms from the records.
     pub rebuilds: bool,
     /// Records that were not known to be committed are damaged, and were given up.
@@ -302,7 +304,7 @@ impl Replicated {
         }
     }
 
-    /// Does what follows from the state that it is in. Whether the replica was told something.
+    /// Does what follows from the state that it is in. Whether more may follow from that.
     pub(super) fn mend(&mut self, now: Instant) -> bool {
         if self.mending.due.take_if(|due| *due <= now).is_some() {
             self.mending.alone = self.mending.alone.map(|left| left.saturating_sub(1));
@@ -324,12 +326,14 @@ impl Replicated {
                 damage.lacking.extend(late.map(|(node, _)| (node, false)));
             }
         }
+        let lost = self.mending.lost;
         for (first, mut damage) in mem::take(&mut self.mending.damaged) {
             self.ask_for(first, &mut damage);
             if !damage.pages.is_empty() {
                 self.mending.damaged.insert(first, damage);
             }
         }
+        let has_lost_more = lost < self.mending.lost;
         let Mending { damaged, starved, due, is_renewed, awaits_note, alone, .. } = &mut self.mending;
         *alone = alone.filter(|_| !matches!(&self.phase, Phase::Keeping(it, _) if it.leader().is_some()));
         if alone.take_if(|left| *left == 0).is_some() {
@@ -353,7 +357,7 @@ impl Replicated {
         if is_news {
             self.raft(now, In::Unfit(is_unfit));
         }
-        is_news
+        is_news || has_lost_more
     }
 
     /// Asks the next member for damaged records. If none is left, those who wait hear of it; readers only when no voter can have them.
@@ -401,8 +405,11 @@ impl Replicated {
             let feed = self.others.get(node).map(|other| OWN | other.link);
             damage.pages.iter().any(|page| Some(page.reader) == feed)
         };
-        // The page for another follower may come later, or have been given up for a second.
-        let needs = |node: &EntityId| self.others.get(node).is_some_and(|it| it.feed.asked == Some(first));
+        // The log of another follower ends before them, though it may not wait for these yet.
+        let needs = |node: &EntityId| {
+            let feed = self.others.get(node).map(|it| &it.feed).filter(|feed| feed.term == replica.term());
+            feed.and_then(|feed| feed.wanted).is_some_and(|(from, _)| from <= first)
+        };
         let is_lost = voters().all(lacks);
         let is_stuck =
             self.others.keys().any(waits) && voters().all(|it| lacks(it) || waits(it) || needs(it));
@@ -422,7 +429,11 @@ impl Replicated {
                     let waiting = self.others.values_mut().filter(|other| other.link == link);
                     waiting.for_each(|other| other.feed.starved_at = Some(first));
                 }
-                _ if is_lost || page.parts.is_err() => self.hand_out(page),
+                _ if page.parts.is_err() => self.hand_out(page),
+                _ if is_lost => {
+                    self.mending.lost = self.mending.lost.max(damage.end.saturating_sub(1));
+                    self.hand_out(page);
+                }
                 _ => damage.pages.push(page),
             }
         }

@@ -264,7 +264,8 @@ impl Replicated {
         let applied = if matches!(lent, Lent::Snapshots) { 0 } else { self.disk.summary.applied };
         let base = self.trimming.base.as_ref();
         let base = base.filter(|base| base.search.is_over() || self.cannot_search(now, base));
-        let lacks = base.map_or(gone, |base| base.at.position);
+        // A fold takes it that there is no snapshot with lost records unless one is offered.
+        let lacks = base.map_or(gone, |base| base.at.position).max(self.mending.lost);
         let mut offers = self.trimming.snapshots.offers(applied, lacks);
         if self.needs_room(now) {
             let useful = self.trimming.snapshots.for_room(applied);
