@@ -550,17 +550,16 @@ impl Keeper {
         let mut last = None;
         loop {
             let collect = async {
-                let mut waited = Duration::ZERO;
-                while rt::first(self.settle(&mut last), pause(&self.log.mesh, CUT_OFF))
+                // The batch may have begun before the lag did, so the first look can come a little early.
+                let mut wait = if is_channel { CUT_OFF } else { FAR_BEHIND };
+                while rt::first(self.settle(&mut last), pause(&self.log.mesh, wait))
                     .await
                     .ok()
                     .transpose()?
                     .is_none()
                 {
-                    waited += CUT_OFF;
-                    if is_channel || waited >= FAR_BEHIND {
-                        _ = is_slow.try_send(());
-                    }
+                    wait = LOOK;
+                    _ = is_slow.try_send(());
                 }
                 self.tell(Keeping::Collect).await?;
                 pending().await
