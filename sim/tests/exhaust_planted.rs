@@ -1,4 +1,4 @@
-//! The exhaustive search and the storms find planted bugs: `cargo test -p net-sim --features planted --test exhaust_planted`.
+//! The exhaustive search and the storms find planted bugs: `cargo test -p net-sim-tests --features planted --test exhaust_planted`.
 #![cfg(feature = "planted")]
 
 #[path = "calls.rs"]

@@ -24,7 +24,7 @@ fn live(plan: &Plan) -> Result<World, Failure> {
 
 #[test]
 fn every_committed_plan_holds() {
-    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/plans");
+    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/plans");
     let mut files: Vec<_> = std::fs::read_dir(dir).unwrap().map(|e| e.unwrap().path()).collect();
     files.sort();
     files.retain(|f| f.extension().is_some_and(|e| e == "plan"));

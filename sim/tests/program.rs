@@ -1,0 +1,50 @@
+//! The program `world`: what it says, and that the same seed is the same run in two processes.
+
+use std::process::Command;
+
+#[test]
+fn two_processes_agree() {
+    let run = |seed: &str| {
+        let out = Command::new(env!("CARGO_BIN_EXE_world"))
+            .args(["--seed", seed, "--nodes", "12", "--seconds", "5"])
+            .output()
+            .expect("the program runs");
+        assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+        let text = String::from_utf8(out.stdout).unwrap();
+        text.lines().find_map(|l| l.strip_prefix("trace ")).expect("a trace line").to_owned()
+    };
+    let first = run("7");
+    assert_eq!(first, run("7"));
+    assert_ne!(first, run("8"));
+}
+
+/// A few of the seeds that `.ci/determinism` compares between debug and release builds.
+#[test]
+fn many_seeds_agree_in_two_processes() {
+    let run = || {
+        let world = Command::new(env!("CARGO_BIN_EXE_world")).args(["traces", "--seeds", "12"]).output();
+        let out = world.expect("the program runs");
+        assert!(out.status.success(), "{}", String::from_utf8_lossy(&out.stderr));
+        String::from_utf8(out.stdout).unwrap()
+    };
+    let first = run();
+    assert_eq!(first.lines().count(), 14, "{first}");
+    assert_eq!(first, run());
+}
+
+#[test]
+fn the_program_says_what_it_can_do() {
+    let out = Command::new(env!("CARGO_BIN_EXE_world")).arg("--help").output().expect("the program runs");
+    let text = String::from_utf8_lossy(&out.stdout).into_owned();
+    assert!(out.status.success() && text.starts_with("usage: world [--seed N]"), "{text}");
+    for command in ["bench", "campaign", "traces", "swarm", "replay", "shrink", "planted", "exhaust"] {
+        assert!(text.contains(&format!("\n       world {command} ")), "{command}: {text}");
+    }
+}
+
+#[test]
+fn a_swarm_does_not_pass_as_if_it_had_planted_a_bug() {
+    let args = ["swarm", "--runs", "0", "--bug", "LatestLocal"];
+    let out = Command::new(env!("CARGO_BIN_EXE_world")).args(args).output().expect("the program runs");
+    assert_eq!(out.status.code(), Some(2));
+}
