@@ -59,7 +59,7 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
     let progress = output.progress();
     let bar = progress.bytes("reading", log.bytes());
     let mut reader = Reader::new(folder, None, false);
-    let (mut records, mut lost, mut damage) = (0, 0, Vec::new());
+    let (mut records, mut lost, mut damage, mut holes) = (0, 0, Vec::new(), Vec::new());
     let torn = loop {
         let found = reader.look()?;
         if let Some((file, offset)) = reader.place() {
@@ -68,6 +68,9 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
         }
         for part in found.parts {
             match part {
+                Part::Records { first, run } if run.is_hole() => {
+                    holes.push((first, first + u64::from(run.len()) - 1));
+                }
                 Part::Records { run, .. } => records += u64::from(run.len()),
                 Part::Lost { positions, why: Gone::Damaged } => {
                     lost += positions.end - positions.start;
@@ -89,6 +92,12 @@ pub fn verify(folder: &Path, output: Output) -> Result<()> {
             "{} has unreadable bytes behind record {last}, where the log ends. That is normal while it is written, and after a crash. \
              If it was closed, the disk has damaged its end, and later records may be lost.",
             folder.join(file).display()
+        ));
+    }
+    for (first, last) in holes {
+        output.emit(&json!({"event": "hole", "first": first, "last": last}));
+        output.say(format!(
+            "Records {first} to {last} never came here: all voters had lost them. No file is damaged by that."
         ));
     }
     for (file, positions) in &damage {

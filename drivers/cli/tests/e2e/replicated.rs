@@ -98,3 +98,48 @@ fn tasks_are_kept_in_a_replicated_log_unless_that_has_something_else() {
     let why = tasks(&["create", "orders", "water"], 1);
     assert!(why[0]["remedy"].as_str().is_some_and(|remedy| remedy.contains("NetDb::on")), "{why:?}");
 }
+
+#[test]
+fn the_folder_of_a_member_shows_which_records_never_came_there() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let path = |name: &str| dir.path().join(name).to_str().expect("UTF-8").to_string();
+    let (config, desk) = (path("config.toml"), path("desk"));
+    std::fs::write(&config, "[[log]]\nname = \"orders\"\nreplicas = 1\n").expect("a file");
+    let start = |name: &str, more: &[&str]| {
+        let args = ["node", "--dir", &path(name), "--bind", "127.0.0.1:0", "--config", &config];
+        let mut node = Running::start(&[&args, more].concat());
+        let invite = node.event("ready")["invite"].as_str().expect("an invite").to_string();
+        node.event("keeps");
+        (node, invite)
+    };
+    let append = |invite: &str, record: &str| {
+        let done = fed(&["log", "append", "orders", "--to", invite, "--dir", &desk], record.as_bytes());
+        assert!(done.status.success(), "{done:?}");
+    };
+    let (one, invite) = start("one", &[]);
+    ["one", "the second", "three", "four"].into_iter().for_each(|record| append(&invite, record));
+    one.kill();
+    for file in std::fs::read_dir(path("one/net-logs/orders")).expect("a folder") {
+        let file = file.expect("a file").path();
+        let mut bytes = std::fs::read(&file).unwrap_or_default();
+        if let Some(at) = bytes.windows(10).position(|it| it == b"the second") {
+            bytes[at] ^= 1;
+            std::fs::write(&file, bytes).expect("a file");
+        }
+    }
+    let (_one, invite) = start("one", &[]);
+    let (two, invite) = start("two", &["--join", &invite]);
+    append(&invite, "five");
+    two.kill();
+
+    let folder = path("two/net-logs/orders");
+    let read = run(&["log", "tail", &folder]);
+    assert_eq!(
+        (read.status.code(), &read.stdout[..]),
+        (Some(5), &b"one\nthree\nfour\nfive\n"[..]),
+        "{read:?}"
+    );
+    let verified = run(&["log", "verify", &folder, "--json"]);
+    let holes = told(&verified).into_iter().filter(|line| line["event"] == "hole").count();
+    assert_eq!((verified.status.code(), holes), (Some(0), 1), "{verified:?}");
+}
