@@ -12,13 +12,13 @@ use crate::common::tally::{KEEP, Tally};
 use crate::common::{MS, secs};
 use crate::mended::{LOG, SNAPSHOTS, names, read, write};
 
-fn put(all: &mut Machines, host: u32, text: &'static str) -> u64 {
+pub fn put(all: &mut Machines, host: u32, text: &'static str) -> u64 {
     let log = all.log(host);
     all.on(host, async move { log.append(text).expect("room").await.expect("it is committed") })
 }
 
 /// Turns over a bit of each place where a file of the machine has these bytes.
-fn damage(all: &mut Machines, host: u32, sought: &[u8]) {
+pub fn damage(all: &mut Machines, host: u32, sought: &[u8]) {
     let (disk, mut count) = (all.world.disk(host, LOG), 0);
     for file in names(&disk).into_iter().filter(|it| it.starts_with('0')) {
         let mut bytes = disk.content(&file).expect("a file");
@@ -38,7 +38,7 @@ fn has_hole(all: &Machines, host: u32) -> bool {
         .any(|bytes| bytes.windows(5).any(|it| it == b"\0hole"))
 }
 
-fn restart_damaged(all: &mut Machines, host: u32, texts: &[&str]) {
+pub fn restart_damaged(all: &mut Machines, host: u32, texts: &[&str]) {
     all.crash(host);
     texts.iter().for_each(|text| damage(all, host, text.as_bytes()));
     all.start(host);
@@ -46,7 +46,7 @@ fn restart_damaged(all: &mut Machines, host: u32, texts: &[&str]) {
     all.log(host);
 }
 
-fn members(all: &mut Machines, host: u32, voters: &[u32]) {
+pub fn members(all: &mut Machines, host: u32, voters: &[u32]) {
     let (log, voters) = (all.log(host), Vec::from_iter(voters.iter().copied().map(id)));
     all.on(host, async move { log.members(voters).await.expect("they vote") });
 }

@@ -8,6 +8,7 @@ mod operator;
 mod records;
 
 mod keeping;
+mod rescue;
 mod snapshots;
 mod store;
 mod versions;

@@ -475,7 +475,7 @@ impl<F: Fold> Task<F> {
             snapshot.progress.applied(self.shared.log.last());
         }
         self.pace = Pace::after(snapshot.state.len() as u64);
-        let shelf = self.shared.log.shelf().filter(|shelf| shelf.every.is_some()).cloned();
+        let shelf = self.shared.log.shelf().filter(|it| it.every.is_some() || it.is_wished(F::NAME)).cloned();
         let runtime = self.runtime.clone();
         // The log trims behind the snapshots that members pass on, so its own one leaves the room for those of all folds: the others may
         // be looking at the same room. One that replaces another takes none, and may be all that this program can read.

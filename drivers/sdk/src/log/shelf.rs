@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
 use net_proto::fold::{Pace, Snapshot};
+use net_proto::log::Gone;
 use net_proto::replica::Status;
 use net_shell::log::{Group, LogError};
 
@@ -32,9 +33,12 @@ pub(crate) enum Ask {
     /// Others may have this snapshot. The channel is closed when it is durable, or of no use; a message says: not now.
     /// True: a caller waits for it, so it is not held back for a member.
     Offer(String, Snapshot, bool, Sender<()>),
-    /// A snapshot that goes at least through this position, whose record the copy lacks. The channel is closed if no member has one.
+    /// A snapshot that goes at least through this position, whose record the copy lacks, and why. The channel is closed if no member has one.
     /// `None`: any will do, and no voter is waited for, as the records may be there.
-    Load(String, Option<u64>, Sender<Snapshot>),
+    Load(String, Option<(u64, Gone)>, Sender<Snapshot>),
+    /// Another member needs a snapshot with the record at this position, which no voter has any more. The channel gets something as soon as
+    /// this copy holds one, and is closed if the state here cannot give it.
+    Make(String, u64, Sender<()>),
     /// These bytes of the snapshot that this copy holds, as far as it has them, and its position. The channel is closed if there is none to read.
     Piece(String, Range<u64>, Sender<(u64, Vec<u8>)>),
     /// As [`Group::recover`], of the log with this number. The channel is closed when that was tried; if it is closed before, it is not.
@@ -56,13 +60,23 @@ pub(crate) struct Shelf {
     /// For the names of events among them, which ask the leader in turn.
     pub at_leader: Arc<async_lock::Mutex<Option<Answer>>>,
     /// By the name of the fold.
-    pub losses: Arc<Mutex<BTreeMap<String, Loss>>>,
+    pub calls: Arc<Mutex<BTreeMap<String, Call>>>,
+    /// What other members wait for.
+    pub wishes: Arc<Mutex<Vec<Wish>>>,
     /// The folds of which this copy holds a whole snapshot.
     pub whole: Arc<Mutex<Vec<String>>>,
 }
 
-/// Has something from when the snapshot of a fold is found damaged, until another one is there or is being made.
-type Loss = (Sender<()>, Receiver<()>);
+/// Has something while a fold is to make a snapshot out of turn, and has not begun.
+type Call = (Sender<()>, Receiver<()>);
+
+/// See [`Ask::Make`].
+#[derive(Debug)]
+pub(crate) struct Wish {
+    pub name: String,
+    pub position: u64,
+    pub granted: Sender<()>,
+}
 
 /// When a question for a status was over, and what it has brought.
 type Answer = (rt::Instant, Option<Status>);
@@ -93,18 +107,17 @@ pub(crate) struct InUse(Shelf, String, Receiver<()>);
 
 impl InUse {
     /// Waits until a snapshot is due though no record for readers has come behind the position `through`: so many others have, a member
-    /// stays full, or the last one is damaged. The position of the last record. Cancel safe.
+    /// stays full, or one is [called for](Shelf::call_for). The position of the last record. Cancel safe.
     pub async fn due(&self, through: u64, pace: Pace, shortage: &mut Option<Shortage>) -> u64 {
-        let Self(shelf, _, loss) = self;
-        let Some(every) = shelf.every else { return pending().await };
-        let hidden = shelf.group.hides(through, through.saturating_add(pace.hidden_until(every)));
-        // No other member may have one, and then the state is all that is left of its records.
-        let lost = async {
+        let Self(shelf, _, call) = self;
+        let called = async {
             let last = shelf.group.hides(through, through.max(1)).await;
-            _ = loss.recv().await;
+            _ = call.recv().await;
             last
         };
-        let other = async { rt::first(hidden, lost).await.unwrap_or_else(|last| last) };
+        let Some(every) = shelf.every else { return called.await };
+        let hidden = shelf.group.hides(through, through.saturating_add(pace.hidden_until(every)));
+        let other = async { rt::first(hidden, called).await.unwrap_or_else(|last| last) };
         rt::first(other, shelf.due_for_room(through, shortage)).await.unwrap_or_else(|last| last)
     }
 }
@@ -129,22 +142,39 @@ impl Shelf {
         let mut open = self.open();
         open.push(name.into());
         self.group.has_open(open.clone());
-        InUse(self.clone(), name.into(), self.loss(name).1)
+        InUse(self.clone(), name.into(), self.call(name).1)
     }
 
-    fn loss(&self, name: &str) -> Loss {
-        let mut losses = self.losses.lock().unwrap_or_else(PoisonError::into_inner);
-        losses.entry(name.into()).or_insert_with(|| async_channel::bounded(1)).clone()
+    fn call(&self, name: &str) -> Call {
+        let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        calls.entry(name.into()).or_insert_with(|| async_channel::bounded(1)).clone()
     }
 
-    /// Whether this copy has lost its snapshot of this fold. Then that makes another one, as soon as it is open here and has all records.
-    pub fn set_lost(&self, name: &str, is_lost: bool) {
-        let (tells, told) = self.loss(name);
-        if is_lost {
+    /// Whether the state of this fold may be all that is left of some records. Then it makes a snapshot, as soon as it is open here and has
+    /// all that the copy does.
+    pub fn call_for(&self, name: &str, is_needed: bool) {
+        let (tells, told) = self.call(name);
+        if is_needed {
             _ = tells.try_send(());
         } else {
             _ = told.try_recv();
         }
+    }
+
+    /// Those for which somebody still waits, of folds that are still open.
+    pub fn wishes(&self) -> MutexGuard<'_, Vec<Wish>> {
+        let mut wishes = self.wishes.lock().unwrap_or_else(PoisonError::into_inner);
+        wishes.retain(|wish| !wish.granted.is_closed() && self.is_open(&wish.name));
+        wishes
+    }
+
+    /// Whether another member waits for a snapshot of this fold.
+    pub fn is_wished(&self, name: &str) -> bool {
+        self.wishes().iter().any(|wish| wish.name == name)
+    }
+
+    fn is_open(&self, name: &str) -> bool {
+        self.open().iter().any(|it| it == name)
     }
 
     /// Whether a snapshot of this fold would be held back for a member that needs the one before.
@@ -155,7 +185,7 @@ impl Shelf {
 
     /// Whether a fold here would make another snapshot in the place of one that is lost.
     pub fn makes(&self, name: &str) -> bool {
-        self.every.is_some() && self.open().iter().any(|it| it == name)
+        self.every.is_some() && self.is_open(name)
     }
 
     /// Unless this fold is open here, the copy keeps no more records for it than the other members do.
@@ -245,8 +275,15 @@ impl Shelf {
         is_done.recv().await.map_or(Ok(()), Err)
     }
 
-    /// See [`Ask::Load`]. Waits while it is fetched.
-    pub async fn load(&self, name: &str, lacks: Option<u64>) -> Option<Snapshot> {
+    /// See [`Ask::Make`]. Whether the copy holds such a snapshot.
+    pub async fn make(&self, name: &str, position: u64) -> bool {
+        let (answer, answered) = async_channel::bounded(1);
+        self.ask(Ask::Make(name.into(), position, answer));
+        answered.recv().await.is_ok()
+    }
+
+    /// See [`Ask::Load`]. Waits while it is made, and fetched.
+    pub async fn load(&self, name: &str, lacks: Option<(u64, Gone)>) -> Option<Snapshot> {
         let (answer, answered) = async_channel::bounded(1);
         self.ask(Ask::Load(name.into(), lacks, answer));
         answered.recv().await.ok()

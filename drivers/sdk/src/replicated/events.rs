@@ -444,7 +444,7 @@ impl Keeper {
                 }
             }
             Entry::Lost { positions, why } => {
-                if self.load(reading, Some(positions.end - 1)).await? {
+                if self.load(reading, Some((positions.end - 1, why))).await? {
                     return Ok(());
                 }
                 // A copy that lags is offered the snapshots of a name only now that it lacks records.
@@ -489,7 +489,7 @@ impl Keeper {
     }
 
     /// Goes on from a snapshot, which has to reach the last record that the copy lacks. Whether there is one.
-    async fn load(&self, reading: &mut Reading, lacks: Option<u64>) -> Result<bool, LogError> {
+    async fn load(&self, reading: &mut Reading, lacks: Option<(u64, Gone)>) -> Result<bool, LogError> {
         let Some(Snapshot { progress, state, .. }) = self.shelf.load(&self.fold, lacks).await else {
             return Ok(false);
         };

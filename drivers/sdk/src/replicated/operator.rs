@@ -33,6 +33,8 @@ enum Order {
     Prefer(Option<EntityId>),
     Members(Vec<EntityId>),
     Recover,
+    /// A snapshot of this fold that has the record at this position.
+    Snapshot(String, u64),
 }
 
 impl Peer {
@@ -89,6 +91,11 @@ impl RemoteLog {
         self.ask(&Order::Recover)
     }
 
+    /// Has that node pass on a snapshot of this fold with the record at this position. It refuses if its state cannot give one.
+    pub(super) fn make_snapshot(&self, fold: &str, position: u64) -> Call<Status> {
+        self.ask(&Order::Snapshot(fold.into(), position))
+    }
+
     /// As [`Log::append_all`](crate::Log::append_all) at that node; the answer is the position of the last record. It takes the right to [`Write`](Right::Write) the
     /// name, too. `Ok`: they are committed. After an error with which the call [may have run](CallError::ran) they may be, all or none.
     /// A second call is another append: use [`Self::append_once`] for what you may have to repeat.
@@ -131,8 +138,8 @@ impl RemoteLog {
     }
 
     /// The newest snapshot of a state that this node holds, and the position of the last record in it: [read](Self::read) on behind that.
-    /// `None`: it has none that can be read as this [version](Fold::VERSION); only members that [trim](crate::ReplicatedLogBuilder::keep) and compute
-    /// the state make them. It takes the right to [`Read`](Right::Read) the name, too, and begins again if a newer snapshot comes meanwhile.
+    /// `None`: it has none that can be read as this [version](Fold::VERSION); members make them if they [trim](crate::ReplicatedLogBuilder::keep) and compute
+    /// the state. It takes the right to [`Read`](Right::Read) the name, too, and begins again if a newer snapshot comes meanwhile.
     /// Dropping the future has no effect.
     pub async fn snapshot<F: Fold>(&self) -> Result<Option<(F, u64)>, CallError> {
         let (mut position, mut all) = (0, Vec::<u8>::new());
@@ -220,7 +227,7 @@ async fn admit(mesh: Mesh, by: EntityId, name: &str, right: Option<Right>) -> Re
 async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<Status, Refused> {
     let right = matches!(order, Order::Recover).then_some(Right::Force);
     let log = admit(mesh, by, &name, right).await?;
-    if !matches!(order, Order::Status) {
+    if !matches!(order, Order::Status | Order::Snapshot(..)) {
         tracing::info!(log = %name, %by, ?order, "an operator asks for a change of a replicated log");
     }
     match order {
@@ -229,6 +236,12 @@ async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<St
         Order::Prefer(node) => log.prefer(node).await?,
         Order::Members(voters) => log.members(voters).await?,
         Order::Recover => recover(&log, by).await?,
+        Order::Snapshot(fold, position) => {
+            let Some(shelf) = log.shelf() else { return Err(Refused::new("the log has ended")) };
+            if !shelf.make(&fold, position).await {
+                return Err(Refused::new("no state that is open on this node has that record"));
+            }
+        }
     }
     Ok(log.status())
 }

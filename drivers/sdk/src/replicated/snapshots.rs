@@ -14,15 +14,17 @@ use net_proto::codec::Wire;
 use net_proto::exchange::{BlobId, Command, Exchange, List, Readers};
 use net_proto::fold::Snapshot;
 use net_proto::identity::EntityId;
+use net_proto::log::Gone;
 use net_proto::replica::{Form, Keeping, MAX_FOLDS, Offers, Saved};
 use net_shell::log::{Group, LogError};
 use net_shell::runtime::Runtime;
 use net_shell::storage::state::StateError;
 
+use super::rescue::Rescue;
 use super::store::{Store, list_of};
 use super::versions::{Origin, Rival};
 use crate::blob::{EVENTS, On};
-use crate::log::shelf::{Ask, Shelf};
+use crate::log::shelf::{Ask, Shelf, Wish};
 use crate::port::Port;
 use crate::{Mesh, fold, rt};
 
@@ -43,15 +45,15 @@ const GRACE: Duration = Duration::from_secs(60);
 pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping: Keeping) -> Shelf {
     let ((asks, asked), (tells, told)) = (async_channel::unbounded(), async_channel::unbounded());
     let every = keeping.trims().then(|| keeping.sizes().file);
-    let (open, bytes, at_leader, losses, whole) = Default::default();
-    let shelf = Shelf { asks, group: group.clone(), every, open, bytes, at_leader, losses, whole };
+    let (open, bytes, at_leader, calls, wishes, whole) = Default::default();
+    let shelf = Shelf { asks, group: group.clone(), every, open, bytes, at_leader, calls, wishes, whole };
     let grace = grace(tells.clone());
     let keeper = Keeper {
         store: Store::new(mesh.rt(), folder, log),
         port: Port::new(&mesh.inner.builtin),
         group: group.clone(),
         shelf: shelf.clone(),
-        me: mesh.id(),
+        mesh: mesh.clone(),
         opened: mesh.rt().now(),
         tells,
         held: BTreeMap::new(),
@@ -66,12 +68,13 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         loads: Vec::new(),
         is_refused: false,
     };
-    let group = group.clone();
+    let (group, wishes) = (group.clone(), shelf.wishes.clone());
     drop(rt::spawn_on(mesh.rt(), async move {
         _ = rt::first(group.closed(), rt::first(keeper.run(&asked, &told), grace)).await;
         // Nobody waits for an answer.
         asked.close();
         while asked.try_recv().is_ok() {}
+        wishes.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }));
     shelf
 }
@@ -190,12 +193,20 @@ async fn watch(saved: &Saved, has_moved: &AtomicBool, tells: &Sender<News>) -> I
     }
 }
 
+/// A fold that waits for a snapshot: see [`Ask::Load`].
+struct Load {
+    name: String,
+    lacks: Option<(u64, Gone)>,
+    answer: Sender<Snapshot>,
+    rescue: Option<Rescue>,
+}
+
 struct Keeper {
     store: Store,
     port: Port<Exchange>,
     group: Group,
     shelf: Shelf,
-    me: EntityId,
+    mesh: Mesh,
     opened: rt::Instant,
     tells: Sender<News>,
     /// By the name of the fold: what is durable,
@@ -215,8 +226,7 @@ struct Keeper {
     offers: Offers,
     /// That this node's folds are needed, or forgotten, until the folder says so.
     own: Vec<Saved>,
-    /// Folds that wait for a snapshot, with the last record that they lack.
-    loads: Vec<(String, Option<u64>, Sender<Snapshot>)>,
+    loads: Vec<Load>,
     /// The disk has refused a snapshot, and no other was tried since.
     is_refused: bool,
 }
@@ -236,6 +246,8 @@ impl Keeper {
             // Nothing tells when a voter is back for which a fold waits, nor when a majority knows one that is not noted here.
             let are_noted = self.fetching.keys().all(|name| self.held.contains_key(name));
             let is_settled = is_settled && self.loads.is_empty() && self.remaking.is_empty() && are_noted;
+            // Nor when a fold is closed of which a snapshot is wished.
+            let is_settled = is_settled && self.shelf.wishes().is_empty();
             let again =
                 async { if is_settled { std::future::pending().await } else { rt::sleep(AGAIN).await } };
             // Offers go before the folds of this node, which may always have another snapshot.
@@ -319,7 +331,7 @@ impl Keeper {
     fn hold(&mut self, saved: Saved, list: Option<List>) {
         self.origins.remove(&saved.name);
         self.remaking.remove(&saved.name);
-        self.shelf.set_lost(&saved.name, false);
+        self.shelf.call_for(&saved.name, self.shelf.is_wished(&saved.name));
         let list = list.map(Arc::new);
         self.lists.insert(saved.name.clone(), list.clone().unwrap_or_default());
         let giving = list.map(|list| {
@@ -371,7 +383,9 @@ impl Keeper {
     async fn lose(&mut self, saved: Saved) {
         tracing::warn!(fold = %saved.name, "a snapshot is damaged, and is fetched from other members");
         self.hold(lost(&saved), None);
-        self.shelf.set_lost(&saved.name, true);
+        if self.shelf.every.is_some() {
+            self.shelf.call_for(&saved.name, true);
+        }
         if self.shelf.makes(&saved.name) {
             self.remaking.insert(saved.name.clone(), (saved.clone(), rt::now() + REMAKE));
         }
@@ -458,7 +472,15 @@ impl Keeper {
                 self.group.recover(log);
                 self.offers = self.group.offers_now().await.unwrap_or_default().0;
             }
-            Ask::Load(name, lacks, answer) => self.loads.push((name, lacks, answer)),
+            Ask::Load(name, lacks, answer) => self.loads.push(Load { name, lacks, answer, rescue: None }),
+            Ask::Make(name, position, granted) if Saved::is_name(&name) => {
+                if position <= self.group.status().committed {
+                    self.shelf.wishes().push(Wish { name: name.clone(), position, granted });
+                    self.grant();
+                    self.call_again(&name);
+                }
+            }
+            Ask::Make(..) => {}
             Ask::Piece(name, bytes, answer) => {
                 let Some(saved) = self.held(&name).filter(|held| held.covers() > 0).cloned() else { return };
                 let list = self.lists.get(&name).cloned().unwrap_or_default();
@@ -468,40 +490,74 @@ impl Keeper {
                     Err(_) => {}
                 }
             }
-            Ask::Offer(name, _, false, done)
-                if self.group.lends() && self.held(&name).is_some_and(|held| held.covers() > 0) =>
-            {
-                _ = done.try_send(());
-            }
-            Ask::Offer(name, snapshot, _, done) => {
-                let (through, origin) = (snapshot.progress.through(), Origin::of(&snapshot));
-                let listed = rt::blocking(move || {
-                    // Without the number of a copy, equal states are one blob on all members.
-                    let bytes = Snapshot { log: 0, ..snapshot }.to_vec();
-                    list_of(&bytes).map(|list| (bytes, list))
-                });
-                let Ok(Some((bytes, list))) = listed.await else { return };
-                let Some(version) = self.rank(&name, &origin, list.size(), &done).await else { return };
-                let Some(version) = self.rank_among_others(&name, &origin, version).await else { return };
-                let saved = Saved { name, through, form: Form::Blob { version, id: list.id() } };
-                if self.is_better(&saved) {
-                    if net_proto::planted!(SnapshotGoesFirst)
-                        && let Some(old) = self.held(&saved.name)
-                    {
-                        self.store.remove(self.store.file(old)).await;
-                    }
-                    match self.store.write(&saved, bytes).await {
-                        Ok(()) => {
-                            self.replace(saved.clone(), Some(list)).await;
-                            self.origins.insert(saved.name, origin);
-                        }
-                        Err(why) => {
-                            tracing::warn!(fold = %saved.name, %why, "there is no new snapshot for others");
-                            _ = done.try_send(());
-                        }
-                    }
+            Ask::Offer(name, snapshot, is_awaited, done) => {
+                let progress = snapshot.progress.clone();
+                let has = |wish: &Wish| {
+                    let is_skipped = progress.skipped().any(|it| it.positions.contains(&wish.position));
+                    wish.name == name && wish.position <= progress.through() && !is_skipped
+                };
+                let is_awaited = is_awaited || self.shelf.wishes().iter().any(has);
+                let is_lent = self.group.lends() && self.held(&name).is_some_and(|held| held.covers() > 0);
+                if is_awaited || self.shelf.every.is_some() && !is_lent {
+                    self.pass_on(name.clone(), snapshot, &done).await;
+                } else if self.shelf.every.is_some() {
+                    _ = done.try_send(());
                 }
+                self.grant();
+                // The next one would do no better.
+                self.shelf.wishes().retain(|wish| wish.name != name || wish.position > progress.through());
+                self.call_again(&name);
             }
+        }
+    }
+
+    /// Holds a snapshot of this node's fold, if that is better. `again` gets something if it is to be offered again.
+    async fn pass_on(&mut self, name: String, snapshot: Snapshot, again: &Sender<()>) {
+        let (through, origin) = (snapshot.progress.through(), Origin::of(&snapshot));
+        let listed = rt::blocking(move || {
+            // Without the number of a copy, equal states are one blob on all members.
+            let bytes = Snapshot { log: 0, ..snapshot }.to_vec();
+            list_of(&bytes).map(|list| (bytes, list))
+        });
+        let Ok(Some((bytes, list))) = listed.await else { return };
+        let Some(version) = self.rank(&name, &origin, list.size(), again).await else { return };
+        let Some(version) = self.rank_among_others(&name, &origin, version).await else { return };
+        let saved = Saved { name, through, form: Form::Blob { version, id: list.id() } };
+        if !self.is_better(&saved) {
+            return;
+        }
+        if net_proto::planted!(SnapshotGoesFirst)
+            && let Some(old) = self.held(&saved.name)
+        {
+            self.store.remove(self.store.file(old)).await;
+        }
+        match self.store.write(&saved, bytes).await {
+            Ok(()) => {
+                self.replace(saved.clone(), Some(list)).await;
+                self.origins.insert(saved.name, origin);
+            }
+            Err(why) => {
+                tracing::warn!(fold = %saved.name, %why, "there is no new snapshot for others");
+                _ = again.try_send(());
+            }
+        }
+    }
+
+    /// Answers the wishes for what is held, and those of folds that lack records themselves: else two could wait for each other.
+    fn grant(&self) {
+        self.shelf.wishes().retain(|wish| {
+            let is_held = self.held(&wish.name).is_some_and(|held| held.covers() >= wish.position);
+            if is_held {
+                _ = wish.granted.try_send(());
+            }
+            !is_held && !self.loads.iter().any(|load| load.name == wish.name && load.lacks.is_some())
+        });
+    }
+
+    /// Has a fold make a snapshot if one is still wished.
+    fn call_again(&self, name: &str) {
+        if self.shelf.is_wished(name) {
+            self.shelf.call_for(name, true);
         }
     }
 
@@ -658,12 +714,13 @@ impl Keeper {
             self.say();
         }
         let mut result = Ok(());
-        for (name, lacks, answer) in mem::take(&mut self.loads) {
+        for mut load in mem::take(&mut self.loads) {
+            let (name, lacks) = (load.name.clone(), load.lacks.map(|(position, _)| position));
             let (had, mut waits) = (self.held(&name).cloned(), false);
             if let Some(saved) = had.clone().filter(|held| held.covers() >= lacks.unwrap_or(1)) {
                 match self.store.load(&saved).await {
                     Ok(Some((snapshot, _))) => {
-                        _ = answer.try_send(snapshot);
+                        _ = load.answer.try_send(snapshot);
                         continue;
                     }
                     Ok(None) => self.lose(saved).await,
@@ -674,11 +731,23 @@ impl Keeper {
             if self.remaking.remove(&name).is_some() || had != self.held(&name).cloned() {
                 self.say();
             }
-            if !answer.is_closed() && (waits || self.may_come(&name, lacks).await) {
-                self.loads.push((name, lacks, answer));
+            if !load.answer.is_closed()
+                && (waits || self.may_come(&name, lacks).await || self.may_be_made(&mut load))
+            {
+                self.loads.push(load);
             }
         }
+        self.grant();
         result
+    }
+
+    /// Whether another member may still make a snapshot with the damaged records that a fold lacks. The first call asks for it.
+    fn may_be_made(&self, load: &mut Load) -> bool {
+        let Some((position, Gone::Damaged)) = load.lacks else { return false };
+        if load.rescue.is_none() && self.group.is_open_elsewhere(&load.name) {
+            load.rescue = Some(Rescue::begin(&self.mesh, &self.group, &load.name, position));
+        }
+        load.rescue.as_ref().is_some_and(|rescue| !rescue.is_over())
     }
 
     /// Whether another member has a snapshot with the records that a fold lacks, or may have. A fold that is told otherwise may go on
@@ -692,7 +761,12 @@ impl Keeper {
         // A learner may have it, too. Those stay members when they have left for good, so they are not waited for without end.
         let awaits_learner = || {
             rt::now() < self.opened + LEARNERS
-                && self.group.status().members.iter().any(|member| !member.votes && member.node != self.me)
+                && self
+                    .group
+                    .status()
+                    .members
+                    .iter()
+                    .any(|member| !member.votes && member.node != self.mesh.id())
         };
         let is_sure = if is_used { heard == voters && !awaits_learner() } else { 2 * heard > voters };
         offered().any(|saved| saved.covers() >= lacks.unwrap_or(1)) || lacks.is_some() && !is_sure

@@ -14,7 +14,7 @@ impl<F: Fold> Task<F> {
     pub(super) async fn leap(&mut self, batch: &Batch) -> Result<Option<u64>, Stop> {
         let log = &self.shared.log;
         let last = batch.iter().find_map(|(entry, _)| match entry {
-            Entry::Lost { positions, .. } => Some(positions.end - 1),
+            Entry::Lost { positions, why } => Some((positions.end - 1, *why)),
             Entry::Record(_) => None,
         });
         let (Some(shelf), Some(last)) = (log.shelf(), last) else { return Ok(None) };

@@ -1,0 +1,56 @@
+//! All voters have lost a record, and no snapshot has it. It lives on in the states that have applied it, so their members are asked for one.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use net_proto::identity::EntityId;
+use net_proto::replica::Status;
+use net_shell::log::Group;
+
+use crate::{Mesh, rt};
+
+/// So long a member that is heard has to make a snapshot.
+const MAKING: Duration = Duration::from_secs(120);
+/// So long after it has said that it holds one, this copy has heard the same by its own link.
+const TELLING: Duration = Duration::from_secs(30);
+
+/// Asks the other members, until this is dropped.
+pub(super) struct Rescue(rt::Task<()>);
+
+impl Rescue {
+    /// For a snapshot of this fold that has the record at this position. What comes of it is offered as any other.
+    pub fn begin(mesh: &Mesh, group: &Group, fold: &str, position: u64) -> Self {
+        let (mesh, group, fold) = (mesh.clone(), group.clone(), fold.to_string());
+        Self(rt::spawn(async move {
+            tracing::warn!(%fold, position, "no voter has a record any more: the members that compute this state are asked for it");
+            let mut asked = Vec::new();
+            for member in group.status().members.iter().filter(|it| it.node != mesh.id()) {
+                asked.push(ask(&mesh, &group, member.node, &fold, position));
+            }
+            if join_all(asked).await.contains(&true) {
+                rt::sleep(TELLING).await;
+            }
+        }))
+    }
+
+    /// Whether nothing comes of it any more that is not offered by now.
+    pub fn is_over(&self) -> bool {
+        self.0.is_finished()
+    }
+}
+
+impl Drop for Rescue {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Whether this member holds such a snapshot.
+async fn ask(mesh: &Mesh, group: &Group, member: EntityId, fold: &str, position: u64) -> bool {
+    let asked = async {
+        let log = mesh.connect(member).await.ok()?.log(&group.name());
+        log.make_snapshot(fold, position).within(MAKING).await.ok()
+    };
+    let is_silent = |now: &Status| !now.members.iter().any(|it| it.node == member && it.is_heard);
+    matches!(rt::first(group.until(is_silent), Box::pin(asked)).await, Err(Some(_)))
+}
