@@ -434,13 +434,13 @@ fn a_member_that_lags_does_not_take_a_name_for_a_new_one_if_an_event_is_lost() {
         all.crash(1);
         write(&mut all, 0, 300);
         let opening = all.node(0).channel("plant/*").on(&all.log(0));
-        let _plant = all.on(0, async {
+        // It is closed again: else the voter would give what it has of it.
+        all.on(0, async {
             let plant = opening.open().await.unwrap();
             for text in ["one", "the second", "three", "four"] {
                 plant.publish("plant/7", text).unwrap();
                 plant.stored().await.unwrap();
             }
-            plant
         });
         // It has them only on its disk from now on.
         write(&mut all, 0, 600);

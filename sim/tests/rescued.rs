@@ -1,48 +1,70 @@
 //! A record that all voters have lost lives on in the states that have applied it, and other members get those.
 
+use std::ops::Range;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+
 use net_sdk::channel::Item;
-use net_sdk::fold::{FoldError, Folded};
+use net_sdk::fold::{Fold, FoldError, Folded, Old};
+use net_sdk::log::Gone;
 use net_sdk::{Channel, rt};
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Later, Machines, id};
-use crate::common::secs;
 use crate::common::tally::{KEEP, Tally};
+use crate::common::{MS, secs};
 use crate::holes::{damage, members, put, restart_damaged};
 use crate::mended::{SNAPSHOTS, names, write};
 
-type Opened<const CAN_MISS: bool> = Result<Folded<Tally<CAN_MISS>>, FoldError>;
+const OWN: &str = "node/net-logs/orders/fold-count";
 
-fn begin_fold<const CAN_MISS: bool>(all: &mut Machines, host: u32) -> Later<Opened<CAN_MISS>> {
+fn begin_fold<F: Fold>(all: &mut Machines, host: u32) -> Later<Result<Folded<F>, FoldError>> {
     let log = all.log(host);
-    all.begin(host, async move { log.fold::<Tally<CAN_MISS>>().await })
+    all.begin(host, async move { log.fold::<F>().await })
 }
 
-fn fold<const CAN_MISS: bool>(all: &mut Machines, host: u32) -> Opened<CAN_MISS> {
+fn fold<F: Fold>(all: &mut Machines, host: u32) -> Result<Folded<F>, FoldError> {
     let later = begin_fold(all, host);
     all.end(&later)
 }
 
-/// How many records the state has when it is up to date.
-fn count<const CAN_MISS: bool>(all: &mut Machines, host: u32, state: &Folded<Tally<CAN_MISS>>) -> u64 {
+fn latest<F: Fold>(all: &mut Machines, host: u32, state: &Folded<F>) -> Result<F, FoldError> {
     let (log, state) = (all.log(host), state.clone());
-    all.on(host, async move { state.through(log.latest().await.unwrap()).await.expect("it has all").0 })
+    all.on(host, async move { state.through(log.latest().await.unwrap()).await.map(|it| F::clone(&it)) })
 }
 
-/// Machine 0 is the only voter. It has lost one of seven records, but its state has them all.
-fn only_voter<const CAN_MISS: bool>(machines: usize) -> (Machines, Folded<Tally<CAN_MISS>>) {
-    let mut all = Machines::new(&vec![""; machines]);
-    all.open([0], |log| log.voters([id(0)]));
-    let state = fold::<CAN_MISS>(&mut all, 0).expect("it opens");
-    write(&mut all, 0, 3);
-    put(&mut all, 0, "the first");
-    write(&mut all, 0, 3);
-    assert_eq!(count(&mut all, 0, &state), 7);
-    all.on(0, async move { drop(state) });
+fn close<F: Fold>(all: &mut Machines, host: u32, state: Folded<F>) {
+    all.on(host, async move { drop(state) });
     all.run_for(secs(2));
-    restart_damaged(&mut all, 0, &["the first"]);
+}
+
+/// Machine 0 is the only voter. It has lost `lost`, the fourth of seven appends, but its state has had them all.
+fn only_voter_with<F: Fold>(
+    seed: u64,
+    machines: usize,
+    lost: &'static [&'static str],
+) -> (Machines, Folded<F>) {
+    let mut all = Machines::seeded(seed, &vec![""; machines], |_, _| MS);
+    all.open([0], |log| log.voters([id(0)]));
+    let state = fold::<F>(&mut all, 0).expect("it opens");
+    (0..3).for_each(|_| _ = put(&mut all, 0, "before"));
+    let log = all.log(0);
+    all.on(0, async move { log.append_all(lost).unwrap().await.unwrap() });
+    (0..3).for_each(|_| _ = put(&mut all, 0, "behind"));
+    latest(&mut all, 0, &state).unwrap();
+    close(&mut all, 0, state);
+    restart_damaged(&mut all, 0, &lost[..1]);
     let state = fold(&mut all, 0).expect("it has a snapshot of its own");
     (all, state)
+}
+
+fn only_voter<F: Fold>(machines: usize) -> (Machines, Folded<F>) {
+    only_voter_with(1, machines, &["the first"])
+}
+
+/// How many records the state has when it is up to date.
+fn count<const CAN_MISS: bool>(all: &mut Machines, host: u32, state: &Folded<Tally<CAN_MISS>>) -> u64 {
+    latest(all, host, state).expect("it has all").0
 }
 
 fn has_snapshot(all: &Machines, host: u32) -> bool {
@@ -52,10 +74,10 @@ fn has_snapshot(all: &Machines, host: u32) -> bool {
 
 fn a_new_member_gets_the_whole_state<const CAN_MISS: bool>() {
     for keep in [u64::MAX, 64 * KEEP] {
-        let (mut all, _theirs) = only_voter::<CAN_MISS>(2);
+        let (mut all, _theirs) = only_voter::<Tally<CAN_MISS>>(2);
         assert!(!has_snapshot(&all, 0));
         all.open([1], |log| log.voters([id(0)]).keep(keep));
-        let state = fold::<CAN_MISS>(&mut all, 1).expect("it opens");
+        let state = fold::<Tally<CAN_MISS>>(&mut all, 1).expect("it opens");
         members(&mut all, 1, &[1]);
         all.crash(0);
         write(&mut all, 1, 1);
@@ -75,7 +97,7 @@ fn and_one_that_could_miss_some() {
 
 #[test]
 fn it_does_while_records_keep_coming() {
-    let (mut all, theirs) = only_voter::<true>(2);
+    let (mut all, theirs) = only_voter::<Tally<true>>(2);
     let log = all.log(0);
     let writing = all.begin(0, async move {
         for _ in 0..3_000 {
@@ -84,7 +106,7 @@ fn it_does_while_records_keep_coming() {
         }
     });
     all.open([1], |log| log.learner());
-    let state = fold::<true>(&mut all, 1).expect("it opens");
+    let state = fold::<Tally<true>>(&mut all, 1).expect("it opens");
     assert!(writing.lock().unwrap().is_none());
     all.end(&writing);
     assert_eq!([count(&mut all, 0, &theirs), count(&mut all, 1, &state)], [3_007; 2]);
@@ -92,12 +114,12 @@ fn it_does_while_records_keep_coming() {
 
 #[test]
 fn members_that_all_lack_the_record_do_not_wait_for_each_other() {
-    let (mut all, theirs) = only_voter::<false>(3);
+    let (mut all, theirs) = only_voter::<Tally<false>>(3);
     all.on(0, async move { drop(theirs) });
     all.open(1..3, |log| log.learner());
     all.run_for(secs(15));
-    let opening = [1, 2].map(|host| begin_fold::<false>(&mut all, host));
-    all.run_for(secs(5));
+    let opening = [1, 2].map(|host| begin_fold::<Tally<false>>(&mut all, host));
+    all.run_for(secs(10));
     for later in opening {
         assert!(matches!(*later.lock().unwrap(), Some(Err(FoldError::Gap { .. }))));
     }
@@ -105,26 +127,26 @@ fn members_that_all_lack_the_record_do_not_wait_for_each_other() {
 
 #[test]
 fn a_state_that_has_skipped_the_record_is_not_passed_on() {
-    let (mut all, theirs) = only_voter::<true>(3);
+    let (mut all, theirs) = only_voter::<Tally<true>>(3);
     all.on(0, async move { drop(theirs) });
     all.open(1..3, |log| log.learner());
     all.run_for(secs(15));
-    let short = fold::<true>(&mut all, 1).expect("it opens");
+    let short = fold::<Tally<true>>(&mut all, 1).expect("it opens");
     assert_eq!(count(&mut all, 1, &short), 6);
     // It is the only one to be asked.
-    let other = fold::<true>(&mut all, 2).expect("it opens");
+    let other = fold::<Tally<true>>(&mut all, 2).expect("it opens");
     assert_eq!(count(&mut all, 2, &other), 6);
     assert!((0..3).all(|host| !has_snapshot(&all, host)));
 }
 
 #[test]
 fn a_member_that_dies_while_it_is_asked_is_not_waited_for() {
-    let (mut all, theirs) = only_voter::<false>(3);
+    let (mut all, theirs) = only_voter::<Tally<false>>(3);
     all.open(1..3, |log| log.voters([id(0)]));
     members(&mut all, 0, &[1]);
     all.run_for(secs(15));
     all.world.disk(0, SNAPSHOTS).worsen(0, &DiskFault::Slow(secs(3_600)));
-    let opening = begin_fold::<false>(&mut all, 1);
+    let opening = begin_fold::<Tally<false>>(&mut all, 1);
     all.run_for(secs(20));
     assert!(opening.lock().unwrap().is_none(), "the snapshot is being written");
     std::mem::forget(theirs);
@@ -175,4 +197,293 @@ fn a_name_opens_on_a_new_member_with_the_event_that_is_lost_and_outlives_the_old
             assert_eq!(event.bytes, text);
         }
     });
+}
+
+/// Counts records; it refuses those that begin with `no`, and cannot read those that begin with `other`.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Picky<const CAN_MISS: bool>(u64);
+
+impl<const CAN_MISS: bool> Fold for Picky<CAN_MISS> {
+    type Record = bool;
+    const NAME: &'static str = "count";
+    const VERSION: u8 = 1;
+    fn apply(&mut self, _: u64, _: Duration, is_good: bool) -> Result<(), String> {
+        is_good.then(|| self.0 += 1).ok_or("there are not so many".into())
+    }
+    fn decode(record: &[u8]) -> Result<bool, String> {
+        if record.starts_with(b"other") {
+            Err("of another fold".into())
+        } else {
+            Ok(!record.starts_with(b"no"))
+        }
+    }
+    fn can_miss(&self, _: &Range<u64>, _: Gone) -> bool {
+        CAN_MISS
+    }
+}
+
+fn new_member_counts<const CAN_MISS: bool>(lost: &'static [&'static str]) -> (u64, Result<u64, FoldError>) {
+    let (mut all, theirs) = only_voter_with::<Picky<CAN_MISS>>(1, 2, lost);
+    all.open([1], |log| log.learner());
+    let new = fold::<Picky<CAN_MISS>>(&mut all, 1).and_then(|it| latest(&mut all, 1, &it)).map(|it| it.0);
+    (latest(&mut all, 0, &theirs).unwrap().0, new)
+}
+
+#[test]
+fn a_state_is_whole_though_it_refused_the_lost_record_or_could_not_read_it() {
+    assert_eq!(new_member_counts::<false>(&["no such item"]), (6, Ok(6)));
+    assert_eq!(new_member_counts::<false>(&["other fold's"]), (6, Ok(6)));
+    assert_eq!(new_member_counts::<true>(&["the first", "two", "three", "no such item"]), (9, Ok(9)));
+}
+
+/// Two folds share the log. The lost record is one that this state has applied.
+#[test]
+fn a_whole_state_is_given_on_a_log_that_it_has_long_shared_with_another_fold() {
+    let mut all = Machines::new(&[""; 2]);
+    all.open([0], |log| log.voters([id(0)]));
+    let state = fold::<Picky<false>>(&mut all, 0).unwrap();
+    for text in ["other", "the first", "other"] {
+        put(&mut all, 0, text);
+    }
+    let log = all.log(0);
+    all.on(0, async move { log.append_all(&["own", "other"].repeat(1_100)).unwrap().await.unwrap() });
+    latest(&mut all, 0, &state).unwrap();
+    close(&mut all, 0, state);
+    restart_damaged(&mut all, 0, &["the first"]);
+    let theirs = fold::<Picky<false>>(&mut all, 0).unwrap();
+    assert_eq!(latest(&mut all, 0, &theirs).unwrap().0, 1_101);
+    all.open([1], |log| log.learner());
+    let new = fold::<Picky<false>>(&mut all, 1).and_then(|it| latest(&mut all, 1, &it));
+    assert_eq!(new.map(|it| it.0), Ok(1_101));
+}
+
+/// The voter takes some seconds for its snapshot, and is not heard for three of them.
+fn with_a_cut() -> Result<u64, FoldError> {
+    let (mut all, _theirs) = only_voter::<Tally<true>>(2);
+    all.open([1], |log| log.learner());
+    all.log(1);
+    all.run_for(secs(15));
+    all.world.disk(0, OWN).delay_next(secs(8));
+    let opening = begin_fold::<Tally<true>>(&mut all, 1);
+    all.run_for(secs(1));
+    assert!(opening.lock().unwrap().is_none());
+    all.world.partition(&[0], &[1], true);
+    all.run_for(secs(3));
+    all.world.partition(&[0], &[1], false);
+    all.end(&opening).and_then(|it| latest(&mut all, 1, &it)).map(|it| it.0)
+}
+
+#[test]
+fn a_voter_that_was_silent_for_a_moment_is_asked_again() {
+    assert_eq!(with_a_cut(), Ok(7));
+}
+
+/// The voter is killed while it makes the snapshot, and is back at once with its state open.
+#[test]
+fn a_voter_that_restarts_while_it_is_asked_is_asked_again() {
+    let (mut all, theirs) = only_voter::<Tally<true>>(2);
+    all.open([1], |log| log.learner());
+    all.log(1);
+    all.run_for(secs(15));
+    all.world.disk(0, OWN).delay_next(secs(3));
+    let opening = begin_fold::<Tally<true>>(&mut all, 1);
+    all.run_for(secs(1));
+    std::mem::forget(theirs);
+    all.crash(0);
+    all.world.partition(&[0], &[1], true);
+    all.run_for(secs(3));
+    all.start(0);
+    all.open([0], |log| log);
+    let _theirs = fold::<Tally<true>>(&mut all, 0).unwrap();
+    all.run_for(secs(1));
+    all.world.partition(&[0], &[1], false);
+    assert_eq!(all.end(&opening).and_then(|it| latest(&mut all, 1, &it)).map(|it| it.0), Ok(7));
+}
+
+#[test]
+fn one_failed_write_of_the_snapshot_is_no_refusal() {
+    let (mut all, _theirs) = only_voter::<Tally<true>>(2);
+    all.open([1], |log| log.learner());
+    all.log(1);
+    all.run_for(secs(15));
+    all.world.disk(0, SNAPSHOTS).worsen(0, &DiskFault::Errors(1_000_000));
+    let opening = begin_fold::<Tally<true>>(&mut all, 1);
+    all.run_for(500 * MS);
+    all.world.disk(0, SNAPSHOTS).mend(0);
+    let state = all.end(&opening).unwrap();
+    all.run_for(secs(30));
+    assert_eq!(latest(&mut all, 1, &state).map(|it| it.0), Ok(7));
+}
+
+/// All three voters have lost the record; machine 0 has a snapshot of its own with it. Each program opens the fold right behind the log.
+fn all_restart(seed: u64, late: Duration) -> [u64; 3] {
+    let mut all = Machines::seeded(seed, &[""; 3], |_, _| 5 * MS);
+    let voters = [0, 1, 2].map(id);
+    all.open(0..3, |log| log.voters(voters));
+    let whole = fold::<Tally<true>>(&mut all, 0).unwrap();
+    for text in ["before", "the first", "behind"] {
+        put(&mut all, 0, text);
+    }
+    latest(&mut all, 0, &whole).unwrap();
+    close(&mut all, 0, whole);
+    for host in 0..3 {
+        all.crash(host);
+        damage(&mut all, host, b"the first");
+    }
+    let program = |all: &mut Machines, host| {
+        all.start(host);
+        let node = all.node(host);
+        all.begin(host, async move {
+            let log = node.log("orders").open().await.unwrap();
+            let state = log.fold::<Tally<true>>().await.unwrap();
+            let count = state.through(log.latest().await.unwrap()).await.unwrap().0;
+            (count, state)
+        })
+    };
+    let [second, third] = [1, 2].map(|host| program(&mut all, host));
+    all.run_for(late);
+    let first = program(&mut all, 0);
+    let ends = [first, second, third].map(|later| all.end(&later));
+    let counts = [0, 1, 2].map(|n| ends[n].0);
+    std::mem::forget(ends);
+    counts
+}
+
+#[test]
+fn a_voter_that_is_waited_for_gets_the_time_to_open_its_state() {
+    let found = [1, 2, 3].map(|seed| all_restart(seed, secs(20)));
+    assert_eq!(found, [[3; 3]; 3]);
+}
+
+/// Machine 1 trims, and its state had to do without the record. It has passed on nothing so far.
+#[test]
+fn a_short_state_of_a_member_that_trims_does_not_answer_the_wish() {
+    let mut found = Vec::new();
+    for seed in 1..=4 {
+        let (mut all, theirs) = only_voter_with::<Tally<true>>(seed, 3, &["the first"]);
+        close(&mut all, 0, theirs);
+        all.open([1], |log| log.learner().keep(64 * KEEP));
+        all.open([2], |log| log.learner());
+        all.run_for(secs(15));
+        let short = fold::<Tally<true>>(&mut all, 1).unwrap();
+        assert_eq!(latest(&mut all, 1, &short).unwrap().0, 6);
+        let whole = fold::<Tally<true>>(&mut all, 0).unwrap();
+        assert_eq!(latest(&mut all, 0, &whole).unwrap().0, 7);
+        all.run_for(secs(2));
+        let new = fold::<Tally<true>>(&mut all, 2).unwrap();
+        all.run_for(secs(5));
+        let node = all.node(2);
+        let held = all.on(2, async move {
+            let log = node.connect(id(0)).await.unwrap().log("orders");
+            log.snapshot::<Tally<true>>().await.unwrap().map(|it| it.0.0)
+        });
+        found.push((latest(&mut all, 2, &new).unwrap().0, held));
+    }
+    assert_eq!(found, [(7, Some(7)); 4], "the new state, and the snapshot that the voter holds");
+}
+
+/// Each version migrates from the one before.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Aged<const VERSION: u8>(u64);
+
+impl<const VERSION: u8> Fold for Aged<VERSION> {
+    type Record = u64;
+    const NAME: &'static str = "count";
+    const VERSION: u8 = VERSION;
+    fn apply(&mut self, _: u64, _: Duration, more: u64) -> Result<(), String> {
+        self.0 += more;
+        Ok(())
+    }
+    fn decode(_: &[u8]) -> Result<u64, String> {
+        Ok(1)
+    }
+    fn migrate(old: Old<'_>) -> Option<Self> {
+        old.read().filter(|_| old.version() + 1 == VERSION)
+    }
+}
+
+fn after_two_updates() -> Result<u64, FoldError> {
+    let (mut all, first) = only_voter::<Aged<1>>(3);
+    all.open([1], |log| log.learner());
+    let other = fold::<Aged<1>>(&mut all, 1).unwrap();
+    close(&mut all, 1, other);
+    close(&mut all, 0, first);
+    let second = fold::<Aged<2>>(&mut all, 0).unwrap();
+    put(&mut all, 0, "more");
+    latest(&mut all, 0, &second).unwrap();
+    close(&mut all, 0, second);
+    let third = fold::<Aged<3>>(&mut all, 0).unwrap();
+    assert_eq!(latest(&mut all, 0, &third).unwrap().0, 8);
+    all.open([2], |log| log.learner());
+    fold::<Aged<3>>(&mut all, 2).and_then(|it| latest(&mut all, 2, &it)).map(|it| it.0)
+}
+
+#[test]
+fn the_snapshot_of_an_earlier_rescue_does_not_stand_in_the_way_after_two_updates() {
+    assert_eq!(after_two_updates(), Ok(8));
+}
+
+/// The next version of [`Picky`].
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Updated(u64);
+
+impl Fold for Updated {
+    type Record = bool;
+    const NAME: &'static str = "count";
+    const VERSION: u8 = 2;
+    fn apply(&mut self, _: u64, _: Duration, is_good: bool) -> Result<(), String> {
+        is_good.then(|| self.0 += 1).ok_or("there are not so many".into())
+    }
+    fn decode(record: &[u8]) -> Result<bool, String> {
+        Picky::<false>::decode(record)
+    }
+    fn migrate(old: Old<'_>) -> Option<Self> {
+        old.read()
+    }
+}
+
+fn update(lost: &'static [&'static str]) -> Result<u64, FoldError> {
+    let (mut all, old) = only_voter_with::<Picky<false>>(1, 1, lost);
+    close(&mut all, 0, old);
+    fold::<Updated>(&mut all, 0).and_then(|it| latest(&mut all, 0, &it)).map(|it| it.0)
+}
+
+#[test]
+fn an_update_keeps_a_state_that_has_refused_the_lost_record() {
+    assert_eq!(update(&["no such item"]), Ok(6));
+}
+
+static ENCODED: AtomicU32 = AtomicU32::new(0);
+
+#[derive(Clone, Default, serde::Deserialize)]
+struct Costly(u64);
+
+impl serde::Serialize for Costly {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        ENCODED.fetch_add(1, Ordering::Relaxed);
+        to.serialize_u64(self.0)
+    }
+}
+
+impl Fold for Costly {
+    type Record = u64;
+    const NAME: &'static str = "count";
+    const VERSION: u8 = 1;
+    fn apply(&mut self, _: u64, _: Duration, more: u64) -> Result<(), String> {
+        self.0 += more;
+        Ok(())
+    }
+    fn decode(_: &[u8]) -> Result<u64, String> {
+        Ok(1)
+    }
+}
+
+#[test]
+fn one_wish_costs_one_snapshot() {
+    let (mut all, _theirs) = only_voter::<Costly>(2);
+    let one = ENCODED.swap(0, Ordering::Relaxed);
+    all.open([1], |log| log.learner());
+    let _new = fold::<Tally<false>>(&mut all, 1).unwrap();
+    all.run_for(secs(10));
+    assert_eq!(ENCODED.load(Ordering::Relaxed), one);
 }

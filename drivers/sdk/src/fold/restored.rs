@@ -28,8 +28,20 @@ pub(super) fn may_lack<F: Fold>(snapshot: &Snapshot) -> bool {
 
 /// Whether `apply` had these records. Then no state of the same version has them, though it may have forgotten that.
 fn is_refused(skipped: &Skipped) -> bool {
-    !skipped.is_unreadable()
-        && [Gone::Expired, Gone::Damaged].iter().all(|why| skipped.why != why.to_string())
+    !skipped.is_unreadable() && !is_missed(skipped)
+}
+
+/// Whether it is known that the log did not give one of these records to the state. Those that it refused, or could not read, it has had.
+pub(crate) fn has_missed(progress: &Progress, positions: &Range<u64>) -> bool {
+    among(progress, positions).any(is_missed)
+}
+
+fn is_missed(skipped: &Skipped) -> bool {
+    [Gone::Expired, Gone::Damaged].iter().any(|why| skipped.why == why.to_string())
+}
+
+fn among<'a>(progress: &'a Progress, positions: &'a Range<u64>) -> impl Iterator<Item = &'a Skipped> {
+    progress.skipped().filter(|it| it.positions.start < positions.end && positions.start < it.positions.end)
 }
 
 /// Puts the snapshot that the members of a replicated log pass on in the place of those that may lack their records: if it has this
@@ -89,7 +101,9 @@ pub(super) async fn pass_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
 
 /// Whether a state that is computed with the records `from` this position on would lack one that is in the state with this `progress`.
 async fn would_miss<F: Fold>(log: &Log, from: u64, progress: &Progress) -> Result<bool, LogError> {
-    let is_missed = |entry: &Entry| match entry {
+    let is_lacking = |entry: &Entry| match entry {
+        // It has had these, if only to refuse them. A new state would find a gap, and may end there.
+        Entry::Lost { positions, why: Gone::Damaged } if !among(progress, positions).all(is_missed) => true,
         Entry::Lost { positions, .. } => !progress.has_skipped(positions),
         // The events of channels and of the bus are in no state.
         Entry::Record(record) if record.value.starts_with(Events::PREFIX) => false,
@@ -98,7 +112,7 @@ async fn would_miss<F: Fold>(log: &Log, from: u64, progress: &Progress) -> Resul
             !reads::<F>(&record.value) && !progress.has_skipped(&(record.position..record.position + 1))
         }
     };
-    finds(log, from..progress.next(), is_missed).await
+    finds(log, from..progress.next(), is_lacking).await
 }
 
 fn reads<F: Fold>(record: &[u8]) -> bool {

@@ -11,6 +11,10 @@ use crate::{Mesh, rt};
 
 /// So long a member that is heard has to make a snapshot.
 const MAKING: Duration = Duration::from_secs(120);
+/// So long after the first no, and after a voter has come back, all are asked again: a program opens its states behind their log.
+const OPENING: Duration = Duration::from_secs(3);
+/// Between two such rounds.
+const AGAIN: Duration = Duration::from_secs(1);
 /// So long after it has said that it holds one, this copy has heard the same by its own link.
 const TELLING: Duration = Duration::from_secs(30);
 
@@ -23,12 +27,20 @@ impl Rescue {
         let (mesh, group, fold) = (mesh.clone(), group.clone(), fold.to_string());
         Self(rt::spawn(async move {
             tracing::warn!(%fold, position, "no voter has a record any more: the members that compute this state are asked for it");
-            let mut asked = Vec::new();
-            for member in group.status().members.iter().filter(|it| it.node != mesh.id()) {
-                asked.push(ask(&mesh, &group, member.node, &fold, position));
-            }
-            if join_all(asked).await.contains(&true) {
-                rt::sleep(TELLING).await;
+            let mut until = None;
+            while until.is_none_or(|until| rt::now() < until) {
+                let mut asked = Vec::new();
+                for member in group.status().members.iter().filter(|it| it.node != mesh.id()) {
+                    asked.push(ask(&mesh, &group, (member.node, member.votes), &fold, position));
+                }
+                let answers = join_all(asked).await;
+                if answers.contains(&Answer::Yes) {
+                    return rt::sleep(TELLING).await;
+                }
+                if until.is_none() || answers.contains(&Answer::Later) {
+                    until = Some(rt::now() + OPENING);
+                }
+                rt::sleep(AGAIN).await;
             }
         }))
     }
@@ -45,12 +57,30 @@ impl Drop for Rescue {
     }
 }
 
-/// Whether this member holds such a snapshot.
-async fn ask(mesh: &Mesh, group: &Group, member: EntityId, fold: &str, position: u64) -> bool {
+/// Whether a member holds such a snapshot.
+#[derive(PartialEq, Eq)]
+enum Answer {
+    Yes,
+    No,
+    /// It is a voter, and is not heard. Those are waited for, as they are for the record itself.
+    Later,
+}
+
+async fn ask(
+    mesh: &Mesh,
+    group: &Group,
+    (member, votes): (EntityId, bool),
+    fold: &str,
+    position: u64,
+) -> Answer {
     let asked = async {
         let log = mesh.connect(member).await.ok()?.log(&group.name());
         log.make_snapshot(fold, position).within(MAKING).await.ok()
     };
     let is_silent = |now: &Status| !now.members.iter().any(|it| it.node == member && it.is_heard);
-    matches!(rt::first(group.until(is_silent), Box::pin(asked)).await, Err(Some(_)))
+    match rt::first(group.until(is_silent), Box::pin(asked)).await {
+        Ok(_) if votes => Answer::Later,
+        Err(Some(_)) => Answer::Yes,
+        Ok(_) | Err(None) => Answer::No,
+    }
 }

@@ -15,7 +15,7 @@ use net_proto::exchange::{BlobId, Command, Exchange, List, Readers};
 use net_proto::fold::Snapshot;
 use net_proto::identity::EntityId;
 use net_proto::log::Gone;
-use net_proto::replica::{Form, Keeping, MAX_FOLDS, Offers, Saved};
+use net_proto::replica::{Form, Keeping, MAX_FOLDS, Offers, Saved, Status};
 use net_shell::log::{Group, LogError};
 use net_shell::runtime::Runtime;
 use net_shell::storage::state::StateError;
@@ -331,7 +331,9 @@ impl Keeper {
     fn hold(&mut self, saved: Saved, list: Option<List>) {
         self.origins.remove(&saved.name);
         self.remaking.remove(&saved.name);
-        self.shelf.call_for(&saved.name, self.shelf.is_wished(&saved.name));
+        let is_left = |wish: &Wish| wish.name == saved.name && wish.position > saved.covers();
+        let is_wished = self.shelf.wishes().iter().any(is_left);
+        self.shelf.call_for(&saved.name, is_wished);
         let list = list.map(Arc::new);
         self.lists.insert(saved.name.clone(), list.clone().unwrap_or_default());
         let giving = list.map(|list| {
@@ -492,15 +494,16 @@ impl Keeper {
             }
             Ask::Offer(name, snapshot, is_awaited, done) => {
                 let progress = snapshot.progress.clone();
-                let has = |wish: &Wish| {
-                    let is_skipped = progress.skipped().any(|it| it.positions.contains(&wish.position));
-                    wish.name == name && wish.position <= progress.through() && !is_skipped
-                };
-                let is_awaited = is_awaited || self.shelf.wishes().iter().any(has);
+                let is_reached = |wish: &&Wish| wish.name == name && wish.position <= progress.through();
+                let wished =
+                    Vec::from_iter(self.shelf.wishes().iter().filter(is_reached).map(|it| it.position));
+                let is_whole = wished.iter().any(|at| !fold::has_missed(&progress, &(*at..at + 1)));
+                // One that is short may take the place of that of a member which has the record.
+                let is_usual = wished.is_empty() && self.shelf.every.is_some();
                 let is_lent = self.group.lends() && self.held(&name).is_some_and(|held| held.covers() > 0);
-                if is_awaited || self.shelf.every.is_some() && !is_lent {
+                if is_awaited || is_whole || is_usual && !is_lent {
                     self.pass_on(name.clone(), snapshot, &done).await;
-                } else if self.shelf.every.is_some() {
+                } else if is_usual {
                     _ = done.try_send(());
                 }
                 self.grant();
@@ -744,7 +747,10 @@ impl Keeper {
     /// Whether another member may still make a snapshot with the damaged records that a fold lacks. The first call asks for it.
     fn may_be_made(&self, load: &mut Load) -> bool {
         let Some((position, Gone::Damaged)) = load.lacks else { return false };
-        if load.rescue.is_none() && self.group.is_open_elsewhere(&load.name) {
+        let Status { members, folds, .. } = self.group.status();
+        let may_be_open =
+            self.group.is_open_elsewhere(&load.name) || members.len() > 1 && folds.contains(&load.name);
+        if load.rescue.is_none() && may_be_open {
             load.rescue = Some(Rescue::begin(&self.mesh, &self.group, &load.name, position));
         }
         load.rescue.as_ref().is_some_and(|rescue| !rescue.is_over())

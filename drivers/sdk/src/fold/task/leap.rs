@@ -1,11 +1,11 @@
 //! A fold of a replicated log goes on from another member's snapshot, where its own copy lacks records.
 
-use net_proto::fold::{Pace, Snapshot};
+use net_proto::fold::{Pace, Progress, Snapshot};
 
 use super::{AGAIN, Batch, Stop, Task, state};
 use crate::fold::{Fold, files, restored};
-use crate::log::shelf::mark;
-use crate::log::{Entry, Start};
+use crate::log::shelf::{Shelf, mark};
+use crate::log::{Entry, Gone, Start};
 use crate::rt;
 
 impl<F: Fold> Task<F> {
@@ -17,22 +17,16 @@ impl<F: Fold> Task<F> {
             Entry::Lost { positions, why } => Some((positions.end - 1, *why)),
             Entry::Record(_) => None,
         });
-        let (Some(shelf), Some(last)) = (log.shelf(), last) else { return Ok(None) };
+        let (Some(shelf), Some((last, why))) = (log.shelf(), last) else { return Ok(None) };
         let found = async {
-            let Some(snapshot) = shelf.load(F::NAME, Some(last)).await else {
+            let mut found = load::<F>(shelf, (last, why)).await;
+            // Nothing renews the snapshots of a log that keeps everything, so that may be of a program long gone.
+            if let (Err(Some(through)), Gone::Damaged) = (&found, why) {
+                found = load(shelf, (through + 1, why)).await;
+            }
+            let Ok((value, progress, size)) = found else {
                 // A log that has ended answers the same.
                 return shelf.group.until(|_| true).await.map(|_| None);
-            };
-            if restored::may_lack::<F>(&snapshot) {
-                tracing::warn!(
-                    fold = F::NAME,
-                    "the state may have to do without records that an older program has skipped and removed: `skipped()` names them"
-                );
-            }
-            let Snapshot { progress, state, .. } = snapshot;
-            let size = state.len() as u64;
-            let Ok(Some(value)) = rt::blocking(move || files::revive::<F>(&state)).await else {
-                return Ok(None);
             };
             // The copy may have no room for all the records up to there. After a crash it has this snapshot, or a newer one.
             log.inner().hold(&mark(F::NAME), Some(progress.next()));
@@ -65,4 +59,19 @@ impl<F: Fold> Task<F> {
         });
         Ok(Some(through))
     }
+}
+
+/// The state of a snapshot with this record, how far it goes, and its bytes. `Err`: how far one goes that this program cannot read.
+async fn load<F: Fold>(shelf: &Shelf, lacks: (u64, Gone)) -> Result<(F, Progress, u64), Option<u64>> {
+    let snapshot = shelf.load(F::NAME, Some(lacks)).await.ok_or(None)?;
+    if restored::may_lack::<F>(&snapshot) {
+        tracing::warn!(
+            fold = F::NAME,
+            "the state may have to do without records that an older program has skipped and removed: `skipped()` names them"
+        );
+    }
+    let Snapshot { progress, state, .. } = snapshot;
+    let size = state.len() as u64;
+    let value = rt::blocking(move || files::revive::<F>(&state)).await.map_err(|_| None)?;
+    Ok((value.ok_or(Some(progress.through()))?, progress, size))
 }
