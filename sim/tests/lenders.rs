@@ -330,3 +330,40 @@ fn a_dead_letter_is_the_event_that_the_workers_had() {
         assert_eq!(Some((letter.event.publisher, letter.event.position)), had);
     });
 }
+
+/// The lag reaches 3 s between the first look and the second one.
+#[test]
+fn a_member_whose_batch_is_slow_asks_each_second() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    let log = all.log(1);
+    all.on(1, async move { log.elect(id(1)).await.expect("it leads") });
+    let [near, _far] = [0, 1].map(|host| {
+        let opening = all.node(host).channel("plant").on(&all.log(host));
+        all.on(host, async { opening.open().await.expect("it opens") })
+    });
+    for host in [1, 2] {
+        let link = LinkConfig { rate: Some(400_000), queue: 5_000, ..LinkConfig::delay(20 * MS) };
+        all.world.set_links(0, host, &link);
+    }
+    near.publish("plant", &1).unwrap();
+    all.run_for(secs(1));
+    near.publish_bytes("plant", vec![7; 25_000]).unwrap();
+    all.run_for(400 * MS);
+    let (log, me) = (all.log(1), id(0));
+    all.begin(1, async move { log.append(vec![7; 900_000]).unwrap().await.unwrap() });
+    let (node, leader) = (all.node(0), all.log(1));
+    let (mut lags, mut late) = (None, None);
+    for step in 5..100 {
+        all.run_for(100 * MS);
+        let said = node.caps_of(me).expect("it is there");
+        if said.get("chan:plant").and_then(|mark| mark.number()).expect("it serves").whole() <= 0 {
+            late.get_or_insert(step * 100);
+        }
+        if leader.status().members.iter().any(|it| it.node == me && it.lag_time > Some(secs(3))) {
+            lags.get_or_insert(step * 100);
+        }
+    }
+    let (lags, late) = (lags.unwrap(), late.unwrap());
+    assert!(late <= lags + 1_400, "it lags by 3 s at {lags} ms, and says so at {late} ms");
+}

@@ -32,7 +32,7 @@ const FAR_BEHIND: Duration = Duration::from_secs(15);
 const CAUGHT_UP: Duration = Duration::from_secs(1);
 /// Between looks at how far a member has caught up.
 const AGAIN: Duration = Duration::from_millis(50);
-/// Between two looks at who else serves the events, at least, and between two questions to the leader, or that no voter has answered.
+/// Between two looks at who else serves the events, at least, and between two questions of a name to the leader, or that no voter has answered.
 const LOOK: Duration = Duration::from_secs(1);
 /// A voter that is heard has so long to answer.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -727,7 +727,8 @@ impl Keeper {
     /// fill a slow link for good.
     async fn status_at(&self, leader: EntityId) -> Option<Status> {
         let (mesh, mut last) = (&self.log.mesh, self.shelf.at_leader.lock().await);
-        if last.as_ref().is_none_or(|(came, _)| rt::now().since(*came) >= LOOK) {
+        // An answer comes after its question, so one that counted for as long as that would serve the next look, too.
+        if last.as_ref().is_none_or(|(came, _)| rt::now().since(*came) >= LOOK / 2) {
             let asked = async {
                 let log = mesh.connect(leader).await.ok()?.log(&self.log.group.name());
                 log.status().await.ok()
