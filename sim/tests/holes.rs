@@ -553,3 +553,21 @@ fn two_voters_that_wait_at_neighbouring_records_get_past_them() {
     all.open(1..3, |log| log.voters(voters));
     all.append(0);
 }
+
+/// Its files are half as long as the one that the other voter has lost.
+#[test]
+fn a_voter_whose_file_is_removed_while_it_runs_still_gives_the_records_of_the_next_one() {
+    let mut all = Machines::new(&[""; 2]);
+    all.open([0], |log| log.voters([0, 1].map(id)).keep(16 * KEEP));
+    all.open([1], |log| log.voters([0, 1].map(id)).keep(8 * KEEP));
+    let written = write(&mut all, 0, 200);
+    all.crash(0);
+    for host in 0..2 {
+        let file = files(&all, host).remove(0);
+        all.world.disk(host, LOG).hold().run(StoreOp::Remove { file }).expect("it is there");
+    }
+    all.start(0);
+    all.open([0], |log| log.keep(16 * KEEP));
+    let found = read(&mut all, 0, &written);
+    assert!(!found.contains(&written[0]) && found.ends_with(&written[70..]), "{found:?}");
+}

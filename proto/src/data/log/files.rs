@@ -878,6 +878,11 @@ impl Files {
         self.files.iter().map(|file| file.name.first.max(1)).fold(self.next, u64::min)
     }
 
+    /// The position behind the records of the file that has this one.
+    pub fn end_of_file(&self, at: u64) -> Option<u64> {
+        holder(self.files.iter().map(|file| &file.name), at, self.next).map(|(_, end)| end)
+    }
+
     /// Whether a file begins behind the first of these positions, and not behind the second.
     pub fn begins_between(&self, after: u64, through: u64) -> bool {
         let firsts = self.files.iter().rev().map(|file| file.name.first);

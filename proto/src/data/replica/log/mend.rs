@@ -216,7 +216,12 @@ impl Replicated {
             Ok([Part::Lost { positions, .. }, ..]) => {
                 self.disk.summary.applied.min(positions.end.saturating_sub(1))
             }
-            Ok(_) | Err(StoreError::NotFound) => self.disk.summary.applied,
+            Ok(_) => self.disk.summary.applied,
+            // It still has those of later files.
+            Err(StoreError::NotFound) => {
+                let end = self.disk.files.end_of_file(page.next.at).unwrap_or(page.next.at);
+                self.disk.summary.applied.min(end.saturating_sub(1))
+            }
             // That may pass. It answers as one that has not come so far, and so is asked again.
             Err(_) => self.disk.summary.applied.min(page.next.at.saturating_sub(1)),
         };
