@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use net_proto::storage::StoreOp;
 use net_sdk::channel::Item;
 use net_sdk::fold::{Fold, FoldError, Folded, Old};
 use net_sdk::log::Gone;
@@ -486,4 +487,75 @@ fn one_wish_costs_one_snapshot() {
     let _new = fold::<Tally<false>>(&mut all, 1).unwrap();
     all.run_for(secs(10));
     assert_eq!(ENCODED.load(Ordering::Relaxed), one);
+}
+
+/// Machine 1 keeps everything. It has skipped the lost record, and refused so many since that it does not remember.
+#[test]
+fn a_state_that_has_forgotten_that_it_is_short_is_not_passed_on() {
+    let (mut all, theirs) = only_voter::<Picky<true>>(3);
+    close(&mut all, 0, theirs);
+    all.open(1..3, |log| log.learner());
+    all.run_for(secs(15));
+    let short = fold::<Picky<true>>(&mut all, 1).unwrap();
+    let log = all.log(0);
+    all.on(0, async move { log.append_all(&["own", "no"].repeat(1_100)).unwrap().await.unwrap() });
+    assert_eq!(latest(&mut all, 1, &short).unwrap().0, 1_106);
+    let other = fold::<Picky<true>>(&mut all, 2).unwrap();
+    close(&mut all, 2, other);
+    // The whole one is open from now on, and machine 2 computes its state anew.
+    let whole = fold::<Picky<true>>(&mut all, 0).unwrap();
+    assert_eq!(latest(&mut all, 0, &whole).unwrap().0, 1_107);
+    let disk = all.world.disk(2, OWN);
+    names(&disk).into_iter().for_each(|file| _ = disk.hold().run(StoreOp::Remove { file }));
+    all.run_for(secs(2));
+    let new = fold::<Picky<true>>(&mut all, 2).unwrap();
+    assert_eq!(latest(&mut all, 2, &new).unwrap().0, 1_107);
+}
+
+#[test]
+fn a_short_state_takes_the_whole_one_from_its_own_disk_when_it_is_opened_again() {
+    let (mut all, theirs) = only_voter::<Tally<true>>(3);
+    close(&mut all, 0, theirs);
+    all.open(1..3, |log| log.learner());
+    all.run_for(secs(15));
+    let short = fold::<Tally<true>>(&mut all, 1).unwrap();
+    close(&mut all, 1, short);
+    let _whole = fold::<Tally<true>>(&mut all, 0).unwrap();
+    all.run_for(secs(1));
+    let new = fold::<Tally<true>>(&mut all, 2).unwrap();
+    assert_eq!(latest(&mut all, 2, &new).unwrap().0, 7);
+    all.run_for(secs(5));
+    assert!(has_snapshot(&all, 1));
+    let again = fold::<Tally<true>>(&mut all, 1).unwrap();
+    assert_eq!(count(&mut all, 1, &again), 7);
+    put(&mut all, 0, "later");
+    assert_eq!(count(&mut all, 1, &again), 8);
+    close(&mut all, 1, again);
+    let again = fold::<Tally<true>>(&mut all, 1).unwrap();
+    assert_eq!(count(&mut all, 1, &again), 8);
+}
+
+/// The other one has the first lost record, and ends before the second.
+#[test]
+fn but_not_if_that_costs_it_another_record() {
+    let (mut all, theirs) = only_voter::<Tally<true>>(3);
+    close(&mut all, 0, theirs);
+    all.open(1..3, |log| log.learner());
+    all.run_for(secs(15));
+    let short = fold::<Tally<true>>(&mut all, 1).unwrap();
+    let whole = fold::<Tally<true>>(&mut all, 0).unwrap();
+    let new = fold::<Tally<true>>(&mut all, 2).unwrap();
+    let log = all.log(0);
+    all.on(0, async move { log.append_all(&["the second", "and more"]).unwrap().await.unwrap() });
+    write(&mut all, 0, 2);
+    assert!(has_snapshot(&all, 1) && count(&mut all, 1, &short) == 10);
+    close(&mut all, 1, short);
+    std::mem::forget((whole, new));
+    (0..3).for_each(|host| all.crash(host));
+    (0..2).for_each(|host| damage(&mut all, host, b"the second"));
+    (0..2).for_each(|host| all.start(host));
+    all.open([0], |log| log);
+    all.open([1], |log| log.learner());
+    let again = fold::<Tally<true>>(&mut all, 1).unwrap();
+    assert_eq!(count(&mut all, 1, &again), 10);
 }

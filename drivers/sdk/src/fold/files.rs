@@ -193,6 +193,7 @@ pub(super) async fn load<F: Fold>(
     let is_updated = found.iter().flatten().any(restored::is_older::<F>);
     if found.iter().flatten().all(|snapshot| snapshot.belongs(number, last)) {
         restored::take_over::<F>(&mut found, log).await?;
+        restored::make_up::<F>(&mut found, log).await;
         // The log may have grown meanwhile, and that snapshot with it.
         last = log.inner().reached();
         restored::pass_over::<F>(&mut found, log).await?;

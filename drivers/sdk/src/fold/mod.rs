@@ -522,8 +522,8 @@ impl<F, T> State<F, T> {
         self.held.progress.through()
     }
 
-    /// The newest records that are not in the state, and why: at most 1,024 ranges. If older ones were
-    /// [unreadable](Skipped::is_unreadable), the first range reaches from the first of those to the last.
+    /// The newest records that are not in the state, and why: at most 1,024 ranges. Up to 16 of them are older: the first ones that were
+    /// [lost](Skipped::is_lost), and around those one for all that were [unreadable](Skipped::is_unreadable), from the first to the last.
     pub fn skipped(&self) -> impl Iterator<Item = &Skipped> {
         self.held.progress.skipped()
     }

@@ -28,16 +28,12 @@ pub(super) fn may_lack<F: Fold>(snapshot: &Snapshot) -> bool {
 
 /// Whether `apply` had these records. Then no state of the same version has them, though it may have forgotten that.
 fn is_refused(skipped: &Skipped) -> bool {
-    !skipped.is_unreadable() && !is_missed(skipped)
+    !skipped.is_unreadable() && !skipped.is_lost()
 }
 
 /// Whether it is known that the log did not give one of these records to the state. Those that it refused, or could not read, it has had.
 pub(crate) fn has_missed(progress: &Progress, positions: &Range<u64>) -> bool {
-    among(progress, positions).any(is_missed)
-}
-
-fn is_missed(skipped: &Skipped) -> bool {
-    [Gone::Expired, Gone::Damaged].iter().any(|why| skipped.why == why.to_string())
+    among(progress, positions).any(Skipped::is_lost)
 }
 
 fn among<'a>(progress: &'a Progress, positions: &'a Range<u64>) -> impl Iterator<Item = &'a Skipped> {
@@ -65,6 +61,32 @@ pub(super) async fn take_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
         }
     }
     Ok(())
+}
+
+/// The same for snapshots of a state that has gone on without lost records: if the one that members pass on has some of those, and going on
+/// from it costs no other.
+pub(super) async fn make_up<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &Log) {
+    let own = found.iter().flatten().map(|it| &it.progress).max_by_key(|it| it.through());
+    let own = own.filter(|own| own.skipped().any(Skipped::is_lost));
+    let (Some(shelf), Some(own)) = (log.shelf(), own) else { return };
+    let better = async {
+        let theirs = shelf.load(F::NAME, None).await?;
+        let Snapshot { progress, state, .. } = &theirs;
+        let has =
+            |lost: &Skipped| lost.positions.end <= progress.next() && !has_missed(progress, &lost.positions);
+        let is_better = Old(state).version() == F::VERSION
+            && progress.through() <= log.inner().reached()
+            && own.skipped().any(|it| it.is_lost() && has(it))
+            && progress.skipped().all(|it| is_refused(it) || own.has_skipped(&it.positions))
+            && would_miss::<F>(log, progress.next(), own).await == Ok(false);
+        is_better.then_some(theirs)
+    };
+    let Ok(Some(theirs)) = rt::timeout(PATIENCE, better).await else { return };
+    tracing::info!(
+        fold = F::NAME,
+        "the state goes on from a snapshot of another member, which has records that it lacked"
+    );
+    *found = [Some(Snapshot { log: log.inner().number(), ..theirs }), None];
 }
 
 /// Takes away the snapshots that lack records which can be read again, if the state can be computed without them and loses nothing by that.
@@ -103,7 +125,11 @@ pub(super) async fn pass_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
 async fn would_miss<F: Fold>(log: &Log, from: u64, progress: &Progress) -> Result<bool, LogError> {
     let is_lacking = |entry: &Entry| match entry {
         // It has had these, if only to refuse them. A new state would find a gap, and may end there.
-        Entry::Lost { positions, why: Gone::Damaged } if !among(progress, positions).all(is_missed) => true,
+        Entry::Lost { positions, why: Gone::Damaged }
+            if !among(progress, positions).all(Skipped::is_lost) =>
+        {
+            true
+        }
         Entry::Lost { positions, .. } => !progress.has_skipped(positions),
         // The events of channels and of the bus are in no state.
         Entry::Record(record) if record.value.starts_with(Events::PREFIX) => false,

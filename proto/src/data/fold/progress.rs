@@ -1,11 +1,17 @@
 //! How far a fold has come in its log.
 
 use alloc::collections::VecDeque;
-use alloc::string::String;
+use alloc::string::{String, ToString};
+use core::mem::replace;
 use core::ops::Range;
 
-/// Skipped ranges that are remembered; the oldest are forgotten first, but never that records were [unreadable](Skipped::is_unreadable).
+use crate::log::Gone;
+
+/// Skipped ranges that are remembered; the oldest are forgotten first, but never that records were [unreadable](Skipped::is_unreadable) or
+/// [lost](Skipped::is_lost).
 pub const MAX_SKIPPED: usize = 1024;
+/// So many of the oldest ranges stay for that, at most.
+const LASTING: usize = 16;
 /// Longest reason that is remembered, in bytes.
 pub const MAX_WHY: usize = 256;
 /// Bytes of records between two snapshots, at least.
@@ -33,6 +39,11 @@ impl Skipped {
     /// by that one has them.
     pub fn is_unreadable(&self) -> bool {
         self.why.starts_with(Self::UNREADABLE)
+    }
+
+    /// Whether the log did not have them any more. A state that was computed while it did has them.
+    pub fn is_lost(&self) -> bool {
+        [Gone::Expired, Gone::Damaged].iter().any(|why| self.why == why.to_string())
     }
 
     /// Whether all of them were skipped.
@@ -97,22 +108,35 @@ impl Progress {
         }
     }
 
-    /// The oldest range goes. If it is unreadable it stays, as it says that states differ: then the next goes, or becomes part of it.
+    /// How many of the oldest ranges stay, as they say that states differ: those of lost records, and one for the unreadable ones between two.
+    fn lasting(&self) -> usize {
+        let mut was_unreadable = false;
+        let stays = |it: &&Skipped| {
+            !replace(&mut was_unreadable, it.is_unreadable()) && it.is_unreadable() || it.is_lost()
+        };
+        self.skipped.iter().take(LASTING).take_while(stays).count()
+    }
+
+    /// The oldest of the other ranges goes, or becomes part of the one before.
     fn forget_one(&mut self) {
-        let Some(mut oldest) = self.skipped.pop_front().filter(Skipped::is_unreadable) else { return };
-        if let Some(next) = self.skipped.pop_front().filter(Skipped::is_unreadable) {
-            oldest = Skipped { positions: oldest.positions.start..next.positions.end, why: MERGED.into() };
+        let index = self.lasting();
+        let Some(next) = self.skipped.remove(index).filter(Skipped::is_unreadable) else { return };
+        match self.skipped.range_mut(..index).next_back() {
+            Some(last) if last.is_unreadable() => {
+                *last = Skipped { positions: last.positions.start..next.positions.end, why: MERGED.into() };
+            }
+            // No more can stay, and others among them say that records were lost.
+            Some(last) => *last = next,
+            None => {}
         }
-        self.skipped.push_front(oldest);
     }
 
     /// Whether ranges may have been forgotten right before the one with this index.
     fn has_forgotten_before(&self, index: usize) -> bool {
-        let stays = self.skipped.front().is_some_and(Skipped::is_unreadable);
-        self.skipped.len() == MAX_SKIPPED && index <= usize::from(stays)
+        self.skipped.len() == MAX_SKIPPED && index <= self.lasting()
     }
 
-    /// The newest records that were skipped, in order; before them one range for all older ones that were unreadable.
+    /// The newest records that were skipped, in order; before them up to 16 ranges of older ones that were lost or unreadable.
     pub fn skipped(&self) -> impl Iterator<Item = &Skipped> {
         self.skipped.iter()
     }

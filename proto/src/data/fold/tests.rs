@@ -82,6 +82,29 @@ fn that_records_were_unreadable_is_never_forgotten() {
 }
 
 #[test]
+fn nor_that_they_were_lost() {
+    let whys = ["bad".into(), Skipped::UNREADABLE.into(), crate::log::Gone::Damaged.to_string()];
+    // Any six reasons in turn, so often that more would stay than may; then refusals alone.
+    for order in (0..3usize.pow(6)).step_by(7) {
+        let old = (0..60).map(|n| order / 3usize.pow(n % 6) % 3);
+        let kinds = Vec::from_iter(old.chain([0; MAX_SKIPPED]));
+        let mut progress = Progress::default();
+        for (position, kind) in (2..).step_by(2).zip(&kinds) {
+            progress.skip(position..position + 1, &whys[*kind]);
+        }
+        assert_eq!(progress.skipped().count(), MAX_SKIPPED);
+        assert_eq!(progress.skipped().any(Skipped::is_unreadable), kinds.contains(&1), "{order}");
+        let first_lost = progress.skipped().find(|it| it.is_lost()).map(|it| it.positions.start as usize);
+        assert_eq!(first_lost, kinds.iter().position(|kind| *kind == 2).map(|n| 2 + 2 * n), "{order}");
+        for position in (2..=200).step_by(2) {
+            assert_ne!(progress.outcome(position), Outcome::Applied, "{order}: {position}");
+            assert!(!progress.has_skipped(&(position + 1..position + 2)), "{order}: {position}");
+        }
+        assert_eq!(progress.outcome(199), Outcome::Applied);
+    }
+}
+
+#[test]
 fn snapshots_take_no_more_writing_than_records() {
     let mut pace = Pace::default();
     assert!(!pace.is_behind() && !pace.is_due());
