@@ -164,6 +164,7 @@ bugs! {
     WipedVotes: "a node that lost its files votes as if it had them",
     LearnerCounted: "copies that only learn count for the majority",
     HandOverStays: "a leader whose successor does not come takes no records any more",
+    MatchedStays: "a follower takes the records that it had in common with one leader for those of the next",
     LongestWins: "a replica votes for a longer log, though that ends in an earlier term",
     CommitUnmatched: "a follower commits as far as its leader has, also records that the leader does not have",
     // From here on of what members of such logs append: see `of_writers`.

@@ -77,7 +77,8 @@ impl Replica {
     /// A later term began.
     fn adopt(&mut self, term: u64, out: &mut Vec<Out>) {
         (self.kept.term, self.kept.vote, self.is_changed) = (term, 0, true);
-        (self.matched, self.acked, self.owes_ack, self.owes_grant) = (0, 0, false, None);
+        (self.acked, self.owes_ack, self.owes_grant) = (0, false, None);
+        self.matched = if planted!(MatchedStays) { self.matched } else { 0 };
         if self.is_leader() {
             self.stop(out);
         }
