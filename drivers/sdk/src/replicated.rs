@@ -190,12 +190,13 @@ impl ReplicatedLogBuilder {
 
     /// The way out when a majority of the voters is lost for good: this node's copy becomes a new log, of which it is the only voter.
     /// Records that only the others had are lost, and some may be in it that were never confirmed. Call it once, on one node.
+    /// The folder may be the backup of any member's.
     /// If the future is dropped, or the program ends before, call it again. `Ok`: the new log is durable, and is opened as any other.
     ///
     /// If the copy holds a fold's snapshot that is ahead of its records, it gives up all of them and goes on behind that, with a warning.
     /// If another fold still needs some, this fails with [`LogError::Open`] instead, which says how to choose between the two.
     ///
-    /// Other copies belong to the old log, and are refused until their folders are removed. Then [`ReplicatedLog::members`] lets them vote.
+    /// Other copies belong to the old log, and are refused until their folders are moved away. Then [`ReplicatedLog::members`] lets them vote.
     pub async fn recover(self) -> Result<ReplicatedLog, LogError> {
         tracing::warn!(log = %self.name, "a replicated log goes on from this copy alone");
         self.open_as(Opening::Recover).await
@@ -560,8 +561,8 @@ impl ReplicatedLog {
     /// open. Those who voted before go on as members without a vote. The log can be used meanwhile. From then on it
     /// does not choose its voters itself.
     ///
-    /// `Ok`: exactly these vote, and that is committed. It waits for as long as one of them is missing; a later call takes this one's
-    /// place. It fails, too, if the leader is replaced before it has passed the change on; and it may if this node has missed an earlier change.
+    /// `Ok`: exactly these vote, and that is committed. It waits for as long as one of them is missing. A later call takes this one's
+    /// place if this one has reached the leader; else they have no order, so drop this one first. It fails, too, if the leader is replaced before it has passed the change on; and it may if this node has missed an earlier change.
     /// If the future is dropped, the change may go on, but it undoes no later one.
     pub async fn members(&self, voters: impl IntoIterator<Item = EntityId>) -> Result<(), LogError> {
         let voters: Vec<EntityId> = voters.into_iter().collect();

@@ -32,6 +32,15 @@ pub(super) enum Asked {
 }
 
 impl Asked {
+    /// Whether it is answered from the files as they are.
+    fn reads_copy(&self) -> bool {
+        match self {
+            Self::Last | Self::Read(..) | Self::Snapshot(..) => true,
+            Self::Append(records) => records.is_empty(),
+            Self::Latest | Self::Name | Self::Once(..) => false,
+        }
+    }
+
     pub const fn right(&self) -> Right {
         if matches!(self, Self::Append(_) | Self::Name | Self::Once(..)) { Right::Write } else { Right::Read }
     }
@@ -77,6 +86,9 @@ impl Told {
 
 /// Its caller waits until then.
 pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> Result<Answer, Refused> {
+    if asked.reads_copy() && log.status().log.is_none() {
+        return Err(Refused::new("this node has no copy of the log yet: ask another member"));
+    }
     Ok(match asked {
         Asked::Last => Answer::Position(log.last()),
         Asked::Latest => {

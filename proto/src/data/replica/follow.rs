@@ -150,6 +150,28 @@ impl Replica {
         place.position <= self.committed || self.kept.outline.at(place.position) == Some(place)
     }
 
+    /// The position at which the leader that sent this has another record than a committed one. While voters keep what they have promised
+    /// there is none.
+    pub(super) fn conflict(&self, frame: &Frame) -> Option<u64> {
+        let (known, newest) = match &frame.say {
+            _ if frame.log != self.log || frame.term < self.kept.term => return None,
+            Say::Base { at, .. } => (*at, None),
+            Say::Batch { before, term, runs, .. } => {
+                let count: u64 = runs.iter().map(|run| u64::from(run.len())).sum();
+                let position = before.position.saturating_add(count).min(self.committed);
+                (*before, (position > before.position).then_some(Place { term: *term, position }))
+            }
+            _ => return None,
+        };
+        let outline = &self.kept.outline;
+        // Of those that are gone it still knows that terms rise.
+        let differs = |place: &Place| {
+            outline.at(place.position).map_or(place.term > outline.base.term, |own| own != *place)
+        };
+        let mut places = [known].into_iter().chain(newest).filter(|it| it.position <= self.committed);
+        places.find(differs).map(|place| place.position)
+    }
+
     /// Follows the leader of this term, as after a frame of it, and answers nothing. False: the term is over.
     pub(super) fn heed(&mut self, now: Instant, leader: EntityId, term: u64, out: &mut Vec<Out>) -> bool {
         if term > self.kept.term {

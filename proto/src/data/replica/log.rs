@@ -59,7 +59,7 @@ const OWN: u64 = 1 << 63;
 pub enum Opening {
     /// As it is. If there is none it joins the log that others keep, or founds one with these voters.
     Join(Voters),
-    /// As the only copy of a new log, with all the records that it has.
+    /// As the only copy of a new log, with all the records that it has. It may be the backup of another node's.
     Recover,
     /// As a new copy of the same log, with the records that it has: it comes from a backup, of this node or another one.
     Restore,
@@ -76,7 +76,10 @@ pub enum Failure {
     #[error("it is a log of one machine: move it to another folder")]
     NotReplicated,
     /// Another node wrote them.
-    #[error("it is the copy of another node: remove the folder, and the records come from the other members")]
+    #[error(
+        "it is the copy of another node: restore it, and what it lacks comes from the other members; only if a majority is gone for good, \
+         recover the log on the node that has most of it"
+    )]
     Foreign,
     /// What it promised is not there any more.
     #[error(
@@ -103,6 +106,16 @@ pub enum Failure {
          backup; only to begin an empty log, remove the folder"
     )]
     Lost,
+    /// Its leader has another record than one that this copy knows to be committed. So a voter has forgotten what it had acknowledged, and
+    /// has gone on without that. Each side may have confirmed records that the other lacks.
+    #[error(
+        "this copy and its leader have different confirmed records at position {position}, as a voter has forgotten some: stop all members, \
+         compare their folders, move those of one side away, and open the log again"
+    )]
+    Diverged {
+        /// Where they differ. They may from an earlier position on.
+        position: u64,
+    },
 }
 
 impl From<Unsound> for Failure {
@@ -529,11 +542,7 @@ impl Replicated {
                 self.beside.make_note((0, self.beside.had_commits.into()));
                 Ok(())
             }
-            (Some(_), how)
-                if *how != Opening::Restore && self.disk.summary.owner != crate::hash::of(&self.me.0) =>
-            {
-                Err(Failure::Foreign)
-            }
+            (Some(_), Opening::Join(_)) if self.is_foreign() => Err(Failure::Foreign),
             (Some(kept), _) => {
                 self.miss_lost_files(kept.outline.base.position);
                 let first = if self.mending.rebuilds { self.gone() + 1 } else { self.disk.start };
@@ -542,6 +551,11 @@ impl Replicated {
                 self.load(Cursor::new(first))
             }
         }
+    }
+
+    /// Whether another node has written the files.
+    fn is_foreign(&self) -> bool {
+        self.disk.summary.owner != crate::hash::of(&self.me.0)
     }
 
     fn loaded(&mut self, page: Page) -> Result<(), Failure> {

@@ -31,6 +31,9 @@ pub struct Status {
     pub awaited: Vec<EntityId>,
     /// The last position that is known to be committed.
     pub committed: u64,
+    /// While this node has no leader: the term and the position of its last record, committed or not. Of two copies of a log, the one of
+    /// which this is greater has all confirmed records that the other has.
+    pub end: Option<(u64, u64)>,
     /// All nodes that keep the log or are about to; those that are to vote come first.
     pub members: Vec<MemberStatus>,
     /// Whether this node has a leader, and all records of the leaders before it, and is not making up for records that the leader has
@@ -96,8 +99,10 @@ impl Status {
                 lag_time: None,
             }
         };
+        let (leader, last) = (replica.leader.filter(|_| replica.hears_leader()), replica.last());
         Self {
-            leader: replica.leader.filter(|_| replica.hears_leader()),
+            leader,
+            end: leader.is_none().then_some((last.term, last.position)),
             log: Some(replica.log),
             term: replica.term(),
             preferred: members.policy.preferred,

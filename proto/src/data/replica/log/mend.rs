@@ -485,7 +485,7 @@ impl Replicated {
             self.mending.awaits_note = self.opening == Opening::Recover;
         }
         kept.take_back(self.disk.summary.end);
-        if !(is_short && !planted!(ForgetfulVotes) || self.opening == Opening::Restore) {
+        if !(is_short && !planted!(ForgetfulVotes) || self.opening == Opening::Restore || self.is_foreign()) {
             return Ok(false);
         }
         if self.opening != Opening::Recover {
@@ -509,8 +509,14 @@ impl Replicated {
     }
 
     /// Gives a frame to the replica. A leader tells a copy whose log ends before what it acknowledged: links keep the order, so that
-    /// is no older word.
+    /// is no older word. A copy whose leader has other committed records ends: its files may be all that is left of its own ones.
     pub(super) fn frame(&mut self, now: Instant, from: EntityId, frame: Frame) {
+        if let Phase::Keeping(replica, _) = &self.phase
+            && let Some(position) = replica.conflict(&frame)
+        {
+            self.phase = Phase::Failed(Failure::Diverged { position });
+            return;
+        }
         let Some(frame) = self.put_off(now, from, frame) else { return };
         let end =
             if let Say::Fork { ends } = &frame.say { ends.last().map(|end| end.position) } else { None };
