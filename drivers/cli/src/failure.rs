@@ -25,7 +25,7 @@ pub enum Code {
     MayHaveRun = 7,
     /// A call ran, and its handler refused or answered something else than expected.
     Ran = 8,
-    /// A revocation holds, and not all nodes say that they know it; a renewal has left out some; or a replicated log has no leader.
+    /// A revocation holds, and not all nodes say that they know it; a renewal has left out some; or a replicated log has no leader, or another one has its name.
     Partial = 9,
 }
 

@@ -18,6 +18,8 @@ use crate::{alone, args, invite, log, member, ping, rights, state, stats, visit}
 /// `net node`.
 pub async fn run(args: args::Node, config: &Config, output: Output) -> Result<()> {
     let mut args = config.node.complete(args);
+    let recovered = args.recover.as_ref().map(|name| log::kept(config, name)).transpose()?;
+    args.restore.iter().try_for_each(|name| log::kept(config, name).map(drop))?;
     let says = args.can.iter().fold(caps(), |says, tag| tag.say(says));
     let says = args.name.iter().fold(says, |says, name| name.say(says));
     let dir = state::of(&args.state, config)?;
@@ -35,6 +37,12 @@ pub async fn run(args: args::Node, config: &Config, output: Output) -> Result<()
     let builder = args.subnet.iter().fold(builder, |b, name| b.subnet(name));
     let builder = root.iter().fold(builder, MeshBuilder::root);
     let mesh = state::listen(builder, says, &args.listen, config, &dir, output).await?;
+    // It ends, so that the option stays in no script that starts the node.
+    if let Some(kept) = recovered {
+        let outcome = log::recover(&mesh, kept, output).await;
+        mesh.shutdown_within(visit::GOODBYE).await;
+        return outcome;
+    }
     stats::serve(&mesh, &dir, output);
     #[cfg(unix)]
     crate::publisher::serve(&mesh, &dir);
@@ -57,7 +65,7 @@ pub async fn run(args: args::Node, config: &Config, output: Output) -> Result<()
     }
     tokio::select! {
         ended = ping::answer(&mesh) => ended?,
-        ended = log::keep(&mesh, &config.log, output) => ended?,
+        ended = log::keep(&mesh, &config.log, &args.restore, output) => ended?,
         () = others::tell(&mesh, output) => {}
         () = end.asked() => {}
     }

@@ -75,9 +75,12 @@ pub struct LogMembers {
 pub struct LogRecover {
     #[command(flatten)]
     pub log: LogNamed,
-    /// The node whose copy is kept: the one with most records, as `net log status` shows them
+    /// The node whose copy is kept: the one that ends in the latest term and furthest, as `net log status` shows them
     #[arg(long, value_name = "NODE")]
     pub from: String,
+    /// Also if another node answers that has newer records
+    #[arg(long)]
+    pub anyway: bool,
 }
 
 #[derive(Debug, Args)]

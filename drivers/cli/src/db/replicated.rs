@@ -6,7 +6,7 @@ use net_sdk::log::{Entry, Gone};
 use net_sdk::{Mesh, RemoteLog};
 use net_shell::log::value_record;
 
-use crate::failure::{Failure, Result};
+use crate::failure::{Code, Failure, Result};
 use crate::log::{member, refused};
 use crate::output::{Output, printable};
 
@@ -23,7 +23,7 @@ pub struct Remote {
 impl Remote {
     /// With all that the member which knows most has committed.
     pub async fn open(mesh: &Mesh, name: &str, output: Output) -> Result<Self> {
-        let log = member(mesh, name).await?;
+        let log = member(mesh, name, Some(output)).await?;
         let last = log.last().await.map_err(refused)?;
         let is_known = log.status().await.map_err(refused)?.folds.iter().any(|fold| fold == Models::NAME);
         let (models, through) = log.snapshot::<Models>().await.map_err(refused)?.unwrap_or_default();
@@ -41,7 +41,14 @@ impl Remote {
     pub async fn write(&mut self, change: &Change) -> Result<u64> {
         let record = value_record(RECORD, change)?;
         let position = self.log.append_all(&[record]).await.map_err(refused)?;
-        self.read(position).await?.map_or(Ok(position), |why| Err(Failure::failed(why)))
+        let unread = |failure: Failure| {
+            let what = format!(
+                "the change is in the log at {position}, but what came of it cannot be read: {}",
+                failure.what
+            );
+            Failure::new(Code::MayHaveRun, what).remedy("look at the database before you repeat it")
+        };
+        self.read(position).await.map_err(unread)?.map_or(Ok(position), |why| Err(Failure::failed(why)))
     }
 
     /// Goes on up to this record. Why that was skipped, if it was.

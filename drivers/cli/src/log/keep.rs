@@ -2,27 +2,30 @@
 
 use std::future::pending;
 
-use net_sdk::{LogError, Mesh, MeshEvent};
+use net_sdk::log::ReplicaFailure;
+use net_sdk::{LogError, Mesh, MeshEvent, ReplicatedLogBuilder};
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::config::KeptLog;
+use super::replicated::RECOVERED;
+use crate::config::{Config, KeptLog};
 use crate::failure::{Failure, Result};
 use crate::output::{Output, printable};
 use crate::visit;
 
 /// Keeps these logs, and tells who leads them. Ends only if one of them fails: a voter that is none any more must not look well.
-pub async fn keep(mesh: &Mesh, logs: &[KeptLog], output: Output) -> Result<()> {
+/// Those whose names are `restored` come from a backup.
+pub async fn keep(mesh: &Mesh, logs: &[KeptLog], restored: &[String], output: Output) -> Result<()> {
     if logs.is_empty() {
         return pending().await;
     }
     let (mut events, mut all) = (mesh.events(), JoinSet::new());
     for log in logs {
-        all.spawn(one(mesh.clone(), log.clone(), output));
+        all.spawn(one(builder(mesh, log), log.name.clone(), restored.contains(&log.name), output));
     }
     loop {
         tokio::select! {
-            Some(ended) = all.join_next() => return Ok(ended.map_err(Failure::failed)??),
+            Some(ended) = all.join_next() => return ended.map_err(Failure::failed)?.map_err(failed),
             event = events.next() => match event {
                 Some(MeshEvent::Leader { log, leader, term }) => {
                     output.emit(&json!({"event": "leader", "log": log, "id": leader.to_string(), "term": term}));
@@ -35,13 +38,42 @@ pub async fn keep(mesh: &Mesh, logs: &[KeptLog], output: Output) -> Result<()> {
     }
 }
 
-async fn one(mesh: Mesh, kept: KeptLog, output: Output) -> Result<(), LogError> {
-    let mut builder = mesh.log(&kept.name).without(kept.without).when_full(kept.when_full);
+/// The log of this name in the configuration file.
+pub fn kept<'a>(config: &'a Config, name: &str) -> Result<&'a KeptLog> {
+    config.log.iter().find(|log| log.name == name).ok_or_else(|| {
+        Failure::usage(format!("this node keeps no log `{}`", printable(name)))
+            .remedy("give it a section `[[log]]` in the configuration file")
+    })
+}
+
+/// `net node --recover`.
+pub async fn recover(mesh: &Mesh, kept: &KeptLog, output: Output) -> Result<()> {
+    let log = builder(mesh, kept).recover().await?;
+    let last = log.last();
+    log.close().await;
+    output.emit(&json!({"event": "recovered", "log": kept.name, "last": last}));
+    output
+        .say(format!("The log {} ends at {last}. Start this node without --recover.", printable(&kept.name)));
+    output.note(RECOVERED);
+    Ok(())
+}
+
+/// With the options for what the error says to do.
+fn failed(error: LogError) -> Failure {
+    use ReplicaFailure::{Alone, Damaged, Foreign, Lost};
+
+    let has_options = matches!(error, LogError::Replica { why: Alone | Damaged | Foreign | Lost, .. });
+    let failure = Failure::from(error);
+    if has_options { failure.remedy("see `--restore` and `--recover` in `net node --help`") } else { failure }
+}
+
+fn builder(mesh: &Mesh, kept: &KeptLog) -> ReplicatedLogBuilder {
+    let mut builder = mesh.log(&kept.name).without(kept.without.clone()).when_full(kept.when_full);
     if let Some(count) = kept.replicas {
         builder = builder.replicas(count);
     }
     if !kept.voters.is_empty() {
-        builder = builder.voters(kept.voters);
+        builder = builder.voters(kept.voters.clone());
     }
     if kept.learner {
         builder = builder.learner();
@@ -49,9 +81,18 @@ async fn one(mesh: Mesh, kept: KeptLog, output: Output) -> Result<(), LogError> 
     if let Some(bytes) = kept.keep {
         builder = builder.keep(bytes);
     }
-    let log = builder.open().await?;
-    output.emit(&json!({"event": "keeps", "log": kept.name}));
-    output.say(format!("Keeping the log {}.", printable(&kept.name)));
+    builder
+}
+
+async fn one(
+    builder: ReplicatedLogBuilder,
+    name: String,
+    is_restored: bool,
+    output: Output,
+) -> Result<(), LogError> {
+    let log = if is_restored { builder.restore().await } else { builder.open().await }?;
+    output.emit(&json!({"event": "keeps", "log": name}));
+    output.say(format!("Keeping the log {}.", printable(&name)));
     let mut status = log.status();
     loop {
         status = log.changed(&status).await?;

@@ -22,7 +22,7 @@ use crate::failure::{Failure, Result};
 use crate::output::Output;
 use replicated::Order;
 
-pub use keep::keep;
+pub use keep::{keep, kept, recover};
 pub use reader::Extent;
 pub use replicated::{member, refused};
 
@@ -49,7 +49,10 @@ pub async fn run(args: Log, config: impl FnOnce() -> Result<Config>, output: Out
         Log::Members(args) => {
             replicated::run(args.log, Order::Members(args.voters), &config()?, output).await
         }
-        Log::Recover(args) => replicated::run(args.log, Order::Recover(args.from), &config()?, output).await,
+        Log::Recover(args) => {
+            let order = Order::Recover { from: args.from, is_anyway: args.anyway };
+            replicated::run(args.log, order, &config()?, output).await
+        }
     }
 }
 

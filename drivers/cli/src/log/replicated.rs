@@ -1,6 +1,6 @@
 //! `net log status`, `elect`, `prefer`, `members` and `recover`: replicated logs, through the nodes that have them open.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use net_sdk::call::Cause;
@@ -19,6 +19,9 @@ use crate::visit;
 const PATIENCE: Duration = Duration::from_secs(3);
 /// Most nodes that are asked.
 const ASKED: usize = 64;
+/// What is left to do after a recovery.
+pub(super) const RECOVERED: &str = "Recovered. Move the log's folder away on all other nodes, and keep it until you have compared the records; \
+    then `net log members` lets them vote.";
 
 /// What is wanted, with nodes as they were named.
 pub enum Order {
@@ -26,7 +29,7 @@ pub enum Order {
     Elect(String),
     Prefer(Option<String>),
     Members(Vec<String>),
-    Recover(String),
+    Recover { from: String, is_anyway: bool },
 }
 
 /// How the log stands at each node that answered.
@@ -39,6 +42,9 @@ pub async fn run(log: LogNamed, order: Order, config: &Config, output: Output) -
         let named = |node: &String| visit::named(mesh, node);
         let at = async |node| Ok::<_, Failure>(mesh.connect(node).await?.log(&log.name));
         let asked = best(&answers).map_or_else(|| mesh.id(), |(node, _)| node);
+        if !matches!(order, Order::Status | Order::Recover { .. }) {
+            is_one(&answers)?;
+        }
         let call = match &order {
             Order::Status => None,
             Order::Elect(node) => Some(at(asked).await?.elect(named(node)?)),
@@ -46,12 +52,17 @@ pub async fn run(log: LogNamed, order: Order, config: &Config, output: Output) -
             Order::Members(nodes) => {
                 Some(at(asked).await?.members(nodes.iter().map(named).collect::<Result<Vec<_>>>()?))
             }
-            Order::Recover(node) => {
-                let node: EntityId = named(node)?;
+            Order::Recover { from, is_anyway } => {
+                let node: EntityId = named(from)?;
                 // That node may be cut off from a majority that is well.
                 if is_led(&answers, node) {
                     return Err(Failure::new(Code::Refused, "the log has a leader, so a majority is there")
                         .remedy("`net log members` replaces voters that are gone"));
+                }
+                if let Some((other, (_, end))) = has_more(&answers, node).filter(|_| !is_anyway) {
+                    let what = format!("{} has newer records, up to {end}", visit::shown(mesh, other));
+                    return Err(Failure::new(Code::Refused, what)
+                        .remedy("recover the log from that node; with --anyway they are lost"));
                 }
                 Some(at(node).await?.recover())
             }
@@ -60,8 +71,8 @@ pub async fn run(log: LogNamed, order: Order, config: &Config, output: Output) -
             call.within(Duration::from_secs(log.within)).await.map_err(refused)?;
             answers = survey(mesh, &log.name).await?;
         }
-        if matches!(order, Order::Recover(_)) {
-            output.note("Recovered. Remove the log's folder on all other nodes; then `net log members` lets them vote.");
+        if matches!(order, Order::Recover { .. }) {
+            output.note(RECOVERED);
         }
         show(mesh, &log.name, &answers, output)
     };
@@ -74,10 +85,37 @@ fn is_led(answers: &Answers, node: EntityId) -> bool {
     answers.values().any(|status| status.leader.is_some() && own.is_none_or(|own| own.log == status.log))
 }
 
-/// The log at the node that knows most of it.
-pub async fn member(mesh: &Mesh, name: &str) -> Result<RemoteLog> {
+/// The node whose copy of the same log ends with the newest record, if that is newer than this one's last; and its term and position.
+fn has_more(answers: &Answers, node: EntityId) -> Option<(EntityId, (u64, u64))> {
+    let own = answers.get(&node)?;
+    let ends = answers.iter().filter(|(_, it)| it.log == own.log).filter_map(|(id, it)| Some((*id, it.end?)));
+    ends.max_by_key(|(_, end)| *end).filter(|(_, end)| Some(*end) > own.end)
+}
+
+/// Fails if two logs of the name have a leader: one command would use the one, and the next the other.
+fn is_one(answers: &Answers) -> Result<()> {
+    let led: BTreeSet<_> = answers.values().filter(|it| it.leader.is_some()).map(|it| it.log).collect();
+    if led.len() <= 1 {
+        return Ok(());
+    }
+    Err(Failure::new(Code::Partial, format!("{} logs have this name, and a leader each", led.len()))
+        .remedy("stop the nodes of all but one: `net log status` shows those of the others as strangers"))
+}
+
+/// The log at the node that knows most of it. With an `output`, that is told if it may not have what the user expects.
+pub async fn member(mesh: &Mesh, name: &str, output: Option<Output>) -> Result<RemoteLog> {
     let answers = survey(mesh, name).await?;
-    let node = best(&answers).map_or_else(|| mesh.id(), |(node, _)| node);
+    is_one(&answers)?;
+    let Some((node, status)) = best(&answers) else { return Ok(mesh.connect(mesh.id()).await?.log(name)) };
+    if let Some(output) = output.filter(|_| status.log.is_some()) {
+        let shown = visit::shown(mesh, node);
+        if answers.values().any(|other| other.log.is_some() && other.log != status.log) {
+            output.note(format!("Another log has this name, too. This is the one that {shown} has."));
+        }
+        if status.leader.is_none() {
+            output.note(format!("The log has no leader, so {shown} may lack confirmed records."));
+        }
+    }
     Ok(mesh.connect(node).await?.log(name))
 }
 
@@ -124,7 +162,9 @@ async fn survey(mesh: &Mesh, name: &str) -> Result<Answers> {
 /// Who knows most: the leader, or else who is furthest.
 fn best(answers: &Answers) -> Option<(EntityId, &Status)> {
     let all = answers.iter().map(|(node, status)| (*node, status));
-    all.max_by_key(|(node, it)| (it.leader.is_some(), it.term, it.leader == Some(*node), it.committed))
+    all.max_by_key(|(node, it)| {
+        (it.leader.is_some(), it.log.is_some(), it.term, it.leader == Some(*node), it.committed)
+    })
 }
 
 fn show(mesh: &Mesh, name: &str, answers: &Answers, output: Output) -> Result<()> {
@@ -147,13 +187,16 @@ fn show(mesh: &Mesh, name: &str, answers: &Answers, output: Output) -> Result<()
         let aside = own.map(|own| own.aside);
         members.push(json!({
             "id": node.to_string(), "name": visit::name(mesh, node), "role": role, "answers": own.is_some(),
-            "committed": own.map(|own| own.committed), "full": is_full, "aside": aside,
+            "committed": own.map(|own| own.committed), "end": own.and_then(|own| own.end), "full": is_full, "aside": aside,
             "lag_records": lag, "lag_seconds": time.map(|time| time.as_secs_f64()),
         }));
         let mut says = vec![match (lag, time, own) {
             (Some(0), Some(_), _) => "up to date".into(),
             (Some(lag), Some(time), _) => {
                 format!("{} and {:.1} s behind", several(lag, "record"), time.as_secs_f64())
+            }
+            (.., Some(Status { committed, end: Some((term, end)), .. })) => {
+                format!("committed up to {committed}, ends at {end} of term {term}")
             }
             (.., Some(own)) => format!("committed up to {}", own.committed),
             _ => "nobody knows how far it is".into(),
@@ -175,7 +218,7 @@ fn show(mesh: &Mesh, name: &str, answers: &Answers, output: Output) -> Result<()
         &rows,
     );
     match (status.leader, status.log) {
-        (Some(_), _) => Ok(()),
+        (Some(_), _) => is_one(answers),
         (None, None) => {
             Err(Failure::new(Code::Partial, "the log is not founded yet").remedy("open it on more nodes"))
         }
@@ -197,5 +240,17 @@ mod tests {
             (status.log, status.leader) = (Some(log), leader);
         }
         assert_eq!([leader, stranger, mute].map(|node| is_led(&answers, node)), [true, false, true]);
+    }
+
+    #[test]
+    fn a_later_term_counts_for_more_than_a_longer_log_and_another_log_for_nothing() {
+        let nodes = [1, 2, 3, 4].map(|n| EntityId([n; 32]));
+        let mut answers = Answers::new();
+        for (node, (log, end)) in nodes.into_iter().zip([(7, (2, 9)), (7, (3, 5)), (7, (3, 5)), (8, (4, 20))])
+        {
+            let status = answers.entry(node).or_default();
+            (status.log, status.end) = (Some(log), Some(end));
+        }
+        assert_eq!(nodes.map(|node| has_more(&answers, node)), [Some((nodes[2], (3, 5))), None, None, None]);
     }
 }

@@ -51,7 +51,7 @@ pub async fn tail(args: LogTail, output: Output) -> Result<()> {
 /// The same of a replicated log: what is committed. Who follows goes on at another member when one is gone.
 pub async fn tail_replicated(name: &str, args: &LogTail, config: &Config, output: Output) -> Result<()> {
     let work = async |mesh: &Mesh| {
-        let mut log = member(mesh, name).await?;
+        let mut log = member(mesh, name, Some(output)).await?;
         let mut followed = log.status().await.map_err(refused)?.log;
         let last = log.last().await.map_err(refused)?;
         let mut next = first_of(&log, last, args.last).await?;
@@ -68,7 +68,7 @@ pub async fn tail_replicated(name: &str, args: &LogTail, config: &Config, output
                 Ok(entries) => entries,
                 Err(error) if has_failed => return Err(refused(error)),
                 Err(_) => {
-                    (log, has_failed) = (member(mesh, name).await?, true);
+                    (log, has_failed) = (member(mesh, name, None).await?, true);
                     continue;
                 }
             };
@@ -82,7 +82,7 @@ pub async fn tail_replicated(name: &str, args: &LogTail, config: &Config, output
                 }
                 // A member that is cut off from the others would answer with nothing for as long as that lasts.
                 if entries.is_empty() && !status.is_current {
-                    log = member(mesh, name).await?;
+                    log = member(mesh, name, None).await?;
                 }
             }
             next = entries.last().map_or(next, behind);

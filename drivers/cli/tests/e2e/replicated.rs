@@ -1,5 +1,6 @@
 //! A replicated log that three `net node` keep, as its operator sees it.
 
+use net_tests::lab::until;
 use serde_json::{Value, json};
 
 use crate::common::{Running, fed, run, told};
@@ -142,4 +143,108 @@ fn the_folder_of_a_member_shows_which_records_never_came_there() {
     let verified = run(&["log", "verify", &folder, "--json"]);
     let holes = told(&verified).into_iter().filter(|line| line["event"] == "hole").count();
     assert_eq!((verified.status.code(), holes), (Some(0), 1), "{verified:?}");
+}
+
+/// Nodes with a log of one voter, and their operator.
+struct Site(tempfile::TempDir);
+
+impl Site {
+    fn new() -> Self {
+        let site = Self(tempfile::tempdir().expect("a folder"));
+        std::fs::write(site.path("keeps"), "[[log]]\nname = \"orders\"\nreplicas = 1\n").expect("a file");
+        std::fs::write(site.path("idle"), "").expect("a file");
+        site
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.0.path().join(name).to_str().expect("UTF-8").to_string()
+    }
+
+    fn node(&self, name: &str, config: &str, more: &[&str]) -> Running {
+        let (dir, config) = (self.path(name), self.path(config));
+        let args = ["node", "--dir", &dir, "--name", name, "--bind", "127.0.0.1:0", "--config", &config];
+        Running::start(&[&args, more].concat())
+    }
+
+    /// A node that keeps the log, and its invite.
+    fn keeper(&self, name: &str, more: &[&str]) -> (Running, String) {
+        let mut node = self.node(name, "keeps", more);
+        let invite = node.event("ready")["invite"].as_str().expect("an invite").to_string();
+        node.event("keeps");
+        (node, invite)
+    }
+
+    /// `net log`, which has to end with this code.
+    fn log(&self, invite: &str, args: &[&str], input: &str, code: i32) -> Vec<Value> {
+        let at = ["--to", invite, "--dir", &self.path("desk"), "--json"];
+        let done = fed(&[&["log"], args, &at].concat(), input.as_bytes());
+        assert_eq!(done.status.code(), Some(code), "{args:?}: {done:?}");
+        told(&done)
+    }
+
+    fn records(&self, invite: &str) -> Vec<String> {
+        let told = self.log(invite, &["tail", "orders"], "", 0);
+        told.iter().filter_map(|line| line["data"].as_str()).map(String::from).collect()
+    }
+}
+
+#[test]
+fn a_node_recovers_a_copy_that_does_not_open_and_restores_that_of_another() {
+    let site = Site::new();
+    let (one, invite) = site.keeper("one", &[]);
+    site.log(&invite, &["append", "orders"], "a\nb\n", 0);
+    one.kill();
+    std::fs::remove_file(site.path("one/net-logs/orders/reached")).expect("a note");
+    let mut refused = site.node("one", "keeps", &[]);
+    assert!(refused.event("error")["remedy"].as_str().is_some_and(|it| it.contains("--recover")));
+    assert_eq!(refused.ended(), Some(1));
+    assert_eq!(site.node("one", "keeps", &["--recover", "other"]).ended(), Some(2));
+    assert_eq!(site.node("one", "keeps", &["--recover", "orders"]).ended(), Some(0));
+
+    let backup = std::path::PathBuf::from(site.path("two/net-logs/orders"));
+    let (_one, invite) = site.keeper("one", &[]);
+    let mut two = site.node("two", "idle", &["--join", &invite]);
+    two.event("ready");
+    two.kill();
+    std::fs::create_dir_all(&backup).expect("a folder");
+    for file in std::fs::read_dir(site.path("one/net-logs/orders")).expect("a folder").flatten() {
+        // It has folders, too.
+        _ = std::fs::copy(file.path(), backup.join(file.file_name()));
+    }
+    assert_eq!(site.records(&invite), ["a", "b"]);
+    assert_eq!(site.node("two", "keeps", &["--join", &invite]).ended(), Some(1));
+    site.keeper("two", &["--join", &invite, "--restore", "orders"]);
+}
+
+#[test]
+fn a_copy_with_fewer_records_is_recovered_only_when_asked_twice_and_two_logs_are_not_mixed() {
+    let site = Site::new();
+    let (one, invite) = site.keeper("one", &[]);
+    let join = ["--join", &invite];
+    let [(_two, second), (three, _)] = ["two", "three"].map(|name| site.keeper(name, &join));
+    three.kill();
+    site.log(&second, &["append", "orders"], "a\n", 0);
+    // Only then is it sure that a learner has the record.
+    let has_all = |status: &Value| {
+        let mut members = status["members"].as_array().into_iter().flatten();
+        members.any(|it| it["name"] == "two" && it["lag_records"] == 0)
+    };
+    until("it has it", || site.log(&second, &["status", "orders"], "", 0).into_iter().find(has_all));
+    one.kill();
+    let mut three = site.node("three", "keeps", &["--join", &second]);
+    let third = three.event("ready")["invite"].as_str().expect("an invite").to_string();
+    let both_wait = |status: &Value| {
+        status["members"].as_array().into_iter().flatten().filter(|it| it["end"].is_array()).count() == 2
+    };
+    let status = ["log", "status", "orders", "--to", &third, "--dir", &site.path("desk"), "--json"];
+    until("both miss the leader", || told(&run(&status)).into_iter().find(both_wait));
+
+    let refused = site.log(&third, &["recover", "orders", "--from", "three"], "", 4);
+    assert!(refused.iter().any(|it| it.to_string().contains("has newer records")), "{refused:?}");
+    site.log(&third, &["recover", "orders", "--from", "three", "--anyway"], "", 0);
+    assert_eq!(site.records(&third), [""; 0]);
+
+    site.log(&third, &["recover", "orders", "--from", "two"], "", 9);
+    site.log(&third, &["append", "orders"], "b\n", 9);
+    site.log(&third, &["elect", "orders", "two"], "", 9);
 }
