@@ -6,6 +6,7 @@ use std::mem::replace;
 
 use net_proto::bus::mesh::Image;
 use net_proto::codec::{DecodeError, Reader, Wire};
+use net_proto::identity::EntityId;
 use net_proto::log::REPLICA;
 use net_proto::replica::Members;
 use net_proto::storage::{StoreOp, Stored};
@@ -130,6 +131,8 @@ struct Mark {
     ends: Vec<(u64, u64)>,
     /// Position of the list of members that is not known to be committed.
     listed: Option<u64>,
+    /// The newest list.
+    members: Members,
     voters: usize,
     /// How many copies have got or lost their vote by that list.
     step: usize,
@@ -165,7 +168,7 @@ impl Mark {
         // A new copy has had no list.
         let step = if before.is_empty() { 0 } else { before.symmetric_difference(&voters).count() };
         let drops_policy = !before.is_empty() && drops_policy(&settled, &members);
-        Ok(Self { copy, term, vote, last, ends, listed, voters: voters.len(), step, drops_policy })
+        Ok(Self { copy, term, vote, last, ends, listed, members, voters: voters.len(), step, drops_policy })
     }
 }
 
@@ -250,6 +253,19 @@ pub(super) fn term_at(disk: &Disk, copy: Option<u64>, term: u64, position: u64) 
     }
     let behind = if copy.is_some() { mark.last.0 } else { term };
     Some(mark.ends.iter().find(|(_, end)| position <= *end).map_or(behind, |(term, _)| *term))
+}
+
+/// Whether a copy of this node has synced what it needs to get a vote in that term: a record of the term, and a list by which it is to
+/// get one. One that has a later term may have removed that since.
+pub(super) fn was_ready(disk: &Disk, node: EntityId, term: u64) -> bool {
+    let is_ready = |mark: Mark| {
+        let Members { list, aim, .. } = &mark.members;
+        let own = list.iter().find(|it| it.replica == mark.copy && !it.votes);
+        mark.term > term
+            || mark.last.0 == term && own.is_some_and(|it| it.is_heir || aim.contains(&(node, true)))
+    };
+    let has = |file: &[u8]| backwards(file).filter_map(|commit| Mark::of(&commit)).any(is_ready);
+    disk.find_synced(|name, file| (name.starts_with('0') && has(file)).then_some(())).is_some()
 }
 
 /// The numbers that a copy has had. The last commit of a file may be torn.

@@ -51,11 +51,12 @@ pub(super) const OUTRUN: &str = "a reader of every change finds its next record 
 pub(super) const GIVEN_UP: &str = "a record that a copy had is nowhere but aside";
 pub(super) const DOUBTED: &str =
     "a member has published into a cut, and is back behind records that are gone";
+pub(super) const READY: &str = "a member gets a vote, and has the records before that";
 const LOST: &str = "a copy is lost";
 
 /// Marks that a few seeds must reach,
 pub const REQUIRED: &[&str] =
-    &[LEADS, CONFIRMED, ELECTS, CHANGES, REFUSED, REPEATED, LOST, TRIMMED, HEARD, VOTED];
+    &[LEADS, CONFIRMED, ELECTS, CHANGES, REFUSED, REPEATED, LOST, TRIMMED, HEARD, VOTED, READY];
 /// and those that take a campaign.
 pub const RARE: &[&str] = &[
     DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT, FLUSHED, DONE, DEAD, BACK, ALONE, AWAITED, WOKEN,

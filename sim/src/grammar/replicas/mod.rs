@@ -89,9 +89,7 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
 }
 
 fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(), Failure> {
-    if !work.trims {
-        truth.watches(disks::folders(world, work.nodes));
-    }
+    truth.watches(work, disks::folders(world, work.nodes));
     if let Some(node) = work.archive {
         truth.archive(work, node, |it| {
             it.folders = [0, 1].map(|disk| disks::folder(world, node, disk)).into()

@@ -13,7 +13,8 @@ use net_sdk::log::{AppendName, Status};
 use super::absence::Stage;
 use super::archive::Archive;
 use super::commits::{behind, has_list, synced};
-use super::faults::GIVEN_UP;
+use super::disks::was_ready;
+use super::faults::{GIVEN_UP, READY};
 use super::jobs::Jobs;
 use super::later::{Crowd, Stream};
 use super::stacked::{self, FOREIGN, SHARDS, Stacked, Tasks};
@@ -174,6 +175,8 @@ struct Book {
     ids: Vec<EntityId>,
     phase: Phase,
     members: Vec<Member>,
+    /// Those of each node; and the same again, unless records are removed there.
+    copies: Vec<[Disk; 2]>,
     folders: Vec<[Disk; 2]>,
     /// The number of the log.
     log: Option<u64>,
@@ -423,7 +426,25 @@ impl Truth {
                 status.term
             ));
         }
+        for new in status.voters().filter(|id| *id != me && before.voters().all(|it| it != *id)) {
+            self.may_vote(new, status.term)?;
+        }
         self.is_listed(&before.voters().collect::<Vec<_>>())
+    }
+
+    /// Whether a member that the leader of this term has given a vote had caught up. One that had not rarely does harm, as it does so soon.
+    fn may_vote(&self, id: EntityId, term: u64) -> Verdict {
+        let Book { ids, copies, .. } = &*self.book();
+        let Some((node, disks)) = copies.iter().enumerate().find(|(node, _)| ids[*node] == id) else {
+            return Ok(());
+        };
+        if !disks.iter().any(|disk| was_ready(disk, id, term)) {
+            return Err(format!(
+                "ready: node {node} gets a vote in term {term}, and its disk lacks records from before that"
+            ));
+        }
+        sometimes!(READY);
+        Ok(())
     }
 
     /// A node gets an empty disk, if all have a copy, none was lost before and no snapshot damaged: else it might take the majority with it.
@@ -537,9 +558,13 @@ impl Truth {
         }
     }
 
-    /// From now on it looks into these, which must not be trimmed.
-    pub fn watches(&self, folders: Vec<[Disk; 2]>) {
-        self.book().folders = folders;
+    /// From now on it looks into these: for records only if none are trimmed.
+    pub fn watches(&self, work: &Work, folders: Vec<[Disk; 2]>) {
+        let mut book = self.book();
+        if !work.trims {
+            book.folders.clone_from(&folders);
+        }
+        book.copies = folders;
     }
 
     /// Whether a record that a node shows for the first time would outlast a loss of power: there, and on a majority.
