@@ -3,6 +3,7 @@
 mod bus;
 mod crowd;
 mod each;
+mod edges;
 mod jobs;
 mod lags;
 mod stack;
@@ -232,6 +233,9 @@ impl User {
         }
         if self.truth.of(self.node, |it| it.is_damaged) {
             sometimes!(DAMAGED);
+            if !self.work.trims {
+                drop(rt::spawn(self.clone().rereads(log.clone(), reached)));
+            }
         }
         let fold = if self.is_bare() { Ok(None) } else { self.computes(log).await.map(Some) };
         let fold = match fold {
