@@ -609,6 +609,7 @@ impl User {
                     Entry::Record(record) => record,
                     Entry::Lost { positions, why: Gone::Expired } if self.work.trims => {
                         self.lacks(&positions);
+                        self.reads_last_gone(&log, positions.end).await?;
                         break;
                     }
                     Entry::Lost { .. } => {
