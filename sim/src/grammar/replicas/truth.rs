@@ -647,6 +647,9 @@ impl Truth {
         let (writer, ..) = calls.get(record as usize).ok_or("same: read what nobody appended")?;
         let previous = newest.insert(*writer, record);
         if let Some(later) = previous.filter(|later| *later >= record) {
+            if let Some((first, _)) = records.range(..position).find(|(_, (it, _))| *it == record) {
+                return Err(format!("once: record {record} is at {first}, and again at {position}"));
+            }
             return Err(format!("once: record {record} is at {position}, behind record {later} of its node"));
         }
         // Also one whose receipt nobody has looked at.
