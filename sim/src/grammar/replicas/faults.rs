@@ -53,6 +53,7 @@ pub(super) const DOUBTED: &str =
     "a member has published into a cut, and is back behind records that are gone";
 pub(super) const READY: &str = "a member gets a vote, and has the records before that";
 pub(super) const EDGE: &str = "a reader begins at the last record that was removed";
+pub(super) const JOINED: &str = "nodes have waited for the only copy of a log, and join it";
 const LOST: &str = "a copy is lost";
 
 /// Marks that a few seeds must reach,
@@ -61,7 +62,7 @@ pub const REQUIRED: &[&str] =
 /// and those that take a campaign.
 pub const RARE: &[&str] = &[
     DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT, FLUSHED, DONE, DEAD, BACK, ALONE, AWAITED, WOKEN,
-    FORGOTTEN, OUTRUN, GIVEN_UP, DOUBTED, COMPARED, EDGE,
+    FORGOTTEN, OUTRUN, GIVEN_UP, DOUBTED, COMPARED, EDGE, JOINED,
 ];
 /// Those that faults wait for.
 const MOMENTS: [&str; 4] = [LEADS, CONFIRMED, ELECTS, CHANGES];

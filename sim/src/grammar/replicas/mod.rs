@@ -14,6 +14,7 @@ mod faults;
 mod healed;
 mod hunt;
 mod jobs;
+mod latecomers;
 mod later;
 mod lists;
 mod stacked;
@@ -67,7 +68,7 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
         truth.allow_gaps();
         truth.enter(Phase::Founding);
     }
-    if work.is_split {
+    if work.is_split || work.latecomers().is_some() {
         truth.enter(Phase::Joining);
     }
     let config = WorldConfig { invariants_every: 64, ..WorldConfig::new(plan.seed).link(work.link.clone()) };
@@ -97,6 +98,9 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
     }
     if work.is_split {
         trial::found_apart(world, work, truth)?;
+    }
+    if let Some(keeper) = work.latecomers() {
+        latecomers::stand(world, work, truth, keeper)?;
     }
     if work.is_founded_first() {
         zones::spread(world, work, truth, trial::FOUNDED)?;

@@ -17,7 +17,7 @@ use crate::world::World;
 /// In this time nodes that start have a leader.
 pub(super) const FOUNDED: Duration = Duration::from_secs(60);
 /// A group is well when its leader has stayed for so long.
-const STEADY: Duration = Duration::from_secs(3);
+pub(super) const STEADY: Duration = Duration::from_secs(3);
 /// So long a machine is busy, and a leader waits for its disk.
 const BUSY: Duration = Duration::from_secs(1);
 /// A leader that was killed is given up after this time; one that may be busy a second later.

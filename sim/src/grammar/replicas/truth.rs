@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use net_proto::fold::{MAX_SKIPPED, Skipped};
 use net_proto::identity::EntityId;
-use net_proto::replica::Wish;
+use net_proto::replica::{Voters, Wish};
 use net_proto::time::{Duration, Instant};
 use net_sdk::log::{AppendName, Status};
 
@@ -122,6 +122,9 @@ pub(super) struct Member {
     pub stream: Stream,
     /// It is to do this, and is not through yet.
     pub crowd: Option<Crowd>,
+    /// It is to have [another log](super::latecomers) open, with these voters if that is new; and has the one with this number.
+    pub opens_other: Option<Voters>,
+    pub other: Option<u64>,
     /// It is to close the log, and open it again.
     pub closes: bool,
     /// It is to ask for this, and has not yet.

@@ -6,6 +6,7 @@ mod each;
 mod edges;
 mod jobs;
 mod lags;
+mod other;
 mod stack;
 mod visits;
 
@@ -187,6 +188,7 @@ impl User {
         let is_learner = self.work.learner == Some(self.node);
         let is_late = !is_named && !is_learner && !self.work.is_split && self.node >= voters;
         while self.truth.is(Phase::Joining) || is_late && self.truth.all(|it| it.openings == 0) {
+            self.keeps_other(&mesh).await;
             rt::sleep(LOOK).await;
         }
         loop {

@@ -5,6 +5,7 @@ use std::ops::Range;
 use net_proto::time::Duration;
 use net_sdk::log::WhenFull;
 
+use super::latecomers::Keeper;
 use super::stacked;
 use crate::LinkConfig;
 use crate::grammar::work::{magnitude, ms};
@@ -311,6 +312,19 @@ impl Work {
     /// Whether there are [more names](super::later::crowd) than a leader remembers.
     pub const fn is_crowded(&self) -> bool {
         matches!(self.seed % 100, 26 | 66 | 86)
+    }
+
+    /// What becomes of the only copy of another log before [the others open that](super::latecomers).
+    pub const fn latecomers(&self) -> Option<Keeper> {
+        match self.seed % 100 {
+            _ if self.nodes < 3 => None,
+            16 => Some(Keeper::Closed),
+            21 => Some(Keeper::Restarted),
+            36 => Some(Keeper::CutOff),
+            53 => Some(Keeper::Down),
+            63 => Some(Keeper::ClosedAndCutOff),
+            _ => None,
+        }
     }
 
     /// The node whose copy is recovered in the end.
