@@ -61,6 +61,10 @@ pub(super) fn stand(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) 
         let works = |_: &World| truth.jobs(|it| it.goes_on(job));
         world.eventually(end.saturating_sub(world.now()), "healed: that new jobs are done", works)?;
     }
+    if work.holds_states() {
+        let go_on = |_: &World| truth.all(|it| it.holds_since.is_none_or(|held| held > since));
+        world.eventually(limit, "lent: that a state goes on while a reader keeps an earlier one", go_on)?;
+    }
     zones::spread(world, work, truth, limit)?;
     if work.is_crowded() {
         later::crowd(world, work, truth, limit)?;

@@ -92,6 +92,8 @@ pub(super) struct Member {
     pub expired: u64,
     /// The position of the last change of its state that it was told, if it asks for each.
     pub followed: Option<u64>,
+    /// Since when a reader that keeps a state waits for a later one.
+    pub holds_since: Option<Duration>,
     /// Records that its disk had before it read them; and in the end those that it keeps aside, unless they were too many.
     pub unread: BTreeSet<u64>,
     pub aside: Option<BTreeSet<u64>>,

@@ -4,6 +4,7 @@ mod bus;
 mod crowd;
 mod each;
 mod edges;
+mod holder;
 mod jobs;
 mod lags;
 mod other;
@@ -266,6 +267,9 @@ impl User {
         }
         if let Some(fold) = fold.as_ref().filter(|_| self.work.follows()) {
             parts.push(rt::spawn(self.clone().follows(fold.clone())));
+        }
+        if let Some(fold) = fold.as_ref().filter(|_| self.work.holds_states()) {
+            parts.push(rt::spawn(self.clone().holds(fold.clone())));
         }
         if self.work.hunts {
             parts.push(rt::spawn(self.clone().diverges(mesh.clone(), log.clone())));

@@ -279,6 +279,11 @@ impl Work {
         self.trims || self.seed % 5 == 1
     }
 
+    /// Whether a reader keeps its state for longer than the fold waits for that.
+    pub const fn holds_states(&self) -> bool {
+        matches!(self.seed % 20, 2 | 6 | 16)
+    }
+
     /// How many groups do the jobs, where there are workers.
     pub const fn groups(&self) -> usize {
         if self.seed.is_multiple_of(3) { 1 } else { 2 }
