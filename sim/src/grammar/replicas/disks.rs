@@ -75,9 +75,14 @@ pub(super) fn rot_snapshots(world: &World, truth: &Truth, node: u32) {
     if !truth.all(|it| !it.is_damaged && it.disk == 0) {
         return;
     }
+    spoil_snapshots(world, truth, node);
+}
+
+/// The same, whatever the others have.
+pub(super) fn spoil_snapshots(world: &World, truth: &Truth, node: u32) {
     truth.of(node, |it| it.is_damaged = true);
     for within in ["snapshots", "fold-sum", "fold-list", "fold-spare", "fold-netdb"] {
-        let disk = world.disk(node, format!("{}/{within}", path(0)));
+        let disk = world.disk(node, format!("{}/{within}", path(truth.of(node, |it| it.disk))));
         for name in names(&disk) {
             let mut bytes = disk.content(&name).unwrap_or_default();
             let middle = bytes.len() / 2;
@@ -296,6 +301,15 @@ fn snapshot_in(file: &str) -> Option<(&str, u64)> {
 fn covers(snapshots: &Disk, fold: &str, first: u64) -> bool {
     let reaches = |(name, through): (&str, u64)| name == fold && through + 1 >= first;
     snapshots.find_synced(|file, _| snapshot_in(file).is_some_and(reaches).then_some(())).is_some()
+}
+
+/// Whether the snapshots of a copy stand in for all that any copy has removed.
+pub(super) fn covers_all(world: &World, work: &Work, truth: &Truth, node: u32) -> bool {
+    let path = |node| path(truth.of(node, |it| it.disk));
+    let first = (0..work.nodes).filter_map(|it| oldest(&world.disk(it, path(it)))).max().unwrap_or(1);
+    let snapshots = |node| world.disk(node, path(node) + "/snapshots");
+    let files: Vec<String> = (0..work.nodes).flat_map(|it| names(&snapshots(it))).collect();
+    files.iter().filter_map(|file| snapshot_in(file)).all(|(fold, _)| covers(&snapshots(node), fold, first))
 }
 
 /// Whether each state has all records of a call or none: a copy that is recovered may go on from its snapshot alone. Events are in no

@@ -17,6 +17,7 @@ mod jobs;
 mod latecomers;
 mod later;
 mod lists;
+mod scarce;
 mod stacked;
 mod trial;
 mod truth;
@@ -137,6 +138,9 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
         disks::recount(world, work.nodes, truth);
     }
     world.at_end()?;
+    if work.ends_scarce() && truth.all(|it| !it.is_damaged) {
+        return scarce::stand(world, work, truth);
+    }
     // A damaged record may be whole only on the others.
     let Some(node) = work.recovers().filter(|_| truth.all(|it| !it.is_damaged)) else { return Ok(()) };
     truth.enter(Phase::Recovery(node));

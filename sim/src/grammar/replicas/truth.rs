@@ -61,6 +61,8 @@ pub(super) struct Life {
     /// When its last `flush` began that was answered; and whether that was the last one.
     pub flushed: Duration,
     pub has_emitted: bool,
+    /// It is not to open the log for now.
+    pub stays_closed: bool,
 }
 
 /// What is known of a node.

@@ -193,6 +193,9 @@ impl User {
             rt::sleep(LOOK).await;
         }
         loop {
+            while self.truth.of(self.node, |it| it.life.stays_closed) {
+                rt::sleep(LOOK).await;
+            }
             let log = mesh.log("orders").replicas(voters as usize);
             let log = if is_named { log.voters(self.ids(0..voters)) } else { log };
             let log = if let Some(time) = silence { log.silence(time) } else { log };

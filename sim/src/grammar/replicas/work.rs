@@ -337,6 +337,11 @@ impl Work {
         (self.seed % 7 == 2).then(|| (self.seed / 7 % u64::from(self.nodes)) as u32)
     }
 
+    /// Whether in the end [only one voter](super::scarce) has whole snapshots.
+    pub fn ends_scarce(&self) -> bool {
+        matches!(self.seed % 20, 2 | 17) && self.bears_damaged_snapshots() && self.recovers().is_none()
+    }
+
     /// Whether a damaged snapshot is sure to be whole on another member.
     pub const fn bears_damaged_snapshots(&self) -> bool {
         self.least >= 3 && self.trims
