@@ -111,12 +111,21 @@ pub(super) fn has_list(disk: &Disk, voters: &[EntityId]) -> bool {
 
 /// The first position in the files of a copy, if the power failed now.
 pub(super) fn oldest(disk: &Disk) -> Option<u64> {
+    firsts(disk).into_iter().min()
+}
+
+/// Where its newest file begins.
+pub(super) fn newest(disk: &Disk) -> Option<u64> {
+    firsts(disk).into_iter().max()
+}
+
+fn firsts(disk: &Disk) -> Vec<u64> {
     let mut firsts = Vec::new();
     disk.find_synced(|name, file| {
         firsts.extend(Commit::header(file, 0).filter(|_| name.starts_with('0')).map(|(_, first, _)| first));
         None::<()>
     });
-    firsts.into_iter().min()
+    firsts
 }
 
 /// The greatest number that a synced commit of a copy has there.

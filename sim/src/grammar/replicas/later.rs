@@ -3,15 +3,17 @@
 use net_proto::time::Duration;
 
 use super::absence::GONE;
+use super::commits::{newest, oldest};
 use super::disks;
-use super::faults::{DOUBTED, WOKEN};
+use super::faults::{BLINKED, DOUBTED, WOKEN};
 use super::hunt::all_but;
-use super::trial::{REPLACED, election};
+use super::trial::{FOUNDED, REPLACED, election};
 use super::truth::{Phase, Truth};
 use super::work::Work;
+use crate::disk::Disk;
 use crate::grammar::work::ms;
 use crate::keyed::{Domain, Rng};
-use crate::plan::{Fault, Nodes, What};
+use crate::plan::{DiskFault, Fault, Nodes, What};
 use crate::run::Failure;
 use crate::sometimes;
 use crate::world::World;
@@ -97,6 +99,52 @@ pub(super) fn doubt(world: &mut World, work: &Work, truth: &Truth) -> Result<(),
     let go_on = |_: &World| truth.all(|it| it.served > since && it.life.heard as u64 >= count);
     world.eventually(limit, "doubted: that all write again, and get the events", go_on)?;
     sometimes!(DOUBTED, truth.of(node, |it| it.status.unsure) > unsure);
+    Ok(())
+}
+
+/// A follower is back only for a moment: it hears how far the log is, submits again, and is gone before any record has arrived. The next
+/// time it has to begin behind its own records, but before what it has heard of. Those that a plan brings back stay until they have all.
+pub(super) fn blink(world: &mut World, work: &Work, truth: &Truth) -> Result<(), Failure> {
+    truth.enter(Phase::Calm);
+    world.eventually(FOUNDED, "steady: that all follow one leader", |_| truth.lead().is_some())?;
+    let Some((leader, _)) = truth.lead() else { return Ok(()) };
+    // Nobody trims without the first node if that computes a state of its own.
+    let Some(node) = (1..work.nodes).find(|node| *node != leader) else { return Ok(()) };
+    let unsure = truth.of(node, |it| it.status.unsure);
+    let hang_up = |world: &mut World| {
+        truth.of(node, |it| it.hangs_up = true);
+        cut(world, work, node, 3)
+    };
+    // It stays away until the leader has such a file.
+    let fill = |world: &mut World, begins: fn(&Disk) -> Option<u64>, behind: u64| {
+        let (records, end) = (disks::folder(world, leader, 0), world.now() + TRIMMED);
+        truth.enter(Phase::Filling);
+        while begins(&records) <= Some(behind) && world.now() < end {
+            cut(world, work, node, 1)?;
+        }
+        truth.enter(Phase::Calm);
+        Ok::<_, Failure>(())
+    };
+    // The leader waits for its answers to earlier records, and so does not send it its own.
+    truth.of(node, |it| (it.asks_nothing, it.writes_nothing) = (true, true));
+    world.run_for(ANSWERED)?;
+    let slow = ANSWERED + 4 * STEP;
+    world.schedule_fault(Fault::new(Duration::ZERO, slow, What::Disk(node, DiskFault::Slow(slow))));
+    world.run_for(ANSWERED)?;
+    truth.of(node, |it| (it.asks_nothing, it.writes_nothing) = (false, false));
+    world.run_for(2 * STEP)?;
+    hang_up(world)?;
+    let own = truth.furthest();
+    fill(world, newest, own)?;
+
+    let is_back = |_: &World| truth.of(node, |it| it.status.leader.is_some());
+    world.eventually(FOUNDED, "blinked: that a member which is back hears a leader", is_back)?;
+    hang_up(world)?;
+    fill(world, oldest, own)?;
+
+    let since = truth.now();
+    world.eventually(FOUNDED, "blinked: that all write again", |_| truth.all(|it| it.served > since))?;
+    sometimes!(BLINKED, truth.of(node, |it| it.status.unsure) > unsure);
     Ok(())
 }
 

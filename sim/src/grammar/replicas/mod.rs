@@ -124,6 +124,9 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
     if work.doubts() {
         later::doubt(world, work, truth)?;
     }
+    if work.blinks() {
+        later::blink(world, work, truth)?;
+    }
     truth.enter(Phase::Errands);
     faults::schedule(world, plan, work, truth);
     world.run_for(plan.time)?;

@@ -314,6 +314,11 @@ impl Work {
         self.is_impatient && self.is_stacked && self.least >= 3
     }
 
+    /// Whether a member [is back only for a moment](super::later::blink).
+    pub const fn blinks(&self) -> bool {
+        matches!(self.seed % 100, 22 | 27 | 62 | 67) && self.least >= 3
+    }
+
     /// Whether there are [more names](super::later::crowd) than a leader remembers.
     pub const fn is_crowded(&self) -> bool {
         matches!(self.seed % 100, 26 | 66 | 86)
