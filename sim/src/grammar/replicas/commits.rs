@@ -34,6 +34,11 @@ impl Commit {
         Some((Self { offset, end, content }, next))
     }
 
+    /// The last position that its summary counts to the copy.
+    fn last(&self) -> Option<u64> {
+        Reader::new(self.content.marks.get(SUMMARY)?.get(24..)?).u64("last").ok()
+    }
+
     /// The last position that its summary calls committed.
     pub fn applied(&self) -> Option<u64> {
         Reader::new(self.content.marks.get(SUMMARY)?.get(32..)?).u64("applied").ok()
@@ -138,14 +143,20 @@ pub(super) fn most(disk: &Disk, of: impl Fn(&Commit) -> Option<u64>) -> u64 {
     most.unwrap_or(0)
 }
 
-/// The records in the synced commits of a copy's newest file that end behind this position. Not those of the last one, which may be torn.
+/// The records in the synced commits of a copy's newest file that end behind this position. Not those of the last one, which may be torn;
+/// nor those that it has given up: that is written before the file which hides them.
 pub(super) fn behind(disk: &Disk, position: u64) -> Vec<u64> {
     let found = disk.find_synced(|name, file| {
         let mut records = Vec::new();
-        let whole = name.starts_with('0').then(|| backwards(file).skip(1))?;
+        let mut whole = name.starts_with('0').then(|| backwards(file))?;
+        let last = whole.next().and_then(|commit| commit.last()).unwrap_or(u64::MAX);
         for commit in whole.take_while(|commit| commit.end > position + 1) {
-            let runs = commit.content.runs.iter().filter(|run| !run.is_hidden());
-            records.extend(runs.flat_map(|run| run.events()).filter_map(|event| number(event.body)));
+            let mut end = commit.end;
+            for run in commit.content.runs.iter().rev() {
+                end -= u64::from(run.len());
+                let kept = (end..=last).zip(run.events()).filter(|_| !run.is_hidden());
+                records.extend(kept.filter_map(|(_, event)| number(event.body)));
+            }
         }
         Some(records)
     });
