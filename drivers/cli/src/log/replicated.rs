@@ -1,6 +1,6 @@
 //! `net log status`, `elect`, `prefer`, `members` and `recover`: replicated logs, through the nodes that have them open.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use net_sdk::call::Cause;
@@ -60,9 +60,13 @@ pub async fn run(log: LogNamed, order: Order, config: &Config, output: Output) -
                         .remedy("`net log members` replaces voters that are gone"));
                 }
                 if let Some((other, (_, end))) = has_more(&answers, node).filter(|_| !is_anyway) {
-                    let what = format!("{} has newer records, up to {end}", visit::shown(mesh, other));
-                    return Err(Failure::new(Code::Refused, what)
-                        .remedy("recover the log from that node; with --anyway they are lost"));
+                    let what = format!(
+                        "{} has records that this copy lacks, up to {end}",
+                        visit::shown(mesh, other)
+                    );
+                    return Err(Failure::new(Code::Refused, what).remedy(
+                        "recover the log from that node; or compare their folders, and say --anyway",
+                    ));
                 }
                 Some(at(node).await?.recover())
             }
@@ -85,21 +89,28 @@ fn is_led(answers: &Answers, node: EntityId) -> bool {
     answers.values().any(|status| status.leader.is_some() && own.is_none_or(|own| own.log == status.log))
 }
 
-/// The node whose copy of the same log ends with the newest record, if that is newer than this one's last; and its term and position.
+/// The node whose copy of the same log ends with the newest record, if that is of a later term than this one's last or stands further
+/// on; and its term and position. Where the two disagree, either copy may have confirmed records that the other lacks.
 fn has_more(answers: &Answers, node: EntityId) -> Option<(EntityId, (u64, u64))> {
     let own = answers.get(&node)?;
     let ends = answers.iter().filter(|(_, it)| it.log == own.log).filter_map(|(id, it)| Some((*id, it.end?)));
-    ends.max_by_key(|(_, end)| *end).filter(|(_, end)| Some(*end) > own.end)
+    let (term, position) = own.end.unwrap_or_default();
+    ends.filter(|(_, end)| end.0 > term || end.1 > position).max_by_key(|(_, end)| *end)
+}
+
+/// Whether a node, whose answer is `theirs`, has another log than the one with this status.
+fn is_stranger(status: &Status, node: EntityId, theirs: &Status) -> bool {
+    theirs.log.is_some() && theirs.log != status.log || status.strangers.contains(&node)
 }
 
 /// Fails if two logs of the name have a leader: one command would use the one, and the next the other.
 fn is_one(answers: &Answers) -> Result<()> {
-    let led: BTreeSet<_> = answers.values().filter(|it| it.leader.is_some()).map(|it| it.log).collect();
-    if led.len() <= 1 {
+    let led = || answers.iter().filter(|(_, it)| it.leader.is_some());
+    if !led().any(|(_, one)| led().any(|(node, other)| is_stranger(one, *node, other))) {
         return Ok(());
     }
-    Err(Failure::new(Code::Partial, format!("{} logs have this name, and a leader each", led.len()))
-        .remedy("stop the nodes of all but one: `net log status` shows those of the others as strangers"))
+    Err(Failure::new(Code::Partial, "several logs have this name, and a leader each")
+        .remedy("`net log status` shows each. Compare their records, and stop the nodes of all but one"))
 }
 
 /// The log at the node that knows most of it. With an `output`, that is told if it may not have what the user expects.
@@ -109,7 +120,7 @@ pub async fn member(mesh: &Mesh, name: &str, output: Option<Output>) -> Result<R
     let Some((node, status)) = best(&answers) else { return Ok(mesh.connect(mesh.id()).await?.log(name)) };
     if let Some(output) = output.filter(|_| status.log.is_some()) {
         let shown = visit::shown(mesh, node);
-        if answers.values().any(|other| other.log.is_some() && other.log != status.log) {
+        if answers.iter().any(|(node, other)| is_stranger(status, *node, other)) {
             output.note(format!("Another log has this name, too. This is the one that {shown} has."));
         }
         if status.leader.is_none() {
@@ -169,6 +180,26 @@ fn best(answers: &Answers) -> Option<(EntityId, &Status)> {
 
 fn show(mesh: &Mesh, name: &str, answers: &Answers, output: Output) -> Result<()> {
     let Some((_, status)) = best(answers) else { return Ok(()) };
+    table(mesh, name, answers, status, output);
+    // Nothing says which one is the right one: a recovery raises the term, too.
+    for (node, other) in answers {
+        if other.leader == Some(*node) && is_stranger(status, *node, other) {
+            table(mesh, name, answers, other, output);
+        }
+    }
+    match (status.leader, status.log) {
+        (Some(_), _) => is_one(answers),
+        (None, None) => {
+            Err(Failure::new(Code::Partial, "the log is not founded yet").remedy("open it on more nodes"))
+        }
+        (None, Some(_)) => Err(Failure::new(Code::Partial, "the log has no leader").remedy(
+            "bring a majority of its voters back with their copies. If those are lost for good: `net log recover`",
+        )),
+    }
+}
+
+/// The members of the log with this status, and all others that have answered.
+fn table(mesh: &Mesh, name: &str, answers: &Answers, status: &Status, output: Output) {
     let mut nodes: Vec<EntityId> = status.members.iter().map(|member| member.node).collect();
     let rest: Vec<_> = answers.keys().chain(&status.awaited).filter(|node| !nodes.contains(node)).collect();
     nodes.extend(rest);
@@ -176,7 +207,7 @@ fn show(mesh: &Mesh, name: &str, answers: &Answers, output: Output) -> Result<()
     for node in nodes {
         let (member, own) = (status.members.iter().find(|member| member.node == node), answers.get(&node));
         let role = match member {
-            _ if own.is_some_and(|own| own.log.is_some() && own.log != status.log) => "stranger",
+            _ if own.is_some_and(|own| is_stranger(status, node, own)) => "stranger",
             _ if status.leader == Some(node) => "leader",
             Some(member) if member.votes => "voter",
             Some(_) => "learner",
@@ -192,6 +223,7 @@ fn show(mesh: &Mesh, name: &str, answers: &Answers, output: Output) -> Result<()
         }));
         let mut says = vec![match (lag, time, own) {
             (Some(0), Some(_), _) => "up to date".into(),
+            (.., Some(Status { end: Some((_, 0)), .. })) => "its copy is empty".into(),
             (Some(lag), Some(time), _) => {
                 format!("{} and {:.1} s behind", several(lag, "record"), time.as_secs_f64())
             }
@@ -217,14 +249,6 @@ fn show(mesh: &Mesh, name: &str, answers: &Answers, output: Output) -> Result<()
         &format!("{}: term {}, committed up to {}", printable(name), status.term, status.committed),
         &rows,
     );
-    match (status.leader, status.log) {
-        (Some(_), _) => is_one(answers),
-        (None, None) => {
-            Err(Failure::new(Code::Partial, "the log is not founded yet").remedy("open it on more nodes"))
-        }
-        (None, Some(_)) => Err(Failure::new(Code::Partial, "the log has no leader")
-            .remedy("bring a majority of its voters back. If they are lost for good: `net log recover`")),
-    }
 }
 
 #[cfg(test)]
@@ -243,14 +267,17 @@ mod tests {
     }
 
     #[test]
-    fn a_later_term_counts_for_more_than_a_longer_log_and_another_log_for_nothing() {
+    fn a_later_term_counts_and_so_does_a_longer_copy_but_not_another_log() {
         let nodes = [1, 2, 3, 4].map(|n| EntityId([n; 32]));
         let mut answers = Answers::new();
-        for (node, (log, end)) in nodes.into_iter().zip([(7, (2, 9)), (7, (3, 5)), (7, (3, 5)), (8, (4, 20))])
+        for (node, (log, end)) in nodes.into_iter().zip([(7, (2, 9)), (7, (3, 5)), (7, (2, 4)), (8, (4, 20))])
         {
             let status = answers.entry(node).or_default();
             (status.log, status.end) = (Some(log), Some(end));
         }
-        assert_eq!(nodes.map(|node| has_more(&answers, node)), [Some((nodes[2], (3, 5))), None, None, None]);
+        assert_eq!(
+            nodes.map(|node| has_more(&answers, node)),
+            [Some((nodes[1], (3, 5))), Some((nodes[0], (2, 9))), Some((nodes[1], (3, 5))), None]
+        );
     }
 }

@@ -240,11 +240,15 @@ fn a_copy_with_fewer_records_is_recovered_only_when_asked_twice_and_two_logs_are
     until("both miss the leader", || told(&run(&status)).into_iter().find(both_wait));
 
     let refused = site.log(&third, &["recover", "orders", "--from", "three"], "", 4);
-    assert!(refused.iter().any(|it| it.to_string().contains("has newer records")), "{refused:?}");
+    assert!(
+        refused.iter().any(|it| it.to_string().contains("has records that this copy lacks")),
+        "{refused:?}"
+    );
     site.log(&third, &["recover", "orders", "--from", "three", "--anyway"], "", 0);
     assert_eq!(site.records(&third), [""; 0]);
 
-    site.log(&third, &["recover", "orders", "--from", "two"], "", 9);
+    let told = site.log(&third, &["recover", "orders", "--from", "two"], "", 9);
+    assert_eq!(told.iter().filter(|it| it["event"] == "status").count(), 2, "{told:?}");
     site.log(&third, &["append", "orders"], "b\n", 9);
     site.log(&third, &["elect", "orders", "two"], "", 9);
 }
