@@ -15,7 +15,7 @@ use crate::common::machines::{Later, Machines, id};
 use crate::common::tally::{KEEP, Tally};
 use crate::common::{MS, secs};
 use crate::holes::{damage, members, put, restart_damaged};
-use crate::mended::{SNAPSHOTS, names, write};
+use crate::mended::{LOG, SNAPSHOTS, names, write};
 
 const OWN: &str = "node/net-logs/orders/fold-count";
 
@@ -558,4 +558,64 @@ fn but_not_if_that_costs_it_another_record() {
     all.open([1], |log| log.learner());
     let again = fold::<Tally<true>>(&mut all, 1).unwrap();
     assert_eq!(count(&mut all, 1, &again), 10);
+}
+
+static COUNTED: AtomicU32 = AtomicU32::new(0);
+
+#[derive(Clone, Default, serde::Deserialize)]
+struct Lenient(u64);
+
+impl serde::Serialize for Lenient {
+    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        COUNTED.fetch_add(1, Ordering::Relaxed);
+        to.serialize_u64(self.0)
+    }
+}
+
+impl Fold for Lenient {
+    type Record = u64;
+    const NAME: &'static str = "count";
+    const VERSION: u8 = 1;
+    fn apply(&mut self, _: u64, _: Duration, more: u64) -> Result<(), String> {
+        self.0 += more;
+        Ok(())
+    }
+    fn decode(_: &[u8]) -> Result<u64, String> {
+        Ok(1)
+    }
+    fn can_miss(&self, _: &Range<u64>, _: Gone) -> bool {
+        true
+    }
+}
+
+fn bytes(all: &Machines, host: u32) -> usize {
+    let disk = all.world.disk(host, LOG);
+    names(&disk).iter().filter_map(|it| disk.content(it)).map(|it| it.len()).sum()
+}
+
+/// How often machine 0 encodes its state in 100 s, and what its log takes then.
+fn while_a_voter_is_away(asks: bool) -> (u32, usize) {
+    let mut all = Machines::new(&[""; 3]);
+    all.open([0], |log| log.voters([id(0)]));
+    ["before", "the first", "behind"].into_iter().for_each(|text| _ = put(&mut all, 0, text));
+    all.run_for(secs(2));
+    all.crash(0);
+    damage(&mut all, 0, b"the first");
+    all.start(0);
+    all.open(0..3, |log| log.voters([id(0)]).keep(4 * KEEP));
+    members(&mut all, 0, &[0, 1, 2]);
+    let _short = fold::<Lenient>(&mut all, 0);
+    all.run_for(secs(15));
+    let _opening = asks.then(|| begin_fold::<Tally<true>>(&mut all, 1));
+    all.run_for(secs(1));
+    all.crash(2);
+    COUNTED.store(0, Ordering::Relaxed);
+    (0..50).for_each(|_| _ = write(&mut all, 0, 10));
+    (COUNTED.load(Ordering::Relaxed), bytes(&all, 0))
+}
+
+#[test]
+fn a_member_that_has_said_no_makes_no_snapshot_each_second_and_goes_on_trimming() {
+    let (usual, asked) = (while_a_voter_is_away(false), while_a_voter_is_away(true));
+    assert!(asked.0 <= 2 * usual.0 && asked.1 <= 2 * usual.1, "{usual:?} usually, and now {asked:?}");
 }

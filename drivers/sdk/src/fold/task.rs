@@ -330,6 +330,7 @@ impl<F: Fold> Task<F> {
         // The snapshot tells of the others.
         self.panics = self.panics.split_off(&progress.next());
         self.warn_of_unreadable(&progress);
+        self.tell_losses(&progress);
         Ok(progress)
     }
 
@@ -346,6 +347,11 @@ impl<F: Fold> Task<F> {
             fold = F::NAME, ?positions, %why,
             "the state lacks records that could not be read, and differs from that of a member which can: update this program if it is older. `skipped()` names them"
         );
+    }
+
+    /// See [`InUse::lacks`].
+    fn tell_losses(&self, progress: &Progress) {
+        self.in_use.iter().for_each(|in_use| in_use.lacks(progress));
     }
 
     /// From where on the log has to keep its records.
@@ -378,6 +384,7 @@ impl<F: Fold> Task<F> {
                 }
                 tracing::warn!(fold = F::NAME, ?positions, %why, "records are not in the state");
                 held.progress.skip(positions, &why.to_string());
+                self.tell_losses(&held.progress);
                 return Ok(());
             }
         };

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
-use net_proto::fold::{Pace, Snapshot};
+use net_proto::fold::{Pace, Progress, Snapshot};
 use net_proto::log::Gone;
 use net_proto::replica::Status;
 use net_shell::log::{Group, LogError};
@@ -63,6 +63,8 @@ pub(crate) struct Shelf {
     pub calls: Arc<Mutex<BTreeMap<String, Call>>>,
     /// What other members wait for.
     pub wishes: Arc<Mutex<Vec<Wish>>>,
+    /// By the name of a fold that is open: the lost records that its state has had to do without.
+    pub lacks: Arc<Mutex<BTreeMap<String, Vec<Range<u64>>>>>,
     /// The folds of which this copy holds a whole snapshot.
     pub whole: Arc<Mutex<Vec<String>>>,
 }
@@ -106,6 +108,12 @@ async fn not_before(at: rt::Instant) {
 pub(crate) struct InUse(Shelf, String, Receiver<()>);
 
 impl InUse {
+    /// Says which lost records the state lacks now, so that it makes no snapshot for who asks for one of them.
+    pub fn lacks(&self, progress: &Progress) {
+        let lost = progress.skipped().filter(|it| it.is_lost()).map(|it| it.positions.clone());
+        self.0.lacks.lock().unwrap_or_else(PoisonError::into_inner).insert(self.1.clone(), lost.collect());
+    }
+
     /// Waits until a snapshot is due though no record for readers has come behind the position `through`: so many others have, a member
     /// stays full, or one is [called for](Shelf::call_for). The position of the last record. Cancel safe.
     pub async fn due(&self, through: u64, pace: Pace, shortage: &mut Option<Shortage>) -> u64 {
@@ -124,6 +132,7 @@ impl InUse {
 
 impl Drop for InUse {
     fn drop(&mut self) {
+        self.lacks(&Progress::default());
         let mut open = self.0.open();
         if let Some(at) = open.iter().position(|name| *name == self.1) {
             open.remove(at);
@@ -166,6 +175,12 @@ impl Shelf {
         let mut wishes = self.wishes.lock().unwrap_or_else(PoisonError::into_inner);
         wishes.retain(|wish| !wish.granted.is_closed() && self.is_open(&wish.name));
         wishes
+    }
+
+    /// Whether the state of this fold has gone on without the record at this position.
+    pub fn has_missed(&self, name: &str, position: u64) -> bool {
+        let lacks = self.lacks.lock().unwrap_or_else(PoisonError::into_inner);
+        lacks.get(name).is_some_and(|lost| lost.iter().any(|it| it.contains(&position)))
     }
 
     /// Whether another member waits for a snapshot of this fold.

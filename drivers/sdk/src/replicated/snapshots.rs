@@ -45,8 +45,9 @@ const GRACE: Duration = Duration::from_secs(60);
 pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping: Keeping) -> Shelf {
     let ((asks, asked), (tells, told)) = (async_channel::unbounded(), async_channel::unbounded());
     let every = keeping.trims().then(|| keeping.sizes().file);
-    let (open, bytes, at_leader, calls, wishes, whole) = Default::default();
-    let shelf = Shelf { asks, group: group.clone(), every, open, bytes, at_leader, calls, wishes, whole };
+    let (open, bytes, at_leader, calls, wishes, lacks, whole) = Default::default();
+    let shelf =
+        Shelf { asks, group: group.clone(), every, open, bytes, at_leader, calls, wishes, lacks, whole };
     let grace = grace(tells.clone());
     let keeper = Keeper {
         store: Store::new(mesh.rt(), folder, log),
@@ -546,14 +547,15 @@ impl Keeper {
         }
     }
 
-    /// Answers the wishes for what is held, and those of folds that lack records themselves: else two could wait for each other.
+    /// Answers the wishes for what is held, those for what the state lacks, and those of folds that wait for records themselves: else two could wait for each other.
     fn grant(&self) {
         self.shelf.wishes().retain(|wish| {
             let is_held = self.held(&wish.name).is_some_and(|held| held.covers() >= wish.position);
             if is_held {
                 _ = wish.granted.try_send(());
             }
-            !is_held && !self.loads.iter().any(|load| load.name == wish.name && load.lacks.is_some())
+            let waits = |load: &Load| load.name == wish.name && load.lacks.is_some();
+            !is_held && !self.shelf.has_missed(&wish.name, wish.position) && !self.loads.iter().any(waits)
         });
     }
 

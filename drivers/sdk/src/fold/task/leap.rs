@@ -49,6 +49,7 @@ impl<F: Fold> Task<F> {
         let through = progress.through();
         tracing::info!(fold = F::NAME, through, "the state goes on from the snapshot of another member");
         self.warn_of_unreadable(&progress);
+        self.tell_losses(&progress);
         (self.now, self.pace) = (state(value, progress), Pace::after(size));
         // Its own snapshots hold records that are of no use any more.
         self.pace.hurry();
