@@ -1,12 +1,12 @@
 //! Copies that have gone back in time, or are gone: what is left is not taken for the log, nor given up.
 
 use net_proto::storage::StoreOp;
-use net_sdk::log::{LogError, ReplicaFailure};
+use net_sdk::log::LogError;
 
 use crate::common::machines::{Machines, id};
-use crate::common::secs;
 use crate::common::tally::KEEP;
-use crate::holes::put;
+use crate::common::{MS, secs};
+use crate::holes::{members, put};
 use crate::mended::{LOG, names, read, write};
 
 type Backup = Vec<(String, Vec<u8>)>;
@@ -37,7 +37,7 @@ fn three(machines: usize, keep: u64) -> Machines {
 }
 
 /// Machines 0 and 1 commit `had` records after so many elections. Then 1 goes back to before those, and commits `more` with 2, which
-/// never had them. When 0 is back, whoever would follow the other side ends, and all keep their records.
+/// never had them. When 0 is back it is a stranger to them, and all keep their records.
 fn goes_back(keep: u64, elections: u32, had: usize, more: usize) {
     let mut all = three(3, keep);
     let earlier = backup(&all, 1);
@@ -54,23 +54,13 @@ fn goes_back(keep: u64, elections: u32, had: usize, more: usize) {
 
     let opening = all.node(0).log("orders").keep(keep);
     let opened = all.begin(0, async move { opening.open().await.map(drop) });
-    let ends = [1, 2].map(|host| {
-        let log = all.log(host);
-        all.begin(host, async move {
-            let mut status = log.status();
-            loop {
-                status = log.changed(&status).await?;
-            }
-        })
-    });
     all.run_for(secs(15));
-    let have_ended = [&opened, &ends[0], &ends[1]].map(|end| match *end.lock().unwrap() {
-        Some(Err(LogError::Replica { why: ReplicaFailure::Diverged { .. }, .. })) => true,
-        None => false,
-        ref other => panic!("{elections} elections, {had} and {more} records: {other:?}"),
-    });
-    // With a later term it may be elected.
-    assert!(have_ended == [true, false, false] || elections > 0 && have_ended == [false, true, true]);
+    // It waits while it hears a voter that has not led.
+    assert!(matches!(*opened.lock().unwrap(), None | Some(Err(LogError::Another { .. }))));
+    let is_seen =
+        (1..3).any(|host| all.status(host).strangers == [id(0)]) || opened.lock().unwrap().is_some();
+    assert!(is_seen, "{elections} elections, {had} and {more} records");
+    write(&mut all, 1, 1);
     (0..3).for_each(|host| all.crash(host));
     assert!(backup(&all, 0).iter().any(|(_, bytes)| bytes.windows(9).any(|it| it == b"confirmed")));
 
@@ -82,7 +72,7 @@ fn goes_back(keep: u64, elections: u32, had: usize, more: usize) {
 }
 
 #[test]
-fn a_copy_ends_if_the_others_have_lost_confirmed_records_and_gone_on() {
+fn a_copy_stays_apart_if_the_others_have_lost_confirmed_records_and_gone_on() {
     // Their log is shorter, as long or longer, and of a later term or an earlier one.
     for elections in [0, 4] {
         (1..=8).for_each(|more| goes_back(u64::MAX, elections, 2, more));
@@ -110,12 +100,33 @@ fn and_while_it_runs_if_a_voter_has_lost_its_last_milliseconds() {
     all.open(1..3, |log| log);
     write(&mut all, 1, 6);
     all.world.resume(0);
-    let log = all.log(0);
-    let latest = all.on(0, async move { log.latest().await });
-    assert!(
-        matches!(latest, Err(LogError::Replica { why: ReplicaFailure::Diverged { .. }, .. })),
-        "{latest:?}"
-    );
+    write(&mut all, 1, 1);
+    let status = all.status(0);
+    assert!(!status.is_current && !status.strangers.is_empty(), "{status:?}");
+    assert!((1..3).any(|host| all.status(host).strangers == [id(0)]));
+}
+
+/// It elects itself, and the others have all confirmed records.
+#[test]
+fn a_machine_that_is_put_back_to_when_it_was_the_only_voter_does_not_stop_the_others() {
+    for (seed, voters) in (1..=4).flat_map(|seed| [(seed, &[0, 1, 2][..]), (seed, &[1, 2])]) {
+        let mut all = Machines::seeded(seed, &[""; 3], |_, _| MS);
+        all.open([0], |log| log.voters([id(0)]));
+        let mut written = write(&mut all, 0, 1);
+        let earlier = backup(&all, 0);
+        all.open(1..3, |log| log.voters([id(0)]));
+        members(&mut all, 1, voters);
+        elect(&mut all, 1);
+        written.extend(write(&mut all, 1, 3));
+        all.crash(0);
+        all.run_for(secs(5));
+        put_back(&mut all, 0, &earlier);
+        all.start(0);
+        all.open([0], |log| log);
+        all.run_for(secs(1));
+        written.extend(write(&mut all, 1, 3));
+        assert_eq!(read(&mut all, 2, &written), written, "seed {seed}");
+    }
 }
 
 #[test]
@@ -147,4 +158,130 @@ fn a_new_machine_recovers_the_backup_of_a_member() {
     all.open([3], |log| log);
     write(&mut all, 3, 1);
     assert_eq!(read(&mut all, 3, &written), written);
+}
+
+#[test]
+fn a_node_that_has_lost_its_copy_does_not_say_that_the_log_is_empty_when_it_meets_one_survivor() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    write(&mut all, 0, 3);
+    [0, 2].into_iter().for_each(|host| all.crash(host));
+    put_back(&mut all, 0, &Backup::new());
+    all.run_for(secs(5));
+    all.start(0);
+    all.open([0], |log| log.voters([0, 1, 2].map(id)));
+    all.run_for(secs(40));
+    assert!(!all.is_open(0));
+    let mesh = all.node(3);
+    let said = all.on(3, async move {
+        let log = mesh.connect(id(0)).await.expect("it runs").log("orders");
+        (
+            log.last().await.ok(),
+            log.read(1).await.ok().map(|it| it.len()),
+            log.append_all::<&str>(&[]).await.ok(),
+        )
+    });
+    assert_eq!(said, (None, None, None));
+}
+
+/// Turns over a bit of the n-th run of the log's own in the files of a machine; from the end if `n` is negative.
+fn damage_own(all: &mut Machines, host: u32, n: isize) {
+    let disk = all.world.disk(host, LOG);
+    let mut files = Vec::from_iter(names(&disk).into_iter().filter(|it| it.starts_with('0')));
+    files.sort();
+    let mut places = Vec::new();
+    for file in files {
+        let bytes = disk.content(&file).unwrap();
+        places.extend(
+            (0..bytes.len())
+                .filter(|at| bytes[*at..].starts_with(b"\x08\0replica"))
+                .map(|at| (file.clone(), at)),
+        );
+    }
+    let (file, at) = &places[if n < 0 { places.len() - n.unsigned_abs() } else { n as usize }];
+    let mut bytes = disk.content(file).unwrap();
+    bytes[at + 3] ^= 1;
+    disk.put(file, &bytes);
+}
+
+/// Nobody forgets anything. The copy that is recovered has had one commit mended, and has another with its vote damaged.
+fn new_member_after_a_rebuild(is_mended: bool) -> Option<Result<(), LogError>> {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(4 * KEEP));
+    elect(&mut all, 0);
+    let mut written = write(&mut all, 0, 2);
+    // The first record of this term is damaged on machine 0, and a reader has it mended.
+    elect(&mut all, 1);
+    written.extend(write(&mut all, 0, 45));
+    elect(&mut all, 0);
+    all.run_for(secs(2));
+    all.crash(0);
+    if is_mended {
+        damage_own(&mut all, 0, -2);
+    }
+    all.start(0);
+    all.open([0], |log| log.keep(4 * KEEP));
+    assert_eq!(read(&mut all, 0, &written), written);
+    write(&mut all, 0, 2);
+    assert_eq!(names(&all.world.disk(0, LOG)).iter().any(|it| it.starts_with("patch")), is_mended);
+    // The majority is lost, and the newest commit with the vote is damaged.
+    (0..3).for_each(|host| all.crash(host));
+    (1..3).for_each(|host| put_back(&mut all, host, &Backup::new()));
+    damage_own(&mut all, 0, -1);
+    (0..3).for_each(|host| all.start(host));
+    let how = all.node(0).log("orders");
+    all.on(0, async move { assert!(how.open().await.is_err(), "it is damaged") });
+    let how = all.node(0).log("orders").keep(4 * KEEP);
+    all.on(0, async move { how.recover().await.expect("it has a copy").close().await });
+    all.open([0], |log| log.keep(4 * KEEP));
+    all.open([1], |log| log.voters([id(0)]));
+    members(&mut all, 0, &[0, 1]);
+    assert_eq!(read(&mut all, 1, &written), written);
+    // The leader removes its oldest file, and machine 1 is the archive.
+    while names(&all.world.disk(0, LOG)).iter().any(|it| it.starts_with("00000001")) {
+        write(&mut all, 0, 4);
+    }
+    let how = all.node(2).log("orders").voters([id(0)]);
+    let opened = all.begin(2, async move { how.open().await?.latest().await.map(drop) });
+    all.run_for(secs(60));
+    opened.lock().unwrap().take()
+}
+
+#[test]
+fn an_honest_new_member_joins_a_log_that_was_recovered_without_its_marks() {
+    assert_eq!([false, true].map(new_member_after_a_rebuild), [Some(Ok(())), Some(Ok(()))]);
+}
+
+/// Machine 1 forgets a term, is elected in it once more, and commits nothing.
+#[test]
+fn a_voter_that_has_used_a_term_twice_is_not_sent_the_same_records_without_end() {
+    let mut all = Machines::apart(&[""; 3], |_, _| 5 * MS);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    elect(&mut all, 0);
+    write(&mut all, 0, 1);
+    let earlier = backup(&all, 1);
+    all.world.partition(&[2], &[0, 1], true);
+    write(&mut all, 0, 3);
+    [1, 0, 1, 0].into_iter().for_each(|host| elect(&mut all, host));
+    write(&mut all, 0, 1);
+    all.crash(1);
+    put_back(&mut all, 1, &earlier);
+    all.world.partition(&[0], &[1], true);
+    all.world.partition(&[2], &[1], false);
+    all.start(1);
+    let how = all.node(1).log("orders");
+    all.begin(1, async move {
+        let _log = how.open().await;
+        std::future::pending::<()>().await
+    });
+    let logs = [0, 2].map(|host| all.log(host));
+    all.world.eventually(secs(60), "one is elected", |_| logs[1].status().leader.is_some()).unwrap();
+    all.world.partition(&[2], &[1], true);
+    all.run_for(secs(3));
+    all.world.partition(&[2], &[0], false);
+    all.run_for(secs(10));
+    all.world.partition(&[1], &[0, 2], false);
+    all.run_for(secs(5));
+    let sent = all.world.stats_between(0, 1).bytes + all.world.stats_between(2, 1).bytes;
+    assert!(sent < 1 << 20, "{sent} bytes went to it, and the log has 40 KiB");
 }

@@ -47,7 +47,7 @@ impl Peer {
 /// A replicated log on another node, from [`Peer::log`].
 ///
 /// Each method is a [`Call`], with the time limit and the errors of calls; a [`Status`] is how the log stands at that node afterwards. The node
-/// refuses if it does not have the log open, to be read while it has no copy yet, and if this one may not [`Host`](Right::Host) its name. What was begun may go on after the
+/// refuses if it does not have the log open, to be read while it has nothing of it yet, and if this one may not [`Host`](Right::Host) its name. What was begun may go on after the
 /// time is over.
 #[derive(Clone, Debug)]
 pub struct RemoteLog {

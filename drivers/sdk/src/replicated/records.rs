@@ -86,8 +86,9 @@ impl Told {
 
 /// Its caller waits until then.
 pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> Result<Answer, Refused> {
-    if asked.reads_copy() && log.status().log.is_none() {
-        return Err(Refused::new("this node has no copy of the log yet: ask another member"));
+    // Each log begins with records of its own.
+    if asked.reads_copy() && log.status().committed == 0 {
+        return Err(Refused::new("this node has no records of the log yet: ask another member"));
     }
     Ok(match asked {
         Asked::Last => Answer::Position(log.last()),

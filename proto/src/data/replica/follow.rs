@@ -150,26 +150,24 @@ impl Replica {
         place.position <= self.committed || self.kept.outline.at(place.position) == Some(place)
     }
 
-    /// The position at which the leader that sent this has another record than a committed one. While voters keep what they have promised
-    /// there is none.
-    pub(super) fn conflict(&self, frame: &Frame) -> Option<u64> {
+    /// Whether the leader that sent this has another record than a committed one. None has while voters keep what they have promised.
+    pub(super) fn conflicts(&self, frame: &Frame) -> bool {
         let (known, newest) = match &frame.say {
-            _ if frame.log != self.log || frame.term < self.kept.term => return None,
+            _ if frame.log != self.log || frame.term < self.kept.term => return false,
             Say::Base { at, .. } => (*at, None),
             Say::Batch { before, term, runs, .. } => {
                 let count: u64 = runs.iter().map(|run| u64::from(run.len())).sum();
                 let position = before.position.saturating_add(count).min(self.committed);
                 (*before, (position > before.position).then_some(Place { term: *term, position }))
             }
-            _ => return None,
+            _ => return false,
         };
         let outline = &self.kept.outline;
         // Of those that are gone it still knows that terms rise.
-        let differs = |place: &Place| {
-            outline.at(place.position).map_or(place.term > outline.base.term, |own| own != *place)
+        let differs = |place: Place| {
+            outline.at(place.position).map_or(place.term > outline.base.term, |own| own != place)
         };
-        let mut places = [known].into_iter().chain(newest).filter(|it| it.position <= self.committed);
-        places.find(differs).map(|place| place.position)
+        [known].into_iter().chain(newest).filter(|it| it.position <= self.committed).any(differs)
     }
 
     /// Follows the leader of this term, as after a frame of it, and answers nothing. False: the term is over.
@@ -187,12 +185,15 @@ impl Replica {
 
     /// Takes the committed records that follow those that it knows to be, of terms that the leader has forgotten: the first record of each
     /// one names it. Nothing is acknowledged, as the leader waits for the answer to its BASE.
-    pub(super) fn learn(&mut self, now: Instant, runs: Vec<Run>, out: &mut Vec<Out>) {
+    ///
+    /// No term counts for more than `most`, that of the base: a copy that was recovered without its marks may have missed the beginning of one.
+    pub(super) fn learn(&mut self, now: Instant, runs: Vec<Run>, most: u64, out: &mut Vec<Out>) {
         let promised = (self.matched, self.owes_ack);
         for runs in runs.chunk_by(|_, next| !wire::is_own(next)) {
             let Some(before) = self.kept.outline.at(self.committed) else { break };
             let term =
                 runs.first().filter(|run| wire::is_own(run)).map_or(before.term, |run| run.incarnation);
+            let term = term.min(most.max(before.term));
             let end = before.position + runs.iter().map(|run| u64::from(run.len())).sum::<u64>();
             if (before.term.max(1)..=self.kept.term).contains(&term) {
                 self.batch(now, before, end, term, runs.to_vec(), out);

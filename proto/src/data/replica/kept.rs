@@ -140,11 +140,14 @@ impl Outline {
 
     /// The newest place that this log and one with these ends have in common.
     pub fn common(&self, theirs: &[Place]) -> Option<Place> {
-        theirs.iter().rev().find_map(|their| {
+        theirs.iter().enumerate().rev().find_map(|(index, their)| {
             // Of one term's records both have the first ones.
             let own = self.ends.iter().rev().chain([&self.base]).find(|own| own.term == their.term)?;
             let position = own.position.min(their.position);
-            (position >= self.base.position).then_some(Place { position, ..*own })
+            // Unless a voter has forgotten the term, and used it again elsewhere. Then the same records would be offered without end.
+            let is_theirs =
+                theirs.iter().take(index).next_back().is_none_or(|before| before.position < position);
+            self.at(position).filter(|place| place.term == their.term && is_theirs)
         })
     }
 

@@ -106,16 +106,6 @@ pub enum Failure {
          backup; only to begin an empty log, remove the folder"
     )]
     Lost,
-    /// Its leader has another record than one that this copy knows to be committed. So a voter has forgotten what it had acknowledged, and
-    /// has gone on without that. Each side may have confirmed records that the other lacks.
-    #[error(
-        "this copy and its leader have different confirmed records at position {position}, as a voter has forgotten some: stop all members, \
-         compare their folders, move those of one side away, and open the log again"
-    )]
-    Diverged {
-        /// Where they differ. They may from an earlier position on.
-        position: u64,
-    },
 }
 
 impl From<Unsound> for Failure {
@@ -163,6 +153,8 @@ struct Other {
     told: Option<Stand>,
     /// The replica knows of it.
     is_up: bool,
+    /// It has led with other records than those that are committed here. So it has another log, whatever the number of that.
+    has_diverged: bool,
     feed: Feed,
     /// What it said of its disk, and which word of this node's it has had.
     room: Room,
@@ -324,8 +316,9 @@ impl Replicated {
             // Who opens it is not told so before a recovery is durable.
             let is_opened = matches!(stand, Stand::Keeps(_)) && !replica.is_unfit && !self.mending.is_renewed;
             status.is_jammed = is_member && is_opened && self.waits_for_snapshot(replica);
-            let is_stranger =
-                |other: &Other| matches!(other.stand, Some(Stand::Keeps(log)) if log != replica.log);
+            let is_stranger = |other: &Other| {
+                other.has_diverged || matches!(other.stand, Some(Stand::Keeps(log)) if log != replica.log)
+            };
             status
                 .strangers
                 .extend(self.others.iter().filter(|(_, other)| is_stranger(other)).map(|(node, _)| node));
@@ -658,11 +651,8 @@ impl Replicated {
         match message {
             // It was recovered, and has another log now.
             Message::Hello(stand) if other.is_up && other.stand != Some(stand) => {
-                (other.stand, other.is_up) = (Some(stand), false);
-                (other.feed, other.room, other.committed, other.trimmed) =
-                    (Feed::default(), Room::Enough, 0, 0);
-                self.trimming.snapshots.heard.remove(&from);
-                self.raft(now, In::Down(from));
+                other.stand = Some(stand);
+                self.part(now, from);
             }
             Message::Hello(stand) => other.stand = Some(stand),
             Message::Site(site) => other.standing.site = site,
@@ -685,6 +675,15 @@ impl Replicated {
         }
     }
 
+    /// The link with this node stays, but nothing of the log passes it any more.
+    fn part(&mut self, now: Instant, node: EntityId) {
+        let Some(other) = self.others.get_mut(&node) else { return };
+        (other.is_up, other.feed, other.room) = (false, Feed::default(), Room::Enough);
+        (other.committed, other.trimmed) = (0, 0);
+        self.trimming.snapshots.heard.remove(&node);
+        self.raft(now, In::Down(node));
+    }
+
     /// Tells others which log this node has, and the replica who has the same.
     fn greet(&mut self, now: Instant) {
         let own = match &self.phase {
@@ -694,11 +693,19 @@ impl Replicated {
         };
         let mut new = Vec::new();
         for (node, other) in &mut self.others {
-            if other.told.replace(own) != Some(own) {
-                let message = Message::Hello(own).bytes().into();
+            let told = match own {
+                Stand::Keeps(log) if other.has_diverged => Stand::Keeps((!log).max(1)),
+                own => own,
+            };
+            if other.told.replace(told) != Some(told) {
+                let message = Message::Hello(told).bytes().into();
                 self.told.push_back(Told::Send { to: *node, link: other.link, message });
             }
-            if !other.is_up && matches!(own, Stand::Keeps(_)) && other.stand == Some(own) {
+            if !other.is_up
+                && !other.has_diverged
+                && matches!(own, Stand::Keeps(_))
+                && other.stand == Some(own)
+            {
                 other.is_up = true;
                 new.push(In::Up(*node));
                 new.extend(other.is_silent.then_some(In::Silent(*node)));

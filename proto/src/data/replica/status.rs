@@ -31,8 +31,8 @@ pub struct Status {
     pub awaited: Vec<EntityId>,
     /// The last position that is known to be committed.
     pub committed: u64,
-    /// While this node has no leader: the term and the position of its last record, committed or not. Of two copies of a log, the one of
-    /// which this is greater has all confirmed records that the other has.
+    /// While this node has no leader: the term and the position of its last record, committed or not. An election prefers the copy of
+    /// which this is greater. After several elections in a row, another one may still have confirmed records that this one lacks.
     pub end: Option<(u64, u64)>,
     /// All nodes that keep the log or are about to; those that are to vote come first.
     pub members: Vec<MemberStatus>,
@@ -56,7 +56,7 @@ pub struct Status {
     pub is_jammed: bool,
     /// Positions whose records its disk has lost, and for which somebody waits until another member has sent them.
     pub damaged: Vec<Range<u64>>,
-    /// Nodes that keep another log under the same name.
+    /// Nodes that keep another log under the same name; or other confirmed records, as a voter has forgotten some.
     pub strangers: Vec<EntityId>,
     /// The folds for which a majority of the voters keeps records, as far as this node has seen since it opened the log.
     pub folds: Vec<String>,

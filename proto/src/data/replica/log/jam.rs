@@ -125,7 +125,7 @@ impl Replicated {
             replica.commit(end.min(replica.lead.begins - 1), &mut self.out);
             replica.settle(now, &mut self.out);
         } else {
-            replica.learn(now, runs, &mut self.out);
+            replica.learn(now, runs, u64::MAX, &mut self.out);
         }
         if replica.committed >= from {
             self.jam.due = None;

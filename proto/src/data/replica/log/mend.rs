@@ -509,13 +509,13 @@ impl Replicated {
     }
 
     /// Gives a frame to the replica. A leader tells a copy whose log ends before what it acknowledged: links keep the order, so that
-    /// is no older word. A copy whose leader has other committed records ends: its files may be all that is left of its own ones.
+    /// is no older word. A leader that has other records than the committed ones is a stranger from then on.
     pub(super) fn frame(&mut self, now: Instant, from: EntityId, frame: Frame) {
-        if let Phase::Keeping(replica, _) = &self.phase
-            && let Some(position) = replica.conflict(&frame)
+        if let (Phase::Keeping(replica, _), Some(other)) = (&self.phase, self.others.get_mut(&from))
+            && replica.conflicts(&frame)
         {
-            self.phase = Phase::Failed(Failure::Diverged { position });
-            return;
+            other.has_diverged = true;
+            return self.part(now, from);
         }
         let Some(frame) = self.put_off(now, from, frame) else { return };
         let end =

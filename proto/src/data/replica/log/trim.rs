@@ -606,7 +606,7 @@ impl Replicated {
             (search.asked, search.due) = (None, search.due.or(Some(now + REST)));
         }
         if from == replica.committed + 1 && base.frame.term == replica.term() {
-            replica.learn(now, runs, &mut self.out);
+            replica.learn(now, runs, base.at.term, &mut self.out);
         }
         None
     }
