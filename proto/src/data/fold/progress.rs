@@ -1,11 +1,9 @@
 //! How far a fold has come in its log.
 
 use alloc::collections::VecDeque;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use core::mem::replace;
 use core::ops::Range;
-
-use crate::log::Gone;
 
 /// Skipped ranges that are remembered; the oldest are forgotten first, but never that records were [unreadable](Skipped::is_unreadable) or
 /// [lost](Skipped::is_lost).
@@ -20,6 +18,8 @@ const BETWEEN: u64 = 64 << 20;
 const HIDDEN: u64 = 128;
 /// The reason of a range that stands for several unreadable ones, and so has records between them that may be in the state.
 const MERGED: &str = "it cannot be read: the first and the last of these, and perhaps others between them";
+/// The reasons that a log gives for records which it does not have any more. Snapshots have these words, so they cannot change.
+const LOST: [&str; 2] = ["removed to make room", "damaged on the disk"];
 
 /// Records that are not in the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl Skipped {
 
     /// Whether the log did not have them any more. A state that was computed while it did has them.
     pub fn is_lost(&self) -> bool {
-        [Gone::Expired, Gone::Damaged].iter().any(|why| self.why == why.to_string())
+        LOST.contains(&self.why.as_str())
     }
 
     /// Whether all of them were skipped.

@@ -83,6 +83,7 @@ fn that_records_were_unreadable_is_never_forgotten() {
 
 #[test]
 fn nor_that_they_were_lost() {
+    assert!(Skipped { positions: 1..2, why: crate::log::Gone::Expired.to_string() }.is_lost());
     let whys = ["bad".into(), Skipped::UNREADABLE.into(), crate::log::Gone::Damaged.to_string()];
     // Any six reasons in turn, so often that more would stay than may; then refusals alone.
     for order in (0..3usize.pow(6)).step_by(7) {
