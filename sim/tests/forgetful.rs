@@ -285,3 +285,72 @@ fn a_voter_that_has_used_a_term_twice_is_not_sent_the_same_records_without_end()
     let sent = all.world.stats_between(0, 1).bytes + all.world.stats_between(2, 1).bytes;
     assert!(sent < 1 << 20, "{sent} bytes went to it, and the log has 40 KiB");
 }
+
+/// Two of three have lost their copies. All three run and hear each other, and there will never be a leader.
+#[test]
+fn a_node_that_has_lost_its_copy_is_not_shown_as_a_voter() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    write(&mut all, 0, 3);
+    (1..3).for_each(|host| all.crash(host));
+    (1..3).for_each(|host| put_back(&mut all, host, &Backup::new()));
+    all.run_for(secs(5));
+    (1..3).for_each(|host| all.start(host));
+    all.open(1..3, |log| log.voters([0, 1, 2].map(id)));
+    all.run_for(secs(60));
+    let status = all.status(0);
+    assert_eq!(status.leader, None);
+    assert_eq!((status.votes_heard(), status.members.iter().filter(|it| it.has_lost_vote).count()), (1, 2));
+}
+
+/// The survivor that gave it the log's number is down for a moment.
+#[test]
+fn a_copy_that_never_had_a_record_is_not_recovered() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    write(&mut all, 0, 3);
+    [0, 2].into_iter().for_each(|host| all.crash(host));
+    put_back(&mut all, 0, &Backup::new());
+    all.run_for(secs(5));
+    all.start(0);
+    all.open([0], |log| log.voters([0, 1, 2].map(id)));
+    all.run_for(secs(10));
+    all.crash(1);
+    let mesh = all.node(3);
+    let said = all.on(3, async move { mesh.connect(id(0)).await.unwrap().log("orders").recover().await });
+    assert!(said.is_err(), "an empty log, committed up to {}", said.unwrap().committed);
+}
+
+/// A reader that was forgotten at a recovery has no vote in either log.
+#[test]
+fn a_learner_of_the_old_log_keeps_no_voter_of_the_new_one_from_opening_it() {
+    let mut all = three(4, 4 * KEEP);
+    all.open([3], |log| log.learner());
+    all.append(3);
+    (0..3).for_each(|host| all.crash(host));
+    (1..3).for_each(|host| put_back(&mut all, host, &Backup::new()));
+    all.world.partition(&[3], &[0, 1, 2], true);
+    (0..3).for_each(|host| all.start(host));
+    let how = all.node(0).log("orders");
+    let log = all.on(0, async move { how.recover().await.expect("it has a copy") });
+    all.open(1..3, |log| log);
+    all.on(0, async move {
+        log.members([0, 1, 2].map(id)).await.expect("they vote");
+        std::mem::forget(log);
+    });
+    all.world.partition(&[3], &[0, 1, 2], false);
+    all.run_for(secs(60));
+    all.append(1);
+
+    // The power fails, and the machines come back one after the other.
+    (0..3).for_each(|host| all.crash(host));
+    let opened = [0, 1, 2].map(|host| {
+        all.start(host);
+        let how = all.node(host).log("orders");
+        let opened = all.begin(host, how.open());
+        all.run_for(secs(25));
+        opened
+    });
+    let said = opened.map(|it| it.lock().unwrap().clone().map(|it| it.map(drop)));
+    assert_eq!(said, [const { Some(Ok(())) }; 3]);
+}

@@ -619,3 +619,127 @@ fn a_member_that_has_said_no_makes_no_snapshot_each_second_and_goes_on_trimming(
     let (usual, asked) = (while_a_voter_is_away(false), while_a_voter_is_away(true));
     assert!(asked.0 <= 2 * usual.0 && asked.1 <= 2 * usual.1, "{usual:?} usually, and now {asked:?}");
 }
+
+#[test]
+fn many_lost_records_are_waited_for_once() {
+    let mut all = Machines::new(&[""; 2]);
+    all.open(0..2, |log| log.voters([id(0)]));
+    all.log(1);
+    let state = fold::<Tally<true>>(&mut all, 0).unwrap();
+    close(&mut all, 0, state);
+    // It was a reader once.
+    all.crash(1);
+    for _ in 0..25 {
+        put(&mut all, 0, "the first");
+        put(&mut all, 0, "whole");
+    }
+    all.run_for(secs(2));
+    restart_damaged(&mut all, 0, &["the first"]);
+    all.run_for(secs(15));
+    let log = all.log(0);
+    let took = all.on(0, async move {
+        let since = rt::now();
+        assert_eq!(log.fold::<Tally<true>>().await.unwrap().read().await.unwrap().0, 25);
+        rt::now().since(since)
+    });
+    assert!(took < secs(10), "{took:?}");
+}
+
+/// Lists the records.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct List(Vec<String>);
+
+impl Fold for List {
+    type Record = String;
+    const NAME: &'static str = "count";
+    const VERSION: u8 = 1;
+    fn apply(&mut self, _: u64, _: Duration, text: String) -> Result<(), String> {
+        self.0.push(text);
+        Ok(())
+    }
+    fn decode(bytes: &[u8]) -> Result<String, String> {
+        Ok(String::from_utf8_lossy(bytes).into())
+    }
+    fn can_miss(&self, _: &Range<u64>, _: Gone) -> bool {
+        true
+    }
+}
+
+/// Nobody trims. The state of 0 has both lost records, that of 1 the second, that of 2 the first.
+fn two_lost(seed: u64) -> [Vec<String>; 3] {
+    let mut all = Machines::seeded(seed, &[""; 4], |_, _| MS);
+    let restart = |all: &mut Machines, text: &str| {
+        for host in 0..3 {
+            all.crash(host);
+            damage(all, host, text.as_bytes());
+        }
+        (0..3).for_each(|host| all.start(host));
+        all.open(0..3, |log| log);
+        (0..3).for_each(|host| _ = all.log(host));
+    };
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    // No copy has a record in one commit with its vote.
+    (0..3).for_each(|host| _ = put(&mut all, host, "early"));
+    ["a", "the first", "b"].into_iter().for_each(|text| _ = put(&mut all, 0, text));
+    for host in [0, 2] {
+        let state = fold::<List>(&mut all, host).unwrap();
+        latest(&mut all, host, &state).unwrap();
+        close(&mut all, host, state);
+    }
+    restart(&mut all, "the first");
+    let short = fold::<List>(&mut all, 1).unwrap();
+    let whole = fold::<List>(&mut all, 0).unwrap();
+    ["the second", "c"].into_iter().for_each(|text| _ = put(&mut all, 0, text));
+    latest(&mut all, 0, &whole).unwrap();
+    latest(&mut all, 1, &short).unwrap();
+    close(&mut all, 0, whole);
+    close(&mut all, 1, short);
+    restart(&mut all, "the second");
+    let (whole, _short) = (fold::<List>(&mut all, 0).unwrap(), fold::<List>(&mut all, 1).unwrap());
+    let third = fold::<List>(&mut all, 2).unwrap();
+    all.run_for(secs(5));
+    all.open([3], |log| log.learner());
+    let new = fold::<List>(&mut all, 3).unwrap();
+    [
+        latest(&mut all, 0, &whole).unwrap().0,
+        latest(&mut all, 2, &third).unwrap().0,
+        latest(&mut all, 3, &new).unwrap().0,
+    ]
+}
+
+#[test]
+fn a_state_does_not_lose_a_record_that_it_had_while_a_whole_one_is_open() {
+    let found = Vec::from_iter((1..=12).map(two_lost).filter(|it| it[0] != it[1] || it[0] != it[2]));
+    assert!(found.is_empty(), "{} of 12; the whole state, that of 2, and a new one: {found:#?}", found.len());
+}
+
+/// How many records a short state still lacks when it is opened again. Its copy holds a whole snapshot, and then `more` happens.
+fn lacks_after(more: impl Fn(&mut Machines), before_opening: impl Fn(&mut Machines)) -> u64 {
+    let mut all = Machines::new(&[""; 3]);
+    all.open([0], |log| log.voters([id(0)]));
+    let whole = fold::<Tally<true>>(&mut all, 0).unwrap();
+    ["before", "the first", "behind"].into_iter().for_each(|text| _ = put(&mut all, 0, text));
+    latest(&mut all, 0, &whole).unwrap();
+    close(&mut all, 0, whole);
+    restart_damaged(&mut all, 0, &["the first"]);
+    all.open(1..3, |log| log.learner());
+    all.run_for(secs(15));
+    let short = fold::<Tally<true>>(&mut all, 1).unwrap();
+    let whole = fold::<Tally<true>>(&mut all, 0).unwrap();
+    let _new = fold::<Tally<true>>(&mut all, 2).unwrap();
+    more(&mut all);
+    latest(&mut all, 1, &short).unwrap();
+    close(&mut all, 1, short);
+    before_opening(&mut all);
+    let again = fold::<Tally<true>>(&mut all, 1).unwrap();
+    latest(&mut all, 0, &whole).unwrap().0 - latest(&mut all, 1, &again).unwrap().0
+}
+
+#[test]
+fn a_short_state_takes_the_whole_one_though_the_records_since_take_three_seconds_to_read() {
+    let read_at = |delay: Duration| {
+        let slow = |all: &mut Machines| all.world.disk(1, LOG).worsen(0, &DiskFault::Slow(delay));
+        lacks_after(|all| _ = write(all, 0, 2_000), slow)
+    };
+    assert_eq!([MS, 900 * MS].map(read_at), [0, 0]);
+}

@@ -25,6 +25,7 @@
 //!
 //! Values of your own types are records, too ([`Log::typed`]).
 
+pub(crate) mod losses;
 pub(crate) mod shelf;
 
 use std::collections::{BTreeMap, VecDeque};

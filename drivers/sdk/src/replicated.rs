@@ -194,7 +194,8 @@ impl ReplicatedLogBuilder {
     /// If the future is dropped, or the program ends before, call it again. `Ok`: the new log is durable, and is opened as any other.
     ///
     /// If the copy holds a fold's snapshot that is ahead of its records, it gives up all of them and goes on behind that, with a warning.
-    /// If another fold still needs some, this fails with [`LogError::Open`] instead, which says how to choose between the two.
+    /// If another fold still needs some, this fails with [`LogError::Open`] instead, which says how to choose between the two. So it does if the copy
+    /// has never had a record.
     ///
     /// Other copies belong to the old log, and are refused until their folders are moved away. Then [`ReplicatedLog::members`] lets them vote.
     pub async fn recover(self) -> Result<ReplicatedLog, LogError> {
@@ -280,14 +281,16 @@ impl ReplicatedLogBuilder {
     }
 }
 
-/// A node with another log of the name, unless this one gets on without it: then its copy only has to catch up, or an election to end.
+/// A member that has another log of the name, unless this one gets on without it: then its copy only has to catch up, or an election to end.
+/// Other strangers take nothing from it, such as a reader that was overlooked at a recovery.
 fn in_the_way(status: &Status) -> Option<EntityId> {
-    let heard = status.members.iter().filter(|member| member.votes && member.is_heard).count();
-    let gets_on = status.leader.is_some() || 2 * heard > status.voters().count();
+    let gets_on = status.leader.is_some() || 2 * status.votes_heard() > status.voters().count();
+    let is_member =
+        |node: &EntityId| status.members.is_empty() || status.members.iter().any(|it| it.node == *node);
     // Nobody appends before all first voters vote.
     let is_awaited =
         |node: &EntityId| status.members.iter().any(|it| it.node == *node && it.is_to_vote && !it.votes);
-    status.strangers.iter().copied().find(|node| !gets_on || is_awaited(node))
+    status.strangers.iter().copied().find(|node| !gets_on && is_member(node) || is_awaited(node))
 }
 
 fn check_count(count: usize) -> Result<(), LogError> {
@@ -432,7 +435,11 @@ async fn tend(
 /// Whether nothing differs but how far the records go.
 fn is_like(one: &Status, other: &Status) -> bool {
     let members = |status: &Status| -> Vec<_> {
-        status.members.iter().map(|it| (it.node, it.votes, it.is_to_vote, it.is_heard)).collect()
+        status
+            .members
+            .iter()
+            .map(|it| (it.node, it.votes, it.has_lost_vote, it.is_to_vote, it.is_heard))
+            .collect()
     };
     let rest = |status: &Status| (status.leader, status.term, status.is_current);
     let policy = |status: &Status| (status.log, status.preferred, status.is_placed);
@@ -489,8 +496,7 @@ impl ReplicatedLog {
             if let Some(node) = in_the_way(&status) {
                 return Err(LogError::Another { node });
             }
-            let heard = status.members.iter().filter(|member| member.votes && member.is_heard).count();
-            let voters = status.voters().count();
+            let (heard, voters) = (status.votes_heard(), status.voters().count());
             let (name, mute) = (self.group.name(), &status.awaited);
             if mute.is_empty() {
                 tracing::warn!(log = %name, heard, voters, "a replicated log waits for more nodes to open it");

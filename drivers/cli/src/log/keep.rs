@@ -7,7 +7,7 @@ use net_sdk::{LogError, Mesh, MeshEvent, ReplicatedLogBuilder};
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use super::replicated::RECOVERED;
+use super::replicated::{RECOVERED, is_leaderless};
 use crate::config::{Config, KeptLog};
 use crate::failure::{Failure, Result};
 use crate::output::{Output, printable};
@@ -48,6 +48,7 @@ pub fn kept<'a>(config: &'a Config, name: &str) -> Result<&'a KeptLog> {
 
 /// `net node --recover`.
 pub async fn recover(mesh: &Mesh, kept: &KeptLog, output: Output) -> Result<()> {
+    is_leaderless(mesh, &kept.name).await?;
     let log = builder(mesh, kept).recover().await?;
     let last = log.last();
     log.close().await;

@@ -56,8 +56,7 @@ pub async fn run(log: LogNamed, order: Order, config: &Config, output: Output) -
                 let node: EntityId = named(from)?;
                 // That node may be cut off from a majority that is well.
                 if is_led(&answers, node) {
-                    return Err(Failure::new(Code::Refused, "the log has a leader, so a majority is there")
-                        .remedy("`net log members` replaces voters that are gone"));
+                    return Err(led().remedy("`net log members` replaces voters that are gone"));
                 }
                 if let Some((other, (_, end))) = has_more(&answers, node).filter(|_| !is_anyway) {
                     let what = format!(
@@ -81,6 +80,22 @@ pub async fn run(log: LogNamed, order: Order, config: &Config, output: Output) -
         show(mesh, &log.name, &answers, output)
     };
     visit::ask(&log.at, config, output, work).await
+}
+
+fn led() -> Failure {
+    Failure::new(Code::Refused, "the log has a leader, so a majority is there")
+}
+
+/// Fails if a node in reach knows of a leader of a log of this name.
+pub(super) async fn is_leaderless(mesh: &Mesh, name: &str) -> Result<()> {
+    // Nobody else may be left.
+    _ = visit::learn(mesh).await;
+    if survey(mesh, name).await.unwrap_or_default().values().all(|status| status.leader.is_none()) {
+        return Ok(());
+    }
+    Err(led().remedy(
+        "`--restore` makes this copy a member again. If the log that runs is not the one that you want, stop its nodes first",
+    ))
 }
 
 /// Whether anybody knows of a leader of the log that this node has; of any log, if the node has not said which one that is.
@@ -192,10 +207,29 @@ fn show(mesh: &Mesh, name: &str, answers: &Answers, output: Output) -> Result<()
         (None, None) => {
             Err(Failure::new(Code::Partial, "the log is not founded yet").remedy("open it on more nodes"))
         }
+        (None, Some(_)) if is_majority_lost(answers, status) => {
+            Err(Failure::new(Code::Partial, "the log has no leader, and too many voters have lost their copies to elect one")
+                .remedy("`net log recover` on the node that has most"))
+        }
         (None, Some(_)) => Err(Failure::new(Code::Partial, "the log has no leader").remedy(
             "bring a majority of its voters back with their copies. If those are lost for good: `net log recover`",
         )),
     }
+}
+
+/// Whether a voter of the log with this status has lost the copy that had its vote, by its own word or by that status.
+fn has_lost_vote(answers: &Answers, status: &Status, node: EntityId) -> bool {
+    let says = |status: &Status| status.members.iter().any(|it| it.node == node && it.has_lost_vote);
+    let is_new = |own: &Status| own.log == status.log && (says(own) || own.end.is_some_and(|end| end.1 == 0));
+    status.leader.is_none()
+        && status.voters().any(|voter| voter == node)
+        && (says(status) || answers.get(&node).is_some_and(is_new))
+}
+
+/// Whether the other voters are no majority, wherever they are.
+fn is_majority_lost(answers: &Answers, status: &Status) -> bool {
+    let lost = status.voters().filter(|node| has_lost_vote(answers, status, *node)).count();
+    lost > 0 && 2 * lost >= status.voters().count()
 }
 
 /// The members of the log with this status, and all others that have answered.
@@ -206,10 +240,11 @@ fn table(mesh: &Mesh, name: &str, answers: &Answers, status: &Status, output: Ou
     let (mut rows, mut members) = (Vec::new(), Vec::<Value>::new());
     for node in nodes {
         let (member, own) = (status.members.iter().find(|member| member.node == node), answers.get(&node));
+        let has_lost_vote = has_lost_vote(answers, status, node);
         let role = match member {
             _ if own.is_some_and(|own| is_stranger(status, node, own)) => "stranger",
             _ if status.leader == Some(node) => "leader",
-            Some(member) if member.votes => "voter",
+            Some(member) if member.votes && !has_lost_vote => "voter",
             Some(_) => "learner",
             None => "waiting",
         };
@@ -233,6 +268,7 @@ fn table(mesh: &Mesh, name: &str, answers: &Answers, status: &Status, output: Ou
             (.., Some(own)) => format!("committed up to {}", own.committed),
             _ => "nobody knows how far it is".into(),
         }];
+        says.extend(has_lost_vote.then(|| "has lost its vote".into()));
         says.extend(own.is_none().then(|| "does not answer".into()));
         says.extend(is_full.then(|| "its disk is full".into()));
         says.extend(aside.filter(|n| *n > 0).map(|n| format!("{} set aside", several(n, "record"))));

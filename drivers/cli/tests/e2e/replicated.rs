@@ -213,6 +213,7 @@ fn a_node_recovers_a_copy_that_does_not_open_and_restores_that_of_another() {
     }
     assert_eq!(site.records(&invite), ["a", "b"]);
     assert_eq!(site.node("two", "keeps", &["--join", &invite]).ended(), Some(1));
+    assert_eq!(site.node("two", "keeps", &["--join", &invite, "--recover", "orders"]).ended(), Some(4));
     site.keeper("two", &["--join", &invite, "--restore", "orders"]);
 }
 

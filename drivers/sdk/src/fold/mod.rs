@@ -77,7 +77,6 @@ use crate::rt;
 
 pub use each::Each;
 pub(crate) use files::{is_foreign, set_aside};
-pub(crate) use restored::has_missed;
 pub use table::{Row, Table};
 use task::Task;
 

@@ -8,6 +8,8 @@ use net_proto::bus::mesh::Entry as Events;
 use net_proto::fold::{Progress, Skipped, Snapshot};
 
 use super::{Fold, Old};
+use crate::log::losses::Losses;
+use crate::log::shelf::Shelf;
 use crate::log::{Entry, Gone, Log, LogError, Start};
 use crate::rt;
 
@@ -29,11 +31,6 @@ pub(super) fn may_lack<F: Fold>(snapshot: &Snapshot) -> bool {
 /// Whether `apply` had these records. Then no state of the same version has them, though it may have forgotten that.
 fn is_refused(skipped: &Skipped) -> bool {
     !skipped.is_unreadable() && !skipped.is_lost()
-}
-
-/// Whether it is known that the log did not give one of these records to the state. Those that it refused, or could not read, it has had.
-pub(crate) fn has_missed(progress: &Progress, positions: &Range<u64>) -> bool {
-    among(progress, positions).any(Skipped::is_lost)
 }
 
 fn among<'a>(progress: &'a Progress, positions: &'a Range<u64>) -> impl Iterator<Item = &'a Skipped> {
@@ -69,24 +66,37 @@ pub(super) async fn make_up<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &Lo
     let own = found.iter().flatten().map(|it| &it.progress).max_by_key(|it| it.through());
     let own = own.filter(|own| own.skipped().any(Skipped::is_lost));
     let (Some(shelf), Some(own)) = (log.shelf(), own) else { return };
-    let better = async {
-        let theirs = shelf.load(F::NAME, None).await?;
-        let Snapshot { progress, state, .. } = &theirs;
-        let has =
-            |lost: &Skipped| lost.positions.end <= progress.next() && !has_missed(progress, &lost.positions);
-        let is_better = Old(state).version() == F::VERSION
-            && progress.through() <= log.inner().reached()
-            && own.skipped().any(|it| it.is_lost() && has(it))
-            && progress.skipped().all(|it| is_refused(it) || own.has_skipped(&it.positions))
-            && would_miss::<F>(log, progress.next(), own).await == Ok(false);
-        is_better.then_some(theirs)
-    };
-    let Ok(Some(theirs)) = rt::timeout(PATIENCE, better).await else { return };
+    let Ok(Some(theirs)) = rt::timeout(PATIENCE, shelf.load(F::NAME, None)).await else { return };
+    let Snapshot { progress, state, .. } = &theirs;
+    let lost = Losses::of(progress);
+    if !Losses::of(own).exceeds(&lost, progress.next()) {
+        return;
+    }
+    let is_better = Old(state).version() == F::VERSION
+        && progress.through() <= log.inner().reached()
+        && progress.skipped().all(|it| is_refused(it) || own.has_skipped(&it.positions))
+        && rt::first(would_miss::<F>(log, progress.next(), own), is_stuck(shelf)).await == Ok(Ok(false));
+    if !is_better {
+        return tracing::warn!(
+            fold = F::NAME,
+            "the snapshot of another member has records that this state lacks, but is not taken, as it may lack others: `skipped()` names them"
+        );
+    }
     tracing::info!(
         fold = F::NAME,
         "the state goes on from a snapshot of another member, which has records that it lacked"
     );
     *found = [Some(Snapshot { log: log.inner().number(), ..theirs }), None];
+}
+
+/// Waits until some damaged records have not come from other members for too long.
+async fn is_stuck(shelf: &Shelf) {
+    while let Ok(then) = shelf.group.until(|status| !status.damaged.is_empty()).await {
+        let have_come = shelf.group.until(|now| !then.damaged.iter().any(|it| now.damaged.contains(it)));
+        if rt::timeout(PATIENCE, have_come).await.is_err() {
+            return;
+        }
+    }
 }
 
 /// Takes away the snapshots that lack records which can be read again, if the state can be computed without them and loses nothing by that.

@@ -5,6 +5,7 @@ mod leap;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::{pending, poll_fn};
 use std::mem;
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use net_shell::runtime::Runtime;
 
 use super::{Fold, FoldError, Held, Lock, Shared, files, last_words};
 use crate::log::shelf::{InUse, Shortage, mark};
-use crate::log::{Entry, LogError, Start, Tail};
+use crate::log::{Entry, Gone, LogError, Start, Tail};
 use crate::rt;
 
 /// Records that are taken from the log at a time.
@@ -378,8 +379,7 @@ impl<F: Fold> Task<F> {
         let record = match entry {
             Entry::Record(record) => record,
             Entry::Lost { positions, why } => {
-                let can_miss = AssertUnwindSafe(|| held.state.can_miss(&positions, why));
-                if !catch_unwind(can_miss).unwrap_or(false) && !net_proto::planted!(FoldGapIgnored) {
+                if !can_miss(&held.state, &positions, why) && !net_proto::planted!(FoldGapIgnored) {
                     return Err(Stop::Failed(FoldError::Gap { positions, why }));
                 }
                 tracing::warn!(fold = F::NAME, ?positions, %why, "records are not in the state");
@@ -548,6 +548,10 @@ impl<F: Fold> Task<F> {
             Err(rt::Gone) => {}
         }
     }
+}
+
+fn can_miss<F: Fold>(state: &F, positions: &Range<u64>, why: Gone) -> bool {
+    catch_unwind(AssertUnwindSafe(|| state.can_miss(positions, why))).unwrap_or(false)
 }
 
 fn state<F>(state: F, progress: Progress) -> Lock<F> {

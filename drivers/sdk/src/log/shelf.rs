@@ -13,6 +13,7 @@ use net_proto::log::Gone;
 use net_proto::replica::Status;
 use net_shell::log::{Group, LogError};
 
+use super::losses::Losses;
 use crate::rt;
 
 /// After so long a fold says again that it is needed: the others may have had it as forgotten.
@@ -36,9 +37,8 @@ pub(crate) enum Ask {
     /// A snapshot that goes at least through this position, whose record the copy lacks, and why. The channel is closed if no member has one.
     /// `None`: any will do, and no voter is waited for, as the records may be there.
     Load(String, Option<(u64, Gone)>, Sender<Snapshot>),
-    /// Another member needs a snapshot with the record at this position, which no voter has any more. The channel gets something as soon as
-    /// this copy holds one, and is closed if the state here cannot give it.
-    Make(String, u64, Sender<()>),
+    /// Another member needs a snapshot.
+    Make(Wish),
     /// These bytes of the snapshot that this copy holds, as far as it has them, and its position. The channel is closed if there is none to read.
     Piece(String, Range<u64>, Sender<(u64, Vec<u8>)>),
     /// As [`Group::recover`], of the log with this number. The channel is closed when that was tried; if it is closed before, it is not.
@@ -64,7 +64,7 @@ pub(crate) struct Shelf {
     /// What other members wait for.
     pub wishes: Arc<Mutex<Vec<Wish>>>,
     /// By the name of a fold that is open: the lost records that its state has had to do without.
-    pub lacks: Arc<Mutex<BTreeMap<String, Vec<Range<u64>>>>>,
+    pub lacks: Arc<Mutex<BTreeMap<String, Losses>>>,
     /// The folds of which this copy holds a whole snapshot.
     pub whole: Arc<Mutex<Vec<String>>>,
 }
@@ -72,12 +72,24 @@ pub(crate) struct Shelf {
 /// Has something while a fold is to make a snapshot out of turn, and has not begun.
 type Call = (Sender<()>, Receiver<()>);
 
-/// See [`Ask::Make`].
+/// For a snapshot of a fold.
 #[derive(Debug)]
 pub(crate) struct Wish {
     pub name: String,
+    /// Of a record that it is to have, and that no voter has any more.
     pub position: u64,
+    /// What the state that asks lacks already.
+    pub lost: Losses,
+    /// Gets something as soon as this copy holds one, and is closed if the state here cannot give it.
     pub granted: Sender<()>,
+}
+
+impl Wish {
+    /// Whether a state that has `lost` these records has the one that is wished, and would cost the other member none that it has.
+    pub fn is_met(&self, lost: &Losses) -> bool {
+        let Self { position, .. } = *self;
+        !lost.touches(&(position..position.saturating_add(1))) && !lost.exceeds(&self.lost, position)
+    }
 }
 
 /// When a question for a status was over, and what it has brought.
@@ -110,8 +122,8 @@ pub(crate) struct InUse(Shelf, String, Receiver<()>);
 impl InUse {
     /// Says which lost records the state lacks now, so that it makes no snapshot for who asks for one of them.
     pub fn lacks(&self, progress: &Progress) {
-        let lost = progress.skipped().filter(|it| it.is_lost()).map(|it| it.positions.clone());
-        self.0.lacks.lock().unwrap_or_else(PoisonError::into_inner).insert(self.1.clone(), lost.collect());
+        let lost = Losses::of(progress);
+        self.0.lacks.lock().unwrap_or_else(PoisonError::into_inner).insert(self.1.clone(), lost);
     }
 
     /// Waits until a snapshot is due though no record for readers has come behind the position `through`: so many others have, a member
@@ -177,10 +189,9 @@ impl Shelf {
         wishes
     }
 
-    /// Whether the state of this fold has gone on without the record at this position.
-    pub fn has_missed(&self, name: &str, position: u64) -> bool {
-        let lacks = self.lacks.lock().unwrap_or_else(PoisonError::into_inner);
-        lacks.get(name).is_some_and(|lost| lost.iter().any(|it| it.contains(&position)))
+    /// The records without which the state of this fold has gone on.
+    pub fn losses(&self, name: &str) -> Losses {
+        self.lacks.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned().unwrap_or_default()
     }
 
     /// Whether another member waits for a snapshot of this fold.
@@ -290,10 +301,10 @@ impl Shelf {
         is_done.recv().await.map_or(Ok(()), Err)
     }
 
-    /// See [`Ask::Make`]. Whether the copy holds such a snapshot.
-    pub async fn make(&self, name: &str, position: u64) -> bool {
-        let (answer, answered) = async_channel::bounded(1);
-        self.ask(Ask::Make(name.into(), position, answer));
+    /// See [`Wish`]. Whether the copy holds such a snapshot.
+    pub async fn make(&self, name: &str, position: u64, lost: Losses) -> bool {
+        let (granted, answered) = async_channel::bounded(1);
+        self.ask(Ask::Make(Wish { name: name.into(), position, lost, granted }));
         answered.recv().await.is_ok()
     }
 

@@ -15,6 +15,7 @@ use super::records::{self, Asked, PAGE, Piece};
 use super::{AGAIN, MAX_NAME, ReplicatedLog, pause};
 use crate::call::Portion;
 use crate::fold::Fold;
+use crate::log::losses::Losses;
 use crate::log::{AppendName, Entry};
 use crate::{Call, CallError, Caller, Mesh, Peer, Refused, rt};
 
@@ -33,8 +34,8 @@ enum Order {
     Prefer(Option<EntityId>),
     Members(Vec<EntityId>),
     Recover,
-    /// A snapshot of this fold that has the record at this position.
-    Snapshot(String, u64),
+    /// A snapshot of this fold that has the record at this position, and lacks none before it but these.
+    Snapshot(String, u64, Losses),
 }
 
 impl Peer {
@@ -91,9 +92,10 @@ impl RemoteLog {
         self.ask(&Order::Recover)
     }
 
-    /// Has that node pass on a snapshot of this fold with the record at this position. It refuses if its state cannot give one.
-    pub(super) fn make_snapshot(&self, fold: &str, position: u64) -> Call<Status> {
-        self.ask(&Order::Snapshot(fold.into(), position))
+    /// Has that node pass on a snapshot of this fold with the record at this position, for a state that has `lost` others. It refuses if its
+    /// state cannot give one.
+    pub(super) fn make_snapshot(&self, fold: &str, position: u64, lost: &Losses) -> Call<Status> {
+        self.ask(&Order::Snapshot(fold.into(), position, lost.clone()))
     }
 
     /// As [`Log::append_all`](crate::Log::append_all) at that node; the answer is the position of the last record. It takes the right to [`Write`](Right::Write) the
@@ -236,9 +238,9 @@ async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<St
         Order::Prefer(node) => log.prefer(node).await?,
         Order::Members(voters) => log.members(voters).await?,
         Order::Recover => recover(&log, by).await?,
-        Order::Snapshot(fold, position) => {
+        Order::Snapshot(fold, position, lost) => {
             let Some(shelf) = log.shelf() else { return Err(Refused::new("the log has ended")) };
-            if !shelf.make(&fold, position).await {
+            if !shelf.make(&fold, position, lost).await {
                 return Err(Refused::new("no state that is open on this node has that record"));
             }
         }

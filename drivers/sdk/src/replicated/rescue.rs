@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use async_channel::Receiver;
 use futures_util::future::join_all;
 use net_proto::identity::EntityId;
 use net_proto::replica::Status;
 use net_shell::log::Group;
 
+use crate::log::losses::Losses;
+use crate::log::shelf::Shelf;
 use crate::{Mesh, rt};
 
 /// So long a member that is heard has to make a snapshot.
@@ -19,19 +22,31 @@ const AGAIN: Duration = Duration::from_secs(1);
 const TELLING: Duration = Duration::from_secs(30);
 
 /// Asks the other members, until this is dropped.
-pub(super) struct Rescue(rt::Task<()>);
+pub(super) struct Rescue {
+    task: rt::Task<()>,
+    /// Closed when it is over.
+    asking: Receiver<()>,
+}
 
 impl Rescue {
-    /// For a snapshot of this fold that has the record at this position. What comes of it is offered as any other.
-    pub fn begin(mesh: &Mesh, group: &Group, fold: &str, position: u64) -> Self {
-        let (mesh, group, fold) = (mesh.clone(), group.clone(), fold.to_string());
-        Self(rt::spawn(async move {
+    /// For a snapshot of this fold that has the record at this position. What comes of it is offered as any other; else `in_vain` is called.
+    /// If the `last` one has only just ended so, the programs have had their time to open the fold.
+    pub fn begin(
+        mesh: &Mesh,
+        shelf: &Shelf,
+        (fold, position): (&str, u64),
+        last: Option<rt::Instant>,
+        in_vain: impl FnOnce() + Send + 'static,
+    ) -> Self {
+        let (mesh, group, lost) = (mesh.clone(), shelf.group.clone(), shelf.losses(fold));
+        let (fold, (is_asking, asking)) = (fold.to_string(), async_channel::bounded(1));
+        let task = rt::spawn(async move {
             tracing::warn!(%fold, position, "no voter has a record any more: the members that compute this state are asked for it");
-            let mut until = None;
-            while until.is_none_or(|until| rt::now() < until) {
+            let mut until = last.filter(|last| rt::now() < *last + OPENING);
+            loop {
                 let mut asked = Vec::new();
                 for member in group.status().members.iter().filter(|it| it.node != mesh.id()) {
-                    asked.push(ask(&mesh, &group, (member.node, member.votes), &fold, position));
+                    asked.push(ask(&mesh, &group, (member.node, member.votes), (&fold, position), &lost));
                 }
                 let answers = join_all(asked).await;
                 if answers.contains(&Answer::Yes) {
@@ -40,20 +55,25 @@ impl Rescue {
                 if until.is_none() || answers.contains(&Answer::Later) {
                     until = Some(rt::now() + OPENING);
                 }
+                if until <= Some(rt::now()) {
+                    drop(is_asking);
+                    return in_vain();
+                }
                 rt::sleep(AGAIN).await;
             }
-        }))
+        });
+        Self { task, asking }
     }
 
     /// Whether nothing comes of it any more that is not offered by now.
     pub fn is_over(&self) -> bool {
-        self.0.is_finished()
+        self.asking.is_closed()
     }
 }
 
 impl Drop for Rescue {
     fn drop(&mut self) {
-        self.0.abort();
+        self.task.abort();
     }
 }
 
@@ -70,12 +90,12 @@ async fn ask(
     mesh: &Mesh,
     group: &Group,
     (member, votes): (EntityId, bool),
-    fold: &str,
-    position: u64,
+    (fold, position): (&str, u64),
+    lost: &Losses,
 ) -> Answer {
     let asked = async {
         let log = mesh.connect(member).await.ok()?.log(&group.name());
-        log.make_snapshot(fold, position).within(MAKING).await.ok()
+        log.make_snapshot(fold, position, lost).within(MAKING).await.ok()
     };
     let is_silent = |now: &Status| !now.members.iter().any(|it| it.node == member && it.is_heard);
     match rt::first(group.until(is_silent), Box::pin(asked)).await {

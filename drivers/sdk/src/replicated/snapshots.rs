@@ -24,6 +24,7 @@ use super::rescue::Rescue;
 use super::store::{Store, list_of};
 use super::versions::{Origin, Rival};
 use crate::blob::{EVENTS, On};
+use crate::log::losses::Losses;
 use crate::log::shelf::{Ask, Shelf, Wish};
 use crate::port::Port;
 use crate::{Mesh, fold, rt};
@@ -40,6 +41,8 @@ const STALL: Duration = Duration::from_secs(30);
 const REMAKE: Duration = Duration::from_secs(30);
 /// So long after the log was opened, it keeps the records for the folds that were open when its program ended.
 const GRACE: Duration = Duration::from_secs(60);
+/// Why a copy is not recovered that has only heard of its log.
+const EMPTY: &str = "this copy has never had a record: recover the log on a node that has some. Only to begin an empty log, remove the folders of all copies";
 
 /// Starts the task for the copy in this folder, whose files have the number `log`. It ends with the copy.
 pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping: Keeping) -> Shelf {
@@ -67,6 +70,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         offers: Offers::new(),
         own: Vec::new(),
         loads: Vec::new(),
+        in_vain: BTreeMap::new(),
         is_refused: false,
     };
     let (group, wishes) = (group.clone(), shelf.wishes.clone());
@@ -124,10 +128,10 @@ pub(super) async fn set_aside(
 }
 
 /// A copy that is recovered goes on behind a snapshot that is ahead of its `end`, and gives up all its records for that. `Err`: another of
-/// these `folds` still needs some, and what to do.
+/// these `folds` still needs some, or there is nothing to go on from; and what to do.
 fn check_recovery(store: &Store, folds: &[Saved], end: u64) -> Result<(), String> {
     let Some(ahead) = folds.iter().filter(|it| it.covers() > end).max_by_key(|it| it.covers()) else {
-        return Ok(());
+        return if end > 0 { Ok(()) } else { Err(EMPTY.into()) };
     };
     let Some(behind) = folds.iter().find(|it| it.form != Form::Forgotten && it.covers() < end) else {
         tracing::warn!(
@@ -176,6 +180,8 @@ enum News {
     Stalled(Saved),
     /// The program has had the time to open its folds.
     Started,
+    /// A [`Rescue`] for this fold is over, and has brought nothing.
+    InVain(String),
 }
 
 async fn grace(tells: Sender<News>) -> Infallible {
@@ -228,6 +234,8 @@ struct Keeper {
     /// That this node's folds are needed, or forgotten, until the folder says so.
     own: Vec<Saved>,
     loads: Vec<Load>,
+    /// By the name of the fold: when all members last said that their states lack a record.
+    in_vain: BTreeMap<String, rt::Instant>,
     /// The disk has refused a snapshot, and no other was tried since.
     is_refused: bool,
 }
@@ -422,6 +430,7 @@ impl Keeper {
                 }
             }
             News::Refused => self.refused(true),
+            News::InVain(name) => _ = self.in_vain.insert(name, rt::now()),
             News::Damaged(saved) if self.held(&saved.name) == Some(&saved) => {
                 self.lose(saved).await;
                 self.say();
@@ -476,9 +485,10 @@ impl Keeper {
                 self.offers = self.group.offers_now().await.unwrap_or_default().0;
             }
             Ask::Load(name, lacks, answer) => self.loads.push(Load { name, lacks, answer, rescue: None }),
-            Ask::Make(name, position, granted) if Saved::is_name(&name) => {
-                if position <= self.group.status().committed {
-                    self.shelf.wishes().push(Wish { name: name.clone(), position, granted });
+            Ask::Make(wish) if Saved::is_name(&wish.name) => {
+                if wish.position <= self.group.status().committed {
+                    let name = wish.name.clone();
+                    self.shelf.wishes().push(wish);
                     self.grant();
                     self.call_again(&name);
                 }
@@ -496,9 +506,10 @@ impl Keeper {
             Ask::Offer(name, snapshot, is_awaited, done) => {
                 let progress = snapshot.progress.clone();
                 let is_reached = |wish: &&Wish| wish.name == name && wish.position <= progress.through();
+                let lost = Losses::of(&progress);
                 let wished =
-                    Vec::from_iter(self.shelf.wishes().iter().filter(is_reached).map(|it| it.position));
-                let is_whole = wished.iter().any(|at| !fold::has_missed(&progress, &(*at..at + 1)));
+                    Vec::from_iter(self.shelf.wishes().iter().filter(is_reached).map(|it| it.is_met(&lost)));
+                let is_whole = wished.contains(&true);
                 // One that is short may take the place of that of a member which has the record.
                 let is_usual = wished.is_empty() && self.shelf.every.is_some();
                 let is_lent = self.group.lends() && self.held(&name).is_some_and(|held| held.covers() > 0);
@@ -555,7 +566,7 @@ impl Keeper {
                 _ = wish.granted.try_send(());
             }
             let waits = |load: &Load| load.name == wish.name && load.lacks.is_some();
-            !is_held && !self.shelf.has_missed(&wish.name, wish.position) && !self.loads.iter().any(waits)
+            !is_held && wish.is_met(&self.shelf.losses(&wish.name)) && !self.loads.iter().any(waits)
         });
     }
 
@@ -753,7 +764,10 @@ impl Keeper {
         let may_be_open =
             self.group.is_open_elsewhere(&load.name) || members.len() > 1 && folds.contains(&load.name);
         if load.rescue.is_none() && may_be_open {
-            load.rescue = Some(Rescue::begin(&self.mesh, &self.group, &load.name, position));
+            let (name, tells) = (load.name.clone(), self.tells.clone());
+            let in_vain = move || _ = tells.try_send(News::InVain(name));
+            let last = self.in_vain.get(&load.name).copied();
+            load.rescue = Some(Rescue::begin(&self.mesh, &self.shelf, (&load.name, position), last, in_vain));
         }
         load.rescue.as_ref().is_some_and(|rescue| !rescue.is_over())
     }

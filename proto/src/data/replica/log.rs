@@ -155,6 +155,8 @@ struct Other {
     is_up: bool,
     /// It has led with other records than those that are committed here. So it has another log, whatever the number of that.
     has_diverged: bool,
+    /// The number of its copy, if it has sent a frame since this one last had a leader.
+    copy: Option<u64>,
     feed: Feed,
     /// What it said of its disk, and which word of this node's it has had.
     room: Room,
@@ -307,7 +309,7 @@ impl Replicated {
     pub fn status(&self) -> Status {
         let mut status = Status::default();
         if let Phase::Keeping(replica, stand) = &self.phase {
-            status = Status::of(replica);
+            status = Status::of(replica, |node| self.others.get(node)?.copy);
             self.steering.complete(&mut status, replica.is_leader());
             let is_member = replica.members().list.iter().any(|member| member.replica == replica.copy());
             let takes_records = !self.mending.is_renewed && !self.trimming.is_before_base();
@@ -660,6 +662,7 @@ impl Replicated {
             _ if !other.is_up => {}
             Message::Distance(distance) => self.reported(from, distance),
             Message::Frame(frame) => {
+                other.copy = Some(frame.replica);
                 match frame.say {
                     Say::Batch { committed, .. } => other.committed = committed,
                     _ if frame.term != other.feed.term => {}

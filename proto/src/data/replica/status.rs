@@ -70,6 +70,9 @@ pub struct MemberStatus {
     pub node: EntityId,
     /// Whether it votes. Others only learn the records.
     pub votes: bool,
+    /// While this node has no leader: the copy that had the vote is gone, so it counts for no majority. Only a leader gives the new one a vote.
+    #[serde(default)]
+    pub has_lost_vote: bool,
     /// Whether it is to vote; a new voter does as soon as it has the records.
     pub is_to_vote: bool,
     /// Whether this node hears it.
@@ -82,7 +85,9 @@ pub struct MemberStatus {
 }
 
 impl Status {
-    pub(super) fn of(replica: &Replica) -> Self {
+    /// `copy` says which one another node has, if that is known.
+    pub(super) fn of(replica: &Replica, copy: impl Fn(&EntityId) -> Option<u64>) -> Self {
+        let (leader, last) = (replica.leader.filter(|_| replica.hears_leader()), replica.last());
         let members = replica.members();
         let is_aimed_at = |node: &EntityId| members.aim.iter().any(|(other, _)| other == node);
         let leaving = members.list.iter().filter(|member| !is_aimed_at(&member.node));
@@ -90,16 +95,18 @@ impl Status {
         let member = |(node, is_to_vote): (EntityId, bool)| {
             let is_me = node == replica.me;
             let has = if is_me { Some(replica.durable) } else { replica.lead.has(&node) };
+            let copy = if is_me { Some(replica.copy()) } else { copy(&node) };
+            let votes = members.voters().any(|voter| voter.node == node);
             MemberStatus {
                 node,
-                votes: members.voters().any(|voter| voter.node == node),
+                votes,
+                has_lost_vote: votes && leader.is_none() && copy.is_some_and(|copy| !replica.is_voter(copy)),
                 is_to_vote,
                 is_heard: is_me || replica.hears(&node),
                 lag: has.map(|has| replica.committed.saturating_sub(has)),
                 lag_time: None,
             }
         };
-        let (leader, last) = (replica.leader.filter(|_| replica.hears_leader()), replica.last());
         Self {
             leader,
             end: leader.is_none().then_some((last.term, last.position)),
@@ -116,5 +123,10 @@ impl Status {
     /// The nodes that vote.
     pub fn voters(&self) -> impl Iterator<Item = EntityId> {
         self.members.iter().filter(|member| member.votes).map(|member| member.node)
+    }
+
+    /// How many votes are in reach: of the voters that this node hears, and that are not known to have [lost](MemberStatus::has_lost_vote) theirs.
+    pub fn votes_heard(&self) -> usize {
+        self.members.iter().filter(|it| it.votes && it.is_heard && !it.has_lost_vote).count()
     }
 }

@@ -234,7 +234,7 @@ fn record() -> Vec<Run> {
 fn a_new_leader_does_not_say_that_a_member_lacks_the_records_that_they_share() {
     let [.., mut leader] = states();
     agree(&mut leader);
-    let lag = |leader: &Replica| Status::of(leader).members[2].lag;
+    let lag = |leader: &Replica| Status::of(leader, |_| None).members[2].lag;
     assert_eq!((leader.committed, lag(&leader)), (4, None));
     hear(&mut leader, 2, 0, Say::Fork { ends: [place(0, 0), place(1, 2), place(2, 3)].into() });
     assert_eq!(lag(&leader), Some(1));

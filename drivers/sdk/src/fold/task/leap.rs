@@ -2,8 +2,9 @@
 
 use net_proto::fold::{Pace, Progress, Snapshot};
 
-use super::{AGAIN, Batch, Stop, Task, state};
+use super::{AGAIN, Batch, Stop, Task, can_miss, state};
 use crate::fold::{Fold, files, restored};
+use crate::log::losses::Losses;
 use crate::log::shelf::{Shelf, mark};
 use crate::log::{Entry, Gone, Start};
 use crate::rt;
@@ -13,16 +14,25 @@ impl<F: Fold> Task<F> {
     /// no such snapshot: a state that can miss records would go on without them, and pass that on to all members.
     pub(super) async fn leap(&mut self, batch: &Batch) -> Result<Option<u64>, Stop> {
         let log = &self.shared.log;
-        let last = batch.iter().find_map(|(entry, _)| match entry {
-            Entry::Lost { positions, why } => Some((positions.end - 1, *why)),
+        let lost = batch.iter().find_map(|(entry, _)| match entry {
+            Entry::Lost { positions, why } => Some((positions, *why)),
             Entry::Record(_) => None,
         });
-        let (Some(shelf), Some((last, why))) = (log.shelf(), last) else { return Ok(None) };
+        let (Some(shelf), Some((positions, why))) = (log.shelf(), lost) else { return Ok(None) };
+        // If it can go on by itself, it does not give up one record for another.
+        let own = {
+            let held = self.now.read_arc().await;
+            (why == Gone::Damaged && can_miss(&held.state, positions, why))
+                .then(|| Losses::of(&held.progress))
+        };
+        let is_worse = |theirs: &Progress| {
+            own.as_ref().is_some_and(|own| Losses::of(theirs).exceeds(own, positions.start))
+        };
         let found = async {
-            let mut found = load::<F>(shelf, (last, why)).await;
-            // Nothing renews the snapshots of a log that keeps everything, so that may be of a program long gone.
+            let mut found = load::<F>(shelf, (positions.end - 1, why), &is_worse).await;
+            // Nothing renews the snapshots of a log that keeps everything, so that may be of a program long gone, or of a state that is short.
             if let (Err(Some(through)), Gone::Damaged) = (&found, why) {
-                found = load(shelf, (through + 1, why)).await;
+                found = load(shelf, (through + 1, why), &is_worse).await;
             }
             let Ok((value, progress, size)) = found else {
                 // A log that has ended answers the same.
@@ -62,9 +72,17 @@ impl<F: Fold> Task<F> {
     }
 }
 
-/// The state of a snapshot with this record, how far it goes, and its bytes. `Err`: how far one goes that this program cannot read.
-async fn load<F: Fold>(shelf: &Shelf, lacks: (u64, Gone)) -> Result<(F, Progress, u64), Option<u64>> {
+/// The state of a snapshot with this record, how far it goes, and its bytes. `Err`: how far one goes that this program cannot read, or that
+/// `is_worse` than what it has.
+async fn load<F: Fold>(
+    shelf: &Shelf,
+    lacks: (u64, Gone),
+    is_worse: impl Fn(&Progress) -> bool,
+) -> Result<(F, Progress, u64), Option<u64>> {
     let snapshot = shelf.load(F::NAME, Some(lacks)).await.ok_or(None)?;
+    if is_worse(&snapshot.progress) {
+        return Err(Some(snapshot.progress.through()));
+    }
     if restored::may_lack::<F>(&snapshot) {
         tracing::warn!(
             fold = F::NAME,

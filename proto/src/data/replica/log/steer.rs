@@ -304,7 +304,10 @@ impl Replicated {
         {
             self.send(leader, &Message::Distance(distance));
         }
+        let is_led = matches!(&self.phase, Phase::Keeping(replica, _) if replica.hears_leader());
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up) {
+            // Followers do not hear of each other's new copies.
+            other.copy.take_if(|_| is_led);
             if mem::replace(&mut other.standing.told_hangs, hangs) != hangs {
                 let message = Message::Hangs(hangs).bytes().into();
                 self.told.push_back(Told::Send { to: *node, link: other.link, message });

@@ -1,0 +1,27 @@
+//! Which of two states has had to do without more records.
+
+use std::ops::Range;
+
+use net_proto::fold::Progress;
+use serde::{Deserialize, Serialize};
+
+/// The records that a log could not give to a state. Those that it refused, or could not read, it has had.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Losses(Vec<Range<u64>>);
+
+impl Losses {
+    pub fn of(progress: &Progress) -> Self {
+        Self(progress.skipped().filter(|it| it.is_lost()).map(|it| it.positions.clone()).collect())
+    }
+
+    /// Whether one of these records is among them.
+    pub fn touches(&self, positions: &Range<u64>) -> bool {
+        self.0.iter().any(|it| it.start < positions.end && positions.start < it.end)
+    }
+
+    /// Whether one that is `before` this position was spared the `other` state. Ranges that overlap count as one loss: copies
+    /// differ in how many records of the log's own share a commit with those for readers.
+    pub fn exceeds(&self, other: &Self, before: u64) -> bool {
+        self.0.iter().any(|it| it.end <= before && !other.touches(it))
+    }
+}
