@@ -27,6 +27,9 @@ impl User {
                 ([Some(log), _], 1) if self.work.trims => {
                     drop(rt::spawn(self.clone().fetches(nodes[0], log)))
                 }
+                ([Some(one), Some(other)], 2) if !self.work.orders_remotely() => {
+                    drop(rt::spawn(self.clone().calls_and_asks(one, other)))
+                }
                 ([Some(log), _], _) => drop(rt::spawn(self.clone().calls(log))),
                 _ => {}
             }
@@ -47,12 +50,22 @@ impl User {
                     sometimes!(ORDERED);
                 }
             }
-            _ => {
-                let call = self.truth.now();
-                if let Ok(Ok(latest)) = rt::timeout(PATIENCE, log.latest()).await {
-                    self.judge(self.truth.ends_at(call, latest));
-                }
-            }
+            _ => self.asks_through(&log).await,
+        }
+    }
+
+    async fn asks_through(&self, log: &RemoteLog) {
+        let call = self.truth.now();
+        if let Ok(Ok(latest)) = rt::timeout(PATIENCE, log.latest()).await {
+            self.judge(self.truth.ends_at(call, latest));
+        }
+    }
+
+    /// Appends at one member, and then asks another one for the latest: that may not have the record yet.
+    async fn calls_and_asks(self, one: RemoteLog, other: RemoteLog) {
+        self.clone().calls(one).await;
+        if self.truth.is(Phase::Errands) {
+            self.asks_through(&other).await;
         }
     }
 
