@@ -191,7 +191,8 @@ struct Book {
     clock: Duration,
     /// By a record's number: who appended it in which opening, when, and behind which position alone.
     calls: Vec<((u32, u32), Duration, Option<u64>)>,
-    refused: Vec<u64>,
+    /// By record: which node was told that it is not appended, and how.
+    refused: BTreeMap<u64, (u32, String)>,
     /// Positions in conditions at which readers may find no record.
     left_out: BTreeSet<u64>,
     /// Records behind which their call has another one.
@@ -243,7 +244,14 @@ impl Book {
             true => self.records.range(..=position).next_back().map_or(0, |(at, _)| *at),
             false => position,
         };
-        let mut log = Log { refused: self.refused.iter().copied().collect(), ..Log::default() };
+        for (at, (record, _)) in &self.records {
+            if let Some((node, why)) = self.refused.get(record) {
+                return Err(format!(
+                    "record {record} is at {at}, though node {node} was told that it is refused: {why}"
+                ));
+            }
+        }
+        let mut log = Log { refused: self.refused.keys().copied().collect(), ..Log::default() };
         for (record, (_, call, after)) in (0..).zip(&self.calls) {
             log.called.insert(record, *call);
             log.conditions
@@ -624,8 +632,8 @@ impl Truth {
     }
 
     /// This record will never be in the log.
-    pub fn refuses(&self, record: u64) {
-        self.book().refused.push(record);
+    pub fn refuses(&self, node: u32, record: u64, why: impl fmt::Display) {
+        self.book().refused.insert(record, (node, why.to_string()));
     }
 
     /// A node reads the record that follows the one at `before`.

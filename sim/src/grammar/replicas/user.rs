@@ -698,7 +698,7 @@ impl User {
                         if after.is_none_or(|after| after >= last) {
                             self.judge(Err(format!("condition: record {record} is refused for no reason")));
                         }
-                        self.truth.refuses(record);
+                        self.truth.refuses(self.node, record, format!("the log ends at {last}"));
                         self.judge(self.truth.ends_at(call, last));
                         sometimes!(REFUSED);
                     }

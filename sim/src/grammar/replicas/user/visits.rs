@@ -90,7 +90,7 @@ impl User {
                 sometimes!(HAS_RUN, self.truth.has_arrived(record));
                 return;
             }
-            Err(_) => return self.truth.refuses(record),
+            Err(error) => return self.truth.refuses(self.node, record, error),
         };
         self.truth.answers(call, Answer::At(record, position));
         if let Ok([Entry::Record(found), ..]) = log.read(position).await.as_deref() {
