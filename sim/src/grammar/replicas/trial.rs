@@ -181,7 +181,12 @@ fn step_aside(world: &mut World, work: &Work, truth: &Truth, leader: u32) -> Res
     let is_told = |_: &World| truth.all(|it| it.status.full.contains(&id));
     world.eventually(FOUNDED, "full: that all know of a full disk", is_told)?;
     let has_left = |_: &World| truth.of(leader, |it| it.status.voters().all(|voter| voter != id));
-    world.eventually(SHORTAGE + REPLACED, "full: that a voter steps aside", has_left)?;
+    if work.learner == Some(work.voters) {
+        // The only other member wants no vote, and each status is looked at for that.
+        world.run_for(SHORTAGE + REPLACED)?;
+    } else {
+        world.eventually(SHORTAGE + REPLACED, "full: that a voter steps aside", has_left)?;
+    }
     records.resize(u64::MAX);
     let has_room = |_: &World| truth.all(|it| it.status.full.is_empty());
     world.eventually(REPLACED, "full: that all know when there is room again", has_room)

@@ -71,7 +71,7 @@ pub(super) enum Trial {
     Preference,
     /// A leader that is far from the others makes way, once nobody asks for it.
     LeaderFar,
-    /// A voter whose disk stays full says so, and a learner gets its vote.
+    /// A voter whose disk stays full says so, and a learner gets its vote, unless that wants none.
     VoterFull,
     /// A member hears nothing more once it has passed a caller's record on, and closes its log. The caller is not told that it was refused.
     CallInDoubt,
@@ -165,7 +165,7 @@ impl Work {
             35 if nodes >= 3 => Some(Trial::LeaderFar),
             41 if nodes >= 3 => Some(Trial::CallInDoubt),
             11 | 31 if nodes >= 3 => Some(Trial::WishesGivenUp),
-            15 if nodes >= 4 => Some(Trial::VoterFull),
+            15 | 65 if nodes >= 4 => Some(Trial::VoterFull),
             _ => trial,
         };
         let least = if rng.chance(150_000) && trial.is_none() { 1 } else { 3 }.min(nodes);
@@ -178,6 +178,7 @@ impl Work {
         let (least, voters) = if is_split { (1, nodes / 2) } else { (least, voters) };
         let least = if trial == Some(Trial::TooFewLeft) { 2 } else { least };
         let voters = if trial == Some(Trial::VoterFull) { least } else { voters };
+        let is_unwilling = trial == Some(Trial::VoterFull) && seed % 100 == 65;
         let is_far = trial == Some(Trial::LeaderFar);
         let is_stacked = trial.is_none() && if trims { seed % 20 < 10 } else { seed % 8 < 2 };
         Self {
@@ -202,7 +203,7 @@ impl Work {
             hunts: (is_among(60..80) || regroups) && least >= 3,
             regroups,
             is_tended,
-            learner: (is_tended && voters < nodes && rng.chance(500_000)).then(|| nodes - 1),
+            learner: (is_unwilling || is_tended && voters < nodes && rng.chance(500_000)).then(|| nodes - 1),
             is_split,
             archive: (trims && is_among(46..60) && least >= 3).then_some(1),
             visits: is_among(46..60),
