@@ -187,6 +187,7 @@ bugs! {
     LendsForEver: "a leader keeps its snapshots for a member that has long caught up",
     SnapshotGoesFirst: "a snapshot is removed before the next one is written",
     NumberKept: "a log that is recovered keeps its number",
+    LostTooFar: "a voter that lacks the first of some damaged records counts as lacking them all",
     OpenedEarly: "a copy opens before it knows how far its readers had come",
     FullStays: "a replica whose disk was full never tries again",
     LinkIgnored: "a writer does not send again what was lost with a link",

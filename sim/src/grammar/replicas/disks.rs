@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::mem::replace;
+use std::ops::Range;
 
 use net_proto::bus::mesh::Image;
 use net_proto::codec::{DecodeError, Reader, Wire};
@@ -68,6 +69,26 @@ pub(super) fn rot(world: &World, truth: &Truth, node: u32) {
             return;
         }
     }
+}
+
+/// Turns a bit over in each commit that `is_hit`, of those with records up to `last` that the disk calls committed. Answers their positions.
+pub(super) fn ruin(disk: &Disk, last: u64, mut is_hit: impl FnMut(&Range<u64>) -> bool) -> Vec<Range<u64>> {
+    let mut damaged = Vec::new();
+    for (name, mut bytes) in files(disk) {
+        let mut durable = commits(&bytes);
+        durable.pop();
+        let settled = durable.iter().rev().find_map(Commit::applied).unwrap_or(0).min(last);
+        for commit in durable.iter().filter(|commit| commit.is_plain() && commit.end <= settled + 1) {
+            let count: u64 = commit.content.runs.iter().map(|run| u64::from(run.len())).sum();
+            let positions = commit.end - count..commit.end;
+            if is_hit(&positions) {
+                bytes[commit.offset + HEADER] ^= 1;
+                damaged.push(positions);
+            }
+        }
+        disk.put(&name, &bytes);
+    }
+    damaged
 }
 
 /// Turns a bit over in each snapshot of a copy, and of its folds. Once in a run, and not after a disk was lost: two members have had each.

@@ -57,6 +57,8 @@ pub(super) const JOINED: &str = "nodes have waited for the only copy of a log, a
 pub(super) const HELD: &str = "a state has gone on while a reader kept an earlier one";
 pub(super) const RESCUED: &str = "states have waited for the only voter with whole snapshots";
 pub(super) const BLINKED: &str = "a member was back for a moment, and then has missed its own records";
+pub(super) const RUINED: &str = "a reader is told of records that all voters have lost";
+pub(super) const HOLED: &str = "a record may be among those that all voters have lost";
 const LOST: &str = "a copy is lost";
 
 /// Marks that a few seeds must reach,
@@ -65,7 +67,7 @@ pub const REQUIRED: &[&str] =
 /// and those that take a campaign.
 pub const RARE: &[&str] = &[
     DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT, FLUSHED, DONE, DEAD, BACK, ALONE, AWAITED, WOKEN,
-    FORGOTTEN, OUTRUN, GIVEN_UP, DOUBTED, COMPARED, EDGE, JOINED, HELD, RESCUED, BLINKED,
+    FORGOTTEN, OUTRUN, GIVEN_UP, DOUBTED, COMPARED, EDGE, JOINED, HELD, RESCUED, BLINKED, RUINED, HOLED,
 ];
 /// Those that faults wait for.
 const MOMENTS: [&str; 4] = [LEADS, CONFIRMED, ELECTS, CHANGES];

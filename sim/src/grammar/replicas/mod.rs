@@ -17,6 +17,7 @@ mod jobs;
 mod latecomers;
 mod later;
 mod lists;
+mod ruins;
 mod scarce;
 mod stacked;
 mod trial;
@@ -69,7 +70,7 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
         truth.allow_gaps();
         truth.enter(Phase::Founding);
     }
-    if work.is_split || work.latecomers().is_some() {
+    if work.is_split || work.latecomers().is_some() || work.has_ruins() {
         truth.enter(Phase::Joining);
     }
     let config = WorldConfig { invariants_every: 64, ..WorldConfig::new(plan.seed).link(work.link.clone()) };
@@ -102,6 +103,9 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
     }
     if let Some(keeper) = work.latecomers() {
         latecomers::stand(world, work, truth, keeper)?;
+    }
+    if work.has_ruins() {
+        ruins::stand(world, work, truth)?;
     }
     if work.is_founded_first() {
         zones::spread(world, work, truth, trial::FOUNDED)?;

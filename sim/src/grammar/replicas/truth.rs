@@ -17,6 +17,7 @@ use super::disks::was_ready;
 use super::faults::{GIVEN_UP, READY};
 use super::jobs::Jobs;
 use super::later::{Crowd, Stream};
+use super::ruins::Ledger;
 use super::stacked::{self, FOREIGN, SHARDS, Stacked, Tasks};
 use super::work::Work;
 use crate::checkers::history::Log;
@@ -129,6 +130,7 @@ pub(super) struct Member {
     /// It is to have [another log](super::latecomers) open, with these voters if that is new; and has the one with this number.
     pub opens_other: Option<Voters>,
     pub other: Option<u64>,
+    pub ledger: Ledger,
     /// It is to close the log, and open it again.
     pub closes: bool,
     /// It is to ask for this, and has not yet.

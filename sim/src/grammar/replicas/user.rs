@@ -7,6 +7,7 @@ mod edges;
 mod holder;
 mod jobs;
 mod lags;
+mod ledger;
 mod other;
 mod stack;
 mod visits;
@@ -190,6 +191,7 @@ impl User {
         let is_late = !is_named && !is_learner && !self.work.is_split && self.node >= voters;
         while self.truth.is(Phase::Joining) || is_late && self.truth.all(|it| it.openings == 0) {
             self.keeps_other(&mesh).await;
+            self.keeps_ledger(&mesh).await;
             rt::sleep(LOOK).await;
         }
         loop {

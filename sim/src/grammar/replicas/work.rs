@@ -338,6 +338,11 @@ impl Work {
         }
     }
 
+    /// Whether another log is [damaged on all its voters](super::ruins) first.
+    pub const fn has_ruins(&self) -> bool {
+        matches!(self.seed % 100, 46 | 48 | 50 | 55 | 56 | 58 | 60 | 61 | 66 | 68) && self.nodes >= 4
+    }
+
     /// The node whose copy is recovered in the end.
     pub fn recovers(&self) -> Option<u32> {
         (self.seed % 7 == 2).then(|| (self.seed / 7 % u64::from(self.nodes)) as u32)

@@ -284,7 +284,7 @@ impl Replicated {
         damage.asked.take_if(|(asked, _)| *asked == node);
         if runs.is_empty() {
             let for_good = through >= from;
-            if for_good {
+            if for_good && !planted!(LostTooFar) {
                 damage.end = damage.end.min(through + 1);
             }
             damage.lacking.insert(node, for_good);
