@@ -1,7 +1,8 @@
 //! Copies that have gone back in time, or are gone: what is left is not taken for the log, nor given up.
 
 use net_proto::storage::StoreOp;
-use net_sdk::log::LogError;
+use net_sdk::log::{LogError, Start};
+use net_sdk::rt;
 
 use crate::common::machines::{Machines, id};
 use crate::common::tally::KEEP;
@@ -353,4 +354,81 @@ fn a_learner_of_the_old_log_keeps_no_voter_of_the_new_one_from_opening_it() {
     });
     let said = opened.map(|it| it.lock().unwrap().clone().map(|it| it.map(drop)));
     assert_eq!(said, [const { Some(Ok(())) }; 3]);
+}
+
+/// Whether a record of this machine is confirmed within so many seconds.
+fn confirms(all: &mut Machines, host: u32, time: u64) -> bool {
+    let log = all.log(host);
+    all.on(
+        host,
+        async move { matches!(rt::timeout(secs(time), log.append("one").unwrap()).await, Ok(Ok(_))) },
+    )
+}
+
+/// The log has grown from one voter to three. Machine 0 goes down, the others elect 1 and write on, and 0 comes back as it was when it
+/// was the only voter. It elects itself, in the term that 1 leads in.
+fn put_back_founder(seed: u64, keep: u64) -> Machines {
+    let mut all = Machines::seeded(seed, &[""; 3], |_, _| MS);
+    all.open([0], |log| log.voters([id(0)]).keep(keep));
+    write(&mut all, 0, 1);
+    let earlier = backup(&all, 0);
+    all.open(1..3, |log| log.voters([id(0)]).keep(keep));
+    members(&mut all, 1, &[0, 1, 2]);
+    all.crash(0);
+    write(&mut all, 1, 100);
+    assert_eq!(all.status(2).leader, Some(id(1)));
+    put_back(&mut all, 0, &earlier);
+    all.start(0);
+    all.open([0], |log| log.keep(keep));
+    all.run_for(secs(10));
+    all
+}
+
+#[test]
+fn a_machine_that_is_put_back_does_not_stop_the_others_of_a_log_that_trims() {
+    let said = [u64::MAX, KEEP]
+        .map(|keep| [1, 2, 3, 4].map(|seed| confirms(&mut put_back_founder(seed, keep), 2, 60)));
+    assert_eq!(said, [[true; 4]; 2]);
+}
+
+#[test]
+fn a_machine_that_is_put_back_gets_no_records_into_a_healthy_copy() {
+    let mut all = put_back_founder(1, KEEP);
+    (0..130).for_each(|_| _ = put(&mut all, 0, "stray"));
+    // Any new lane will do.
+    all.crash(2);
+    all.start(2);
+    all.open([2], |log| log.keep(KEEP));
+    all.run_for(secs(10));
+    let (log, end) = (all.log(2), all.log(1).last());
+    let shown = all.on(2, async move {
+        rt::timeout(secs(1), log.tail(Start::At(end + 1)).next()).await.ok().map(|it| format!("{it:?}"))
+    });
+    let goes_on = confirms(&mut all, 1, 60);
+    let who = |it| (0..3).find(|host| Some(id(*host)) == it);
+    let stands = [0, 1, 2]
+        .map(|host| all.status(host))
+        .map(|it| (who(it.leader), it.term, it.committed, it.voters().count(), it.strangers.len()));
+    assert_eq!((shown, goes_on), (None, true), "leader, term, committed, voters, strangers: {stands:?}");
+}
+
+/// The operator stops the machine that was put back, and restarts the follower.
+#[test]
+fn a_machine_that_was_put_back_and_is_stopped_leaves_receipts_that_say_two_disks() {
+    let mut all = put_back_founder(1, KEEP);
+    (0..130).for_each(|_| _ = put(&mut all, 0, "stray"));
+    for stops in [false, true] {
+        all.crash(2);
+        if stops {
+            all.crash(0);
+        }
+        all.start(2);
+        all.open([2], |log| log.keep(KEEP));
+        all.run_for(secs(10));
+    }
+    put(&mut all, 1, "confirmed");
+    all.run_for(secs(2));
+    let has = [1, 2]
+        .map(|host| backup(&all, host).iter().any(|(_, it)| it.windows(9).any(|it| it == b"confirmed")));
+    assert_eq!(has, [true; 2], "strangers: {:?}", [1, 2].map(|host| all.status(host).strangers.len()));
 }

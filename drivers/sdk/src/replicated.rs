@@ -150,7 +150,8 @@ impl ReplicatedLogBuilder {
     }
 
     /// Opens the log. `Ok`: this node is a member, and has reached a leader. It waits as long as that takes, and counts for the majority
-    /// meanwhile: set a [limit](rt::timeout) if you need one. Dropping the future closes the log again.
+    /// meanwhile: set a [limit](rt::timeout) if you need one. Dropping the future closes the log again. But it fails with
+    /// [`LogError::Another`] if after 10 s it has no majority, and a member has another log, as one does that was [recovered](Self::recover).
     ///
     /// This copy has all records that it ever showed. Those that came while it was closed may still be on their way here:
     /// [`ReplicatedLog::latest`] waits for them.

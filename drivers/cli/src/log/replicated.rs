@@ -204,6 +204,10 @@ fn show(mesh: &Mesh, name: &str, answers: &Answers, output: Output) -> Result<()
     }
     match (status.leader, status.log) {
         (Some(_), _) => is_one(answers),
+        (None, None) if answers.values().any(|it| !it.awaited.is_empty()) => {
+            Err(Failure::new(Code::Partial, "no node that answers has a copy of the log, but one that does not may have all its records")
+                .remedy("start the nodes that do not answer, and open the log there"))
+        }
         (None, None) => {
             Err(Failure::new(Code::Partial, "the log is not founded yet").remedy("open it on more nodes"))
         }
@@ -300,6 +304,21 @@ mod tests {
             (status.log, status.leader) = (Some(log), leader);
         }
         assert_eq!([leader, stranger, mute].map(|node| is_led(&answers, node)), [true, false, true]);
+    }
+
+    #[test]
+    fn a_majority_is_lost_only_if_the_voters_that_may_have_their_copies_are_none() {
+        let nodes = [1, 2, 3].map(|n| EntityId([n; 32]));
+        let status = |end: u64, lost: Option<EntityId>| -> Status {
+            let member = |node| json!({"node": node, "votes": true, "has_lost_vote": lost == Some(node), "is_to_vote": true, "is_heard": true});
+            serde_json::from_value(json!({"log": 7, "end": [1, end], "members": nodes.map(member)}))
+                .expect("a status")
+        };
+        let own = status(9, None);
+        let is_lost =
+            |others: [Status; 2]| is_majority_lost(&nodes[1..].iter().copied().zip(others).collect(), &own);
+        assert!(!is_lost([status(0, None), status(4, None)]));
+        assert!(is_lost([status(0, None), status(4, Some(nodes[2]))]));
     }
 
     #[test]

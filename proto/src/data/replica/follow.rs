@@ -61,10 +61,16 @@ impl Replica {
             Say::Batch { .. } | Say::Base { .. } if self.is_leader() => {}
             Say::Batch { before, committed, term, runs } => {
                 self.follow(Some(from));
+                if term == self.kept.term && self.has(before) {
+                    self.kept.leader = replica;
+                }
                 self.batch(now, before, committed, term, runs, out);
             }
             Say::Base { at, visible, listed, members } => {
                 self.follow(Some(from));
+                if at.term == self.kept.term {
+                    self.kept.leader = replica;
+                }
                 self.begin_anew(now, at, visible.min(at.position), (listed, members), out);
             }
             // It believes that this node leads.
@@ -76,7 +82,7 @@ impl Replica {
 
     /// A later term began.
     fn adopt(&mut self, term: u64, out: &mut Vec<Out>) {
-        (self.kept.term, self.kept.vote, self.is_changed) = (term, 0, true);
+        (self.kept.term, self.kept.vote, self.kept.leader, self.is_changed) = (term, 0, 0, true);
         (self.acked, self.owes_ack, self.owes_grant) = (0, false, None);
         self.matched = if planted!(MatchedStays) { self.matched } else { 0 };
         if self.is_leader() {
@@ -150,10 +156,14 @@ impl Replica {
         place.position <= self.committed || self.kept.outline.at(place.position) == Some(place)
     }
 
-    /// Whether the leader that sent this has another record than a committed one. None has while voters keep what they have promised.
+    /// Whether the leader that sent this has another record than a committed one, or is the second of its term. Neither happens while voters
+    /// keep what they have promised.
     pub(super) fn conflicts(&self, frame: &Frame) -> bool {
+        let is_second = frame.term == self.kept.term && ![0, frame.replica].contains(&self.kept.leader);
         let (known, newest) = match &frame.say {
             _ if frame.log != self.log || frame.term < self.kept.term => return false,
+            // Its places prove nothing, and those that are trimmed here could not even be compared.
+            Say::Base { .. } | Say::Batch { .. } if is_second => return true,
             Say::Base { at, .. } => (*at, None),
             Say::Batch { before, term, runs, .. } => {
                 let count: u64 = runs.iter().map(|run| u64::from(run.len())).sum();
@@ -313,7 +323,7 @@ impl Replica {
             return self.stand(out);
         }
         self.follow(Some(self.me));
-        self.role = Role::Leader;
+        (self.role, self.kept.leader) = (Role::Leader, self.kept.replica);
         // Only with a record of its own term does a leader learn what is committed.
         let begins = self.last().position + 1;
         self.lead = Lead { begins, ..Lead::default() };

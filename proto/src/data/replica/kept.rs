@@ -14,6 +14,8 @@ const MAX_TERMS: usize = 2_048;
 /// Ends of terms that a leader is told to find out where a log leaves its own.
 const TOLD: usize = 64;
 const VERSION: u8 = 1;
+/// The version of a mark that names a leader.
+const LED: u8 = 2;
 /// Added to the count of an aim whose voters are placed.
 const PLACED: u8 = 128;
 /// And to that of a log that has had all its first voters.
@@ -304,6 +306,8 @@ pub struct Kept {
     pub(super) term: u64,
     /// The copy that it voted for in this term; 0: none.
     pub(super) vote: u64,
+    /// The copy that has written its records of this term; 0: it has none, or does not know.
+    pub(super) leader: u64,
     pub(super) outline: Outline,
     /// The newest committed list of members, with its position.
     pub(super) settled: (u64, Members),
@@ -316,7 +320,7 @@ impl Kept {
     /// no copy ever had: one whose files are gone, damaged or restored from a backup begins with a new one.
     pub fn new(replica: u64) -> Self {
         let (outline, settled) = (Outline::default(), (0, Members::default()));
-        Self { replica, term: 0, vote: 0, outline, settled, later: Vec::new() }
+        Self { replica, term: 0, vote: 0, leader: 0, outline, settled, later: Vec::new() }
     }
 
     /// The first copy of a new log. It leads alone, and makes the nodes of `aim` members. Nothing is safe from the loss of this node
@@ -375,10 +379,12 @@ impl Wire for Kept {
     const NAME: &'static str = "replica-kept";
 
     fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        if r.u8("version")? != VERSION {
-            return Err(DecodeError::Invalid("version"));
-        }
+        let version @ VERSION..=LED = r.u8("version")? else { return Err(DecodeError::Invalid("version")) };
         let (replica, term, vote) = (r.u64("replica")?, number(r, "term")?, r.u64("vote")?);
+        let leader = if version == LED { r.u64("leader")? } else { 0 };
+        if version == LED && leader == 0 {
+            return Err(DecodeError::NotCanonical("leader"));
+        }
         let mut outline = Outline::new(Place::read(r)?);
         for _ in 0..r.u16("terms")? {
             let (end, last) = (Place::read(r)?, outline.last());
@@ -393,12 +399,13 @@ impl Wire for Kept {
         for _ in 0..r.u16("lists")? {
             later.push((number(r, "position")?, Members::decode(r)?));
         }
-        Ok(Self { replica, term, vote, outline, settled, later })
+        Ok(Self { replica, term, vote, leader, outline, settled, later })
     }
 
     fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
-        w.u8(VERSION)?;
-        for number in [self.replica, self.term, self.vote] {
+        let leader = (self.leader != 0).then_some(self.leader);
+        w.u8(if leader.is_some() { LED } else { VERSION })?;
+        for number in [self.replica, self.term, self.vote].into_iter().chain(leader) {
             w.u64(number)?;
         }
         self.outline.base.write(w)?;

@@ -221,12 +221,12 @@ pub fn members_samples() -> [Members; 4] {
 
 /// What replicas keep, for tests and fuzzers.
 #[doc(hidden)]
-pub fn kept_samples() -> [Kept; 3] {
+pub fn kept_samples() -> [Kept; 4] {
     let founder = Kept::founder(0x11, EntityId([1; 32]), sample_members().aim);
     let mut old = Kept { term: 5, vote: 0x22, later: [(9, sample_members())].into(), ..founder.clone() };
     old.outline.push(3, 7);
     old.outline.push(5, 2);
-    [Kept::new(0x11), founder, old]
+    [Kept::new(0x11), founder, old.clone(), Kept { leader: 0x22, ..old }]
 }
 
 /// One frame of each kind with its name, for tests, fuzzers and the page of test vectors.
