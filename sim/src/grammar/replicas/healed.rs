@@ -78,7 +78,14 @@ pub(super) fn stand(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) 
     let end = world.now() + limit;
     world.eventually(limit, "healed: that voters and leader are as asked", |_| truth.is(Phase::Over))?;
     let left = end.saturating_sub(world.now());
-    world.eventually(left, "healed: that all have read everything", |_| truth.is_read())?;
+    let are_through = |_: &World| truth.laggard().is_none();
+    world.eventually(left, "healed: that all have read everything", are_through).map_err(|failure| {
+        // Another rule may have ended the wait.
+        let Some((node, lacks)) = truth.laggard().filter(|_| failure.what.starts_with("healed")) else {
+            return failure;
+        };
+        Failure { node: Some(node), what: format!("{}; node {node} lags: {lacks}", failure.what), ..failure }
+    })?;
     let has_all = |_: &World| truth.has_all_on_top(work);
     world.eventually(limit, "healed: that all have all events and tasks", has_all)?;
     rest(world, work, truth, limit)?;

@@ -784,11 +784,19 @@ impl Truth {
         committed >= Some(last) && self.all(|it| it.is_done && it.rests_at == committed && has_all(it))
     }
 
-    /// Whether nobody appends any more, and all have read and folded all that anybody has, or was told of.
-    pub fn is_read(&self) -> bool {
+    /// A node that still appends, or has not read and folded all that anybody has, or was told of; and what it lacks.
+    pub fn laggard(&self) -> Option<(u32, String)> {
         let Book { records, told, members, .. } = &*self.book();
         let last = records.last_key_value().map_or(0, |(position, _)| *position).max(*told);
-        members.iter().all(|it| it.is_done && it.read == last && it.folded >= last)
+        let lacks = |it: &Member| match it {
+            Member { is_done: false, .. } => Some("it still waits for an append".into()),
+            Member { read, .. } if *read != last => Some(format!("its reader is at {read} of {last}")),
+            Member { folded, .. } if *folded < last => {
+                Some(format!("`latest` and the state `sum` have come only to {folded} of {last}"))
+            }
+            _ => None,
+        };
+        (0..).zip(members).find_map(|(node, it)| Some((node, lacks(it)?)))
     }
 }
 
