@@ -97,7 +97,7 @@ pub(super) struct Member {
     pub followed: Option<u64>,
     /// Since when a reader that keeps a state waits for a later one.
     pub holds_since: Option<Duration>,
-    /// Records that its disk had before it read them; and in the end those that it keeps aside, unless they were too many.
+    /// Records that its disk had before it read them, or that it has appended and is in doubt of; and in the end those that it keeps aside, unless they were too many.
     pub unread: BTreeSet<u64>,
     pub aside: Option<BTreeSet<u64>>,
     /// The position that its database goes through.

@@ -710,6 +710,7 @@ impl User {
                             self.gives_up(record);
                             return Err(error.into());
                         }
+                        self.truth.of(self.node, |it| it.unread.extend(records));
                     }
                 }
             }
