@@ -8,6 +8,7 @@ mod holder;
 mod jobs;
 mod lags;
 mod ledger;
+mod nearby;
 mod other;
 mod stack;
 mod visits;
@@ -218,6 +219,7 @@ impl User {
             let opened = match is_backup {
                 true => log.restore().await,
                 false if is_learner && self.work.reads_nearby() => log.nearby().await,
+                false if self.work.has_early_readers() => self.opens_beside_reader(&mesh, log).await,
                 false => log.open().await,
             };
             sometimes!(RESTORED, is_backup && opened.is_ok());

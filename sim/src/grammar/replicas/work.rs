@@ -300,6 +300,11 @@ impl Work {
         self.seed / 100 % 2 == 1
     }
 
+    /// Whether a reader asks for the copy nearby while its node is still opening that.
+    pub const fn has_early_readers(&self) -> bool {
+        matches!(self.seed % 20, 2 | 6 | 8 | 16 | 18)
+    }
+
     /// Whether orders go through other members, where those are visited.
     pub const fn orders_remotely(&self) -> bool {
         self.visits && self.seed / 100 % 2 == 1
