@@ -60,6 +60,7 @@ pub(super) const BLINKED: &str = "a member was back for a moment, and then has m
 pub(super) const RUINED: &str = "a reader is told of records that all voters have lost";
 pub(super) const HOLED: &str = "a record may be among those that all voters have lost";
 pub(super) const EARLY: &str = "a reader gets a copy that is still being opened";
+pub(super) const PAGED: &str = "a caller is told that records were removed";
 const LOST: &str = "a copy is lost";
 
 /// Marks that a few seeds must reach,
@@ -69,7 +70,7 @@ pub const REQUIRED: &[&str] =
 pub const RARE: &[&str] = &[
     DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT, FLUSHED, DONE, DEAD, BACK, ALONE, AWAITED, WOKEN,
     FORGOTTEN, OUTRUN, GIVEN_UP, DOUBTED, COMPARED, EDGE, JOINED, HELD, RESCUED, BLINKED, RUINED, HOLED,
-    EARLY,
+    EARLY, PAGED,
 ];
 /// Those that faults wait for.
 const MOMENTS: [&str; 4] = [LEADS, CONFIRMED, ELECTS, CHANGES];

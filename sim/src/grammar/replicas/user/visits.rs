@@ -3,10 +3,10 @@
 use std::future::pending;
 
 use net_proto::rpc::Ran;
-use net_sdk::log::Entry;
+use net_sdk::log::{Entry, Gone};
 use net_sdk::{EntityId, Mesh, RemoteLog, rt};
 
-use super::super::faults::{HAS_RUN, ORDERED, VISITED};
+use super::super::faults::{HAS_RUN, ORDERED, PAGED, VISITED};
 use super::super::lists::Heavy;
 use super::super::truth::{Answer, Member, Phase};
 use super::super::work::{body, number};
@@ -18,7 +18,7 @@ use crate::sometimes;
 impl User {
     /// Calls other members while things break, and does not wait for one call before the next.
     pub(super) async fn visits(self, mesh: Mesh) -> Ended {
-        let mut rng = self.rng(5);
+        let (mut rng, mut pages) = (self.rng(5), self.rng(20));
         self.until_errands().await;
         while self.truth.is(Phase::Errands) {
             let nodes = [(); 2].map(|()| rng.below(self.work.nodes.into()) as u32);
@@ -32,6 +32,9 @@ impl User {
                 }
                 ([Some(log), _], _) => drop(rt::spawn(self.clone().calls(log))),
                 _ => {}
+            }
+            if let Some(log) = self.log_at(&mesh, nodes[1]).filter(|_| pages.chance(150_000)) {
+                drop(rt::spawn(self.clone().pages(log, pages.below(self.truth.furthest().max(1)))));
             }
             rt::sleep(ms(rng.range(1, self.work.pace))).await;
         }
@@ -97,6 +100,30 @@ impl User {
             sometimes!(VISITED);
             if (found.position, number(&found.value)) != (position, Some(record)) {
                 self.judge(Err(format!("same: a call for record {record} at {position} gets another one")));
+            }
+        }
+    }
+
+    /// Reads behind this position at another member, and has to get what the readers there do.
+    async fn pages(self, log: RemoteLog, mut before: u64) {
+        for entry in log.read(before + 1).await.unwrap_or_default() {
+            match entry {
+                // The first to read a record checks its disk, too.
+                Entry::Record(record) if record.position > self.truth.furthest() => return,
+                Entry::Record(record) => {
+                    let found = number(&record.value).unwrap_or(u64::MAX);
+                    self.judge(self.truth.reads(before, record.position, found));
+                    self.judge(self.truth.is_timed("a caller", record.position, record.time));
+                    before = record.position;
+                }
+                Entry::Lost { positions, why: Gone::Expired } if self.work.trims => {
+                    sometimes!(PAGED);
+                    before = positions.end - 1;
+                }
+                Entry::Lost { positions, why } => {
+                    return self
+                        .judge(Err(format!("kept: a caller is told that {positions:?} are lost: {why}")));
+                }
             }
         }
     }
