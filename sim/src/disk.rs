@@ -77,6 +77,8 @@ struct Medium {
     faults: BTreeMap<usize, DiskFault>,
     /// What the next operation takes longer.
     delay: Duration,
+    /// Files whose next sync fails.
+    doomed: BTreeSet<String>,
     injured: u64,
     /// Most bytes in files.
     size: u64,
@@ -151,6 +153,7 @@ impl Disk {
             life: 0,
             faults: BTreeMap::new(),
             delay: Duration::ZERO,
+            doomed: BTreeSet::new(),
             injured: 0,
             size: u64::MAX,
             beside: Vec::new(),
@@ -226,6 +229,11 @@ impl Disk {
     /// Whether that has not been asked for yet.
     pub fn will_delay(&self) -> bool {
         !self.medium().delay.is_zero()
+    }
+
+    /// The next sync of each of these files fails, in the place of those that were named before. Answers which of those are left.
+    pub fn fail_syncs(&self, files: BTreeSet<String>) -> BTreeSet<String> {
+        std::mem::replace(&mut self.medium().doomed, files)
     }
 
     /// The power fails. Of what was not synced any part may have reached the medium; the seed picks
@@ -314,6 +322,12 @@ impl Disk {
         self.medium().files.iter().rev().find_map(|(name, inode)| look(name, &inode.medium))
     }
 
+    /// The files that show something else than what is synced of them. No fault hits that.
+    pub fn unsynced(&self) -> Vec<String> {
+        let medium = self.medium();
+        medium.files.iter().filter(|(_, it)| it.view != it.medium).map(|(name, _)| name.clone()).collect()
+    }
+
     /// Puts a durable file there.
     pub fn put(&self, name: &str, bytes: &[u8]) {
         let inode =
@@ -354,7 +368,7 @@ impl Holder {
         medium.done += 1;
         let failed =
             medium.hits(Chance::Error, |f| if let DiskFault::Errors(ppm) = f { Some(*ppm) } else { None });
-        if failed {
+        if failed || matches!(&op, StoreOp::Sync { file } if medium.doomed.remove(file)) {
             // A sync that failed says nothing about what reached the medium: the file is poisoned.
             if let StoreOp::Sync { file } = &op
                 && self.open.contains(file)

@@ -34,6 +34,20 @@ pub(super) fn folder(world: &World, node: u32, disk: u32) -> Disk {
     world.disk(node, path(disk))
 }
 
+/// The one with the snapshots that a node passes on, on its first disk.
+pub(super) fn snapshots(world: &World, node: u32) -> Disk {
+    world.disk(node, path(0) + "/snapshots")
+}
+
+/// The files in that folder to which the next snapshots of its folds are fetched.
+pub(super) fn parts(snapshots: &Disk) -> BTreeSet<String> {
+    let part = |file: &String| {
+        let mut words = file.split('.');
+        Some(format!("{}.{}.part", words.next()?, words.next()?))
+    };
+    names(snapshots).iter().filter_map(part).collect()
+}
+
 /// The folders of each node, on its first disk and on its second.
 pub(super) fn folders(world: &World, nodes: u32) -> Vec<[Disk; 2]> {
     (0..nodes).map(|node| [0, 1].map(|disk| folder(world, node, disk))).collect()
@@ -390,6 +404,11 @@ pub(super) fn guard(world: &mut World, work: Work, truth: Truth, mut looks: Vec<
             continue;
         }
         let disk = truth.of(node, |it| it.disk);
+        // The next one mostly replaces it before the power fails.
+        let unsynced = world.disk(node, path(disk) + "/snapshots").unsynced();
+        if let Some(name) = unsynced.iter().find(|name| is_named(name)) {
+            world.fail(Some(node), format!("durable: the snapshot {name} has its name, and is not synced"));
+        }
         // A copy that is recovered is the only voter, and gets other records.
         let is_alone = truth.is(Phase::Recovery(node)) || truth.is(Phase::Recovered);
         if !is_alone && let Err(what) = are_whole(&world.disk(node, path(disk) + "/snapshots"), &truth) {

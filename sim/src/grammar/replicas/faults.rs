@@ -61,6 +61,7 @@ pub(super) const RUINED: &str = "a reader is told of records that all voters hav
 pub(super) const HOLED: &str = "a record may be among those that all voters have lost";
 pub(super) const EARLY: &str = "a reader gets a copy that is still being opened";
 pub(super) const PAGED: &str = "a caller is told that records were removed";
+pub(super) const STUMBLED: &str = "a snapshot has arrived after its sync had failed";
 const LOST: &str = "a copy is lost";
 
 /// Marks that a few seeds must reach,
@@ -70,7 +71,7 @@ pub const REQUIRED: &[&str] =
 pub const RARE: &[&str] = &[
     DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT, FLUSHED, DONE, DEAD, BACK, ALONE, AWAITED, WOKEN,
     FORGOTTEN, OUTRUN, GIVEN_UP, DOUBTED, COMPARED, EDGE, JOINED, HELD, RESCUED, BLINKED, RUINED, HOLED,
-    EARLY, PAGED,
+    EARLY, PAGED, STUMBLED,
 ];
 /// Those that faults wait for.
 const MOMENTS: [&str; 4] = [LEADS, CONFIRMED, ELECTS, CHANGES];

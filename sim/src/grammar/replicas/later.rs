@@ -1,11 +1,13 @@
 //! What the busy applications of a plan never do: nothing at all, go on without an answer, and more than a leader remembers.
 
+use std::collections::BTreeSet;
+
 use net_proto::time::Duration;
 
 use super::absence::GONE;
 use super::commits::{newest, oldest};
 use super::disks;
-use super::faults::{BLINKED, DOUBTED, WOKEN};
+use super::faults::{BLINKED, DOUBTED, STUMBLED, WOKEN};
 use super::hunt::all_but;
 use super::trial::{FOUNDED, REPLACED, election};
 use super::truth::{Phase, Truth};
@@ -171,6 +173,29 @@ pub(super) fn nap(world: &mut World, work: &Work, truth: &Truth) -> Result<(), F
     truth.of(node, |it| it.writes_nothing = false);
     let since = truth.now();
     world.eventually(limit, "rested: that all write again", |_| truth.all(|it| it.served > since))
+}
+
+/// A member is back behind records that are gone, and for each fold the first sync of what it fetches fails. The errors of a plan
+/// rarely hit that one operation, and leave the next attempt alone.
+pub(super) fn stumble(world: &mut World, work: &Work, truth: &Truth) -> Result<(), Failure> {
+    truth.enter(Phase::Calm);
+    // Nobody trims without the first node if that computes a state of its own.
+    let node = 1 + (work.seed / 5 % u64::from(work.nodes - 1)) as u32;
+    cut(world, work, node, 1)?;
+    leave_behind(world, work, truth, node)?;
+    // So the second attempt is mostly for the same snapshots.
+    cut(world, work, node, 10)?;
+
+    let (disk, last) = (disks::snapshots(world, node), truth.furthest());
+    let parts = disks::parts(&disk);
+    disk.fail_syncs(parts.clone());
+    let is_back = |_: &World| truth.of(node, |it| it.folded >= last);
+    world.eventually(FOUNDED, "stumbled: that a member gets the snapshots in the end", is_back)?;
+    // For those of its other folds.
+    world.run_for(ANSWERED)?;
+    let left = disk.fail_syncs(BTreeSet::new());
+    sometimes!(STUMBLED, left != parts);
+    Ok(())
 }
 
 /// One member appends under many names, and the next one repeats those that the leader has forgotten.

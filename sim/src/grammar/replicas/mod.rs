@@ -131,6 +131,9 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
     if work.blinks() {
         later::blink(world, work, truth)?;
     }
+    if work.stumbles() {
+        later::stumble(world, work, truth)?;
+    }
     truth.enter(Phase::Errands);
     faults::schedule(world, plan, work, truth);
     world.run_for(plan.time)?;

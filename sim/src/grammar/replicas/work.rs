@@ -325,6 +325,11 @@ impl Work {
         matches!(self.seed % 100, 22 | 27 | 62 | 67) && self.least >= 3
     }
 
+    /// Whether the disk of a member [fails as that fetches snapshots](super::later::stumble).
+    pub const fn stumbles(&self) -> bool {
+        matches!(self.seed % 100, 2 | 37 | 42 | 82 | 87) && self.least >= 3
+    }
+
     /// Whether there are [more names](super::later::crowd) than a leader remembers.
     pub const fn is_crowded(&self) -> bool {
         matches!(self.seed % 100, 26 | 66 | 86)
