@@ -188,6 +188,8 @@ bugs! {
     SnapshotGoesFirst: "a snapshot is removed before the next one is written",
     NumberKept: "a log that is recovered keeps its number",
     LostTooFar: "a voter that lacks the first of some damaged records counts as lacking them all",
+    ForgottenInUse: "a fold is forgotten though another member has it open",
+    RefusalLapses: "the refusal of a voter counts only while that is heard",
     OpenedEarly: "a copy opens before it knows how far its readers had come",
     FullStays: "a replica whose disk was full never tries again",
     LinkIgnored: "a writer does not send again what was lost with a link",

@@ -679,6 +679,7 @@ impl Keeper {
             match answer {
                 Some(Ok(())) => _ = refusals.remove(&key(voter)),
                 Some(Err(no)) => _ = refusals.insert(key(voter), *no),
+                None if net_proto::planted!(RefusalLapses) => _ = refusals.remove(&key(voter)),
                 None => {}
             }
         }

@@ -465,7 +465,9 @@ impl Keeper {
                     _ = answer.try_send(());
                 }
             }
-            Ask::Forget(name, _) if self.group.is_open_elsewhere(&name) => {
+            Ask::Forget(name, _)
+                if self.group.is_open_elsewhere(&name) && !net_proto::planted!(ForgottenInUse) =>
+            {
                 tracing::warn!(fold = %name, "a fold is not forgotten, as another member has it open: close it there first");
             }
             Ask::Forget(name, last) if Saved::is_name(&name) => {

@@ -62,6 +62,9 @@ pub(super) const HOLED: &str = "a record may be among those that all voters have
 pub(super) const EARLY: &str = "a reader gets a copy that is still being opened";
 pub(super) const PAGED: &str = "a caller is told that records were removed";
 pub(super) const STUMBLED: &str = "a snapshot has arrived after its sync had failed";
+pub(super) const UNUSED: &str = "a fold is forgotten once nobody has it open";
+pub(super) const WITHDRAWN: &str = "a member whose disk hangs serves nobody";
+pub(super) const BARRED: &str = "a member is refused by a voter that is away";
 const LOST: &str = "a copy is lost";
 
 /// Marks that a few seeds must reach,
@@ -71,7 +74,7 @@ pub const REQUIRED: &[&str] =
 pub const RARE: &[&str] = &[
     DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT, FLUSHED, DONE, DEAD, BACK, ALONE, AWAITED, WOKEN,
     FORGOTTEN, OUTRUN, GIVEN_UP, DOUBTED, COMPARED, EDGE, JOINED, HELD, RESCUED, BLINKED, RUINED, HOLED,
-    EARLY, PAGED, STUMBLED,
+    EARLY, PAGED, STUMBLED, UNUSED, WITHDRAWN, BARRED,
 ];
 /// Those that faults wait for.
 const MOMENTS: [&str; 4] = [LEADS, CONFIRMED, ELECTS, CHANGES];

@@ -6,6 +6,7 @@
 //! is healed all write again, the voters and the leader can be chosen, and the history of all calls has to be linearizable.
 
 mod absence;
+mod annex;
 mod archive;
 mod ballots;
 mod commits;
@@ -70,7 +71,7 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
         truth.allow_gaps();
         truth.enter(Phase::Founding);
     }
-    if work.is_split || work.latecomers().is_some() || work.has_ruins() {
+    if work.is_split || work.latecomers().is_some() || work.has_ruins() || work.has_annex() {
         truth.enter(Phase::Joining);
     }
     let config = WorldConfig { invariants_every: 64, ..WorldConfig::new(plan.seed).link(work.link.clone()) };
@@ -106,6 +107,9 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
     }
     if work.has_ruins() {
         ruins::stand(world, work, truth)?;
+    }
+    if work.has_annex() {
+        annex::stand(world, work, truth)?;
     }
     if work.is_founded_first() {
         zones::spread(world, work, truth, trial::FOUNDED)?;

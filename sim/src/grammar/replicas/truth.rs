@@ -11,6 +11,7 @@ use net_proto::time::{Duration, Instant};
 use net_sdk::log::{AppendName, Status};
 
 use super::absence::Stage;
+use super::annex::Annex;
 use super::archive::Archive;
 use super::commits::{behind, has_list, synced};
 use super::disks::was_ready;
@@ -131,6 +132,7 @@ pub(super) struct Member {
     pub opens_other: Option<Voters>,
     pub other: Option<u64>,
     pub ledger: Ledger,
+    pub annex: Annex,
     /// It is to close the log, and open it again.
     pub closes: bool,
     /// It is to ask for this, and has not yet.

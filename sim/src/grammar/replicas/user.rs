@@ -1,5 +1,6 @@
 //! An application on the whole SDK that keeps the log, and does everything that one can do with it.
 
+mod annex;
 mod bus;
 mod crowd;
 mod each;
@@ -193,6 +194,7 @@ impl User {
         while self.truth.is(Phase::Joining) || is_late && self.truth.all(|it| it.openings == 0) {
             self.keeps_other(&mesh).await;
             self.keeps_ledger(&mesh).await;
+            self.keeps_annex(&mesh).await;
             rt::sleep(LOOK).await;
         }
         loop {

@@ -353,6 +353,11 @@ impl Work {
         matches!(self.seed % 100, 46 | 48 | 50 | 55 | 56 | 58 | 60 | 61 | 66 | 68) && self.nodes >= 4
     }
 
+    /// Whether names are [forgotten and refused](super::annex) on another log first.
+    pub const fn has_annex(&self) -> bool {
+        matches!(self.seed % 100, 6 | 26 | 81 | 91) && self.nodes >= 3
+    }
+
     /// The node whose copy is recovered in the end.
     pub fn recovers(&self) -> Option<u32> {
         (self.seed % 7 == 2).then(|| (self.seed / 7 % u64::from(self.nodes)) as u32)
