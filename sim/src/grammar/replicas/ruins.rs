@@ -11,7 +11,7 @@ use net_proto::time::Duration;
 
 use super::commits::synced;
 use super::disks;
-use super::faults::{HOLED, RUINED};
+use super::faults::{HOLED, INHERITED, RUINED};
 use super::hunt::all_but;
 use super::trial::{FOUNDED, STEADY};
 use super::truth::{Phase, Truth};
@@ -46,6 +46,39 @@ pub(super) struct Ledger {
     /// It is to read all up to the latest.
     pub reads: bool,
     pub found: Option<Found>,
+    /// It is to open the states, and keep them open.
+    pub computes: bool,
+    pub states: Option<States>,
+}
+
+/// What the states of a member have, up to the latest.
+#[derive(Debug)]
+pub(super) struct States {
+    /// One that can miss records, with those that it names as lost.
+    pub lenient: Found,
+    /// One that cannot; or the gap at which it has ended.
+    pub strict: Result<Found, Range<u64>>,
+}
+
+impl States {
+    /// As [`Found::fits`].
+    fn fit(&self, written: &BTreeMap<u64, u64>, holder: impl Fn(u64) -> Option<u32>) -> Verdict {
+        self.lenient
+            .fits(written, &holder)
+            .map_err(|what| format!("{what}, by a state that can miss records"))?;
+        match &self.strict {
+            Ok(Found { lost, .. }) if !lost.is_empty() => {
+                Err(format!("lost: a state that needs all records goes on without {lost:?}"))
+            }
+            Ok(found) => {
+                found.fits(written, &holder).map_err(|what| format!("{what}, by a state that needs all"))
+            }
+            Err(gap) => match written.range(gap.clone()).find_map(|(at, _)| Some((at, holder(*at)?))) {
+                Some((at, node)) => Err(format!("lost: a state ends at {gap:?}, and node {node} has {at}")),
+                None => Ok(()),
+            },
+        }
+    }
 }
 
 /// What a reader was given.
@@ -112,6 +145,24 @@ fn wait(
     world.run_for(Duration::ZERO)
 }
 
+/// These nodes open the states at once. What those have.
+fn compute(
+    world: &mut World,
+    work: &Work,
+    truth: &Truth,
+    deaf: Option<u32>,
+    nodes: &[u32],
+) -> Result<Vec<(u32, States)>, Failure> {
+    nodes.iter().for_each(|node| truth.of(*node, |it| it.ledger.computes = true));
+    let mut all = Vec::new();
+    for node in nodes.iter().copied() {
+        let what = format!("that the states of node {node} open, or end with a gap");
+        wait(world, work, deaf, &what, || truth.of(node, |it| it.ledger.states.is_some()))?;
+        all.extend(truth.of(node, |it| it.ledger.states.take()).map(|states| (node, states)));
+    }
+    Ok(all)
+}
+
 pub(super) fn stand(world: &mut World, work: &Work, truth: &Truth) -> Result<(), Failure> {
     let rng = &mut Rng::new(work.seed, Domain::Application, KEY);
     let mut all: Vec<u32> = (0..work.nodes).collect();
@@ -145,6 +196,11 @@ pub(super) fn stand(world: &mut World, work: &Work, truth: &Truth) -> Result<(),
     wait(world, work, Some(deaf), "that all is confirmed", || answered().sum::<u64>() == RECORDS)?;
     sound.iter().for_each(|node| truth.of(*node, |it| it.ledger.reads = true));
     wait(world, work, Some(deaf), "that all read a sound log", || sound.iter().all(has_read))?;
+    // The states of this one have all records from before the damage.
+    let elder = (work.seed % 4 < 2).then(|| sound[(work.seed / 4) as usize % sound.len()]);
+    if let Some(elder) = elder {
+        compute(world, work, truth, Some(deaf), &[elder])?;
+    }
     let mut written: BTreeMap<u64, u64> = BTreeMap::new();
     for node in &sound {
         written.extend(truth.of(*node, |it| take(&mut it.ledger.found)).unwrap_or_default().records);
@@ -201,6 +257,21 @@ pub(super) fn stand(world: &mut World, work: &Work, truth: &Truth) -> Result<(),
         world.fail(Some(deaf), format!("lost: its record was at {first}, and is confirmed at {at}"));
     }
     sometimes!(HOLED, receipt() == Some(None));
+
+    // The others get its states only while those are open.
+    let (first, others): (Vec<u32>, Vec<u32>) = all.iter().partition(|node| Some(**node) == elder);
+    let by_voter = |at: u64| voters.iter().copied().find(|it| whole.contains(&(*it, at)));
+    for nodes in [first, others] {
+        for (node, states) in compute(world, work, truth, None, &nodes)? {
+            if let Err(what) = states.fit(&written, |at| by_voter(at).or(elder)) {
+                world.fail(
+                    Some(node),
+                    format!("{what}; {voters:?} vote, and {elder:?} had the states before"),
+                );
+            }
+        }
+    }
+    sometimes!(INHERITED, elder.is_some() && written.keys().any(|at| by_voter(*at).is_none()));
     all.iter().for_each(|node| truth.of(*node, |it| it.ledger.voters = None));
     wait(world, work, None, "that all close the log again", || !all.iter().any(is_open))?;
     truth.enter(Phase::Calm);
