@@ -643,6 +643,7 @@ impl Replicated {
 
     fn down(&mut self, now: Instant, node: EntityId) {
         self.trimming.down(node);
+        self.steering.placed = None;
         if self.others.remove(&node).is_some_and(|other| other.is_up) {
             self.raft(now, In::Down(node));
         }

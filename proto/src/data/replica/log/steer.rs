@@ -374,7 +374,8 @@ impl Replicated {
         Some(stays.map_or(nearest, |(_, node)| node))
     }
 
-    /// An aim with one voter in a better place, if there is one. `None`: this is not the time to look.
+    /// An aim with one voter in a better place, if there is one; or as it was before, if the learner that was chosen has dropped out.
+    /// `None`: this is not the time to look.
     fn better_voters(&self, replica: &Replica) -> Option<Option<Vec<(EntityId, bool)>>> {
         let (listed, members) = replica.kept.newest();
         let is_new = self.steering.placed != Some((replica.term(), *listed));
@@ -399,7 +400,14 @@ impl Replicated {
         let better = || {
             let fixed = usize::from(members.policy.preferred.is_some());
             let (old, new) = placement::swap(&sites(&voters)?, fixed, &sites(&others)?)?;
-            let (old, new) = (*voters.get(old)?, *others.get(new)?);
+            Some((*voters.get(old)?, *others.get(new)?))
+        };
+        // It would never end, and so no other one begin.
+        let undone = || {
+            let leaving = voters.iter().find(|node| members.aim.contains(&(**node, false)))?;
+            Some((self.dropout(replica)?, *leaving))
+        };
+        let exchanged = |(old, new)| {
             let swapped = |node| {
                 if node == old {
                     new
@@ -409,9 +417,21 @@ impl Replicated {
                     node
                 }
             };
-            Some(members.aim.iter().map(|(node, votes)| (swapped(*node), *votes)).collect())
+            members.aim.iter().map(|(node, votes)| (swapped(*node), *votes)).collect()
         };
-        Some(is_at_aim.then(better).flatten())
+        Some(if is_at_aim { better() } else { undone() }.map(exchanged))
+    }
+
+    /// A member that is to vote and does not yet, and that has gone or become unfit. Not the preferred one.
+    pub(super) fn dropout(&self, replica: &Replica) -> Option<EntityId> {
+        let members = replica.members();
+        let is_out = |node: &EntityId| {
+            !replica.hears(node) || self.others.get(node).is_some_and(|other| other.standing.is_unfit)
+        };
+        let learners = members.list.iter().filter(|it| !it.votes).map(|it| it.node);
+        learners
+            .filter(|node| *node != self.me && Some(*node) != members.policy.preferred)
+            .find(|node| members.aim.contains(&(*node, true)) && is_out(node))
     }
 }
 

@@ -477,6 +477,16 @@ impl Replicated {
             |node: &EntityId| self.others.get(node).filter(|_| replica.hears(node)).map(|other| other.room);
         let aim = &replica.members().aim;
         let full = aim.iter().position(|(node, votes)| *votes && room(node) == Some(Room::StepsAside));
+        // One that still votes is relieved by another learner, if the one that was chosen has dropped out.
+        let full = full.or_else(|| {
+            let is_leaving = |node: &EntityId| aim.contains(&(*node, false));
+            replica
+                .members()
+                .voters()
+                .find(|it| room(&it.node) == Some(Room::StepsAside) && is_leaving(&it.node))?;
+            let dropout = self.dropout(replica)?;
+            aim.iter().position(|(node, _)| *node == dropout)
+        });
         let Some(full) = full.filter(|_| replica.is_leader()) else { return };
         let able =
             aim.iter().enumerate().filter(|(_, (node, votes))| !votes && room(node) == Some(Room::Enough));
