@@ -1,11 +1,13 @@
 //! A record that all voters have lost lives on in the states that have applied it, and other members get those.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use net_proto::storage::StoreOp;
 use net_sdk::channel::Item;
+use net_sdk::db::NetDb;
 use net_sdk::fold::{Fold, FoldError, Folded, Old};
 use net_sdk::log::Gone;
 use net_sdk::{Channel, rt};
@@ -742,4 +744,99 @@ fn a_short_state_takes_the_whole_one_though_the_records_since_take_three_seconds
         lacks_after(|all| _ = write(all, 0, 2_000), slow)
     };
     assert_eq!([MS, 900 * MS].map(read_at), [0, 0]);
+}
+
+fn db(all: &mut Machines, host: u32) -> NetDb {
+    let log = all.log(host);
+    all.on(host, async move { NetDb::on(&log).await.expect("it opens") })
+}
+
+fn create(all: &mut Machines, host: u32, db: &NetDb, title: String) {
+    let db = db.clone();
+    all.on(host, async move { db.tasks().create(title).await.expect("it is made") });
+}
+
+fn titles(all: &mut Machines, host: u32, db: &NetDb) -> BTreeSet<String> {
+    let (log, db) = (all.log(host), db.clone());
+    all.on(host, async move {
+        let state = db.fold().through(log.latest().await.unwrap()).await.unwrap();
+        state.tasks.iter().map(|(_, it)| it.title.clone()).collect()
+    })
+}
+
+/// The only voter loses `first` before its state has a snapshot, and `second` afterwards. Which tasks it lacks, and which a new member does.
+fn damage_spreads(first: &[usize], second: &[usize]) -> [Vec<usize>; 2] {
+    let title = |n: &usize| format!("task number {n:02}");
+    let mut all = Machines::new(&[""; 2]);
+    all.open([0], |log| log.voters([id(0)]));
+    let mut old = db(&mut all, 0);
+    (0..12).for_each(|n| create(&mut all, 0, &old, title(&n)));
+    all.run_for(secs(2));
+    for (lost, closes) in [(first, false), (second, true)] {
+        if closes {
+            all.on(0, async move { old.close().await });
+        }
+        let lost: Vec<String> = lost.iter().map(title).collect();
+        restart_damaged(&mut all, 0, &lost.iter().map(String::as_str).collect::<Vec<_>>());
+        old = db(&mut all, 0);
+    }
+    all.open([1], |log| log.voters([id(0)]));
+    let new = db(&mut all, 1);
+    all.run_for(secs(30));
+    [(0, old), (1, new)].map(|(host, db)| {
+        let has = titles(&mut all, host, &db);
+        (0..12).filter(|n| !has.contains(&title(n))).collect()
+    })
+}
+
+#[test]
+fn a_new_member_gets_the_tasks_next_to_one_that_was_lost_earlier() {
+    let cases: [(&[usize], &[usize]); 6] = [
+        (&[3], &[8]),
+        (&[3], &[5]),
+        (&[5], &[3]),
+        (&[3], &[4]),
+        (&[3], &[4, 5, 6, 7]),
+        (&[7], &[3, 4, 5, 6]),
+    ];
+    let said = cases.map(|(first, second)| damage_spreads(first, second));
+    assert!(said.iter().all(|[old, new]| old == new), "{said:?}");
+}
+
+fn lacks(all: &mut Machines, host: u32, db: &NetDb) -> Vec<usize> {
+    let has = titles(all, host, db);
+    (0..12).filter(|n| !has.contains(&format!("task number {n:02}"))).collect()
+}
+
+/// A learner has shown tasks 0 to 6, and is cut off. The only voter loses these, and its state has no snapshot. What the learner lacks
+/// when it is back.
+fn learner_lacks(lost: &[usize]) -> Vec<usize> {
+    let title = |n: &usize| format!("task number {n:02}");
+    let mut all = Machines::new(&[""; 2]);
+    all.open(0..2, |log| log.voters([id(0)]).keep(64 << 20));
+    let (theirs, own) = (db(&mut all, 0), db(&mut all, 1));
+    (0..7).for_each(|n| create(&mut all, 0, &theirs, title(&n)));
+    all.run_for(secs(1));
+    let shown = own.clone();
+    assert_eq!(all.on(1, async move { shown.read().await.unwrap().tasks.len() }), 7);
+    all.world.partition(&[0], &[1], true);
+    all.run_for(secs(10));
+    (7..12).for_each(|n| create(&mut all, 0, &theirs, title(&n)));
+    all.run_for(secs(2));
+    all.crash(0);
+    lost.iter().for_each(|n| damage(&mut all, 0, title(n).as_bytes()));
+    all.start(0);
+    all.open([0], |log| log.keep(64 << 20));
+    let theirs = db(&mut all, 0);
+    // Its next snapshot.
+    all.on(0, async move { theirs.fold().close().await });
+    let _theirs = db(&mut all, 0);
+    all.world.partition(&[0], &[1], false);
+    all.run_for(secs(70));
+    lacks(&mut all, 1, &own)
+}
+
+#[test]
+fn an_open_state_keeps_the_tasks_that_it_has_shown() {
+    assert_eq!([learner_lacks(&[3, 4, 5, 8]), learner_lacks(&[3, 4, 5, 6, 7, 8])], [vec![8], vec![7, 8]]);
 }

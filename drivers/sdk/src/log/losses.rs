@@ -14,14 +14,14 @@ impl Losses {
         Self(progress.skipped().filter(|it| it.is_lost()).map(|it| it.positions.clone()).collect())
     }
 
-    /// Whether one of these records is among them.
-    pub fn touches(&self, positions: &Range<u64>) -> bool {
-        self.0.iter().any(|it| it.start < positions.end && positions.start < it.end)
+    /// Whether all of these records are among them.
+    pub fn covers(&self, positions: &Range<u64>) -> bool {
+        self.0.iter().fold(positions.start, |next, it| if it.contains(&next) { it.end } else { next })
+            >= positions.end
     }
 
-    /// Whether one that is `before` this position was spared the `other` state. Ranges that overlap count as one loss: copies
-    /// differ in how many records of the log's own share a commit with those for readers.
+    /// Whether one that is `before` this position was spared the `other` state.
     pub fn exceeds(&self, other: &Self, before: u64) -> bool {
-        self.0.iter().any(|it| it.end <= before && !other.touches(it))
+        self.0.iter().any(|it| !other.covers(&(it.start..it.end.min(before))))
     }
 }

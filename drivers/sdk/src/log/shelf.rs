@@ -34,9 +34,9 @@ pub(crate) enum Ask {
     /// Others may have this snapshot. The channel is closed when it is durable, or of no use; a message says: not now.
     /// True: a caller waits for it, so it is not held back for a member.
     Offer(String, Snapshot, bool, Sender<()>),
-    /// A snapshot that goes at least through this position, whose record the copy lacks, and why. The channel is closed if no member has one.
+    /// A snapshot that goes at least through these positions, whose records the copy lacks, and why. The channel is closed if no member has one.
     /// `None`: any will do, and no voter is waited for, as the records may be there.
-    Load(String, Option<(u64, Gone)>, Sender<Snapshot>),
+    Load(String, Option<(Range<u64>, Gone)>, Sender<Snapshot>),
     /// Another member needs a snapshot.
     Make(Wish),
     /// These bytes of the snapshot that this copy holds, as far as it has them, and its position. The channel is closed if there is none to read.
@@ -76,8 +76,8 @@ type Call = (Sender<()>, Receiver<()>);
 #[derive(Debug)]
 pub(crate) struct Wish {
     pub name: String,
-    /// Of a record that it is to have, and that no voter has any more.
-    pub position: u64,
+    /// Of records that no voter has any more.
+    pub positions: Range<u64>,
     /// What the state that asks lacks already.
     pub lost: Losses,
     /// Gets something as soon as this copy holds one, and is closed if the state here cannot give it.
@@ -85,10 +85,14 @@ pub(crate) struct Wish {
 }
 
 impl Wish {
-    /// Whether a state that has `lost` these records has the one that is wished, and would cost the other member none that it has.
+    /// Whether a state that has `lost` these records has some of those that are wished, and would cost the other member none that it has.
     pub fn is_met(&self, lost: &Losses) -> bool {
-        let Self { position, .. } = *self;
-        !lost.touches(&(position..position.saturating_add(1))) && !lost.exceeds(&self.lost, position)
+        !lost.covers(&self.positions) && !lost.exceeds(&self.lost, self.positions.start)
+    }
+
+    /// How far the snapshot has to go.
+    pub const fn through(&self) -> u64 {
+        self.positions.end.saturating_sub(1)
     }
 }
 
@@ -302,14 +306,14 @@ impl Shelf {
     }
 
     /// See [`Wish`]. Whether the copy holds such a snapshot.
-    pub async fn make(&self, name: &str, position: u64, lost: Losses) -> bool {
+    pub async fn make(&self, name: &str, positions: Range<u64>, lost: Losses) -> bool {
         let (granted, answered) = async_channel::bounded(1);
-        self.ask(Ask::Make(Wish { name: name.into(), position, lost, granted }));
+        self.ask(Ask::Make(Wish { name: name.into(), positions, lost, granted }));
         answered.recv().await.is_ok()
     }
 
     /// See [`Ask::Load`]. Waits while it is made, and fetched.
-    pub async fn load(&self, name: &str, lacks: Option<(u64, Gone)>) -> Option<Snapshot> {
+    pub async fn load(&self, name: &str, lacks: Option<(Range<u64>, Gone)>) -> Option<Snapshot> {
         let (answer, answered) = async_channel::bounded(1);
         self.ask(Ask::Load(name.into(), lacks, answer));
         answered.recv().await.ok()

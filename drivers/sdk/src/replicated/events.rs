@@ -1,6 +1,7 @@
 //! Events of the bus, or of a channel, in a replicated log: a task carries records between the log and the plane that serves them.
 
 use std::future::{pending, poll_fn};
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -444,7 +445,7 @@ impl Keeper {
                 }
             }
             Entry::Lost { positions, why } => {
-                if self.load(reading, Some((positions.end - 1, why))).await? {
+                if self.load(reading, Some((positions.clone(), why))).await? {
                     return Ok(());
                 }
                 // A copy that lags is offered the snapshots of a name only now that it lacks records.
@@ -489,7 +490,7 @@ impl Keeper {
     }
 
     /// Goes on from a snapshot, which has to reach the last record that the copy lacks. Whether there is one.
-    async fn load(&self, reading: &mut Reading, lacks: Option<(u64, Gone)>) -> Result<bool, LogError> {
+    async fn load(&self, reading: &mut Reading, lacks: Option<(Range<u64>, Gone)>) -> Result<bool, LogError> {
         let Some(Snapshot { progress, state, .. }) = self.shelf.load(&self.fold, lacks).await else {
             return Ok(false);
         };

@@ -1,5 +1,6 @@
 //! What an operator asks of the replicated logs that are open on another node. `docs/protocol/replica.md` has the calls.
 
+use std::ops::Range;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
@@ -34,8 +35,8 @@ enum Order {
     Prefer(Option<EntityId>),
     Members(Vec<EntityId>),
     Recover,
-    /// A snapshot of this fold that has the record at this position, and lacks none before it but these.
-    Snapshot(String, u64, Losses),
+    /// A snapshot of this fold that has records at these positions, and lacks none before them but those.
+    Snapshot(String, Range<u64>, Losses),
 }
 
 impl Peer {
@@ -92,10 +93,10 @@ impl RemoteLog {
         self.ask(&Order::Recover)
     }
 
-    /// Has that node pass on a snapshot of this fold with the record at this position, for a state that has `lost` others. It refuses if its
+    /// Has that node pass on a snapshot of this fold with records at these positions, for a state that has `lost` others. It refuses if its
     /// state cannot give one.
-    pub(super) fn make_snapshot(&self, fold: &str, position: u64, lost: &Losses) -> Call<Status> {
-        self.ask(&Order::Snapshot(fold.into(), position, lost.clone()))
+    pub(super) fn make_snapshot(&self, fold: &str, positions: &Range<u64>, lost: &Losses) -> Call<Status> {
+        self.ask(&Order::Snapshot(fold.into(), positions.clone(), lost.clone()))
     }
 
     /// As [`Log::append_all`](crate::Log::append_all) at that node; the answer is the position of the last record. It takes the right to [`Write`](Right::Write) the
@@ -238,9 +239,9 @@ async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<St
         Order::Prefer(node) => log.prefer(node).await?,
         Order::Members(voters) => log.members(voters).await?,
         Order::Recover => recover(&log, by).await?,
-        Order::Snapshot(fold, position, lost) => {
+        Order::Snapshot(fold, positions, lost) => {
             let Some(shelf) = log.shelf() else { return Err(Refused::new("the log has ended")) };
-            if !shelf.make(&fold, position, lost).await {
+            if !shelf.make(&fold, positions, lost).await {
                 return Err(Refused::new("no state that is open on this node has that record"));
             }
         }

@@ -1,5 +1,6 @@
 //! All voters have lost a record, and no snapshot has it. It lives on in the states that have applied it, so their members are asked for one.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use async_channel::Receiver;
@@ -29,24 +30,24 @@ pub(super) struct Rescue {
 }
 
 impl Rescue {
-    /// For a snapshot of this fold that has the record at this position. What comes of it is offered as any other; else `in_vain` is called.
+    /// For a snapshot of this fold that has records at these positions. What comes of it is offered as any other; else `in_vain` is called.
     /// If the `last` one has only just ended so, the programs have had their time to open the fold.
     pub fn begin(
         mesh: &Mesh,
         shelf: &Shelf,
-        (fold, position): (&str, u64),
+        (fold, positions): (&str, Range<u64>),
         last: Option<rt::Instant>,
         in_vain: impl FnOnce() + Send + 'static,
     ) -> Self {
         let (mesh, group, lost) = (mesh.clone(), shelf.group.clone(), shelf.losses(fold));
         let (fold, (is_asking, asking)) = (fold.to_string(), async_channel::bounded(1));
         let task = rt::spawn(async move {
-            tracing::warn!(%fold, position, "no voter has a record any more: the members that compute this state are asked for it");
+            tracing::warn!(%fold, ?positions, "no voter has a record any more: the members that compute this state are asked for it");
             let mut until = last.filter(|last| rt::now() < *last + OPENING);
             loop {
                 let mut asked = Vec::new();
                 for member in group.status().members.iter().filter(|it| it.node != mesh.id()) {
-                    asked.push(ask(&mesh, &group, (member.node, member.votes), (&fold, position), &lost));
+                    asked.push(ask(&mesh, &group, (member.node, member.votes), (&fold, &positions), &lost));
                 }
                 let answers = join_all(asked).await;
                 if answers.contains(&Answer::Yes) {
@@ -90,12 +91,12 @@ async fn ask(
     mesh: &Mesh,
     group: &Group,
     (member, votes): (EntityId, bool),
-    (fold, position): (&str, u64),
+    (fold, positions): (&str, &Range<u64>),
     lost: &Losses,
 ) -> Answer {
     let asked = async {
         let log = mesh.connect(member).await.ok()?.log(&group.name());
-        log.make_snapshot(fold, position, lost).within(MAKING).await.ok()
+        log.make_snapshot(fold, positions, lost).within(MAKING).await.ok()
     };
     let is_silent = |now: &Status| !now.members.iter().any(|it| it.node == member && it.is_heard);
     match rt::first(group.until(is_silent), Box::pin(asked)).await {

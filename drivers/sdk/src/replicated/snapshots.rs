@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::mem;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
@@ -203,7 +204,7 @@ async fn watch(saved: &Saved, has_moved: &AtomicBool, tells: &Sender<News>) -> I
 /// A fold that waits for a snapshot: see [`Ask::Load`].
 struct Load {
     name: String,
-    lacks: Option<(u64, Gone)>,
+    lacks: Option<(Range<u64>, Gone)>,
     answer: Sender<Snapshot>,
     rescue: Option<Rescue>,
 }
@@ -340,7 +341,7 @@ impl Keeper {
     fn hold(&mut self, saved: Saved, list: Option<List>) {
         self.origins.remove(&saved.name);
         self.remaking.remove(&saved.name);
-        let is_left = |wish: &Wish| wish.name == saved.name && wish.position > saved.covers();
+        let is_left = |wish: &Wish| wish.name == saved.name && wish.through() > saved.covers();
         let is_wished = self.shelf.wishes().iter().any(is_left);
         self.shelf.call_for(&saved.name, is_wished);
         let list = list.map(Arc::new);
@@ -488,7 +489,7 @@ impl Keeper {
             }
             Ask::Load(name, lacks, answer) => self.loads.push(Load { name, lacks, answer, rescue: None }),
             Ask::Make(wish) if Saved::is_name(&wish.name) => {
-                if wish.position <= self.group.status().committed {
+                if wish.through() <= self.group.status().committed {
                     let name = wish.name.clone();
                     self.shelf.wishes().push(wish);
                     self.grant();
@@ -507,7 +508,7 @@ impl Keeper {
             }
             Ask::Offer(name, snapshot, is_awaited, done) => {
                 let progress = snapshot.progress.clone();
-                let is_reached = |wish: &&Wish| wish.name == name && wish.position <= progress.through();
+                let is_reached = |wish: &&Wish| wish.name == name && wish.through() <= progress.through();
                 let lost = Losses::of(&progress);
                 let wished =
                     Vec::from_iter(self.shelf.wishes().iter().filter(is_reached).map(|it| it.is_met(&lost)));
@@ -522,7 +523,7 @@ impl Keeper {
                 }
                 self.grant();
                 // The next one would do no better.
-                self.shelf.wishes().retain(|wish| wish.name != name || wish.position > progress.through());
+                self.shelf.wishes().retain(|wish| wish.name != name || wish.through() > progress.through());
                 self.call_again(&name);
             }
         }
@@ -563,7 +564,7 @@ impl Keeper {
     /// Answers the wishes for what is held, those for what the state lacks, and those of folds that wait for records themselves: else two could wait for each other.
     fn grant(&self) {
         self.shelf.wishes().retain(|wish| {
-            let is_held = self.held(&wish.name).is_some_and(|held| held.covers() >= wish.position);
+            let is_held = self.held(&wish.name).is_some_and(|held| held.covers() >= wish.through());
             if is_held {
                 _ = wish.granted.try_send(());
             }
@@ -733,7 +734,8 @@ impl Keeper {
         }
         let mut result = Ok(());
         for mut load in mem::take(&mut self.loads) {
-            let (name, lacks) = (load.name.clone(), load.lacks.map(|(position, _)| position));
+            let (name, lacks) =
+                (load.name.clone(), load.lacks.as_ref().map(|(positions, _)| positions.end - 1));
             let (had, mut waits) = (self.held(&name).cloned(), false);
             if let Some(saved) = had.clone().filter(|held| held.covers() >= lacks.unwrap_or(1)) {
                 match self.store.load(&saved).await {
@@ -761,7 +763,7 @@ impl Keeper {
 
     /// Whether another member may still make a snapshot with the damaged records that a fold lacks. The first call asks for it.
     fn may_be_made(&self, load: &mut Load) -> bool {
-        let Some((position, Gone::Damaged)) = load.lacks else { return false };
+        let Some((positions, Gone::Damaged)) = load.lacks.clone() else { return false };
         let Status { members, folds, .. } = self.group.status();
         let may_be_open =
             self.group.is_open_elsewhere(&load.name) || members.len() > 1 && folds.contains(&load.name);
@@ -769,7 +771,8 @@ impl Keeper {
             let (name, tells) = (load.name.clone(), self.tells.clone());
             let in_vain = move || _ = tells.try_send(News::InVain(name));
             let last = self.in_vain.get(&load.name).copied();
-            load.rescue = Some(Rescue::begin(&self.mesh, &self.shelf, (&load.name, position), last, in_vain));
+            load.rescue =
+                Some(Rescue::begin(&self.mesh, &self.shelf, (&load.name, positions), last, in_vain));
         }
         load.rescue.as_ref().is_some_and(|rescue| !rescue.is_over())
     }

@@ -1,5 +1,7 @@
 //! A fold of a replicated log goes on from another member's snapshot, where its own copy lacks records.
 
+use std::ops::Range;
+
 use net_proto::fold::{Pace, Progress, Snapshot};
 
 use super::{AGAIN, Batch, Stop, Task, can_miss, state};
@@ -29,10 +31,10 @@ impl<F: Fold> Task<F> {
             own.as_ref().is_some_and(|own| Losses::of(theirs).exceeds(own, positions.start))
         };
         let found = async {
-            let mut found = load::<F>(shelf, (positions.end - 1, why), &is_worse).await;
+            let mut found = load::<F>(shelf, (positions.clone(), why), &is_worse).await;
             // Nothing renews the snapshots of a log that keeps everything, so that may be of a program long gone, or of a state that is short.
             if let (Err(Some(through)), Gone::Damaged) = (&found, why) {
-                found = load(shelf, (through + 1, why), &is_worse).await;
+                found = load(shelf, (through + 1..through + 2, why), &is_worse).await;
             }
             let Ok((value, progress, size)) = found else {
                 // A log that has ended answers the same.
@@ -72,11 +74,11 @@ impl<F: Fold> Task<F> {
     }
 }
 
-/// The state of a snapshot with this record, how far it goes, and its bytes. `Err`: how far one goes that this program cannot read, or that
+/// The state of a snapshot with these records, how far it goes, and its bytes. `Err`: how far one goes that this program cannot read, or that
 /// `is_worse` than what it has.
 async fn load<F: Fold>(
     shelf: &Shelf,
-    lacks: (u64, Gone),
+    lacks: (Range<u64>, Gone),
     is_worse: impl Fn(&Progress) -> bool,
 ) -> Result<(F, Progress, u64), Option<u64>> {
     let snapshot = shelf.load(F::NAME, Some(lacks)).await.ok_or(None)?;
