@@ -356,6 +356,11 @@ impl Kept {
         (self.replica, self.vote) = (number.max(1), 0);
     }
 
+    /// Whether a newer version has written this mark. Its commit has a checksum, so that is no damage.
+    pub(super) fn is_newer(mark: &[u8]) -> bool {
+        mark.first().is_some_and(|version| *version > LED)
+    }
+
     /// From this position on, at which its records end, this copy is the only member.
     pub(super) fn alone(&mut self, me: EntityId, position: u64) {
         let (_, members) = Self::founder(self.replica, me, [(me, true)].into()).settled;

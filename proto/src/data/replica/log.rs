@@ -75,6 +75,9 @@ pub enum Failure {
     /// They have the records of a log that is not replicated.
     #[error("it is a log of one machine: move it to another folder")]
     NotReplicated,
+    /// They have a mark that this version does not know.
+    #[error("a newer version of Net has written this copy: update this program, and keep the folder")]
+    Newer,
     /// Another node wrote them.
     #[error(
         "it is the copy of another node: restore it, and what it lacks comes from the other members; only if a majority is gone for good, \
@@ -518,6 +521,9 @@ impl Replicated {
     // --- opening
 
     fn opened(&mut self) -> Result<(), Failure> {
+        if self.disk.files.marked(log::REPLICA).is_some_and(Kept::is_newer) {
+            return Err(Failure::Newer);
+        }
         let is_begun = self.disk.files.next() > 1;
         let found = self.disk.opened().or_else(|Unsound| self.begin_to_rebuild().map(Some))?;
         match (found, &self.opening) {

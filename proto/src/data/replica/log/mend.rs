@@ -584,6 +584,24 @@ mod tests {
     }
 
     #[test]
+    fn the_mark_of_a_newer_version_is_not_taken_for_damage() {
+        for (version, failure) in [(2, Failure::Damaged), (3, Failure::Newer)] {
+            let mut copy = copy();
+            while let Some((ticket, op)) = copy.poll_store() {
+                let stored = match op {
+                    StoreOp::Open { .. } => Stored::Opened { len: 0 },
+                    StoreOp::List => Stored::Names(Vec::new()),
+                    StoreOp::Read { .. } => Stored::Data(Vec::new()),
+                    _ => Stored::Done,
+                };
+                copy.handle_stored(Instant::ZERO, ticket, Ok(stored));
+            }
+            assert!(copy.mark(crate::log::REPLICA, &[version]));
+            assert_eq!(copy.opened(), Err(failure));
+        }
+    }
+
+    #[test]
     fn damaged_records_are_looked_for_only_while_somebody_waits_for_them() {
         let mut copy = copy();
         for reader in [1, 2] {
