@@ -123,6 +123,27 @@ fn sleeper(late_tasks: u32, pause: Option<Fault>) -> (Duration, u32) {
 }
 
 #[test]
+fn a_machine_that_is_resumed_goes_on_though_nothing_else_happens() {
+    let (mut world, count) = (World::new(WorldConfig::new(3)), Arc::new(AtomicU64::new(0)));
+    let mine = count.clone();
+    world.spawn_task(|runtime| {
+        rt::enter(runtime, async move {
+            loop {
+                rt::sleep(5 * MS).await;
+                mine.fetch_add(1, Relaxed);
+            }
+        })
+    });
+    world.run_for(12 * MS).unwrap();
+    world.pause(0);
+    world.run_for(secs(1)).unwrap();
+    let before = count.load(Relaxed);
+    world.resume(0);
+    world.run_for(secs(1)).unwrap();
+    assert!(before <= 2 && count.load(Relaxed) > 100, "{before}, then {count:?}");
+}
+
+#[test]
 fn tasks_run_late_now_and_then_and_a_machine_may_stand_still() {
     let (longest, late) = sleeper(10_000, None);
     assert!(longest > 20 * MS && longest < 70 * MS && (5..60).contains(&late), "{longest:?}, {late}");

@@ -15,6 +15,15 @@ impl World {
 
     /// It goes on: with what it had to do, and with what waits in its sockets.
     pub fn resume(&mut self, place: u32) {
+        self.end_pause(place);
+        // Tasks run after events, and there may be no other.
+        if self.places[place as usize].machine {
+            self.push(self.now, place, Kind::Tasks);
+        }
+    }
+
+    /// The same within an event.
+    pub(super) fn end_pause(&mut self, place: u32) {
         let p = &mut self.places[place as usize];
         if p.pauses == 0 {
             return;

@@ -155,7 +155,7 @@ impl World {
                     self.start_again(*node);
                 }
             }
-            What::Pause(node) => self.resume(*node),
+            What::Pause(node) => self.end_pause(*node),
             What::Drift(node, _) => self.drift(*node, 0),
             What::Disk(node, _) => self.mend_disk(*node, number),
             What::Jump(..) | What::Wall(..) | What::Rebind(_) | What::Roam(_) => {}
