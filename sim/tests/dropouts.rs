@@ -1,11 +1,11 @@
 //! A learner is chosen for a vote, and goes before it has that.
 
 use net_sdk::log::WhenFull;
-use net_sdk::rt;
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
 use crate::common::{MS, secs};
+use crate::forgetful::confirms;
 use crate::mended::{LOG, write};
 
 fn voters(all: &mut Machines, host: u32) -> Vec<u32> {
@@ -19,11 +19,6 @@ fn fill(all: &mut Machines) {
     while all.status(0).full.is_empty() {
         write(all, 0, 40);
     }
-}
-
-fn confirms(all: &mut Machines, host: u32) -> bool {
-    let log = all.log(host);
-    all.on(host, async move { matches!(rt::timeout(secs(60), log.append("one").unwrap()).await, Ok(Ok(_))) })
 }
 
 /// Two sites. Machine 3 in the cloud has too small a disk for the log, and is taken away. Machine 4 is its replacement.

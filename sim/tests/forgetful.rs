@@ -356,13 +356,10 @@ fn a_learner_of_the_old_log_keeps_no_voter_of_the_new_one_from_opening_it() {
     assert_eq!(said, [const { Some(Ok(())) }; 3]);
 }
 
-/// Whether a record of this machine is confirmed within so many seconds.
-fn confirms(all: &mut Machines, host: u32, time: u64) -> bool {
+/// Whether a record of this machine is confirmed within a minute.
+pub fn confirms(all: &mut Machines, host: u32) -> bool {
     let log = all.log(host);
-    all.on(
-        host,
-        async move { matches!(rt::timeout(secs(time), log.append("one").unwrap()).await, Ok(Ok(_))) },
-    )
+    all.on(host, async move { matches!(rt::timeout(secs(60), log.append("one").unwrap()).await, Ok(Ok(_))) })
 }
 
 /// The log has grown from one voter to three. Machine 0 goes down, the others elect 1 and write on, and 0 comes back as it was when it
@@ -386,8 +383,8 @@ fn put_back_founder(seed: u64, keep: u64) -> Machines {
 
 #[test]
 fn a_machine_that_is_put_back_does_not_stop_the_others_of_a_log_that_trims() {
-    let said = [u64::MAX, KEEP]
-        .map(|keep| [1, 2, 3, 4].map(|seed| confirms(&mut put_back_founder(seed, keep), 2, 60)));
+    let said =
+        [u64::MAX, KEEP].map(|keep| [1, 2, 3, 4].map(|seed| confirms(&mut put_back_founder(seed, keep), 2)));
     assert_eq!(said, [[true; 4]; 2]);
 }
 
@@ -404,7 +401,7 @@ fn a_machine_that_is_put_back_gets_no_records_into_a_healthy_copy() {
     let shown = all.on(2, async move {
         rt::timeout(secs(1), log.tail(Start::At(end + 1)).next()).await.ok().map(|it| format!("{it:?}"))
     });
-    let goes_on = confirms(&mut all, 1, 60);
+    let goes_on = confirms(&mut all, 1);
     let who = |it| (0..3).find(|host| Some(id(*host)) == it);
     let stands = [0, 1, 2]
         .map(|host| all.status(host))
