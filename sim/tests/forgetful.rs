@@ -429,3 +429,53 @@ fn a_machine_that_was_put_back_and_is_stopped_leaves_receipts_that_say_two_disks
         .map(|host| backup(&all, host).iter().any(|(_, it)| it.windows(9).any(|it| it == b"confirmed")));
     assert_eq!(has, [true; 2], "strangers: {:?}", [1, 2].map(|host| all.status(host).strangers.len()));
 }
+
+/// The two sides have met, and know that they are strangers. Then the machine that was put back is restarted, so it has a later term.
+#[test]
+fn a_stranger_that_is_restarted_does_not_take_over_the_majority() {
+    let said = [u64::MAX, KEEP].map(|keep| {
+        let mut all = put_back_founder(1, keep);
+        assert_eq!([1, 2].map(|host| all.status(host).strangers), [[id(0)]; 2]);
+        let confirmed = put(&mut all, 1, "confirmed");
+        (0..130).for_each(|_| _ = put(&mut all, 0, "stray"));
+        all.crash(0);
+        all.start(0);
+        all.open([0], |log| log.keep(keep));
+        all.run_for(secs(30));
+        let texts = [0, 1].map(|host| text_at(&mut all, host, confirmed));
+        let status = all.status(1);
+        (status.leader == Some(id(0)), status.voters().count(), status.strangers.len(), texts)
+    });
+    let wanted = (false, 3, 1, ["stray", "confirmed"].map(String::from));
+    assert_eq!(said, [wanted.clone(), wanted], "0 leads, voters, strangers, and one position at 0 and 1");
+}
+
+/// The same, but it is the leader of the majority that is restarted.
+#[test]
+fn nor_does_a_stranger_become_a_voter_again_when_the_leader_is_restarted() {
+    let mut all = put_back_founder(1, u64::MAX);
+    let stray = (0..20).map(|_| put(&mut all, 0, "stray")).last().expect("there are some");
+    assert_eq!([1, 2].map(|host| all.status(host).strangers), [[id(0)]; 2]);
+    all.crash(1);
+    all.start(1);
+    all.open([1], |log| log);
+    elect(&mut all, 1);
+    all.run_for(secs(30));
+    // Any new lanes will do.
+    all.world.partition(&[0], &[1, 2], true);
+    all.run_for(secs(120));
+    all.world.partition(&[0], &[1, 2], false);
+    all.run_for(secs(60));
+    let differ = text_at(&mut all, 0, stray) != text_at(&mut all, 1, stray);
+    let strangers = [0, 1, 2].map(|host| all.status(host).strangers.len());
+    let follows = all.status(0).leader == Some(id(1));
+    assert!(!differ || strangers != [0; 3], "the copies differ, and nobody says so; it follows: {follows}");
+}
+
+fn text_at(all: &mut Machines, host: u32, position: u64) -> String {
+    let log = all.log(host);
+    match all.on(host, async move { log.tail(Start::At(position)).next().await.expect("it is open") }) {
+        net_sdk::log::Entry::Record(it) => String::from_utf8_lossy(&it.value).into(),
+        lost => format!("{lost:?}"),
+    }
+}

@@ -14,7 +14,7 @@ use crate::replica::founding::Founding;
 use crate::replica::kept::Outline;
 use crate::replica::message::Message;
 use crate::replica::upkeep::Upkeep;
-use crate::replica::{Frame, In, Kept, Place, Say, Stand, beside, wire};
+use crate::replica::{Frame, In, Kept, MAX_MEMBERS, Place, Say, Stand, beside, wire};
 use crate::storage::StoreError;
 use crate::time::Instant;
 
@@ -24,6 +24,8 @@ const PULLS: u64 = OWN | 1 << 62;
 pub(super) const PATIENCE: u8 = 5;
 /// For so many seconds an old state of the only voter waits for a leader: the log may have got other voters since.
 const ALONE: u8 = 30;
+/// The key of the mark with the copies that [have diverged](Replicated::has_diverged), the newest first.
+const STRANGERS: &[u8] = b"replica:strangers";
 
 #[derive(Debug, Default)]
 pub(super) struct Mending {
@@ -508,11 +510,29 @@ impl Replicated {
         Ok(true)
     }
 
+    /// Whether the copy that sent this has other records than the committed ones. That is kept on disk: in a later term, or when more
+    /// is trimmed, its frames may no longer show it.
+    fn has_diverged(&mut self, frame: &Frame) -> bool {
+        let Phase::Keeping(replica, _) = &mut self.phase else { return false };
+        // It ends with either copy.
+        let entry = [replica.log, replica.copy(), frame.replica].map(u64::to_le_bytes);
+        let (entry, known) = (entry.as_flattened(), self.disk.files.marked(STRANGERS).unwrap_or_default());
+        if known.chunks(entry.len()).any(|it| it == entry) {
+            return true;
+        }
+        let is_news = replica.conflicts(frame);
+        if is_news {
+            let all: Vec<u8> = entry.iter().chain(known).take(MAX_MEMBERS * entry.len()).copied().collect();
+            replica.is_changed |= self.disk.files.mark(STRANGERS, &all);
+        }
+        is_news
+    }
+
     /// Gives a frame to the replica. A leader tells a copy whose log ends before what it acknowledged: links keep the order, so that
     /// is no older word. A leader that has other records than the committed ones is a stranger from then on.
     pub(super) fn frame(&mut self, now: Instant, from: EntityId, frame: Frame) {
-        if let (Phase::Keeping(replica, _), Some(other)) = (&self.phase, self.others.get_mut(&from))
-            && replica.conflicts(&frame)
+        if self.has_diverged(&frame)
+            && let Some(other) = self.others.get_mut(&from)
         {
             other.has_diverged = true;
             return self.part(now, from);
