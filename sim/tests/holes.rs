@@ -51,7 +51,7 @@ pub fn members(all: &mut Machines, host: u32, voters: &[u32]) {
     all.on(host, async move { log.members(voters).await.expect("they vote") });
 }
 
-fn elect(all: &mut Machines, host: u32) {
+pub fn elect(all: &mut Machines, host: u32) {
     let log = all.log(host);
     all.on(host, async move { log.elect(id(host)).await.expect("it leads") });
 }

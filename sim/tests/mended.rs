@@ -50,7 +50,7 @@ pub fn read(all: &mut Machines, host: u32, positions: &[u64]) -> Vec<u64> {
 }
 
 /// The machine starts again without these of its files.
-fn lose(all: &mut Machines, host: u32, lost: Range<usize>, keep: u64) {
+pub fn lose(all: &mut Machines, host: u32, lost: Range<usize>, keep: u64) {
     all.crash(host);
     let disk = all.world.disk(host, LOG);
     let Ok(Stored::Names(mut names)) = disk.hold().run(StoreOp::List) else { panic!("it has names") };

@@ -791,18 +791,6 @@ impl Files {
         next.filter(|_| self.removing.is_none()).into_iter().for_each(|next| self.release(next));
     }
 
-    /// The same, if that file should have the record at this position, and is empty: as one that stands for [lost ones](Self::expect_from).
-    /// Whether it goes.
-    pub fn release_lost(&mut self, at: u64) -> bool {
-        let next = self.files.iter().skip(1).map(|file| file.name.first).min();
-        let is_free = next.is_some_and(|next| at < next && next <= self.protected);
-        let goes = is_free && self.files.first().is_some_and(|file| file.size == 0);
-        if goes {
-            self.release_oldest();
-        }
-        goes
-    }
-
     /// From now on the files with records from this position on stay, as for a hold; but no disk knows it.
     pub fn protect(&mut self, from: u64) {
         if mem::replace(&mut self.protected, from) < from {

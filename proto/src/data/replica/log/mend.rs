@@ -97,6 +97,11 @@ fn placed(first: u64, runs: impl IntoIterator<Item = Run>) -> (Runs, u64) {
     (Runs(runs.collect()), end)
 }
 
+/// Of the runs from position `from` on, those that were asked for. Who answers a PULL from a patch gives the rest of that, too.
+pub(super) fn up_to(from: u64, runs: Vec<Run>, through: u64) -> Vec<Run> {
+    placed(from, runs).0.between(from, through)
+}
+
 impl Replicated {
     /// The positions for which somebody waits, as the disk has lost their records.
     pub(super) fn damaged(&self) -> Vec<Range<u64>> {
@@ -292,6 +297,8 @@ impl Replicated {
             damage.lacking.insert(node, for_good);
             return;
         }
+        // A patch that goes beyond its last record would be removed at the next start.
+        let runs = up_to(from, runs, self.disk.summary.applied.max(from));
         let count: u64 = runs.iter().map(|run| u64::from(run.len())).sum();
         self.beside.patch(from..from + count, runs.clone());
         self.give_fetched(from, runs);
@@ -420,9 +427,8 @@ impl Replicated {
         let is_lost = voters().all(lacks);
         let is_stuck =
             self.others.keys().any(waits) && voters().all(|it| lacks(it) || waits(it) || needs(it));
-        // A follower would wait for them for ever. Where they would have been trimmed next, a BASE follows.
-        let is_released = is_stuck && self.disk.files.release_lost(first);
-        let hole = (is_stuck && !is_released).then(|| self.hole(first..damage.end)).flatten();
+        // A follower would wait for them for ever.
+        let hole = is_stuck.then(|| self.hole(first..damage.end)).flatten();
         for page in mem::take(&mut damage.pages) {
             match (&hole, page.reader > OWN) {
                 (Some(run), true) if page.parts.is_ok() => {

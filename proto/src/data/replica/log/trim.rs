@@ -5,7 +5,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::mem::discriminant;
 
-use super::mend::PATIENCE;
+use super::mend::{PATIENCE, up_to};
 use super::{Opening, Other, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
 use crate::log::Run;
@@ -122,6 +122,8 @@ struct Search {
     sources: Vec<EntityId>,
     /// from this position on.
     asked: Option<u64>,
+    /// Who lacks the next one. They may have later ones, which the others have lost.
+    lacking: Vec<EntityId>,
     /// For so many seconds it has not given any, and then it is one more.
     waited: u8,
     due: Option<Instant>,
@@ -610,13 +612,16 @@ impl Replicated {
         let search = &mut base.search;
         if !runs.is_empty() {
             (search.asked, search.waited, search.due) = (None, 0, None);
+            search.sources.splice(..0, search.lacking.drain(..));
         } else if is_there {
+            search.lacking.push(node);
             search.pass_on();
         } else {
             (search.asked, search.due) = (None, search.due.or(Some(now + REST)));
         }
         if from == replica.committed + 1 && base.frame.term == replica.term() {
-            replica.learn(now, runs, base.at.term, &mut self.out);
+            // Those behind it may be of a later term.
+            replica.learn(now, up_to(from, runs, base.at.position), base.at.term, &mut self.out);
         }
         None
     }
