@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use net_sdk::channel::{ChannelError, Job, Jobs};
 use net_sdk::{Channel, Mesh, Net, rt};
-use net_sim::LinkConfig;
+use net_sim::plan::{Nodes, What};
+use net_sim::{Fault, LinkConfig};
 
 use crate::common::machines::{Machines, id};
 use crate::common::{MS, secs};
@@ -366,4 +367,32 @@ fn a_member_whose_batch_is_slow_asks_each_second() {
     }
     let (lags, late) = (lags.unwrap(), late.unwrap());
     assert!(late <= lags + 1_400, "it lags by 3 s at {lags} ms, and says so at {late} ms");
+}
+
+#[test]
+fn a_pause_holds_at_the_next_member_if_the_lender_dies_as_soon_as_it_has_granted_that() {
+    let mut all = Machines::rooted(3);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    let open = |all: &mut Machines, host: u32| {
+        let opening = all.node(host).channel("plant").on(&all.log(host));
+        all.on(host, async { opening.open().await.expect("it opens") })
+    };
+    let first = open(&mut all, 0);
+    first.publish("plant", &1).expect("room");
+    let joining = all.node(0).subscribe("plant").group("workers");
+    let (job, _jobs) = all.on(0, async move {
+        let mut jobs = joining.await.expect("it subscribes");
+        (jobs.next().await.expect("a job"), jobs)
+    });
+    all.run_for(secs(1));
+    // What it sends now arrives only if it lives for another second.
+    all.world.schedule_fault(Fault::new(secs(0), secs(1), What::partition(Nodes::one(0), Nodes::of([1, 2]))));
+    all.run_for(MS);
+    all.on(0, job.later(secs(100))).expect("it is this worker's");
+    all.crash(0);
+    let _second = open(&mut all, 1);
+    let done = all.begin(1, work(all.node(1), 1));
+    all.run_for(secs(90));
+    assert!(done.lock().unwrap().is_none(), "it has come early");
+    all.end(&done);
 }

@@ -199,6 +199,9 @@ bugs! {
     LatestLocal: "the latest record is the last one that this node has",
     FoundedAlone: "a named voter founds a log without the others",
     SilenceStays: "a node that was silent when its association ended is silent in the next one",
+    // The last of them take an operator: see `of_procedures`.
+    PauseUnnoted: "a job is said to be put off before its replicated log has that",
+    DropoutAwaited: "a learner that was chosen for a vote is waited for though it has gone",
     // From here on of the plane that joins the machines of the mesh: see `of_plane`.
     DeadLinksNamed: "a node goes on naming links that are gone",
     ClockTrusted: "a node goes by its own clock, however far that is from all others",
@@ -327,6 +330,11 @@ impl Bug {
     /// Whether it is one of what stands between a replica and its files, lanes and callers.
     pub const fn of_copies(self) -> bool {
         self as u8 >= Self::WrittenEarly as u8 && (self as u8) < Self::DeadLinksNamed as u8
+    }
+
+    /// Whether it is one of those that only an operator's work on a log shows.
+    pub const fn of_procedures(self) -> bool {
+        self.of_copies() && self as u8 >= Self::PauseUnnoted as u8
     }
 
     /// Whether it is one of the mesh that only whole nodes show.

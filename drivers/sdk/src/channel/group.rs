@@ -289,7 +289,8 @@ impl Job {
         said
     }
 
-    /// Gives it back, to be retried by any worker after `pause`, which is at most a day. This counts as a failed attempt.
+    /// Gives it back, to be retried by any worker after `pause`, which is at most a day. This counts as a failed attempt. If the channel is
+    /// [in a replicated log](super::Opening::on), this waits until that has committed the pause, which then holds at all members.
     ///
     /// # Errors
     ///
@@ -335,8 +336,9 @@ impl Job {
     async fn say_until_answered(&self, work: Work) -> Result<()> {
         let (inner, to) = (&self.mesh.inner, self.lease.line.to);
         let mut since = inner.runtime.now() - CROSSED;
-        // A member of a log forgets the jobs when another one takes over, though the log may have that this one is done.
-        let (may_be_noted, mut was_said) = (work == Work::Done && self.event.publisher != to, false);
+        // A member of a log forgets the jobs when another one takes over, though the log may have that this one is done, or put off.
+        let may_be_noted = matches!(work, Work::Done | Work::Later(_)) && self.event.publisher != to;
+        let mut was_said = false;
         loop {
             let is_repeated = std::mem::replace(&mut was_said, true);
             match self.lease.line.ports.call(|call| self.took(call, work)).await {

@@ -533,6 +533,11 @@ impl Groups {
         self.happens(now, id, event, Happens::Said(work))
     }
 
+    /// How many have failed at an event. One that nobody gets again has had all its attempts.
+    pub fn failures(&self, id: u64, event: u64) -> u8 {
+        self.all.get(&id).and_then(|group| group.open.get(&event)).map_or(TRIES, |open| open.failed)
+    }
+
     /// Whether nobody in a group gets anything until a pause is over: it has as many events as it may, and all are paused.
     pub fn is_stalled(&self, id: u64) -> bool {
         self.all.get(&id).is_some_and(|group| {

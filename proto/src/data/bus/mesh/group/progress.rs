@@ -50,10 +50,10 @@ impl Progress {
         is_ahead
     }
 
-    /// Whether nobody gets this event again: it is done, or put aside.
-    pub fn is_over(&self, event: u64) -> bool {
+    /// Whether this event is done, or so many have [failed](super::Groups::failures) at it.
+    pub fn is_past(&self, event: u64, failures: u8) -> bool {
         let at = self.open.binary_search_by_key(&event, |left| left.event).ok();
-        event < self.next && at.and_then(|at| self.open.get(at)).is_none_or(|left| left.failed >= TRIES)
+        event < self.next && at.and_then(|at| self.open.get(at)).is_none_or(|left| left.failed >= failures)
     }
 
     /// Whether an event was put aside with which nobody has dealt yet.

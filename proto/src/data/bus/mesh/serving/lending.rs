@@ -30,12 +30,24 @@ pub(super) struct Member {
     lost: u64,
 }
 
-/// A call which says that an event of a group is done.
+/// A call which says that an event of a group is done, or put off.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Finished {
     pub call: u64,
     pub group: u64,
     pub event: u64,
+    /// How many have [failed](Groups::failures) at it with that,
+    pub failures: u8,
+    /// and whether its group is stalled now.
+    is_stalled: bool,
+}
+
+impl Finished {
+    /// It counts. A pause holds also if it stalls the group: else the event would come again at once, and soon be put aside.
+    pub const fn answer(self) -> Frame {
+        let call = self.call;
+        if self.is_stalled { Frame::Refused { call, why: Why::Limit } } else { Frame::Done { call } }
+    }
 }
 
 /// A question of this node for what groups put aside: its number, the log, and behind which one.
@@ -174,19 +186,19 @@ impl Served {
         // It was let in for the log of this way, and no other.
         let counts =
             groups.reads(group, &self.topic) && groups.said(now, group, (event, lent, &self.who), work);
-        let finished = Finished { call, group, event };
-        if call != 0 && counts && work == Work::Done && logs.lacks(&self.topic, finished) {
-            self.finished.push(finished);
+        // Else it would promise time for a job that another member lends by now.
+        if call != 0 && (!counts || work != Work::Done && logs.has_withdrawn(&self.topic)) {
+            self.out.push_back(Frame::Refused { call, why: Why::Taken });
         } else if call != 0 {
-            // Else it would promise time for a job that another member lends by now.
-            self.out.push_back(if !counts || work != Work::Done && logs.has_withdrawn(&self.topic) {
-                Frame::Refused { call, why: Why::Taken }
-            } else if work != Work::Done && groups.is_stalled(group) {
-                // The pause holds: else the event would come again at once, and soon be put aside.
-                Frame::Refused { call, why: Why::Limit }
+            let is_stalled = work != Work::Done && groups.is_stalled(group);
+            let finished =
+                Finished { call, group, event, failures: groups.failures(group, event), is_stalled };
+            let has_to_last = work == Work::Done || matches!(work, Work::Later(_)) && !planted!(PauseUnnoted);
+            if has_to_last && logs.lacks(&self.topic, finished) {
+                self.finished.push(finished);
             } else {
-                Frame::Done { call }
-            });
+                self.out.push_back(finished.answer());
+            }
         }
         if self.out.len() + self.finished.len() > MAX_ASKS {
             self.close = Some(Why::Full);

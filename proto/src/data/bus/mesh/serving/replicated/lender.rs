@@ -143,9 +143,13 @@ impl Logs {
         }
     }
 
-    /// Whether this name is in a log by whose notes that job would be done again.
-    pub(in super::super) fn lacks(&self, of: &str, Finished { group, event, .. }: Finished) -> bool {
-        let has = |place: &Progress| place.group == group && place.is_over(event);
+    /// Whether this name is in a log by whose notes that job would be done again, or before its pause is over.
+    pub(in super::super) fn lacks(
+        &self,
+        of: &str,
+        Finished { group, event, failures, .. }: Finished,
+    ) -> bool {
+        let has = |place: &Progress| place.group == group && place.is_past(event, failures);
         self.all.get(of).is_some_and(|logged| !logged.lending.places.values().any(has))
     }
 
@@ -225,13 +229,13 @@ impl Serving {
         }
     }
 
-    /// Answers the workers whose jobs are done by the notes of the log. `is_last`: no further note of this member counts, so the others are late.
+    /// Answers the workers whose jobs are done, or put off, by the notes of the log. `is_last`: no further note of this member counts, so the others are late.
     fn confirm(&mut self, of: &str, is_last: bool) {
         let waiting = self.ways.iter_mut().filter(|(_, it)| !it.finished.is_empty() && it.topic == of);
         for (way, served) in waiting {
             for job in mem::take(&mut served.finished) {
                 let answer = match (self.logs.lacks(of, job), is_last) {
-                    (false, _) => Frame::Done { call: job.call },
+                    (false, _) => job.answer(),
                     (true, true) => Frame::Refused { call: job.call, why: Why::Taken },
                     (true, false) => {
                         served.finished.push(job);
