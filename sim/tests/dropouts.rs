@@ -86,3 +86,70 @@ fn a_full_member_is_relieved_by_another_learner_if_the_first_one_drops_out() {
     all.run_for(secs(60));
     assert_eq!(voters(&mut all, 0), [0, 1, 4]);
 }
+
+/// The first disk is full, so the log is to move to three larger machines. None of those fails.
+#[test]
+fn a_log_with_a_full_member_moves_to_the_voters_that_are_named() {
+    let said = [WhenFull::Wait, WhenFull::StepAside].map(|full| {
+        let mut all = Machines::new(&[""; 6]);
+        all.open(0..3, |log| log.voters([0, 1, 2].map(id)).when_full(full));
+        write(&mut all, 0, 600);
+        fill(&mut all);
+        all.run_for(secs(10));
+        let log = all.log(0);
+        let named = all.begin(0, async move { log.members([3, 4, 5].map(id)).await });
+        (3..6).for_each(|host| all.world.disk(host, LOG).worsen(0, &DiskFault::Slow(5 * MS)));
+        all.open(3..6, |log| log);
+        all.run_for(secs(120));
+        (all.end(&named), voters(&mut all, 0))
+    });
+    assert_eq!(said, [(Ok(()), vec![3, 4, 5]), (Ok(()), vec![3, 4, 5])]);
+}
+
+/// The full machine is taken away while its successor catches up, and that stands still for two seconds.
+#[test]
+fn a_vote_does_not_go_back_to_a_member_that_is_gone() {
+    let said = [0, 2].map(|pause| {
+        let mut all = Machines::new(&[""; 4]);
+        all.open(0..3, |log| log.when_full(WhenFull::StepAside));
+        write(&mut all, 0, 2_000);
+        fill(&mut all);
+        all.run_for(secs(10));
+        all.world.disk(3, LOG).worsen(0, &DiskFault::Slow(100 * MS));
+        all.open([3], |log| log);
+        let is_chosen = |_: &u32| {
+            all.run_for(10 * MS);
+            all.status(0).members.iter().any(|it| it.node == id(3) && it.is_to_vote && !it.votes)
+        };
+        (0..2_000).find(is_chosen).expect("it is to vote");
+        all.crash(2);
+        all.run_for(secs(2));
+        all.world.pause(3);
+        all.run_for(secs(pause));
+        all.world.resume(3);
+        all.run_for(secs(300));
+        let now = voters(&mut all, 0);
+        all.crash(1);
+        (now, confirms(&mut all, 0))
+    });
+    assert_eq!(said, [(vec![0, 1, 3], true), (vec![0, 1, 3], true)]);
+}
+
+#[test]
+fn the_successor_that_was_named_for_a_full_member_is_waited_for() {
+    let mut all = Machines::new(&[""; 5]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).when_full(WhenFull::StepAside));
+    all.open([3], |log| log.learner());
+    write(&mut all, 3, 1);
+    all.crash(3);
+    fill(&mut all);
+    all.run_for(secs(10));
+    let log = all.log(0);
+    let named = all.begin(0, async move { log.members([0, 1, 3].map(id)).await });
+    all.run_for(secs(1));
+    all.open([4], |log| log);
+    all.run_for(secs(30));
+    all.start(3);
+    all.open([3], |log| log);
+    assert_eq!((all.end(&named), voters(&mut all, 0)), (Ok(()), vec![0, 1, 3]));
+}

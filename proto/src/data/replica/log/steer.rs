@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use core::mem;
 
 use super::super::lag::Commits;
-use super::super::{MAX_MEMBERS, Place, Policy, Saved, Site, Timeouts, placement};
+use super::super::{MAX_MEMBERS, Place, Policy, Room, Saved, Site, Timeouts, placement};
 use super::{Feed, Message, Other, Phase, Replica, Replicated, Stand, Status, Told, Wish};
 use crate::identity::EntityId;
 use crate::time::{Duration, Instant};
@@ -72,6 +72,8 @@ pub(super) struct Steering {
     elected: u64,
     /// Where its log ended when it last took a wish other than to hand over.
     wished: u64,
+    /// The voters that it was last asked for. The aim does not say whether somebody has named one, or a leader has chosen it.
+    named: Vec<EntityId>,
     attempt: Option<Attempt>,
     successor: Option<Successor>,
     /// How often it gave the lead away, and when last.
@@ -207,6 +209,7 @@ impl Replicated {
         let rest = replica.members().aim.iter().map(|(node, _)| *node);
         aim.extend(rest.filter(|node| !voters.contains(node) && is_there(node)).map(|node| (node, false)));
         aim.truncate(MAX_MEMBERS);
+        self.steering.named = voters.into();
         let policy = replica.members().policy;
         if aim != replica.members().aim || policy.is_placed {
             _ = replica.set_aim(now, aim, Policy { is_placed: false, ..policy }, &mut self.out);
@@ -276,6 +279,9 @@ impl Replicated {
             steering.leader = leader;
         }
         steering.commits.note(now, replica.committed);
+        if !steering.named.is_empty() && replica.members().has_all_voters() {
+            steering.named.clear();
+        }
 
         steering.attempt.take_if(|attempt| Some(attempt.node) == leader);
         if let Some(moving) = &mut replica.lead.moving
@@ -403,10 +409,7 @@ impl Replicated {
             Some((*voters.get(old)?, *others.get(new)?))
         };
         // It would never end, and so no other one begin.
-        let undone = || {
-            let leaving = voters.iter().find(|node| members.aim.contains(&(**node, false)))?;
-            Some((self.dropout(replica)?, *leaving))
-        };
+        let undone = || self.dropout(replica).filter(|(_, leaving)| site(leaving).is_some());
         let exchanged = |(old, new)| {
             let swapped = |node| {
                 if node == old {
@@ -422,9 +425,20 @@ impl Replicated {
         Some(if is_at_aim { better() } else { undone() }.map(exchanged))
     }
 
-    /// A member that is to vote and does not yet, and that has gone or become unfit. Not the preferred one.
-    pub(super) fn dropout(&self, replica: &Replica) -> Option<EntityId> {
+    /// A member that a leader has chosen for a vote, and that has gone or become unfit before it has that; and the voter whose place it
+    /// was to take. Not the preferred one, and none that is known to be named: those are waited for.
+    pub(super) fn dropout(&self, replica: &Replica) -> Option<(EntityId, EntityId)> {
         let members = replica.members();
+        let leaving = || members.voters().map(|it| it.node).filter(|it| !members.aim.contains(&(*it, true)));
+        let steps_aside =
+            |node: &EntityId| self.others.get(node).is_some_and(|it| it.room == Room::StepsAside);
+        let aimed = members.aim.iter().filter(|(_, votes)| *votes).map(|(node, _)| node);
+        // Where the voters are named, a leader takes away no other votes than those of full members.
+        let is_named = || aimed.eq(&self.steering.named) || !leaving().all(|it| steps_aside(&it));
+        let leaving = leaving().find(|node| members.aim.contains(&(*node, false)))?;
+        if !members.policy.is_placed && is_named() || planted!(DropoutAwaited) {
+            return None;
+        }
         let is_out = |node: &EntityId| {
             !replica.hears(node) || self.others.get(node).is_some_and(|other| other.standing.is_unfit)
         };
@@ -432,6 +446,7 @@ impl Replicated {
         learners
             .filter(|node| *node != self.me && Some(*node) != members.policy.preferred)
             .find(|node| members.aim.contains(&(*node, true)) && is_out(node))
+            .map(|node| (node, leaving))
     }
 }
 
@@ -444,7 +459,7 @@ mod tests {
     use crate::log::Sizes;
     use crate::replica::plane::Link;
     use crate::replica::wire::own_run;
-    use crate::replica::{Form, Frame, In, Kept, Opening, Room, Say, Voters};
+    use crate::replica::{Form, Frame, In, Kept, Opening, Say, Voters};
 
     const NOW: Instant = Instant::ZERO;
     const ME: EntityId = EntityId([1; 32]);

@@ -481,12 +481,7 @@ impl Replicated {
         let full = aim.iter().position(|(node, votes)| *votes && room(node) == Some(Room::StepsAside));
         // One that still votes is relieved by another learner, if the one that was chosen has dropped out.
         let full = full.or_else(|| {
-            let is_leaving = |node: &EntityId| aim.contains(&(*node, false));
-            replica
-                .members()
-                .voters()
-                .find(|it| room(&it.node) == Some(Room::StepsAside) && is_leaving(&it.node))?;
-            let dropout = self.dropout(replica)?;
+            let (dropout, _) = self.dropout(replica).filter(|(_, it)| room(it) == Some(Room::StepsAside))?;
             aim.iter().position(|(node, _)| *node == dropout)
         });
         let Some(full) = full.filter(|_| replica.is_leader()) else { return };
