@@ -278,6 +278,7 @@ pub const ALL: &[(&str, Scenario)] = &[
     ("storm", grammar::calls::storm),
     ("channels", grammar::channels::live),
     ("replicas", grammar::replicas::live),
+    ("runbook", grammar::runbook::live),
     ("daemons", grammar::daemons::live),
     ("tunnels", tunnels::live),
     ("watchers", watchers::live),
@@ -319,6 +320,11 @@ pub const REQUIRED_OF_REPLICAS: &[&str] = grammar::replicas::REQUIRED;
 /// Those that it must reach in a campaign, too.
 pub const RARE_OF_REPLICAS: &[&str] = grammar::replicas::RARE;
 
+/// Those that the scenario `runbook` must reach in a campaign.
+pub fn required_of_runbook() -> Vec<&'static str> {
+    grammar::runbook::required()
+}
+
 /// The scenario of a plan.
 pub fn named(name: &str) -> Option<Scenario> {
     ALL.iter().find(|(known, _)| *known == name).map(|(_, f)| *f)
@@ -338,6 +344,9 @@ pub fn swarm(name: &str, nodes: u32, time: Duration) -> Swarm {
     }
     if name == "replicas" {
         return grammar::replicas::swarm(name, nodes, time);
+    }
+    if name == "runbook" {
+        return grammar::runbook::swarm(name, time);
     }
     if name == "daemons" {
         return grammar::daemons::swarm(name, nodes, time);

@@ -10,6 +10,7 @@ pub mod calls;
 pub mod channels;
 pub mod daemons;
 pub mod replicas;
+pub mod runbook;
 mod user;
 mod work;
 

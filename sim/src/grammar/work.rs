@@ -2,6 +2,9 @@
 //! since what breaks at a thousand streams or a window of a few messages is rarely near the usual value.
 
 use std::fmt;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
 
 use net_proto::node::Config;
 use net_proto::path::LEAST_SIZE;
@@ -29,6 +32,19 @@ pub(super) const fn ms(n: u64) -> Duration {
 pub(super) fn magnitude(rng: &mut Rng, most: u64) -> u64 {
     let bits = rng.below(u64::from(most.max(1).ilog2()) + 1);
     rng.range(1 << bits, most.max(1).min((2 << bits) - 1))
+}
+
+/// Why a part of the application has ended.
+pub(super) type Ended = Result<(), Box<dyn std::error::Error + Send + Sync>>;
+
+/// Two parts, until one of them ends.
+pub(super) async fn both(one: impl Future<Output = Ended>, other: impl Future<Output = Ended>) -> Ended {
+    let (mut one, mut other) = (pin!(one), pin!(other));
+    poll_fn(|cx| match one.as_mut().poll(cx) {
+        Poll::Pending => other.as_mut().poll(cx),
+        ended @ Poll::Ready(_) => ended,
+    })
+    .await
 }
 
 /// What a run is about.

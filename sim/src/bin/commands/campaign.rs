@@ -10,7 +10,7 @@ use super::live;
 use super::workload::{self, Ciphers};
 
 /// Scenarios of a campaign: name, nodes, seeds for each thousand asked for.
-const SCENARIOS: [(&str, u32, u64); 14] = [
+const SCENARIOS: [(&str, u32, u64); 15] = [
     ("mesh", 8, 850),
     ("pair", 2, 850),
     ("ciphers", 2, 500),
@@ -21,6 +21,7 @@ const SCENARIOS: [(&str, u32, u64); 14] = [
     ("storm", 4, 500),
     ("channels", 5, 100),
     ("replicas", 4, 200),
+    ("runbook", 6, 40),
     ("daemons", 4, 100),
     ("tunnels", 2, 100),
     ("watchers", 4, 100),
@@ -30,6 +31,8 @@ const SCENARIOS: [(&str, u32, u64); 14] = [
 const ENOUGH: u64 = 500;
 /// Then `replicas` gets at least so many: only every second hundred has a bus and workers.
 const OF_REPLICAS: u64 = 200;
+/// And `runbook` so many, for its rarest procedures.
+const OF_RUNBOOK: u64 = 48;
 
 fn numbers(args: &[String], names: &[&str]) -> Result<Vec<Option<u64>>, String> {
     let mut found = vec![None; names.len()];
@@ -56,7 +59,11 @@ pub fn run(args: &[String]) -> Result<ExitCode, String> {
     let (mut failed, mut simulated, mut tried) = (0, 0.0, 0);
     for (name, nodes, share) in SCENARIOS {
         let template = scenario::swarm(name, nodes, Duration::from_secs(seconds)).at_most(faults);
-        let least = if name == "replicas" && runs >= ENOUGH { OF_REPLICAS } else { 0 };
+        let least = match name {
+            "replicas" if runs >= ENOUGH => OF_REPLICAS,
+            "runbook" if runs >= ENOUGH => OF_RUNBOOK,
+            _ => 0,
+        };
         let count = (runs * share).div_ceil(1_000).max(least);
         for seed in from..from + count {
             let plan = Plan::random(seed, &template);
@@ -89,6 +96,7 @@ pub fn run(args: &[String]) -> Result<ExitCode, String> {
             scenario::REQUIRED_OF_JOBS,
             scenario::REQUIRED_OF_REPLICAS,
             scenario::RARE_OF_REPLICAS,
+            &scenario::required_of_runbook(),
         ]
         .concat();
         missing.extend(required.into_iter().filter(|name| !reached(name)).map(|n| format!("mark {n}")));

@@ -212,6 +212,7 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
     let run = |seed: u64, bug: Bug| {
         let (name, nodes, seconds, seed) = match seed % 7 {
             _ if bug.of_bus() => ("bus", 5, o.seconds, seed),
+            _ if bug.of_procedures() => ("runbook", 6, o.seconds, seed),
             _ if of_replicas(bug) => ("replicas", 4, o.seconds, seed),
             _ if of_hosts(bug) => ("daemons", 4, o.seconds, seed),
             _ if bug.of_plane() => ("discover", 6, o.seconds.min(10), seed),
@@ -272,6 +273,7 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
             bug.of_subnets(),
             bug.of_jobs(),
             of_replicas(*bug),
+            bug.of_procedures(),
             of_hosts(*bug),
         )
     });

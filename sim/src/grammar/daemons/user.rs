@@ -14,7 +14,7 @@ use super::truth::{Book, COPIED, FROZEN, GIVEN, MOVED, Truth, Verdict};
 use super::{standby, ward};
 use crate::checkers::Broken;
 use crate::fleet::{Seat, identity};
-use crate::grammar::work::ms;
+use crate::grammar::work::{Ended, ms};
 use crate::keyed::{Domain, Rng, bytes32};
 use crate::sometimes;
 
@@ -55,9 +55,6 @@ struct Replica(u8);
 impl Daemon for Replica {
     fn handle(&mut self, _: &mut Cx, _: Event) {}
 }
-
-/// Why an application has ended.
-type Ended = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
 /// The application of one life of a machine.
 #[derive(Clone)]

@@ -16,10 +16,8 @@ mod visits;
 
 use std::collections::BTreeSet;
 use std::fmt::Display;
-use std::future::{pending, poll_fn};
+use std::future::pending;
 use std::ops::Range;
-use std::pin::pin;
-use std::task::Poll;
 
 use net_proto::identity::EntityId;
 use net_proto::replica::Wish;
@@ -38,7 +36,7 @@ use super::trial::hand_over;
 use super::truth::{Answer, Life, Named, Phase, Truth, sum};
 use super::work::{BULKY, KEEP, LARGE, LINGER, Work, body, number};
 use crate::fleet::Seat;
-use crate::grammar::work::{Verdict, magnitude, ms};
+use crate::grammar::work::{Ended, Verdict, both, magnitude, ms};
 use crate::keyed::{Domain, Rng};
 use crate::sometimes;
 
@@ -93,19 +91,6 @@ async fn close(lists: &Lists, fold: Option<&Folded<Sum>>) {
     if let Some(fold) = fold {
         fold.close().await;
     }
-}
-
-/// Why a part of the application has ended.
-type Ended = Result<(), Box<dyn std::error::Error + Send + Sync>>;
-
-/// Two parts, until one of them ends.
-async fn both(one: impl Future<Output = Ended>, other: impl Future<Output = Ended>) -> Ended {
-    let (mut one, mut other) = (pin!(one), pin!(other));
-    poll_fn(|cx| match one.as_mut().poll(cx) {
-        Poll::Pending => other.as_mut().poll(cx),
-        ended @ Poll::Ready(_) => ended,
-    })
-    .await
 }
 
 /// The application of one life of a machine.

@@ -1,0 +1,68 @@
+//! The scenario `runbook`: an operator does what `docs/REPLICATION.md` describes, one [procedure](procedures) after the other and in any
+//! order, to one log that is in use all the time. After each the log has to be [healthy](health) again.
+//!
+//! The scenario `replicas` is a few seconds in which everything breaks. This one is about what a log carries along over its life: machines
+//! that were replaced, old backups, snapshots of earlier programs. The faults of its plans are short and few, and hit the procedures half-way.
+
+mod book;
+mod health;
+mod ledger;
+mod operator;
+mod procedures;
+mod program;
+
+use net_proto::time::Duration;
+
+use crate::LinkConfig;
+use crate::check::Sim;
+use crate::grammar::work::{magnitude, ms};
+use crate::keyed::{Domain, Rng};
+use crate::plan::{Kind, Plan, Swarm};
+use crate::run::Failure;
+use crate::topology::Topology;
+use crate::world::{World, WorldConfig};
+use book::Shared;
+use operator::Operator;
+
+pub use procedures::required;
+
+/// The operator's machine, which has no copy of the log. The others have one, or are spare.
+const DESK: u32 = 0;
+const MACHINES: u32 = 6;
+/// Keeps these draws apart from those of others.
+const KEY: u64 = 0x7275_6e62;
+
+/// The faults that fit the scenario. A run is twice as long as others, and always has six machines.
+pub fn swarm(name: &str, time: Duration) -> Swarm {
+    use Kind::*;
+    let swarm = Swarm::new(name, MACHINES, time * 2).only(&[Cut, Lose, Reorder, Duplicate, Crash, Pause]);
+    Swarm { longest: ms(3_000), spared: vec![DESK], shape: Some(shape), ..swarm }
+}
+
+/// Nothing is healed between two procedures, so each fault has to end by itself.
+fn shape(plan: &mut Plan) {
+    plan.faults.retain(|fault| fault.lasting.is_some_and(|time| time <= ms(3_000)));
+}
+
+/// Lives a plan.
+pub fn live(plan: &Plan) -> Result<World, Failure> {
+    let mut rng = Rng::new(plan.seed, Domain::Application, KEY);
+    let link = LinkConfig::delay(ms(magnitude(&mut rng, 20)));
+    let config = WorldConfig::new(plan.seed).link(link.clone());
+    let config = WorldConfig { invariants_every: 256, right_clocks: true, ..config };
+    let mut fleet = Sim::new(plan.seed).fleet_with::<()>(Topology::Full(MACHINES), config);
+    fleet.replay(&Plan::quiet(&plan.scenario, plan.seed, MACHINES, Duration::ZERO));
+    let book = Shared::draw(plan.seed, &mut rng);
+    fleet.world().check(book.clone());
+    let theirs = book.clone();
+    fleet.spawn_all(move |seat| ((), program::run(theirs.clone(), seat.clone())));
+    fleet.run_for(Duration::ZERO)?;
+    let mut operator = Operator::new(fleet.into_world(), book.clone(), rng, link);
+    let ended = procedures::run(&mut operator, plan);
+    // Its node holds the book in turn.
+    let desk = book.open().desk.take();
+    drop(desk);
+    ended
+        .map(|()| operator.world)
+        .map_err(|failure| Failure { what: format!("{}\n{}", failure.what, book.open()), ..failure })
+}

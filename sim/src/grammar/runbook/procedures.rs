@@ -1,0 +1,419 @@
+//! What the guide tells an operator to do, and what it says of some mistakes. Each procedure begins with a healthy log.
+
+use net_proto::storage::StoreOp;
+use net_proto::time::Duration;
+use net_sdk::log::WhenFull;
+use net_sdk::{RemoteLog, rt};
+
+use super::book::Opening;
+use super::ledger::{self, NEWEST};
+use super::operator::{Backup, Operator, Outcome, RECORDS, SNAPSHOTS, STATE, holds};
+use super::program::CHANNEL;
+use super::{MACHINES, health};
+use crate::grammar::work::{magnitude, ms};
+use crate::plan::{DiskFault, Fault, Nodes, Plan, What};
+use crate::{LinkConfig, sometimes};
+
+/// It is given any member. False: it does not fit that, or the log as it is now, and has done nothing.
+type Procedure = fn(&mut Operator, u32) -> Outcome<bool>;
+
+const ALL: [(&str, Procedure); 18] = [
+    ("a member is restarted with other settings", restart),
+    ("all members stop, and start one by one", blackout),
+    ("a member is cut off, and catches up over a thin link", thin_link),
+    ("a member is added", add),
+    ("a new member drops out", drop_out),
+    ("a member is taken away", remove),
+    ("other members are to vote", regroup),
+    ("another member is to lead", lead),
+    ("the disks of a minority are replaced", replace_disks),
+    ("a member loses a file", lose_file),
+    ("a member's disk is full", fill_disk),
+    ("all members are updated", update),
+    ("an update is taken back", take_back),
+    ("a log is recovered, and gets its voters back", recover),
+    ("a member is recovered by mistake", recover_by_mistake),
+    ("a job is put off, and its lender restarts", put_off),
+    ("an append is repeated after a restart", repeat),
+    ("a log is trimmed", |op, _| health::trims(op).map(|()| true)),
+];
+
+/// Marks that a campaign must reach: each procedure has been carried out.
+pub fn required() -> Vec<&'static str> {
+    ALL.iter().map(|(name, _)| *name).collect()
+}
+
+/// Founds the log, and begins procedures for as long as the plan lasts.
+pub(super) fn run(op: &mut Operator, plan: &Plan) -> Outcome {
+    op.until(|op| holds(op.book.open().desk.is_some(), || "the operator's node has not started".into()))?;
+    let founders: Vec<u32> = (0..op.uses.voters).filter_map(|_| op.installs()).collect();
+    let is_named = op.rng.chance(300_000);
+    op.book.open().named = is_named.then(|| founders.clone());
+    founders.into_iter().for_each(|node| op.starts(node));
+    health::check(op)?;
+    // Without some of them the others meet more often.
+    let mut chosen = ALL.to_vec();
+    chosen.retain(|_| op.tosses());
+    chosen.extend([ALL[0], ALL[3]]);
+    op.world.schedule(plan);
+    let end = op.world.now() + plan.time;
+    while let Some((name, procedure)) = op.any(&chosen).filter(|_| op.world.now() < end) {
+        let node = op.shuffled()[0];
+        op.notes(format!("{name}, {node}"));
+        if procedure(op, node)? {
+            health::check(op)?;
+            sometimes!(name);
+            let node = op.shuffled()[0];
+            op.backups.push(op.backs_up(node));
+        } else {
+            op.book.open().diary.pop();
+        }
+    }
+    health::trims(op)?;
+    op.world.at_end()
+}
+
+/// Some time passes without a member. If the others can go on, they may remove what it lacks.
+fn meanwhile(op: &mut Operator, can_go_on: bool) -> Outcome {
+    if can_go_on && op.tosses() {
+        return op.floods();
+    }
+    op.world.run_for(ms(magnitude(&mut op.rng, 8_000)))
+}
+
+/// Stops a member, and starts it again when something has been done to it.
+fn service(op: &mut Operator, node: u32, work: impl FnOnce(&mut Operator)) -> Outcome {
+    let can_go_on = op.can_spare(node);
+    op.stops(node)?;
+    meanwhile(op, can_go_on)?;
+    work(op);
+    op.starts(node);
+    Ok(())
+}
+
+fn restart(op: &mut Operator, node: u32) -> Outcome<bool> {
+    service(op, node, |op| op.configures(node)).map(|()| true)
+}
+
+fn blackout(op: &mut Operator, _: u32) -> Outcome<bool> {
+    op.shuffled().into_iter().try_for_each(|node| op.stops(node))?;
+    for node in op.shuffled() {
+        op.world.run_for(ms(magnitude(&mut op.rng, 15_000)))?;
+        op.starts(node);
+    }
+    Ok(true)
+}
+
+fn thin_link(op: &mut Operator, node: u32) -> Outcome<bool> {
+    let others = || (0..MACHINES).filter(move |it| *it != node);
+    let (cut, can_go_on) = (ms(op.rng.range(2_000, 8_000)), op.can_spare(node));
+    op.world.schedule_fault(Fault::new(
+        Duration::ZERO,
+        cut,
+        What::partition(Nodes::one(node), Nodes::of(others())),
+    ));
+    let thin =
+        LinkConfig { rate: Some(op.rng.range(300_000, 2_000_000)), queue: 32 << 10, ..op.link.clone() };
+    others().for_each(|other| op.world.set_links(node, other, &thin));
+    let end = op.world.now() + cut;
+    meanwhile(op, can_go_on)?;
+    op.world.run_for(end.saturating_sub(op.world.now()))?;
+    health::check(op)?;
+    others().for_each(|other| op.world.set_links(node, other, &op.link));
+    Ok(true)
+}
+
+// --- members
+
+fn add(op: &mut Operator, _: u32) -> Outcome<bool> {
+    let Some(node) = op.installs() else { return Ok(false) };
+    op.starts(node);
+    meanwhile(op, true).map(|()| true)
+}
+
+/// It goes as soon as it is chosen for a vote, or after a few seconds.
+fn drop_out(op: &mut Operator, _: u32) -> Outcome<bool> {
+    let voters = op.voters();
+    let Some(node) = (voters.len() >= 3).then(|| op.installs()).flatten() else { return Ok(false) };
+    op.folder(node, RECORDS).worsen(0, &DiskFault::Slow(ms(20)));
+    op.starts(node);
+    let (id, end) = (op.book.id(node), op.world.now() + ms(op.rng.range(100, 4_000)));
+    let is_chosen = |op: &Operator| op.newest().members.iter().any(|it| it.node == id && it.is_to_vote);
+    while op.world.now() < end && !is_chosen(op) {
+        op.world.run_for(ms(5))?;
+    }
+    op.stops(node)?;
+    op.members.retain(|it| *it != node);
+    op.floods()?;
+    op.until(|op| {
+        holds(!is_chosen(op) || op.voters().contains(&node), || {
+            format!("aim: {node} is gone, and is to vote")
+        })
+    })?;
+    // A voter is not replaced without a call.
+    if op.voters().contains(&node) {
+        op.names(voters)?;
+    }
+    Ok(true)
+}
+
+/// If it votes, another one does from now on, or a new one. That is asked for before it goes, or after.
+fn remove(op: &mut Operator, node: u32) -> Outcome<bool> {
+    if op.members.iter().all(|it| *it == node || op.setup(*it).is_bare) {
+        return Ok(false);
+    }
+    let mut voters = op.voters();
+    if op.can_spare(node) && op.tosses() {
+        op.stops(node)?;
+    }
+    if voters.contains(&node) {
+        let heir = op.shuffled().into_iter().find(|it| !voters.contains(it));
+        voters.extend(heir.or_else(|| op.installs().inspect(|new| op.starts(*new))));
+        voters.retain(|it| *it != node);
+        op.names(voters)?;
+    }
+    op.stops(node)?;
+    op.members.retain(|it| *it != node);
+    Ok(true)
+}
+
+fn regroup(op: &mut Operator, _: u32) -> Outcome<bool> {
+    let mut voters = op.shuffled();
+    voters.truncate([1, 2, 3, 3, 3, 4, 5][op.rng.below(7) as usize]);
+    op.names(voters).map(|()| true)
+}
+
+fn lead(op: &mut Operator, node: u32) -> Outcome<bool> {
+    let id = op.book.id(node);
+    if !op.voters().contains(&node) {
+        let answers = [op.calls(node, move |log| log.elect(id))?, op.calls(node, move |log| log.prefer(id))?];
+        op.judge(holds(answers.iter().all(Result::is_err), || {
+            format!("asked: {node} is to lead without a vote")
+        }))?;
+    } else if op.tosses() {
+        op.insists("to elect it", move |log| log.elect(id))?;
+    } else if op.preferred.take().is_some() && op.tosses() {
+        op.insists("to prefer nobody", |log| log.prefer(None))?;
+    } else {
+        op.preferred = Some(node);
+        op.insists("to prefer it", move |log| log.prefer(id))?;
+        op.until(|op| holds(op.newest().leader == Some(id), || format!("asked: {node} does not lead")))?;
+    }
+    Ok(true)
+}
+
+// --- disks
+
+/// The new ones are empty, or have any backup of any member.
+fn replace_disks(op: &mut Operator, node: u32) -> Outcome<bool> {
+    if !op.can_spare(node) {
+        return Ok(false);
+    }
+    let second = op.shuffled().into_iter().find(|it| *it != node && op.voters().len() == 5);
+    let hit: Vec<u32> = second.into_iter().chain([node]).collect();
+    hit.iter().try_for_each(|node| op.stops(*node))?;
+    meanwhile(op, true)?;
+    for node in hit {
+        let backup = op.backups.get(op.rng.below(2 * op.backups.len() as u64) as usize).cloned();
+        let opening = if backup.is_some() { Opening::Restore } else { Opening::Open };
+        op.replaces_disk(node, &backup.unwrap_or_default());
+        op.book.of(node, |it| it.setup.opening = opening);
+        op.starts(node);
+    }
+    Ok(true)
+}
+
+/// Any one, of records or of snapshots. It may keep more from then on, and so miss what the others have removed.
+fn lose_file(op: &mut Operator, node: u32) -> Outcome<bool> {
+    if !op.can_spare(node) {
+        return Ok(false);
+    }
+    service(op, node, |op| {
+        let which = [RECORDS, RECORDS, SNAPSHOTS, STATE][op.rng.below(4) as usize];
+        let Some(file) = op.any(&op.files(node, which)) else { return };
+        op.notes(format!("  removes {which}/{file} of {:?}", op.files(node, which)));
+        _ = op.folder(node, which).hold().run(StoreOp::Remove { file });
+        op.book.of(node, |it| (it.shown, it.stored) = Default::default());
+        if op.tosses() {
+            op.configures(node);
+        }
+    })?;
+    Ok(true)
+}
+
+fn fill_disk(op: &mut Operator, node: u32) -> Outcome<bool> {
+    let (id, voters) = (op.book.id(node), op.voters());
+    if !op.can_spare(node) {
+        return Ok(false);
+    }
+    op.book.of(node, |it| it.may_fail = true);
+    op.folder(node, RECORDS).worsen(0, &DiskFault::Full);
+    // Files grow in steps.
+    op.until(|op| {
+        op.book.open().flood = 1;
+        holds(op.newest().full.contains(&id), || format!("full: the disk of {node} is not shown"))
+    })?;
+    let is_willing = |it: &u32| !voters.contains(it) && !op.setup(*it).is_learner;
+    let steps_aside = op.setup(node).when_full == WhenFull::StepAside && op.members.iter().any(is_willing);
+    if steps_aside && voters.contains(&node) {
+        op.until(|op| {
+            let now = op.voters();
+            let is_fair =
+                now.iter().all(|it| *it != node && (voters.contains(it) || !op.setup(*it).is_learner));
+            holds(is_fair && now.len() == voters.len(), || format!("full: {node} is, and {now:?} vote"))
+        })?;
+        op.preferred.take_if(|it| *it == node);
+        let now = op.voters();
+        op.book.open().named.iter_mut().for_each(|named| named.clone_from(&now));
+    }
+    op.floods()?;
+    op.folder(node, RECORDS).mend(0);
+    Ok(true)
+}
+
+// --- programs
+
+fn install(op: &mut Operator, node: u32, version: u8) -> Outcome {
+    service(op, node, |op| op.book.of(node, |it| it.setup.version = version))?;
+    health::check(op)
+}
+
+/// One after the other. Then all append a kind of record that the old program could not read.
+fn update(op: &mut Operator, _: u32) -> Outcome<bool> {
+    let version = op.book.open().kind + 1;
+    if !op.uses.has_state || version > NEWEST {
+        return Ok(false);
+    }
+    op.shuffled().into_iter().try_for_each(|node| install(op, node, version))?;
+    op.book.open().kind = version;
+    Ok(true)
+}
+
+fn take_back(op: &mut Operator, node: u32) -> Outcome<bool> {
+    let version = op.book.open().kind;
+    if !op.uses.has_state || version == NEWEST {
+        return Ok(false);
+    }
+    install(op, node, version + 1)?;
+    op.floods()?;
+    install(op, node, version).map(|()| true)
+}
+
+// --- recoveries
+
+/// All others are gone for good. The copy is recovered while it is open, or as it starts.
+fn recover(op: &mut Operator, node: u32) -> Outcome<bool> {
+    let (voters, old) = (op.voters(), op.log);
+    if voters == [node] {
+        return Ok(false);
+    }
+    let others: Vec<u32> = op.shuffled().into_iter().filter(|it| *it != node).collect();
+    others.iter().try_for_each(|other| op.kills(*other))?;
+    op.book.open().falls_back_to(node);
+    // Its channel has to be opened again.
+    op.book.of(node, |it| it.may_fail = op.uses.has_events);
+    if op.tosses() {
+        op.stops(node)?;
+        op.book.of(node, |it| it.setup.opening = Opening::Recover);
+        op.starts(node);
+    }
+    let is_recovered = |op: &Operator| op.status(node).is_some_and(|it| it.log != old && it.is_current);
+    for _ in 0..10 {
+        if op.setup(node).opening == Opening::Open && !is_recovered(op) {
+            op.notes("  asks for the recovery");
+            _ = op.calls(node, |log| log.recover())?;
+            op.world.run_for(ms(1_000))?;
+        }
+    }
+    op.until(|op| holds(is_recovered(op), || format!("recovered: {node} does not go on")))?;
+    (op.log, op.preferred, op.backups) = (op.newest().log, None, Vec::new());
+    op.book.open().named = Some(vec![node]);
+    for other in others {
+        op.replaces_disk(other, &Backup::new());
+        op.starts(other);
+    }
+    op.names(voters).map(|()| true)
+}
+
+/// The others go on, and are told of the second log. Then its folder is moved away.
+fn recover_by_mistake(op: &mut Operator, node: u32) -> Outcome<bool> {
+    if !op.can_spare(node) {
+        return Ok(false);
+    }
+    op.stops(node)?;
+    op.members.iter().for_each(|it| op.book.of(*it, |it| it.may_fail = true));
+    op.book.of(node, |it| (it.setup.opening, it.is_astray) = (Opening::Recover, true));
+    op.starts(node);
+    let id = op.book.id(node);
+    op.until(|op| {
+        holds(op.status(node).is_some(), || format!("recovered: {node} does not go on"))?;
+        op.members.iter().filter(|it| **it != node).try_for_each(|other| {
+            let is_told = op.book.of(*other, |it| it.report.told_strangers.contains(&id));
+            let shows = op.status(*other).is_some_and(|it| it.strangers == [id]);
+            holds(is_told && shows, || format!("told: {other} does not know that {node} has another log"))
+        })
+    })?;
+    op.floods()?;
+    op.stops(node)?;
+    op.replaces_disk(node, &Backup::new());
+    op.starts(node);
+    Ok(true)
+}
+
+// --- what users wait for meanwhile
+
+/// The job comes again, and not before its time, though all members have restarted.
+fn put_off(op: &mut Operator, node: u32) -> Outcome<bool> {
+    const PAUSE: Duration = ms(40_000);
+    // It takes up to a minute more than the pause, so it is rare.
+    if !op.uses.has_events || op.tosses() {
+        return Ok(false);
+    }
+    let group = format!("group-{}", op.book.open().number());
+    let (theirs, since) = (group.clone(), op.world.now());
+    let put_off = op.at_desk("jobs: that one is put off", |mesh| async move {
+        let mut jobs = mesh.subscribe(CHANNEL).group(&theirs).await.ok()?;
+        let job = jobs.next().await?;
+        let bytes = job.bytes.clone();
+        job.later(PAUSE).await.ok().map(|()| bytes)
+    })?;
+    // A fault has come in between.
+    let Some(bytes) = put_off else { return Ok(false) };
+    blackout(op, node)?;
+    let attempt = op.at_desk("jobs: that one comes again which was put off", |mesh| async move {
+        let mut jobs = mesh.subscribe(CHANNEL).group(&group).await.ok()?;
+        loop {
+            let job = jobs.next().await?;
+            if job.bytes == bytes {
+                return Some(job.attempt());
+            }
+            drop(rt::spawn(job.done()));
+        }
+    })?;
+    let after = op.world.now() - since;
+    op.judge(holds(after >= PAUSE && attempt > Some(1), || {
+        format!("jobs: one was put off for {PAUSE:?}, and attempt {attempt:?} comes after {after:?}")
+    }))?;
+    Ok(true)
+}
+
+/// Nobody has its name in memory by then.
+fn repeat(op: &mut Operator, node: u32) -> Outcome<bool> {
+    let record = [ledger::record(1, op.book.open().number(), 0)];
+    let name = op.insists("for a name", |log| log.append_name())?;
+    let append = move |log: RemoteLog| log.append_once(name, &record);
+    let first = op.insists("to append under it", append.clone())?;
+    blackout(op, node)?;
+    health::check(op)?;
+    // A member that has removed the records since cannot tell.
+    let second = if op.uses.trims {
+        meanwhile(op, true)?;
+        op.calls(node, append)?.unwrap_or(first)
+    } else {
+        op.insists("to append under it again", append)?
+    };
+    op.judge(holds(first == second, || {
+        format!("once: an append with a name is at {first}, and at {second}")
+    }))?;
+    Ok(true)
+}
