@@ -226,8 +226,9 @@ fn a_full_member_with_an_old_snapshot_goes_on_when_the_leader_has_trimmed_past_i
     all.end(&writer);
     all.run_for(secs(2));
     all.crash(2);
-    all.world.disk(0, LOG).resize(4 * KEEP);
-    let writer = write(&mut all, 25);
+    // What the guide asks for: a member that catches up gets up to 1 MiB at a time.
+    all.world.disk(0, LOG).resize(10 * KEEP);
+    let writer = write(&mut all, 50);
     all.run_for(secs(20));
     assert!(all.status(0).is_full);
     all.start(2);
@@ -236,7 +237,7 @@ fn a_full_member_with_an_old_snapshot_goes_on_when_the_leader_has_trimmed_past_i
     all.end(&writer);
     let writer = write(&mut all, 30);
     all.end(&writer);
-    have_recovered(&mut all, 8 * (6 + 25 + 30));
+    have_recovered(&mut all, 8 * (6 + 50 + 30));
 }
 
 #[test]
