@@ -10,14 +10,14 @@ use crate::common::{MS, secs};
 use crate::holes::{members, put};
 use crate::mended::{LOG, names, read, write};
 
-type Backup = Vec<(String, Vec<u8>)>;
+pub type Backup = Vec<(String, Vec<u8>)>;
 
-fn backup(all: &Machines, host: u32) -> Backup {
+pub fn backup(all: &Machines, host: u32) -> Backup {
     let disk = all.world.disk(host, LOG);
     names(&disk).into_iter().filter_map(|name| Some((name.clone(), disk.content(&name)?))).collect()
 }
 
-fn put_back(all: &mut Machines, host: u32, files: &Backup) {
+pub fn put_back(all: &mut Machines, host: u32, files: &Backup) {
     let disk = all.world.disk(host, LOG);
     names(&disk).into_iter().for_each(|file| _ = disk.hold().run(StoreOp::Remove { file }));
     files.iter().for_each(|(name, bytes)| disk.put(name, bytes));
@@ -29,7 +29,7 @@ fn elect(all: &mut Machines, host: u32) {
 }
 
 /// Machine 0 leads.
-fn three(machines: usize, keep: u64) -> Machines {
+pub fn three(machines: usize, keep: u64) -> Machines {
     let mut all = Machines::new(&vec![""; machines]);
     all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(keep));
     elect(&mut all, 0);
@@ -364,7 +364,7 @@ pub fn confirms(all: &mut Machines, host: u32) -> bool {
 
 /// The log has grown from one voter to three. Machine 0 goes down, the others elect 1 and write on, and 0 comes back as it was when it
 /// was the only voter. It elects itself, in the term that 1 leads in.
-fn put_back_founder(seed: u64, keep: u64) -> Machines {
+pub fn put_back_founder(seed: u64, keep: u64) -> Machines {
     let mut all = Machines::seeded(seed, &[""; 3], |_, _| MS);
     all.open([0], |log| log.voters([id(0)]).keep(keep));
     write(&mut all, 0, 1);
@@ -472,7 +472,7 @@ fn nor_does_a_stranger_become_a_voter_again_when_the_leader_is_restarted() {
     assert!(!differ || strangers != [0; 3], "the copies differ, and nobody says so; it follows: {follows}");
 }
 
-fn text_at(all: &mut Machines, host: u32, position: u64) -> String {
+pub fn text_at(all: &mut Machines, host: u32, position: u64) -> String {
     let log = all.log(host);
     match all.on(host, async move { log.tail(Start::At(position)).next().await.expect("it is open") }) {
         net_sdk::log::Entry::Record(it) => String::from_utf8_lossy(&it.value).into(),

@@ -1,5 +1,8 @@
 //! A copy that has lost a file passes its records on.
 
+use net_sdk::rt;
+use net_sim::plan::DiskFault;
+
 use crate::common::machines::{Machines, id};
 use crate::common::secs;
 use crate::common::tally::{KEEP, Tally};
@@ -125,4 +128,28 @@ fn a_new_archive_gets_all_that_two_others_have_together() {
         [3, 1, 2].map(|host| read(&mut all, host, &written).len())
     });
     assert_eq!(said, [[200; 3]; 2]);
+}
+
+/// The disk of a learner hangs, and it has said so. Two voters have all records.
+#[test]
+fn a_member_whose_disk_hangs_is_not_waited_for_again_at_each_piece_that_is_mended() {
+    let took = [false, true].map(|hangs| {
+        let mut all = Machines::new(&[""; 4]);
+        let mut hosts = [1, 2, 3];
+        hosts.sort_by_key(|host| id(*host));
+        let [learner, one, other] = hosts;
+        all.open([0, one, other], |log| log.voters([0, one, other].map(id)).keep(64 * KEEP));
+        all.open([learner], |log| log.learner());
+        let written = write(&mut all, 0, 560);
+        lose(&mut all, 0, 0..1, 64 * KEEP);
+        if hangs {
+            all.world.disk(learner, LOG).worsen(0, &DiskFault::Slow(secs(3_600)));
+        }
+        write(&mut all, 0, 1);
+        all.run_for(secs(10));
+        let since = all.on(0, async { rt::now() });
+        assert_eq!(read(&mut all, 0, &written), written);
+        all.on(0, async move { rt::now().since(since) })
+    });
+    assert!(took[1] < took[0] + secs(5), "4 MiB take {took:?}");
 }

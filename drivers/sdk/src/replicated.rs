@@ -610,7 +610,7 @@ impl ReplicatedLog {
     }
 
     /// From now on this voter leads whenever it can; with `None` the one that is nearest to a majority does, as at first. All members go by it,
-    /// also after restarts, until that node loses its vote.
+    /// also after restarts, until that node is to lose its vote: by [`Self::members`], or as it steps aside.
     ///
     /// `Ok`: that is committed, and the lead moves within seconds. It waits while there is no majority. If the future is dropped, it may
     /// still come about.

@@ -201,6 +201,7 @@ bugs! {
     SilenceStays: "a node that was silent when its association ended is silent in the next one",
     // The last of them take an operator: see `of_procedures`.
     PauseUnnoted: "a job is said to be put off before its replicated log has that",
+    LineageUntold: "copies compare only the terms of their records, not who has written them",
     DropoutAwaited: "a learner that was chosen for a vote is waited for though it has gone",
     // From here on of the plane that joins the machines of the mesh: see `of_plane`.
     DeadLinksNamed: "a node goes on naming links that are gone",

@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 use core::mem;
 use core::ops::Range;
 
-use super::message::MAX_RUNS;
+use super::lineage::Lineage;
+use super::message::{MAX_RUNS, Message};
 use super::reserve::{MARKS, Outlook, Reserve};
 use super::wire::is_own;
 use super::{Hole, Kept, Write};
@@ -18,6 +19,8 @@ const SUMMARY: &[u8] = b"replica:summary";
 /// The key of the mark that says which records a copy has from before it began anew, and for how many times it does: the newest.
 const EARLIER: &[u8] = b"replica:earlier";
 const MAX_EARLIER: usize = 256;
+/// The key of the mark with the [`Lineage`], as its message has it.
+const LINEAGE: &[u8] = b"replica:lineage";
 /// Most runs of a commit.
 const RUNS: usize = 512;
 /// Bytes of applied records that stay in memory for followers.
@@ -103,6 +106,9 @@ impl Runs {
 pub(super) struct Disk {
     pub files: Files,
     pub summary: Summary,
+    pub lineage: Lineage,
+    /// So many more commits are to have it.
+    lineage_due: u8,
     /// It never removes records, so it may be the only one that has the old ones.
     pub keeps_all: bool,
     /// It removes them for room, also those that it is to keep.
@@ -140,6 +146,8 @@ impl Disk {
         Self {
             files,
             summary,
+            lineage: Lineage::default(),
+            lineage_due: 0,
             keeps_all: false,
             gives_way: false,
             reserve: Reserve::new(),
@@ -185,6 +193,9 @@ impl Disk {
     }
 
     fn go_on_from(&mut self, summary: Summary) -> Result<(), Unsound> {
+        if let Some(Ok(Message::Lineage(lineage))) = self.files.marked(LINEAGE).map(Message::decode_exact) {
+            self.lineage = lineage;
+        }
         // A crash may leave a new file without its first commit. One that was to begin further on is hidden; one that was to replace
         // records has taken them away, and as the leader had others they were not committed.
         let end = summary.end.min(self.files.next() - 1);
@@ -440,12 +451,23 @@ impl Disk {
         self.earlier().find(|positions| at < positions.end).unwrap_or(newest)
     }
 
+    /// The lineage has changed. Two commits get it, as nothing would show that damage has taken the only one.
+    pub const fn keep_lineage(&mut self) {
+        self.lineage_due = 2;
+    }
+
     fn mark_summary(&mut self) -> Result<(), Unsound> {
         let Summary { applied, visible, gone, .. } = self.summary;
         let (applied, visible) = (applied.max(gone), visible.max(self.last_gone));
         let summary = Summary { applied, visible, ..self.summary };
         self.marked = summary.applied;
-        self.files.mark(SUMMARY, &summary.bytes()).then_some(()).ok_or(Unsound)
+        self.files.mark(SUMMARY, &summary.bytes()).then_some(()).ok_or(Unsound)?;
+        if self.lineage_due > 0 {
+            let is_next = !self.files.has_changed(LINEAGE);
+            let fits = self.files.mark(LINEAGE, &Message::Lineage(self.lineage.clone()).to_vec());
+            self.lineage_due -= u8::from(fits && is_next);
+        }
+        Ok(())
     }
 
     /// The log rests: the last records are no end that may be torn any more, and the next start knows that they are committed.

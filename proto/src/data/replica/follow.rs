@@ -328,7 +328,7 @@ impl Replica {
         let begins = self.last().position + 1;
         self.lead = Lead { begins, ..Lead::default() };
         let at = Place { term: self.kept.term, position: begins };
-        let first = wire::own_run(self.log, at, None);
+        let first = wire::first_run(self.log, at, self.nonce);
         self.push(now, begins - 1, self.kept.term, [first].into(), out);
     }
 }

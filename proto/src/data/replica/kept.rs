@@ -16,6 +16,8 @@ const TOLD: usize = 64;
 const VERSION: u8 = 1;
 /// The version of a mark that names a leader.
 const LED: u8 = 2;
+/// That of one with a [chosen](Policy::chosen) voter, whether it names a leader or not.
+const CHOSEN: u8 = 3;
 /// Added to the count of an aim whose voters are placed.
 const PLACED: u8 = 128;
 /// And to that of a log that has had all its first voters.
@@ -199,6 +201,8 @@ pub struct Policy {
     pub is_placed: bool,
     /// This voter of the aim leads whenever it can; else the one that is nearest to a majority.
     pub preferred: Option<EntityId>,
+    /// This voter of the aim does not vote yet, and nobody has named it: a leader has chosen it, and may choose another one.
+    pub chosen: Option<EntityId>,
     /// An earlier list had all the voters of its aim, so nobody waits for those that this one lacks.
     pub was_founded: bool,
 }
@@ -238,9 +242,9 @@ fn is_unique<'a>(nodes: impl Iterator<Item = &'a EntityId> + Clone) -> bool {
     nodes.clone().enumerate().all(|(n, node)| !nodes.clone().take(n).any(|other| other == node))
 }
 
-fn role(r: &mut Reader<'_>) -> Result<u8, DecodeError> {
+fn role(r: &mut Reader<'_>, last: u8) -> Result<u8, DecodeError> {
     match r.u8("votes")? {
-        role @ 0..=2 => Ok(role),
+        role if role <= last => Ok(role),
         _ => Err(DecodeError::Invalid("votes")),
     }
 }
@@ -260,15 +264,16 @@ impl Wire for Members {
     fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let mut members = Self::default();
         for _ in 0..count(r.u8("members")?)? {
-            let (node, replica, role) = (EntityId(r.array("node")?), r.u64("replica")?, role(r)?);
+            let (node, replica, role) = (EntityId(r.array("node")?), r.u64("replica")?, role(r, 2)?);
             members.list.push(Member { node, replica, votes: role == 1, is_heir: role == 2 });
         }
         let aimed = r.u8("members")?;
         members.policy.is_placed = aimed & PLACED != 0;
         members.policy.was_founded = aimed & FOUNDED != 0;
         for _ in 0..count(aimed & !(PLACED | FOUNDED))? {
-            let (node, role) = (EntityId(r.array("node")?), role(r)?);
-            if role == 2 && members.policy.preferred.replace(node).is_some() {
+            let (node, role) = (EntityId(r.array("node")?), role(r, 3)?);
+            let only = if role == 2 { &mut members.policy.preferred } else { &mut members.policy.chosen };
+            if role >= 2 && only.replace(node).is_some() {
                 return Err(DecodeError::Invalid("votes"));
             }
             members.aim.push((node, role > 0));
@@ -292,7 +297,11 @@ impl Wire for Members {
         w.u8(self.aim.len() as u8 | placed | founded)?;
         for (node, votes) in &self.aim {
             w.put(&node.0)?;
-            w.u8(if self.policy.preferred == Some(*node) { 2 } else { u8::from(*votes) })?;
+            w.u8(match Some(*node) {
+                it if it == self.policy.preferred => 2,
+                it if it == self.policy.chosen => 3,
+                _ => u8::from(*votes),
+            })?;
         }
         Ok(())
     }
@@ -356,9 +365,18 @@ impl Kept {
         (self.replica, self.vote) = (number.max(1), 0);
     }
 
+    /// The oldest version that can say all of it.
+    fn version(&self) -> u8 {
+        match self.leader {
+            _ if self.later.iter().chain([&self.settled]).any(|(_, it)| it.policy.chosen.is_some()) => CHOSEN,
+            0 => VERSION,
+            _ => LED,
+        }
+    }
+
     /// Whether a newer version has written this mark. Its commit has a checksum, so that is no damage.
     pub(super) fn is_newer(mark: &[u8]) -> bool {
-        mark.first().is_some_and(|version| *version > LED)
+        mark.first().is_some_and(|version| *version > CHOSEN)
     }
 
     /// From this position on, at which its records end, this copy is the only member.
@@ -384,12 +402,11 @@ impl Wire for Kept {
     const NAME: &'static str = "replica-kept";
 
     fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let version @ VERSION..=LED = r.u8("version")? else { return Err(DecodeError::Invalid("version")) };
+        let version @ VERSION..=CHOSEN = r.u8("version")? else {
+            return Err(DecodeError::Invalid("version"));
+        };
         let (replica, term, vote) = (r.u64("replica")?, number(r, "term")?, r.u64("vote")?);
-        let leader = if version == LED { r.u64("leader")? } else { 0 };
-        if version == LED && leader == 0 {
-            return Err(DecodeError::NotCanonical("leader"));
-        }
+        let leader = if version >= LED { r.u64("leader")? } else { 0 };
         let mut outline = Outline::new(Place::read(r)?);
         for _ in 0..r.u16("terms")? {
             let (end, last) = (Place::read(r)?, outline.last());
@@ -404,12 +421,13 @@ impl Wire for Kept {
         for _ in 0..r.u16("lists")? {
             later.push((number(r, "position")?, Members::decode(r)?));
         }
-        Ok(Self { replica, term, vote, leader, outline, settled, later })
+        let kept = Self { replica, term, vote, leader, outline, settled, later };
+        if kept.version() == version { Ok(kept) } else { Err(DecodeError::NotCanonical("version")) }
     }
 
     fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
-        let leader = (self.leader != 0).then_some(self.leader);
-        w.u8(if leader.is_some() { LED } else { VERSION })?;
+        let leader = (self.version() >= LED).then_some(self.leader);
+        w.u8(self.version())?;
         for number in [self.replica, self.term, self.vote].into_iter().chain(leader) {
             w.u64(number)?;
         }

@@ -33,6 +33,11 @@ impl Lead {
         self.matched(node).max(self.progress.get(node).and_then(|progress| progress.common))
     }
 
+    /// Whether it still waits for the records that it wanted read for a node.
+    pub fn awaits_read(&self, node: &EntityId, from: u64) -> bool {
+        self.progress.get(node).is_some_and(|progress| progress.flow == Flow::Read && progress.next == from)
+    }
+
     /// Waits for nothing from a node whose next record is at or before the base: it is due a BASE. Whether that is so.
     pub fn stop_waiting(&mut self, node: &EntityId, base: u64) -> bool {
         let Some(progress) = self.progress.get_mut(node).filter(|progress| progress.next <= base) else {
@@ -107,7 +112,17 @@ impl Replica {
         self.set_aim(now, aim, self.members().policy, out)
     }
 
-    /// The same with another policy. Only a voter stays preferred.
+    /// The `new` member is to have the vote of the `old` one, and its place in the aim, though nobody has asked for it. If the members cannot change
+    /// now, nothing happens.
+    pub(super) fn exchange(&mut self, now: Instant, (old, new): (EntityId, EntityId), out: &mut Vec<Out>) {
+        let Members { mut aim, policy, .. } = self.members().clone();
+        for (node, _) in aim.iter_mut().filter(|(node, _)| [old, new].contains(node)) {
+            *node = if *node == old { new } else { old };
+        }
+        _ = self.set_aim(now, aim, Policy { chosen: Some(new), ..policy }, out);
+    }
+
+    /// As [`Self::set_members`], with another policy. Only a voter stays preferred.
     pub(super) fn set_aim(
         &mut self,
         now: Instant,
@@ -256,7 +271,7 @@ impl Replica {
     ) {
         let is_now = self.is_leader() && term == self.kept.term;
         let Some(mut progress) = self.lead.progress.get(&to).copied().filter(|_| is_now) else { return };
-        if progress.flow != Flow::Read || progress.next != from {
+        if !self.lead.awaits_read(&to, from) {
             return;
         }
         let count: u64 = runs.iter().map(|run| u64::from(run.len())).sum();
@@ -340,6 +355,12 @@ impl Replica {
 
     fn change(&mut self, now: Instant, mut members: Members, out: &mut Vec<Out>) {
         members.policy.was_founded = self.members().is_founded();
+        // Who is preferred is asked for, and so is waited for.
+        members.policy.chosen = members.policy.chosen.filter(|node| {
+            members.aim.contains(&(*node, true))
+                && members.voters().all(|voter| voter.node != *node)
+                && members.policy.preferred != Some(*node)
+        });
         let position = self.last().position;
         let at = Place { term: self.kept.term, position: position + 1 };
         let run = wire::own_run(self.log, at, Some(&members));

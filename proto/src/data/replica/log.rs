@@ -11,6 +11,7 @@ mod steer;
 mod feed;
 mod jam;
 mod mend;
+mod trace;
 mod trim;
 
 use alloc::boxed::Box;
@@ -33,7 +34,7 @@ use super::saved::Offers;
 use super::status::Status;
 use super::upkeep::Room;
 use super::writers::{Intake, Outbox, Outcome, Submission};
-use super::{In, Kept, MAX_MEMBERS, Out, Replica, Say, Site};
+use super::{In, Kept, Lineage, MAX_MEMBERS, Out, Replica, Say, Site};
 use crate::codec::Wire;
 use crate::identity::EntityId;
 use crate::log::{self, Cursor, Files, FilesError, Gone, Page, Part, Run, Sizes};
@@ -156,8 +157,11 @@ struct Other {
     told: Option<Stand>,
     /// The replica knows of it.
     is_up: bool,
-    /// It has led with other records than those that are committed here. So it has another log, whatever the number of that.
+    /// It has other records than those that are committed here. So it has another log, whatever the number of that.
     has_diverged: bool,
+    /// What it has said of its own records, and whether it was told the same of those here.
+    lineage: Lineage,
+    knows_lineage: bool,
     /// The number of its copy, if it has sent a frame since this one last had a leader.
     copy: Option<u64>,
     feed: Feed,
@@ -331,7 +335,7 @@ impl Replicated {
             status.awaited.extend(self.shown.iter().flatten().filter(|node| self.is_mute(node)));
         }
         (status.full, status.damaged) = (self.full(), self.damaged());
-        status.folds.extend(self.trimming.snapshots.known.iter().cloned());
+        status.folds.extend(self.trimming.snapshots.known().cloned());
         (status.unsure, status.aside) = (self.unsure, self.aside.records);
         status.is_full = status.full.contains(&self.me);
         status
@@ -607,9 +611,16 @@ impl Replicated {
         replica.commit(summary.applied, &mut self.out);
         self.jam.opened_at = summary.end;
         replica.is_changed |= is_changed;
+        replica.nonce = self.nonce();
         self.phase =
             Phase::Keeping(Box::new(replica), if is_new { Stand::Blank } else { Stand::Keeps(summary.log) });
+        self.trace(summary.applied);
         Ok(())
+    }
+
+    /// Another one with each opening, and small enough for the time of a record.
+    const fn nonce(&self) -> u64 {
+        self.random >> 2
     }
 
     fn begin(&mut self, Begin { log, voters }: Begin, stand: Stand) -> Result<(), Failure> {
@@ -626,7 +637,7 @@ impl Replicated {
             None => Kept::new(copy),
         };
         let mut replica = Replica::open(log, self.me, kept, 0, 0).map_err(|_| Failure::Damaged)?;
-        replica.is_changed = true;
+        (replica.is_changed, replica.nonce) = (true, self.nonce());
         (self.disk.summary.log, self.disk.summary.owner) = (log, crate::hash::of(&self.me.0));
         self.phase = Phase::Keeping(Box::new(replica), stand);
         Ok(())
@@ -667,6 +678,7 @@ impl Replicated {
             Message::Site(site) => other.standing.site = site,
             Message::Hangs(hangs) => other.standing.hangs = hangs,
             _ if !other.is_up => {}
+            Message::Lineage(lineage) => other.lineage = lineage,
             Message::Distance(distance) => self.reported(from, distance),
             Message::Frame(frame) => {
                 other.copy = Some(frame.replica);
@@ -690,7 +702,7 @@ impl Replicated {
         let Some(other) = self.others.get_mut(&node) else { return };
         (other.is_up, other.feed, other.room) = (false, Feed::default(), Room::Enough);
         (other.committed, other.trimmed) = (0, 0);
-        self.trimming.snapshots.heard.remove(&node);
+        self.trimming.snapshots.forget(|it| *it == node);
         self.raft(now, In::Down(node));
     }
 
@@ -716,11 +728,12 @@ impl Replicated {
                 && matches!(own, Stand::Keeps(_))
                 && other.stand == Some(own)
             {
-                other.is_up = true;
+                (other.is_up, other.knows_lineage) = (true, false);
                 new.push(In::Up(*node));
                 new.extend(other.is_silent.then_some(In::Silent(*node)));
             }
         }
+        self.tell_lineage();
         new.into_iter().for_each(|input| self.raft(now, input));
     }
 
@@ -822,11 +835,13 @@ impl Replicated {
                 self.has_missed();
                 continue;
             }
+            self.trace_run(&run);
             let settled = self.outbox.settle(&run, self.disk.summary.visible);
             self.aside.settle(&run);
             self.told.push_back(Told::Committed(run));
             self.told.extend(settled.map(|(own, outcome)| Told::Settled(own, outcome)));
         }
+        self.trace(self.disk.summary.applied);
         // Nobody appends before, so a record shows it, too.
         let has_records = self.disk.summary.visible > 0 || self.disk.summary.gone > 0;
         self.is_founded |= has_records || is_founded;
@@ -912,7 +927,7 @@ impl Replicated {
             self.greet(now);
             self.carry_out();
             self.apply();
-            moved |= self.trim(now) | self.mend(now);
+            moved |= self.compare_lineages(now) | self.trim(now) | self.mend(now);
             self.pull_in_jam(now);
             self.forward();
             self.lead(now);

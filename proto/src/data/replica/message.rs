@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 
 use super::founding::Stand;
 use super::kept::{MAX_VOTERS, number};
+use super::lineage::{Lineage, Reign};
 use super::upkeep::{HOLDS, TRIMMED, Upkeep};
 use super::wire::{Frame, Say, own_run};
 use super::writers::Submission;
@@ -28,6 +29,7 @@ const SITE: u8 = 20;
 const DISTANCE: u8 = 21;
 const PREFER: u8 = 22;
 const HANGS: u8 = 23;
+const LINEAGE: u8 = 24;
 
 /// What somebody wants of the leader. It is done if it can be now; who asks sees whether it was.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,6 +57,8 @@ pub enum Message {
     Distance(Option<Duration>),
     /// Whether the sender's disk hangs, whenever that changes.
     Hangs(bool),
+    /// Who has written the sender's committed records: before its first frame, and whenever that changes.
+    Lineage(Lineage),
     /// To the leader of this term: append this.
     Submit(u64, Submission),
     /// To the leader.
@@ -92,6 +96,7 @@ impl Wire for Message {
                 flag @ 0..=1 => Self::Hangs(flag == 1),
                 _ => return Err(DecodeError::Invalid("hangs")),
             },
+            LINEAGE => Self::Lineage(Lineage::read(r)?),
             PREFER if r.is_empty() => Self::Wish(Wish::Prefer(None)),
             PREFER => Self::Wish(Wish::Prefer(Some(EntityId(r.array("node")?)))),
             SUBMIT => {
@@ -149,6 +154,7 @@ impl Wire for Message {
                 distance.iter().try_for_each(|time| w.u32(time.as_micros().try_into().unwrap_or(u32::MAX)))
             }
             Self::Hangs(hangs) => w.put(&[HANGS, u8::from(*hangs)]),
+            Self::Lineage(lineage) => w.u8(LINEAGE).and_then(|()| lineage.write(w)),
             Self::Wish(Wish::Prefer(node)) => {
                 w.u8(PREFER)?;
                 node.iter().try_for_each(|node| w.put(&node.0))
@@ -193,7 +199,8 @@ impl Message {
 
 /// The messages by which a log finds its voters and its leader, for the same use as [`message_samples`].
 #[doc(hidden)]
-pub fn steering_samples() -> [(&'static str, Message); 6] {
+pub fn steering_samples() -> [(&'static str, Message); 7] {
+    let reigns = [Reign { begins: Place { term: 5, position: 7 }, nonce: 0x33 }].into();
     [
         ("SITE", Message::Site(Site { is_learner: false, is_near: true, zone: "@eu/1".into() })),
         ("DISTANCE", Message::Distance(Some(Duration::from_millis(20)))),
@@ -201,6 +208,7 @@ pub fn steering_samples() -> [(&'static str, Message); 6] {
         ("PREFER", Message::Wish(Wish::Prefer(Some(EntityId([2; 32]))))),
         ("PREFER, nobody", Message::Wish(Wish::Prefer(None))),
         ("HANGS", Message::Hangs(true)),
+        ("LINEAGE", Message::Lineage(Lineage { log: 0xa7, through: 9, reigns, disputed: None })),
     ]
 }
 

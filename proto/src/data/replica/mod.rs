@@ -19,6 +19,7 @@ mod hole;
 mod kept;
 mod lag;
 mod lead;
+mod lineage;
 mod log;
 mod message;
 mod pace;
@@ -48,6 +49,7 @@ use pace::Pace;
 
 pub use founding::{Stand, Voters};
 pub use kept::{Kept, MAX_MEMBERS, MAX_VOTERS, Member, Members, Place, Policy};
+pub use lineage::Lineage;
 pub use log::{Failure, Opening, Replicated, Told};
 pub use message::{Message, Wish, message_samples, steering_samples};
 pub use pace::Timeouts;
@@ -226,6 +228,8 @@ pub struct Replica {
     owes_grant: Option<EntityId>,
     writes: VecDeque<Writing>,
     pace: Pace,
+    /// Goes into the first record of each term that it leads, for the [`Lineage`].
+    nonce: u64,
     is_unfit: bool,
     /// Nodes that can be talked to, and whether they are heard.
     peers: BTreeMap<EntityId, bool>,
@@ -260,6 +264,7 @@ impl Replica {
             owes_grant: None,
             writes: VecDeque::new(),
             pace: Pace::default(),
+            nonce: 0,
             is_unfit: false,
             peers: BTreeMap::new(),
             wake: None,

@@ -94,12 +94,27 @@ pub(super) fn pass_over(offers: &mut Offers, stalled: &mut BTreeSet<Saved>, posi
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
     /// `None`: its folder was not read yet.
-    pub own: Option<Vec<Saved>>,
-    pub heard: BTreeMap<EntityId, Vec<Saved>>,
+    own: Option<Vec<Saved>>,
+    heard: BTreeMap<EntityId, Vec<Saved>>,
     /// What members said last that it cannot talk to any more.
-    pub away: BTreeMap<EntityId, Vec<Saved>>,
+    away: BTreeMap<EntityId, Vec<Saved>>,
     /// Folds of which a majority of the voters was seen to know, until this copy has them as forgotten.
-    pub known: BTreeSet<String>,
+    known: BTreeSet<String>,
+    compared: Compared,
+}
+
+/// What follows from the lists. It is asked for with each record, so it is worked out only when one of them changes.
+#[derive(Debug, Default)]
+struct Compared {
+    /// What others hold that replaces what this copy does,
+    better: Vec<(EntityId, Saved)>,
+    /// what goes further but is of an older program,
+    older: Vec<(EntityId, Saved)>,
+    /// and what is of a newer one.
+    newer: Vec<Saved>,
+    /// The voters for which it has [counted](Snapshots::count), and the last [bound](Snapshots::bound) with its voters.
+    counted: Option<Vec<EntityId>>,
+    bound: Option<(Vec<EntityId>, u64)>,
 }
 
 fn covered(list: Option<&Vec<Saved>>, name: &str) -> u64 {
@@ -111,22 +126,80 @@ fn form(list: Option<&Vec<Saved>>, name: &str) -> Option<Form> {
 }
 
 impl Snapshots {
+    pub const fn own(&self) -> Option<&Vec<Saved>> {
+        self.own.as_ref()
+    }
+
+    pub fn has_heard(&self, node: &EntityId) -> bool {
+        self.heard.contains_key(node)
+    }
+
+    pub fn known(&self) -> impl Iterator<Item = &String> {
+        self.known.iter()
+    }
+
+    /// This copy holds these now.
+    pub fn hold(&mut self, list: Vec<Saved>) {
+        self.own = Some(list);
+        self.compare();
+    }
+
+    /// Another one says what it holds.
+    pub fn hear(&mut self, node: EntityId, list: Vec<Saved>) {
+        self.away.remove(&node);
+        self.heard.insert(node, list);
+        self.compare();
+    }
+
+    /// The link with a node has ended.
+    pub fn down(&mut self, node: EntityId) {
+        self.away.extend(self.heard.remove_entry(&node));
+        self.compare();
+    }
+
+    /// What these nodes have said is of another log.
+    pub fn forget(&mut self, is_stranger: impl Fn(&EntityId) -> bool) {
+        self.heard.retain(|node, _| !is_stranger(node));
+        self.compare();
+    }
+
+    /// Of those that are away, only members count.
+    pub fn keep_away(&mut self, is_member: impl Fn(&EntityId) -> bool) {
+        if !self.away.keys().all(&is_member) {
+            self.away.retain(|node, _| is_member(node));
+            self.compare();
+        }
+    }
+
+    fn compare(&mut self) {
+        self.compared = Compared::default();
+        let (Some(own), Compared { better, older, newer, .. }) = (&self.own, &mut self.compared) else {
+            return;
+        };
+        let own: BTreeMap<&String, &Saved> = own.iter().map(|saved| (&saved.name, saved)).collect();
+        for (node, saved) in self.heard.iter().flat_map(|(node, list)| list.iter().map(|it| (*node, it))) {
+            let same = own.get(&saved.name);
+            if same.map_or(own.len() < MAX_FOLDS, |own| saved.replaces(own)) {
+                better.push((node, saved.clone()));
+            } else if same.is_some_and(|own| (1..saved.covers()).contains(&own.covers())) {
+                older.push((node, saved.clone()));
+            }
+        }
+        let all = self.heard.values().chain(self.away.values()).flatten();
+        newer.extend(all.filter(|it| own.get(&it.name).is_some_and(|own| own.rank() < it.rank())).cloned());
+    }
+
     /// What others hold that replaces what this copy does.
     fn better(&self) -> impl Iterator<Item = (EntityId, &Saved)> {
-        let all = self.heard.iter().flat_map(|(node, list)| list.iter().map(|saved| (*node, saved)));
-        all.filter(|(_, saved)| {
-            let Some(own) = &self.own else { return false };
-            let same = own.iter().find(|own| own.name == saved.name);
-            same.map_or(own.len() < MAX_FOLDS, |own| saved.replaces(own))
-        })
+        self.compared.better.iter().map(|(node, saved)| (*node, saved))
     }
 
     /// The same, and for each fold that lacks records up to `gone` even with those, the snapshots of older programs that have them.
     fn wanted(&self, gone: u64) -> impl Iterator<Item = (EntityId, &Saved)> {
-        let all = self.heard.iter().flat_map(|(node, list)| list.iter().map(|saved| (*node, saved)));
-        let older = all.filter(move |(_, saved)| {
+        let older = self.compared.older.iter().map(|(node, saved)| (*node, saved));
+        let older = older.filter(move |(_, saved)| {
             saved.covers() >= gone
-                && (1..gone).contains(&covered(self.own.as_ref(), &saved.name))
+                && covered(self.own.as_ref(), &saved.name) < gone
                 && !self.better().any(|(_, other)| other.name == saved.name && other.covers() >= gone)
         });
         self.better().chain(older)
@@ -134,9 +207,7 @@ impl Snapshots {
 
     /// The snapshots of others that have a greater rank than this copy's, however far they go; also of those that are away.
     pub fn newer(&self) -> impl Iterator<Item = &Saved> {
-        self.heard.values().chain(self.away.values()).flatten().filter(|saved| {
-            self.own.iter().flatten().any(|own| own.name == saved.name && own.rank() < saved.rank())
-        })
+        self.compared.newer.iter()
     }
 
     /// What a copy should fetch that has the records up to `applied`, and is to do without those up to `gone`. A snapshot that is ahead
@@ -166,6 +237,10 @@ impl Snapshots {
 
     /// Notes the folds of which a majority of the voters knows by now. Whoever commits anything hears of them from one of those.
     pub fn count(&mut self, me: EntityId, voters: &[EntityId]) {
+        if self.compared.counted.as_deref() == Some(voters) {
+            return;
+        }
+        self.compared.counted = Some(voters.into());
         let Self { own, heard, known, .. } = self;
         let (own, heard) = (own.as_ref(), &*heard);
         let is_forgotten = |name: &str| form(own, name) == Some(Form::Forgotten);
@@ -183,7 +258,14 @@ impl Snapshots {
     }
 
     /// The last position that no fold needs: this copy and a majority of the voters have snapshots that go so far.
-    pub fn bound(&self, me: EntityId, voters: &[EntityId]) -> u64 {
+    pub fn bound(&mut self, me: EntityId, voters: &[EntityId]) -> u64 {
+        match &self.compared.bound {
+            Some((of, bound)) if of == voters => *bound,
+            _ => self.compared.bound.insert((voters.into(), self.find_bound(me, voters))).1,
+        }
+    }
+
+    fn find_bound(&self, me: EntityId, voters: &[EntityId]) -> u64 {
         let Some(own) = &self.own else { return 0 };
         let all = own.iter().chain(self.better().map(|(_, saved)| saved));
         let bound = |saved: &Saved| {
@@ -249,7 +331,9 @@ mod tests {
 
     fn known(own: &[Saved], others: &[&[Saved]]) -> Snapshots {
         let heard = NODES[1..].iter().zip(others).map(|(node, list)| (*node, list.to_vec())).collect();
-        Snapshots { own: Some(own.into()), heard, ..Snapshots::default() }
+        let mut all = Snapshots { heard, ..Snapshots::default() };
+        all.hold(own.into());
+        all
     }
 
     #[test]
@@ -260,11 +344,11 @@ mod tests {
             all.known.contains("sum")
         };
         assert!(!is_known(&mut all));
-        all.heard.insert(NODES[2], [blob(5, 1)].into());
+        all.hear(NODES[2], [blob(5, 1)].into());
         assert!(is_known(&mut all));
-        all.heard.clear();
+        all.forget(|_| true);
         assert!(is_known(&mut all), "they have it on their disks");
-        all.own = Some([saved(9, Form::Forgotten)].into());
+        all.hold([saved(9, Form::Forgotten)].into());
         assert!(!is_known(&mut all));
     }
 
@@ -279,6 +363,20 @@ mod tests {
         assert_eq!(bound(&[blob(3, 1)], &[&[blob(5, 1)], &[blob(7, 1)]]), 3);
         assert_eq!(bound(&[saved(9, Form::Forgotten)], &[&[blob(9, 1)]]), u64::MAX);
         assert_eq!(bound(&[saved(9, Form::Forgotten)], &[&[saved(10, Form::Needed)]]), 0);
+    }
+
+    #[test]
+    fn the_bound_follows_each_change_of_the_lists_and_of_the_voters() {
+        let mut all = known(&[blob(9, 1)], &[&[blob(5, 1)]]);
+        assert_eq!([all.bound(NODES[0], &NODES[..1]), all.bound(NODES[0], &NODES)], [9, 5]);
+        all.hear(NODES[2], [blob(7, 1)].into());
+        assert_eq!(all.bound(NODES[0], &NODES), 7);
+        all.down(NODES[2]);
+        assert_eq!(all.bound(NODES[0], &NODES), 5);
+        all.hold([blob(3, 1)].into());
+        assert_eq!(all.bound(NODES[0], &NODES), 3);
+        all.forget(|_| true);
+        assert_eq!(all.bound(NODES[0], &NODES), 0);
     }
 
     #[test]
@@ -340,11 +438,11 @@ mod tests {
             assert!(misses.waiting(&all).is_empty());
             let new = [blob(through, 1)];
             misses.note(&all, &new);
-            all.heard.insert(NODES[2], new.to_vec());
-            all.own = Some(new.into());
+            all.hear(NODES[2], new.to_vec());
+            all.hold(new.into());
         }
         assert_eq!(misses.waiting(&all), [NODES[1]]);
-        all.heard.insert(NODES[1], [blob(2, 1)].into());
+        all.hear(NODES[1], [blob(2, 1)].into());
         assert!(misses.waiting(&all).is_empty());
     }
 }

@@ -181,10 +181,18 @@ fn flag(r: &mut Reader<'_>) -> Result<bool, DecodeError> {
 
 /// A record that a replica writes for itself: a list of members, or, without one, the first of a term.
 pub(super) fn own_run(log: u64, at: Place, members: Option<&Members>) -> Run {
+    stamped(log, at, 0, &members.map(Wire::to_vec).unwrap_or_default())
+}
+
+/// The first record of a term. It has its leader's nonce in the place of a time.
+pub(super) fn first_run(log: u64, at: Place, nonce: u64) -> Run {
+    stamped(log, at, nonce, &[])
+}
+
+fn stamped(log: u64, at: Place, stamp: u64, body: &[u8]) -> Run {
     let id = EventId { producer: ProducerId(log), incarnation: at.term, shard: 0, seq: at.position };
-    let mut run = RunBuilder::new(id, 0).named(OWN);
-    let body = members.map(Wire::to_vec).unwrap_or_default();
-    let is_first = run.push(id, 0, &body);
+    let mut run = RunBuilder::new(id, stamp).named(OWN);
+    let is_first = run.push(id, stamp, body);
     debug_assert!(is_first, "an empty run takes its first record");
     run.finish()
 }
@@ -214,7 +222,7 @@ fn sample_members() -> Members {
 #[doc(hidden)]
 pub fn members_samples() -> [Members; 4] {
     let members = sample_members();
-    let policy = Policy { is_placed: true, preferred: Some(EntityId([2; 32])), was_founded: false };
+    let policy = Policy { is_placed: true, preferred: Some(EntityId([2; 32])), ..Policy::default() };
     let placed = Members { policy, ..members.clone() };
     [Members::default(), Members { aim: Vec::new(), ..members.clone() }, members, placed]
 }

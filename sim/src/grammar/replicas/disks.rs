@@ -188,7 +188,7 @@ impl Mark {
     fn read(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let version = r.u8("version")?;
         let (copy, term, vote) = (r.u64("copy")?, r.u64("term")?, r.u64("vote")?);
-        if version == 2 {
+        if version >= 2 {
             r.u64("leader")?;
         }
         let mut last = (r.u64("term")?, r.u64("position")?);

@@ -17,7 +17,7 @@ use crate::{LinkConfig, sometimes};
 /// It is given any member. False: it does not fit that, or the log as it is now, and has done nothing.
 type Procedure = fn(&mut Operator, u32) -> Outcome<bool>;
 
-const ALL: [(&str, Procedure); 18] = [
+const ALL: [(&str, Procedure); 19] = [
     ("a member is restarted with other settings", restart),
     ("all members stop, and start one by one", blackout),
     ("a member is cut off, and catches up over a thin link", thin_link),
@@ -33,6 +33,7 @@ const ALL: [(&str, Procedure); 18] = [
     ("an update is taken back", take_back),
     ("a log is recovered, and gets its voters back", recover),
     ("a member is recovered by mistake", recover_by_mistake),
+    ("a machine is put back to when it voted alone", put_back),
     ("a job is put off, and its lender restarts", put_off),
     ("an append is repeated after a restart", repeat),
     ("a log is trimmed", |op, _| health::trims(op).map(|()| true)),
@@ -335,15 +336,46 @@ fn recover(op: &mut Operator, node: u32) -> Outcome<bool> {
     op.names(voters).map(|()| true)
 }
 
-/// The others go on, and are told of the second log. Then its folder is moved away.
 fn recover_by_mistake(op: &mut Operator, node: u32) -> Outcome<bool> {
     if !op.can_spare(node) {
         return Ok(false);
     }
     op.stops(node)?;
-    op.members.iter().for_each(|it| op.book.of(*it, |it| it.may_fail = true));
     op.book.of(node, |it| (it.setup.opening, it.is_astray) = (Opening::Recover, true));
     op.starts(node);
+    stranger(op, node)
+}
+
+/// It is opened with `open`, leads terms that others have led, and meets them only after some restarts.
+fn put_back(op: &mut Operator, node: u32) -> Outcome<bool> {
+    let voters = op.voters();
+    if voters.len() < 3 {
+        return Ok(false);
+    }
+    op.names(vec![node])?;
+    health::check(op)?;
+    let backup = op.backs_up(node);
+    op.names(voters)?;
+    health::check(op)?;
+    op.stops(node)?;
+    op.floods()?;
+    op.replaces_disk(node, &backup);
+    op.book.of(node, |it| (it.is_astray, it.may_fail) = (true, true));
+    let others: Vec<u32> = op.shuffled().into_iter().filter(|it| *it != node).collect();
+    others.iter().try_for_each(|other| op.stops(*other))?;
+    for _ in 0..op.rng.range(1, 3) {
+        op.kills(node)?;
+        op.starts(node);
+        op.until(|op| holds(op.status(node).is_some(), || format!("healthy: {node} does not go on alone")))?;
+        op.world.run_for(ms(1_500))?;
+    }
+    others.into_iter().for_each(|other| op.starts(other));
+    stranger(op, node)
+}
+
+/// This member has another log. The others go on, and are told of that. Then its folder is moved away.
+fn stranger(op: &mut Operator, node: u32) -> Outcome<bool> {
+    op.members.iter().for_each(|it| op.book.of(*it, |it| it.may_fail = true));
     let id = op.book.id(node);
     op.until(|op| {
         holds(op.status(node).is_some(), || format!("recovered: {node} does not go on"))?;

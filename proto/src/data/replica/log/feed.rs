@@ -44,10 +44,11 @@ impl Feed {
 impl Replicated {
     /// Gives the replica the records that it wants to send, as far as followers have room. Whether there were any.
     pub(super) fn feed(&mut self, now: Instant) -> bool {
-        let is_leader = matches!(&self.phase, Phase::Keeping(replica, _) if replica.is_leader());
+        let Phase::Keeping(replica, _) = &self.phase else { return false };
         let mut read = Vec::new();
         for (node, Other { link, feed, .. }) in &mut self.others {
-            feed.wanted = feed.wanted.filter(|_| is_leader);
+            // Else a batch would count as under way that never leaves, and nothing would follow a hole.
+            feed.wanted = feed.wanted.filter(|(from, _)| replica.lead.awaits_read(node, *from));
             let has_room = !feed.is_reading && feed.sent.len() < BATCHES && !feed.awaits_hole();
             let Some((from, through)) = feed.wanted.filter(|_| has_room) else { continue };
             let is_recent = from >= self.disk.start;

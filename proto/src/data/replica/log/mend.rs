@@ -14,7 +14,7 @@ use crate::replica::founding::Founding;
 use crate::replica::kept::Outline;
 use crate::replica::message::Message;
 use crate::replica::upkeep::Upkeep;
-use crate::replica::{Frame, In, Kept, MAX_MEMBERS, Place, Say, Stand, beside, wire};
+use crate::replica::{Frame, In, Kept, Place, Say, Stand, beside, wire};
 use crate::storage::StoreError;
 use crate::time::Instant;
 
@@ -24,8 +24,6 @@ const PULLS: u64 = OWN | 1 << 62;
 pub(super) const PATIENCE: u8 = 5;
 /// For so many seconds an old state of the only voter waits for a leader: the log may have got other voters since.
 const ALONE: u8 = 30;
-/// The key of the mark with the copies that [have diverged](Replicated::has_diverged), the newest first.
-const STRANGERS: &[u8] = b"replica:strangers";
 
 #[derive(Debug, Default)]
 pub(super) struct Mending {
@@ -118,8 +116,7 @@ impl Replicated {
         match message {
             Upkeep::Holds(room, saved, open) => {
                 (other.room, other.open) = (room, open);
-                self.trimming.snapshots.away.remove(&node);
-                self.trimming.snapshots.heard.insert(node, saved);
+                self.trimming.snapshots.hear(node, saved);
             }
             Upkeep::Pull { from, through } if gone < from && from <= through.min(applied) => {
                 // Else each one would read its file from the start.
@@ -366,7 +363,7 @@ impl Replicated {
         *is_renewed = *is_renewed && !(*listed <= self.disk.summary.applied && is_listed());
         let is_unfit = *awaits_note
             || self.beside.goes_beyond()
-            || self.opening == Opening::Recover && self.trimming.snapshots.own.is_none();
+            || self.opening == Opening::Recover && self.trimming.snapshots.own().is_none();
         let is_news = replica.is_unfit != is_unfit;
         if is_news {
             self.raft(now, In::Unfit(is_unfit));
@@ -396,13 +393,15 @@ impl Replicated {
             }
         }
         let Phase::Keeping(replica, _) = &self.phase else { return };
-        let mut heard =
-            self.others.iter().filter(|(node, _)| replica.hears(node)).map(|(node, it)| (*node, it.link));
+        let heard = || self.others.iter().filter(|(node, _)| replica.hears(node));
         if damage.pages.is_empty() {
             return;
         }
-        if !heard.clone().any(|it| Some(it) == damage.asked) {
-            (damage.asked, damage.waited) = (heard.find(|(node, _)| !damage.lacking.contains_key(node)), 0);
+        if !heard().any(|(node, it)| Some((*node, it.link)) == damage.asked) {
+            // Else one that does not answer would be waited for anew at each piece of a long range.
+            let left = heard().filter(|(node, _)| !damage.lacking.contains_key(node));
+            let next = left.min_by_key(|(_, it)| (it.standing.hangs, it.owes.is_some()));
+            (damage.asked, damage.waited) = (next.map(|(node, it)| (*node, it.link)), 0);
         }
         if let Some((node, _)) = damage.asked {
             // One at a time: the answers for many readers would be more than may wait for a lane, and none would arrive.
@@ -516,29 +515,11 @@ impl Replicated {
         Ok(true)
     }
 
-    /// Whether the copy that sent this has other records than the committed ones. That is kept on disk: in a later term, or when more
-    /// is trimmed, its frames may no longer show it.
-    fn has_diverged(&mut self, frame: &Frame) -> bool {
-        let Phase::Keeping(replica, _) = &mut self.phase else { return false };
-        // It ends with either copy.
-        let entry = [replica.log, replica.copy(), frame.replica].map(u64::to_le_bytes);
-        let (entry, known) = (entry.as_flattened(), self.disk.files.marked(STRANGERS).unwrap_or_default());
-        if known.chunks(entry.len()).any(|it| it == entry) {
-            return true;
-        }
-        let is_news = replica.conflicts(frame);
-        if is_news {
-            let all: Vec<u8> = entry.iter().chain(known).take(MAX_MEMBERS * entry.len()).copied().collect();
-            replica.is_changed |= self.disk.files.mark(STRANGERS, &all);
-        }
-        is_news
-    }
-
     /// Gives a frame to the replica. A leader tells a copy whose log ends before what it acknowledged: links keep the order, so that
     /// is no older word. A leader that has other records than the committed ones is a stranger from then on.
     pub(super) fn frame(&mut self, now: Instant, from: EntityId, frame: Frame) {
-        if self.has_diverged(&frame)
-            && let Some(other) = self.others.get_mut(&from)
+        if let (Phase::Keeping(replica, _), Some(other)) = (&self.phase, self.others.get_mut(&from))
+            && replica.conflicts(&frame)
         {
             other.has_diverged = true;
             return self.part(now, from);
@@ -611,7 +592,7 @@ mod tests {
 
     #[test]
     fn the_mark_of_a_newer_version_is_not_taken_for_damage() {
-        for (version, failure) in [(2, Failure::Damaged), (3, Failure::Newer)] {
+        for (version, failure) in [(3, Failure::Damaged), (4, Failure::Newer)] {
             let mut copy = copy();
             while let Some((ticket, op)) = copy.poll_store() {
                 let stored = match op {

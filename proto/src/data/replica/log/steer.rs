@@ -72,8 +72,6 @@ pub(super) struct Steering {
     elected: u64,
     /// Where its log ended when it last took a wish other than to hand over.
     wished: u64,
-    /// The voters that it was last asked for. The aim does not say whether somebody has named one, or a leader has chosen it.
-    named: Vec<EntityId>,
     attempt: Option<Attempt>,
     successor: Option<Successor>,
     /// How often it gave the lead away, and when last.
@@ -145,7 +143,7 @@ impl Replicated {
     /// has a leader, is being written, or does not know its snapshots yet.
     pub fn recover(&mut self, now: Instant, log: u64) {
         let Phase::Keeping(replica, stand) = &mut self.phase else { return };
-        let Some(saved) = &self.trimming.snapshots.own else { return };
+        let Some(saved) = self.trimming.snapshots.own() else { return };
         let position = saved.iter().map(Saved::covers).max().unwrap_or(0);
         if replica.log != log || replica.hears_leader() || !replica.writes.is_empty() {
             return;
@@ -158,7 +156,7 @@ impl Replicated {
         (self.disk.summary.log, *stand) = (replica.log, Stand::Blank);
         self.others.values_mut().for_each(|other| (other.is_up, other.feed) = (false, Feed::default()));
         // What others hold is of the old log, and no position that is in a snapshot here may get another record.
-        self.trimming.snapshots.heard.clear();
+        self.trimming.snapshots.forget(|_| true);
         if position > replica.last().position {
             let (at, members) = (Place { position, ..replica.last() }, replica.members().clone());
             replica.begin_anew(now, at, position, (position, members), &mut self.out);
@@ -209,10 +207,9 @@ impl Replicated {
         let rest = replica.members().aim.iter().map(|(node, _)| *node);
         aim.extend(rest.filter(|node| !voters.contains(node) && is_there(node)).map(|node| (node, false)));
         aim.truncate(MAX_MEMBERS);
-        self.steering.named = voters.into();
         let policy = replica.members().policy;
-        if aim != replica.members().aim || policy.is_placed {
-            _ = replica.set_aim(now, aim, Policy { is_placed: false, ..policy }, &mut self.out);
+        if aim != replica.members().aim || policy.is_placed || policy.chosen.is_some() {
+            _ = replica.set_aim(now, aim, Policy { is_placed: false, chosen: None, ..policy }, &mut self.out);
         }
     }
 
@@ -270,7 +267,8 @@ impl Replicated {
         let Phase::Keeping(replica, _) = &self.phase else { return };
         let rtt = self.standings(replica).filter_map(|it| it.rtt).max().unwrap_or_default();
         let (hangs, distance) = (hangs(now, replica), self.distance(now, replica));
-        let (better, aim) = (self.better_leader(replica, distance), self.better_voters(replica));
+        let better = self.better_leader(replica, distance);
+        let exchange = self.relief(now, replica).map(Some).or_else(|| self.better_voters(replica));
         let (Phase::Keeping(replica, _), steering) = (&mut self.phase, &mut self.steering) else { return };
         (replica.pace.rtt, replica.pace.limits, steering.now) = (rtt, steering.timeouts, Some(now));
         let (leader, term) = (replica.leader(), replica.term());
@@ -279,9 +277,6 @@ impl Replicated {
             steering.leader = leader;
         }
         steering.commits.note(now, replica.committed);
-        if !steering.named.is_empty() && replica.members().has_all_voters() {
-            steering.named.clear();
-        }
 
         steering.attempt.take_if(|attempt| Some(attempt.node) == leader);
         if let Some(moving) = &mut replica.lead.moving
@@ -299,8 +294,8 @@ impl Replicated {
             let at = now + STEADY * (1 << steering.moves(now));
             steering.successor.get_or_insert(Successor { node, at, position: replica.committed });
         }
-        match aim {
-            Some(Some(aim)) => _ = replica.set_members(now, aim, &mut self.out),
+        match exchange {
+            Some(Some(exchange)) => replica.exchange(now, exchange, &mut self.out),
             Some(None) => steering.placed = Some((term, replica.kept.newest().0)),
             None => {}
         }
@@ -380,9 +375,8 @@ impl Replicated {
         Some(stays.map_or(nearest, |(_, node)| node))
     }
 
-    /// An aim with one voter in a better place, if there is one; or as it was before, if the learner that was chosen has dropped out.
-    /// `None`: this is not the time to look.
-    fn better_voters(&self, replica: &Replica) -> Option<Option<Vec<(EntityId, bool)>>> {
+    /// A voter, and a learner in a better place, if there are such. `None`: this is not the time to look.
+    fn better_voters(&self, replica: &Replica) -> Option<Option<(EntityId, EntityId)>> {
         let (listed, members) = replica.kept.newest();
         let is_new = self.steering.placed != Some((replica.term(), *listed));
         if !(members.policy.is_placed && is_new && replica.is_leader() && replica.may_change()) {
@@ -408,45 +402,41 @@ impl Replicated {
             let (old, new) = placement::swap(&sites(&voters)?, fixed, &sites(&others)?)?;
             Some((*voters.get(old)?, *others.get(new)?))
         };
-        // It would never end, and so no other one begin.
-        let undone = || self.dropout(replica).filter(|(_, leaving)| site(leaving).is_some());
-        let exchanged = |(old, new)| {
-            let swapped = |node| {
-                if node == old {
-                    new
-                } else if node == new {
-                    old
-                } else {
-                    node
-                }
-            };
-            members.aim.iter().map(|(node, votes)| (swapped(*node), *votes)).collect()
+        // One whose disk may not take the snapshots would be chosen and replaced again and again.
+        let can_follow = |(_, new): (EntityId, EntityId)| {
+            self.others.get(&new).is_some_and(|other| other.room == Room::Enough)
+                && replica.lead.matched(&new).unwrap_or(0) >= replica.kept.outline.base.position
         };
-        Some(if is_at_aim { better() } else { undone() }.map(exchanged))
+        Some(is_at_aim.then(better).flatten()).filter(|exchange| exchange.is_none_or(can_follow))
     }
 
-    /// A member that a leader has chosen for a vote, and that has gone or become unfit before it has that; and the voter whose place it
-    /// was to take. Not the preferred one, and none that is known to be named: those are waited for.
-    pub(super) fn dropout(&self, replica: &Replica) -> Option<(EntityId, EntityId)> {
-        let members = replica.members();
-        let leaving = || members.voters().map(|it| it.node).filter(|it| !members.aim.contains(&(*it, true)));
-        let steps_aside =
-            |node: &EntityId| self.others.get(node).is_some_and(|it| it.room == Room::StepsAside);
-        let aimed = members.aim.iter().filter(|(_, votes)| *votes).map(|(node, _)| node);
-        // Where the voters are named, a leader takes away no other votes than those of full members.
-        let is_named = || aimed.eq(&self.steering.named) || !leaving().all(|it| steps_aside(&it));
-        let leaving = leaving().find(|node| members.aim.contains(&(*node, false)))?;
-        if !members.policy.is_placed && is_named() || planted!(DropoutAwaited) {
-            return None;
-        }
-        let is_out = |node: &EntityId| {
-            !replica.hears(node) || self.others.get(node).is_some_and(|other| other.standing.is_unfit)
+    /// A member that is to vote and cannot, and who is to in its place. One at a time: while a chosen one has no vote yet, only that is
+    /// replaced, if it has gone, or become unfit or short of room. Else it is one that steps aside.
+    fn relief(&self, now: Instant, replica: &Replica) -> Option<(EntityId, EntityId)> {
+        let members = Some(replica.members()).filter(|_| replica.is_leader() && replica.may_change())?;
+        let heard = |node: &EntityId| self.others.get(node).filter(|_| replica.hears(node));
+        let aimed = |votes: bool| members.aim.iter().filter(move |it| it.1 == votes).map(|(node, _)| *node);
+        let old = match members.policy.chosen {
+            Some(node) if node == self.me || planted!(DropoutAwaited) => None,
+            Some(node) => {
+                heard(&node).is_none_or(|it| it.standing.is_unfit || it.room != Room::Enough).then_some(node)
+            }
+            None => aimed(true).find(|node| heard(node).is_some_and(|it| it.room == Room::StepsAside)),
+        }?;
+        // It may be the one whose vote the chosen one was to get. That has all records, and keeps it if it can.
+        let is_leaving =
+            |node: &EntityId| members.policy.chosen.is_some() && members.voters().any(|it| it.node == *node);
+        let is_able = |node: &EntityId| match heard(node) {
+            None => *node == self.me && is_leaving(node) && self.distance(now, replica).is_some(),
+            // One that is on trial names no distance.
+            Some(Other { room, standing, .. }) => {
+                *room == Room::Enough
+                    && standing.distance.is_some()
+                    && (is_leaving(node) || !standing.site.is_learner)
+            }
         };
-        let learners = members.list.iter().filter(|it| !it.votes).map(|it| it.node);
-        learners
-            .filter(|node| *node != self.me && Some(*node) != members.policy.preferred)
-            .find(|node| members.aim.contains(&(*node, true)) && is_out(node))
-            .map(|node| (node, leaving))
+        let new = aimed(false).filter(is_able).max_by_key(|it| (is_leaving(it), replica.lead.matched(it)))?;
+        Some((old, new))
     }
 }
 
@@ -464,6 +454,7 @@ mod tests {
     const NOW: Instant = Instant::ZERO;
     const ME: EntityId = EntityId([1; 32]);
     const OTHER: EntityId = EntityId([2; 32]);
+    const FULL: EntityId = EntityId([3; 32]);
 
     fn snapshot(through: u64) -> Vec<Saved> {
         [Saved { name: "sum".into(), through, form: Form::Blob { version: 1, id: BlobId([7; 32]) } }].into()
@@ -485,7 +476,7 @@ mod tests {
         copy.phase = Phase::Keeping(Box::new(replica), Stand::Keeps(7));
         copy.handle_link(NOW, OTHER, Link::Up(1));
         hello(&mut copy, 7);
-        copy.trimming.snapshots.heard.insert(OTHER, snapshot(12));
+        copy.trimming.snapshots.hear(OTHER, snapshot(12));
         copy
     }
 
@@ -524,31 +515,48 @@ mod tests {
         let mut copy = beside_another();
         assert!(replica_of(&copy).hears(&OTHER));
         hello(&mut copy, 8);
-        assert!(!replica_of(&copy).hears(&OTHER) && copy.trimming.snapshots.heard.is_empty());
+        assert!(!replica_of(&copy).hears(&OTHER) && !copy.trimming.snapshots.has_heard(&OTHER));
         assert_eq!(copy.status().strangers, [OTHER]);
+    }
+
+    /// The founder of a log, which has just been elected. The others have not answered it yet.
+    fn leading(is_learner: bool) -> Replicated {
+        let mut copy = Replicated::new(ME, Opening::Join(Voters::Any(3)), Sizes::default(), 5);
+        let kept = Kept::founder(5, ME, [(ME, true), (FULL, true), (OTHER, false)].into());
+        let replica = Replica::open(7, ME, kept, 0, 0).expect("a whole log");
+        copy.phase = Phase::Keeping(Box::new(replica), Stand::Keeps(7));
+        for (link, node) in [(1, OTHER), (2, FULL)] {
+            copy.handle_link(NOW, node, Link::Up(link));
+            copy.came(NOW, node, Message::Site(Site { is_learner, ..Site::default() }));
+            copy.came(NOW, node, Message::Hello(Stand::Keeps(7)));
+            copy.settle(NOW);
+        }
+        // It stands; its vote becomes durable, and then its first record.
+        copy.handle_timeout(NOW);
+        copy.raft(NOW, In::Written);
+        copy.raft(NOW, In::Written);
+        assert!(replica_of(&copy).is_leader());
+        copy
+    }
+
+    #[test]
+    fn records_that_the_leader_no_longer_wants_to_send_are_not_under_way() {
+        let mut copy = leading(false);
+        let asks = Say::Vote { is_asking: true, last: Place::default() };
+        for say in [Say::Fork { ends: [Place::default()].into() }, asks] {
+            copy.frame(NOW, OTHER, Frame { log: 7, replica: 6, term: 1, say });
+            assert!(copy.others[&OTHER].feed.wanted.is_some());
+        }
+        copy.settle(NOW);
+        assert!(copy.others[&OTHER].feed.sent.is_empty());
     }
 
     #[test]
     fn who_wants_no_vote_does_not_get_that_of_a_full_member() {
-        let full = EntityId([3; 32]);
         for is_learner in [false, true] {
-            let mut copy = Replicated::new(ME, Opening::Join(Voters::Any(3)), Sizes::default(), 5);
-            let kept = Kept::founder(5, ME, [(ME, true), (full, true), (OTHER, false)].into());
-            let replica = Replica::open(7, ME, kept, 0, 0).expect("a whole log");
-            copy.phase = Phase::Keeping(Box::new(replica), Stand::Keeps(7));
-            for (link, node) in [(1, OTHER), (2, full)] {
-                copy.handle_link(NOW, node, Link::Up(link));
-                copy.came(NOW, node, Message::Site(Site { is_learner, ..Site::default() }));
-                copy.came(NOW, node, Message::Hello(Stand::Keeps(7)));
-                copy.settle(NOW);
-            }
-            // It stands; its vote becomes durable, and then its first record.
-            copy.handle_timeout(NOW);
-            copy.raft(NOW, In::Written);
-            copy.raft(NOW, In::Written);
-            assert!(replica_of(&copy).is_leader());
+            let mut copy = leading(is_learner);
             copy.reported(OTHER, Some(Duration::ZERO));
-            copy.others.get_mut(&full).expect("it has a link").room = Room::StepsAside;
+            copy.others.get_mut(&FULL).expect("it has a link").room = Room::StepsAside;
             copy.settle(NOW);
             assert!(replica_of(&copy).members().aim.contains(&(OTHER, !is_learner)));
         }

@@ -12,13 +12,15 @@ use crate::log::Run;
 use crate::replica::message::Message;
 use crate::replica::saved::{Form, MAX_FOLDS, Misses, Offers, Saved, Snapshots, narrow, pass_over};
 use crate::replica::upkeep::{Room, Upkeep, WhenFull};
-use crate::replica::{Frame, In, Place, Replica, Say};
+use crate::replica::{Frame, In, Members, Place, Replica, Say};
 use crate::time::{Duration, Instant};
 
 /// A disk that is full for no longer costs nobody the vote, and no copy the records before a base.
 const SHORTAGE: Duration = Duration::from_secs(5);
 /// So many bytes of records may come while a member catches up, however little is kept: that takes round trips and syncs, too.
 const HEAD_START: u64 = 16 << 20;
+/// So many more turns, about a minute, a copy without a vote gives an archive that has stopped amid the records before a base.
+const RESTART: u8 = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Trimming {
@@ -31,6 +33,8 @@ pub(super) struct Trimming {
     /// Counts what this copy has had to say of itself; 0: nothing yet.
     said: u64,
     base: Option<Base>,
+    /// Who has given the last records before that, under whichever leader, and how many more turns it gets.
+    archive: Option<(EntityId, u8)>,
     /// Bytes of the newest records that it keeps; `None`: all.
     keep: Option<u64>,
     /// Bytes of its snapshots,
@@ -61,7 +65,7 @@ impl Trimming {
 
     /// Whether the log has a fold, and this copy would pass on snapshots of it.
     pub fn may_offer(&self) -> bool {
-        self.trims() && self.snapshots.own.iter().flatten().any(|saved| saved.form != Form::Forgotten)
+        self.trims() && self.snapshots.own().into_iter().flatten().any(|saved| saved.form != Form::Forgotten)
     }
 
     /// Whether a fold is open on this node.
@@ -76,7 +80,7 @@ impl Trimming {
 
     /// The link with a node has ended. No answer comes over it any more, so the node is asked again if it is back in time.
     pub fn down(&mut self, node: EntityId) {
-        self.snapshots.away.extend(self.snapshots.heard.remove_entry(&node));
+        self.snapshots.down(node);
         if let Some(base) = self.base.as_mut().filter(|base| base.search.sources.last() == Some(&node)) {
             base.search.asked = None;
         }
@@ -122,8 +126,8 @@ struct Search {
     sources: Vec<EntityId>,
     /// from this position on.
     asked: Option<u64>,
-    /// Who lacks the next one. They may have later ones, which the others have lost.
-    lacking: Vec<EntityId>,
+    /// Who has not given the next one. They may have later ones, which the others have lost.
+    passed: Vec<EntityId>,
     /// For so many seconds it has not given any, and then it is one more.
     waited: u8,
     due: Option<Instant>,
@@ -135,7 +139,7 @@ impl Search {
     }
 
     fn pass_on(&mut self) {
-        self.sources.pop();
+        self.passed.extend(self.sources.pop());
         (self.asked, self.waited, self.due) = (None, 0, None);
     }
 }
@@ -161,7 +165,8 @@ impl Replicated {
         saved.truncate(MAX_FOLDS);
         let position = saved.iter().map(Saved::covers).max().unwrap_or(0);
         self.trimming.misses.note(&self.trimming.snapshots, &saved);
-        let is_first = self.trimming.snapshots.own.replace(saved).is_none();
+        let is_first = self.trimming.snapshots.own().is_none();
+        self.trimming.snapshots.hold(saved);
         self.trimming.said += 1;
         // It was catching up when the others were lost. No position that is in a snapshot may get another record.
         if let Phase::Keeping(replica, _) = &mut self.phase
@@ -208,7 +213,7 @@ impl Replicated {
     pub fn voters_heard(&self) -> (usize, usize) {
         let Phase::Keeping(replica, _) = &self.phase else { return (0, 0) };
         let has_said = |node: &EntityId| {
-            *node == self.me || replica.hears(node) && self.trimming.snapshots.heard.contains_key(node)
+            *node == self.me || replica.hears(node) && self.trimming.snapshots.has_heard(node)
         };
         let members = replica.members();
         (members.voters().filter(|voter| has_said(&voter.node)).count(), members.voters().count())
@@ -245,10 +250,7 @@ impl Replicated {
         // After a crash the copy reads all records again of which its disk does not say that they are committed.
         let unneeded = bound.max(self.disk.summary.gone);
         self.trimming.snapshots.count(self.me, &voters);
-        self.trimming
-            .snapshots
-            .away
-            .retain(|node, _| replica.members().list.iter().any(|it| it.node == *node));
+        self.trimming.snapshots.keep_away(|node| replica.members().list.iter().any(|it| it.node == *node));
         let lent = self.lend(now);
         let unneeded = if let Lent::RecordsBehind(had) = lent { unneeded.min(had) } else { unneeded };
         self.disk.files.protect(unneeded.min(self.disk.settled) + 1);
@@ -286,15 +288,13 @@ impl Replicated {
             self.trimming.offers.clone_from(&offers);
             self.told.push_back(Told::Offers(offers));
         }
-        self.relieve(now);
         is_trimmed || has_begun
     }
 
     /// Those of whom a majority has to hold a snapshot before this copy does without its records. One that catches up may have a list
     /// whose `voters` are long gone, and no room for the records up to the next one: it goes by its leader.
     fn holders(&self, now: Instant, replica: &Replica, voters: &[EntityId]) -> Vec<EntityId> {
-        let has_said =
-            |node: &&EntityId| **node == self.me || self.trimming.snapshots.heard.contains_key(node);
+        let has_said = |node: &&EntityId| **node == self.me || self.trimming.snapshots.has_heard(node);
         let are_gone = 2 * voters.iter().filter(has_said).count() <= voters.len();
         // A list in which the leader votes may be the newest one, and the others only slow to speak.
         let may_lag = |leader: &EntityId| !voters.contains(leader) || self.needs_room(now);
@@ -307,7 +307,7 @@ impl Replicated {
     /// Whether its leader or a majority of the voters has said which folds there are. Its own disk may not have all of them: a new copy
     /// takes records at once.
     fn knows_folds(&self, replica: &Replica) -> bool {
-        let has_said = |node: &EntityId| self.trimming.snapshots.heard.contains_key(node);
+        let has_said = |node: &EntityId| self.trimming.snapshots.has_heard(node);
         let voters = || replica.members().voters();
         let said = voters().filter(|voter| voter.replica == replica.copy() || has_said(&voter.node));
         replica.leader().is_some_and(|leader| has_said(&leader)) || 2 * said.count() > voters().count()
@@ -355,7 +355,8 @@ impl Replicated {
         // Enough for a member that takes bytes twice as fast as they are appended. One that hangs must not fill this disk.
         let most =
             trimming.keep.unwrap_or(0).saturating_mul(2).saturating_add(HEAD_START + 4 * trimming.bytes);
-        let held = trimming.snapshots.own.iter().flatten().map(Saved::covers).filter(|through| *through > 0);
+        let held =
+            trimming.snapshots.own().into_iter().flatten().map(Saved::covers).filter(|through| *through > 0);
         let oldest = held.min();
         let has_room = !self.disk.is_full() && !self.disk.reserve.is_short() && !is_voter_full;
         let can_keep = |from: u64| has_room && files.bytes_behind(from) <= most;
@@ -371,10 +372,8 @@ impl Replicated {
     }
 
     fn say_what_it_holds(&mut self) {
-        let Trimming { snapshots: Snapshots { own: Some(own), .. }, room, said, open, .. } = &self.trimming
-        else {
-            return;
-        };
+        let Trimming { snapshots, room, said, open, .. } = &self.trimming;
+        let Some(own) = snapshots.own() else { return };
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up && other.said != *said) {
             other.said = *said;
             if core::mem::replace(&mut other.told_bytes, self.trimming.bytes) != self.trimming.bytes {
@@ -472,37 +471,6 @@ impl Replicated {
         is_awaited && replica.hears(node) && (agrees || self.disk.ends_before(saved.covers()))
     }
 
-    /// The leader gives the vote of a member that steps aside to the learner that has most, among those that are fit and have room.
-    fn relieve(&mut self, now: Instant) {
-        let Phase::Keeping(replica, _) = &self.phase else { return };
-        let room =
-            |node: &EntityId| self.others.get(node).filter(|_| replica.hears(node)).map(|other| other.room);
-        let aim = &replica.members().aim;
-        let full = aim.iter().position(|(node, votes)| *votes && room(node) == Some(Room::StepsAside));
-        // One that still votes is relieved by another learner, if the one that was chosen has dropped out.
-        let full = full.or_else(|| {
-            let (dropout, _) = self.dropout(replica).filter(|(_, it)| room(it) == Some(Room::StepsAside))?;
-            aim.iter().position(|(node, _)| *node == dropout)
-        });
-        let Some(full) = full.filter(|_| replica.is_leader()) else { return };
-        let able =
-            aim.iter().enumerate().filter(|(_, (node, votes))| !votes && room(node) == Some(Room::Enough));
-        let is_willing =
-            |node: &EntityId| self.others.get(node).is_some_and(|it| !it.standing.site.is_learner);
-        // One that is on trial is not.
-        let is_fit = |node: &EntityId| self.distance_of(replica, node).is_some();
-        let able = able.filter(|(_, (node, _))| is_willing(node) && is_fit(node));
-        let Some((other, _)) = able.max_by_key(|(_, (node, _))| replica.lead.matched(node)) else { return };
-        let mut aim = aim.clone();
-        aim.swap(full, other);
-        for (_, (_, votes)) in aim.iter_mut().enumerate().filter(|(n, _)| [full, other].contains(n)) {
-            *votes = !*votes;
-        }
-        let Phase::Keeping(replica, _) = &mut self.phase else { return };
-        // If not now, then when the step before is committed.
-        _ = replica.set_members(now, aim, &mut self.out);
-    }
-
     // --- beginning behind what is gone
 
     /// Gives a frame back, unless it is a BASE or a hole that would make this copy do without records.
@@ -562,6 +530,12 @@ impl Replicated {
         {
             return false;
         }
+        // Then it is this node that is cut off, and the silence of the others says nothing.
+        if !replica.hears(&base.leader) {
+            (base.search.waited, base.search.due) = (0, None);
+            self.trimming.base = Some(base);
+            return false;
+        }
         if base.search.due.take_if(|due| *due <= now).is_some() {
             let source = base.search.sources.last().and_then(|node| self.others.get(node));
             base.search.waited += u8::from(!source.is_some_and(Other::is_answering));
@@ -569,8 +543,19 @@ impl Replicated {
                 base.search.pass_on();
             }
         }
+        // A voter does not wait: the log may stand until it has answered.
+        let votes = |members: &Members| members.voters().any(|voter| voter.replica == replica.copy());
+        if let Some((archive, turns @ 1..)) = &mut self.trimming.archive
+            && base.search.is_over()
+            && matches!(&base.frame.say, Say::Base { members, .. } if !votes(members))
+        {
+            *turns -= 1;
+            base.search.passed.retain(|node| node != archive);
+            base.search.sources.push(*archive);
+        }
         let is_covered = self.trimming.snapshots.cover(base.at.position, &base.leader) || planted!(BaseBare);
         if replica.has(base.at) || base.search.is_over() && is_covered {
+            self.trimming.archive = None;
             self.raft(now, In::Frame { from: base.leader, frame: base.frame });
             return true;
         }
@@ -607,9 +592,10 @@ impl Replicated {
         let search = &mut base.search;
         if !runs.is_empty() {
             (search.asked, search.waited, search.due) = (None, 0, None);
-            search.sources.splice(..0, search.lacking.drain(..));
+            self.trimming.archive = self.trimming.keep.is_none().then_some((node, RESTART));
+            search.sources.splice(..0, search.passed.drain(..));
         } else if is_there {
-            search.lacking.push(node);
+            self.trimming.archive.take_if(|(archive, _)| *archive == node);
             search.pass_on();
         } else {
             (search.asked, search.due) = (None, search.due.or(Some(now + REST)));

@@ -1,0 +1,63 @@
+//! A member that keeps everything takes from other archives what the leader has trimmed, and something is in the way for a moment.
+
+use crate::common::machines::{Machines, id};
+use crate::common::tally::KEEP;
+use crate::common::{MS, secs};
+use crate::forgetful::backup;
+use crate::holes::{elect, members};
+use crate::mended::{read, write};
+
+/// Machine 0 leads and trims. The new archive 3 has just got its first records from the archive 2.
+fn fetching(archives: u32) -> (Machines, Vec<u64>) {
+    let mut all = Machines::apart(&[""; 4], |_, _| 5 * MS);
+    all.open(0..3 - archives, |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    all.open(3 - archives..3, |log| log.voters([0, 1, 2].map(id)));
+    elect(&mut all, 0);
+    let written = write(&mut all, 0, 600);
+    all.open([3], |log| log);
+    while !backup(&all, 3).iter().any(|(_, it)| it.chunks(64).any(|it| it == [7; 64])) {
+        all.run_for(20 * MS);
+    }
+    (all, written)
+}
+
+#[test]
+fn a_new_archive_gives_up_no_records_if_it_or_the_old_one_is_cut_off_for_some_seconds() {
+    for (archives, away, leader) in [(2, 3, 0), (1, 2, 0), (1, 2, 1)] {
+        let (mut all, written) = fetching(archives);
+        let others: Vec<u32> = (0..4).filter(|host| *host != away).collect();
+        all.world.partition(&[away], &others, true);
+        elect(&mut all, leader);
+        all.run_for(secs(15));
+        all.world.partition(&[away], &others, false);
+        members(&mut all, 0, &[0, 1, 3]);
+        assert_eq!(read(&mut all, 3, &written).len(), written.len(), "{away} was away, and {leader} leads");
+    }
+}
+
+#[test]
+fn nor_does_a_voter_that_was_away() {
+    let mut all = Machines::apart(&[""; 3], |_, _| 5 * MS);
+    all.open([0], |log| log.voters([0, 1, 2].map(id)).keep(KEEP));
+    all.open(1..3, |log| log.voters([0, 1, 2].map(id)));
+    elect(&mut all, 0);
+    let log = all.log(2);
+    all.world.partition(&[2], &[0, 1], true);
+    let written = write(&mut all, 0, 1_000);
+    all.run_for(secs(60));
+    all.world.partition(&[2], &[0, 1], false);
+    all.world.eventually(secs(120), "it fetches", |_| log.last() > 50).unwrap();
+    all.world.partition(&[2], &[0, 1], true);
+    all.run_for(secs(10));
+    all.world.partition(&[2], &[0, 1], false);
+    all.run_for(secs(60));
+    assert_eq!(read(&mut all, 2, &written), written);
+}
+
+#[test]
+fn a_dead_archive_is_not_waited_for_while_another_one_has_all() {
+    let (mut all, _) = fetching(2);
+    all.crash(2);
+    all.run_for(secs(15));
+    assert!(all.is_open(3));
+}
