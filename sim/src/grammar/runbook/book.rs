@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use net_proto::identity::{EntityId, Identity};
 use net_proto::time::Duration;
-use net_sdk::Mesh;
 use net_sdk::log::{Status, WhenFull};
+use net_sdk::{Mesh, Right};
 
 use super::MACHINES;
 use crate::checkers::{Broken, Checker};
@@ -70,6 +70,8 @@ pub(super) struct Report {
     /// The last leader of which its node has told, and the nodes with another log.
     pub told_leader: Option<EntityId>,
     pub told_strangers: BTreeSet<EntityId>,
+    /// The right that its node guards.
+    pub guarded: Option<Right>,
     /// The last audit that it has passed.
     pub audit: u64,
     /// The positions that its reader got then.
@@ -83,6 +85,8 @@ pub(super) struct Machine {
     pub id: Option<EntityId>,
     /// Its program is to run.
     pub is_on: bool,
+    /// Only members are to have this right on the log here.
+    pub guarded: Option<Right>,
     pub report: Report,
     /// The last position that this copy has shown, and the events that it has called stored.
     pub shown: u64,

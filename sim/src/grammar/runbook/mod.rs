@@ -10,6 +10,7 @@ mod ledger;
 mod operator;
 mod procedures;
 mod program;
+mod rights;
 
 use net_proto::time::Duration;
 

@@ -9,7 +9,7 @@ use super::book::Opening;
 use super::ledger::{self, NEWEST};
 use super::operator::{Backup, Operator, Outcome, RECORDS, SNAPSHOTS, STATE, holds};
 use super::program::CHANNEL;
-use super::{MACHINES, health};
+use super::{MACHINES, health, rights};
 use crate::grammar::work::{magnitude, ms};
 use crate::plan::{DiskFault, Fault, Nodes, Plan, What};
 use crate::{LinkConfig, sometimes};
@@ -17,7 +17,7 @@ use crate::{LinkConfig, sometimes};
 /// It is given any member. False: it does not fit that, or the log as it is now, and has done nothing.
 type Procedure = fn(&mut Operator, u32) -> Outcome<bool>;
 
-const ALL: [(&str, Procedure); 19] = [
+const ALL: [(&str, Procedure); 20] = [
     ("a member is restarted with other settings", restart),
     ("all members stop, and start one by one", blackout),
     ("a member is cut off, and catches up over a thin link", thin_link),
@@ -36,6 +36,7 @@ const ALL: [(&str, Procedure); 19] = [
     ("a machine is put back to when it voted alone", put_back),
     ("a job is put off, and its lender restarts", put_off),
     ("an append is repeated after a restart", repeat),
+    ("a member guards the log", rights::guard),
     ("a log is trimmed", |op, _| health::trims(op).map(|()| true)),
 ];
 

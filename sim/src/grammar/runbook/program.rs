@@ -6,11 +6,11 @@ use std::mem::replace;
 
 use net_proto::time::Duration;
 use net_sdk::log::{Entry, LogError, Start};
-use net_sdk::{Channel, Mesh, MeshEvent, ReplicatedLog, rt};
+use net_sdk::{Channel, Guard, Mesh, MeshEvent, ReplicatedLog, rt};
 
-use super::DESK;
 use super::book::{Opening, Report, Setup, Shared, Uses};
 use super::ledger::{self, NEWEST, State};
+use super::{DESK, MACHINES};
 use crate::checkers::Broken;
 use crate::fleet::Seat;
 use crate::grammar::work::{Ended, Verdict, both, ms};
@@ -105,9 +105,11 @@ impl Program {
         let builder = self.seat.mesh_builder().identity(self.book.open().identity(self.node));
         let builder = builder.dir(self.setup.dir.to_string()).bear(self.setup.zone);
         let mesh = builder.join(&self.seat.invite(DESK)).start().await?;
+        self.guards(&mesh).await?;
         let mut open = Open::default();
         let is_off = async {
             while self.book.of(self.node, |it| it.is_on) {
+                self.guards(&mesh).await?;
                 rt::sleep(LOOK).await;
             }
             Ok(())
@@ -121,6 +123,17 @@ impl Program {
             log.close().await;
         }
         mesh.shutdown().await;
+        Ok(())
+    }
+
+    async fn guards(&self, mesh: &Mesh) -> Ended {
+        let (right, before) = self.book.of(self.node, |it| (it.guarded, it.report.guarded));
+        if right != before {
+            let members = (DESK + 1..MACHINES).map(|node| self.book.id(node));
+            let guard = right.map(|right| members.fold(Guard::new([right]), Guard::by));
+            mesh.guard(LOG, guard.unwrap_or_default()).await?;
+            self.reports(|it| it.guarded = right);
+        }
         Ok(())
     }
 
