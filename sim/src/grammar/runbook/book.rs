@@ -28,6 +28,8 @@ pub(super) struct Uses {
     pub has_events: bool,
     /// The voters are to be near another log.
     pub is_near: bool,
+    /// The first members all keep that log, with a much longer `silence`.
+    pub is_beside: bool,
 }
 
 /// How a copy is opened the next time.
@@ -200,6 +202,7 @@ impl Shared {
             has_state: rng.chance(800_000),
             has_events: rng.chance(400_000),
             is_near: rng.chance(200_000),
+            is_beside: seed % 8 == 3,
         };
         Self(Arc::new(Mutex::new(Book { seed, uses, kind: 1, ..Book::default() })))
     }

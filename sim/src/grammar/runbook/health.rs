@@ -59,7 +59,11 @@ fn are_placed(op: &Operator, voters: &[u32]) -> Verdict {
         let all: Vec<Setup> = voters.iter().map(|it| op.setup(if *it == old { new } else { *it })).collect();
         let pairs = || (0..all.len()).flat_map(|a| (0..a).map(move |b| (a, b)));
         let alike = |len: usize| pairs().filter(|(a, b)| all[*a].zone[..len] == all[*b].zone[..len]).count();
-        [all.iter().filter(|it| !it.is_near).count(), alike("@eu/1".len()), alike("@eu".len())]
+        [
+            all.iter().filter(|it| op.uses.is_near && !it.is_near).count(),
+            alike("@eu/1".len()),
+            alike("@eu".len()),
+        ]
     };
     for old in voters.iter().copied().filter(|node| Some(*node) != op.preferred) {
         holds(!op.setup(old).is_learner, || format!("spread: {old} votes, and wants no vote"))?;

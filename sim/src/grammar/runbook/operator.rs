@@ -139,7 +139,7 @@ impl Operator {
             dir: number,
             zone: self.any(&ZONES)?,
             is_learner: !is_founder && self.rng.chance(200_000),
-            is_near: self.uses.is_near && self.tosses(),
+            is_near: self.uses.is_near && self.tosses() || self.uses.is_beside && is_founder,
             is_bare: self.members.iter().all(|it| !self.setup(*it).is_bare)
                 && self.members.len() >= 2
                 && self.rng.chance(250_000),

@@ -53,6 +53,9 @@ pub(super) fn run(op: &mut Operator, plan: &Plan) -> Outcome {
     op.book.open().named = is_named.then(|| founders.clone());
     founders.into_iter().for_each(|node| op.starts(node));
     health::check(op)?;
+    if op.uses.is_beside {
+        miss_leader(op)?;
+    }
     // Without some of them the others meet more often.
     let mut chosen = ALL.to_vec();
     chosen.retain(|_| op.tosses());
@@ -73,6 +76,21 @@ pub(super) fn run(op: &mut Operator, plan: &Plan) -> Outcome {
     }
     health::trims(op)?;
     op.world.at_end()
+}
+
+/// Of all logs that two nodes share the shortest `silence` counts. This comes before the faults of the plan, which would stretch it.
+fn miss_leader(op: &mut Operator) -> Outcome {
+    const CUT: Duration = ms(3_000);
+    let leader = op.newest().leader;
+    let Some(node) = op.machines(leader.into_iter()).pop() else { return Ok(()) };
+    op.notes(format!("the leader is cut off, {node}"));
+    let others = Nodes::of((0..MACHINES).filter(|it| *it != node));
+    op.world.schedule_fault(Fault::new(Duration::ZERO, CUT, What::partition(Nodes::one(node), others)));
+    op.world.run_for(CUT)?;
+    let follows = |it: &u32| *it != node && op.status(*it).is_some_and(|status| status.leader == leader);
+    let late: Vec<u32> = op.members.iter().copied().filter(follows).collect();
+    op.judge(holds(late.is_empty(), || format!("replaced: {late:?} follow {node}, after a cut of {CUT:?}")))?;
+    health::check(op)
 }
 
 /// Some time passes without a member. If the others can go on, they may remove what it lacks.

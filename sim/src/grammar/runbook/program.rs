@@ -23,6 +23,8 @@ pub(super) const CHANNEL: &str = "news";
 const LOOK: Duration = ms(100);
 /// and between two records or events of a member.
 const PACE: Duration = ms(900);
+/// The `silence` of the other log.
+const PATIENT: Duration = ms(20_000);
 /// Bytes of a record in a flood.
 pub(super) const LARGE: usize = 16 << 10;
 
@@ -177,7 +179,7 @@ impl Program {
     async fn keeps(&self, mesh: &Mesh, open: &mut Open) -> Ended {
         if self.setup.is_near {
             self.does("opens the other log");
-            open.logs.push(mesh.log(OTHER).nearby().await?);
+            open.logs.push(mesh.log(OTHER).silence(PATIENT).nearby().await?);
         }
         self.does("opens the log");
         let log = self.opens(mesh).await?;
