@@ -60,6 +60,16 @@ pub(super) struct Setup {
     pub opening: Opening,
 }
 
+/// What the worker of a member is at.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Step {
+    #[default]
+    Rests,
+    Takes,
+    Holds(u64),
+    Finishes,
+}
+
 /// What a program says of itself. It begins anew with each start.
 #[derive(Debug, Default)]
 pub(super) struct Report {
@@ -69,6 +79,7 @@ pub(super) struct Report {
     pub publisher: Option<EntityId>,
     /// What it waits for.
     pub doing: &'static str,
+    pub step: Step,
     /// The last leader of which its node has told, and the nodes with another log.
     pub told_leader: Option<EntityId>,
     pub told_strangers: BTreeSet<EntityId>,
@@ -116,6 +127,8 @@ pub(super) struct Book {
     pub audit: u64,
     /// Events that a subscriber has to get.
     pub stored: BTreeSet<u64>,
+    /// Jobs of which `done` has said `Ok`.
+    pub done: BTreeSet<u64>,
     /// What the operator has done.
     pub diary: Vec<String>,
     pub broken: Option<Broken>,

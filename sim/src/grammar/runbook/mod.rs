@@ -6,6 +6,7 @@
 
 mod book;
 mod health;
+mod jobs;
 mod ledger;
 mod operator;
 mod procedures;

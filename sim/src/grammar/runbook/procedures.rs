@@ -9,7 +9,7 @@ use super::book::Opening;
 use super::ledger::{self, NEWEST};
 use super::operator::{Backup, Operator, Outcome, RECORDS, SNAPSHOTS, STATE, holds};
 use super::program::CHANNEL;
-use super::{MACHINES, health, rights};
+use super::{MACHINES, health, jobs, rights};
 use crate::grammar::work::{magnitude, ms};
 use crate::plan::{DiskFault, Fault, Nodes, Plan, What};
 use crate::{LinkConfig, sometimes};
@@ -55,6 +55,9 @@ pub(super) fn run(op: &mut Operator, plan: &Plan) -> Outcome {
     health::check(op)?;
     if op.uses.is_beside {
         miss_leader(op)?;
+    }
+    if op.uses.has_events && op.uses.voters >= 3 {
+        jobs::pass_on(op)?;
     }
     // Without some of them the others meet more often.
     let mut chosen = ALL.to_vec();

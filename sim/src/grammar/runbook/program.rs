@@ -8,7 +8,7 @@ use net_proto::time::Duration;
 use net_sdk::log::{Entry, LogError, Start};
 use net_sdk::{Channel, Guard, Mesh, MeshEvent, ReplicatedLog, rt};
 
-use super::book::{Opening, Report, Setup, Shared, Uses};
+use super::book::{Opening, Report, Setup, Shared, Step, Uses};
 use super::ledger::{self, NEWEST, State};
 use super::{DESK, MACHINES};
 use crate::checkers::Broken;
@@ -229,7 +229,29 @@ impl Program {
                 rt::sleep(LOOK).await;
             }
         };
-        both(both(self.appends(log), publishes), audits).await
+        both(both(self.appends(log), publishes), both(audits, self.takes_jobs(mesh))).await
+    }
+
+    /// One at a time, when it is told to.
+    async fn takes_jobs(&self, mesh: &Mesh) -> Ended {
+        let (book, node) = (&self.book, self.node);
+        let until = async |step| {
+            while book.of(node, |it| it.report.step) != step {
+                rt::sleep(LOOK).await;
+            }
+        };
+        loop {
+            until(Step::Takes).await;
+            let mut jobs = mesh.subscribe(CHANNEL).group("members").prefetch(1).await?;
+            let job = jobs.next().await.ok_or("the jobs end")?;
+            let number = job.bytes.first_chunk().copied().map_or(0, u64::from_le_bytes);
+            book.of(node, |it| it.report.step = Step::Holds(number));
+            until(Step::Finishes).await;
+            if job.done().await.is_ok() {
+                book.open().done.insert(number);
+            }
+            book.of(node, |it| it.report.step = Step::Rests);
+        }
     }
 
     async fn appends(&self, log: &ReplicatedLog) -> Ended {
