@@ -288,6 +288,17 @@ fn fill_disk(op: &mut Operator, node: u32) -> Outcome<bool> {
         op.preferred.take_if(|it| *it == node);
         let now = op.voters();
         op.book.open().named.iter_mut().for_each(|named| named.clone_from(&now));
+    } else if op.setup(node).when_full == WhenFull::StepAside && voters.contains(&node) {
+        // Nobody wants its vote, and neither does one that comes now.
+        if let Some(new) = op.installs() {
+            op.book.of(new, |it| it.setup.is_learner = true);
+            op.starts(new);
+        }
+        op.world.run_for(ms(8_000))?;
+        let now = op.voters();
+        op.judge(holds(now.iter().all(|it| voters.contains(it)), || {
+            format!("full: nobody wants the vote of {node}, and {now:?} vote in the place of {voters:?}")
+        }))?;
     }
     op.floods()?;
     op.folder(node, RECORDS).mend(0);
