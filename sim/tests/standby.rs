@@ -10,6 +10,7 @@ use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Failure, Health, Host, Sta
 use net_sdk::log::{Entry, Start};
 use net_sdk::{EntityId, Log, Mesh, MeshEvent, rt};
 use net_sim::keyed::mix;
+use net_sim::plan::DiskFault;
 use net_sim::{Sim, World, check, ensure};
 use serde::{Deserialize, Serialize};
 
@@ -728,12 +729,14 @@ fn a_spare_that_gives_up_leaving_can_be_given_a_vote() {
     until_voting(&mut all, &count, [id(1), id(3)]);
 }
 
-/// As one that is dismissed just as it is given a vote.
+/// As one that is dismissed just as it is given a vote. The leader's disk is slow, so it misses the voter before it reads that this leaves.
 #[test]
 fn a_voter_that_has_left_is_not_waited_for() {
     let mut all = Machines::new(&[""; 4]);
     let [count, _second, _third] = spawn(&mut all, [0, 1, 2], |it| it);
     let host = hosting(&mut all, 2);
+    assert_eq!(count.status().leader, Some(id(1)));
+    all.world.disk(1, "node/net-logs/count").worsen(0, &DiskFault::Slow(100 * MS));
     all.on(2, async move { host.leave().await.expect("there are two more voters") });
     let (left, _late) = (all.world.now(), hosting(&mut all, 3));
     until_voting(&mut all, &count, [id(1), id(3)]);

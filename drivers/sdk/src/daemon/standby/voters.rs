@@ -59,7 +59,8 @@ pub(super) async fn keep_voters(member: &Member) -> Result<()> {
             }
         }
         let due = silent.values().copied().chain(is_short.then_some(now)).min();
-        let due = due.map(|due| due.max(now + AGAIN));
+        // It looks meanwhile, too: the word that one leaves may reach this ledger only when that has gone.
+        let due = due.map(|due| if due > now + 2 * AGAIN { now } else { due }.max(now + AGAIN));
         let time = async {
             let Some(due) = due else { return pending::<()>().await };
             rt::sleep_until(&*member.mesh.inner.runtime, due).await;
