@@ -226,3 +226,23 @@ fn a_chosen_voter_without_room_for_the_snapshot_does_not_end_the_stepping_aside(
     });
     assert_eq!(said, [(vec![0, 1, 4], true), (vec![0, 1, 4], true)]);
 }
+
+/// Machine 3 would be the best third voter, but it was away, and has no room for the snapshot.
+#[test]
+fn a_learner_without_room_keeps_no_other_one_from_a_vote() {
+    let mut all = Machines::new(&["@eu/1", "@eu/1", "@eu/2", "@us/1", "@eu/3"]);
+    all.open(0..3, |log| log.keep(KEEP));
+    compute::<Tally<false>>(&mut all, 0);
+    all.open([3], |log| log.keep(KEEP).learner());
+    write(&mut all, 3, 1);
+    all.crash(3);
+    write(&mut all, 0, 100);
+    all.start(3);
+    all.world.disk(3, SNAPSHOTS).resize(1);
+    all.open([3], |log| log.keep(KEEP));
+    all.run_for(secs(20));
+    all.open([4], |log| log.keep(KEEP));
+    all.run_for(secs(60));
+    let now = voters(&mut all, 2);
+    assert!(now.contains(&4) && !now.contains(&3), "{now:?} vote");
+}

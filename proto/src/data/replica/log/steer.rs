@@ -391,23 +391,26 @@ impl Replicated {
         voters.sort_by_key(|node| (members.policy.preferred != Some(*node), *node != self.me));
         let is_fit = |node: &EntityId| self.distance_of(replica, node).is_some();
         let others = members.list.iter().filter(|member| !member.votes).map(|member| member.node);
-        let others: Vec<_> =
+        let mut others: Vec<_> =
             others.filter(|node| members.aim.contains(&(*node, false)) && is_fit(node)).collect();
         let is_at_aim =
             members.has_all_voters() && voters.iter().all(|it| members.aim.contains(&(*it, true)));
         // While a voter is away, nothing is changed.
         let sites = |nodes: &[EntityId]| nodes.iter().map(site).collect::<Option<Vec<_>>>();
-        let better = || {
+        let better = |others: &[EntityId]| {
             let fixed = usize::from(members.policy.preferred.is_some());
-            let (old, new) = placement::swap(&sites(&voters)?, fixed, &sites(&others)?)?;
+            let (old, new) = placement::swap(&sites(&voters)?, fixed, &sites(others)?)?;
             Some((*voters.get(old)?, *others.get(new)?))
         };
-        // One whose disk may not take the snapshots would be chosen and replaced again and again.
-        let can_follow = |(_, new): (EntityId, EntityId)| {
-            self.others.get(&new).is_some_and(|other| other.room == Room::Enough)
-                && replica.lead.matched(&new).unwrap_or(0) >= replica.kept.outline.base.position
-        };
-        Some(is_at_aim.then(better).flatten()).filter(|exchange| exchange.is_none_or(can_follow))
+        if !is_at_aim || better(&others).is_none() {
+            return Some(None);
+        }
+        // One whose disk may not take the snapshots would be chosen and replaced again and again. It is looked at until it can.
+        others.retain(|node| {
+            self.others.get(node).is_some_and(|other| other.room == Room::Enough)
+                && replica.lead.matched(node).unwrap_or(0) >= replica.kept.outline.base.position
+        });
+        better(&others).map(Some)
     }
 
     /// A member that is to vote and cannot, and who is to in its place. One at a time: while a chosen one has no vote yet, only that is
