@@ -3,8 +3,9 @@
 use net_proto::storage::StoreOp;
 use net_sdk::log::{LogError, Start};
 use net_sdk::rt;
+use net_sim::plan::DiskFault;
 
-use crate::common::machines::{Machines, id};
+use crate::common::machines::{Later, Machines, id};
 use crate::common::tally::KEEP;
 use crate::common::{MS, secs};
 use crate::holes::{members, put};
@@ -205,15 +206,16 @@ fn damage_own(all: &mut Machines, host: u32, n: isize) {
     disk.put(file, &bytes);
 }
 
-/// Nobody forgets anything. The copy that is recovered has had one commit mended, and has another with its vote damaged.
-fn new_member_after_a_rebuild(is_mended: bool) -> Option<Result<(), LogError>> {
+/// Nobody forgets anything. The copy that is recovered has had one commit mended, and has another with its vote damaged. Then
+/// machine 0 leads, and machine 1 keeps everything.
+fn rebuilt(is_mended: bool, keep: u64, records: usize) -> Machines {
     let mut all = Machines::new(&[""; 3]);
-    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(4 * KEEP));
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)).keep(keep));
     elect(&mut all, 0);
     let mut written = write(&mut all, 0, 2);
     // The first record of this term is damaged on machine 0, and a reader has it mended.
     elect(&mut all, 1);
-    written.extend(write(&mut all, 0, 45));
+    written.extend(write(&mut all, 0, records));
     elect(&mut all, 0);
     all.run_for(secs(2));
     all.crash(0);
@@ -221,7 +223,7 @@ fn new_member_after_a_rebuild(is_mended: bool) -> Option<Result<(), LogError>> {
         damage_own(&mut all, 0, -2);
     }
     all.start(0);
-    all.open([0], |log| log.keep(4 * KEEP));
+    all.open([0], |log| log.keep(keep));
     assert_eq!(read(&mut all, 0, &written), written);
     write(&mut all, 0, 2);
     assert_eq!(names(&all.world.disk(0, LOG)).iter().any(|it| it.starts_with("patch")), is_mended);
@@ -232,25 +234,44 @@ fn new_member_after_a_rebuild(is_mended: bool) -> Option<Result<(), LogError>> {
     (0..3).for_each(|host| all.start(host));
     let how = all.node(0).log("orders");
     all.on(0, async move { assert!(how.open().await.is_err(), "it is damaged") });
-    let how = all.node(0).log("orders").keep(4 * KEEP);
+    let how = all.node(0).log("orders").keep(keep);
     all.on(0, async move { how.recover().await.expect("it has a copy").close().await });
-    all.open([0], |log| log.keep(4 * KEEP));
+    all.open([0], |log| log.keep(keep));
     all.open([1], |log| log.voters([id(0)]));
     members(&mut all, 0, &[0, 1]);
     assert_eq!(read(&mut all, 1, &written), written);
-    // The leader removes its oldest file, and machine 1 is the archive.
-    while names(&all.world.disk(0, LOG)).iter().any(|it| it.starts_with("00000001")) {
-        write(&mut all, 0, 4);
+    all
+}
+
+/// The leader removes the file with this number, and machine 2 begins to open the log.
+fn join_behind(all: &mut Machines, file: &str) -> Later<Result<(), LogError>> {
+    while names(&all.world.disk(0, LOG)).iter().any(|it| it.starts_with('0') && it[..8] <= *file) {
+        write(all, 0, 4);
     }
     let how = all.node(2).log("orders").voters([id(0)]);
-    let opened = all.begin(2, async move { how.open().await?.latest().await.map(drop) });
-    all.run_for(secs(60));
-    opened.lock().unwrap().take()
+    all.begin(2, async move { how.open().await?.latest().await.map(drop) })
 }
 
 #[test]
 fn an_honest_new_member_joins_a_log_that_was_recovered_without_its_marks() {
-    assert_eq!([false, true].map(new_member_after_a_rebuild), [Some(Ok(())), Some(Ok(()))]);
+    for is_mended in [false, true] {
+        let mut all = rebuilt(is_mended, 4 * KEEP, 45);
+        let opened = join_behind(&mut all, "00000001");
+        assert_eq!(all.end(&opened), Ok(()));
+    }
+}
+
+/// The first records that it fetches end amid a term that the recovery has overlooked.
+#[test]
+fn also_if_the_lead_moves_while_it_catches_up() {
+    let mut all = rebuilt(true, 12 * KEEP, 300);
+    all.world.disk(2, LOG).worsen(0, &DiskFault::Slow(100 * MS));
+    let opened = join_behind(&mut all, "00000004");
+    while !backup(&all, 2).iter().any(|(_, it)| it.chunks(64).any(|it| it == [7; 64])) {
+        all.run_for(20 * MS);
+    }
+    elect(&mut all, 1);
+    assert_eq!(all.end(&opened), Ok(()));
 }
 
 /// Machine 1 forgets a term, is elected in it once more, and commits nothing.

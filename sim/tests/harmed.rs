@@ -12,8 +12,8 @@ use net_proto::identity::EntityId;
 use net_proto::log::{Cursor, Gone, Part, Run, RunBuilder, Sizes};
 use net_proto::replica::plane::Link;
 use net_proto::replica::{
-    Frame, Member, Members, Message, Opening, Place, Policy, Replicated, Room, Say, Stand, Told, Upkeep,
-    Voters,
+    Answer, Frame, Member, Members, Message, Opening, Place, Policy, Replicated, Room, Say, Stand, Told,
+    Upkeep, Voters,
 };
 use net_proto::storage::{StoreError, StoreOp, StoreResult, Stored};
 use net_proto::time::Instant;
@@ -202,10 +202,8 @@ impl Node {
                 self.ask(LEADER, at.term, Say::Base { at, visible: position, listed: 1, members: members() });
                 let from = self.copy.status().committed + 1;
                 for node in [LEADER, RIVAL] {
-                    self.hear(
-                        node,
-                        &Message::Upkeep(Upkeep::Pulled { from, applied: position, runs: Vec::new() }),
-                    );
+                    let answer = Answer::Trimmed(position);
+                    self.hear(node, &Message::Upkeep(Upkeep::Pulled { from, answer }));
                 }
                 if !self.is_dead {
                     assert!(self.frames.iter().any(|it| it.say == Say::Ack { durable: position }));

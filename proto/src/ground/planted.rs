@@ -203,6 +203,7 @@ bugs! {
     PauseUnnoted: "a job is said to be put off before its replicated log has that",
     LineageUntold: "copies compare only the terms of their records, not who has written them",
     DropoutAwaited: "a learner that was chosen for a vote is waited for though it has gone",
+    AskedOnce: "a member that lacks one record is not asked for later ones",
     // From here on of the plane that joins the machines of the mesh: see `of_plane`.
     DeadLinksNamed: "a node goes on naming links that are gone",
     ClockTrusted: "a node goes by its own clock, however far that is from all others",

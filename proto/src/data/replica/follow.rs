@@ -193,16 +193,16 @@ impl Replica {
         is_leader
     }
 
-    /// Takes the committed records that follow those that it knows to be, of terms that the leader has forgotten: the first record of each
-    /// one names it. Nothing is acknowledged, as the leader waits for the answer to its BASE.
+    /// Takes the committed records that follow those that it knows to be. They are all of the term `said`; if that is 0 their sender has
+    /// forgotten it, and the first record of each term names it. Nothing is acknowledged, as the leader waits for the answer to its BASE.
     ///
     /// No term counts for more than `most`, that of the base: a copy that was recovered without its marks may have missed the beginning of one.
-    pub(super) fn learn(&mut self, now: Instant, runs: Vec<Run>, most: u64, out: &mut Vec<Out>) {
+    pub(super) fn learn(&mut self, now: Instant, said: u64, runs: Vec<Run>, most: u64, out: &mut Vec<Out>) {
         let promised = (self.matched, self.owes_ack);
         for runs in runs.chunk_by(|_, next| !wire::is_own(next)) {
             let Some(before) = self.kept.outline.at(self.committed) else { break };
-            let term =
-                runs.first().filter(|run| wire::is_own(run)).map_or(before.term, |run| run.incarnation);
+            let named = runs.first().filter(|run| wire::is_own(run)).map(|run| run.incarnation);
+            let term = if said > 0 { said } else { named.unwrap_or(before.term) };
             let term = term.min(most.max(before.term));
             let end = before.position + runs.iter().map(|run| u64::from(run.len())).sum::<u64>();
             if (before.term.max(1)..=self.kept.term).contains(&term) {

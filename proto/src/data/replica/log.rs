@@ -6,11 +6,12 @@
 //!                                  links ──────┘ └──▶ followers
 //! ```
 
-mod steer;
-
+mod base;
 mod feed;
 mod jam;
 mod mend;
+mod pull;
+mod steer;
 mod trace;
 mod trim;
 
@@ -40,9 +41,11 @@ use crate::identity::EntityId;
 use crate::log::{self, Cursor, Files, FilesError, Gone, Page, Part, Run, Sizes};
 use crate::storage::{StoreOp, StoreResult, Ticket};
 use crate::time::{Duration, Instant};
+use base::Base;
 use feed::Feed;
 use jam::Jam;
 use mend::Mending;
+use pull::Pulls;
 use steer::{Standing, Steering};
 use trim::Trimming;
 
@@ -178,19 +181,7 @@ struct Other {
     /// The last position that it has called committed as a leader, and trimmed when it was asked for such a one.
     committed: u64,
     trimmed: u64,
-    /// It was asked for damaged records from this position on, and has not answered yet.
-    owes: Option<u64>,
-    /// It has said COMING, and the PULLED has not arrived yet.
-    is_coming: bool,
-    /// Where the page began that was read for its last PULL, and where it ended. An answer may take only a part of one.
-    pulled: [Option<Cursor>; 2],
-}
-
-impl Other {
-    /// Whether records that it was asked for are on their way. To ask again, or another node, would only fill the link.
-    const fn is_answering(&self) -> bool {
-        self.is_coming && !self.is_silent
-    }
+    pulls: Pulls,
 }
 
 #[derive(Debug)]
@@ -216,6 +207,10 @@ pub struct Replicated {
     disk: Disk,
     beside: Beside,
     trimming: Trimming,
+    /// A BASE or a hole that it has put off. Meanwhile it takes no new records, and does not hear how far the log is committed.
+    base: Option<Base>,
+    /// Who has given the last records before that, under whichever leader, and how many more seconds it gets for the next ones.
+    archive: Option<(EntityId, u8)>,
     mending: Mending,
     jam: Jam,
     others: BTreeMap<EntityId, Other>,
@@ -253,6 +248,8 @@ impl Replicated {
             disk,
             beside: Beside::default(),
             trimming,
+            base: None,
+            archive: None,
             mending: Mending::default(),
             jam: Jam::default(),
             others: BTreeMap::new(),
@@ -319,7 +316,7 @@ impl Replicated {
             status = Status::of(replica, |node| self.others.get(node)?.copy);
             self.steering.complete(&mut status, replica.is_leader());
             let is_member = replica.members().list.iter().any(|member| member.replica == replica.copy());
-            let takes_records = !self.mending.is_renewed && !self.trimming.is_before_base();
+            let takes_records = !self.mending.is_renewed && self.base.is_none();
             status.is_following = is_member && status.leader.is_some() && takes_records;
             status.is_current = status.is_following && self.is_current(replica);
             // Who opens it is not told so before a recovery is durable.
@@ -483,14 +480,9 @@ impl Replicated {
             return founding.due();
         }
         let Phase::Keeping(replica, _) = &self.phase else { return None };
-        let due = [self.due, self.steering.due(), self.mending.due, self.trimming.due(), self.jam.due];
-        replica
-            .poll_timeout()
-            .map(|(at, _)| at)
-            .into_iter()
-            .chain(due.into_iter().flatten())
-            .chain(self.look)
-            .min()
+        let searches = [self.mending.due(), self.base.as_ref().and_then(Base::due), self.jam.due()];
+        let due = [self.due, self.steering.due(), self.trimming.due()].into_iter().chain(searches);
+        replica.poll_timeout().map(|(at, _)| at).into_iter().chain(due.flatten()).chain(self.look).min()
     }
 
     /// The next operation for the storage. All that was handed in before shares a commit.
@@ -659,7 +651,7 @@ impl Replicated {
     }
 
     fn down(&mut self, now: Instant, node: EntityId) {
-        self.trimming.down(node);
+        self.trimming.snapshots.down(node);
         self.steering.placed = None;
         if self.others.remove(&node).is_some_and(|other| other.is_up) {
             self.raft(now, In::Down(node));

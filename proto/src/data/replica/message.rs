@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::founding::Stand;
 use super::kept::{MAX_VOTERS, number};
 use super::lineage::{Lineage, Reign};
-use super::upkeep::{HOLDS, TRIMMED, Upkeep};
+use super::upkeep::{Answer, HOLDS, SIZE, Upkeep};
 use super::wire::{Frame, Say, own_run};
 use super::writers::Submission;
 use super::{Place, Site};
@@ -73,7 +73,7 @@ impl Wire for Message {
             return Frame::decode(r).map(Self::Frame);
         }
         Ok(match r.u8("kind")? {
-            kind @ HOLDS..=TRIMMED => Self::Upkeep(Upkeep::decode(kind, r)?),
+            kind @ HOLDS..=SIZE => Self::Upkeep(Upkeep::decode(kind, r)?),
             HELLO => Self::Hello(match r.u8("stand")? {
                 0 => Stand::Blank,
                 1 => Stand::Proposes(r.u64("log")?),
@@ -182,8 +182,10 @@ impl Message {
     /// As [`Wire::to_vec`]; records are copied once.
     pub(super) fn bytes(&self) -> Vec<u8> {
         let runs = match self {
-            Self::Frame(Frame { say: Say::Batch { runs, .. }, .. }) => runs.iter().map(Run::size).sum(),
-            Self::Upkeep(Upkeep::Pulled { runs, .. }) => runs.iter().map(Run::size).sum(),
+            Self::Frame(Frame { say: Say::Batch { runs, .. }, .. })
+            | Self::Upkeep(Upkeep::Pulled { answer: Answer::Records { runs, .. }, .. }) => {
+                runs.iter().map(Run::size).sum()
+            }
             Self::Submit(_, submission) => submission.run.size(),
             _ => return self.to_vec(),
         };

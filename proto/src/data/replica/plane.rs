@@ -25,7 +25,7 @@ use crate::time::{Duration, Instant, Reason};
 /// The plane's number on the wire. Compositions give it the same.
 pub const KIND: u8 = 5;
 /// The first byte of a lane's head; the log's name follows.
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 /// Longest piece of a message.
 const PIECE: usize = 64 << 10;
 /// Bytes that wait for one lane. Who is further behind gets a new one.

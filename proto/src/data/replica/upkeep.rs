@@ -14,8 +14,7 @@ const PULL: u8 = 14;
 const PULLED: u8 = 15;
 const FORGOT: u8 = 16;
 const COMING: u8 = 17;
-const SIZE: u8 = 18;
-pub(super) const TRIMMED: u8 = 19;
+pub(super) const SIZE: u8 = 18;
 
 /// What a member of a replicated log does when its disk is full. In any case it says so, gives up the lead, and goes on when there is room.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -79,12 +78,70 @@ impl Room {
     }
 }
 
+/// What a copy says to a PULL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Answer {
+    /// Here are the first records, as many as fit.
+    Records {
+        /// The term of all of them. 0: the sender has forgotten that, and they may be of several.
+        term: u64,
+        /// At least one.
+        runs: Vec<Run>,
+    },
+    /// It has not shown the first record to its readers yet, or cannot read now.
+    NotNow,
+    /// Its disk has lost all from the first one up to this position.
+    Lost(u64),
+    /// It does without all up to this position.
+    Trimmed(u64),
+}
+
+impl Answer {
+    /// Whether it says something of the record at this position, which is the first one that was asked for.
+    pub(super) fn is_about(&self, from: u64) -> bool {
+        match self {
+            Self::Records { runs, .. } => !runs.is_empty(),
+            Self::NotNow => true,
+            Self::Lost(through) | Self::Trimmed(through) => from <= *through,
+        }
+    }
+
+    fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(match r.u8("answer")? {
+            0 => {
+                let (term, mut runs) = (number(r, "term")?, Vec::new());
+                while !r.is_empty() {
+                    runs.push(Run::decode(r)?);
+                }
+                Self::Records { term, runs }
+            }
+            1 => Self::NotNow,
+            2 => Self::Lost(number(r, "through")?),
+            3 => Self::Trimmed(number(r, "through")?),
+            _ => return Err(DecodeError::Invalid("answer")),
+        })
+    }
+
+    fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
+        match self {
+            Self::Records { term, runs } => {
+                w.u8(0)?;
+                w.u64(*term)?;
+                runs.iter().try_for_each(|run| run.encode(w))
+            }
+            Self::NotNow => w.u8(1),
+            Self::Lost(through) => w.u8(2).and_then(|()| w.u64(*through)),
+            Self::Trimmed(through) => w.u8(3).and_then(|()| w.u64(*through)),
+        }
+    }
+}
+
 /// A message about the disk of a copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Upkeep {
     /// What the sender has durable of each fold, and the names of the folds that it has open. Said first, and again whenever it changes.
     Holds(Room, Vec<Saved>, Vec<String>),
-    /// Send me committed records.
+    /// Send me committed records. The next one follows only after the answer.
     Pull {
         /// Position of the first.
         from: u64,
@@ -95,11 +152,8 @@ pub enum Upkeep {
     Pulled {
         /// As it was asked.
         from: u64,
-        /// The last position that the sender knows to be committed and has had on its disk; below `from` if it cannot read now. If it
-        /// lacks the first record for good: the last one of those that it lacks in a row.
-        applied: u64,
-        /// The records from there on, as many as fit. None: it does not have the first.
-        runs: Vec<Run>,
+        /// The records, or why there are none.
+        answer: Answer,
     },
     /// The leader: the copy with this number lacks what it acknowledged.
     Forgot(u64),
@@ -107,8 +161,6 @@ pub enum Upkeep {
     Coming,
     /// The sender's snapshots have so many bytes. Said when it changes; a new link begins with 0.
     Size(u64),
-    /// The PULLED that follows has no records because the sender does without all up to this position.
-    Trimmed(u64),
 }
 
 impl Upkeep {
@@ -125,17 +177,13 @@ impl Upkeep {
                 Self::Holds(room, list, open)
             }
             PULL => Self::Pull { from: number(r, "from")?, through: number(r, "through")? },
-            PULLED => {
-                let (from, applied, mut runs) = (number(r, "from")?, number(r, "applied")?, Vec::new());
-                while !r.is_empty() {
-                    runs.push(Run::decode(r)?);
-                }
-                Self::Pulled { from, applied, runs }
-            }
+            PULLED => match (number(r, "from")?, Answer::decode(r)?) {
+                (from, answer) if answer.is_about(from) => Self::Pulled { from, answer },
+                _ => return Err(DecodeError::Invalid("answer")),
+            },
             FORGOT => Self::Forgot(r.u64("copy")?),
             COMING => Self::Coming,
             SIZE => Self::Size(number(r, "bytes")?),
-            TRIMMED => Self::Trimmed(number(r, "position")?),
             kind => return Err(DecodeError::UnknownCritical(kind.into())),
         })
     }
@@ -160,20 +208,15 @@ impl Upkeep {
                 w.u64(*from)?;
                 w.u64(*through)
             }
-            Self::Pulled { from, applied, runs } => {
+            Self::Pulled { from, answer } => {
                 w.u8(PULLED)?;
                 w.u64(*from)?;
-                w.u64(*applied)?;
-                runs.iter().try_for_each(|run| run.encode(w))
+                answer.encode(w)
             }
             Self::Coming => w.u8(COMING),
             Self::Size(bytes) => {
                 w.u8(SIZE)?;
                 w.u64(*bytes)
-            }
-            Self::Trimmed(position) => {
-                w.u8(TRIMMED)?;
-                w.u64(*position)
             }
             Self::Forgot(copy) => {
                 w.u8(FORGOT)?;
@@ -183,18 +226,21 @@ impl Upkeep {
     }
 
     /// One of each kind, with its name.
-    pub(super) fn samples(run: Run) -> [(&'static str, Self); 7] {
+    pub(super) fn samples(run: Run) -> [(&'static str, Self); 9] {
         let saved = |name: &str, through, form| Saved { name: name.into(), through, form };
         let blob = Form::Blob { version: 1, id: BlobId([7; 32]) };
         let list = [saved("new", 0, Form::Needed), saved("old", 3, Form::Forgotten), saved("sum", 7, blob)];
+        let pulled = |answer| Self::Pulled { from: 3, answer };
         [
             ("HOLDS", Self::Holds(Room::Full, list.into(), Vec::new())),
             ("PULL", Self::Pull { from: 3, through: 7 }),
-            ("PULLED", Self::Pulled { from: 3, applied: 9, runs: [run].into() }),
+            ("PULLED", pulled(Answer::Records { term: 3, runs: [run].into() })),
+            ("PULLED, wait", pulled(Answer::NotNow)),
+            ("PULLED, lost", pulled(Answer::Lost(5))),
+            ("PULLED, gone", pulled(Answer::Trimmed(7))),
             ("FORGOT", Self::Forgot(0x22)),
             ("COMING", Self::Coming),
             ("SIZE", Self::Size(1 << 16)),
-            ("TRIMMED", Self::Trimmed(7)),
         ]
     }
 }

@@ -3,22 +3,25 @@
 
 use alloc::vec::Vec;
 
-use super::{Other, Phase, REST, Replicated};
+use super::pull::{Lack, Need, Search};
+use super::{Phase, Replicated};
 use crate::codec::VARINT_MAX;
 use crate::identity::EntityId;
-use crate::log::Run;
-use crate::replica::message::Message;
-use crate::replica::upkeep::Upkeep;
-use crate::replica::{Replica, Say};
+use crate::replica::Replica;
+use crate::replica::upkeep::Answer;
 use crate::time::Instant;
 
 #[derive(Debug, Default)]
 pub(super) struct Jam {
     /// Where the records ended when the copy was opened. Readers may have seen them all, though its disk does not say so.
     pub opened_at: u64,
-    /// A voter was asked for records. If none have come by then, it is the turn of the next one.
-    pub due: Option<Instant>,
-    turn: usize,
+    search: Option<Search>,
+}
+
+impl Jam {
+    pub fn due(&self) -> Option<Instant> {
+        self.search.as_ref()?.due
+    }
 }
 
 impl Replicated {
@@ -77,59 +80,47 @@ impl Replicated {
         let has_enough = self.has_all_it_showed(replica) && !self.trimming.has_open();
         let lacks = !replica.hears_leader() && !has_enough && self.is_jammed(replica);
         if holders.is_empty() && !lacks && !self.may_know_less(replica) {
-            self.jam.due = None;
+            self.jam.search = None;
             return;
         }
-        if self.jam.due.take_if(|due| *due <= now).is_some() {
-            if self.others.values().any(Other::is_answering) {
-                self.jam.due = Some(now + REST);
-                return;
-            }
-            self.jam.turn = self.jam.turn.wrapping_add(1);
-        }
+        let mut search = self.jam.search.take().unwrap_or_default();
+        search.tick(now, &self.others);
         // No faster than the disk takes them, unless it has them.
-        if self.jam.due.is_some() || holders.is_empty() && !replica.writes.is_empty() {
-            return;
-        }
+        let may_ask = !holders.is_empty() || replica.writes.is_empty();
         let mut sources = holders;
         if sources.is_empty() || replica.is_leader() {
             sources.extend(self.full_voters(replica));
         }
-        let Some(node) = sources.get(self.jam.turn % sources.len().max(1)).copied() else { return };
-        let pull = Upkeep::Pull { from: replica.committed + 1, through: VARINT_MAX };
-        self.jam.due = Some(now + REST);
-        self.send(node, &Message::Upkeep(pull));
-    }
-
-    /// Before records that a node has asked for. With them it must not follow a leader from before they were committed, so it has to
-    /// know this term. A leader has said that already.
-    pub(super) fn tell_term(&mut self, node: EntityId) {
-        if let Phase::Keeping(replica, _) = &self.phase
-            && !replica.is_leader()
-        {
-            replica.say(node, Say::Over, &mut self.out);
-            self.carry_out();
+        let sources = sources.iter().filter_map(|node| self.others.get_key_value(node));
+        let from = replica.committed + 1;
+        if may_ask && let Some(node) = search.turn(now, from, sources) {
+            self.pull(node, Need::Jam, from, VARINT_MAX);
         }
+        self.jam.search = Some(search);
     }
 
-    /// An answer to a PULL. Gives the records back unless they are the ones that it waits for.
-    pub(super) fn pulled_in_jam(&mut self, now: Instant, from: u64, runs: Vec<Run>) -> Option<Vec<Run>> {
-        let Phase::Keeping(replica, _) = &mut self.phase else { return Some(runs) };
+    /// A member that was asked for the next records answers.
+    pub(super) fn pulled_in_jam(&mut self, now: Instant, node: EntityId, from: u64, answer: Answer) {
+        let (Phase::Keeping(replica, _), Some(search)) = (&mut self.phase, &mut self.jam.search) else {
+            return;
+        };
         let follows = replica.hears_leader() && !replica.is_leader();
-        if self.jam.due.is_none() || follows || from != replica.committed + 1 {
-            return Some(runs);
+        match answer {
+            _ if from != replica.committed + 1 => {}
+            Answer::Records { runs, .. } if replica.is_leader() => {
+                // It has all that was committed up to its term, and has been told of a later one.
+                let end = replica.committed + runs.iter().map(|run| u64::from(run.len())).sum::<u64>();
+                replica.commit(end.min(replica.lead.begins - 1), &mut self.out);
+                replica.settle(now, &mut self.out);
+            }
+            Answer::Records { term, runs } if !follows => {
+                replica.learn(now, term, runs, u64::MAX, &mut self.out)
+            }
+            _ => {}
         }
-        if replica.is_leader() {
-            // It has all that was committed up to its term, and has been told of a later one.
-            let end = replica.committed + runs.iter().map(|run| u64::from(run.len())).sum::<u64>();
-            replica.commit(end.min(replica.lead.begins - 1), &mut self.out);
-            replica.settle(now, &mut self.out);
-        } else {
-            replica.learn(now, runs, u64::MAX, &mut self.out);
+        if from == replica.committed + 1 {
+            // Nothing else ends the jam, so even who has lost the record is asked again: it may have mended that.
+            search.pass(node, Lack::ForNow);
         }
-        if replica.committed >= from {
-            self.jam.due = None;
-        }
-        None
     }
 }

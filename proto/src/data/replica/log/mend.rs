@@ -1,4 +1,4 @@
-//! What a copy does about damage: it fetches the records that its disk has lost, gives others theirs, and becomes a new copy if it has
+//! What a copy does about damage: it fetches the records that its disk has lost, and becomes a new copy if it has
 //! forgotten what it promised.
 
 use alloc::collections::BTreeMap;
@@ -6,22 +6,19 @@ use alloc::vec::Vec;
 use core::mem;
 use core::ops::Range;
 
-use super::{Failure, OWN, Opening, Other, Phase, REST, Replicated, Told};
+use super::pull::{Lack, Need, PULLS, Search, placed};
+use super::{Failure, OWN, Opening, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
 use crate::log::{Cursor, Gone, Page, Part, Run};
 use crate::replica::disk::{Runs, Unsound};
 use crate::replica::founding::Founding;
 use crate::replica::kept::Outline;
 use crate::replica::message::Message;
-use crate::replica::upkeep::Upkeep;
+use crate::replica::upkeep::{Answer, Upkeep};
 use crate::replica::{Frame, In, Kept, Place, Say, Stand, beside, wire};
 use crate::storage::StoreError;
 use crate::time::Instant;
 
-/// Readers with these bits read for a PULL that came over the link with the rest of the number.
-const PULLS: u64 = OWN | 1 << 62;
-/// After so many seconds without an answer the next member is asked: the disk of that one may hang.
-pub(super) const PATIENCE: u8 = 5;
 /// For so many seconds an old state of the only voter waits for a leader: the log may have got other voters since.
 const ALONE: u8 = 30;
 
@@ -31,8 +28,8 @@ pub(super) struct Mending {
     damaged: BTreeMap<u64, Damage>,
     /// Links whose followers need what nobody could give.
     starved: Vec<u64>,
-    /// When both are tried again.
-    pub due: Option<Instant>,
+    /// When those are tried again, and the next second of `alone` is over.
+    due: Option<Instant>,
     /// The last position of which a reader has heard that it is lost.
     pub lost: u64,
     /// It is being recovered without its [`Kept`], and takes the terms from the records.
@@ -48,6 +45,10 @@ pub(super) struct Mending {
 }
 
 impl Mending {
+    pub fn due(&self) -> Option<Instant> {
+        self.damaged.values().filter_map(|damage| damage.search.due).chain(self.due).min()
+    }
+
     /// Nothing is fetched for this reader any more.
     pub fn give_up(&mut self, reader: u64) {
         self.damaged.retain(|_, damage| {
@@ -66,15 +67,12 @@ struct Damage {
     pages: Vec<Page>,
     /// A patch is being read,
     is_reading: bool,
-    /// or this node is asked, over this link, since so many seconds.
-    asked: Option<(EntityId, u64)>,
-    waited: u8,
+    /// or the members are asked.
+    search: Search,
     /// A patch has them, and could not be read.
     is_unread: bool,
     /// The files have a hole there: all voters were asked before, so none that is away is waited for.
     is_hole: bool,
-    /// Who lacks them, and whether for good: others have not come so far yet, or cannot read them now.
-    lacking: BTreeMap<EntityId, bool>,
 }
 
 fn start_of(part: &Part) -> u64 {
@@ -82,22 +80,6 @@ fn start_of(part: &Part) -> u64 {
         Part::Records { first, .. } => *first,
         Part::Lost { positions, .. } => positions.start,
     }
-}
-
-/// Runs in a row with their positions, and the position behind them.
-fn placed(first: u64, runs: impl IntoIterator<Item = Run>) -> (Runs, u64) {
-    let mut end = first;
-    let runs = runs.into_iter().map(|run| {
-        let first = end;
-        end += u64::from(run.len());
-        (first, run)
-    });
-    (Runs(runs.collect()), end)
-}
-
-/// Of the runs from position `from` on, those that were asked for. Who answers a PULL from a patch gives the rest of that, too.
-pub(super) fn up_to(from: u64, runs: Vec<Run>, through: u64) -> Vec<Run> {
-    placed(from, runs).0.between(from, through)
 }
 
 impl Replicated {
@@ -108,43 +90,16 @@ impl Replicated {
 
     /// A message about the disk of a copy came.
     pub(super) fn upkeep(&mut self, now: Instant, node: EntityId, message: Upkeep) {
-        let (gone, applied) = (self.gone(), self.disk.summary.applied);
-        if matches!(message, Upkeep::Pull { .. }) {
-            self.tell_term(node);
-        }
         let Some(other) = self.others.get_mut(&node) else { return };
         match message {
             Upkeep::Holds(room, saved, open) => {
                 (other.room, other.open) = (room, open);
                 self.trimming.snapshots.hear(node, saved);
             }
-            Upkeep::Pull { from, through } if gone < from && from <= through.min(applied) => {
-                // Else each one would read its file from the start.
-                let known = other.pulled.into_iter().flatten().rfind(|cursor| cursor.at <= from);
-                let mut cursor = known.unwrap_or(Cursor::new(from));
-                cursor.at = from;
-                other.pulled = [Some(cursor), None];
-                self.disk.files.read_before(PULLS | other.link, cursor, through.min(applied) + 1);
-            }
-            Upkeep::Pull { from, .. } => {
-                let applied = if from <= gone { applied.min(gone) } else { applied };
-                if from <= gone {
-                    self.send(node, &Message::Upkeep(Upkeep::Trimmed(gone)));
-                }
-                self.send(node, &Message::Upkeep(Upkeep::Pulled { from, applied, runs: Vec::new() }));
-            }
-            Upkeep::Coming => other.is_coming = true,
             Upkeep::Size(bytes) => other.bytes = bytes,
-            Upkeep::Trimmed(position) => other.trimmed = position,
-            Upkeep::Pulled { from, applied, runs } => {
-                other.is_coming = false;
-                other.owes.take_if(|first| *first == from);
-                if let Some(runs) = self.before_base(now, node, from, applied >= from, runs)
-                    && let Some(runs) = self.pulled_in_jam(now, from, runs)
-                {
-                    self.pulled(node, from, applied, runs);
-                }
-            }
+            Upkeep::Pull { from, through } => self.take_pull(node, from, through),
+            Upkeep::Coming => self.coming(node),
+            Upkeep::Pulled { from, answer } => self.pulled(now, node, from, answer),
             Upkeep::Forgot(copy) => {
                 if let Phase::Keeping(replica, _) = &mut self.phase
                     && replica.copy() == copy
@@ -205,41 +160,11 @@ impl Replicated {
     }
 
     fn hand_out(&mut self, page: Page) {
-        if page.reader < OWN {
-            return self.told.push_back(Told::Page(page));
+        match page.reader {
+            ..OWN => self.told.push_back(Told::Page(page)),
+            OWN..PULLS => self.have_read(page.reader - OWN, page),
+            PULLS.. => self.have_read_for_pull(page.reader - PULLS, page),
         }
-        if page.reader < PULLS {
-            return self.have_read(page.reader - OWN, page);
-        }
-        let link = page.reader - PULLS;
-        let Some((&node, other)) = self.others.iter_mut().find(|(_, other)| other.link == link) else {
-            return;
-        };
-        other.pulled[1] = Some(page.next);
-        let applied = match page.parts.as_deref() {
-            Ok([Part::Lost { positions, .. }, ..]) => {
-                self.disk.summary.applied.min(positions.end.saturating_sub(1))
-            }
-            Ok(_) => self.disk.summary.applied,
-            // It still has those of later files.
-            Err(StoreError::NotFound) => {
-                let end = self.disk.files.end_of_file(page.next.at).unwrap_or(page.next.at);
-                self.disk.summary.applied.min(end.saturating_sub(1))
-            }
-            // That may pass. It answers as one that has not come so far, and so is asked again.
-            Err(_) => self.disk.summary.applied.min(page.next.at.saturating_sub(1)),
-        };
-        let parts = page.parts.unwrap_or_default();
-        let from = parts.first().map_or(page.next.at, start_of);
-        let whole = parts.into_iter().map_while(|part| match part {
-            Part::Records { run, .. } => Some(run),
-            Part::Lost { .. } => None,
-        });
-        let runs = placed(from, whole).0.between(from, applied);
-        if !runs.is_empty() {
-            self.send(node, &Message::Upkeep(Upkeep::Coming));
-        }
-        self.send(node, &Message::Upkeep(Upkeep::Pulled { from, applied, runs }));
     }
 
     /// Something became of the files beside the log.
@@ -282,23 +207,23 @@ impl Replicated {
         Ok(())
     }
 
-    /// A node that was asked for damaged records answers. Without any, it lacks those up to `through` for good.
-    fn pulled(&mut self, node: EntityId, from: u64, through: u64, runs: Vec<Run>) {
+    /// A member that was asked for damaged records answers.
+    pub(super) fn pulled_for_damage(&mut self, node: EntityId, from: u64, answer: Answer) {
         let Some(damage) = self.mending.damaged.get_mut(&from) else { return };
-        damage.asked.take_if(|(asked, _)| *asked == node);
-        if runs.is_empty() {
-            let for_good = through >= from;
-            if for_good && !planted!(LostTooFar) {
-                damage.end = damage.end.min(through + 1);
+        match answer {
+            Answer::Records { runs, .. } => {
+                let count: u64 = runs.iter().map(|run| u64::from(run.len())).sum();
+                self.beside.patch(from..from + count, runs.clone());
+                self.give_fetched(from, runs);
             }
-            damage.lacking.insert(node, for_good);
-            return;
+            Answer::NotNow => damage.search.pass(node, Lack::ForNow),
+            Answer::Lost(through) | Answer::Trimmed(through) => {
+                if !planted!(LostTooFar) {
+                    damage.end = damage.end.min(through + 1);
+                }
+                damage.search.pass(node, Lack::ForGood);
+            }
         }
-        // A patch that goes beyond its last record would be removed at the next start.
-        let runs = up_to(from, runs, self.disk.summary.applied.max(from));
-        let count: u64 = runs.iter().map(|run| u64::from(run.len())).sum();
-        self.beside.patch(from..from + count, runs.clone());
-        self.give_fetched(from, runs);
     }
 
     /// Whoever waits for one of these records goes on.
@@ -324,33 +249,21 @@ impl Replicated {
                     (other.feed.asked, other.feed.is_reading) = (None, false);
                 }
             }
-            for damage in self.mending.damaged.values_mut() {
-                // Only when all have had their turn: else two whose disks hang would be asked for ever, and no other.
-                if damage.asked.is_none() {
-                    damage.lacking.retain(|_, for_good| *for_good);
-                }
-                let asked = damage.asked.and_then(|(node, _)| self.others.get(&node));
-                if !asked.is_some_and(Other::is_answering) {
-                    damage.waited = damage.waited.saturating_add(1);
-                }
-                let late = damage.asked.take_if(|_| damage.waited > PATIENCE);
-                damage.lacking.extend(late.map(|(node, _)| (node, false)));
-            }
         }
         let lost = self.mending.lost;
         for (first, mut damage) in mem::take(&mut self.mending.damaged) {
-            self.ask_for(first, &mut damage);
+            self.ask_for(now, first, &mut damage);
             if !damage.pages.is_empty() {
                 self.mending.damaged.insert(first, damage);
             }
         }
         let has_lost_more = lost < self.mending.lost;
-        let Mending { damaged, starved, due, is_renewed, awaits_note, alone, .. } = &mut self.mending;
+        let Mending { starved, due, is_renewed, awaits_note, alone, .. } = &mut self.mending;
         *alone = alone.filter(|_| !matches!(&self.phase, Phase::Keeping(it, _) if it.leader().is_some()));
         if alone.take_if(|left| *left == 0).is_some() {
             self.phase = Phase::Failed(Failure::Alone);
         }
-        let waits = !damaged.is_empty() || !starved.is_empty() || alone.is_some();
+        let waits = !starved.is_empty() || alone.is_some();
         *due = due.or(Some(now + REST)).filter(|_| waits);
         let Phase::Keeping(replica, stand) = &mut self.phase else { return false };
         let files = &self.disk.files;
@@ -372,7 +285,8 @@ impl Replicated {
     }
 
     /// Asks the next member for damaged records. If none is left, those who wait hear of it; readers only when no voter can have them.
-    fn ask_for(&mut self, first: u64, damage: &mut Damage) {
+    fn ask_for(&mut self, now: Instant, first: u64, damage: &mut Damage) {
+        damage.search.tick(now, &self.others);
         if damage.is_reading {
             return;
         }
@@ -393,26 +307,18 @@ impl Replicated {
             }
         }
         let Phase::Keeping(replica, _) = &self.phase else { return };
-        let heard = || self.others.iter().filter(|(node, _)| replica.hears(node));
         if damage.pages.is_empty() {
             return;
         }
-        if !heard().any(|(node, it)| Some((*node, it.link)) == damage.asked) {
-            // Else one that does not answer would be waited for anew at each piece of a long range.
-            let left = heard().filter(|(node, _)| !damage.lacking.contains_key(node));
-            let next = left.min_by_key(|(_, it)| (it.standing.hangs, it.owes.is_some()));
-            (damage.asked, damage.waited) = (next.map(|(node, it)| (*node, it.link)), 0);
+        let heard = self.others.iter().filter(|(node, _)| replica.hears(node));
+        if let Some(node) = damage.search.turn(now, first, heard) {
+            // A patch that goes beyond its last record would be removed at the next start.
+            let through = self.disk.summary.applied.min(damage.end - 1).max(first);
+            return self.pull(node, Need::Damage, first, through);
         }
-        if let Some((node, _)) = damage.asked {
-            // One at a time: the answers for many readers would be more than may wait for a lane, and none would arrive.
-            if let Some(other) = self.others.get_mut(&node).filter(|other| other.owes.is_none()) {
-                other.owes = Some(first);
-                self.send(node, &Message::Upkeep(Upkeep::Pull { from: first, through: damage.end - 1 }));
-            }
-            return;
-        }
-        let lacks =
-            |node: &EntityId| damage.is_hole || *node == self.me || damage.lacking.get(node) == Some(&true);
+        let lacks = |node: &EntityId| {
+            damage.is_hole || *node == self.me || damage.search.lack_of(node) == Some(Lack::ForGood)
+        };
         let voters = || replica.members().voters().map(|voter| &voter.node);
         let waits = |node: &EntityId| {
             let feed = self.others.get(node).map(|other| OWN | other.link);

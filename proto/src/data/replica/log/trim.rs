@@ -1,26 +1,21 @@
-//! How much a copy keeps: it trims below snapshots, begins behind what the leader has trimmed, and makes room on a full disk.
+//! How much a copy keeps: it trims below snapshots, holds on to those that others fetch, and makes room on a full disk.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::mem::discriminant;
 
-use super::mend::{PATIENCE, up_to};
-use super::{Opening, Other, Phase, REST, Replicated, Told};
+use super::{Base, Opening, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
-use crate::log::Run;
 use crate::replica::message::Message;
 use crate::replica::saved::{Form, MAX_FOLDS, Misses, Offers, Saved, Snapshots, narrow, pass_over};
 use crate::replica::upkeep::{Room, Upkeep, WhenFull};
-use crate::replica::{Frame, In, Members, Place, Replica, Say};
+use crate::replica::{In, Place, Replica};
 use crate::time::{Duration, Instant};
 
 /// A disk that is full for no longer costs nobody the vote, and no copy the records before a base.
 const SHORTAGE: Duration = Duration::from_secs(5);
 /// So many bytes of records may come while a member catches up, however little is kept: that takes round trips and syncs, too.
 const HEAD_START: u64 = 16 << 20;
-/// So many more turns, about a minute, a copy without a vote gives an archive that has stopped amid the records before a base.
-const RESTART: u8 = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Trimming {
@@ -32,11 +27,8 @@ pub(super) struct Trimming {
     room: Room,
     /// Counts what this copy has had to say of itself; 0: nothing yet.
     said: u64,
-    base: Option<Base>,
-    /// Who has given the last records before that, under whichever leader, and how many more turns it gets.
-    archive: Option<(EntityId, u8)>,
     /// Bytes of the newest records that it keeps; `None`: all.
-    keep: Option<u64>,
+    pub keep: Option<u64>,
     /// Bytes of its snapshots,
     bytes: u64,
     /// whether they stay for a member,
@@ -73,19 +65,6 @@ impl Trimming {
         !self.open.is_empty()
     }
 
-    /// Whether the copy has put off a BASE or a hole. It takes no new records meanwhile, and does not hear how far the log is committed.
-    pub const fn is_before_base(&self) -> bool {
-        self.base.is_some()
-    }
-
-    /// The link with a node has ended. No answer comes over it any more, so the node is asked again if it is back in time.
-    pub fn down(&mut self, node: EntityId) {
-        self.snapshots.down(node);
-        if let Some(base) = self.base.as_mut().filter(|base| base.search.sources.last() == Some(&node)) {
-            base.search.asked = None;
-        }
-    }
-
     /// If no records come, the next snapshot is the last one: nobody can miss it.
     pub fn rest(&mut self, now: Instant) {
         if self.rests.take_if(|(_, due)| *due <= now).is_some() {
@@ -94,8 +73,7 @@ impl Trimming {
     }
 
     pub fn due(&self) -> Option<Instant> {
-        let search = self.base.as_ref().and_then(|base| base.search.due);
-        search.into_iter().chain(self.rests.map(|(_, due)| due)).min()
+        self.rests.map(|(_, due)| due)
     }
 }
 
@@ -107,41 +85,6 @@ enum Lent {
     Snapshots,
     /// It has no snapshot that would keep the records behind this position.
     RecordsBehind(u64),
-}
-
-/// A BASE or a hole that waits: the records up to its end may still be there, and else snapshots have to stand in for them.
-#[derive(Debug)]
-struct Base {
-    leader: EntityId,
-    link: u64,
-    frame: Frame,
-    at: Place,
-    search: Search,
-}
-
-/// For the records before a base.
-#[derive(Debug, Default)]
-struct Search {
-    /// Who may have them. The last one is asked,
-    sources: Vec<EntityId>,
-    /// from this position on.
-    asked: Option<u64>,
-    /// Who has not given the next one. They may have later ones, which the others have lost.
-    passed: Vec<EntityId>,
-    /// For so many seconds it has not given any, and then it is one more.
-    waited: u8,
-    due: Option<Instant>,
-}
-
-impl Search {
-    fn is_over(&self) -> bool {
-        self.sources.is_empty()
-    }
-
-    fn pass_on(&mut self) {
-        self.passed.extend(self.sources.pop());
-        (self.asked, self.waited, self.due) = (None, 0, None);
-    }
 }
 
 impl Replicated {
@@ -266,8 +209,7 @@ impl Replicated {
         let has_begun = self.approach_base(now);
         // Who lends to a member behind a base takes only snapshots without which it could not go on.
         let applied = if matches!(lent, Lent::Snapshots) { 0 } else { self.disk.summary.applied };
-        let base = self.trimming.base.as_ref();
-        let base = base.filter(|base| base.search.is_over() || self.cannot_search(now, base));
+        let base = self.base.as_ref().filter(|base| base.has_searched || self.cannot_search(now, base));
         // A fold takes it that there is no snapshot with lost records unless one is offered.
         let lacks = base.map_or(gone, |base| base.at.position).max(self.mending.lost);
         let mut offers = self.trimming.snapshots.offers(applied, lacks);
@@ -469,141 +411,5 @@ impl Replicated {
         let is_awaited = !replica.hears_leader() && replica.hears_majority() && self.stays_full(now);
         let agrees = saved.covers() <= replica.committed && !self.disk.is_replacing;
         is_awaited && replica.hears(node) && (agrees || self.disk.ends_before(saved.covers()))
-    }
-
-    // --- beginning behind what is gone
-
-    /// Gives a frame back, unless it is a BASE or a hole that would make this copy do without records.
-    pub(super) fn put_off(&mut self, now: Instant, leader: EntityId, frame: Frame) -> Option<Frame> {
-        let (Phase::Keeping(replica, _), Some(other)) = (&mut self.phase, self.others.get(&leader)) else {
-            return Some(frame);
-        };
-        let (at, members) = match &frame.say {
-            Say::Base { at, members, .. } => (*at, Some(members)),
-            Say::Batch { before, term, runs, .. } if replica.has(*before) => match &runs[..] {
-                [run] if run.is_hole() => {
-                    (Place { term: *term, position: before.position + u64::from(run.len()) }, None)
-                }
-                _ => return Some(frame),
-            },
-            _ => return Some(frame),
-        };
-        if frame.log != replica.log
-            || replica.has(at)
-            || !replica.heed(now, leader, frame.term, &mut self.out)
-        {
-            return Some(frame);
-        }
-        // Another record is committed there, so none of its own from there on is. They go before it fetches snapshots: should it be
-        // recovered, it could not tell that those have other records.
-        if replica.last().position >= at.position {
-            // Logs have a run whole or not at all. Its writer would not know a part, and append all of it once more.
-            let first = self.disk.recent.start_of(at.position).unwrap_or(at.position);
-            replica.take_back(replica.committed.max(first - 1));
-            replica.settle(now, &mut self.out);
-        }
-        // The leader that wrote the base had these records before it, so they are committed. Nobody else may have them any more.
-        replica.commit(replica.kept.outline.end_of(at.term), &mut self.out);
-        let is_alike = |base: &Base| {
-            base.link == other.link && discriminant(&base.frame.say) == discriminant(&frame.say)
-        };
-        let earlier = self.trimming.base.take().filter(is_alike);
-        // Who keeps only the newest records may have no room for all that others have.
-        let is_source = |node: &EntityId| self.trimming.keep.is_none() && ![self.me, leader].contains(node);
-        // For those of a hole the leader has asked them all.
-        let sources = members
-            .iter()
-            .flat_map(|it| it.voters().map(|voter| voter.node).filter(is_source).chain([leader]));
-        let sources = sources.collect();
-        let search = earlier.map_or(Search { sources, ..Search::default() }, |base| base.search);
-        self.trimming.base = Some(Base { leader, link: other.link, frame, at, search });
-        None
-    }
-
-    /// Asks for the next records before the base, or begins there. Whether it did that.
-    fn approach_base(&mut self, now: Instant) -> bool {
-        let (Phase::Keeping(replica, _), Some(mut base)) = (&self.phase, self.trimming.base.take()) else {
-            return false;
-        };
-        if base.frame.term != replica.term()
-            || self.others.get(&base.leader).is_none_or(|it| it.link != base.link)
-        {
-            return false;
-        }
-        // Then it is this node that is cut off, and the silence of the others says nothing.
-        if !replica.hears(&base.leader) {
-            (base.search.waited, base.search.due) = (0, None);
-            self.trimming.base = Some(base);
-            return false;
-        }
-        if base.search.due.take_if(|due| *due <= now).is_some() {
-            let source = base.search.sources.last().and_then(|node| self.others.get(node));
-            base.search.waited += u8::from(!source.is_some_and(Other::is_answering));
-            if base.search.waited > PATIENCE {
-                base.search.pass_on();
-            }
-        }
-        // A voter does not wait: the log may stand until it has answered.
-        let votes = |members: &Members| members.voters().any(|voter| voter.replica == replica.copy());
-        if let Some((archive, turns @ 1..)) = &mut self.trimming.archive
-            && base.search.is_over()
-            && matches!(&base.frame.say, Say::Base { members, .. } if !votes(members))
-        {
-            *turns -= 1;
-            base.search.passed.retain(|node| node != archive);
-            base.search.sources.push(*archive);
-        }
-        let is_covered = self.trimming.snapshots.cover(base.at.position, &base.leader) || planted!(BaseBare);
-        if replica.has(base.at) || base.search.is_over() && is_covered {
-            self.trimming.archive = None;
-            self.raft(now, In::Frame { from: base.leader, frame: base.frame });
-            return true;
-        }
-        // No faster than the disk takes them, and not before that is rid of what was given up.
-        if let Some(node) = base.search.sources.last().copied().filter(|_| replica.writes.is_empty()) {
-            let (from, through, search) = (replica.committed + 1, base.at.position, &mut base.search);
-            if search.asked.is_none() && search.due.is_none() && (node == base.leader || replica.hears(&node))
-            {
-                search.asked = Some(from);
-                self.send(node, &Message::Upkeep(Upkeep::Pull { from, through }));
-            }
-            // The leader is waited for as long as it leads.
-            if node != base.leader {
-                search.due.get_or_insert(now + REST);
-            }
-        }
-        self.trimming.base = Some(base);
-        false
-    }
-
-    /// An answer to a PULL. Gives the records back unless they were asked for to reach a base. `is_there`: the node has come so far, and
-    /// can read.
-    pub(super) fn before_base(
-        &mut self,
-        now: Instant,
-        node: EntityId,
-        from: u64,
-        is_there: bool,
-        runs: Vec<Run>,
-    ) -> Option<Vec<Run>> {
-        let is_asked = |search: &Search| search.sources.last() == Some(&node) && search.asked == Some(from);
-        let base = self.trimming.base.as_mut().filter(|base| is_asked(&base.search));
-        let (Phase::Keeping(replica, _), Some(base)) = (&mut self.phase, base) else { return Some(runs) };
-        let search = &mut base.search;
-        if !runs.is_empty() {
-            (search.asked, search.waited, search.due) = (None, 0, None);
-            self.trimming.archive = self.trimming.keep.is_none().then_some((node, RESTART));
-            search.sources.splice(..0, search.passed.drain(..));
-        } else if is_there {
-            self.trimming.archive.take_if(|(archive, _)| *archive == node);
-            search.pass_on();
-        } else {
-            (search.asked, search.due) = (None, search.due.or(Some(now + REST)));
-        }
-        if from == replica.committed + 1 && base.frame.term == replica.term() {
-            // Those behind it may be of a later term.
-            replica.learn(now, up_to(from, runs, base.at.position), base.at.term, &mut self.out);
-        }
-        None
     }
 }

@@ -1,0 +1,175 @@
+//! A copy that lacks records which its leader cannot send. It puts the BASE or the hole off, takes what other members still have, and goes
+//! on behind the rest once it has snapshots for that.
+
+use alloc::vec::Vec;
+use core::mem::discriminant;
+
+use super::pull::{Lack, Need, PATIENCE, Search, placed};
+use super::{Phase, Replicated};
+use crate::identity::EntityId;
+use crate::replica::upkeep::Answer;
+use crate::replica::{Frame, In, Members, Place, Say};
+use crate::time::Instant;
+
+/// So many more seconds a copy without a vote gives an archive that has stopped amid the records before a base.
+const RESTART: u8 = 60;
+
+/// A BASE or a hole that waits: the records up to its end may still be there, and else snapshots have to stand in for them.
+#[derive(Debug)]
+pub(super) struct Base {
+    pub leader: EntityId,
+    link: u64,
+    frame: Frame,
+    pub at: Place,
+    /// Who may have the records, the leader first.
+    sources: Vec<EntityId>,
+    search: Search,
+    /// For so many seconds none have come.
+    idle: u8,
+    /// It does without those that it still lacks.
+    pub has_searched: bool,
+}
+
+impl Base {
+    pub const fn due(&self) -> Option<Instant> {
+        self.search.due
+    }
+}
+
+impl Replicated {
+    /// Gives a frame back, unless it is a BASE or a hole that would make this copy do without records.
+    pub(super) fn put_off(&mut self, now: Instant, leader: EntityId, frame: Frame) -> Option<Frame> {
+        let (Phase::Keeping(replica, _), Some(other)) = (&mut self.phase, self.others.get(&leader)) else {
+            return Some(frame);
+        };
+        let (at, members) = match &frame.say {
+            Say::Base { at, members, .. } => (*at, Some(members)),
+            Say::Batch { before, term, runs, .. } if replica.has(*before) => match &runs[..] {
+                [run] if run.is_hole() => {
+                    (Place { term: *term, position: before.position + u64::from(run.len()) }, None)
+                }
+                _ => return Some(frame),
+            },
+            _ => return Some(frame),
+        };
+        if frame.log != replica.log
+            || replica.has(at)
+            || !replica.heed(now, leader, frame.term, &mut self.out)
+        {
+            return Some(frame);
+        }
+        // Another record is committed there, so none of its own from there on is. They go before it fetches snapshots: should it be
+        // recovered, it could not tell that those have other records.
+        if replica.last().position >= at.position {
+            // Logs have a run whole or not at all. Its writer would not know a part, and append all of it once more.
+            let first = self.disk.recent.start_of(at.position).unwrap_or(at.position);
+            replica.take_back(replica.committed.max(first - 1));
+            replica.settle(now, &mut self.out);
+        }
+        // The leader that wrote the base had these records before it, so they are committed. Nobody else may have them any more.
+        replica.commit(replica.kept.outline.end_of(at.term), &mut self.out);
+        let link = other.link;
+        let is_alike =
+            |base: &Base| base.link == link && discriminant(&base.frame.say) == discriminant(&frame.say);
+        if let Some(earlier) = self.base.take().filter(is_alike) {
+            self.base = Some(Base { frame, at, ..earlier });
+            return None;
+        }
+        // For those of a hole the leader has asked them all.
+        let sources = members.map_or_else(Vec::new, |members| self.sources(leader, members));
+        let (search, has_searched) = (Search::default(), sources.is_empty());
+        self.base = Some(Base { leader, link, frame, at, sources, search, idle: 0, has_searched });
+        None
+    }
+
+    fn sources(&self, leader: EntityId, members: &Members) -> Vec<EntityId> {
+        let others = members.voters().map(|voter| voter.node).chain(self.archive.map(|(node, _)| node));
+        // Who keeps only the newest records may have no room for all that others have.
+        let others = others.filter(|node| self.trimming.keep.is_none() && *node != self.me);
+        [leader].into_iter().chain(others).collect()
+    }
+
+    /// Asks for the next records before the base, or begins there. Whether it did that.
+    pub(super) fn approach_base(&mut self, now: Instant) -> bool {
+        let (Phase::Keeping(replica, _), Some(mut base)) = (&self.phase, self.base.take()) else {
+            return false;
+        };
+        if base.frame.term != replica.term()
+            || self.others.get(&base.leader).is_none_or(|it| it.link != base.link)
+        {
+            return false;
+        }
+        // Then it is this node that is cut off, and the silence of the others says nothing.
+        if !replica.hears(&base.leader) {
+            self.base = Some(Base { search: Search::default(), idle: 0, ..base });
+            return false;
+        }
+        let has_all = replica.has(base.at);
+        if !has_all && !base.has_searched {
+            self.search(now, &mut base);
+        }
+        let is_covered = self.trimming.snapshots.cover(base.at.position, &base.leader) || planted!(BaseBare);
+        if has_all || base.has_searched && is_covered {
+            self.archive = None;
+            self.raft(now, In::Frame { from: base.leader, frame: base.frame });
+            return true;
+        }
+        self.base = Some(base);
+        false
+    }
+
+    /// Asks the next member, or gives up.
+    fn search(&mut self, now: Instant, base: &mut Base) {
+        let Phase::Keeping(replica, _) = &self.phase else { return };
+        if base.search.tick(now, &self.others) {
+            if let Some((_, left)) = self.archive.as_mut().filter(|_| base.idle > PATIENCE) {
+                *left = left.saturating_sub(1);
+            }
+            base.idle = base.idle.saturating_add(1);
+        }
+        // No faster than the disk takes them, and not before that is rid of what was given up.
+        if !replica.writes.is_empty() {
+            return;
+        }
+        let heard = base.sources.iter().filter(|node| replica.hears(node));
+        let heard = heard.filter_map(|node| self.others.get_key_value(node));
+        let from = replica.committed + 1;
+        if let Some(node) = base.search.turn(now, from, heard) {
+            return self.pull(node, Need::Base, from, base.at.position);
+        }
+        // A voter does not wait: the log may stand until it has answered.
+        let votes = |members: &Members| members.voters().any(|voter| voter.replica == replica.copy());
+        let awaits_archive = matches!(self.archive, Some((_, 1..)))
+            && matches!(&base.frame.say, Say::Base { members, .. } if !votes(members));
+        // The leader is waited for as long as it leads.
+        let awaits_leader = base.search.lack_of(&base.leader) == Some(Lack::Late);
+        let is_gone = base.sources.iter().all(|node| base.search.lack_of(node) == Some(Lack::ForGood));
+        if is_gone || base.idle > PATIENCE && !awaits_archive && !awaits_leader {
+            (base.search, base.has_searched) = (Search::default(), true);
+        }
+    }
+
+    /// A member that was asked for records before a base answers.
+    pub(super) fn pulled_for_base(&mut self, now: Instant, node: EntityId, from: u64, answer: Answer) {
+        let (Phase::Keeping(replica, _), Some(base)) = (&mut self.phase, &mut self.base) else { return };
+        if base.has_searched || from != replica.committed + 1 || base.frame.term != replica.term() {
+            return;
+        }
+        match answer {
+            Answer::Records { term, runs } => {
+                // They may have been asked for under another leader, whose base was further on.
+                let runs = placed(from, runs).0.between(from, base.at.position);
+                replica.learn(now, term, runs, base.at.term, &mut self.out);
+                if replica.committed < from {
+                    return base.search.pass(node, Lack::ForNow);
+                }
+                (base.idle, self.archive) = (0, self.trimming.keep.is_none().then_some((node, RESTART)));
+            }
+            Answer::NotNow => base.search.pass(node, Lack::ForNow),
+            Answer::Lost(_) | Answer::Trimmed(_) => {
+                self.archive.take_if(|(archive, _)| *archive == node);
+                base.search.pass(node, Lack::ForGood);
+            }
+        }
+    }
+}

@@ -1,0 +1,338 @@
+//! How a copy gets committed records from other members, and gives them theirs. Whatever they are [for](Need), a [`Search`] asks one
+//! member after the other. A link has one PULL under way in each direction, so each answer belongs to the last question.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::{OWN, Other, Phase, REST, Replicated};
+use crate::identity::EntityId;
+use crate::log::{Cursor, Gone, Page, Part, Run};
+use crate::replica::Say;
+use crate::replica::disk::Runs;
+use crate::replica::message::Message;
+use crate::replica::upkeep::{Answer, Upkeep};
+use crate::storage::StoreError;
+use crate::time::Instant;
+
+/// Readers with these bits read for a PULL that came over the link with the rest of the number.
+pub(super) const PULLS: u64 = OWN | 1 << 62;
+/// After so many seconds without an answer the next member is asked: the disk of that one may hang.
+pub(super) const PATIENCE: u8 = 5;
+
+/// Why a copy wants records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Need {
+    /// Its files have lost them.
+    Damage,
+    /// They stand before a BASE that it has put off.
+    Base,
+    /// Full disks keep a leader from sending them, or from saying that they are committed.
+    Jam,
+}
+
+/// A PULL that has no answer yet.
+#[derive(Clone, Copy, Debug)]
+struct Pull {
+    from: u64,
+    through: u64,
+}
+
+/// The PULLs over one link.
+#[derive(Debug, Default)]
+pub(super) struct Pulls {
+    /// That of this copy, and whether the other has said COMING to it.
+    sent: Option<(Need, Pull)>,
+    is_coming: bool,
+    /// That of the other, while the disk reads for it.
+    taken: Option<Pull>,
+    /// Where the last page began that was read for the other, and where it ended. An answer may take only a part of one.
+    pages: [Option<Cursor>; 2],
+}
+
+/// Why a member has not given a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lack {
+    /// It has not answered in time.
+    Late,
+    /// It has not come so far, or cannot read now.
+    ForNow,
+    /// It has trimmed or lost it.
+    ForGood,
+}
+
+/// Who is asked for a record. In a *round* each member has one turn; within a second of its end the next round begins, without those that
+/// lack the record for good. Who searches decides when to give up.
+#[derive(Debug, Default)]
+pub(super) struct Search {
+    /// The position of the record.
+    position: u64,
+    /// Whose turn it is, and since how many seconds.
+    turn: Option<(EntityId, u8)>,
+    passed: BTreeMap<EntityId, Lack>,
+    /// When the next second is over.
+    pub due: Option<Instant>,
+}
+
+impl Search {
+    /// Counts the time. Whether a second has passed in which no records were on their way.
+    pub fn tick(&mut self, now: Instant, others: &BTreeMap<EntityId, Other>) -> bool {
+        if self.due.take_if(|due| *due <= now).is_none() {
+            return false;
+        }
+        match self.turn {
+            // Only when all have had their turn: else two whose disks hang would be asked for ever, and no other.
+            None => self.passed.retain(|_, lack| *lack == Lack::ForGood),
+            // To ask another one would only fill the link.
+            Some((node, _)) if others.get(&node).is_some_and(|it| it.pulls.is_coming && !it.is_silent) => {
+                return false;
+            }
+            Some((node, PATIENCE)) => self.pass(node, Lack::Late),
+            Some((node, waited)) => self.turn = Some((node, waited + 1)),
+        }
+        true
+    }
+
+    /// Which of these members is to be asked for the record at this position. `None`: the round is over.
+    pub fn turn<'a>(
+        &mut self,
+        now: Instant,
+        position: u64,
+        sources: impl Iterator<Item = (&'a EntityId, &'a Other)> + Clone,
+    ) -> Option<EntityId> {
+        if self.position != position {
+            // Who has given the last records is asked first. The others may have those that it has lost.
+            (self.position, self.turn, self.due) = (position, self.turn.map(|(node, _)| (node, 0)), None);
+            self.passed.retain(|_, _| planted!(AskedOnce));
+        }
+        self.due.get_or_insert(now + REST);
+        self.turn =
+            self.turn.filter(|(turn, _)| sources.clone().any(|(node, _)| node == turn)).or_else(|| {
+                // Else one that does not answer would be waited for anew at each piece of a long range.
+                let left = sources.filter(|(node, _)| !self.passed.contains_key(node));
+                left.min_by_key(|(_, it)| (it.standing.hangs, it.pulls.sent.is_some()))
+                    .map(|(node, _)| (*node, 0))
+            });
+        self.turn.map(|(node, _)| node)
+    }
+
+    /// This member has had its turn.
+    pub fn pass(&mut self, node: EntityId, lack: Lack) {
+        self.turn.take_if(|(turn, _)| *turn == node);
+        self.passed.insert(node, lack);
+    }
+
+    /// Why this member has not given the record, if it has had its turn.
+    pub fn lack_of(&self, node: &EntityId) -> Option<Lack> {
+        self.passed.get(node).copied()
+    }
+}
+
+/// Runs in a row with their positions, and the position behind them.
+pub(super) fn placed(first: u64, runs: impl IntoIterator<Item = Run>) -> (Runs, u64) {
+    let mut end = first;
+    let runs = runs.into_iter().map(|run| {
+        let first = end;
+        end += u64::from(run.len());
+        (first, run)
+    });
+    (Runs(runs.collect()), end)
+}
+
+impl Replicated {
+    // --- asking
+
+    /// Asks a member for records, unless it owes an answer: many at once could be more than may wait for a lane, and none would arrive.
+    pub(super) fn pull(&mut self, node: EntityId, need: Need, from: u64, through: u64) {
+        if let Some(other) = self.others.get_mut(&node).filter(|other| other.pulls.sent.is_none()) {
+            other.pulls.sent = Some((need, Pull { from, through }));
+            self.send(node, &Message::Upkeep(Upkeep::Pull { from, through }));
+        }
+    }
+
+    /// A member says that records follow.
+    pub(super) fn coming(&mut self, node: EntityId) {
+        if let Some(Other { pulls, .. }) = self.others.get_mut(&node) {
+            pulls.is_coming = pulls.sent.is_some();
+        }
+    }
+
+    /// A member answers, perhaps long after its turn.
+    pub(super) fn pulled(&mut self, now: Instant, node: EntityId, from: u64, mut answer: Answer) {
+        let Some(other) = self.others.get_mut(&node) else { return };
+        let Some((need, pull)) = other.pulls.sent.take_if(|(_, pull)| pull.from == from) else { return };
+        other.pulls.is_coming = false;
+        match &mut answer {
+            Answer::Records { runs, .. } => {
+                *runs = placed(from, runs.drain(..)).0.between(from, pull.through)
+            }
+            Answer::Trimmed(position) => other.trimmed = *position,
+            Answer::Lost(_) | Answer::NotNow => {}
+        }
+        match need {
+            Need::Damage => self.pulled_for_damage(node, from, answer),
+            Need::Base => self.pulled_for_base(now, node, from, answer),
+            Need::Jam => self.pulled_in_jam(now, node, from, answer),
+        }
+    }
+
+    // --- answering
+
+    /// A member asks for records.
+    pub(super) fn take_pull(&mut self, node: EntityId, from: u64, through: u64) {
+        if self.others.get(&node).is_none_or(|other| other.pulls.taken.is_some()) {
+            return;
+        }
+        // With them it must not follow a leader from before they were committed, so it has to know this term. A leader has said that.
+        if let Phase::Keeping(replica, _) = &self.phase
+            && !replica.is_leader()
+        {
+            replica.say(node, Say::Over, &mut self.out);
+            self.carry_out();
+        }
+        let (gone, applied) = (self.gone(), self.disk.summary.applied);
+        let through = through.min(applied);
+        if through < from {
+            return self.answer(node, from, Answer::NotNow);
+        }
+        if from <= gone {
+            return self.answer(node, from, Answer::Trimmed(gone.min(applied)));
+        }
+        let Some(Other { link, pulls, .. }) = self.others.get_mut(&node) else { return };
+        // Else each one would read its file from the start.
+        let known = pulls.pages.into_iter().flatten().rfind(|cursor| cursor.at <= from);
+        let mut cursor = known.unwrap_or(Cursor::new(from));
+        cursor.at = from;
+        (pulls.taken, pulls.pages) = (Some(Pull { from, through }), [Some(cursor), None]);
+        self.disk.files.read_before(PULLS | *link, cursor, through + 1);
+    }
+
+    /// The disk has read for the PULL that came over this link.
+    pub(super) fn have_read_for_pull(&mut self, link: u64, page: Page) {
+        let asker = self.others.iter_mut().find(|(_, other)| other.link == link);
+        let (Phase::Keeping(replica, _), Some((&node, other))) = (&self.phase, asker) else { return };
+        let Some(Pull { from, through }) = other.pulls.taken.take() else { return };
+        other.pulls.pages[1] = Some(page.next);
+        let before = |end: u64| self.disk.summary.applied.min(end.saturating_sub(1));
+        let answer = match page.parts.as_deref() {
+            Ok(parts @ [Part::Records { .. }, ..]) => {
+                let whole = parts.iter().map_while(|part| match part {
+                    Part::Records { first, run } => Some((*first, run.clone())),
+                    Part::Lost { .. } => None,
+                });
+                let outline = &replica.kept.outline;
+                let term = outline.at(from).map_or(0, |place| place.term);
+                // A patch gives all that it has.
+                let through = if term > 0 { through.min(outline.end_at(from)) } else { through };
+                let runs: Vec<Run> = Runs(whole.collect()).between(from, through);
+                Answer::Records { term, runs }
+            }
+            Ok([Part::Lost { positions, why: Gone::Expired }, ..]) => Answer::Trimmed(before(positions.end)),
+            Ok([Part::Lost { positions, .. }, ..]) => Answer::Lost(before(positions.end)),
+            // It still has those of later files.
+            Err(StoreError::NotFound) => {
+                self.disk.files.end_of_file(from).map_or(Answer::NotNow, |end| Answer::Lost(before(end)))
+            }
+            Ok([]) | Err(_) => Answer::NotNow,
+        };
+        self.answer(node, from, answer);
+    }
+
+    fn answer(&mut self, node: EntityId, from: u64, answer: Answer) {
+        let answer = if answer.is_about(from) { answer } else { Answer::NotNow };
+        if matches!(answer, Answer::Records { .. }) {
+            self.send(node, &Message::Upkeep(Upkeep::Coming));
+        }
+        self.send(node, &Message::Upkeep(Upkeep::Pulled { from, answer }));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::boxed::Box;
+
+    use super::super::Told;
+    use super::*;
+    use crate::codec::Wire;
+    use crate::log::Sizes;
+    use crate::replica::plane::Link;
+    use crate::replica::{Kept, Opening, Replica, Stand, Voters};
+
+    const A: EntityId = EntityId([2; 32]);
+    const B: EntityId = EntityId([3; 32]);
+
+    /// Whose turn it is in each of so many seconds, if nobody answers but as it has been passed.
+    fn turns(search: &mut Search, others: &BTreeMap<EntityId, Other>, seconds: u32) -> Vec<Option<EntityId>> {
+        let turn = |_| {
+            let now = search.due.unwrap_or(Instant::ZERO);
+            search.tick(now, others);
+            search.turn(now, 7, others.iter())
+        };
+        (0..seconds).map(turn).collect()
+    }
+
+    #[test]
+    fn each_member_has_its_turn_before_one_is_asked_again_but_none_that_lacks_the_record_for_good() {
+        let (mut search, others) = (Search::default(), [A, B].map(|it| (it, Other::default())).into());
+        let round = [[Some(A); 6], [Some(B); 6]].concat();
+        assert_eq!(turns(&mut search, &others, 14), [&round[..], &[None, Some(A)]].concat());
+        search.pass(A, Lack::ForGood);
+        assert_eq!(turns(&mut search, &others, 8), [&round[6..], &[None, Some(B)]].concat());
+        search.pass(B, Lack::ForGood);
+        assert_eq!(turns(&mut search, &others, 3), [None; 3]);
+        assert_eq!(search.turn(Instant::ZERO, 8, others.iter()), Some(A), "it may have the next one");
+    }
+
+    #[test]
+    fn the_time_in_which_records_are_on_their_way_does_not_count_while_their_sender_is_heard() {
+        for (is_silent, last) in [(false, A), (true, B)] {
+            let pulls = Pulls { is_coming: true, ..Pulls::default() };
+            let others = [(A, Other { pulls, is_silent, ..Other::default() }), (B, Other::default())].into();
+            assert_eq!(turns(&mut Search::default(), &others, 8).pop(), Some(Some(last)));
+        }
+    }
+
+    /// A copy that talks to `A`. Its disk never answers.
+    fn copy() -> Replicated {
+        let me = EntityId([1; 32]);
+        let mut copy = Replicated::new(me, Opening::Join(Voters::Any(3)), Sizes::default(), 5);
+        let replica = Replica::open(7, me, Kept::new(5), 0, 0).expect("a whole log");
+        copy.phase = Phase::Keeping(Box::new(replica), Stand::Keeps(7));
+        copy.handle_link(Instant::ZERO, A, Link::Up(1));
+        copy.handle_link(Instant::ZERO, A, Link::Came(Message::Hello(Stand::Keeps(7)).bytes().into()));
+        copy
+    }
+
+    fn said(copy: &mut Replicated) -> Vec<Upkeep> {
+        let said = copy.told.drain(..).filter_map(|told| match told {
+            Told::Send { message, .. } => Message::decode_exact(&message).ok(),
+            _ => None,
+        });
+        said.filter_map(|it| if let Message::Upkeep(it) = it { Some(it) } else { None }).collect()
+    }
+
+    #[test]
+    fn a_member_gets_no_pull_while_it_owes_an_answer_whatever_that_was_for() {
+        let mut copy = copy();
+        [Need::Jam, Need::Jam, Need::Base].into_iter().for_each(|need| copy.pull(A, need, 3, 9));
+        copy.pulled(Instant::ZERO, A, 4, Answer::NotNow);
+        copy.pull(A, Need::Damage, 1, 2);
+        assert_eq!(said(&mut copy), [Upkeep::Pull { from: 3, through: 9 }]);
+        copy.pulled(Instant::ZERO, A, 3, Answer::NotNow);
+        copy.pull(A, Need::Damage, 1, 2);
+        assert_eq!(said(&mut copy), [Upkeep::Pull { from: 1, through: 2 }]);
+    }
+
+    #[test]
+    fn an_answer_has_no_more_records_than_were_asked_for_though_a_patch_has() {
+        let mut copy = copy();
+        copy.disk.summary.applied = 9;
+        copy.take_pull(A, 3, 4);
+        copy.take_pull(A, 5, 6);
+        let run =
+            |position| crate::replica::wire::own_run(7, crate::replica::Place { term: 1, position }, None);
+        let parts = (3..9).map(|first| Part::Records { first, run: run(first) }).collect();
+        copy.have_read_for_pull(1, Page { reader: PULLS | 1, parts: Ok(parts), next: Cursor::new(9) });
+        let answer = Answer::Records { term: 0, runs: [run(3), run(4)].into() };
+        assert_eq!(said(&mut copy), [Upkeep::Coming, Upkeep::Pulled { from: 3, answer }]);
+    }
+}
