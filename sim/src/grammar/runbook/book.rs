@@ -30,6 +30,8 @@ pub(super) struct Uses {
     pub is_near: bool,
     /// The first members all keep that log, with a much longer `silence`.
     pub is_beside: bool,
+    /// Two of three first voters keep everything, and the third trims.
+    pub has_archives: bool,
 }
 
 /// How a copy is opened the next time.
@@ -216,7 +218,9 @@ impl Shared {
             has_events: rng.chance(400_000),
             is_near: rng.chance(200_000),
             is_beside: seed % 8 == 3,
+            has_archives: seed % 8 == 5,
         };
+        let uses = if uses.has_archives { Uses { voters: 3, trims: true, ..uses } } else { uses };
         Self(Arc::new(Mutex::new(Book { seed, uses, kind: 1, ..Book::default() })))
     }
 

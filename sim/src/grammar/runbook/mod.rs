@@ -4,6 +4,7 @@
 //! The scenario `replicas` is a few seconds in which everything breaks. This one is about what a log carries along over its life: machines
 //! that were replaced, old backups, snapshots of earlier programs. The faults of its plans are short and few, and hit the procedures half-way.
 
+mod archives;
 mod book;
 mod health;
 mod jobs;

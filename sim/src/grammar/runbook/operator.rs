@@ -17,14 +17,14 @@ use crate::LinkConfig;
 use crate::disk::Disk;
 use crate::grammar::work::{Verdict, ms};
 use crate::keyed::Rng;
-use crate::plan::{Fault, What};
+use crate::plan::{Fault, Nodes, What};
 use crate::run::Failure;
 use crate::world::World;
 
 /// Nothing that the operator waits for takes longer, whatever faults come in between.
 pub(super) const PATIENCE: Duration = ms(90_000);
 /// Bytes that a member keeps at least, which is one file; some keep more, in larger files.
-const KEEP: u64 = 64 << 10;
+pub(super) const KEEP: u64 = 64 << 10;
 const ZONES: [&str; 5] = ["@eu/1", "@eu/1", "@eu/2", "@us/1", "@us/2"];
 /// The folders of a copy.
 pub(super) const RECORDS: &str = "";
@@ -192,6 +192,17 @@ impl Operator {
         self.until(|op| {
             holds(!op.book.of(node, |it| it.report.is_running), || format!("closed: {node} still runs"))
         })
+    }
+
+    /// From now on, for so long.
+    pub fn cuts_off(&mut self, node: u32, time: Duration) {
+        self.notes(format!("  cuts {node} off for {time:?}"));
+        let others = Nodes::of((0..MACHINES).filter(|it| *it != node));
+        self.world.schedule_fault(Fault::new(
+            Duration::ZERO,
+            time,
+            What::partition(Nodes::one(node), others),
+        ));
     }
 
     /// Has the members append more than most of those keep that trim.

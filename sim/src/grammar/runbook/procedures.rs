@@ -7,11 +7,11 @@ use net_sdk::{RemoteLog, rt};
 
 use super::book::Opening;
 use super::ledger::{self, NEWEST};
-use super::operator::{Backup, Operator, Outcome, RECORDS, SNAPSHOTS, STATE, holds};
+use super::operator::{Backup, KEEP, Operator, Outcome, RECORDS, SNAPSHOTS, STATE, holds};
 use super::program::CHANNEL;
-use super::{MACHINES, health, jobs, rights};
+use super::{MACHINES, archives, health, jobs, rights};
 use crate::grammar::work::{magnitude, ms};
-use crate::plan::{DiskFault, Fault, Nodes, Plan, What};
+use crate::plan::{DiskFault, Plan};
 use crate::{LinkConfig, sometimes};
 
 /// It is given any member. False: it does not fit that, or the log as it is now, and has done nothing.
@@ -51,13 +51,21 @@ pub(super) fn run(op: &mut Operator, plan: &Plan) -> Outcome {
     let founders: Vec<u32> = (0..op.uses.voters).filter_map(|_| op.installs()).collect();
     let is_named = op.rng.chance(300_000);
     op.book.open().named = is_named.then(|| founders.clone());
-    founders.into_iter().for_each(|node| op.starts(node));
+    if op.uses.has_archives {
+        for (node, keep) in founders.iter().zip([Some(KEEP), None, None]) {
+            op.book.of(*node, |it| (it.setup.keep, it.setup.when_full) = (keep, WhenFull::Wait));
+        }
+    }
+    founders.iter().for_each(|node| op.starts(*node));
     health::check(op)?;
     if op.uses.is_beside {
         miss_leader(op)?;
     }
-    if op.uses.has_events && op.uses.voters >= 3 {
+    if op.uses.has_events && op.uses.voters >= 3 && !op.uses.has_archives {
         jobs::pass_on(op)?;
+    }
+    if let (true, [_, one, other]) = (op.uses.has_archives, &founders[..]) {
+        archives::join(op, [*one, *other])?;
     }
     // Without some of them the others meet more often.
     let mut chosen = ALL.to_vec();
@@ -86,9 +94,7 @@ fn miss_leader(op: &mut Operator) -> Outcome {
     const CUT: Duration = ms(3_000);
     let leader = op.newest().leader;
     let Some(node) = op.machines(leader.into_iter()).pop() else { return Ok(()) };
-    op.notes(format!("the leader is cut off, {node}"));
-    let others = Nodes::of((0..MACHINES).filter(|it| *it != node));
-    op.world.schedule_fault(Fault::new(Duration::ZERO, CUT, What::partition(Nodes::one(node), others)));
+    op.cuts_off(node, CUT);
     op.world.run_for(CUT)?;
     let follows = |it: &u32| *it != node && op.status(*it).is_some_and(|status| status.leader == leader);
     let late: Vec<u32> = op.members.iter().copied().filter(follows).collect();
@@ -130,11 +136,7 @@ fn blackout(op: &mut Operator, _: u32) -> Outcome<bool> {
 fn thin_link(op: &mut Operator, node: u32) -> Outcome<bool> {
     let others = || (0..MACHINES).filter(move |it| *it != node);
     let (cut, can_go_on) = (ms(op.rng.range(2_000, 8_000)), op.can_spare(node));
-    op.world.schedule_fault(Fault::new(
-        Duration::ZERO,
-        cut,
-        What::partition(Nodes::one(node), Nodes::of(others())),
-    ));
+    op.cuts_off(node, cut);
     let thin =
         LinkConfig { rate: Some(op.rng.range(300_000, 2_000_000)), queue: 32 << 10, ..op.link.clone() };
     others().for_each(|other| op.world.set_links(node, other, &thin));
