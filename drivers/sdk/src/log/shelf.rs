@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
+use net_proto::exchange::BlobId;
 use net_proto::fold::{Pace, Progress, Snapshot};
 use net_proto::log::Gone;
 use net_proto::replica::Status;
@@ -39,8 +40,9 @@ pub(crate) enum Ask {
     Load(String, Option<(Range<u64>, Gone)>, Sender<Snapshot>),
     /// Another member needs a snapshot.
     Make(Wish),
-    /// These bytes of the snapshot that this copy holds, as far as it has them, and its position. The channel is closed if there is none to read.
-    Piece(String, Range<u64>, Sender<(u64, Vec<u8>)>),
+    /// These bytes of the snapshot that this copy holds, as far as it has them, behind its id; `None` if they cannot be read.
+    /// The channel is closed if there is none, or it is damaged.
+    Piece(String, Range<u64>, Sender<(BlobId, Option<Vec<u8>>)>),
     /// As [`Group::recover`], of the log with this number. The channel is closed when that was tried; if it is closed before, it is not.
     /// A message says why it is refused.
     Recover(u64, Sender<String>),
@@ -292,7 +294,7 @@ impl Shelf {
     }
 
     /// See [`Ask::Piece`].
-    pub async fn piece(&self, name: &str, bytes: Range<u64>) -> Option<(u64, Vec<u8>)> {
+    pub async fn piece(&self, name: &str, bytes: Range<u64>) -> Option<(BlobId, Option<Vec<u8>>)> {
         let (answer, answered) = async_channel::bounded(1);
         self.ask(Ask::Piece(name.into(), bytes, answer));
         answered.recv().await.ok()

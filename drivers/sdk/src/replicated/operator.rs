@@ -142,23 +142,22 @@ impl RemoteLog {
 
     /// The newest snapshot of a state that this node holds, and the position of the last record in it: [read](Self::read) on behind that.
     /// `None`: it has none that can be read as this [version](Fold::VERSION); members make them if they [trim](crate::ReplicatedLogBuilder::keep) and compute
-    /// the state. It takes the right to [`Read`](Right::Read) the name, too, and begins again if a newer snapshot comes meanwhile.
+    /// the state. It takes the right to [`Read`](Right::Read) the name, too, and begins again if another snapshot comes meanwhile.
     /// Dropping the future has no effect.
     pub async fn snapshot<F: Fold>(&self) -> Result<Option<(F, u64)>, CallError> {
-        let (mut position, mut all) = (0, Vec::<u8>::new());
+        let (mut begun, mut all) = (None, Vec::<u8>::new());
         loop {
             let (fold, from) = (F::NAME, all.len() as u64);
             let ask = |most: usize| {
                 self.peer.call(RECORDS, &(&self.name, Asked::Snapshot(fold.into(), from, most)))
             };
             let piece: Option<Piece> = self.portion.call(ask).await?;
-            let Some(Piece { through, bytes }) = piece else { return Ok(None) };
-            if through != position && !all.is_empty() {
+            let Some(Piece { blob, bytes }) = piece else { return Ok(None) };
+            if begun.replace(blob) != Some(blob) && !all.is_empty() {
                 all.clear();
             } else if bytes.is_empty() {
                 break;
             } else {
-                position = through;
                 all.extend(bytes);
             }
         }

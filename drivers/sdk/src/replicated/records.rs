@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use net_proto::authority::Right;
+use net_proto::exchange::BlobId;
 use net_proto::time::{Instant, nanos};
 use net_shell::log::Group;
 use serde::{Deserialize, Serialize};
@@ -55,10 +56,10 @@ pub(super) enum Answer {
     Piece(Option<Piece>),
 }
 
-/// Bytes of the snapshot that goes through a position; none behind its end.
+/// Bytes of a snapshot; none behind its end. Equal states need not have equal bytes, so its position would not tell it from others.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Piece {
-    pub through: u64,
+    pub blob: BlobId,
     pub bytes: Vec<u8>,
 }
 
@@ -115,7 +116,10 @@ pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> 
         Asked::Snapshot(fold, from, most) => {
             let Some(shelf) = log.shelf() else { return Ok(Answer::Piece(None)) };
             let piece = shelf.piece(&fold, from..from.saturating_add(most.clamp(1, PAGE) as u64)).await;
-            Answer::Piece(piece.map(|(through, bytes)| Piece { through, bytes }))
+            let unread = || Refused::new("this member cannot read its snapshot now: ask another one");
+            let piece =
+                piece.map(|(blob, bytes)| bytes.map(|bytes| Piece { blob, bytes }).ok_or_else(unread));
+            Answer::Piece(piece.transpose()?)
         }
         Asked::Append(records) => {
             are_no_events(&records)?;

@@ -498,12 +498,12 @@ impl Keeper {
             }
             Ask::Make(..) => {}
             Ask::Piece(name, bytes, answer) => {
-                let Some(saved) = self.held(&name).filter(|held| held.covers() > 0).cloned() else { return };
+                let held = self.held(&name).filter(|held| held.covers() > 0).cloned();
+                let Some(saved @ Saved { form: Form::Blob { id, .. }, .. }) = held else { return };
                 let list = self.lists.get(&name).cloned().unwrap_or_default();
                 match self.store.piece(&saved, &list, bytes).await {
-                    Ok(Some(piece)) => _ = answer.try_send((saved.through, piece)),
                     Ok(None) => self.heard(News::Damaged(saved)).await,
-                    Err(_) => {}
+                    piece => _ = answer.try_send((id, piece.ok().flatten())),
                 }
             }
             Ask::Offer(name, snapshot, is_awaited, done) => {
