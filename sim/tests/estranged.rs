@@ -22,12 +22,18 @@ fn a_stranger_that_is_restored_does_not_pass_its_records_on() {
     let stray = (0..20).map(|_| put(&mut all, 0, "stray")).last().expect("there are some");
     assert_eq!([1, 2].map(|host| all.status(host).strangers), [[id(0)]; 2]);
     all.run_for(secs(2));
+    // It takes one for a learner that it meets before it has committed a record of its own.
+    let has_learner = all.status(0).members.len() > 1;
     all.crash(0);
     elect(&mut all, 2);
     all.start(0);
     let how = all.node(0).log("orders");
     let restored = all.on(0, how.restore());
-    assert!(matches!(restored, Err(LogError::Replica { why: ReplicaFailure::Alone, .. })), "{restored:?}");
+    match (has_learner, restored) {
+        (true, Err(LogError::Another { .. })) => {}
+        (false, Err(LogError::Replica { why: ReplicaFailure::Alone, .. })) => {}
+        other => panic!("{other:?}"),
+    }
     assert!(text_at(&mut all, 1, stray) != "stray" && confirms(&mut all, 1));
 }
 

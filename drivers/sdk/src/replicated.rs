@@ -391,8 +391,7 @@ async fn tend(
                 wanted.extend(node.hub.peers().iter().take(ASKED).map(|peer| peer.entity));
             }
             group.want(wanted);
-            // Several named voters wait for no news, and go by what is known.
-            if named.len() > 1 || news.is_none() && witnessed.is_none() {
+            if news.is_none() && witnessed.is_none() {
                 shown.retain(|id| rivals.contains(id) || !founding::only_reads(&mesh, &name, *id));
                 group.show(shown, blank);
             }

@@ -203,6 +203,9 @@ bugs! {
     PauseUnnoted: "a job is said to be put off before its replicated log has that",
     LineageUntold: "copies compare only the terms of their records, not who has written them",
     DropoutAwaited: "a learner that was chosen for a vote is waited for though it has gone",
+    RenewalBlank: "a copy that is being recovered or restored counts as none, and a log is founded beside it",
+    StrayServes: "a machine that was put back serves its own events in the name of the log",
+    VoteEarly: "a new member votes as soon as it has the records that were there when it came",
     AskedOnce: "a member that lacks one record is not asked for later ones",
     // From here on of the plane that joins the machines of the mesh: see `of_plane`.
     DeadLinksNamed: "a node goes on naming links that are gone",

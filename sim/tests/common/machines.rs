@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use net_sdk::log::Status;
-use net_sdk::{EntityId, Identity, Invite, Mesh, ReplicatedLog, ReplicatedLogBuilder, rt};
+use net_sdk::{EntityId, Identity, Invite, Mesh, MeshBuilder, ReplicatedLog, ReplicatedLogBuilder, rt};
 use net_sim::{LinkConfig, Sim, World, WorldConfig};
 
 use super::{MS, secs};
@@ -23,6 +23,8 @@ pub type Later<T> = Arc<Mutex<Option<T>>>;
 
 pub struct Machines {
     pub world: World,
+    /// What is set on the nodes that start from now on.
+    pub tune: fn(MeshBuilder) -> MeshBuilder,
     zones: Vec<&'static str>,
     root: Option<u32>,
     invite: Option<Invite>,
@@ -68,13 +70,13 @@ impl Machines {
             world.set_links(a, b, &LinkConfig::delay(delay(a, b)));
         }
         let (nodes, logs) = Default::default();
-        let mut all = Self { world, zones: zones.into(), root, invite: None, nodes, logs };
+        let mut all = Self { world, tune: |it| it, zones: zones.into(), root, invite: None, nodes, logs };
         hosts.into_iter().for_each(|host| all.start(host));
         all
     }
 
     pub fn start(&mut self, host: u32) {
-        let mut builder = Mesh::builder().dir("node").identity(identity(host));
+        let mut builder = (self.tune)(Mesh::builder()).dir("node").identity(identity(host));
         let root = self.root.map(identity);
         builder = match &self.invite {
             Some(invite) if host > 0 => builder.join(invite),

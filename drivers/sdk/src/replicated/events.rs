@@ -312,6 +312,10 @@ impl Keeper {
 
     /// Others may use the events here, or only read them. Whether the mesh is told so.
     async fn serve(&self, is_late: bool) -> Result<bool, LogError> {
+        // [`Self::watch`] begins to serve when that is over.
+        if self.log.status().is_outnumbered {
+            return Ok(true);
+        }
         self.tell(if is_late { Keeping::Late } else { Keeping::Serve(true) }).await?;
         self.is_timely.store(!is_late, Ordering::Relaxed);
         Ok(self.offers.mark(&self.name, self.feed.number(), self.mark.said(is_late)))
@@ -785,8 +789,9 @@ impl Keeper {
             let me = status.members.iter().find(|member| member.node == mesh.id());
             status.committed.saturating_sub(me.and_then(|me| me.lag).unwrap_or(0))
         };
-        let is_well =
-            |status: &Status, upto: u64| status.is_following && !status.is_full && has(status) >= upto;
+        let is_well = |status: &Status, upto: u64| {
+            status.is_following && !status.is_full && !status.is_outnumbered && has(status) >= upto
+        };
         let is_over = |now: &Status, upto: u64| is_well(now, upto) || now.log != self.number;
         // Whether it is cut off; else the log is another one.
         let stands = || async move {
@@ -794,14 +799,17 @@ impl Keeper {
                 let status =
                     group.until(|now| !is_well(now, now.committed) || now.log != self.number).await?;
                 let over = group.until(|now| is_over(now, status.committed));
-                if status.log != self.number || rt::first(over, pause(mesh, CUT_OFF)).await.is_err() {
+                if status.log != self.number
+                    || status.is_outnumbered
+                    || rt::first(over, pause(mesh, CUT_OFF)).await.is_err()
+                {
                     return Ok::<_, LogError>(status.log == self.number);
                 }
             }
         };
         loop {
             let serves = async {
-                if !self.is_timely.load(Ordering::Relaxed) {
+                while !self.is_timely.load(Ordering::Relaxed) {
                     self.come_back(given).await?;
                 }
                 self.tell_lags(given, was_slow).await.map(|()| false)

@@ -208,8 +208,7 @@ impl Group {
         self.tell(|desk| desk.wanted = Some(nodes));
     }
 
-    /// These are all nodes that have opened it, and those of them that are sure to have no copy. Before this is said, no log is founded whose
-    /// voters are not named.
+    /// These are all nodes that have opened it, and those of them that are sure to have no copy. Before this is said, no log is founded.
     pub fn show(&self, nodes: BTreeSet<EntityId>, blank: BTreeSet<EntityId>) {
         self.tell(|desk| desk.shown = Some([nodes, blank]));
     }

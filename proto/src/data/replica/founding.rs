@@ -29,6 +29,8 @@ pub enum Stand {
     Names(u64),
     /// It waits for this one, and helps to found no other.
     Pledged(u64),
+    /// It has records, and is about to say of which log: it is being recovered, or becomes a new copy.
+    Renews,
     /// Its disk has a copy of this one.
     Keeps(u64),
 }
@@ -50,7 +52,7 @@ pub(super) struct Founding {
     pub stand: Stand,
     /// Who wants no vote.
     pub learners: BTreeSet<EntityId>,
-    /// Somebody says nothing who, by what the mesh says, may have a copy.
+    /// Somebody [renews](Stand::Renews) a copy; or says nothing who, by what the mesh says, may have one.
     pub may_exist: bool,
     /// Who says nothing and has no copy, and until when it is waited for; `None`: no longer.
     mute: BTreeMap<EntityId, Option<Instant>>,
@@ -85,7 +87,7 @@ impl Founding {
     }
 
     /// After a step: whether it has refused a proposal for long enough, while nobody may have a copy. `is_shown`: the mesh has had
-    /// the time to know. It waits, as a copy that is being renewed says that it is blank until that is durable.
+    /// the time to know.
     pub fn gives_up(&mut self, now: Instant, is_shown: bool) -> bool {
         let is_in_vain = self.refuses && is_shown && !self.may_exist;
         self.until = self.until.or(Some(now + GRACE)).filter(|_| is_in_vain);
@@ -152,7 +154,7 @@ impl Founding {
         let voters = match &self.voters {
             // One alone may have lost its files, and has nobody who would say so.
             Voters::These(nodes) => {
-                let is_new = if nodes.len() > 1 { !self.may_exist } else { is_new };
+                let is_new = if nodes.len() > 1 { shown.is_some() && !self.may_exist } else { is_new };
                 (is_new && nodes.iter().all(is_pledged)).then(|| nodes.clone())?
             }
             Voters::Any(count) => {
@@ -234,7 +236,8 @@ mod tests {
         assert_eq!((other.step(&by_name, None), other.stand), (None, Stand::Pledged(8)));
 
         let others = [(node(0), Stand::Proposes(50)), (node(2), Stand::Pledged(8))].into();
-        assert_eq!(named.step(&others, None), Some(Begin { log: 8, voters: Some(voters) }));
+        assert_eq!(named.step(&others, None), None, "it has not heard the mesh yet");
+        assert_eq!(named.step(&others, Some(&BTreeSet::new())), Some(Begin { log: 8, voters: Some(voters) }));
     }
 
     #[test]
@@ -243,7 +246,7 @@ mod tests {
         let others = [(node(1), Stand::Pledged(8))].into();
         for may_exist in [true, false] {
             founding.may_exist = may_exist;
-            assert_eq!(founding.step(&others, None).is_none(), may_exist);
+            assert_eq!(founding.step(&others, Some(&BTreeSet::new())).is_none(), may_exist);
         }
     }
 

@@ -71,6 +71,38 @@ pub(super) struct Progress {
     /// What it was told to be committed.
     told: u64,
     pub flow: Flow,
+    round: Round,
+}
+
+/// How a node catches up while the voters change, as in section 4.2.1 of Ongaro's thesis. The first round ends when it has the newest list,
+/// and each further one when it has what came during the one before.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Round {
+    /// The position at which the first one ends, and this one.
+    first: u64,
+    end: u64,
+    /// How many records it lacked when this one began.
+    lag: u64,
+}
+
+impl Round {
+    /// The node has the records up to `matched`, and the leader those up to `last`.
+    fn go_on(&mut self, first: u64, matched: u64, last: u64) {
+        if self.first != first {
+            *self = Self { first, end: first, lag: u64::MAX };
+        }
+        if self.lag > 0 && matched >= self.end {
+            // One that is further away than the others lags for as long as records come.
+            let lag =
+                Some(last.saturating_sub(matched)).filter(|lag| *lag < self.lag && !planted!(VoteEarly));
+            *self = Self { first, end: lag.map_or(first, |_| last), lag: lag.unwrap_or(0) };
+        }
+    }
+
+    /// Whether it lacks nothing, or has stopped coming closer.
+    const fn is_over(self, first: u64) -> bool {
+        self.first == first && self.lag == 0
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -181,6 +213,7 @@ impl Replica {
         if has_left || !self.hears_majority() || self.is_stranded() {
             return self.stop(out);
         }
+        self.count_rounds();
         if self.may_change()
             && let Some(members) = self.next_members()
         {
@@ -219,8 +252,7 @@ impl Replica {
         let voters = || self.members().voters();
         let counts =
             |voter: &&Member| voter.node == self.me || self.hears(&voter.node) && !self.is_gone(voter);
-        self.committed < self.lead.begins.max(self.kept.newest().0)
-            && 2 * voters().filter(counts).count() <= voters().count()
+        self.committed < self.listed() && 2 * voters().filter(counts).count() <= voters().count()
     }
 
     // --- records
@@ -231,7 +263,15 @@ impl Replica {
         if progress.len() >= MAX_FOLLOWERS && !progress.contains_key(&node) {
             return None;
         }
-        let new = Progress { replica: 0, matched: 0, common: None, next, told: 0, flow: Flow::Ask };
+        let new = Progress {
+            replica: 0,
+            matched: 0,
+            common: None,
+            next,
+            told: 0,
+            flow: Flow::Ask,
+            round: Round::default(),
+        };
         Some(progress.entry(node).or_insert(new))
     }
 
@@ -297,6 +337,7 @@ impl Replica {
         let progress = self.lead.progress.get_mut(&node)?;
         if progress.replica != replica {
             (progress.replica, progress.matched, progress.common) = (replica, 0, None);
+            progress.round = Round::default();
         }
         Some(progress)
     }
@@ -367,6 +408,18 @@ impl Replica {
         self.push(now, position, self.kept.term, [run].into(), out);
     }
 
+    /// The position of the newest list, or of the first record of this term if that is behind it.
+    fn listed(&self) -> u64 {
+        self.lead.begins.max(self.kept.newest().0)
+    }
+
+    fn count_rounds(&mut self) {
+        let (members, listed, last) = (self.members(), self.listed(), self.last().position);
+        if !members.has_all_voters() || members.voters().any(|it| !members.aim.contains(&(it.node, true))) {
+            self.lead.progress.values_mut().for_each(|it| it.round.go_on(listed, it.matched, last));
+        }
+    }
+
     /// The next step towards the aim. None changes more than one voter, so any two majorities have a node in common.
     fn next_members(&self) -> Option<Members> {
         let Members { list, aim, policy } = self.members();
@@ -374,9 +427,9 @@ impl Replica {
             |node: &EntityId| self.lead.progress.get(node).filter(|progress| progress.replica != 0);
         let wanted = |node: &EntityId| aim.iter().find(|(other, _)| other == node).map(|(_, votes)| *votes);
         let mut next = list.clone();
-        // Whoever comes learns first, and votes when it has this list. It may never have all that is committed: a node that is further
-        // away than the voters lags for as long as records come.
-        let listed = self.lead.begins.max(self.kept.newest().0);
+        // Whoever comes learns first. Records may wait for a voter, so it becomes one only when it has caught up.
+        let has_caught_up =
+            |node: &EntityId| progress(node).is_some_and(|now| now.round.is_over(self.listed()));
         let is_missing = |node: &EntityId| !list.iter().any(|member| member.node == *node);
         let mut missing = aim.iter().filter(|(node, _)| is_missing(node));
         let new = missing.find_map(|(node, _)| Some((*node, progress(node)?.replica)));
@@ -384,7 +437,7 @@ impl Replica {
         let is_ready = |member: &Member| {
             !member.votes
                 && (wanted(&member.node) == Some(true) || member.is_heir && !is_complete)
-                && (member.node == self.me || progress(&member.node).is_some_and(|now| now.matched >= listed))
+                && (member.node == self.me || has_caught_up(&member.node))
         };
         // Others go when all that are to vote do; learners also before the list gets too long to be read.
         let is_surplus = |member: &Member| match wanted(&member.node) {
@@ -393,9 +446,7 @@ impl Replica {
         };
         // Without a majority of the voters that are left nothing could be committed any more, not even another aim. Who has died a moment
         // ago is still heard, but lacks the newest list.
-        let is_there = |node: &EntityId| {
-            *node == self.me || self.hears(node) && progress(node).is_some_and(|now| now.matched >= listed)
-        };
+        let is_there = |node: &EntityId| *node == self.me || self.hears(node) && has_caught_up(node);
         let may_go = |member: &Member| {
             if planted!(DeadStays) && !is_there(&member.node) {
                 return false;

@@ -184,6 +184,14 @@ struct Other {
     pulls: Pulls,
 }
 
+impl Other {
+    /// It has another log from now on, so nothing counts that it has said of this one.
+    fn part(&mut self) {
+        (self.is_up, self.feed, self.room) = (false, Feed::default(), Room::Enough);
+        (self.committed, self.trimmed) = (0, 0);
+    }
+}
+
 #[derive(Debug)]
 enum Phase {
     /// The files are opened,
@@ -328,6 +336,7 @@ impl Replicated {
             status
                 .strangers
                 .extend(self.others.iter().filter(|(_, other)| is_stranger(other)).map(|(node, _)| node));
+            status.is_outnumbered = self.is_outnumbered();
         } else {
             status.awaited.extend(self.shown.iter().flatten().filter(|node| self.is_mute(node)));
         }
@@ -605,7 +614,7 @@ impl Replicated {
         replica.is_changed |= is_changed;
         replica.nonce = self.nonce();
         self.phase =
-            Phase::Keeping(Box::new(replica), if is_new { Stand::Blank } else { Stand::Keeps(summary.log) });
+            Phase::Keeping(Box::new(replica), if is_new { Stand::Renews } else { Stand::Keeps(summary.log) });
         self.trace(summary.applied);
         Ok(())
     }
@@ -692,8 +701,7 @@ impl Replicated {
     /// The link with this node stays, but nothing of the log passes it any more.
     fn part(&mut self, now: Instant, node: EntityId) {
         let Some(other) = self.others.get_mut(&node) else { return };
-        (other.is_up, other.feed, other.room) = (false, Feed::default(), Room::Enough);
-        (other.committed, other.trimmed) = (0, 0);
+        other.part();
         self.trimming.snapshots.forget(|it| *it == node);
         self.raft(now, In::Down(node));
     }
@@ -705,10 +713,10 @@ impl Replicated {
             Phase::Keeping(_, stand) => *stand,
             _ => return,
         };
-        let mut new = Vec::new();
+        let (mut new, estranged) = (Vec::new(), self.estranged());
         for (node, other) in &mut self.others {
             let told = match own {
-                Stand::Keeps(log) if other.has_diverged => Stand::Keeps((!log).max(1)),
+                Stand::Keeps(_) if other.has_diverged => estranged,
                 own => own,
             };
             if other.told.replace(told) != Some(told) {

@@ -80,6 +80,7 @@ impl Wire for Message {
                 2 => Stand::Pledged(r.u64("log")?),
                 3 => Stand::Keeps(r.u64("log")?),
                 4 => Stand::Names(r.u64("log")?),
+                5 => Stand::Renews,
                 _ => return Err(DecodeError::Invalid("stand")),
             }),
             SITE => {
@@ -137,6 +138,7 @@ impl Wire for Message {
             Self::Hello(stand) => {
                 let (kind, log) = match *stand {
                     Stand::Blank => return w.put(&[HELLO, 0]),
+                    Stand::Renews => return w.put(&[HELLO, 5]),
                     Stand::Proposes(log) => (1, log),
                     Stand::Pledged(log) => (2, log),
                     Stand::Keeps(log) => (3, log),

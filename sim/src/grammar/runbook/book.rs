@@ -32,6 +32,8 @@ pub(super) struct Uses {
     pub is_beside: bool,
     /// Two of three first voters keep everything, and the third trims.
     pub has_archives: bool,
+    /// One of three first voters is replaced over a thin link, and nobody trims.
+    pub has_successor: bool,
 }
 
 /// How a copy is opened the next time.
@@ -87,6 +89,8 @@ pub(super) struct Report {
     pub told_strangers: BTreeSet<EntityId>,
     /// The right that its node guards.
     pub guarded: Option<Right>,
+    /// The longest time that it has waited for a receipt.
+    pub waited: Duration,
     /// The last audit that it has passed.
     pub audit: u64,
     /// The positions that its reader got then.
@@ -125,6 +129,8 @@ pub(super) struct Book {
     pub kind: u8,
     /// So many large records are still to be confirmed.
     pub flood: u64,
+    /// Bytes of the other records.
+    pub size: usize,
     /// All members are to pass the audit with this number.
     pub audit: u64,
     /// Events that a subscriber has to get.
@@ -219,8 +225,13 @@ impl Shared {
             is_near: rng.chance(200_000),
             is_beside: seed % 8 == 3,
             has_archives: seed % 8 == 5,
+            has_successor: seed % 16 == 7,
         };
-        let uses = if uses.has_archives { Uses { voters: 3, trims: true, ..uses } } else { uses };
+        let uses = if uses.has_archives || uses.has_successor {
+            Uses { voters: 3, trims: uses.has_archives, ..uses }
+        } else {
+            uses
+        };
         Self(Arc::new(Mutex::new(Book { seed, uses, kind: 1, ..Book::default() })))
     }
 

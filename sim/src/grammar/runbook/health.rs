@@ -75,9 +75,10 @@ fn are_placed(op: &Operator, voters: &[u32]) -> Verdict {
 }
 
 /// A new subscriber gets each event that was stored, and none twice.
-fn events(op: &mut Operator) -> Outcome {
+pub(super) fn events(op: &mut Operator) -> Outcome {
     let mut due = op.book.open().stored.clone();
-    let publisher = op.members.iter().find_map(|node| op.book.of(*node, |it| it.report.publisher));
+    let publisher = |node: &u32| op.book.of(*node, |it| it.report.publisher.filter(|_| !it.is_astray));
+    let publisher = op.members.iter().find_map(publisher);
     let verdict = op.at_desk("events: that a subscriber gets all that were stored", |mesh| async move {
         let items = mesh.subscribe(CHANNEL).after(Cursor::default()).await;
         let (mut items, mut had) = (items.map_err(|error| format!("events: {error}"))?, BTreeSet::new());

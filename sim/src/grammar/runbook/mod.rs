@@ -13,6 +13,7 @@ mod operator;
 mod procedures;
 mod program;
 mod rights;
+mod successor;
 
 use net_proto::time::Duration;
 

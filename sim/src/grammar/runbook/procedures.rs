@@ -9,7 +9,7 @@ use super::book::Opening;
 use super::ledger::{self, NEWEST};
 use super::operator::{Backup, KEEP, Operator, Outcome, RECORDS, SNAPSHOTS, STATE, holds};
 use super::program::CHANNEL;
-use super::{MACHINES, archives, health, jobs, rights};
+use super::{MACHINES, archives, health, jobs, rights, successor};
 use crate::grammar::work::{magnitude, ms};
 use crate::plan::{DiskFault, Plan};
 use crate::{LinkConfig, sometimes};
@@ -66,6 +66,9 @@ pub(super) fn run(op: &mut Operator, plan: &Plan) -> Outcome {
     }
     if let (true, [_, one, other]) = (op.uses.has_archives, &founders[..]) {
         archives::join(op, [*one, *other])?;
+    }
+    if op.uses.has_successor {
+        successor::take_over(op)?;
     }
     // Without some of them the others meet more often.
     let mut chosen = ALL.to_vec();
@@ -337,7 +340,7 @@ fn take_back(op: &mut Operator, node: u32) -> Outcome<bool> {
 
 // --- recoveries
 
-/// All others are gone for good. The copy is recovered while it is open, or as it starts.
+/// All others are gone for good. The copy is recovered while it is open, or as it starts; their machines may be back before that.
 fn recover(op: &mut Operator, node: u32) -> Outcome<bool> {
     let (voters, old) = (op.voters(), op.log);
     if voters == [node] {
@@ -348,8 +351,24 @@ fn recover(op: &mut Operator, node: u32) -> Outcome<bool> {
     op.book.open().falls_back_to(node);
     // Its channel has to be opened again.
     op.book.of(node, |it| it.may_fail = op.uses.has_events);
-    if op.tosses() {
+    let come_back = |op: &mut Operator| {
+        for other in &others {
+            op.replaces_disk(*other, &Backup::new());
+            op.starts(*other);
+        }
+    };
+    let (is_closed, are_early) = (op.tosses(), others.len() >= 2 && op.rng.chance(300_000));
+    if are_early {
+        // They could found a log without it, and wait for its copy.
+        op.kills(node)?;
+        op.book.open().named = Some(others.clone());
+        come_back(op);
+        op.world.run_for(ms(5_000))?;
+        op.folder(node, RECORDS).worsen(0, &DiskFault::Slow(ms(20)));
+    } else if is_closed {
         op.stops(node)?;
+    }
+    if are_early || is_closed {
         op.book.of(node, |it| it.setup.opening = Opening::Recover);
         op.starts(node);
     }
@@ -362,11 +381,12 @@ fn recover(op: &mut Operator, node: u32) -> Outcome<bool> {
         }
     }
     op.until(|op| holds(is_recovered(op), || format!("recovered: {node} does not go on")))?;
-    (op.log, op.preferred, op.backups) = (op.newest().log, None, Vec::new());
+    (op.log, op.preferred, op.backups) = (op.status(node).and_then(|it| it.log), None, Vec::new());
     op.book.open().named = Some(vec![node]);
-    for other in others {
-        op.replaces_disk(other, &Backup::new());
-        op.starts(other);
+    if are_early {
+        op.folder(node, RECORDS).mend(0);
+    } else {
+        come_back(op);
     }
     op.names(voters).map(|()| true)
 }
@@ -408,7 +428,7 @@ fn put_back(op: &mut Operator, node: u32) -> Outcome<bool> {
     stranger(op, node)
 }
 
-/// This member has another log. The others go on, and are told of that. Then its folder is moved away.
+/// This member has another log. The others go on, are told of that, and have the subscribers. Then its folder is moved away.
 fn stranger(op: &mut Operator, node: u32) -> Outcome<bool> {
     op.members.iter().for_each(|it| op.book.of(*it, |it| it.may_fail = true));
     let id = op.book.id(node);
@@ -421,6 +441,9 @@ fn stranger(op: &mut Operator, node: u32) -> Outcome<bool> {
         })
     })?;
     op.floods()?;
+    if op.uses.has_events {
+        health::events(op)?;
+    }
     op.stops(node)?;
     op.replaces_disk(node, &Backup::new());
     op.starts(node);

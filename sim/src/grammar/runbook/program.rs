@@ -261,7 +261,9 @@ impl Program {
                 self.book.open().ebbs();
                 rt::sleep(LOOK).await;
             } else {
-                self.append(log, 0).await?;
+                let (size, since) = (self.book.open().size, rt::now());
+                self.append(log, size).await?;
+                self.reports(|it| it.waited = it.waited.max(rt::now().since(since)));
                 rt::sleep(PACE).await;
             }
         }

@@ -7,7 +7,7 @@ use core::mem;
 
 use super::super::lag::Commits;
 use super::super::{MAX_MEMBERS, Place, Policy, Room, Saved, Site, Timeouts, placement};
-use super::{Feed, Message, Other, Phase, Replica, Replicated, Stand, Status, Told, Wish};
+use super::{Message, Other, Phase, Replica, Replicated, Stand, Status, Told, Wish};
 use crate::identity::EntityId;
 use crate::time::{Duration, Instant};
 
@@ -153,8 +153,8 @@ impl Replicated {
         replica.peers.clear();
         replica.follow(None);
         (replica.is_changed, replica.wake, replica.tries) = (true, None, 0);
-        (self.disk.summary.log, *stand) = (replica.log, Stand::Blank);
-        self.others.values_mut().for_each(|other| (other.is_up, other.feed) = (false, Feed::default()));
+        (self.disk.summary.log, *stand) = (replica.log, Stand::Renews);
+        self.others.values_mut().for_each(Other::part);
         // What others hold is of the old log, and no position that is in a snapshot here may get another record.
         self.trimming.snapshots.forget(|_| true);
         if position > replica.last().position {
@@ -255,9 +255,10 @@ impl Replicated {
         let mute: Vec<_> = self.steering.blank.iter().copied().filter(|node| self.is_mute(node)).collect();
         let may_exist =
             self.shown.iter().flatten().any(|node| self.is_mute(node) && !self.steering.blank.contains(node));
+        let is_renewed = self.others.values().any(|it| it.stand == Some(Stand::Renews));
         let Phase::Blank(founding) = &mut self.phase else { return };
         founding.misses(now, mute.into_iter());
-        founding.may_exist = may_exist;
+        founding.may_exist = may_exist || is_renewed && !planted!(RenewalBlank);
         let sites = self.others.iter().map(|(node, other)| (*node, &other.standing.site));
         let sites = sites.chain([(self.me, &self.steering.site)]);
         founding.learners = sites.filter(|(_, site)| site.is_learner).map(|(node, _)| node).collect();
@@ -268,7 +269,7 @@ impl Replicated {
         let rtt = self.standings(replica).filter_map(|it| it.rtt).max().unwrap_or_default();
         let (hangs, distance) = (hangs(now, replica), self.distance(now, replica));
         let better = self.better_leader(replica, distance);
-        let exchange = self.relief(now, replica).map(Some).or_else(|| self.better_voters(replica));
+        let exchange = self.relief(now, replica).map(Some).or_else(|| self.better_voters(now, replica));
         let (Phase::Keeping(replica, _), steering) = (&mut self.phase, &mut self.steering) else { return };
         (replica.pace.rtt, replica.pace.limits, steering.now) = (rtt, steering.timeouts, Some(now));
         let (leader, term) = (replica.leader(), replica.term());
@@ -376,7 +377,7 @@ impl Replicated {
     }
 
     /// A voter, and a learner in a better place, if there are such. `None`: this is not the time to look.
-    fn better_voters(&self, replica: &Replica) -> Option<Option<(EntityId, EntityId)>> {
+    fn better_voters(&self, now: Instant, replica: &Replica) -> Option<Option<(EntityId, EntityId)>> {
         let (listed, members) = replica.kept.newest();
         let is_new = self.steering.placed != Some((replica.term(), *listed));
         if !(members.policy.is_placed && is_new && replica.is_leader() && replica.may_change()) {
@@ -405,10 +406,13 @@ impl Replicated {
         if !is_at_aim || better(&others).is_none() {
             return Some(None);
         }
-        // One whose disk may not take the snapshots would be chosen and replaced again and again. It is looked at until it can.
+        // One whose disk may not take the snapshots would be chosen and replaced again and again, and one that is slower than the log
+        // would leave no voter to spare. They are looked at until that is over.
         others.retain(|node| {
+            let matched = replica.lead.matched(node).unwrap_or(0);
             self.others.get(node).is_some_and(|other| other.room == Room::Enough)
-                && replica.lead.matched(node).unwrap_or(0) >= replica.kept.outline.base.position
+                && matched >= replica.kept.outline.base.position
+                && self.steering.commits.age(now, matched) < STEADY
         });
         better(&others).map(Some)
     }

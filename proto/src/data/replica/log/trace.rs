@@ -1,6 +1,6 @@
 //! A copy keeps its [`Lineage`](crate::replica::Lineage) up to date, tells the others, and parts from those whose own contradicts it.
 
-use super::{Message, Phase, Replicated, Told};
+use super::{Message, Other, Phase, Replicated, Stand, Told};
 use crate::log::Run;
 use crate::replica::lineage::Reign;
 use crate::time::Instant;
@@ -41,6 +41,22 @@ impl Replicated {
                 self.told.push_back(Told::Send { to: *node, link: other.link, message });
             }
         }
+    }
+
+    /// See [`Status::is_outnumbered`](crate::replica::Status::is_outnumbered).
+    pub(super) fn is_outnumbered(&self) -> bool {
+        // Only one of the two may have seen the other's records. Once it is recovered, it has a number of its own.
+        let is_twin = |it: &&Other| {
+            it.stand == Some(self.estranged())
+                || it.has_diverged && it.stand == Some(Stand::Keeps(self.disk.summary.log))
+        };
+        let others = || self.others.values();
+        others().filter(is_twin).count() > others().filter(|it| it.is_up).count() && !planted!(StrayServes)
+    }
+
+    /// What copies of this log say to one that has diverged from them.
+    pub(super) fn estranged(&self) -> Stand {
+        Stand::Keeps((!self.disk.summary.log).max(1))
     }
 
     /// Whether it has found one more stranger. A copy that has not come as far as the fork goes by its leader: else it would fetch

@@ -1,0 +1,128 @@
+//! A new member catches up and gets a vote, while the log is in use.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use net_sdk::log::WhenFull;
+use net_sdk::rt;
+use net_sim::LinkConfig;
+
+use crate::common::machines::{Machines, id};
+use crate::common::{MS, secs};
+use crate::dropouts::voters;
+use crate::holes::elect;
+use crate::mended::{LOG, write};
+
+const RECORD: [u8; 40_000] = [7; 40_000];
+
+/// The log has 12 MB, and takes 0.4 MB a second. Machine 3 is new, and gets 1 MB a second. The longest time that a receipt takes while
+/// it is given a vote, in a log that has had so many voters.
+fn longest_wait(before: u32, trouble: impl FnOnce(&mut Machines)) -> Duration {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..before, |log| log.voters((0..before).map(id)).when_full(WhenFull::StepAside));
+    elect(&mut all, 0);
+    let log = all.log(0);
+    all.on(0, async move {
+        for _ in 0..300 {
+            log.append(RECORD).expect("room").await.expect("it is committed");
+        }
+    });
+    for host in 0..3 {
+        all.world.set_links(host, 3, &LinkConfig { rate: Some(8_000_000), ..LinkConfig::delay(MS) });
+    }
+    trouble(&mut all);
+    all.open([3], |log| log);
+    let (log, longest) = (all.log(0), Arc::<Mutex<Duration>>::default());
+    let put = longest.clone();
+    all.begin(0, async move {
+        loop {
+            let since = rt::now();
+            log.append(RECORD).expect("room").await.expect("it is committed");
+            let took = rt::now().since(since).max(*put.lock().unwrap());
+            *put.lock().unwrap() = took;
+            rt::sleep(100 * MS).await;
+        }
+    });
+    all.run_for(secs(30));
+    assert!(voters(&mut all, 0).contains(&3));
+    *longest.lock().unwrap()
+}
+
+fn name(all: &mut Machines, voters: &'static [u32]) {
+    let log = all.log(0);
+    all.begin(0, async move { log.members(voters.iter().copied().map(id)).await });
+}
+
+#[test]
+fn records_go_on_while_a_voter_that_is_gone_is_replaced() {
+    let wait = longest_wait(3, |all| {
+        all.crash(2);
+        name(all, &[0, 1, 3]);
+    });
+    assert!(wait < secs(2), "{wait:?}");
+}
+
+#[test]
+fn and_while_a_full_one_steps_aside() {
+    let wait = longest_wait(3, |all| {
+        all.world.disk(2, LOG).resize(1);
+        while all.status(0).full.is_empty() {
+            write(all, 0, 40);
+        }
+        all.run_for(secs(6));
+    });
+    assert!(wait < secs(2), "{wait:?}");
+}
+
+#[test]
+fn and_while_the_only_voter_gets_a_second_one() {
+    let wait = longest_wait(1, |all| name(all, &[0, 3]));
+    assert!(wait < secs(2), "{wait:?}");
+}
+
+/// The links of the new member are 300 ms long, and without a limit. The log has 10 MB, and takes 2 MB a second.
+#[test]
+fn a_distant_member_catches_up_if_the_leader_may_send_enough_in_a_round_trip() {
+    let mut all = Machines::apart(&[""; 2], |_, _| 300 * MS);
+    all.tune = |node| node.send_buffer(4 << 20);
+    all.crash(0);
+    all.start(0);
+    all.open([0], |log| log.voters([id(0)]));
+    let log = all.log(0);
+    all.begin(0, async move {
+        loop {
+            drop(log.append(RECORD).expect("room"));
+            rt::sleep(20 * MS).await;
+        }
+    });
+    all.run_for(secs(5));
+    all.open([1], |log| log.learner());
+    let lags = [(); 2].map(|()| {
+        all.run_for(secs(15));
+        all.status(0)
+            .members
+            .iter()
+            .find(|it| it.node == id(1))
+            .and_then(|it| it.lag)
+            .expect("it has answered")
+    });
+    assert!(lags[1] < lags[0].max(100), "records that it lacks after 15 and 30 s: {lags:?}");
+}
+
+/// Machine 3 is in a better zone, and its link carries half of what is appended.
+#[test]
+fn a_member_that_is_slower_than_the_log_is_not_chosen_for_a_vote_until_it_has_caught_up() {
+    let mut all = Machines::new(&["@eu", "@eu", "@eu", "@us"]);
+    all.open(0..3, |log| log);
+    write(&mut all, 0, 100);
+    for host in 0..3 {
+        all.world.set_links(host, 3, &LinkConfig { rate: Some(400_000), ..LinkConfig::delay(MS) });
+    }
+    all.open([3], |log| log);
+    for _ in 0..25 {
+        write(&mut all, 0, 25);
+    }
+    assert!(!all.status(0).members.iter().any(|it| it.node == id(3) && it.is_to_vote));
+    all.run_for(secs(120));
+    assert!(voters(&mut all, 0).contains(&3));
+}
