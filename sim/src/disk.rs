@@ -84,6 +84,15 @@ struct Medium {
     size: u64,
     /// Others whose files take the same room.
     beside: Vec<Weak<Mutex<Self>>>,
+    /// If somebody has asked for them.
+    images: Option<Vec<Image>>,
+}
+
+/// What was synced of each file just before another one was made.
+#[derive(Debug)]
+pub(crate) struct Image {
+    pub files: BTreeMap<String, Vec<u8>>,
+    pub new: String,
 }
 
 impl Medium {
@@ -99,6 +108,14 @@ impl Medium {
 
     fn draw(&self, what: Chance, number: u64) -> u64 {
         draw(self.seed, Domain::Disk, mix(self.key) ^ what as u64, number)
+    }
+
+    /// A file is about to be opened.
+    fn take_image(&mut self, new: &str) {
+        if let Some(images) = self.images.as_mut().filter(|_| !self.files.contains_key(new)) {
+            let files = self.files.iter().map(|(name, inode)| (name.clone(), inode.medium.clone())).collect();
+            images.push(Image { files, new: new.into() });
+        }
     }
 
     /// Syncs a file. One that failed writes any part, and forgets the rest: another sync does not write it either.
@@ -157,6 +174,7 @@ impl Disk {
             injured: 0,
             size: u64::MAX,
             beside: Vec::new(),
+            images: None,
         })))
     }
 
@@ -328,6 +346,11 @@ impl Disk {
         medium.files.iter().filter(|(_, it)| it.view != it.medium).map(|(name, _)| name.clone()).collect()
     }
 
+    /// The images since the last call. Before the first one none are taken.
+    pub(crate) fn images(&self) -> Vec<Image> {
+        self.medium().images.replace(Vec::new()).unwrap_or_default()
+    }
+
     /// Puts a durable file there.
     pub fn put(&self, name: &str, bytes: &[u8]) {
         let inode =
@@ -395,6 +418,7 @@ impl Holder {
                         return Err(StoreError::Locked);
                     }
                 }
+                medium.take_image(&file);
                 let len = medium.files.entry(file.clone()).or_default().view.len() as u64;
                 self.open.insert(file);
                 Ok(Stored::Opened { len })

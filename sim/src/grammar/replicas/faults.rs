@@ -66,6 +66,8 @@ pub(super) const UNUSED: &str = "a fold is forgotten once nobody has it open";
 pub(super) const WITHDRAWN: &str = "a member whose disk hangs serves nobody";
 pub(super) const BARRED: &str = "a member is refused by a voter that is away";
 pub(super) const INHERITED: &str = "states have records that all voters have lost";
+pub(super) const IMAGINED: &str = "a copy is opened as a loss of power would have left it";
+pub(super) const UNDECIDED: &str = "nodes have waited for one that may have founded a log";
 const LOST: &str = "a copy is lost";
 
 /// Marks that a few seeds must reach,
@@ -75,7 +77,7 @@ pub const REQUIRED: &[&str] =
 pub const RARE: &[&str] = &[
     DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT, FLUSHED, DONE, DEAD, BACK, ALONE, AWAITED, WOKEN,
     FORGOTTEN, OUTRUN, GIVEN_UP, DOUBTED, COMPARED, EDGE, JOINED, HELD, RESCUED, BLINKED, RUINED, HOLED,
-    EARLY, PAGED, STUMBLED, UNUSED, WITHDRAWN, BARRED, INHERITED,
+    EARLY, PAGED, STUMBLED, UNUSED, WITHDRAWN, BARRED, INHERITED, IMAGINED, UNDECIDED,
 ];
 /// Those that faults wait for.
 const MOMENTS: [&str; 4] = [LEADS, CONFIRMED, ELECTS, CHANGES];

@@ -5,7 +5,7 @@
 use net_proto::replica::Voters;
 use net_proto::time::Duration;
 
-use super::faults::JOINED;
+use super::faults::{JOINED, UNDECIDED};
 use super::hunt::all_but;
 use super::trial::{FOUNDED, STEADY};
 use super::truth::{Phase, Truth};
@@ -79,7 +79,36 @@ pub(super) fn stand(world: &mut World, work: &Work, truth: &Truth, how: Keeper) 
     let what = format!("one: that all join the log of node {keeper}, which was {how:?}");
     world.eventually(FOUNDED, &what, |_| truth.all(|it| it.other == first))?;
     sometimes!(JOINED);
-    (0..work.nodes).for_each(|node| open(node, None));
+    close(world, work, truth)
+}
+
+/// A node is cut off that has the name open, and no copy yet. For all that the others know it has founded the log since.
+pub(super) fn miss_founder(world: &mut World, work: &Work, truth: &Truth) -> Result<(), Failure> {
+    let rng = &mut Rng::new(work.seed, Domain::Application, KEY);
+    let (away, count) = (rng.below(work.nodes.into()) as u32, rng.range(2, u64::from(work.nodes) - 1));
+    let open = |node| truth.of(node, |it| it.opens_other = Some(Voters::Any(count as usize)));
+    world.run_for(STEADY)?;
+    open(away);
+    world.run_for(STEADY)?;
+    let alone = What::partition(Nodes::one(away), all_but(away, work.nodes));
+    world.schedule_fault(Fault::new(Duration::ZERO, STEADY + WITHOUT, alone));
+    world.run_for(STEADY)?;
+    (0..work.nodes).for_each(open);
+    world.run_for(WITHOUT)?;
+    if let Some(node) = (0..work.nodes).find(|node| truth.of(*node, |it| it.other.is_some())) {
+        let what = format!("one: it has a log, though node {away} had the name open and is only cut off");
+        world.fail(Some(node), what);
+    }
+
+    let first = || truth.of(away, |it| it.other);
+    let have_one = |_: &World| first().is_some_and(|log| truth.all(|it| it.other == Some(log)));
+    world.eventually(FOUNDED, &format!("one: that all found one log with node {away}"), have_one)?;
+    sometimes!(UNDECIDED);
+    close(world, work, truth)
+}
+
+fn close(world: &mut World, work: &Work, truth: &Truth) -> Result<(), Failure> {
+    (0..work.nodes).for_each(|node| truth.of(node, |it| it.opens_other = None));
     world.eventually(FOUNDED, "one: that all close that log", |_| truth.all(|it| it.other.is_none()))?;
     truth.enter(Phase::Calm);
     Ok(())

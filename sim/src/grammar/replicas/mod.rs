@@ -18,6 +18,7 @@ mod jobs;
 mod latecomers;
 mod later;
 mod lists;
+mod outages;
 mod ruins;
 mod scarce;
 mod stacked;
@@ -71,7 +72,8 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
         truth.allow_gaps();
         truth.enter(Phase::Founding);
     }
-    if work.is_split || work.latecomers().is_some() || work.has_ruins() || work.has_annex() {
+    let has_other = work.latecomers().is_some() || work.misses_founder();
+    if work.is_split || has_other || work.has_ruins() || work.has_annex() {
         truth.enter(Phase::Joining);
     }
     let config = WorldConfig { invariants_every: 64, ..WorldConfig::new(plan.seed).link(work.link.clone()) };
@@ -105,6 +107,9 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
     if let Some(keeper) = work.latecomers() {
         latecomers::stand(world, work, truth, keeper)?;
     }
+    if work.misses_founder() {
+        latecomers::miss_founder(world, work, truth)?;
+    }
     if work.has_ruins() {
         ruins::stand(world, work, truth)?;
     }
@@ -123,6 +128,10 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
         disks::guard(world, work.clone(), truth.clone(), vec![(1, 0); work.nodes as usize]);
     }
     world.check(Ballots::new(truth.clone(), disks::folders(world, work.nodes)));
+    // Members that trim begin many files, and few of those hide anything.
+    if !work.trims {
+        outages::guard(world, truth.clone(), disks::folders(world, work.nodes));
+    }
     if work.has_absence() {
         absence::stand(world, work, truth)?;
     }

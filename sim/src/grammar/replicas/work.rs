@@ -348,6 +348,11 @@ impl Work {
         }
     }
 
+    /// Whether the others open a log while a node is away that [may have founded it](super::latecomers::miss_founder).
+    pub const fn misses_founder(&self) -> bool {
+        matches!(self.seed % 100, 88 | 83) && self.nodes >= 3
+    }
+
     /// Whether another log is [damaged on all its voters](super::ruins) first.
     pub const fn has_ruins(&self) -> bool {
         matches!(self.seed % 100, 46 | 48 | 50 | 55 | 56 | 58 | 60 | 61 | 66 | 68) && self.nodes >= 4

@@ -125,6 +125,8 @@ pub(super) struct Book {
     pub desk: Option<Mesh>,
     /// The voters, if they are named.
     pub named: Option<Vec<u32>>,
+    /// Guards do not count this machine among the members.
+    pub banned: Option<u32>,
     /// All members have this version of the state or a later one: records of its kind may be appended.
     pub kind: u8,
     /// So many large records are still to be confirmed.

@@ -9,6 +9,7 @@ mod book;
 mod health;
 mod jobs;
 mod ledger;
+mod limits;
 mod operator;
 mod procedures;
 mod program;

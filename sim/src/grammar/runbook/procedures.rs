@@ -9,10 +9,10 @@ use super::book::Opening;
 use super::ledger::{self, NEWEST};
 use super::operator::{Backup, KEEP, Operator, Outcome, RECORDS, SNAPSHOTS, STATE, holds};
 use super::program::CHANNEL;
-use super::{MACHINES, archives, health, jobs, rights, successor};
+use super::{MACHINES, archives, health, jobs, limits, rights, successor};
 use crate::grammar::work::{magnitude, ms};
-use crate::plan::{DiskFault, Plan};
-use crate::{LinkConfig, sometimes};
+use crate::plan::{DiskFault, Fault, LinkFault, Nodes, Plan, What};
+use crate::sometimes;
 
 /// It is given any member. False: it does not fit that, or the log as it is now, and has done nothing.
 type Procedure = fn(&mut Operator, u32) -> Outcome<bool>;
@@ -40,9 +40,17 @@ const ALL: [(&str, Procedure); 20] = [
     ("a log is trimmed", |op, _| health::trims(op).map(|()| true)),
 ];
 
+/// One of these ends the run. They say what must not happen, so no fault of the plan may come in between.
+const LAST: [(&str, Procedure); 4] = [
+    ("the disks of a majority are full", limits::fill_disks),
+    ("a disk is replaced while another one hangs", limits::replace_too_early),
+    ("a member starts alone, and without its snapshots", limits::start_alone),
+    ("a member loses its right", rights::ban),
+];
+
 /// Marks that a campaign must reach: each procedure has been carried out.
 pub fn required() -> Vec<&'static str> {
-    ALL.iter().map(|(name, _)| *name).collect()
+    ALL.iter().chain(&LAST).map(|(name, _)| *name).collect()
 }
 
 /// Founds the log, and begins procedures for as long as the plan lasts.
@@ -89,7 +97,25 @@ pub(super) fn run(op: &mut Operator, plan: &Plan) -> Outcome {
         }
     }
     health::trims(op)?;
+    finish(op, plan)?;
     op.world.at_end()
+}
+
+/// Carries out the first of the last procedures that fits. The seed says where it begins to look.
+fn finish(op: &mut Operator, plan: &Plan) -> Outcome {
+    // The last fault may still last.
+    op.world.run_for(ms(3_000))?;
+    health::check(op)?;
+    for (name, procedure) in LAST.iter().cycle().skip((plan.seed % 4) as usize).take(LAST.len()) {
+        let node = op.shuffled()[0];
+        op.notes(format!("{name}, {node}"));
+        if procedure(op, node)? {
+            sometimes!(name);
+            return health::check(op);
+        }
+        op.book.open().diary.pop();
+    }
+    Ok(())
 }
 
 /// Of all logs that two nodes share the shortest `silence` counts. This comes before the faults of the plan, which would stretch it.
@@ -137,18 +163,14 @@ fn blackout(op: &mut Operator, _: u32) -> Outcome<bool> {
 }
 
 fn thin_link(op: &mut Operator, node: u32) -> Outcome<bool> {
-    let others = || (0..MACHINES).filter(move |it| *it != node);
     let (cut, can_go_on) = (ms(op.rng.range(2_000, 8_000)), op.can_spare(node));
+    let (thin, end) = (cut + ms(6_000), op.world.now() + cut + ms(6_000));
     op.cuts_off(node, cut);
-    let thin =
-        LinkConfig { rate: Some(op.rng.range(300_000, 2_000_000)), queue: 32 << 10, ..op.link.clone() };
-    others().for_each(|other| op.world.set_links(node, other, &thin));
-    let end = op.world.now() + cut;
+    let does = LinkFault::Rate(op.rng.range(300_000, 2_000_000), 32 << 10);
+    let (from, to) = (Nodes::one(node), Nodes::of((0..MACHINES).filter(|it| *it != node)));
+    op.world.schedule_fault(Fault::new(Duration::ZERO, thin, What::Link { from, to, both: true, does }));
     meanwhile(op, can_go_on)?;
-    op.world.run_for(end.saturating_sub(op.world.now()))?;
-    health::check(op)?;
-    others().for_each(|other| op.world.set_links(node, other, &op.link));
-    Ok(true)
+    op.world.run_for(end.saturating_sub(op.world.now())).map(|()| true)
 }
 
 // --- members

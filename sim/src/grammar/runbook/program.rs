@@ -131,7 +131,8 @@ impl Program {
     async fn guards(&self, mesh: &Mesh) -> Ended {
         let (right, before) = self.book.of(self.node, |it| (it.guarded, it.report.guarded));
         if right != before {
-            let members = (DESK + 1..MACHINES).map(|node| self.book.id(node));
+            let banned = self.book.open().banned;
+            let members = (DESK + 1..MACHINES).filter(|it| Some(*it) != banned).map(|it| self.book.id(it));
             let guard = right.map(|right| members.fold(Guard::new([right]), Guard::by));
             mesh.guard(LOG, guard.unwrap_or_default()).await?;
             self.reports(|it| it.guarded = right);

@@ -1,4 +1,5 @@
-//! Each call of a node without a copy against each right: it is refused exactly if its page says that it takes that one.
+//! Each call of a node without a copy against each right: it is refused exactly if its page says that it takes that one. And a
+//! member that loses its right.
 
 use net_sdk::call::Cause;
 use net_sdk::log::AppendName;
@@ -6,7 +7,7 @@ use net_sdk::{CallError, EntityId, RemoteLog, Right};
 
 use super::ledger::{self, Ledger};
 use super::operator::{Operator, Outcome, holds};
-use crate::grammar::work::Verdict;
+use crate::grammar::work::{Verdict, ms};
 
 /// A member keeps one right after the other from the operator, and then none any more.
 pub(super) fn guard(op: &mut Operator, node: u32) -> Outcome<bool> {
@@ -22,6 +23,24 @@ pub(super) fn guard(op: &mut Operator, node: u32) -> Outcome<bool> {
         op.judge(verdict)?;
         guards(op, node, None)?;
     }
+    Ok(true)
+}
+
+/// All others take the right to host the log from a member that has lanes to them. It gets no record from then on, until they give that back.
+pub(super) fn ban(op: &mut Operator, node: u32) -> Outcome<bool> {
+    if !op.can_spare(node) {
+        return Ok(false);
+    }
+    let others: Vec<u32> = op.shuffled().into_iter().filter(|it| *it != node).collect();
+    op.book.open().banned = Some(node);
+    others.iter().try_for_each(|other| guards(op, *other, Some(Right::Host)))?;
+    op.floods()?;
+    let last = op.book.open().seen(..).next_back();
+    op.world.run_for(ms(1_000))?;
+    let has = op.status(node).map(|it| it.committed);
+    op.judge(holds(has < last, || format!("rights: nobody lets {node} host the log, and it gets records")))?;
+    others.iter().try_for_each(|other| guards(op, *other, None))?;
+    op.book.open().banned = None;
     Ok(true)
 }
 
