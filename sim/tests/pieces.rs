@@ -5,11 +5,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use net_sdk::fold::Fold;
+use net_sdk::rt;
+use net_sim::LinkConfig;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::common::MS;
 use crate::common::machines::{Machines, id};
-use crate::common::tally::KEEP;
+use crate::common::tally::{KEEP, RECORD};
 use crate::estranged::compute;
 use crate::mended::write;
 
@@ -67,4 +69,24 @@ fn misses() -> usize {
 #[test]
 fn the_pieces_of_two_snapshots_at_one_position_are_not_put_together() {
     assert_eq!(misses(), 0);
+}
+
+/// The link takes 1 MB a second, and the log 0.4 MB.
+#[test]
+fn a_fetch_fails_if_snapshots_are_replaced_faster_than_they_arrive() {
+    let mut all = Machines::new(&[""; 2]);
+    all.world.set_links(0, 1, &LinkConfig { rate: Some(8_000_000), ..LinkConfig::delay(MS) });
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    compute::<Wide>(&mut all, 0);
+    write(&mut all, 0, 60);
+    let (log, mesh) = (all.log(0), all.node(1));
+    all.begin(0, async move {
+        while log.append(RECORD).expect("room").await.is_ok() {
+            rt::sleep(20 * MS).await;
+        }
+    });
+    let fetched = all.on(1, async move {
+        mesh.connect(id(0)).await.expect("it runs").log("orders").snapshot::<Wide>().await.map(drop)
+    });
+    assert!(fetched.is_err_and(|error| error.to_string().contains("were replaced")));
 }

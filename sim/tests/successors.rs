@@ -18,6 +18,15 @@ const RECORD: [u8; 40_000] = [7; 40_000];
 /// The log has 12 MB, and takes 0.4 MB a second. Machine 3 is new, and gets 1 MB a second. The longest time that a receipt takes while
 /// it is given a vote, in a log that has had so many voters.
 fn longest_wait(before: u32, trouble: impl FnOnce(&mut Machines)) -> Duration {
+    longest_wait_with(before, trouble, |_| {})
+}
+
+/// The same, if something happens to it while it catches up.
+fn longest_wait_with(
+    before: u32,
+    trouble: impl FnOnce(&mut Machines),
+    meanwhile: impl FnOnce(&mut Machines),
+) -> Duration {
     let mut all = Machines::new(&[""; 4]);
     all.open(0..before, |log| log.voters((0..before).map(id)).when_full(WhenFull::StepAside));
     elect(&mut all, 0);
@@ -43,8 +52,12 @@ fn longest_wait(before: u32, trouble: impl FnOnce(&mut Machines)) -> Duration {
             rt::sleep(100 * MS).await;
         }
     });
-    all.run_for(secs(30));
-    assert!(voters(&mut all, 0).contains(&3));
+    meanwhile(&mut all);
+    let log = all.log(0);
+    all.world.eventually(secs(90), "it votes", |_| log.status().voters().any(|it| it == id(3))).unwrap();
+    // The next receipt may be the one that waits.
+    all.append(0);
+    all.run_for(secs(1));
     *longest.lock().unwrap()
 }
 
@@ -77,6 +90,20 @@ fn and_while_a_full_one_steps_aside() {
 #[test]
 fn and_while_the_only_voter_gets_a_second_one() {
     let wait = longest_wait(1, |all| name(all, &[0, 3]));
+    assert!(wait < secs(2), "{wait:?}");
+}
+
+#[test]
+fn also_if_that_is_restarted_before_it_has_caught_up() {
+    let restart = |all: &mut Machines| {
+        all.run_for(secs(16));
+        assert_eq!(voters(all, 0), [0]);
+        all.crash(3);
+        all.run_for(secs(25));
+        all.start(3);
+        all.open([3], |log| log);
+    };
+    let wait = longest_wait_with(1, |all| name(all, &[0, 3]), restart);
     assert!(wait < secs(2), "{wait:?}");
 }
 
@@ -125,4 +152,22 @@ fn a_member_that_is_slower_than_the_log_is_not_chosen_for_a_vote_until_it_has_ca
     assert!(!all.status(0).members.iter().any(|it| it.node == id(3) && it.is_to_vote));
     all.run_for(secs(120));
     assert!(voters(&mut all, 0).contains(&3));
+}
+
+/// Each round takes longer than an election may, and none gets shorter.
+#[test]
+fn a_distant_member_gets_its_vote_though_it_lags_for_as_long_as_records_come() {
+    let mut all = Machines::apart(&[""; 2], |_, _| 400 * MS);
+    all.open([0], |log| log.voters([id(0)]));
+    let log = all.log(0);
+    all.begin(0, async move {
+        loop {
+            drop(log.append("one").expect("room"));
+            rt::sleep(50 * MS).await;
+        }
+    });
+    all.open([1], |log| log);
+    name(&mut all, &[0, 1]);
+    all.run_for(secs(30));
+    assert_eq!(voters(&mut all, 0), [0, 1]);
 }

@@ -96,9 +96,9 @@ fn publish(all: &mut Machines, host: u32, plant: &Channel, texts: &'static [&str
     });
 }
 
-/// Machine 0 was the only voter, and is put back to that time after `meanwhile`. All know it for a stranger. The user 3 is nearest to it.
+/// Machine 0 was the only voter, and is put back to that time after `meanwhile`. All know it for a stranger. The machines from 3 on are nearest to it.
 fn with_a_stranger(meanwhile: impl FnOnce(&mut Machines)) -> Machines {
-    let mut all = Machines::apart(&[""; 4], |a, b| if b == 3 && a > 0 { 5 * MS } else { MS });
+    let mut all = Machines::apart(&[""; 6], |a, b| if b >= 3 && a > 0 { 5 * MS } else { MS });
     all.open([0], |log| log.voters([id(0)]));
     write(&mut all, 0, 1);
     let earlier = backup(&all, 0);
@@ -115,12 +115,12 @@ fn with_a_stranger(meanwhile: impl FnOnce(&mut Machines)) -> Machines {
     all
 }
 
-/// What a subscriber on machine 3 gets from now on.
-fn subscribe(all: &mut Machines) -> Arc<Mutex<Vec<String>>> {
+/// What a subscriber gets from now on.
+fn subscribe(all: &mut Machines, host: u32) -> Arc<Mutex<Vec<String>>> {
     all.run_for(secs(4));
-    let (mesh, got) = (all.node(3), Arc::<Mutex<Vec<String>>>::default());
+    let (mesh, got) = (all.node(host), Arc::<Mutex<Vec<String>>>::default());
     let put = got.clone();
-    all.begin(3, async move {
+    all.begin(host, async move {
         let mut items = mesh.subscribe("plant").await.expect("it subscribes");
         while let Some(item) = items.next().await {
             match item {
@@ -138,7 +138,7 @@ fn subscribe(all: &mut Machines) -> Arc<Mutex<Vec<String>>> {
 fn a_subscriber_that_has_read_at_a_stranger_misses_no_event_of_the_majority_unawares() {
     let mut all = with_a_stranger(|_| {});
     let (stray, real) = (channel(&mut all, 0), channel(&mut all, 1));
-    let got = subscribe(&mut all);
+    let got = subscribe(&mut all, 3);
     publish(&mut all, 0, &stray, &["stray 1", "stray 2", "stray 3"]);
     publish(&mut all, 1, &real, &["real 1", "real 2", "real 3", "real 4", "real 5"]);
     all.run_for(secs(20));
@@ -223,4 +223,51 @@ fn a_log_that_was_recovered_while_it_was_open_shows_no_full_disk_of_the_old_one(
     all.world.disk(3, LOG).resize(1 << 30);
     all.run_for(secs(300));
     assert_eq!((all.status(3).is_full, all.status(0).full), (false, vec![]));
+}
+
+/// Voter 1 goes back in time, and goes on with 2. Voter 0 has the old records and no majority; so has the reader 3, if there is one.
+#[test]
+fn the_only_side_that_has_a_leader_serves_events_however_many_readers_the_other_one_has() {
+    let got = [false, true].map(|has_reader| {
+        let mut all = three(5, u64::MAX);
+        all.open(has_reader.then_some(3), |log| log.learner());
+        all.run_for(secs(5));
+        let earlier = backup(&all, 1);
+        all.crash(2);
+        write(&mut all, 0, 2);
+        all.crash(1);
+        put_back(&mut all, 1, &earlier);
+        (1..3).for_each(|host| all.start(host));
+        all.world.partition(&[0, 3, 4], &[1, 2], true);
+        all.run_for(secs(20));
+        all.open(1..3, |log| log);
+        write(&mut all, 1, 2);
+        all.world.partition(&[0, 3, 4], &[1, 2], false);
+        all.run_for(secs(60));
+        assert!(
+            all.status(0).leader.is_none() && (1..3).any(|host| all.status(host).strangers.contains(&id(0)))
+        );
+        let (plant, _second) = (channel(&mut all, 1), channel(&mut all, 2));
+        let got = subscribe(&mut all, 4);
+        publish(&mut all, 1, &plant, &["one"]);
+        all.run_for(secs(120));
+        got.lock().unwrap().clone()
+    });
+    assert_eq!(got, [["one"]; 2]);
+}
+
+/// All are connected all the time, and know that they have parted.
+#[test]
+fn new_readers_do_not_move_a_subscriber_from_the_majority_to_a_stranger() {
+    let mut all = with_a_stranger(|_| {});
+    let (stray, real) = (channel(&mut all, 0), channel(&mut all, 1));
+    let got = subscribe(&mut all, 3);
+    publish(&mut all, 0, &stray, &["stray 1", "stray 2", "stray 3"]);
+    publish(&mut all, 1, &real, &["real 1", "real 2"]);
+    all.run_for(secs(5));
+    all.open(4..6, |log| log.learner());
+    all.run_for(secs(30));
+    publish(&mut all, 1, &real, &["real 3"]);
+    all.run_for(secs(60));
+    assert_eq!(*got.lock().unwrap(), ["real 1", "real 2", "real 3"]);
 }

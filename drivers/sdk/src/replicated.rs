@@ -330,7 +330,7 @@ async fn tend(
         let mut changes = mesh.watch_offer(&node.replicas, &name);
         let mut ties = BTreeMap::new();
         let (mut news, mut has_copy, mut led) = (Some(News::of(node)), None, None);
-        let mut strangers = BTreeSet::new();
+        let (mut strangers, mut is_outnumbered) = (BTreeSet::new(), false);
         // Named voters are each other's witnesses.
         let mut witnessed =
             named.is_empty().then(|| Box::pin(founding::witnessed(&mesh, &name, &dead, !is_learner)));
@@ -361,6 +361,9 @@ async fn tend(
             for other in status.strangers.iter().copied().filter(|other| strangers.insert(*other)) {
                 tracing::error!(log = %name, node = %other, "another log has the same name, and they never mix: remove the copies of one");
                 node.hub.tell(&Notice::TwoLogs(name.clone(), other));
+            }
+            if !std::mem::replace(&mut is_outnumbered, status.is_outnumbered) && is_outnumbered {
+                tracing::warn!(log = %name, "this copy serves no events while another history of its log has as many voters, or more");
             }
             let mut shown: BTreeSet<EntityId> =
                 mesh.find_nodes(&query).iter().map(|found| found.id).collect();
@@ -445,7 +448,7 @@ fn is_like(one: &Status, other: &Status) -> bool {
     let policy = |status: &Status| (status.log, status.preferred, status.is_placed);
     policy(one) == policy(other)
         && rest(one) == rest(other)
-        && one.strangers == other.strangers
+        && (&one.strangers, one.is_outnumbered) == (&other.strangers, other.is_outnumbered)
         && one.full == other.full
         && members(one) == members(other)
 }

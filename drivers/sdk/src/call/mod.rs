@@ -173,6 +173,11 @@ impl CallError {
         Self { service: service.into(), server: Some(server), why }
     }
 
+    /// Of calls whose answers are of no use together.
+    pub(crate) fn useless(service: &str, server: EntityId, why: String) -> Self {
+        Self { service: service.into(), server: Some(server), why: Cause::Answer(why) }
+    }
+
     /// The service's name.
     pub fn service(&self) -> &str {
         &self.service

@@ -20,6 +20,8 @@ use crate::log::losses::Losses;
 use crate::log::{AppendName, Entry};
 use crate::{Call, CallError, Caller, Mesh, Peer, Refused, rt};
 
+/// So often the fetch of a snapshot is begun.
+const ATTEMPTS: u32 = 8;
 /// The service of each node that has opened a replicated log.
 const SERVICE: &str = "net/log";
 /// The one for records. It is not repeatable.
@@ -142,10 +144,10 @@ impl RemoteLog {
 
     /// The newest snapshot of a state that this node holds, and the position of the last record in it: [read](Self::read) on behind that.
     /// `None`: it has none that can be read as this [version](Fold::VERSION); members make them if they [trim](crate::ReplicatedLogBuilder::keep) and compute
-    /// the state. It takes the right to [`Read`](Right::Read) the name, too, and begins again if another snapshot comes meanwhile.
-    /// Dropping the future has no effect.
+    /// the state. It takes the right to [`Read`](Right::Read) the name, too, and begins again if another snapshot comes meanwhile;
+    /// after eight attempts it fails. Dropping the future has no effect.
     pub async fn snapshot<F: Fold>(&self) -> Result<Option<(F, u64)>, CallError> {
-        let (mut begun, mut all) = (None, Vec::<u8>::new());
+        let (mut begun, mut all, mut attempts) = (None, Vec::<u8>::new(), 0);
         loop {
             let (fold, from) = (F::NAME, all.len() as u64);
             let ask = |most: usize| {
@@ -154,7 +156,13 @@ impl RemoteLog {
             let piece: Option<Piece> = self.portion.call(ask).await?;
             let Some(Piece { blob, bytes }) = piece else { return Ok(None) };
             if begun.replace(blob) != Some(blob) && !all.is_empty() {
-                all.clear();
+                (all, attempts) = (Vec::new(), attempts + 1);
+                if attempts == ATTEMPTS {
+                    let why = format!(
+                        "{ATTEMPTS} snapshots were replaced before they had arrived: open a copy of the log, or give it a greater `keep`"
+                    );
+                    return Err(CallError::useless(RECORDS, self.peer.id(), why));
+                }
             } else if bytes.is_empty() {
                 break;
             } else {

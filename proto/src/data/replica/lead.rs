@@ -4,13 +4,15 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use super::kept::{Member, Members, Place, Policy};
-use super::{MAX_MEMBERS, Out, Refused, Replica, Say, wire};
+use super::{MAX_MEMBERS, Out, Pace, Refused, Replica, Say, wire};
 use crate::identity::EntityId;
 use crate::log::Run;
-use crate::time::Instant;
+use crate::time::{Duration, Instant};
 
 /// Most nodes that it sends to: members, and those that do not know yet that they are none any more.
 const MAX_FOLLOWERS: usize = 4 * MAX_MEMBERS;
+/// After so many [rounds](Rounds) that were no shorter than the one before, a node is as close as it gets. One may be for a restart.
+const SETBACKS: u8 = 3;
 
 /// What only a leader knows. It ends with the lead.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -71,37 +73,42 @@ pub(super) struct Progress {
     /// What it was told to be committed.
     told: u64,
     pub flow: Flow,
-    round: Round,
+    rounds: Rounds,
 }
 
 /// How a node catches up while the voters change, as in section 4.2.1 of Ongaro's thesis. The first round ends when it has the newest list,
 /// and each further one when it has what came during the one before.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-struct Round {
-    /// The position at which the first one ends, and this one.
+struct Rounds {
+    /// The position at which the first one ends.
     first: u64,
-    end: u64,
-    /// How many records it lacked when this one began.
-    lag: u64,
+    /// Where the present one ends, and when it began; `None`: it has caught up.
+    present: Option<(u64, Instant)>,
+    /// How long the last one took, and how many were no shorter than the one before them.
+    took: Option<Duration>,
+    setbacks: u8,
 }
 
-impl Round {
+impl Rounds {
     /// The node has the records up to `matched`, and the leader those up to `last`.
-    fn go_on(&mut self, first: u64, matched: u64, last: u64) {
+    fn go_on(&mut self, now: Instant, pace: &Pace, first: u64, matched: u64, last: u64) {
         if self.first != first {
-            *self = Self { first, end: first, lag: u64::MAX };
+            *self = Self { first, present: Some((first, now)), ..Self::default() };
         }
-        if self.lag > 0 && matched >= self.end {
-            // One that is further away than the others lags for as long as records come.
-            let lag =
-                Some(last.saturating_sub(matched)).filter(|lag| *lag < self.lag && !planted!(VoteEarly));
-            *self = Self { first, end: lag.map_or(first, |_| last), lag: lag.unwrap_or(0) };
-        }
+        let Some((_, since)) = self.present.filter(|(end, _)| matched >= *end) else { return };
+        let took = now.since(since);
+        let setbacks = self.setbacks.saturating_add(self.took.is_some_and(|before| took >= before).into());
+        // One that is further away than the voters, or has a slower disk, lags for as long as records come.
+        let is_steady = setbacks >= SETBACKS && took <= pace.limits.most();
+        *self = if matched >= last || took <= pace.patience() || is_steady || planted!(VoteEarly) {
+            Self { first, ..Self::default() }
+        } else {
+            Self { first, present: Some((last, now)), took: Some(took), setbacks }
+        };
     }
 
-    /// Whether it lacks nothing, or has stopped coming closer.
-    const fn is_over(self, first: u64) -> bool {
-        self.first == first && self.lag == 0
+    const fn are_over(self, first: u64) -> bool {
+        self.first == first && self.present.is_none()
     }
 }
 
@@ -213,7 +220,7 @@ impl Replica {
         if has_left || !self.hears_majority() || self.is_stranded() {
             return self.stop(out);
         }
-        self.count_rounds();
+        self.count_rounds(now);
         if self.may_change()
             && let Some(members) = self.next_members()
         {
@@ -270,7 +277,7 @@ impl Replica {
             next,
             told: 0,
             flow: Flow::Ask,
-            round: Round::default(),
+            rounds: Rounds::default(),
         };
         Some(progress.entry(node).or_insert(new))
     }
@@ -337,7 +344,7 @@ impl Replica {
         let progress = self.lead.progress.get_mut(&node)?;
         if progress.replica != replica {
             (progress.replica, progress.matched, progress.common) = (replica, 0, None);
-            progress.round = Round::default();
+            progress.rounds = Rounds::default();
         }
         Some(progress)
     }
@@ -413,10 +420,13 @@ impl Replica {
         self.lead.begins.max(self.kept.newest().0)
     }
 
-    fn count_rounds(&mut self) {
+    fn count_rounds(&mut self, now: Instant) {
         let (members, listed, last) = (self.members(), self.listed(), self.last().position);
         if !members.has_all_voters() || members.voters().any(|it| !members.aim.contains(&(it.node, true))) {
-            self.lead.progress.values_mut().for_each(|it| it.round.go_on(listed, it.matched, last));
+            self.lead
+                .progress
+                .values_mut()
+                .for_each(|it| it.rounds.go_on(now, &self.pace, listed, it.matched, last));
         }
     }
 
@@ -429,7 +439,7 @@ impl Replica {
         let mut next = list.clone();
         // Whoever comes learns first. Records may wait for a voter, so it becomes one only when it has caught up.
         let has_caught_up =
-            |node: &EntityId| progress(node).is_some_and(|now| now.round.is_over(self.listed()));
+            |node: &EntityId| progress(node).is_some_and(|now| now.rounds.are_over(self.listed()));
         let is_missing = |node: &EntityId| !list.iter().any(|member| member.node == *node);
         let mut missing = aim.iter().filter(|(node, _)| is_missing(node));
         let new = missing.find_map(|(node, _)| Some((*node, progress(node)?.replica)));

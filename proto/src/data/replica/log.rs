@@ -162,6 +162,8 @@ struct Other {
     is_up: bool,
     /// It has other records than those that are committed here. So it has another log, whatever the number of that.
     has_diverged: bool,
+    /// The most voters that it has said its side has.
+    most_voters: u8,
     /// What it has said of its own records, and whether it was told the same of those here.
     lineage: Lineage,
     knows_lineage: bool,
@@ -185,6 +187,11 @@ struct Other {
 }
 
 impl Other {
+    /// Whether one of the two has found that they have diverged.
+    const fn is_apart(&self) -> bool {
+        self.has_diverged || matches!(self.stand, Some(Stand::Diverged(..)))
+    }
+
     /// It has another log from now on, so nothing counts that it has said of this one.
     fn part(&mut self) {
         (self.is_up, self.feed, self.room) = (false, Feed::default(), Room::Enough);
@@ -331,12 +338,12 @@ impl Replicated {
             let is_opened = matches!(stand, Stand::Keeps(_)) && !replica.is_unfit && !self.mending.is_renewed;
             status.is_jammed = is_member && is_opened && self.waits_for_snapshot(replica);
             let is_stranger = |other: &Other| {
-                other.has_diverged || matches!(other.stand, Some(Stand::Keeps(log)) if log != replica.log)
+                other.is_apart() || matches!(other.stand, Some(Stand::Keeps(log)) if log != replica.log)
             };
             status
                 .strangers
                 .extend(self.others.iter().filter(|(_, other)| is_stranger(other)).map(|(node, _)| node));
-            status.is_outnumbered = self.is_outnumbered();
+            status.is_outnumbered = self.is_outnumbered(replica);
         } else {
             status.awaited.extend(self.shown.iter().flatten().filter(|node| self.is_mute(node)));
         }
@@ -368,6 +375,8 @@ impl Replicated {
         match what {
             Link::Up(link) => {
                 self.down(now, node);
+                // It may have been given another disk.
+                self.mending.ask_again(&node);
                 self.others.insert(node, Other { link, ..Other::default() });
                 if self.steering.site != Site::default() {
                     self.send(node, &Message::Site(self.steering.site.clone()));
@@ -669,6 +678,9 @@ impl Replicated {
 
     fn came(&mut self, now: Instant, from: EntityId, message: Message) {
         let Some(other) = self.others.get_mut(&from) else { return };
+        if let Message::Hello(Stand::Diverged(_, voters)) = message {
+            other.most_voters = other.most_voters.max(voters);
+        }
         match message {
             // It was recovered, and has another log now.
             Message::Hello(stand) if other.is_up && other.stand != Some(stand) => {
@@ -713,10 +725,10 @@ impl Replicated {
             Phase::Keeping(_, stand) => *stand,
             _ => return,
         };
-        let (mut new, estranged) = (Vec::new(), self.estranged());
+        let (mut new, voters) = (Vec::new(), self.led_voters());
         for (node, other) in &mut self.others {
             let told = match own {
-                Stand::Keeps(_) if other.has_diverged => estranged,
+                Stand::Keeps(log) if other.is_apart() => Stand::Diverged(log, voters),
                 own => own,
             };
             if other.told.replace(told) != Some(told) {

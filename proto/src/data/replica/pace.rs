@@ -15,6 +15,10 @@ impl Timeouts {
         let least = least.max(Duration::from_millis(10));
         Self { least, most: most.max(least) }
     }
+
+    pub(super) const fn most(self) -> Duration {
+        self.most
+    }
 }
 
 impl Default for Timeouts {

@@ -58,8 +58,8 @@ pub struct Status {
     pub damaged: Vec<Range<u64>>,
     /// Nodes that keep another log under the same name; or other confirmed records, as a voter has forgotten some.
     pub strangers: Vec<EntityId>,
-    /// Whether it is connected to at least as many strangers of the second kind as there are copies on its own side, itself among them.
-    /// Nothing tells users the two sides apart, so it serves them no events meanwhile.
+    /// Whether a stranger of the second kind has a leader, too, and at least as many voters. Nothing tells users the two sides apart, so
+    /// this node serves no events to others meanwhile.
     pub is_outnumbered: bool,
     /// The folds for which a majority of the voters keeps records, as far as this node has seen since it opened the log.
     pub folds: Vec<String>,

@@ -5,13 +5,14 @@ use alloc::vec::Vec;
 use core::mem::discriminant;
 
 use super::pull::{Lack, Need, PATIENCE, Search, placed};
-use super::{Phase, Replicated};
+use super::{Other, Phase, Replicated};
 use crate::identity::EntityId;
 use crate::replica::upkeep::Answer;
 use crate::replica::{Frame, In, Members, Place, Say};
 use crate::time::Instant;
 
-/// So many more seconds a copy without a vote gives an archive that has stopped amid the records before a base.
+/// So many more seconds a copy without a vote gives an archive that has stopped amid the records before a base; and any copy gives a
+/// member that is heard, and does not answer.
 const RESTART: u8 = 60;
 
 /// A BASE or a hole that waits: the records up to its end may still be there, and else snapshots have to stand in for them.
@@ -141,10 +142,14 @@ impl Replicated {
         let votes = |members: &Members| members.voters().any(|voter| voter.replica == replica.copy());
         let awaits_archive = matches!(self.archive, Some((_, 1..)))
             && matches!(&base.frame.say, Say::Base { members, .. } if !votes(members));
-        // The leader is waited for as long as it leads.
-        let awaits_leader = base.search.lack_of(&base.leader) == Some(Lack::Late);
+        // The leader is waited for as long as it leads. Others count as heard, too, while this node is cut off for less than its `silence`.
+        let is_awaited = |(node, it): (&EntityId, &Other)| {
+            base.search.lack_of(node) == Some(Lack::Late)
+                && (*node == base.leader || replica.hears(node) && !it.standing.hangs && base.idle <= RESTART)
+        };
+        let awaits_answer = self.others.iter().any(is_awaited);
         let is_gone = base.sources.iter().all(|node| base.search.lack_of(node) == Some(Lack::ForGood));
-        if is_gone || base.idle > PATIENCE && !awaits_archive && !awaits_leader {
+        if is_gone || base.idle > PATIENCE && !awaits_archive && !awaits_answer {
             (base.search, base.has_searched) = (Search::default(), true);
         }
     }
@@ -154,6 +159,10 @@ impl Replicated {
         let (Phase::Keeping(replica, _), Some(base)) = (&mut self.phase, &mut self.base) else { return };
         if base.has_searched || from != replica.committed + 1 || base.frame.term != replica.term() {
             return;
+        }
+        if node == base.leader && base.search.lack_of(&node) == Some(Lack::Late) {
+            // This node may have been cut off, so the silence of the others has said nothing.
+            base.idle = 0;
         }
         match answer {
             Answer::Records { term, runs } => {

@@ -49,6 +49,11 @@ impl Mending {
         self.damaged.values().filter_map(|damage| damage.search.due).chain(self.due).min()
     }
 
+    /// See [`Search::ask_again`].
+    pub fn ask_again(&mut self, node: &EntityId) {
+        self.damaged.values_mut().for_each(|damage| damage.search.ask_again(node));
+    }
+
     /// Nothing is fetched for this reader any more.
     pub fn give_up(&mut self, reader: u64) {
         self.damaged.retain(|_, damage| {

@@ -121,6 +121,11 @@ impl Search {
         self.passed.insert(node, lack);
     }
 
+    /// What this member has said does not count any more.
+    pub fn ask_again(&mut self, node: &EntityId) {
+        self.passed.remove(node);
+    }
+
     /// Why this member has not given the record, if it has had its turn.
     pub fn lack_of(&self, node: &EntityId) -> Option<Lack> {
         self.passed.get(node).copied()

@@ -407,11 +407,11 @@ impl Replicated {
             return Some(None);
         }
         // One whose disk may not take the snapshots would be chosen and replaced again and again, and one that is slower than the log
-        // would leave no voter to spare. They are looked at until that is over.
+        // would leave no voter to spare. They are looked at until that is over. Nobody knows how old records from before this term are.
         others.retain(|node| {
             let matched = replica.lead.matched(node).unwrap_or(0);
             self.others.get(node).is_some_and(|other| other.room == Room::Enough)
-                && matched >= replica.kept.outline.base.position
+                && matched >= replica.lead.begins.max(replica.kept.outline.base.position)
                 && self.steering.commits.age(now, matched) < STEADY
         });
         better(&others).map(Some)

@@ -1,6 +1,6 @@
 //! A copy keeps its [`Lineage`](crate::replica::Lineage) up to date, tells the others, and parts from those whose own contradicts it.
 
-use super::{Message, Other, Phase, Replicated, Stand, Told};
+use super::{Message, Other, Phase, Replica, Replicated, Stand, Told};
 use crate::log::Run;
 use crate::replica::lineage::Reign;
 use crate::time::Instant;
@@ -43,20 +43,25 @@ impl Replicated {
         }
     }
 
-    /// See [`Status::is_outnumbered`](crate::replica::Status::is_outnumbered).
-    pub(super) fn is_outnumbered(&self) -> bool {
-        // Only one of the two may have seen the other's records. Once it is recovered, it has a number of its own.
-        let is_twin = |it: &&Other| {
-            it.stand == Some(self.estranged())
-                || it.has_diverged && it.stand == Some(Stand::Keeps(self.disk.summary.log))
-        };
-        let others = || self.others.values();
-        others().filter(is_twin).count() > others().filter(|it| it.is_up).count() && !planted!(StrayServes)
+    /// How many vote on its side of a fork; 0 while it hears no leader.
+    pub(super) fn led_voters(&self) -> u8 {
+        match &self.phase {
+            Phase::Keeping(replica, _) if replica.hears_leader() => replica.members().voters().count() as u8,
+            _ => 0,
+        }
     }
 
-    /// What copies of this log say to one that has diverged from them.
-    pub(super) fn estranged(&self) -> Stand {
-        Stand::Keeps((!self.disk.summary.log).max(1))
+    /// See [`Status::is_outnumbered`](crate::replica::Status::is_outnumbered).
+    pub(super) fn is_outnumbered(&self, replica: &Replica) -> bool {
+        let own = replica.members().voters().count();
+        let outnumbers = |it: &Other| match it.stand {
+            // It stays the greater side through its elections. An equal one may only have taken a moment to miss its majority.
+            Some(Stand::Diverged(log, voters)) if log == replica.log => {
+                usize::from(it.most_voters) > own || usize::from(voters) >= own.max(1)
+            }
+            _ => false,
+        };
+        self.others.values().any(outnumbers) && !planted!(StrayServes)
     }
 
     /// Whether it has found one more stranger. A copy that has not come as far as the fork goes by its leader: else it would fetch
