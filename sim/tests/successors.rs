@@ -171,3 +171,51 @@ fn a_distant_member_gets_its_vote_though_it_lags_for_as_long_as_records_come() {
     all.run_for(secs(30));
     assert_eq!(voters(&mut all, 0), [0, 1]);
 }
+
+/// The learner 3 is down when the leader 2 dies, and is named in its place. Its first batch has small records, and comes at once.
+#[test]
+fn a_member_that_was_away_since_the_election_catches_up_before_it_votes() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    elect(&mut all, 2);
+    all.open([3], |log| log);
+    write(&mut all, 3, 1);
+    [2, 3].into_iter().for_each(|host| all.crash(host));
+    all.run_for(secs(5));
+    elect(&mut all, 0);
+    name(&mut all, &[0, 1, 3]);
+    (0..2_000).for_each(|_| _ = all.append(0));
+    write(&mut all, 0, 1_500);
+    for host in 0..3 {
+        all.world.set_links(host, 3, &LinkConfig { rate: Some(40_000_000), ..LinkConfig::delay(MS) });
+    }
+    all.start(3);
+    all.open([3], |log| log);
+    let log = all.log(0);
+    let lag = || log.status().members.iter().find(|it| it.node == id(3) && it.votes).map(|it| it.lag);
+    all.world.eventually(secs(60), "it votes", |_| lag().is_some()).unwrap();
+    assert!(matches!(lag(), Some(Some(..10))), "it lacks {:?} records", lag());
+}
+
+/// Both voters append as fast as the log takes it. Each record waits for machine 1, which thus has all that is committed.
+#[test]
+fn a_voter_that_is_gone_can_be_left_out_while_writers_fill_the_link() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    elect(&mut all, 0);
+    all.crash(2);
+    all.world.set_links(0, 1, &LinkConfig { rate: Some(1_500_000), ..LinkConfig::delay(MS) });
+    for host in 0..2 {
+        let log = all.log(host);
+        all.begin(host, async move {
+            loop {
+                _ = log.append(RECORD);
+                rt::sleep(30 * MS).await;
+            }
+        });
+    }
+    all.run_for(secs(20));
+    name(&mut all, &[0, 1]);
+    let log = all.log(0);
+    all.world.eventually(secs(300), "two vote", |_| log.status().voters().count() == 2).unwrap();
+}

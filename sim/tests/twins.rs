@@ -271,3 +271,26 @@ fn new_readers_do_not_move_a_subscriber_from_the_majority_to_a_stranger() {
     all.run_for(secs(60));
     assert_eq!(*got.lock().unwrap(), ["real 1", "real 2", "real 3"]);
 }
+
+/// The stranger had one of the three votes, and machine 2 is down when it meets machine 1.
+#[test]
+fn a_lone_stranger_serves_nobody_while_the_greater_side_has_no_leader() {
+    let mut all = with_a_stranger(|_| {});
+    let real = channel(&mut all, 1);
+    let got = subscribe(&mut all, 3);
+    [0, 2].into_iter().for_each(|host| all.crash(host));
+    all.run_for(secs(5));
+    all.start(0);
+    all.open([0], |log| log);
+    all.run_for(secs(20));
+    assert_eq!((all.status(0).strangers, all.status(1).leader), (vec![id(1)], None));
+    let stray = channel(&mut all, 0);
+    all.run_for(secs(20));
+    publish(&mut all, 0, &stray, &["stray 1", "stray 2"]);
+    all.run_for(secs(10));
+    all.start(2);
+    all.open([2], |log| log);
+    publish(&mut all, 1, &real, &["real 1", "real 2", "real 3"]);
+    all.run_for(secs(60));
+    assert_eq!(*got.lock().unwrap(), ["real 1", "real 2", "real 3"]);
+}

@@ -426,7 +426,8 @@ async fn tend(
             }
         }
     };
-    _ = rt::first(group.closed(), connect).await;
+    // Each future around it would hold it twice.
+    _ = rt::first(group.closed(), Box::pin(connect)).await;
     // The status of a copy that has failed names no log.
     if group.status().log.is_some() || group.end() > 0 {
         node.replicas.close(&name, number);

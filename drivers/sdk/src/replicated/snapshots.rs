@@ -76,7 +76,9 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
     };
     let (group, wishes) = (group.clone(), shelf.wishes.clone());
     drop(rt::spawn_on(mesh.rt(), async move {
-        _ = rt::first(group.closed(), rt::first(keeper.run(&asked, &told), grace)).await;
+        // Each future around it would hold it twice.
+        let run = Box::pin(keeper.run(&asked, &told));
+        _ = rt::first(group.closed(), rt::first(run, grace)).await;
         // Nobody waits for an answer.
         asked.close();
         while asked.try_recv().is_ok() {}

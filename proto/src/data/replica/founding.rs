@@ -33,8 +33,8 @@ pub enum Stand {
     Renews,
     /// Its disk has a copy of this one.
     Keeps(u64),
-    /// The same, with other committed records than the node to which it says so. Its side has so many voters; 0 while it has no leader.
-    Diverged(u64, u8),
+    /// The same, with other committed records than the node to which it says so. Its side has so many voters, and a leader or none.
+    Diverged(u64, u8, bool),
 }
 
 /// A log that a node begins to keep.

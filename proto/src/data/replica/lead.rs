@@ -76,11 +76,11 @@ pub(super) struct Progress {
     rounds: Rounds,
 }
 
-/// How a node catches up while the voters change, as in section 4.2.1 of Ongaro's thesis. The first round ends when it has the newest list,
-/// and each further one when it has what came during the one before.
+/// How a node catches up while the voters change, as in section 4.2.1 of Ongaro's thesis. A round ends when it has the newest list,
+/// and what was committed when that round began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 struct Rounds {
-    /// The position at which the first one ends.
+    /// The position of the list for which they count.
     first: u64,
     /// Where the present one ends, and when it began; `None`: it has caught up.
     present: Option<(u64, Instant)>,
@@ -90,10 +90,11 @@ struct Rounds {
 }
 
 impl Rounds {
-    /// The node has the records up to `matched`, and the leader those up to `last`.
-    fn go_on(&mut self, now: Instant, pace: &Pace, first: u64, matched: u64, last: u64) {
+    /// The node has the records up to `matched`. Those that are not committed do not count: every voter may lack them.
+    fn go_on(&mut self, now: Instant, pace: &Pace, first: u64, matched: u64, committed: u64) {
+        let last = committed.max(first);
         if self.first != first {
-            *self = Self { first, present: Some((first, now)), ..Self::default() };
+            *self = Self { first, present: Some((last, now)), ..Self::default() };
         }
         let Some((_, since)) = self.present.filter(|(end, _)| matched >= *end) else { return };
         let took = now.since(since);
@@ -421,12 +422,12 @@ impl Replica {
     }
 
     fn count_rounds(&mut self, now: Instant) {
-        let (members, listed, last) = (self.members(), self.listed(), self.last().position);
+        let (members, listed, committed) = (self.members(), self.listed(), self.committed);
         if !members.has_all_voters() || members.voters().any(|it| !members.aim.contains(&(it.node, true))) {
             self.lead
                 .progress
                 .values_mut()
-                .for_each(|it| it.rounds.go_on(now, &self.pace, listed, it.matched, last));
+                .for_each(|it| it.rounds.go_on(now, &self.pace, listed, it.matched, committed));
         }
     }
 

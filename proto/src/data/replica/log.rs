@@ -162,8 +162,8 @@ struct Other {
     is_up: bool,
     /// It has other records than those that are committed here. So it has another log, whatever the number of that.
     has_diverged: bool,
-    /// The most voters that it has said its side has.
-    most_voters: u8,
+    /// It has said that its side has a leader.
+    was_led: bool,
     /// What it has said of its own records, and whether it was told the same of those here.
     lineage: Lineage,
     knows_lineage: bool,
@@ -678,9 +678,7 @@ impl Replicated {
 
     fn came(&mut self, now: Instant, from: EntityId, message: Message) {
         let Some(other) = self.others.get_mut(&from) else { return };
-        if let Message::Hello(Stand::Diverged(_, voters)) = message {
-            other.most_voters = other.most_voters.max(voters);
-        }
+        other.was_led |= matches!(message, Message::Hello(Stand::Diverged(.., true)));
         match message {
             // It was recovered, and has another log now.
             Message::Hello(stand) if other.is_up && other.stand != Some(stand) => {
@@ -725,10 +723,10 @@ impl Replicated {
             Phase::Keeping(_, stand) => *stand,
             _ => return,
         };
-        let (mut new, voters) = (Vec::new(), self.led_voters());
+        let (mut new, (voters, is_led)) = (Vec::new(), self.side());
         for (node, other) in &mut self.others {
             let told = match own {
-                Stand::Keeps(log) if other.is_apart() => Stand::Diverged(log, voters),
+                Stand::Keeps(log) if other.is_apart() => Stand::Diverged(log, voters, is_led),
                 own => own,
             };
             if other.told.replace(told) != Some(told) {

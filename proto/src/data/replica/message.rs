@@ -81,7 +81,7 @@ impl Wire for Message {
                 3 => Stand::Keeps(r.u64("log")?),
                 4 => Stand::Names(r.u64("log")?),
                 5 => Stand::Renews,
-                6 => Stand::Diverged(r.u64("log")?, r.u8("voters")?),
+                kind @ 6..=7 => Stand::Diverged(r.u64("log")?, r.u8("voters")?, kind == 7),
                 _ => return Err(DecodeError::Invalid("stand")),
             }),
             SITE => {
@@ -140,8 +140,9 @@ impl Wire for Message {
                 let (kind, log) = match *stand {
                     Stand::Blank => return w.put(&[HELLO, 0]),
                     Stand::Renews => return w.put(&[HELLO, 5]),
-                    Stand::Diverged(log, voters) => {
-                        return w.put(&[HELLO, 6]).and_then(|()| w.u64(log)).and_then(|()| w.u8(voters));
+                    Stand::Diverged(log, voters, is_led) => {
+                        w.put(&[HELLO, 6 + u8::from(is_led)])?;
+                        return w.u64(log).and_then(|()| w.u8(voters));
                     }
                     Stand::Proposes(log) => (1, log),
                     Stand::Pledged(log) => (2, log),

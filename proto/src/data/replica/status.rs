@@ -58,8 +58,8 @@ pub struct Status {
     pub damaged: Vec<Range<u64>>,
     /// Nodes that keep another log under the same name; or other confirmed records, as a voter has forgotten some.
     pub strangers: Vec<EntityId>,
-    /// Whether a stranger of the second kind has a leader, too, and at least as many voters. Nothing tells users the two sides apart, so
-    /// this node serves no events to others meanwhile.
+    /// Whether a stranger of the second kind has a leader, too, and at least as many voters; or several, while this copy is the only one.
+    /// Nothing tells users the two sides apart, so this node serves no events to others meanwhile.
     pub is_outnumbered: bool,
     /// The folds for which a majority of the voters keeps records, as far as this node has seen since it opened the log.
     pub folds: Vec<String>,

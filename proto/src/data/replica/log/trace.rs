@@ -43,21 +43,21 @@ impl Replicated {
         }
     }
 
-    /// How many vote on its side of a fork; 0 while it hears no leader.
-    pub(super) fn led_voters(&self) -> u8 {
-        match &self.phase {
-            Phase::Keeping(replica, _) if replica.hears_leader() => replica.members().voters().count() as u8,
-            _ => 0,
-        }
+    /// How many vote on its side of a fork, and whether it hears a leader.
+    pub(super) fn side(&self) -> (u8, bool) {
+        let Phase::Keeping(replica, _) = &self.phase else { return (0, false) };
+        (replica.members().voters().count() as u8, replica.hears_leader())
     }
 
     /// See [`Status::is_outnumbered`](crate::replica::Status::is_outnumbered).
     pub(super) fn is_outnumbered(&self, replica: &Replica) -> bool {
         let own = replica.members().voters().count();
         let outnumbers = |it: &Other| match it.stand {
-            // It stays the greater side through its elections. An equal one may only have taken a moment to miss its majority.
-            Some(Stand::Diverged(log, voters)) if log == replica.log => {
-                usize::from(it.most_voters) > own || usize::from(voters) >= own.max(1)
+            Some(Stand::Diverged(log, voters, is_led)) if log == replica.log => {
+                // A greater side stays so through its elections. One that has had no leader counts only against a lone voter, which
+                // needs no second fault to go on from an old disk.
+                let is_greater = usize::from(voters) > own && (it.was_led || own == 1);
+                is_greater || is_led && usize::from(voters) >= own
             }
             _ => false,
         };
