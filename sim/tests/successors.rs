@@ -13,7 +13,7 @@ use crate::dropouts::voters;
 use crate::holes::elect;
 use crate::mended::{LOG, write};
 
-const RECORD: [u8; 40_000] = [7; 40_000];
+const RECORD: &[u8] = &[7; 40_000];
 
 /// The log has 12 MB, and takes 0.4 MB a second. Machine 3 is new, and gets 1 MB a second. The longest time that a receipt takes while
 /// it is given a vote, in a log that has had so many voters.

@@ -91,7 +91,7 @@ fn channel(all: &mut Machines, host: u32) -> Channel {
 fn publish(all: &mut Machines, host: u32, plant: &Channel, texts: &'static [&str]) {
     let plant = plant.clone();
     all.on(host, async move {
-        texts.iter().for_each(|text| _ = plant.publish("plant", text).expect("room"));
+        texts.iter().for_each(|text| plant.publish("plant", text).expect("room"));
         plant.stored().await.expect("they are committed");
     });
 }

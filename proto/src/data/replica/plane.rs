@@ -651,7 +651,7 @@ mod tests {
             let (mut plane, mut here) = (ReplicaPlane::new(EntityId([1; 32])), Here::default());
             plane.handle(now, In::Up(peer, EntityId([2; 32]), Incarnation { epoch: 1, random: 0 }));
             plane.command(now, Command::Open { seat: 1, name: "orders".into(), silence: PAUSE });
-            plane.handle(now, In::Opened(peer, lane, b"\x01orders"));
+            plane.handle(now, In::Opened(peer, lane, b"\x02orders"));
             assert_eq!(heard(&mut plane, &mut here), [Link::Up(1)]);
             plane.handle(now, In::Msg(peer, lane, 0, b"\0one"));
             assert_eq!(heard(&mut plane, &mut here), [Link::Came(Bytes::from_static(b"one"))]);
@@ -672,7 +672,7 @@ mod tests {
         let (mut plane, mut here) = (ReplicaPlane::new(EntityId([1; 32])), Here::default());
         plane.handle(now, In::Up(peer, EntityId([2; 32]), Incarnation { epoch: 1, random: 0 }));
         plane.command(now, Command::Open { seat: 1, name: "orders".into(), silence: PAUSE });
-        plane.handle(now, In::Opened(peer, forge::lane(0, 0, KIND), b"\x01orders"));
+        plane.handle(now, In::Opened(peer, forge::lane(0, 0, KIND), b"\x02orders"));
         assert_eq!(heard(&mut plane, &mut here), [Link::Up(1)]);
         plane.handle(now, In::Silent(peer));
         assert_eq!((heard(&mut plane, &mut here), here.complaints), ([Link::Silent].into(), 1));
