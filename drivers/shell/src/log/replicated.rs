@@ -543,6 +543,9 @@ impl Task {
             match what {
                 Link::Up(_) => _ = self.linked.insert(node),
                 Link::Down => _ = self.linked.remove(&node),
+                Link::Speaks(version) => {
+                    tracing::warn!(log = %self.how.name, %node, version, "a node speaks another version of replication, and is not heard: update all members");
+                }
                 _ => {}
             }
             self.copy.handle_link(self.shared.runtime.now(), node, what);

@@ -384,6 +384,7 @@ impl Replicated {
             }
             Link::Rtt(rtt) => self.measured(node, rtt),
             Link::Down => self.down(now, node),
+            Link::Speaks(_) => {}
             Link::Silent | Link::Back => {
                 let Some(other) = self.others.get_mut(&node) else { return };
                 (other.is_silent, self.steering.placed) = (what == Link::Silent, None);

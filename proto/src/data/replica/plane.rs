@@ -98,6 +98,8 @@ pub enum Link {
     Rtt(Duration),
     /// A message came.
     Came(Bytes),
+    /// They cannot talk, as its program speaks this other version. Told once for each association.
+    Speaks(u8),
 }
 
 /// What the plane tells a log.
@@ -116,6 +118,8 @@ struct Seat {
     name: String,
     silence: Duration,
     wanted: BTreeSet<EntityId>,
+    /// Connected nodes that speak another version.
+    foreign: BTreeSet<EntityId>,
 }
 
 /// A node, and a log that is open here.
@@ -266,6 +270,7 @@ impl ReplicaPlane {
         for key in self.lines_to(node).map(|(key, _)| *key).collect::<Vec<_>>() {
             self.remove(key, None);
         }
+        self.seats.values_mut().for_each(|seat| _ = seat.foreign.remove(&node));
         if !planted!(SilenceStays) {
             self.silence.hear(node, true);
         }
@@ -288,12 +293,18 @@ impl ReplicaPlane {
             self.changed.insert(node);
             return;
         }
-        let name = head.strip_prefix(&[VERSION]).and_then(|name| core::str::from_utf8(name).ok());
+        let name = head.get(1..).and_then(|name| core::str::from_utf8(name).ok());
         let (Some(node), Some(seat)) = (self.nodes.get(&peer), name.and_then(|name| self.names.get(name)))
         else {
             return self.closing.push((lane, OVER));
         };
         let key = (*node, *seat);
+        if let Some(version) = head.first().copied().filter(|version| *version != VERSION) {
+            if self.seats.get_mut(seat).is_some_and(|seat| seat.foreign.insert(key.0)) {
+                self.tell(key, Link::Speaks(version));
+            }
+            return self.closing.push((lane, OVER));
+        }
         // Where both open one, that of the smaller id stays.
         if self.me < key.0 && self.lines.get(&key).is_some_and(|line| line.is_own) {
             return self.closing.push((lane, OVER));
@@ -496,7 +507,8 @@ impl Plane for ReplicaPlane {
                     self.command(now, Command::Close { seat: earlier });
                 }
                 self.names.insert(name.clone(), seat);
-                self.seats.insert(seat, Seat { name, silence, wanted: BTreeSet::new() });
+                self.seats
+                    .insert(seat, Seat { name, silence, wanted: BTreeSet::new(), foreign: BTreeSet::new() });
             }
             Command::Want { seat, nodes } => {
                 let Some(open) = self.seats.get_mut(&seat) else { return };
@@ -641,6 +653,20 @@ mod tests {
     fn heard(plane: &mut ReplicaPlane, here: &mut Here) -> Vec<Link> {
         plane.drain(here);
         core::iter::from_fn(|| plane.poll_event()).map(|event| event.what).collect()
+    }
+
+    #[test]
+    fn a_log_hears_once_for_each_association_that_a_node_speaks_another_version() {
+        let now = Instant::ZERO;
+        let (mut plane, mut here) = (ReplicaPlane::new(EntityId([1; 32])), Here::default());
+        plane.command(now, Command::Open { seat: 1, name: "orders".into(), silence: PAUSE });
+        for peer in [forge::peer(1, 1), forge::peer(2, 1)] {
+            let lanes = [0, 1].map(|number| forge::lane(number, 0, KIND));
+            plane.handle(now, In::Up(peer, EntityId([2; 32]), Incarnation { epoch: 1, random: 0 }));
+            lanes.iter().for_each(|lane| plane.handle(now, In::Opened(peer, *lane, b"\x01orders")));
+            assert_eq!(heard(&mut plane, &mut here), [Link::Speaks(1)]);
+            assert_eq!(mem::take(&mut here.closed), lanes.map(|lane| (lane, OVER)));
+        }
     }
 
     /// Also if it closes the lane right behind its message.
