@@ -213,13 +213,13 @@ fn the_events_of_a_disk_come_once_although_the_channel_was_in_memory_in_between(
     }
 }
 
-/// The subscriber had five events, of which the backup has two.
+/// The subscriber had five events, of which the backup has two. If it asks late, the channel has seven by then.
 #[test]
 fn a_subscriber_that_is_ahead_of_a_backup_hears_of_a_loss_and_gets_the_new_events() {
     // It remembers where it stood in the durable channel if that was in memory once.
-    for was_in_memory in [false, true] {
+    for (was_in_memory, asks_late) in [(false, false), (true, false), (false, true), (true, true)] {
         let (mut all, items) = subscribed("plant");
-        let heard = all.begin(0, read(items, secs(60)));
+        let heard = all.begin(0, read(items, secs(100)));
         let publishes = |all: &mut Machines, is_durable: bool, events: std::ops::Range<u32>| {
             let opening = all.node(1).channel("plant");
             all.on(1, async move {
@@ -248,8 +248,12 @@ fn a_subscriber_that_is_ahead_of_a_backup_hears_of_a_loss_and_gets_the_new_event
         for (content, path) in &backup {
             disk.put(path, content);
         }
+        all.world.partition(&[0], &[1], asks_late);
         all.start(1);
         publishes(&mut all, true, 10..15);
+        all.world.partition(&[0], &[1], false);
+        let opening = all.node(1).channel("plant").durable();
+        let _plant = all.on(1, async { opening.open().await.unwrap() });
         let number = |item: &Item| match item {
             Item::Event(event) => Some(event.json::<u32>().unwrap()),
             _ => None,

@@ -221,9 +221,17 @@ class Vectors(unittest.TestCase):
             frame += varint(len(stands)) + b"".join(little(shard, 2) + it for shard, it in enumerate(stands))
             return frame + varint(len(names)) + b"".join(map(lengthy, names))
 
-        at, age, names = little(4, 8) + little(17, 8), varint(1_500_000), [b"plant/*"]
+        def position(minor: int, anchor: int) -> bytes:
+            return little(4, 8) + little(minor, 8) + little(anchor, 4)
+
+        total = 0
+        for word in [0xA7, 1, (3 - 17) % 2**64]:
+            total = ((total << 32 | total >> 32) ^ word) * 0x9E3779B97F4A7C15 % 2**64
+        anchor = (total >> 34) * 4 + 2
+        at, age, names = position(17, 0), varint(1_500_000), [b"plant/*"]
         made = {
             "oldest, at": read(0, [b"\0", b"\1" + at], []),
+            "anchored": read(0, [b"\1" + position(17, anchor), b"\1" + position(16, anchor + 1)], []),
             "the last": read(1, [b"\2" + varint(2) + age], names),
             "since": read(2, [b"\3" + age], names),
             "amid the last": read(2, [b"\4" + varint(2) + at + varint(70)], names),

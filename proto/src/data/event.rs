@@ -1,7 +1,9 @@
 //! What events and records are called: their producer's number for deduplication, their place for reading, the name that they are
 //! published under.
 
+use core::cmp::Ordering;
 use core::fmt;
+use core::hash::{Hash, Hasher};
 use core::str::FromStr;
 
 use serde::{Deserialize, Serialize};
@@ -126,22 +128,93 @@ impl Wire for EventId {
 /// | JetStream | nanoseconds since 1970 when the stream was created | stream sequence |
 /// | mesh | incarnation of the serving bus | number of the event, from 1 |
 ///
+/// A keeper in the mesh that was put back to a backup gives its positions to other events. So a position from the mesh also has an *anchor*: a
+/// fingerprint of the event that was there, by which the keeper notices a reader of another history. Cursors and serde keep it. It plays no
+/// part in comparisons, and is not printed.
+///
 /// Printed as `major-minor`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Position {
     /// The coarse part.
     pub major: u64,
     /// The fine part.
     pub minor: u64,
+    /// 0: none. With the bit [`NEXT`] it is that of the event behind this position.
+    #[serde(default)]
+    pub(crate) anchor: u32,
 }
+
+/// See [`Position::anchor`].
+const NEXT: u32 = 1;
 
 impl Position {
     /// Before everything.
-    pub const START: Self = Self { major: 0, minor: 0 };
+    pub const START: Self = Self::new(0, 0);
 
-    /// A position of these parts.
+    /// A position of these parts, without an anchor.
     pub const fn new(major: u64, minor: u64) -> Self {
-        Self { major, minor }
+        Self { major, minor, anchor: 0 }
+    }
+
+    /// Right before the event of the mesh that lies here, and anchored at that.
+    #[must_use]
+    pub const fn before(self) -> Self {
+        let anchor = if self.anchor == 0 || self.anchor & NEXT != 0 { 0 } else { self.anchor | NEXT };
+        Self { minor: self.minor.saturating_sub(1), anchor, ..self }
+    }
+
+    /// Whether a loss from here to there leads back: the reader has had events that their keeper does not have, and begins again.
+    pub const fn rewinds_to(self, to: Self) -> bool {
+        self.major == to.major && to.minor < self.minor
+    }
+
+    /// With the anchor of the event that has this id. All events of a run have the same one, wherever that is cut.
+    pub(crate) const fn of(self, id: EventId) -> Self {
+        // Fibonacci hashing (Knuth, TAOCP 6.4). It has to tell accidents apart, not lies.
+        const fn mix(sum: u64, word: u64) -> u64 {
+            (sum.rotate_left(32) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        }
+        let sum = mix(mix(mix(0, id.producer.0), id.incarnation), id.seq.wrapping_sub(self.minor));
+        Self { anchor: ((sum >> 34) as u32) << 2 | 2, ..self }
+    }
+
+    /// The position of the event at which it is anchored, if it is.
+    pub(crate) fn anchored_at(self) -> Option<Self> {
+        let minor = self.minor.checked_add((self.anchor & NEXT).into()).filter(|_| self.anchor != 0)?;
+        Some(Self { minor, anchor: self.anchor & !NEXT, ..self })
+    }
+
+    const fn key(&self) -> (u64, u64) {
+        (self.major, self.minor)
+    }
+}
+
+impl PartialEq for Position {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        self.key() == other.key()
+    }
+}
+
+impl Eq for Position {}
+
+impl Ord for Position {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.key().cmp(&other.key())
+    }
+}
+
+impl PartialOrd for Position {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Hash for Position {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.key().hash(state);
     }
 }
 
@@ -157,7 +230,7 @@ impl FromStr for Position {
     fn from_str(text: &str) -> Result<Self, BadText> {
         let parse = || {
             let (major, minor) = text.split_once('-')?;
-            Some(Self { major: decimal(major)?, minor: decimal(minor)? })
+            Some(Self::new(decimal(major)?, decimal(minor)?))
         };
         parse().ok_or(BadText("position"))
     }

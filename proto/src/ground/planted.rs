@@ -205,6 +205,7 @@ bugs! {
     DropoutAwaited: "a learner that was chosen for a vote is waited for though it has gone",
     RenewalBlank: "a copy that is being recovered or restored counts as none, and a log is founded beside it",
     StrayServes: "a machine that was put back serves its own events in the name of the log",
+    AnchorIgnored: "a reader that comes from another history of a log goes on at the same position",
     VoteEarly: "a new member votes as soon as it has the records that were there when it came",
     AskedOnce: "a member that lacks one record is not asked for later ones",
     // From here on of the plane that joins the machines of the mesh: see `of_plane`.

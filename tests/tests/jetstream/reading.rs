@@ -212,7 +212,7 @@ fn a_stream_that_ends_before_its_reader_is_an_error() {
         let bus = bus(JetStream::new(server.url())).await;
         emit(&bus, 0..5).await;
         let page = bus.poll(PollRequest::new()).await.expect("a page");
-        let beyond = Position { minor: 50 * 100_000, ..page.events[4].position };
+        let beyond = Position::new(page.events[4].position.major, 50 * 100_000);
         // As after a loss of power: the server gives the same sequences again.
         let cursor = Cursor::from_iter([(0, beyond)]);
         let why = bus.poll(PollRequest::new().cursor(cursor)).await.expect_err("not silence");
@@ -307,7 +307,7 @@ fn a_shard_that_cannot_be_read_does_not_hold_up_the_others() {
         soon("flush", bus.flush()).await.expect("flushed");
         let page = bus.poll(PollRequest::new()).await.expect("a page");
         let at = page.cursor.get(1).expect("an event was read");
-        let beyond = Cursor::from_iter([(1, Position { minor: 50 * 100_000, ..at })]);
+        let beyond = Cursor::from_iter([(1, Position::new(at.major, 50 * 100_000))]);
         let mut all = bus.subscribe_with(ReadOptions::new().cursor(beyond)).await.expect("room");
         let (mut told, mut events) = (0, 0);
         while told == 0 || events < 3 {

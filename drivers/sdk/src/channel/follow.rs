@@ -13,7 +13,7 @@ use futures_util::StreamExt;
 use futures_util::task::AtomicWaker;
 use net_proto::authority::Grant;
 use net_proto::bus::mesh::{
-    BusPlane, Command, EACH, Event, IN_LOG, IN_NO_LOG, MAX_NAME, Part, Run, Stand, Until, Why,
+    BusPlane, Command, EACH, Event, IN_LOG, IN_NO_LOG, MAX_NAME, Part, Stand, Until, Why,
 };
 use net_proto::bus::{MAX_EVENT, Position};
 use net_proto::codec::Wire;
@@ -159,6 +159,9 @@ impl Stands {
 
     /// Notes where the reader stands behind a part, and leaves out what it had, or heard of as lost.
     fn take(&mut self, mut part: Part) -> Part {
+        if part.rewinds() {
+            *self = Self::default();
+        }
         let is_empty = part.runs.is_empty();
         let moved = |upto: Position| self.at.is_some_and(|at| at.major != upto.major);
         if part.lost.is_some_and(|(from, upto)| from == upto && !part.more || moved(upto)) {
@@ -183,10 +186,7 @@ impl Stands {
             }
             part.runs.retain(|(_, run)| !run.is_empty());
         }
-        let end = |(first, run): &(Position, Run)| {
-            Position::new(first.major, first.minor + u64::from(run.len()) - 1)
-        };
-        let end = part.runs.last().map(end);
+        let end = part.runs.last().and_then(|(first, run)| run.positions(*first).next_back());
         self.seen = end.or(self.seen);
         if !is_behind {
             self.at = end.or(part.lost.map(|(_, upto)| upto)).or(self.at);
@@ -477,18 +477,11 @@ impl Follower {
         }
     }
 
-    /// Takes the place of a follower of another member, which began where this one did, and `stands` there by now. What this one has told
-    /// so far, its `first` part, it tells again, without what the other one had.
-    pub fn take_over(&mut self, stands: Stands, first: Option<Part>) {
-        let rest = std::mem::take(&mut self.told);
-        self.stands = stands;
-        for told in first.map(|part| Told::Joined(part, stands)).into_iter().chain(rest) {
-            self.told.push_back(match told {
-                Told::Joined(part, _) => Told::Joined(self.stands.take(part), self.stands),
-                Told::Part(part, _) => Told::Part(self.stands.take(part), self.stands),
-                other => other,
-            });
-        }
+    /// Takes the place of a follower of another member, which `stands` there by now. It asks anew, as only its member can tell whether it
+    /// has the same events up to there; and waits for that without a word.
+    pub fn take_over(&mut self, stands: Stands) {
+        (self.stands, self.reading, self.joined, self.refused) = (stands, None, false, Some(Why::Ahead));
+        self.told.clear();
     }
 
     /// Asks the publisher. `false`: the mesh does not know it any more.
@@ -594,7 +587,7 @@ impl Follower {
         }
         let before = match (first.lost, first.runs.first()) {
             (Some((from, upto)), _) => (from == upto).then_some(upto),
-            (None, run) => run.map(|(at, _)| Position::new(at.major, at.minor - 1)),
+            (None, run) => run.map(|(at, _)| at.before()),
         };
         let lost = before.filter(|before| before.minor > 0).map(|before| (Position::START, before));
         let part = Part { shard: 0, lost, more: true, runs: Vec::new() };
@@ -676,15 +669,18 @@ impl Follower {
             // Somebody else of this node lost a right, and the lane was cut for all.
             why if was_admitted && why.is_denied() => {}
             why => {
+                // A member of a log finds out by itself if there is more to it.
+                let is_lagging = why == Why::Ahead && self.is_replicated();
                 if self.refused.replace(why) != Some(why) {
                     self.joined = false;
                     self.told.push_back(Told::Refused(why));
-                    // A member of a log only lags behind.
-                    if why == Why::Ahead && !self.is_replicated() {
+                    if why == Why::Ahead && !is_lagging {
                         self.rewind();
                     }
                 }
-                self.pause = self.pause.max(REFUSED);
+                if !is_lagging {
+                    self.pause = self.pause.max(REFUSED);
+                }
             }
         }
     }
@@ -741,7 +737,7 @@ impl Reading {
 fn waited(stand: Stand, known: Duration) -> Stand {
     let known = u64::try_from(known.saturating_sub(MARGIN + known / 1_000).as_micros()).unwrap_or(u64::MAX);
     match stand {
-        Stand::At(Position::START) => Stand::Waited(0, Stand::ALWAYS, known),
+        Stand::At(at) if at == Position::START => Stand::Waited(0, Stand::ALWAYS, known),
         _ if known == 0 => stand,
         Stand::Last(n, age) => Stand::Waited(n, age, known),
         Stand::Since(age) => Stand::Waited(0, age, known),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use async_channel::Sender;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, unfold};
-use net_proto::bus::mesh::{Part, Why};
+use net_proto::bus::mesh::Why;
 use net_proto::identity::EntityId;
 
 use super::follow::{Follower, Key, Stands, Start, Told, Unread, opening};
@@ -23,8 +23,6 @@ const AGAIN: Duration = Duration::from_secs(5);
 
 /// A member that is read, and how it hears that the mesh does not show it any more.
 type Reading = (Follower, Sender<()>);
-/// One that is to be read instead, with its first part if it has given that.
-type Successor = (Reading, Option<Part>);
 
 struct Reader {
     mesh: Mesh,
@@ -41,7 +39,7 @@ struct Reader {
     reading: Option<Reading>,
     looks: Looks,
     /// A better member is asked meanwhile.
-    trial: Option<BoxFuture<'static, Option<Successor>>>,
+    trial: Option<BoxFuture<'static, Option<Reading>>>,
     /// Members that were of no use since the last one was.
     failed: BTreeSet<EntityId>,
     /// Whether it was told that the channel is read.
@@ -111,11 +109,11 @@ fn is_of_another(told: &Told, log: Mark) -> bool {
 }
 
 /// Asks a member until it has what the reader had. Who `is_behind` does not wait for that to go there: the follower asks on by itself.
-async fn try_out(mut reading: Reading, log: Mark, is_behind: bool) -> Option<Successor> {
+async fn try_out(mut reading: Reading, log: Mark, is_behind: bool) -> Option<Reading> {
     loop {
         match reading.0.next().await.filter(|told| !is_of_another(told, log))? {
-            Told::Joined(part, _) => return Some((reading, Some(part))),
-            Told::Refused(Why::Ahead) if is_behind => return Some((reading, None)),
+            Told::Joined(part, _) if !part.rewinds() => return Some(reading),
+            Told::Refused(Why::Ahead) if is_behind => return Some(reading),
             Told::Refused(Why::Ahead) => {}
             _ => return None,
         }
@@ -123,7 +121,7 @@ async fn try_out(mut reading: Reading, log: Mark, is_behind: bool) -> Option<Suc
 }
 
 /// Waits until a trial has ended well. Dropping the future leaves it to the next one.
-async fn passed(trial: &mut Option<BoxFuture<'static, Option<Successor>>>) -> Successor {
+async fn passed(trial: &mut Option<BoxFuture<'static, Option<Reading>>>) -> Reading {
     if let Some(under_way) = trial {
         let successor = under_way.await;
         *trial = None;
@@ -179,8 +177,8 @@ impl Reader {
                     self.reading = None;
                     continue;
                 }
-                Err(Err(Err((mut reading, first)))) => {
-                    reading.0.take_over(self.begins.2, first);
+                Err(Err(Err(mut reading))) => {
+                    reading.0.take_over(self.begins.2);
                     self.reading = Some(reading);
                     continue;
                 }

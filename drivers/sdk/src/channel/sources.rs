@@ -29,6 +29,7 @@ use crate::{Mesh, NodeWatch, offers, rt};
 const GRACE: Duration = Duration::from_millis(50);
 
 /// What a subscription learns next.
+#[expect(clippy::large_enum_variant, reason = "nearly all are the large one")]
 pub(super) enum News {
     /// Of a channel; `None`: it is not read any more.
     Of(Key, Option<Told>),

@@ -133,6 +133,9 @@ pub enum Item {
     /// Events that the publisher discarded before this subscriber got them, or lost in a restart: those after `from`, up to `to`. Some of
     /// them may have had other names.
     ///
+    /// If `to` lies [before](Position::rewinds_to) `from`, this subscriber has had events that the publisher does not have, as when that was put
+    /// back to a backup. All that it keeps follows, also what came before.
+    ///
     /// If both are (0, 0), so much was waiting to be read that publishers were not asked for a while: channels that were open only in that
     /// time are missed. `publisher` is this node then, and `channel` what it subscribed to.
     Lost {
@@ -175,8 +178,8 @@ pub enum Item {
     /// Its publisher does not let this node read it. It is asked again after a second, then less often, at least every 5 s.
     ///
     /// With [`Why::Ahead`] a durable channel has lost events that this subscriber had, as when it was put back to a backup. [`Item::Lost`]
-    /// follows, and then all that the channel keeps, also what came before. Of a channel in a replicated log it only says that the members in
-    /// reach lag behind this subscriber: nothing is lost, and it reads on when one has caught up.
+    /// follows, and then all that the channel keeps, also what came before. Of a channel in a replicated log it says that the members in
+    /// reach lag behind this subscriber: it reads on when one has caught up, and gets [`Item::Lost`] only if that still lacks its events.
     Refused {
         /// Who.
         publisher: EntityId,
@@ -338,7 +341,7 @@ impl Subscription {
             self.turn.as_ref().is_some_and(|(key, _)| (&key.0, &key.1) == (publisher, channel))
         };
         let next = self.items.iter().find_map(|item| match item {
-            Item::Event(event) => Some(Position::new(event.position.major, event.position.minor - 1)),
+            Item::Event(event) => Some(event.position.before()),
             Item::Lost { publisher, channel, from, .. } if has_turn(publisher, channel) => Some(*from),
             _ => None,
         });
@@ -449,6 +452,9 @@ impl Subscription {
                 {
                     self.earlier.entry(key.clone()).or_default().put(from);
                 }
+                if part.rewinds() {
+                    self.earlier.remove(&key);
+                }
                 if let Some(earlier) = self.earlier.get(&key) {
                     earlier.leave_out(&mut part);
                 }
@@ -458,11 +464,11 @@ impl Subscription {
                 self.items.extend(lost.map(|(from, to)| Item::Lost { publisher, channel, from, to }));
                 for (at, run) in runs {
                     let name: Arc<str> = run.name().into();
-                    self.items.extend(run.events().zip(at.minor..).map(|(event, minor)| {
+                    self.items.extend(run.events().zip(run.positions(at)).map(|(event, position)| {
                         Item::Event(Event {
                             name: name.clone(),
                             publisher,
-                            position: Position::new(at.major, minor),
+                            position,
                             stamp: event.stamp,
                             bytes: run.share(event.body),
                         })

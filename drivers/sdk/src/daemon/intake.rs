@@ -54,7 +54,11 @@ impl News {
                 Some(Self { from: (from, at), change, what })
             }
             // Channels that nobody can name may have been missed: no source has a position by that.
-            Item::Lost { publisher, channel, from: Position::START, to: Position::START } => {
+            Item::Lost { publisher, channel, from, to } if [from, to] == [Position::START; 2] => {
+                Some(Self::beside(had, source(publisher, &channel), Event::Lost { publisher, channel }))
+            }
+            // Other events have positions that the daemon has had, and nobody can tell which.
+            Item::Lost { publisher, channel, from, to } if from.rewinds_to(to) => {
                 Some(Self::beside(had, source(publisher, &channel), Event::Lost { publisher, channel }))
             }
             Item::Lost { publisher, channel, from: last, to } => {

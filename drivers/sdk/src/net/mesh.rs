@@ -564,8 +564,8 @@ fn page(part: Part) -> Page {
     let Part { shard, lost, more, runs } = part;
     let mut events = Vec::with_capacity(runs.iter().map(|(_, run)| run.len() as usize).sum());
     for (at, run) in &runs {
-        events.extend(run.events().zip(at.minor..).map(|(event, minor)| Incoming {
-            position: Position::new(at.major, minor),
+        events.extend(run.events().zip(run.positions(*at)).map(|(event, position)| Incoming {
+            position,
             id: Some(run.id(shard, event.seq)),
             stamp: event.stamp,
             raw: run.share(event.body),

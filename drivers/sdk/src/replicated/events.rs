@@ -382,6 +382,8 @@ impl Keeper {
             self.watch(Some(&given), Some(&was_slow)).await
         };
         let records = rt::first(self.submit(&is_slow), self.follow(reading, &given));
+        let told =
+            async { rt::first(told, Box::pin(self.inquire(&given))).await.unwrap_or_else(|ended| ended) };
         let rest = rt::first(served, told);
         let (Ok(Ok(ended) | Err(ended)) | Err(Ok(ended) | Err(ended))) = rt::first(records, rest).await;
         if let Err(why) = ended {
@@ -626,6 +628,28 @@ impl Keeper {
         }
     }
 
+    /// Whenever readers are ahead of this member, finds out whether that is because it lags.
+    async fn inquire(&self, given: &AtomicU64) -> Result<(), LogError> {
+        loop {
+            let (call, name) = (self.feed.number(), self.name.clone());
+            let due =
+                self.ports.call(|answer| Command::Replicated { call, name, what: Keeping::Doubt { answer } });
+            due.await.map_err(|_| LogError::Closed)?;
+            // Each question is a record.
+            pause(&self.log.mesh, CUT_OFF).await;
+            self.has_latest(Some(given)).await?;
+        }
+    }
+
+    /// Waits until the plane was `given` all that is committed now. The position of that.
+    async fn has_latest(&self, given: Option<&AtomicU64>) -> Result<u64, LogError> {
+        let end = self.log.latest().await?;
+        while given.is_some_and(|given| given.load(Ordering::Relaxed) < end) {
+            pause(&self.log.mesh, AGAIN).await;
+        }
+        Ok(end)
+    }
+
     /// Who else serves the events.
     fn servers(&self) -> impl Iterator<Item = Server> {
         let mesh = &self.log.mesh;
@@ -703,10 +727,7 @@ impl Keeper {
         let mut had = None;
         loop {
             let since = rt::now();
-            let end = self.log.latest().await?;
-            while given.is_some_and(|given| given.load(Ordering::Relaxed) < end) {
-                pause(&self.log.mesh, AGAIN).await;
-            }
+            let end = self.has_latest(given).await?;
             // While nothing comes it lacks nothing, however long the question takes.
             if !self.is_late(since) || had.replace(end) == Some(end) {
                 break;

@@ -25,7 +25,8 @@ pub enum Item {
     /// An event.
     Event(StoredEvent),
     /// Events are gone that this reader has not seen: those after `from`, up to and including `to`. An engine that lost its
-    /// memory cannot say whether there were any: a reader that goes on there is told so all the same.
+    /// memory cannot say whether there were any: a reader that goes on there is told so all the same. If `to` lies
+    /// [before](Position::rewinds_to) `from`, the reader has had events that the engine does not have, and gets all that it keeps once more.
     Lost {
         /// The shard.
         shard: Shard,

@@ -7,19 +7,21 @@ use core::fmt;
 use core::str::FromStr;
 
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
-use crate::data::event::{BadText, MAX_SHARDS, Position, Shard};
+use crate::data::event::{BadText, MAX_SHARDS, Position, Shard, decimal};
 use crate::identity::{base32, unbase32};
 
 /// Where a reader stands in each shard. A shard without an entry is read from its oldest event.
 ///
 /// Its readable form, which [`fmt::Display`] prints and [`str::parse`] reads, is `net-cursor-1` and,
-/// for each shard in ascending order, a space and `shard@major-minor`. Its token is what to store.
+/// for each shard in ascending order, a space and `shard@major-minor`, with `/anchor` if its [`Position`] has one. Its token is what to store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cursor {
     at: BTreeMap<Shard, Position>,
 }
 
-const VERSION: u8 = 1;
+/// The versions of the wire form: without any anchor, and with some.
+const PLAIN: u8 = 1;
+const ANCHORED: u8 = 2;
 const TEXT: &str = "net-cursor-1";
 
 impl Cursor {
@@ -51,6 +53,10 @@ impl Cursor {
         self.at.is_empty()
     }
 
+    fn version(&self) -> u8 {
+        if self.iter().any(|(_, at)| at.anchor != 0) { ANCHORED } else { PLAIN }
+    }
+
     /// A short text to store: the wire form with four bytes of its BLAKE3 hash, in base 32.
     #[must_use]
     pub fn token(&self) -> String {
@@ -75,7 +81,10 @@ impl Cursor {
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(TEXT)?;
-        self.iter().try_for_each(|(shard, at)| write!(f, " {shard}@{at}"))
+        self.iter().try_for_each(|(shard, at)| match at.anchor {
+            0 => write!(f, " {shard}@{at}"),
+            anchor => write!(f, " {shard}@{at}/{anchor}"),
+        })
     }
 }
 
@@ -89,13 +98,16 @@ impl FromStr for Cursor {
             let mut at = BTreeMap::new();
             for word in words {
                 let (shard, position) = word.split_once('@')?;
-                let shard =
-                    u16::try_from(crate::data::event::decimal(shard)?).ok().filter(|s| *s < MAX_SHARDS)?;
+                let shard = u16::try_from(decimal(shard)?).ok().filter(|s| *s < MAX_SHARDS)?;
                 // Ascending, so that there is one text for each cursor.
                 if at.last_key_value().is_some_and(|(last, _)| *last >= shard) {
                     return None;
                 }
-                at.insert(shard, position.parse().ok()?);
+                let (position, anchor) = match position.split_once('/') {
+                    Some((position, anchor)) => (position, decimal(anchor).filter(|anchor| *anchor > 0)?),
+                    None => (position, 0),
+                };
+                at.insert(shard, Position { anchor: anchor.try_into().ok()?, ..position.parse().ok()? });
             }
             Some(Self { at })
         };
@@ -108,7 +120,7 @@ impl Wire for Cursor {
 
     fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let version = r.u8("version")?;
-        if version != VERSION {
+        if !matches!(version, PLAIN | ANCHORED) {
             return Err(DecodeError::UnknownCritical(version.into()));
         }
         let value = r.varint("count")?;
@@ -122,18 +134,22 @@ impl Wire for Cursor {
             if shard >= MAX_SHARDS || at.last_key_value().is_some_and(|(last, _)| *last >= shard) {
                 return Err(DecodeError::NotCanonical("shards"));
             }
-            at.insert(shard, Position::new(r.u64("major")?, r.u64("minor")?));
+            let (major, minor) = (r.u64("major")?, r.u64("minor")?);
+            let anchor = if version == ANCHORED { r.u32("anchor")? } else { 0 };
+            at.insert(shard, Position { major, minor, anchor });
         }
-        Ok(Self { at })
+        Some(Self { at }).filter(|it| it.version() == version).ok_or(DecodeError::NotCanonical("version"))
     }
 
     fn encode(&self, w: &mut Writer<'_>) -> Result<(), BufferTooSmall> {
-        w.u8(VERSION)?;
+        let version = self.version();
+        w.u8(version)?;
         w.varint(self.at.len() as u64)?;
         self.iter().try_for_each(|(shard, at)| {
             w.u16(shard)?;
             w.u64(at.major)?;
-            w.u64(at.minor)
+            w.u64(at.minor)?;
+            if version == ANCHORED { w.u32(at.anchor) } else { Ok(()) }
         })
     }
 }
@@ -150,11 +166,12 @@ impl FromIterator<(Shard, Position)> for Cursor {
 #[doc(hidden)]
 pub fn samples() -> Vec<Cursor> {
     let at = Position::new;
-    let entries: [&[(Shard, Position)]; 4] = [
+    let entries: [&[(Shard, Position)]; 5] = [
         &[],
         &[(0, at(1, 7))],
         &[(0, at(0, 1)), (3, at(u64::MAX, u64::MAX))],
         &[(1, at(1_700_000_000_000, 5)), (2, at(0, 0)), (MAX_SHARDS - 1, at(2, 2))],
+        &[(0, at(1, 7)), (1, Position { anchor: 906, ..at(1, 9) })],
     ];
     entries.iter().map(|e| e.iter().copied().collect()).collect()
 }
@@ -174,6 +191,10 @@ mod tests {
         }
         assert_eq!(samples()[1].to_string(), "net-cursor-1 0@1-7");
         assert_eq!(samples()[1].token(), "aeaqaaabaaaaaaaaaaaaoaaaaaaaaaaayr3t2ya", "golden");
+        // Cursors are equal whatever their anchors.
+        let text = "net-cursor-1 0@1-7 1@1-9/906";
+        let token = text.parse::<Cursor>().unwrap().token();
+        assert_eq!(Cursor::from_token(&token).unwrap().to_string(), text);
     }
 
     #[test]
@@ -203,7 +224,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn forms_are_canonical(bytes in proptest::collection::vec(any::<u8>(), 0..80), text in "(net-cursor-1)?[ 0-9@-]{0,24}") {
+        fn forms_are_canonical(bytes in proptest::collection::vec(any::<u8>(), 0..80), text in "(net-cursor-1)?[ 0-9@/-]{0,24}") {
             crate::codec::check_canonical::<Cursor>(&bytes);
             if let Ok(cursor) = text.parse::<Cursor>() {
                 prop_assert_eq!(cursor.to_string(), text.trim());

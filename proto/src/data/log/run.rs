@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer, varint_len};
-use crate::data::event::{EventId, MAX_EVENT, ProducerId, Shard, name};
+use crate::data::event::{EventId, MAX_EVENT, Position, ProducerId, Shard, name};
 
 /// Most events of a run.
 pub const MAX_RUN: u32 = 1 << 16;
@@ -89,6 +89,13 @@ impl Run {
     /// The name of one of its events.
     pub const fn id(&self, shard: Shard, seq: u64) -> EventId {
         EventId { producer: self.producer, incarnation: self.incarnation, shard, seq }
+    }
+
+    /// The positions of its events, with their anchors, if the first one lies there.
+    pub fn positions(&self, first: Position) -> impl DoubleEndedIterator<Item = Position> + use<> {
+        let first = first.of(self.id(0, self.seq));
+        (0..self.count)
+            .map(move |index| Position { minor: first.minor.saturating_add(index.into()), ..first })
     }
 
     /// The part of it behind the first `skip` events: at most `events`, and about `bytes` of them but at

@@ -4,12 +4,15 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use serde::Serialize;
+
 use super::wire::{Frame, Until, Why, cost, may_get_lost};
-use super::{EACH, Event, PART, Part, Role, Way};
+use super::{EACH, Event, PART, Role, Way};
 use crate::authority::{No, Pass, Right};
-use crate::bus::MAX_EVENT;
+use crate::bus::{MAX_EVENT, Position, Shard};
 use crate::identity::EntityId;
 use crate::lane::Effects;
+use crate::log::Run;
 use crate::session::Peer;
 use crate::time::Instant;
 
@@ -19,6 +22,32 @@ const MISSED: usize = 2 << 20;
 
 /// Where frames go: whose events, for what, of which name. It is copied for each run of events.
 pub(super) type Route = (EntityId, Role, Arc<str>);
+
+/// Events of one shard.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Part {
+    /// The shard.
+    pub shard: Shard,
+    /// Events that are gone, before `runs`: after the first position, up to the second. None, if they are the same: there the
+    /// reader stands. If events follow there, and it does not stand there yet, those up to there got lost on their way, or come later.
+    pub lost: Option<(Position, Position)>,
+    /// More are there already.
+    pub more: bool,
+    /// Runs with the position of their first event.
+    pub runs: Vec<(Position, Run)>,
+}
+
+impl Part {
+    /// What it uses up of the bytes that a reader has room for.
+    pub fn cost(&self) -> usize {
+        cost(&self.runs)
+    }
+
+    /// Whether its loss [leads back](Position::rewinds_to).
+    pub fn rewinds(&self) -> bool {
+        self.lost.is_some_and(|(from, to)| from.rewinds_to(to))
+    }
+}
 
 #[derive(Debug, Default)]
 struct Path {

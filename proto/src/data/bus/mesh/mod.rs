@@ -36,6 +36,7 @@ use crate::time::{Instant, Reason, earlier, nanos};
 pub use crate::data::event::MAX_NAME;
 pub use crate::log::{MAX_RUN, Run, RunBuilder, RunEvent, RunEvents};
 
+pub use client::Part;
 use client::{Client, Route};
 use group::Aside;
 use loose::Loose;
@@ -60,7 +61,7 @@ const LOOKS: usize = 4096;
 /// and at least so much.
 const LEAST_LOOKS: usize = 16;
 /// First byte of a lane's head.
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
 /// Second byte of that on which a keeper sends what may get lost. The others are roles.
 const LOOSE: u8 = 3;
 /// Bytes of events in one message there: it fits into a datagram, so that no more is lost with one.
@@ -290,8 +291,8 @@ pub enum Event {
         /// `None`: the name is not kept any more.
         image: Option<alloc::boxed::Box<Image>>,
     },
-    /// The answer to [`Keeping::Watch`].
-    Writes {
+    /// The answer to [`Keeping::Watch`], and to [`Keeping::Doubt`].
+    Due {
         /// The call.
         call: u64,
     },
@@ -381,27 +382,6 @@ pub enum Event {
         /// Why.
         why: Why,
     },
-}
-
-/// Events of one shard.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Part {
-    /// The shard.
-    pub shard: Shard,
-    /// Events that are gone, before `runs`: after the first position, up to the second. None, if they are the same: there the
-    /// reader stands. If events follow there, and it does not stand there yet, those up to there got lost on their way, or come later.
-    pub lost: Option<(Position, Position)>,
-    /// More are there already.
-    pub more: bool,
-    /// Runs with the position of their first event.
-    pub runs: Vec<(Position, Run)>,
-}
-
-impl Part {
-    /// What it uses up of the bytes that a reader has room for.
-    pub fn cost(&self) -> usize {
-        wire::cost(&self.runs)
-    }
 }
 
 /// Who goes first where the share of a turn is not enough for all.
@@ -981,7 +961,7 @@ impl Plane for BusPlane {
             Event::Hosted { call, .. }
             | Event::Records { call, .. }
             | Event::Image { call, .. }
-            | Event::Writes { call }
+            | Event::Due { call }
             | Event::Counts { call, .. }
             | Event::Part { call, .. }
             | Event::Lent { call, .. }

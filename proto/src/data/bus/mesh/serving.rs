@@ -20,7 +20,7 @@ use rights::Over;
 
 use super::disk::Writer;
 use super::group::Groups;
-use super::store::{Counts, Past, Place, Store};
+use super::store::{Counts, Lost, Past, Place, Store};
 use super::wire::{self, FOR_GUEST, Frame, IN_LOG, IN_NO_LOG, Stand, Until, Why, cost, may_get_lost};
 use super::{Hosting, Role, Way};
 use crate::authority::{Pass, Right};
@@ -245,6 +245,15 @@ impl Asked {
         (self.left, self.begun) = (self.events, false);
     }
 
+    /// Puts it in its place in a shard, and tells it so before any event.
+    fn begins(&mut self, index: usize, place: Place, lost: Lost, looks: &mut usize) -> Next {
+        let (call, shard) = (self.call, self.spots[index].0);
+        self.spots[index].1 = Spot::At(place);
+        (self.answered, self.bytes) = (true, self.bytes - cost(&[]) as i64);
+        *looks -= 1;
+        Next::Frame(Frame::Part { call, shard, lost, more: true, runs: Vec::new() })
+    }
+
     /// The next frame, with about `part` bytes of events at most. Shards that have nothing for it are looked at again when they are
     /// written.
     fn next(
@@ -269,12 +278,12 @@ impl Asked {
                 Spot::Asked(stand) => match store.place(now, shard, stand) {
                     // It hears first up to where these go. Else who is interrupted could not go on: by then others are the last.
                     Ok((place, lost)) if place.last > 0 => {
-                        let here = store.at(place.end - 1);
-                        self.spots[index].1 = Spot::At(place);
-                        (self.answered, self.bytes) = (true, self.bytes - cost(&[]) as i64);
-                        *looks -= 1;
-                        let (call, lost) = (self.call, lost.or(Some((here, here))));
-                        return Next::Frame(Frame::Part { call, shard, lost, more: true, runs: Vec::new() });
+                        let here = store.anchored(shard, store.at(place.end - 1));
+                        return self.begins(index, place, lost.or(Some((here, here))), looks);
+                    }
+                    // In a part of its own, which no event can make too long.
+                    Ok((place, lost @ Some((from, to)))) if follows && from.rewinds_to(to) => {
+                        return self.begins(index, place, lost, looks);
                     }
                     // It has to hear that it is admitted.
                     Ok((place, None)) if follows => (Place { told: None, ..place }, None),
@@ -312,7 +321,7 @@ impl Asked {
             place.next = found.next;
             if place.last > 0 && found.runs.is_empty() && lost.is_none() && place.next >= place.end {
                 // From here on it gets everything, and has to know that.
-                let here = store.at(place.next - 1);
+                let here = store.anchored(shard, store.at(place.next - 1));
                 (place.last, place.told, lost) = (0, Some(here.minor), Some((here, here)));
             } else if found.runs.is_empty() && lost.is_none() && found.more {
                 self.spots[index].1 = Spot::At(place);
@@ -332,7 +341,7 @@ impl Asked {
                     }
                     continue;
                 }
-                let here = store.at(place.next - 1);
+                let here = store.anchored(shard, store.at(place.next - 1));
                 (lost, place.told) = (Some((here, here)), Some(here.minor));
             }
             if let Some((at, run)) = found.runs.last().filter(|_| place.last == 0) {
@@ -924,6 +933,9 @@ impl Serving {
                         return Some(frame);
                     }
                     Next::Last(frame) => {
+                        if matches!(frame, Frame::Refused { why: Why::Ahead, .. }) {
+                            self.logs.doubt(&served.topic, &mut topic.store, asked);
+                        }
                         self.forget(way, |asked| asked.number == number);
                         return Some(frame);
                     }
@@ -947,9 +959,8 @@ impl Serving {
         let asked = reads.find(|asked| asked.call == *call && asked.follows())?;
         // What its reader has not got, it gives no room back for.
         asked.bytes += if frame.may_get_lost() { 0 } else { cost(runs) as i64 } - cost(&[]) as i64;
-        let before = Position::new(first.major, first.minor - 1);
-        let from = lost.filter(|(from, upto)| from != upto).map_or(before, |(from, _)| from);
-        let upto = Position::new(last.major, last.minor + u64::from(run.len()) - 1);
+        let from = lost.filter(|(from, upto)| from != upto).map_or(first.before(), |(from, _)| from);
+        let upto = run.positions(*last).next_back()?;
         let (call, shard, lost) = (*call, *shard, Some((from, upto)));
         Some(Frame::Part { call, shard, lost, more: false, runs: Vec::new() })
     }

@@ -1,5 +1,6 @@
 //! The events of one name that a node keeps: a bounded log per shard, and which events it has had.
 
+mod anchors;
 mod contents;
 
 use alloc::boxed::Box;
@@ -185,6 +186,7 @@ pub(super) struct Store {
     latest: BTreeMap<(ProducerId, Shard), u64>,
     /// What those who follow get may get lost on its way.
     pub loses: bool,
+    pub ahead: anchors::Ahead,
     counts: Counts,
     /// How often somebody looked for events.
     #[cfg(test)]
@@ -254,6 +256,7 @@ impl Store {
             clock: 0,
             latest: BTreeMap::new(),
             loses: false,
+            ahead: anchors::Ahead::default(),
             counts: Counts::default(),
             #[cfg(test)]
             looks: core::cell::Cell::default(),
@@ -442,6 +445,10 @@ impl Store {
         // Up to the last that gave way.
         let gone = self.at(base - 1);
         let begin = |lost: Lost| (Place::before(base, lost.map(|_| base - 1)), lost);
+        if let Some(event) = self.foreign(shard, stand)? {
+            // Nobody knows where the two histories part.
+            return Ok(begin(Some((event, gone))));
+        }
         // The last so many of each name come before that.
         let with_last = |last: u32, (recent, lost): (Place, Lost)| match last {
             0 => (recent, lost),
@@ -454,12 +461,14 @@ impl Store {
         let earlier = self.past.as_ref().and_then(|past| past.newest);
         Ok(match stand {
             // Nothing went before: the reader stands here, and learns what does from now on.
-            Stand::Oldest | Stand::At(Position::START) if next == 1 => begin(Some((gone, gone))),
+            _ if next == 1 && [Stand::Oldest, Stand::At(Position::START)].contains(&stand) => {
+                begin(Some((gone, gone)))
+            }
             Stand::Oldest => begin(None),
             Stand::At(at) if base == 1 && self.has_had_past(shard, at) => {
                 begin((next == 1).then_some((gone, gone)))
             }
-            Stand::At(Position::START) if base == 1 => begin(None),
+            Stand::At(at) if at == Position::START && base == 1 => begin(None),
             Stand::At(at) if at.major == self.major && at.minor >= next => return Err(Why::Ahead),
             Stand::At(at) if at.major == self.major && at.minor + 1 >= base => {
                 (Place::before(at.minor + 1, Some(at.minor)), None)
@@ -612,7 +621,10 @@ impl Store {
 
     /// Position of the newest event of each shard that has, or had, any.
     pub fn ends(&self) -> Vec<(Shard, Position)> {
-        self.shards.iter().map(|(shard, kept)| (*shard, Position::new(self.major, kept.next - 1))).collect()
+        self.shards
+            .iter()
+            .map(|(shard, kept)| (*shard, self.anchored(*shard, self.at(kept.next - 1))))
+            .collect()
     }
 
     pub fn counts(&self) -> Counts {

@@ -355,13 +355,17 @@ fn shard(r: &mut Reader<'_>) -> Result<Shard, DecodeError> {
     if shard < MAX_SHARDS { Ok(shard) } else { Err(DecodeError::Invalid("shard")) }
 }
 
+/// Bytes of a position.
+const POSITION: usize = 8 + 8 + 4;
+
 fn position(r: &mut Reader<'_>) -> Result<Position, DecodeError> {
-    Ok(Position::new(r.u64("major")?, r.u64("minor")?))
+    Ok(Position { major: r.u64("major")?, minor: r.u64("minor")?, anchor: r.u32("anchor")? })
 }
 
 fn put_position(w: &mut Writer<'_>, at: Position) -> Result<(), BufferTooSmall> {
     w.u64(at.major)?;
-    w.u64(at.minor)
+    w.u64(at.minor)?;
+    w.u32(at.anchor)
 }
 
 /// A varint of at most 32 bits.
@@ -378,10 +382,10 @@ impl Stand {
     const fn size(self) -> usize {
         1 + match self {
             Self::Oldest => 0,
-            Self::At(_) => 16,
+            Self::At(_) => POSITION,
             Self::Last(n, age) => varint_len(n as u64) + varint_len(age),
             Self::Since(age) => varint_len(age),
-            Self::Rest(n, _, upto) => varint_len(n as u64) + 16 + varint_len(upto),
+            Self::Rest(n, _, upto) => varint_len(n as u64) + POSITION + varint_len(upto),
             Self::Waited(n, age, known) => varint_len(n as u64) + varint_len(age) + varint_len(known),
         }
     }
@@ -529,9 +533,9 @@ impl Frame {
             Self::Give { .. } => 12,
             Self::Cancel { .. } | Self::Ask { .. } | Self::Done { .. } => 8,
             Self::Part { lost, runs, .. } => {
-                8 + 2 + 1 + if lost.is_some() { 32 } else { 0 } + runs_size(runs)
+                8 + 2 + 1 + if lost.is_some() { 2 * POSITION } else { 0 } + runs_size(runs)
             }
-            Self::Ends { ends, .. } => 8 + varint_len(ends.len() as u64) + ends.len() * 18,
+            Self::Ends { ends, .. } => 8 + varint_len(ends.len() as u64) + ends.len() * (2 + POSITION),
             Self::Take { group, names, .. } => {
                 8 + varint_len(group.len() as u64) + group.len() + 4 + 4 + names_size(names)
             }
@@ -696,6 +700,7 @@ impl Wire for Frame {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::data::event::{EventId, ProducerId};
     use crate::vectors::{check, hex};
     use proptest::prelude::*;
 
@@ -734,6 +739,7 @@ mod tests {
     #[test]
     fn reads_are_as_their_page_says() {
         let (at, age, plant) = (Position::new(4, 17), 1_500_000, &["plant/*"][..]);
+        let id = EventId { producer: ProducerId(0xa7), incarnation: 1, shard: 0, seq: 3 };
         let read = |until, stands: &[Stand], names: &[&str]| {
             let from = (0..).zip(stands.iter().copied()).collect();
             let names = names.iter().copied().map(String::from).collect();
@@ -744,6 +750,7 @@ mod tests {
         };
         let values = [
             ("oldest, at", read(Until::Now, &[Stand::Oldest, Stand::At(at)], &[])),
+            ("anchored", read(Until::Now, &[Stand::At(at.of(id)), Stand::At(at.of(id).before())], &[])),
             ("the last", read(Until::Some, &[Stand::Last(2, age)], plant)),
             ("since", read(Until::Cancelled, &[Stand::Since(age)], plant)),
             ("amid the last", read(Until::Cancelled, &[Stand::Rest(2, at, 70)], plant)),

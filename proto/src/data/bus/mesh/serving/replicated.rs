@@ -18,9 +18,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::super::disk::Writer as Waiter;
-use super::super::store::Contents;
+use super::super::store::{Contents, Store};
 use super::super::{Event, MAX_NAME, Run, RunBuilder};
-use super::{Frame, Hosting, Role, Serving, Way, Why, wake};
+use super::{Asked, Frame, Hosting, Role, Serving, Spot, Way, Why, wake};
 use crate::authority::No;
 use crate::bus::{EventId, MAX_EVENT, ProducerId, Shard};
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
@@ -77,7 +77,7 @@ pub enum Keeping {
     Others(Vec<EntityId>),
     /// Why this node may not write there itself, if so.
     Bar(Option<No>),
-    /// Answered by [`Event::Writes`] when it is time to tell [`Self::Bar`] again. That is never while this node writes nothing.
+    /// Answered by [`Event::Due`] when it is time to tell [`Self::Bar`] again. That is never while this node writes nothing.
     Watch {
         /// The number under which the answer comes.
         answer: u64,
@@ -101,6 +101,12 @@ pub enum Keeping {
     NoGroups,
     /// This member lags: it may be read, but lends nothing until it is told to [serve](Self::Serve) again.
     Late,
+    /// Answered by [`Event::Due`] when a reader has had events that this member lacks: it lags, or they are of another history. The next one
+    /// says that it has been given all that was committed at that answer.
+    Doubt {
+        /// The number under which the answer comes.
+        answer: u64,
+    },
 }
 
 /// What the records of a replicated log have come to for one name: it stands in for them as a snapshot.
@@ -195,6 +201,8 @@ struct Logged {
     has_failed: bool,
     is_asked: bool,
     own: Own,
+    /// Who waits for the answer to [`Keeping::Doubt`].
+    doubter: Option<u64>,
     /// What is not collected yet,
     records: VecDeque<Bytes>,
     /// and how many of those leave before there are new notes of groups.
@@ -229,7 +237,7 @@ impl Own {
     /// The answer to [`Keeping::Watch`], if it is time for that.
     fn watched(&mut self) -> Option<Event> {
         let is_due = self.is_due;
-        self.watcher.take_if(|_| is_due).map(|call| Event::Writes { call })
+        self.watcher.take_if(|_| is_due).map(|call| Event::Due { call })
     }
 }
 
@@ -283,6 +291,25 @@ impl Logs {
     /// Whether a name is kept, but not for other nodes.
     pub fn hides(&self, name: &str) -> bool {
         self.all.get(name).is_some_and(|logged| !logged.is_served)
+    }
+
+    /// A read was refused, as it is ahead of the events of a name.
+    pub fn doubt(&mut self, name: &str, store: &mut Store, asked: &Asked) {
+        if !self.has(name) {
+            return;
+        }
+        for (shard, spot) in &asked.spots {
+            if let Spot::Asked(stand) = spot {
+                store.doubt(*shard, *stand);
+            }
+        }
+        self.inquire(name, store);
+    }
+
+    /// Answers [`Keeping::Doubt`], if it is time for that.
+    fn inquire(&mut self, name: &str, store: &mut Store) {
+        let doubter = self.all.get_mut(name).and_then(|it| it.doubter.take_if(|_| store.ahead.inquire()));
+        self.told.extend(doubter.map(|call| Event::Due { call }));
     }
 
     /// Most bytes that it may come to hold beside the events.
@@ -348,6 +375,12 @@ impl Serving {
                 }
             }
             Keeping::Watch { answer } => logged.own.watcher = Some(answer),
+            Keeping::Doubt { answer } => {
+                let Some(topic) = self.topics.get_mut(&name) else { return };
+                logged.doubter = Some(answer);
+                topic.store.ahead.decide();
+                self.logs.inquire(&name, &mut topic.store);
+            }
             Keeping::Put { first, run, is_old } => {
                 let Some(topic) = self.topics.get_mut(&name) else { return };
                 let unix = self.disks.unix(now).filter(|_| is_old);
@@ -515,7 +548,7 @@ mod tests {
             };
             assert_eq!(tell(&mut serving, Keeping::Watch { answer: 2 }), None);
             serving.received(now, WAY, Some(Frame::Append { link: 3, shard: 0, first: 1, run: entry.run }));
-            assert_eq!(serving.poll_logs(), Some(Event::Writes { call: 2 }));
+            assert_eq!(serving.poll_logs(), Some(Event::Due { call: 2 }));
             let early = tell(&mut serving, Keeping::Collect);
             assert_eq!(early.is_some(), rest < STALE);
             let late = tell(&mut serving, Keeping::Bar(bar));
