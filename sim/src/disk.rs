@@ -255,11 +255,14 @@ impl Disk {
     }
 
     /// The power fails. Of what was not synced any part may have reached the medium; the seed picks
-    /// which. All handles are dead, all locks are gone.
+    /// which. All handles are dead, all locks are gone; nothing else happens to a disk that is [powered](DiskFault::Powered).
     pub fn crash(&self) {
         let mut medium = self.medium();
         medium.life += 1;
         medium.locks.clear();
+        if medium.faults.values().any(|fault| *fault == DiskFault::Powered) {
+            return;
+        }
         let torn = medium.faults.values().find_map(|f| match f {
             DiskFault::Torn(ppm) => Some(*ppm),
             _ => None,
@@ -770,6 +773,23 @@ mod tests {
             lengths.insert(disk.content("f").unwrap().len());
         }
         assert_eq!(lengths, BTreeSet::from([0, 1]));
+    }
+
+    #[test]
+    fn what_a_killed_program_has_not_synced_can_be_read_until_the_power_fails() {
+        let left = |key| {
+            let disk = Disk::new(1, key);
+            let mut holder = disk.hold();
+            open(&mut holder);
+            write(&mut holder, 0, b"x").unwrap();
+            disk.worsen(0, &DiskFault::Powered);
+            disk.crash();
+            assert!(sync(&mut holder).is_err() && disk.content("f").unwrap() == b"x");
+            disk.mend(0);
+            disk.crash();
+            disk.content("f").unwrap().len()
+        };
+        assert_eq!(BTreeSet::from_iter((0..40).map(left)), [0, 1].into());
     }
 
     #[test]

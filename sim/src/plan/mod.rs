@@ -150,6 +150,8 @@ pub enum DiskFault {
     Lost(u32),
     /// Of a write that was not synced a part survives a crash, cut at a sector.
     Torn(u32),
+    /// A crash ends only the program, as `kill -9` does. What was not synced can still be read, and may be lost with the power later.
+    Powered,
     /// A write lands at another place of its file.
     Misdirected(u32),
     /// One bit of a file turns over, now.

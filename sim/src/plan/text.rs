@@ -111,6 +111,7 @@ impl fmt::Display for What {
                 DiskFault::Lost(ppm) => write!(f, "disk {node} lost {}", percent(*ppm)),
                 DiskFault::Torn(ppm) => write!(f, "disk {node} torn {}", percent(*ppm)),
                 DiskFault::Misdirected(ppm) => write!(f, "disk {node} misdirected {}", percent(*ppm)),
+                DiskFault::Powered => write!(f, "disk {node} powered"),
                 DiskFault::Rot => write!(f, "disk {node} rot"),
                 DiskFault::Slow(by) => write!(f, "disk {node} slow {}", show(nanos(*by))),
             },
@@ -297,6 +298,7 @@ impl FromStr for Fault {
                     "lost" => DiskFault::Lost(w.percent()?),
                     "torn" => DiskFault::Torn(w.percent()?),
                     "misdirected" => DiskFault::Misdirected(w.percent()?),
+                    "powered" => DiskFault::Powered,
                     "rot" => DiskFault::Rot,
                     "slow" => DiskFault::Slow(w.time()?),
                     other => return Err(format!("a disk cannot be `{other}`")),
@@ -435,6 +437,7 @@ at 9s disk 3 errors 10% for 1s
 at 9s disk 3 full for 1s
 at 9s disk 3 lost 10% for 1s
 at 9s disk 3 torn 10% for 1s
+at 9s disk 3 powered for 1s
 at 9s disk 3 misdirected 10% for 1s
 at 9s disk 3 rot
 at 9s disk 3 slow 40ms for 1s

@@ -137,6 +137,13 @@ fn shape(plan: &mut Plan) {
     if work.has_workers && nodes >= 3 && rng.chance(700_000) {
         plan.faults.extend(hunt::lender(rng, plan));
     }
+    // The next program finds what the last one has not synced, and must promise nothing by that.
+    for node in 0..nodes {
+        if rng.chance(300_000) {
+            let lasting = plan.time * rng.range(3, 10) as u32 / 10;
+            plan.faults.push(Fault::new(Duration::ZERO, lasting, What::Disk(node, DiskFault::Powered)));
+        }
+    }
 }
 
 /// Faults after which a copy needs others for more than the newest records, or may believe so.

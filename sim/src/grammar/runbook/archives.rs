@@ -24,10 +24,15 @@ pub(super) fn join(op: &mut Operator, archives: [u32; 2]) -> Outcome {
         elects(op, next)?;
     }
     health::check(op)?;
+    let had = op.book.of(archives[0], |it| it.report.read.clone());
+    let were_bare = archives.map(|node| op.setup(node).is_bare);
     // No commit has records of floods that are so far apart.
     for (node, numbers) in archives.into_iter().zip([floods[0].clone(), floods[2].clone()]) {
         op.stops(node)?;
         damages(op, node, numbers);
+        // Whatever reads there would have the record mended.
+        let audit = op.book.open().audit;
+        op.book.of(node, |it| (it.skips, it.setup.is_bare) = (audit, true));
         op.starts(node);
         op.until(|op| holds(op.status(node).is_some(), || format!("healthy: {node} does not open")))?;
     }
@@ -51,13 +56,19 @@ pub(super) fn join(op: &mut Operator, archives: [u32; 2]) -> Outcome {
             }
         }
     }
-    let had = op.book.of(archives[0], |it| it.report.read.clone());
+    op.until(|op| holds(op.status(new).is_some(), || format!("healthy: {new} does not open")))?;
     health::check(op)?;
     op.folder(new, RECORDS).mend(0);
     let seen: Vec<u64> = op.book.open().seen(..=had.last().copied().unwrap_or(0)).collect();
     let lacks =
         op.book.of(new, |it| seen.iter().find(|position| !it.report.read.contains(position)).copied());
-    op.judge(holds(lacks.is_none(), || format!("archived: {new} lacks {lacks:?}, which {archives:?} have")))
+    op.judge(holds(lacks.is_none(), || format!("archived: {new} lacks {lacks:?}, which {archives:?} have")))?;
+    for (node, was_bare) in archives.into_iter().zip(were_bare) {
+        op.stops(node)?;
+        op.book.of(node, |it| it.setup.is_bare = was_bare);
+        op.starts(node);
+    }
+    health::check(op)
 }
 
 fn elects(op: &mut Operator, node: u32) -> Outcome {

@@ -34,6 +34,8 @@ pub(super) struct Uses {
     pub has_archives: bool,
     /// One of three first voters is replaced over a thin link, and nobody trims.
     pub has_successor: bool,
+    /// One of three first voters is put back at once, and there is a channel.
+    pub has_stray: bool,
 }
 
 /// How a copy is opened the next time.
@@ -107,6 +109,8 @@ pub(super) struct Machine {
     /// Only members are to have this right on the log here.
     pub guarded: Option<Right>,
     pub report: Report,
+    /// It leaves out the audits up to this one, so it does not read its copy when it starts.
+    pub skips: u64,
     /// The last position that this copy has shown, and the events that it has called stored.
     pub shown: u64,
     pub stored: BTreeSet<u64>,
@@ -228,9 +232,12 @@ impl Shared {
             is_beside: seed % 8 == 3,
             has_archives: seed % 8 == 5,
             has_successor: seed % 16 == 7,
+            has_stray: seed % 16 == 1,
         };
         let uses = if uses.has_archives || uses.has_successor {
             Uses { voters: 3, trims: uses.has_archives, ..uses }
+        } else if uses.has_stray {
+            Uses { voters: 3, has_events: true, ..uses }
         } else {
             uses
         };

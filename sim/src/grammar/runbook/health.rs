@@ -19,7 +19,7 @@ pub(super) fn check(op: &mut Operator) -> Outcome {
     let all = |op: &Operator| op.members.iter().try_for_each(|node| is_well(op, *node));
     op.until(all)?;
     if op.uses.has_events {
-        events(op)?;
+        events(op, Subscriber::default())?;
         op.until(all)?;
     }
     op.log = op.newest().log;
@@ -74,27 +74,45 @@ fn are_placed(op: &Operator, voters: &[u32]) -> Verdict {
     Ok(())
 }
 
-/// A new subscriber gets each event that was stored, and none twice.
-pub(super) fn events(op: &mut Operator) -> Outcome {
-    let mut due = op.book.open().stored.clone();
+/// Where a subscriber has stopped, and the events that it has had.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Subscriber {
+    cursor: Cursor,
+    had: BTreeSet<u64>,
+}
+
+/// It goes on, and gets each event that was stored.
+pub(super) fn events(op: &mut Operator, subscriber: Subscriber) -> Outcome {
+    let due = op.book.open().stored.clone();
+    reads(op, subscriber, move |had| due.is_subset(had)).map(drop)
+}
+
+/// It goes on until it `has_enough`, and gets no event twice, unless it comes from elsewhere and is told that it begins again.
+pub(super) fn reads(
+    op: &mut Operator,
+    subscriber: Subscriber,
+    has_enough: impl Fn(&BTreeSet<u64>) -> bool + Send + 'static,
+) -> Outcome<Subscriber> {
+    let Subscriber { cursor, mut had } = subscriber;
+    let may_rewind = !had.is_empty();
     let publisher = |node: &u32| op.book.of(*node, |it| it.report.publisher.filter(|_| !it.is_astray));
     let publisher = op.members.iter().find_map(publisher);
     let verdict = op.at_desk("events: that a subscriber gets all that were stored", |mesh| async move {
-        let items = mesh.subscribe(CHANNEL).after(Cursor::default()).await;
-        let (mut items, mut had) = (items.map_err(|error| format!("events: {error}"))?, BTreeSet::new());
-        while !due.is_empty() {
+        let items = mesh.subscribe(CHANNEL).after(cursor).await;
+        let mut items = items.map_err(|error| format!("events: {error}"))?;
+        while !has_enough(&had) {
             match items.next().await.ok_or("events: the subscription ends")? {
-                Item::Event(event) if Some(event.publisher) == publisher => {
+                Item::Event(event) if publisher.is_none_or(|it| it == event.publisher) => {
                     let number = event.bytes.first_chunk().copied().map_or(0, u64::from_le_bytes);
                     holds(had.insert(number), || format!("events: {number} comes twice"))?;
-                    due.remove(&number);
                 }
+                Item::Lost { from, to, .. } if may_rewind && from.rewinds_to(to) => had.clear(),
                 _ => {}
             }
         }
-        Ok(())
+        Ok(Subscriber { cursor: items.cursor(), had })
     })?;
-    op.judge(verdict)
+    op.judge(verdict.clone().map(drop)).map(|()| verdict.unwrap_or_default())
 }
 
 /// Whoever trims gets rid of all records up to now, whatever has happened before: provided that one of them makes the snapshots.

@@ -17,7 +17,7 @@ use crate::LinkConfig;
 use crate::disk::Disk;
 use crate::grammar::work::{Verdict, ms};
 use crate::keyed::Rng;
-use crate::plan::{Fault, Nodes, What};
+use crate::plan::{DiskFault, Fault, Nodes, What};
 use crate::run::Failure;
 use crate::world::World;
 
@@ -174,8 +174,11 @@ impl Operator {
         self.book.of(node, |it| it.is_on = true);
     }
 
+    /// Only its program, or its power, which may tear writes.
     pub fn kills(&mut self, node: u32) -> Outcome {
-        self.notes(format!("  kills {node}"));
+        let disk = if self.tosses() { DiskFault::Powered } else { DiskFault::Torn(500_000) };
+        self.notes(format!("  kills {node}: {disk:?}"));
+        self.world.schedule_fault(Fault::new(Duration::ZERO, ms(1), What::Disk(node, disk)));
         self.world.schedule_fault(Fault::new(Duration::ZERO, ms(2), What::Crash(node)));
         self.world.run_for(ms(1))?;
         self.book.of(node, |it| (it.is_on, it.report) = (false, Report::default()));

@@ -6,6 +6,7 @@ use net_sdk::log::WhenFull;
 use net_sdk::{RemoteLog, rt};
 
 use super::book::Opening;
+use super::health::Subscriber;
 use super::ledger::{self, NEWEST};
 use super::operator::{Backup, KEEP, Operator, Outcome, RECORDS, SNAPSHOTS, STATE, holds};
 use super::program::CHANNEL;
@@ -77,6 +78,10 @@ pub(super) fn run(op: &mut Operator, plan: &Plan) -> Outcome {
     }
     if op.uses.has_successor {
         successor::take_over(op)?;
+    }
+    if op.uses.has_stray {
+        put_back(op, founders[0])?;
+        health::check(op)?;
     }
     // Without some of them the others meet more often.
     let mut chosen = ALL.to_vec();
@@ -420,10 +425,10 @@ fn recover_by_mistake(op: &mut Operator, node: u32) -> Outcome<bool> {
     op.stops(node)?;
     op.book.of(node, |it| (it.setup.opening, it.is_astray) = (Opening::Recover, true));
     op.starts(node);
-    stranger(op, node)
+    stranger(op, node, None)
 }
 
-/// It is opened with `open`, leads terms that others have led, and meets them only after some restarts.
+/// It is opened with `open`, leads terms that others have led, and meets them only after some restarts. A subscriber reads there meanwhile.
 fn put_back(op: &mut Operator, node: u32) -> Outcome<bool> {
     let voters = op.voters();
     if voters.len() < 3 {
@@ -446,12 +451,16 @@ fn put_back(op: &mut Operator, node: u32) -> Outcome<bool> {
         op.until(|op| holds(op.status(node).is_some(), || format!("healthy: {node} does not go on alone")))?;
         op.world.run_for(ms(1_500))?;
     }
+    let now = op.book.open().number();
+    let serves = op.uses.has_events && !op.setup(node).is_bare;
+    let reads = || health::reads(op, Subscriber::default(), move |had| had.last() > Some(&now));
+    let misled = serves.then(reads).transpose()?;
     others.into_iter().for_each(|other| op.starts(other));
-    stranger(op, node)
+    stranger(op, node, misled)
 }
 
 /// This member has another log. The others go on, are told of that, and have the subscribers. Then its folder is moved away.
-fn stranger(op: &mut Operator, node: u32) -> Outcome<bool> {
+fn stranger(op: &mut Operator, node: u32, misled: Option<Subscriber>) -> Outcome<bool> {
     op.members.iter().for_each(|it| op.book.of(*it, |it| it.may_fail = true));
     let id = op.book.id(node);
     op.until(|op| {
@@ -463,8 +472,15 @@ fn stranger(op: &mut Operator, node: u32) -> Outcome<bool> {
         })
     })?;
     op.floods()?;
+    if misled.is_some() {
+        op.at_desk("told: that a stranger with fewer voters serves nobody", |mesh| async move {
+            while !mesh.logs_of(id, CHANNEL).is_empty() {
+                rt::sleep(ms(100)).await;
+            }
+        })?;
+    }
     if op.uses.has_events {
-        health::events(op)?;
+        health::events(op, misled.unwrap_or_default())?;
     }
     op.stops(node)?;
     op.replaces_disk(node, &Backup::new());

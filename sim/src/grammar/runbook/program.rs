@@ -223,7 +223,7 @@ impl Program {
             loop {
                 self.does("works");
                 let audit = self.book.open().audit;
-                if self.counts() && self.book.of(self.node, |it| it.report.audit < audit) {
+                if self.counts() && self.book.of(self.node, |it| it.report.audit.max(it.skips) < audit) {
                     self.audit(log, state.as_ref(), channel.as_ref()).await?;
                     self.reports(|it| it.audit = audit);
                 }
