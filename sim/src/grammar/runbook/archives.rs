@@ -14,7 +14,7 @@ use crate::plan::DiskFault;
 pub(super) fn join(op: &mut Operator, archives: [u32; 2]) -> Outcome {
     let trimming: Vec<u32> = op.members.iter().copied().filter(|it| !archives.contains(it)).collect();
     let mut floods = Vec::new();
-    for _ in 0..4 {
+    for _ in 0..6 {
         let since = op.book.open().number();
         op.floods()?;
         floods.push(since..op.book.open().number());
@@ -26,17 +26,17 @@ pub(super) fn join(op: &mut Operator, archives: [u32; 2]) -> Outcome {
     health::check(op)?;
     let had = op.book.of(archives[0], |it| it.report.read.clone());
     let were_bare = archives.map(|node| op.setup(node).is_bare);
-    // No commit has records of floods that are so far apart.
-    for (node, numbers) in archives.into_iter().zip([floods[0].clone(), floods[2].clone()]) {
+    // No commit has records of floods that are so far apart. Whichever archive is asked first has to be asked again.
+    for (node, hit) in archives.into_iter().zip([&[0, 4][..], &[2]]) {
         op.stops(node)?;
-        damages(op, node, numbers);
+        hit.iter().for_each(|flood: &usize| damages(op, node, floods[*flood].clone()));
         // Whatever reads there would have the record mended.
         let audit = op.book.open().audit;
         op.book.of(node, |it| (it.skips, it.setup.is_bare) = (audit, true));
         op.starts(node);
         op.until(|op| holds(op.status(node).is_some(), || format!("healthy: {node} does not open")))?;
     }
-    if op.tosses() {
+    if op.rng.chance(250_000) {
         // Their readers have the records mended.
         health::check(op)?;
     }
