@@ -78,7 +78,7 @@ pub struct LogRecover {
     /// The node whose copy is kept: the one that ends in the latest term and furthest, as `net log status` shows them
     #[arg(long, value_name = "NODE")]
     pub from: String,
-    /// Also if another node answers that has records which it lacks
+    /// Also if another node answers that has records which it lacks, or the copies cannot be compared
     #[arg(long)]
     pub anyway: bool,
 }

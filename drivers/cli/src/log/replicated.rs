@@ -67,6 +67,11 @@ pub async fn run(log: LogNamed, order: Order, config: &Config, output: Output) -
                         "recover the log from that node; or compare their folders, and say --anyway",
                     ));
                 }
+                if let Some(mute) = unanswered(&answers, node).filter(|_| !is_anyway) {
+                    let what = format!("{} has not said which records it has", visit::shown(mesh, mute));
+                    return Err(Failure::new(Code::Unreachable, what)
+                        .remedy("try again when `net log status` shows its copy; or compare the folders, and say --anyway"));
+                }
                 Some(at(node).await?.recover())
             }
         };
@@ -86,11 +91,15 @@ fn led() -> Failure {
     Failure::new(Code::Refused, "the log has a leader, so a majority is there")
 }
 
-/// Fails if a node in reach knows of a leader of a log of this name.
+/// Fails if a node in reach knows of a leader of a log of this name, or if all refuse to say.
 pub(super) async fn is_leaderless(mesh: &Mesh, name: &str) -> Result<()> {
     // Nobody else may be left.
     _ = visit::learn(mesh).await;
-    if survey(mesh, name).await.unwrap_or_default().values().all(|status| status.leader.is_none()) {
+    let answers = match survey(mesh, name).await {
+        Err(why) if why.code == Code::Refused => return Err(why),
+        answers => answers.unwrap_or_default(),
+    };
+    if answers.values().all(|status| status.leader.is_none()) {
         return Ok(());
     }
     Err(led().remedy(
@@ -111,6 +120,12 @@ fn has_more(answers: &Answers, node: EntityId) -> Option<(EntityId, (u64, u64))>
     let ends = answers.iter().filter(|(_, it)| it.log == own.log).filter_map(|(id, it)| Some((*id, it.end?)));
     let (term, position) = own.end.unwrap_or_default();
     ends.filter(|(_, end)| end.0 > term || end.1 > position).max_by_key(|(_, end)| *end)
+}
+
+/// A copy that could not be compared though its node may run: that of this node, or of a member that it hears.
+fn unanswered(answers: &Answers, node: EntityId) -> Option<EntityId> {
+    let heard = answers.get(&node).into_iter().flat_map(|own| &own.members).filter(|it| it.is_heard);
+    heard.map(|it| it.node).chain([node]).find(|it| !answers.contains_key(it))
 }
 
 /// Whether a node, whose answer is `theirs`, has another log than the one with this status.
@@ -319,6 +334,17 @@ mod tests {
             |others: [Status; 2]| is_majority_lost(&nodes[1..].iter().copied().zip(others).collect(), &own);
         assert!(!is_lost([status(0, None), status(4, None)]));
         assert!(is_lost([status(0, None), status(4, Some(nodes[2]))]));
+    }
+
+    #[test]
+    fn a_recovery_waits_for_the_answer_of_its_node_and_of_those_that_this_hears() {
+        let [own, other] = [1, 2].map(|n| EntityId([n; 32]));
+        assert_eq!(unanswered(&[(other, Status::default())].into(), own), Some(own));
+        for is_heard in [false, true] {
+            let member = json!({"node": other, "votes": true, "is_to_vote": true, "is_heard": is_heard});
+            let status = serde_json::from_value(json!({"members": [member]})).expect("a status");
+            assert_eq!(unanswered(&[(own, status)].into(), own), is_heard.then_some(other));
+        }
     }
 
     #[test]

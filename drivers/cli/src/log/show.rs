@@ -52,7 +52,8 @@ pub async fn tail(args: LogTail, output: Output) -> Result<()> {
 pub async fn tail_replicated(name: &str, args: &LogTail, config: &Config, output: Output) -> Result<()> {
     let work = async |mesh: &Mesh| {
         let mut log = member(mesh, name, Some(output)).await?;
-        let mut followed = log.status().await.map_err(refused)?.log;
+        let status = log.status().await.map_err(refused)?;
+        let (mut followed, mut term) = (status.log, status.term);
         let last = log.last().await.map_err(refused)?;
         let mut next = first_of(&log, last, args.last).await?;
         let (mut printer, end) = (Printer::new(output, false, u64::MAX), End::new());
@@ -80,9 +81,10 @@ pub async fn tail_replicated(name: &str, args: &LogTail, config: &Config, output
                         "the log was recovered or founded anew, so records may be missing from here on";
                     return Err(Failure::new(Code::NotVerified, what).remedy("run this command again"));
                 }
-                // A member that is cut off from the others would answer with nothing for as long as that lasts.
-                if entries.is_empty() && !status.is_current {
-                    log = member(mesh, name, None).await?;
+                // A member that is cut off from the others would answer with nothing for as long as that lasts. So would one whose disk
+                // is full or hangs, and which has given up the lead for that.
+                if entries.is_empty() && (!status.is_current || status.is_full || status.term != term) {
+                    (log, term) = (member(mesh, name, None).await?, status.term);
                 }
             }
             next = entries.last().map_or(next, behind);

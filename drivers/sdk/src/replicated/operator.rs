@@ -109,7 +109,7 @@ impl RemoteLog {
         self.peer.call(RECORDS, &(&self.name, Asked::Append(records)))
     }
 
-    /// As [`ReplicatedLog::append_name`], once that member has a leader. It takes the right to [`Write`](Right::Write) the log's name, too.
+    /// As [`ReplicatedLog::append_name`], once that member has a leader, and room on its disk. It takes the right to [`Write`](Right::Write) the log's name, too.
     pub fn append_name(&self) -> Call<AppendName> {
         self.peer.call(RECORDS, &(&self.name, Asked::Name))
     }
@@ -134,6 +134,8 @@ impl RemoteLog {
 
     /// The committed records from this position on, about 256 KiB of them; none if none comes within 2 s, or that node's disk gives none within 8 s.
     /// It takes the right to [`Read`](Right::Read) the name, too. Dropping the future has no effect.
+    ///
+    /// A member that is cut off, or whose disk is full or hangs, has none either: its [status](Self::status) tells, and names the leader.
     ///
     /// If they do not arrive in time, it asks once more, for a few. From then on this handle and its clones ask for as many as the link carries.
     pub async fn read(&self, from: u64) -> Result<Vec<Entry>, CallError> {
