@@ -284,14 +284,18 @@ impl ReplicatedLogBuilder {
 
 /// A member that has another log of the name, unless this one gets on without it: then its copy only has to catch up, or an election to end.
 /// Other strangers take nothing from it, such as a reader that was overlooked at a recovery.
-fn in_the_way(status: &Status) -> Option<EntityId> {
+fn in_the_way(status: &Status, has_records: bool) -> Option<EntityId> {
     let gets_on = status.leader.is_some() || 2 * status.votes_heard() > status.voters().count();
     let is_member =
         |node: &EntityId| status.members.is_empty() || status.members.iter().any(|it| it.node == *node);
     // Nobody appends before all first voters vote.
     let is_awaited =
         |node: &EntityId| status.members.iter().any(|it| it.node == *node && it.is_to_vote && !it.votes);
-    status.strangers.iter().copied().find(|node| !gets_on && is_member(node) || is_awaited(node))
+    status
+        .strangers
+        .iter()
+        .copied()
+        .find(|node| !gets_on && is_member(node) || !has_records && is_awaited(node))
 }
 
 fn check_count(count: usize) -> Result<(), LogError> {
@@ -497,7 +501,7 @@ impl ReplicatedLog {
                 return Ok(());
             }
             was_jammed = status.is_jammed;
-            if let Some(node) = in_the_way(&status) {
+            if let Some(node) = in_the_way(&status, self.last() > 0) {
                 return Err(LogError::Another { node });
             }
             let (heard, voters) = (status.votes_heard(), status.voters().count());
@@ -528,7 +532,7 @@ impl ReplicatedLog {
 
     /// As [`Log::append_all`], unless the log has the records of this name; the position of the last one. So after any error, and after a
     /// restart, it can be called again with the same name and records, on any member or [from elsewhere](RemoteLog::append_once): they get
-    /// into the log once. Calls that are under way together have no order.
+    /// into the log once. Calls that are under way together have no order. Up to 96 of a member take room at a time, and the others wait.
     ///
     /// It fails with [`LogError::Unsure`], and appends nothing, if it would have to look through records that this copy has removed. If the future is
     /// dropped, the records may still be appended.
@@ -674,10 +678,10 @@ mod tests {
     fn another_log_is_not_in_the_way_of_one_that_has_a_leader() {
         let [leader, stranger] = [1, 2].map(|n| EntityId([n; 32]));
         let mut status = Status::default();
-        assert_eq!(in_the_way(&status), None);
+        assert_eq!(in_the_way(&status, false), None);
         status.strangers.push(stranger);
-        assert_eq!(in_the_way(&status), Some(stranger));
+        assert_eq!(in_the_way(&status, false), Some(stranger));
         status.leader = Some(leader);
-        assert_eq!(in_the_way(&status), None);
+        assert_eq!(in_the_way(&status, false), None);
     }
 }

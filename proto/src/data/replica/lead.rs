@@ -422,6 +422,10 @@ impl Replica {
     }
 
     fn count_rounds(&mut self, now: Instant) {
+        // The last step can take long, and who had caught up meanwhile may not keep up by its end.
+        if !self.may_change() {
+            return;
+        }
         let (members, listed, committed) = (self.members(), self.listed(), self.committed);
         if !members.has_all_voters() || members.voters().any(|it| !members.aim.contains(&(it.node, true))) {
             self.lead
@@ -441,6 +445,7 @@ impl Replica {
         // Whoever comes learns first. Records may wait for a voter, so it becomes one only when it has caught up.
         let has_caught_up =
             |node: &EntityId| progress(node).is_some_and(|now| now.rounds.are_over(self.listed()));
+        let is_there = |node: &EntityId| *node == self.me || self.hears(node) && has_caught_up(node);
         let is_missing = |node: &EntityId| !list.iter().any(|member| member.node == *node);
         let mut missing = aim.iter().filter(|(node, _)| is_missing(node));
         let new = missing.find_map(|(node, _)| Some((*node, progress(node)?.replica)));
@@ -448,7 +453,7 @@ impl Replica {
         let is_ready = |member: &Member| {
             !member.votes
                 && (wanted(&member.node) == Some(true) || member.is_heir && !is_complete)
-                && (member.node == self.me || has_caught_up(&member.node))
+                && is_there(&member.node)
         };
         // Others go when all that are to vote do; learners also before the list gets too long to be read.
         let is_surplus = |member: &Member| match wanted(&member.node) {
@@ -457,7 +462,6 @@ impl Replica {
         };
         // Without a majority of the voters that are left nothing could be committed any more, not even another aim. Who has died a moment
         // ago is still heard, but lacks the newest list.
-        let is_there = |node: &EntityId| *node == self.me || self.hears(node) && has_caught_up(node);
         let may_go = |member: &Member| {
             if planted!(DeadStays) && !is_there(&member.node) {
                 return false;

@@ -140,12 +140,12 @@ impl Replicated {
         }
         // A voter does not wait: the log may stand until it has answered.
         let votes = |members: &Members| members.voters().any(|voter| voter.replica == replica.copy());
-        let awaits_archive = matches!(self.archive, Some((_, 1..)))
-            && matches!(&base.frame.say, Say::Base { members, .. } if !votes(members));
+        let has_time = matches!(&base.frame.say, Say::Base { members, .. } if !votes(members));
+        let awaits_archive = has_time && matches!(self.archive, Some((_, 1..)));
         // The leader is waited for as long as it leads. Others count as heard, too, while this node is cut off for less than its `silence`.
         let is_awaited = |(node, it): (&EntityId, &Other)| {
-            base.search.lack_of(node) == Some(Lack::Late)
-                && (*node == base.leader || replica.hears(node) && !it.standing.hangs && base.idle <= RESTART)
+            let may_answer = replica.hears(node) && (has_time || !it.standing.hangs) && base.idle <= RESTART;
+            base.search.lack_of(node) == Some(Lack::Late) && (*node == base.leader || may_answer)
         };
         let awaits_answer = self.others.iter().any(is_awaited);
         let is_gone = base.sources.iter().all(|node| base.search.lack_of(node) == Some(Lack::ForGood));
