@@ -749,7 +749,8 @@ impl Task {
             let is_closing =
                 state.is_closing && (batch.is_none() && !state.tail.is_waiting() || state.is_full);
             // One reader at a time: where this thread reads itself, a commit waits for one of them and not for all.
-            let (asked, marks) = (state.asked.pop_front(), std::mem::take(&mut state.marks));
+            let asked = if self.files.may_read(u64::MAX) { state.asked.pop_front() } else { None };
+            let marks = std::mem::take(&mut state.marks);
             (asked, marks, batch, is_closing || state.is_closing && state.error.is_some())
         };
         for (key, value) in marks {

@@ -23,6 +23,7 @@ use net_proto::replica::{
 use net_proto::storage::Storage;
 use net_proto::time::{Duration, Instant};
 
+use super::once::Names;
 use super::{Handle, Log, LogError, NAME, Over, RECENT, Shared, State, Waiting};
 use crate::bell::{Bell, lock};
 use crate::hub::{Control, Planes};
@@ -63,6 +64,7 @@ pub(super) struct Desk {
     /// Records that were appended here and are not committed. Their positions in it are their sequences.
     outbox: Tail,
     conditions: Conditions,
+    pub(super) names: Names,
     /// By the sequence of a receipt: what it will say.
     pub(super) outcomes: BTreeMap<u64, Option<Result<u64, LogError>>>,
     /// The last sequence that was seen committed or refused, and the one that this has to reach for those who wait for the latest.
@@ -435,6 +437,7 @@ impl Log {
         let desk = Desk {
             outbox: Tail::new(number & !NAMED, random(), 1, 0),
             conditions: BTreeMap::new(),
+            names: Names::new(),
             outcomes: BTreeMap::new(),
             decided: 0,
             awaited: 0,
@@ -636,8 +639,8 @@ impl Task {
     fn take(&mut self, now: Instant) -> (bool, bool) {
         let mut state = lock(&self.shared.state);
         state.left.drain(..).for_each(|reader| self.copy.give_up(reader));
-        let (asked, marks, is_closing) =
-            (state.asked.pop_front(), mem::take(&mut state.marks), state.is_closing);
+        let asked = if self.copy.may_read() { state.asked.pop_front() } else { None };
+        let (marks, is_closing) = (mem::take(&mut state.marks), state.is_closing);
         let Some(desk) = state.desk.as_deref_mut() else { return (false, true) };
         let (saved, refused, open) = (desk.saved.take(), desk.refused.take(), desk.open.take());
         self.asked = desk.asked;
@@ -735,8 +738,14 @@ impl Task {
         }
         for told in news {
             match told {
-                Told::From(next) => state.tail = Tail::new(self.shared.number, 0, next, RECENT),
-                Told::Committed(run) => state.tail.committed(run),
+                Told::From(next) => {
+                    desk.names.missed();
+                    state.tail = Tail::new(self.shared.number, 0, next, RECENT);
+                }
+                Told::Committed(run) => {
+                    desk.names.committed(&run);
+                    state.tail.committed(run);
+                }
                 Told::Settled(run, outcome) => desk.settle(run, outcome),
                 // Unless its reader is gone.
                 Told::Page(page) => _ = state.pages.get_mut(&page.reader).map(|waits| *waits = Some(page)),

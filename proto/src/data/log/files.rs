@@ -24,6 +24,9 @@ const MAX_HIDING: usize = 256;
 /// Bytes between the places in a file at which readers begin, at least.
 const STRIDE: u64 = PAGE as u64 / 2;
 
+/// Reads that are under way at a time: a commit waits for those of its file.
+const READS: usize = 4;
+
 /// How large a log gets on disk, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sizes {
@@ -880,6 +883,12 @@ impl Files {
     /// Bytes of the files behind the one with the record at this position.
     pub fn bytes_behind(&self, position: u64) -> u64 {
         self.files.iter().filter(|file| file.name.first > position).map(|file| file.size).sum()
+    }
+
+    /// Whether the next reader may have its turn, by what is being read for those with numbers below this one.
+    pub fn may_read(&self, below: u64) -> bool {
+        self.pending.values().filter(|what| matches!(what, What::Read(it) if it.reader < below)).count()
+            < READS
     }
 
     /// Reads on from there; the answer is an [`Event::Page`].

@@ -21,8 +21,8 @@ const EARLIER: &[u8] = b"replica:earlier";
 const MAX_EARLIER: usize = 256;
 /// The key of the mark with the [`Lineage`], as its message has it.
 const LINEAGE: &[u8] = b"replica:lineage";
-/// Most runs of a commit.
-const RUNS: usize = 512;
+/// Most runs of a commit, and so of a batch.
+pub(super) const RUNS: usize = 512;
 /// Bytes of applied records that stay in memory for followers.
 const RECENT: usize = 4 << 20;
 /// Bytes of records that wait for a commit, from which on a leader appends no more.
@@ -544,7 +544,7 @@ impl Disk {
 }
 
 /// What runs take there.
-fn in_memory(runs: &[Run]) -> usize {
+pub(super) fn in_memory(runs: &[Run]) -> usize {
     runs.iter().map(|run| run.bytes() + EACH).sum()
 }
 

@@ -49,8 +49,6 @@ use pull::Pulls;
 use steer::{Standing, Steering};
 use trim::Trimming;
 
-/// Submissions that are under way to the leader. What comes meanwhile goes with the next one.
-const SUBMISSIONS: usize = 2;
 /// How long a full disk is left alone, and how long a log rests before it is sealed.
 const REST: Duration = Duration::from_secs(1);
 /// While it waits for its disk it looks so often whether it runs itself.
@@ -311,7 +309,7 @@ impl Replicated {
 
     /// Whether another submission would leave at once.
     pub fn has_room(&self) -> bool {
-        self.outbox.len() < SUBMISSIONS
+        self.outbox.has_room()
     }
 
     /// Whether all submissions have their outcome.
@@ -441,6 +439,11 @@ impl Replicated {
         }
         self.disk.files.read_before(reader, from, end);
         self.settle(now);
+    }
+
+    /// As [`Files::may_read`]. What it reads for other members does not count.
+    pub fn may_read(&self) -> bool {
+        self.disk.files.may_read(OWN)
     }
 
     /// This reader is gone, as for [`Files::give_up`].
@@ -697,7 +700,7 @@ impl Replicated {
                 match frame.say {
                     Say::Batch { committed, .. } => other.committed = committed,
                     _ if frame.term != other.feed.term => {}
-                    Say::Ack { durable } => other.feed.sent.retain(|end| *end > durable),
+                    Say::Ack { durable } => other.feed.sent.retain(|(end, _)| *end > durable),
                     Say::Fork { .. } => other.feed.sent.clear(),
                     _ => {}
                 }

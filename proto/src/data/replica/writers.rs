@@ -16,6 +16,8 @@ use crate::log::{Run, RunBuilder};
 const REFUSED: &str = "\0refused";
 /// Submissions of one node that are under way. Each is a message, and those of all members have to fit into what waits for the leader.
 const UNDER_WAY: usize = 48;
+/// While so many without a name wait, records are gathered for the next one.
+const BATCHES: usize = 2;
 /// So many names of appends a leader remembers, and as many of those that it has refused.
 const NAMES: usize = 1_024;
 
@@ -73,6 +75,11 @@ pub(super) struct Outbox {
 impl Outbox {
     pub fn len(&self) -> usize {
         self.pending.len()
+    }
+
+    /// Whether more are welcome. One with a name shares its run with no other, so waiting gains it nothing.
+    pub fn has_room(&self) -> bool {
+        self.len() < UNDER_WAY && self.pending.iter().filter(|it| !it.is_named).count() < BATCHES
     }
 
     pub fn has(&self, run: &Run) -> bool {

@@ -6,12 +6,19 @@ use core::ops::Range;
 
 use super::{OWN, Other, Phase, Replicated};
 use crate::log::{Cursor, MAX_RUN, Page, Part, Run};
-use crate::replica::disk::Runs;
+use crate::replica::disk::{RUNS, Runs, in_memory};
+use crate::replica::message::MAX_RUNS;
 use crate::replica::{Hole, In};
 use crate::time::Instant;
 
-/// Batches that are under way to a follower. What comes meanwhile goes with the next one.
-const BATCHES: usize = 4;
+/// The [`weight`] of the batches that are under way to a follower. What comes meanwhile goes with the next one.
+const WINDOW: usize = 4 * MAX_RUNS;
+
+/// A batch counts as one of full size, so that few are under way and each has many records. But one that cannot take another run counts
+/// by its bytes: else a window would hold only some kilobytes of small runs.
+fn weight(runs: &[Run]) -> usize {
+    if runs.len() < RUNS { MAX_RUNS } else { in_memory(runs).min(MAX_RUNS) }
+}
 
 /// Records on their way to a follower.
 #[derive(Debug, Default)]
@@ -19,8 +26,8 @@ pub(super) struct Feed {
     pub term: u64,
     /// The first and the last position that the replica wants to send.
     pub wanted: Option<(u64, u64)>,
-    /// Where the batches end that are not acknowledged.
-    pub sent: VecDeque<u64>,
+    /// Where the batches end that are not acknowledged, and their weights.
+    pub sent: VecDeque<(u64, usize)>,
     /// The last one was a hole.
     is_at_hole: bool,
     /// What was read from the disk, for which position, and where that goes on.
@@ -49,7 +56,8 @@ impl Replicated {
         for (node, Other { link, feed, .. }) in &mut self.others {
             // Else a batch would count as under way that never leaves, and nothing would follow a hole.
             feed.wanted = feed.wanted.filter(|(from, _)| replica.lead.awaits_read(node, *from));
-            let has_room = !feed.is_reading && feed.sent.len() < BATCHES && !feed.awaits_hole();
+            let under_way: usize = feed.sent.iter().map(|(_, weight)| weight).sum();
+            let has_room = !feed.is_reading && under_way < WINDOW && !feed.awaits_hole();
             let Some((from, through)) = feed.wanted.filter(|_| has_room) else { continue };
             let is_recent = from >= self.disk.start;
             let mut runs = if is_recent { &self.disk.recent } else { &feed.ahead }.between(from, through);
@@ -67,7 +75,7 @@ impl Replicated {
             feed.is_at_hole = hole == Some(0);
             feed.is_behind |= feed.is_at_hole;
             let count: u64 = runs.iter().map(|run| u64::from(run.len())).sum();
-            feed.sent.extend((count > 0).then_some(from + count - 1));
+            feed.sent.extend((count > 0).then_some((from + count - 1, weight(&runs))));
             (feed.wanted, feed.asked, feed.starved_at) = (None, None, None);
             read.push((*node, feed.term, from, runs));
         }

@@ -1,0 +1,115 @@
+//! Very many use a replicated log at once.
+
+use net_sdk::log::Start;
+use net_sdk::{ReplicatedLog, rt};
+use net_sim::plan::DiskFault;
+
+use crate::common::machines::{Machines, id};
+use crate::common::{MS, secs};
+use crate::forgetful::three;
+use crate::holes::elect;
+use crate::mended::{LOG, write};
+
+/// Each operation of the leader's disk takes 10 ms, as 2 MiB do at 200 MB a second.
+#[test]
+fn readers_that_are_behind_hold_up_no_commit_and_depose_no_leader() {
+    let mut all = three(3, u64::MAX);
+    write(&mut all, 0, 1_200);
+    all.world.disk(0, LOG).worsen(0, &DiskFault::Slow(10 * MS));
+    let (log, term) = (all.log(0), all.status(0).term);
+    let tails = [(); 120].map(|()| log.tail(Start::Oldest));
+    let readers = tails.map(|mut tail| all.begin(0, async move { tail.next().await.map(drop) }));
+    all.run_for(MS);
+    let took = all.on(0, async move {
+        let since = rt::now();
+        log.append("one").expect("room").await.expect("it is committed");
+        rt::now().since(since)
+    });
+    assert!(took < 100 * MS, "{took:?}");
+    readers.iter().for_each(|reader| all.end(reader).expect("each has its turn"));
+    assert_eq!(all.status(0).term, term);
+}
+
+/// So many, each with a new name, all at once.
+async fn append_named(log: ReplicatedLog, count: usize) {
+    let append =
+        |log: ReplicatedLog| rt::spawn(async move { log.append_once(log.append_name(), &["one"]).await });
+    for task in Vec::from_iter(vec![log; count].into_iter().map(append)) {
+        task.await.expect("no panic").expect("it is committed");
+    }
+}
+
+/// Each is a run of its own. Four batches in a round trip of 600 ms would take 6 s for them.
+#[test]
+fn a_distant_member_gets_small_appends_with_names_as_fast_as_their_bytes() {
+    let mut all = Machines::apart(&[""; 2], |_, _| 300 * MS);
+    all.open(0..2, |log| log.voters([id(0)]));
+    write(&mut all, 1, 1);
+    // The path has carried much before.
+    write(&mut all, 0, 400);
+    all.run_for(secs(8));
+    let log = all.log(0);
+    all.on(0, append_named(log, 20_000));
+    all.run_for(secs(3));
+    assert_eq!(all.status(0).members[1].lag, Some(0));
+}
+
+/// They are more than a leader remembers.
+#[test]
+fn no_append_is_refused_because_it_has_waited_behind_other_names() {
+    let mut all = three(3, u64::MAX);
+    let (log, before) = (all.log(1), all.status(0).committed);
+    all.on(1, append_named(log, 3_000));
+    assert_eq!(all.status(0).committed - before, 3_000);
+}
+
+/// The names are older than the calls, and come at one member while they wait at the other.
+#[test]
+fn two_members_that_append_the_same_names_in_opposite_orders_agree_on_each() {
+    let mut all = three(3, u64::MAX);
+    let log = all.log(0);
+    let mut names = all.on(0, async move { Vec::from_iter((0..1_500).map(|_| log.append_name())) });
+    write(&mut all, 0, 1);
+    let calls = [1, 2].map(|host| {
+        names.reverse();
+        let log = all.log(host);
+        let call = |(name, log): (_, ReplicatedLog)| async move { log.append_once(name, &["one"]).await };
+        let calls = Vec::from_iter(names.iter().map(|name| call((*name, log.clone()))));
+        all.begin(host, async move {
+            let mut positions = Vec::new();
+            for task in Vec::from_iter(calls.into_iter().map(rt::spawn)) {
+                positions.push(task.await.expect("no panic").expect("it is committed"));
+            }
+            positions
+        })
+    });
+    let [one, other] = calls.map(|it| all.end(&it));
+    assert!(one.iter().eq(other.iter().rev()));
+}
+
+/// 800 new ones a second, which the member keeps up with. It is cut off for 4 s, once.
+#[test]
+fn a_member_gets_over_a_short_cut_while_appends_with_names_keep_coming() {
+    let mut all = Machines::apart(&[""; 3], |_, _| 5 * MS);
+    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
+    elect(&mut all, 0);
+    let (log, waiting) = (all.log(1), std::sync::Arc::new(()));
+    let counted = waiting.clone();
+    all.begin(1, async move {
+        loop {
+            for (log, counted) in vec![(log.clone(), counted.clone()); 8] {
+                drop(rt::spawn(async move {
+                    log.append_once(log.append_name(), &["one"]).await.expect("it is committed");
+                    drop(counted);
+                }));
+            }
+            rt::sleep(10 * MS).await;
+        }
+    });
+    let waits = [true, false, false, false, false].map(|is_cut| {
+        all.world.partition(&[1], &[0, 2], is_cut);
+        all.run_for(secs(4));
+        std::sync::Arc::strong_count(&waiting) - 2
+    });
+    assert!(waits[4] < 200, "calls that wait, every 4 s: {waits:?}");
+}
