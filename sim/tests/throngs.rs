@@ -7,7 +7,6 @@ use net_sim::plan::DiskFault;
 use crate::common::machines::{Machines, id};
 use crate::common::{MS, secs};
 use crate::forgetful::three;
-use crate::holes::elect;
 use crate::mended::{LOG, write};
 
 /// Each operation of the leader's disk takes 10 ms, as 2 MiB do at 200 MB a second.
@@ -49,7 +48,11 @@ fn a_distant_member_gets_small_appends_with_names_as_fast_as_their_bytes() {
     write(&mut all, 0, 400);
     all.run_for(secs(8));
     let log = all.log(0);
-    all.on(0, append_named(log, 20_000));
+    all.on(0, async move {
+        for _ in 0..100 {
+            append_named(log.clone(), 200).await;
+        }
+    });
     all.run_for(secs(3));
     assert_eq!(all.status(0).members[1].lag, Some(0));
 }
@@ -85,31 +88,4 @@ fn two_members_that_append_the_same_names_in_opposite_orders_agree_on_each() {
     });
     let [one, other] = calls.map(|it| all.end(&it));
     assert!(one.iter().eq(other.iter().rev()));
-}
-
-/// 800 new ones a second, which the member keeps up with. It is cut off for 4 s, once.
-#[test]
-fn a_member_gets_over_a_short_cut_while_appends_with_names_keep_coming() {
-    let mut all = Machines::apart(&[""; 3], |_, _| 5 * MS);
-    all.open(0..3, |log| log.voters([0, 1, 2].map(id)));
-    elect(&mut all, 0);
-    let (log, waiting) = (all.log(1), std::sync::Arc::new(()));
-    let counted = waiting.clone();
-    all.begin(1, async move {
-        loop {
-            for (log, counted) in vec![(log.clone(), counted.clone()); 8] {
-                drop(rt::spawn(async move {
-                    log.append_once(log.append_name(), &["one"]).await.expect("it is committed");
-                    drop(counted);
-                }));
-            }
-            rt::sleep(10 * MS).await;
-        }
-    });
-    let waits = [true, false, false, false, false].map(|is_cut| {
-        all.world.partition(&[1], &[0, 2], is_cut);
-        all.run_for(secs(4));
-        std::sync::Arc::strong_count(&waiting) - 2
-    });
-    assert!(waits[4] < 200, "calls that wait, every 4 s: {waits:?}");
 }

@@ -532,7 +532,7 @@ impl ReplicatedLog {
 
     /// As [`Log::append_all`], unless the log has the records of this name; the position of the last one. So after any error, and after a
     /// restart, it can be called again with the same name and records, on any member or [from elsewhere](RemoteLog::append_once): they get
-    /// into the log once. Calls that are under way together have no order. Up to 96 of a member take room at a time, and the others wait.
+    /// into the log once. Calls that are under way together have no order. One waits for the outcome of an earlier call with its name on this member.
     ///
     /// It fails with [`LogError::Unsure`], and appends nothing, if it would have to look through records that this copy has removed. If the future is
     /// dropped, the records may still be appended.

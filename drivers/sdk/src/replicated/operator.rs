@@ -109,7 +109,7 @@ impl RemoteLog {
         self.peer.call(RECORDS, &(&self.name, Asked::Append(records)))
     }
 
-    /// As [`ReplicatedLog::append_name`], once that member has a leader, and room on its disk. It takes the right to [`Write`](Right::Write) the log's name, too.
+    /// As [`ReplicatedLog::append_name`], once that member has the [latest](Self::latest). It takes the right to [`Write`](Right::Write) the log's name, too.
     pub fn append_name(&self) -> Call<AppendName> {
         self.peer.call(RECORDS, &(&self.name, Asked::Name))
     }

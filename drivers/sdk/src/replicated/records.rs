@@ -129,10 +129,10 @@ pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> 
         }
         Asked::Name => {
             // Else its position may be so old that no member has the records behind it.
-            let current = log.group.until(|status| status.is_current && !status.is_full);
-            let outcome = rt::first(current, rt::sleep_until(&*log.mesh.inner.runtime, until)).await;
-            outcome
-                .map_err(|()| Refused::new("this member has no leader, or no room: ask another one"))??;
+            let outcome = rt::first(log.latest(), rt::sleep_until(&*log.mesh.inner.runtime, until)).await;
+            outcome.map_err(|()| {
+                Refused::new("this member has no leader, or does not keep up: ask another one")
+            })??;
             Answer::Name(log.append_name())
         }
         Asked::Once(name, records) => {

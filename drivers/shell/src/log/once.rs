@@ -1,19 +1,20 @@
 //! Appends that may be repeated, at any member of a replicated log. The log itself says which ones it has: their names are in it.
 
 use std::collections::BTreeMap;
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
+use std::pin::pin;
+use std::task::Poll;
 
-use async_channel::{Receiver, Sender};
+use futures_util::future::select;
 use net_proto::log::{Part, Refused, Run};
-use net_proto::replica::NAMED;
+use net_proto::replica::{NAMED, Submission};
 use serde::{Deserialize, Serialize};
 
-use super::{How, Log, LogError, Shared};
+use super::{How, Log, LogError, Shared, Waiting};
 use crate::bell::lock;
 
-/// So many calls of a member have their turn at a time: twice what may be on its way to the leader. That remembers only so many names, and
-/// would refuse again and again those that have waited behind more.
-const TURNS: usize = 96;
+/// An append that waits behind more names than this reads meanwhile what has come between its name and its call.
+const BACKLOG: usize = 48;
 
 /// The name of one append to one replicated log: however often that is repeated, and at whichever members, its records get into the log
 /// once. It can be stored, and used after a restart.
@@ -25,29 +26,54 @@ pub struct AppendName {
     since: u64,
 }
 
-/// The names for which calls are under way on this member. They are looked for as records are committed: if each call read all that has come
-/// while it waited, a backlog would take the square of its length.
-pub(super) struct Names {
-    /// How many calls have each, and whether it may have come since the first one began.
-    watched: BTreeMap<u64, (usize, bool)>,
-    /// Has something for each call whose turn it is.
-    turns: (Sender<()>, Receiver<()>),
+/// The names for which appends are under way on this member. They are looked for as records are committed. A leader remembers only so many
+/// names: else it would refuse all that have waited behind more, each would read the log, and a backlog would grow by itself.
+#[derive(Default)]
+pub(super) struct Names(BTreeMap<u64, Watched>);
+
+struct Watched {
+    /// How many calls have it, and how many submissions. Those outlive their calls.
+    calls: usize,
+    submissions: usize,
+    /// It is in none of the committed records behind this position.
+    clear: u64,
 }
 
 impl Names {
-    pub fn new() -> Self {
-        Self { watched: BTreeMap::new(), turns: async_channel::bounded(TURNS) }
-    }
-
-    pub fn committed(&mut self, run: &Run) {
-        if let Some((_, may_have_come)) = self.watched.get_mut(&run.producer.0) {
-            *may_have_come |= !run.is_hidden();
+    fn change(&mut self, name: u64, change: impl FnOnce(&mut Watched)) {
+        let Some(watched) = self.0.get_mut(&name) else { return };
+        change(watched);
+        if watched.calls + watched.submissions == 0 {
+            self.0.remove(&name);
         }
     }
 
-    /// The copy has gone past records without seeing them.
-    pub fn missed(&mut self) {
-        self.watched.values_mut().for_each(|(_, may_have_come)| *may_have_come = true);
+    pub fn submitted(&mut self, name: u64) {
+        self.change(name, |it| it.submissions += 1);
+    }
+
+    pub fn settled(&mut self, run: &Run) {
+        self.change(run.producer.0, |it| it.submissions = it.submissions.saturating_sub(1));
+    }
+
+    /// A run is committed behind this position.
+    pub fn committed(&mut self, run: &Run, behind: u64) {
+        if !run.is_hidden() {
+            self.change(run.producer.0, |it| it.clear = behind + u64::from(run.len()));
+        }
+    }
+
+    /// The copy has not seen the records before this position.
+    pub fn missed(&mut self, next: u64) {
+        self.0.values_mut().for_each(|it| it.clear = it.clear.max(next.saturating_sub(1)));
+    }
+
+    /// A submission is about to leave, and the log is committed up to there.
+    pub fn renew(&self, mut submission: Submission, reached: u64) -> Submission {
+        if self.0.get(&submission.run.producer.0).is_some_and(|it| submission.last >= Some(it.clear)) {
+            submission.last = submission.last.max(Some(reached));
+        }
+        submission
     }
 }
 
@@ -55,46 +81,44 @@ impl Names {
 struct Watch<'a> {
     shared: &'a Shared,
     name: u64,
-    /// Its name is looked for behind this position.
-    begins: u64,
-    turn: Option<Receiver<()>>,
 }
 
 impl<'a> Watch<'a> {
-    /// Begins at once, and waits for its turn.
-    async fn begin(shared: &'a Shared, name: u64) -> Self {
-        let (begins, turns) = {
-            let mut state = lock(&shared.state);
-            let begins = state.tail.durable();
-            let turns = state.desk.as_deref_mut().map(|desk| {
-                desk.names.watched.entry(name).or_default().0 += 1;
-                desk.names.turns.clone()
-            });
-            (begins, turns)
-        };
-        let mut watch = Self { shared, name, begins, turn: None };
-        if let Some((takes, gives)) = turns {
-            watch.turn = takes.send(()).await.ok().map(|()| gives);
+    fn begin(shared: &'a Shared, name: u64) -> Self {
+        let mut state = lock(&shared.state);
+        let new = Watched { calls: 0, submissions: 0, clear: state.tail.durable() };
+        if let Some(desk) = &mut state.desk {
+            desk.names.0.entry(name).or_insert(new).calls += 1;
         }
-        watch
+        Self { shared, name }
     }
 
-    /// Up to where the log is committed, if the name is sure not to have come since this began.
-    fn clear(&self) -> Option<u64> {
-        let state = lock(&self.shared.state);
-        let (_, may_have_come) = state.desk.as_ref()?.names.watched.get(&self.name)?;
-        (!may_have_come).then(|| state.tail.durable())
+    fn names<T>(&self, with: impl FnOnce(&mut Names) -> T) -> Option<T> {
+        lock(&self.shared.state).desk.as_mut().map(|desk| with(&mut desk.names))
+    }
+
+    /// Waits for the outcome of an earlier call with this name: each that was given up would else take room once more.
+    async fn turn(&self) -> Result<(), LogError> {
+        let mut waiting = Waiting { shared: self.shared, ticket: None };
+        poll_fn(|cx| {
+            let mut state = lock(&waiting.shared.state);
+            let watched = state.desk.as_ref().and_then(|desk| desk.names.0.get(&self.name));
+            if watched.is_none_or(|it| it.submissions == 0) {
+                return Poll::Ready(Ok(()));
+            }
+            if state.end().is_some() {
+                return Poll::Ready(Err(LogError::Unsure));
+            }
+            state.waiters.enter(&mut waiting.ticket, cx);
+            Poll::Pending
+        })
+        .await
     }
 }
 
 impl Drop for Watch<'_> {
     fn drop(&mut self) {
-        if let Some(desk) = lock(&self.shared.state).desk.as_deref_mut()
-            && let Some((calls @ 2.., may_have_come)) = desk.names.watched.remove(&self.name)
-        {
-            desk.names.watched.insert(self.name, (calls - 1, may_have_come));
-        }
-        self.turn.iter().for_each(|turn| _ = turn.try_recv());
+        self.names(|names| names.change(self.name, |it| it.calls -= 1));
     }
 }
 
@@ -112,12 +136,18 @@ impl Log {
         name: AppendName,
         records: &[R],
     ) -> Result<u64, LogError> {
-        let (watch, mut since) = (Watch::begin(&self.0.shared, name.number).await, name.since);
+        let (watch, mut since) = (Watch::begin(&self.0.shared, name.number), name.since);
         loop {
-            if since >= watch.begins {
-                since = since.max(watch.clear().unwrap_or(0));
-            }
-            match self.take(records, Some(since), How::Named(name.number))?.await {
+            watch.turn().await?;
+            let receipt = self.take(records, Some(since), How::Named(name.number))?;
+            let meanwhile = async {
+                if watch.names(|names| names.0.len()) > Some(BACKLOG) {
+                    _ = self.find(&watch, since).await;
+                }
+                pending().await
+            };
+            let outcome = select(receipt, pin!(meanwhile)).await.factor_first().0;
+            match outcome {
                 // The leader has them, or does not remember so far back.
                 Err(LogError::Refused(Refused::Changed(_))) => {}
                 outcome => return outcome,
@@ -127,16 +157,17 @@ impl Log {
                 // The name is of another log, or of this one before it was recovered.
                 return Err(LogError::Unsure);
             }
-            let through = if watch.clear() >= Some(reached) { watch.begins } else { u64::MAX };
-            if let Some(first) = self.find(name.number, since, through).await? {
+            if let Some(first) = self.find(&watch, since).await? {
                 return Ok(first + records.len() as u64 - 1);
             }
             since = reached;
         }
     }
 
-    /// The first record with this name among those that are committed behind a position, and up to another one.
-    async fn find(&self, name: u64, mut behind: u64, through: u64) -> Result<Option<u64>, LogError> {
+    /// The first record with this name among those that are committed behind a position.
+    async fn find(&self, watch: &Watch<'_>, since: u64) -> Result<Option<u64>, LogError> {
+        let (name, mut behind) = (watch.name, since);
+        let through = watch.names(|names| Some(names.0.get(&name)?.clear)).flatten().unwrap_or(u64::MAX);
         let (last, mut reader) = (self.last().min(through), self.read(Some(behind + 1)));
         while behind < last {
             match poll_fn(|cx| reader.poll_next(cx)).await? {
@@ -145,6 +176,14 @@ impl Log {
                 Part::Lost { .. } => return Err(LogError::Unsure),
             }
         }
+        // Unless it may have come meanwhile.
+        watch.names(|names| {
+            names.change(name, |it| {
+                if it.clear == through {
+                    it.clear = since.min(through)
+                }
+            })
+        });
         Ok(None)
     }
 }

@@ -1,7 +1,7 @@
 //! A log that several nodes keep. Callers and readers use it as any other; its task drives a [`Replicated`] between them, the storage and
 //! the node's plane.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::mem;
@@ -64,6 +64,8 @@ pub(super) struct Desk {
     /// Records that were appended here and are not committed. Their positions in it are their sequences.
     outbox: Tail,
     conditions: Conditions,
+    /// The rest of the last batch, for which the copy has had no room.
+    ready: VecDeque<Submission>,
     pub(super) names: Names,
     /// By the sequence of a receipt: what it will say.
     pub(super) outcomes: BTreeMap<u64, Option<Result<u64, LogError>>>,
@@ -123,6 +125,7 @@ impl Desk {
         let first = self.outbox.last() + 1;
         let last = self.outbox.append(records, None, now)?;
         self.conditions.extend(after.map(|after| (first, (records.len() as u32, after, name))));
+        name.into_iter().for_each(|name| self.names.submitted(name));
         self.outcomes.insert(last, None);
         Ok(last)
     }
@@ -164,6 +167,7 @@ impl Desk {
         if outcome != Outcome::Unknown {
             self.decided = end;
         }
+        self.names.settled(&run);
         // It makes room for more.
         self.outbox.committed(run);
     }
@@ -437,7 +441,8 @@ impl Log {
         let desk = Desk {
             outbox: Tail::new(number & !NAMED, random(), 1, 0),
             conditions: BTreeMap::new(),
-            names: Names::new(),
+            ready: VecDeque::new(),
+            names: Names::default(),
             outcomes: BTreeMap::new(),
             decided: 0,
             awaited: 0,
@@ -641,11 +646,16 @@ impl Task {
         state.left.drain(..).for_each(|reader| self.copy.give_up(reader));
         let asked = if self.copy.may_read() { state.asked.pop_front() } else { None };
         let (marks, is_closing) = (mem::take(&mut state.marks), state.is_closing);
+        let reached = state.tail.durable();
         let Some(desk) = state.desk.as_deref_mut() else { return (false, true) };
         let (saved, refused, open) = (desk.saved.take(), desk.refused.take(), desk.open.take());
         self.asked = desk.asked;
         let stays = mem::take(&mut desk.stays);
-        let submissions = if self.copy.has_room() { desk.take() } else { Vec::new() };
+        if desk.ready.is_empty() && self.copy.has_room() {
+            desk.ready = desk.take().into();
+        }
+        let ready = desk.ready.drain(..self.copy.room().min(desk.ready.len()));
+        let submissions: Vec<Submission> = ready.map(|it| desk.names.renew(it, reached)).collect();
         let (wanted, shown, recovery) = (desk.wanted.take(), desk.shown.take(), desk.recovery.take());
         let (wishes, stalled) = (mem::take(&mut desk.wishes), mem::take(&mut desk.stalled));
         drop(state);
@@ -739,11 +749,11 @@ impl Task {
         for told in news {
             match told {
                 Told::From(next) => {
-                    desk.names.missed();
+                    desk.names.missed(next);
                     state.tail = Tail::new(self.shared.number, 0, next, RECENT);
                 }
                 Told::Committed(run) => {
-                    desk.names.committed(&run);
+                    desk.names.committed(&run, state.tail.durable());
                     state.tail.committed(run);
                 }
                 Told::Settled(run, outcome) => desk.settle(run, outcome),

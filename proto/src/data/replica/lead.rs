@@ -90,11 +90,12 @@ struct Rounds {
 }
 
 impl Rounds {
-    /// The node has the records up to `matched`. Those that are not committed do not count: every voter may lack them.
-    fn go_on(&mut self, now: Instant, pace: &Pace, first: u64, matched: u64, committed: u64) {
+    /// The node has the records up to `matched`. Those that are not committed do not count, as every voter may lack them; but the first round
+    /// goes to the `end` of the log. The next step stands behind that, and a disk that is full or hangs never gets there.
+    fn go_on(&mut self, now: Instant, pace: &Pace, first: u64, matched: u64, (committed, end): (u64, u64)) {
         let last = committed.max(first);
         if self.first != first {
-            *self = Self { first, present: Some((last, now)), ..Self::default() };
+            *self = Self { first, present: Some((end, now)), ..Self::default() };
         }
         let Some((_, since)) = self.present.filter(|(end, _)| matched >= *end) else { return };
         let took = now.since(since);
@@ -426,12 +427,15 @@ impl Replica {
         if !self.may_change() {
             return;
         }
-        let (members, listed, committed) = (self.members(), self.listed(), self.committed);
+        let (members, listed, ends) = (self.members(), self.listed(), (self.committed, self.last().position));
         if !members.has_all_voters() || members.voters().any(|it| !members.aim.contains(&(it.node, true))) {
-            self.lead
-                .progress
-                .values_mut()
-                .for_each(|it| it.rounds.go_on(now, &self.pace, listed, it.matched, committed));
+            for (node, it) in &mut self.lead.progress {
+                if self.peers.get(node) == Some(&true) {
+                    it.rounds.go_on(now, &self.pace, listed, it.matched, ends);
+                } else {
+                    it.rounds = Rounds::default();
+                }
+            }
         }
     }
 

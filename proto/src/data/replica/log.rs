@@ -307,7 +307,12 @@ impl Replicated {
         self.copy().filter(|number| *number != self.random.max(1)).zip(Some(self.end()))
     }
 
-    /// Whether another submission would leave at once.
+    /// So many more submissions would leave at once.
+    pub fn room(&self) -> usize {
+        self.outbox.room()
+    }
+
+    /// Whether it is time for the next batch of them.
     pub fn has_room(&self) -> bool {
         self.outbox.has_room()
     }

@@ -77,9 +77,14 @@ impl Outbox {
         self.pending.len()
     }
 
+    /// So many more would leave at once.
+    pub fn room(&self) -> usize {
+        UNDER_WAY.saturating_sub(self.len())
+    }
+
     /// Whether more are welcome. One with a name shares its run with no other, so waiting gains it nothing.
     pub fn has_room(&self) -> bool {
-        self.len() < UNDER_WAY && self.pending.iter().filter(|it| !it.is_named).count() < BATCHES
+        self.room() > 0 && self.pending.iter().filter(|it| !it.is_named).count() < BATCHES
     }
 
     pub fn has(&self, run: &Run) -> bool {
