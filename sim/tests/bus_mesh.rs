@@ -537,7 +537,7 @@ fn who_is_interrupted_gets_the_rest_of_the_last_events() {
                 if let Some((from, to)) = part.lost {
                     assert_eq!(from, to, "nothing gives way");
                     stand = match stand {
-                        Stand::Last(n, _) => Stand::Rest(n, Position::new(to.major, 0), to.minor),
+                        Stand::Last(n, _) => Stand::Rest(n, Position::new(to.major, 0), to),
                         rest if part.more => rest,
                         _ => Stand::At(to),
                     };

@@ -192,7 +192,7 @@ impl Worker {
         }
         let work = if waits { Work::Later(3_600_000_000) } else { Work::Done };
         let (call, to, name) = (self.call, id(KEEPER), NAME.into());
-        net.command(WORKER, Command::Took { call, to, name, group, event, lent, work });
+        net.command(WORKER, Command::Took { call, to, name, group, event, anchor: 0, lent, work });
     }
 
     fn is_done(&self) -> bool {

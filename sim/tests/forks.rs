@@ -11,7 +11,7 @@ use crate::common::secs;
 use crate::forgetful::{backup, put_back};
 
 /// Machine 1 is the only voter. Machine 0 reads.
-fn alone() -> Machines {
+pub fn alone() -> Machines {
     let mut all = Machines::new(&[""; 2]);
     all.open([1], |log| log.voters([id(1)]));
     all

@@ -40,7 +40,8 @@ impl Worker {
             self.said.insert(self.call, lent);
         }
         let ((group, event, lent), to) = (lent, id(KEEPER));
-        let took = Command::Took { call: self.call, to, name: NAME.into(), group, event, lent, work };
+        let took =
+            Command::Took { call: self.call, to, name: NAME.into(), group, event, anchor: 0, lent, work };
         net.command(self.node, took);
     }
 

@@ -234,7 +234,7 @@ class Vectors(unittest.TestCase):
             "anchored": read(0, [b"\1" + position(17, anchor), b"\1" + position(16, anchor + 1)], []),
             "the last": read(1, [b"\2" + varint(2) + age], names),
             "since": read(2, [b"\3" + age], names),
-            "amid the last": read(2, [b"\4" + varint(2) + at + varint(70)], names),
+            "amid the last": read(2, [b"\4" + varint(2) + at + position(70, 0)], names),
             "waited": read(2, [b"\5" + varint(2) + age + varint(300)], names),
             "waited, always": read(2, [b"\5" + varint(0) + varint(2**62 - 1) + varint(300)], names),
             "for a guest": read(2, [b"\0"], [*names, b"**"]),
@@ -258,7 +258,7 @@ class Vectors(unittest.TestCase):
             return bytes([kind]) + little(number, 8)
 
         def took(number: int, work: bytes) -> bytes:
-            return head(14, number) + varint(3) + varint(17) + varint(1) + work
+            return head(14, number) + varint(3) + varint(17) + little(906, 4) + varint(1) + work
 
         entries = varint(0) + lengthy(b"21")
         run = little(7, 8) + little(3, 8) + lengthy(b"plant/7") + varint(9) + little(2000, 8)

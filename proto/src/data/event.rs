@@ -144,7 +144,7 @@ pub struct Position {
     pub(crate) anchor: u32,
 }
 
-/// See [`Position::anchor`].
+/// In an anchor: it is that of the next event.
 const NEXT: u32 = 1;
 
 impl Position {
@@ -154,6 +154,11 @@ impl Position {
     /// A position of these parts, without an anchor.
     pub const fn new(major: u64, minor: u64) -> Self {
         Self { major, minor, anchor: 0 }
+    }
+
+    /// Its anchor; 0: none.
+    pub const fn anchor(self) -> u32 {
+        self.anchor
     }
 
     /// Right before the event of the mesh that lies here, and anchored at that.

@@ -235,9 +235,12 @@ impl Tail {
         self.ends.iter().all(|(shard, end)| self.cursor.get(shard).is_some_and(|at| at >= end))
     }
 
-    /// Whether the reader is behind the end of a shard: of one that was put back from a backup, or made anew.
+    /// Whether the reader is behind the end of a shard, or has had another event there: of one that was put back from a backup, or made anew.
     fn ahead(&self) -> bool {
-        self.cursor.iter().any(|(shard, at)| at > self.ends.get(shard).unwrap_or(Position::START))
+        self.cursor.iter().any(|(shard, at)| {
+            let end = self.ends.get(shard).unwrap_or(Position::START);
+            at > end || at == end && at.anchor() != end.anchor()
+        })
     }
 
     /// Asks what became of events that were read and are not there. True: there is something to tell. False: they were
@@ -268,8 +271,18 @@ impl Tail {
     }
 
     async fn look(&self) -> Result<PollResponse> {
-        let request = PollRequest::new().cursor(self.cursor.clone()).limit(1);
-        self.bus.poll(request).await.map_err(|error| self.explain(error))
+        let since = Instant::now();
+        loop {
+            match self.bus.poll(PollRequest::new().cursor(self.cursor.clone()).limit(1)).await {
+                // A member of a replicated log takes some seconds to find out why this reader is ahead of it.
+                Err(SdkError::Adapter(AdapterError::Connection(_)))
+                    if since.elapsed() < self.patience && self.ahead() =>
+                {
+                    tokio::time::sleep(PAUSE).await;
+                }
+                page => return page.map_err(|error| self.explain(error)),
+            }
+        }
     }
 
     /// A conflict of a reader is about its place, not about what a writer asked for.

@@ -137,7 +137,7 @@ impl Stands {
             // A cursor that was taken before the loss with which the channel began: whatever time that was, it is still to be told.
             0 if at == Position::START => Stand::Waited(0, Stand::ALWAYS, Stand::ALWAYS),
             0 => Stand::At(at),
-            last => Stand::Rest(last, seen, at.minor),
+            last => Stand::Rest(last, seen, at),
         })
     }
 
@@ -803,17 +803,17 @@ mod tests {
         let mut stands = Stands { last: 3, ..Stands::default() };
         assert_eq!(stands.stand(), None);
         stands.take(part(Some((9, 9)), true, 0..0));
-        assert_eq!(stands.stand(), Some(Stand::Rest(3, at(0), 9)));
+        assert_eq!(stands.stand(), Some(Stand::Rest(3, at(0), at(9))));
         assert_eq!(events(&stands.take(part(None, true, 4..6))), [4, 5]);
-        assert_eq!(stands.stand(), Some(Stand::Rest(3, at(5), 9)));
+        assert_eq!(stands.stand(), Some(Stand::Rest(3, at(5), at(9))));
         assert_eq!(
             stands.back_to(at(4)).stand(),
-            Some(Stand::Rest(3, at(4), 9)),
+            Some(Stand::Rest(3, at(4), at(9))),
             "it was not given the fifth"
         );
         // Some gave way meanwhile.
         let told = stands.take(part(Some((5, 7)), true, 0..0));
-        assert_eq!((told.lost, stands.stand()), (Some((at(5), at(7))), Some(Stand::Rest(3, at(5), 9))));
+        assert_eq!((told.lost, stands.stand()), (Some((at(5), at(7))), Some(Stand::Rest(3, at(5), at(9)))));
         stands.take(part(None, true, 8..9));
         stands.take(part(Some((9, 9)), false, 0..0));
         assert_eq!(stands.stand(), Some(Stand::At(at(9))));

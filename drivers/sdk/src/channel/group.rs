@@ -312,7 +312,16 @@ impl Job {
     fn took(&self, call: u64, work: Work) -> Command {
         let Lease { line, group, lent, .. } = &self.lease;
         let (to, name, event) = (line.to, String::from(&*line.channel), self.event.position.minor);
-        Command::Took { call, to, name, group: *group, event, lent: *lent, work }
+        Command::Took {
+            call,
+            to,
+            name,
+            group: *group,
+            event,
+            anchor: self.event.position.anchor(),
+            lent: *lent,
+            work,
+        }
     }
 
     /// Says something and waits for no answer.

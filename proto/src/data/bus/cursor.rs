@@ -14,7 +14,7 @@ use crate::identity::{base32, unbase32};
 ///
 /// Its readable form, which [`fmt::Display`] prints and [`str::parse`] reads, is `net-cursor-1` and,
 /// for each shard in ascending order, a space and `shard@major-minor`, with `/anchor` if its [`Position`] has one. Its token is what to store.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, Eq)]
 pub struct Cursor {
     at: BTreeMap<Shard, Position>,
 }
@@ -75,6 +75,14 @@ impl Cursor {
             (blake3::hash(body).as_bytes().get(..4)? == check).then_some(cursor)
         };
         parse().ok_or(BadText("cursor token"))
+    }
+}
+
+/// With their anchors: who saves a cursor only when it has changed has to save that of another history.
+impl PartialEq for Cursor {
+    fn eq(&self, other: &Self) -> bool {
+        let whole = |(shard, at): (Shard, Position)| (shard, at, at.anchor);
+        self.iter().map(whole).eq(other.iter().map(whole))
     }
 }
 
@@ -191,7 +199,6 @@ mod tests {
         }
         assert_eq!(samples()[1].to_string(), "net-cursor-1 0@1-7");
         assert_eq!(samples()[1].token(), "aeaqaaabaaaaaaaaaaaaoaaaaaaaaaaayr3t2ya", "golden");
-        // Cursors are equal whatever their anchors.
         let text = "net-cursor-1 0@1-7 1@1-9/906";
         let token = text.parse::<Cursor>().unwrap().token();
         assert_eq!(Cursor::from_token(&token).unwrap().to_string(), text);

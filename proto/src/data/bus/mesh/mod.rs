@@ -214,6 +214,8 @@ pub enum Command {
         group: u64,
         /// The minor part of its position.
         event: u64,
+        /// The [anchor](Position::anchor) of that.
+        anchor: u32,
         /// As it was told with the event.
         lent: u32,
         /// What became of it.
@@ -838,9 +840,9 @@ impl Plane for BusPlane {
                     self.route(to, Role::Work, name).and_then(|to| fits.then_some(to).ok_or(Why::Limit));
                 self.call(call, route, Frame::Take { call, group, events, bytes, names });
             }
-            Command::Took { call, to, name, group, event, lent, work } => {
+            Command::Took { call, to, name, group, event, anchor, lent, work } => {
                 let route = self.route(to, Role::Work, name);
-                self.call(call, route, Frame::Took { call, group, event, lent, work });
+                self.call(call, route, Frame::Took { call, group, event, anchor, lent, work });
             }
             Command::Aside { call, name, after } => self.serving.ask_aside(call, name, after),
             Command::Give { call, bytes } => self.client.give(call, bytes),

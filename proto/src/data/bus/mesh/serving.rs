@@ -3,6 +3,7 @@
 mod durable;
 mod ending;
 mod lending;
+mod oversize;
 mod replicated;
 mod rights;
 mod room;
@@ -259,7 +260,7 @@ impl Asked {
     fn next(
         &mut self,
         now: Instant,
-        store: &Store,
+        (store, who): (&Store, EntityId),
         part: usize,
         (way, waiting): (Way, &mut BTreeSet<Waiting>),
         looks: &mut usize,
@@ -275,7 +276,7 @@ impl Asked {
             let index = turn as usize;
             let (shard, spot) = self.spots[index];
             let (mut place, mut lost) = match spot {
-                Spot::Asked(stand) => match store.place(now, shard, stand) {
+                Spot::Asked(stand) => match store.admit(now, who, shard, stand) {
                     // It hears first up to where these go. Else who is interrupted could not go on: by then others are the last.
                     Ok((place, lost)) if place.last > 0 => {
                         let here = store.anchored(shard, store.at(place.end - 1));
@@ -830,7 +831,13 @@ impl Serving {
                     served.reads.insert(number, asked);
                 }
             }
-            (Frame::Took { call, group, event, lent, work }, Role::Read) => {
+            // The number of a group outlasts a recovery, after which another job may have that position.
+            (Frame::Took { call, event, anchor, .. }, Role::Read)
+                if topic.store.differs(0, event, anchor) =>
+            {
+                answer = (call != 0).then_some(Frame::Refused { call, why: Why::Taken });
+            }
+            (Frame::Took { call, group, event, lent, work, .. }, Role::Read) => {
                 self.groups.speaks(group, way, (event, lent));
                 served.took(now, (&mut self.groups, &self.logs), call, (group, event, lent), work);
                 is_unanswered = served.peer.is_none() && !served.finished.is_empty();
@@ -920,7 +927,8 @@ impl Serving {
                     let lends = (&topic.store, &mut self.groups, &mut served.lent);
                     asked.lend(now, lends, part, (&served.topic, served.who), place, &mut self.looks)
                 } else {
-                    asked.next(now, &topic.store, part, (way, &mut topic.waiting), &mut self.looks)
+                    let place = (way, &mut topic.waiting);
+                    asked.next(now, (&topic.store, served.who), part, place, &mut self.looks)
                 };
                 match next {
                     Next::Frame(frame) => {
@@ -934,7 +942,7 @@ impl Serving {
                     }
                     Next::Last(frame) => {
                         if matches!(frame, Frame::Refused { why: Why::Ahead, .. }) {
-                            self.logs.doubt(&served.topic, &mut topic.store, asked);
+                            self.logs.doubt(now, (&served.topic, served.who), &mut topic.store, asked);
                         }
                         self.forget(way, |asked| asked.number == number);
                         return Some(frame);
@@ -949,33 +957,6 @@ impl Serving {
         }
         self.busy.remove(&way);
         None
-    }
-
-    /// An event is longer than what the node takes that follows: it is lost there. Else its reader would come to it again and again.
-    fn leave_out(&mut self, way: Way, frame: &Frame) -> Option<Frame> {
-        let Frame::Part { call, shard, lost, runs, .. } = frame else { return None };
-        let ((first, _), (last, run)) = (runs.first()?, runs.last()?);
-        let mut reads = self.ways.get_mut(&way)?.reads.values_mut();
-        let asked = reads.find(|asked| asked.call == *call && asked.follows())?;
-        // What its reader has not got, it gives no room back for.
-        asked.bytes += if frame.may_get_lost() { 0 } else { cost(runs) as i64 } - cost(&[]) as i64;
-        let from = lost.filter(|(from, upto)| from != upto).map_or(first.before(), |(from, _)| from);
-        let upto = run.positions(*last).next_back()?;
-        let (call, shard, lost) = (*call, *shard, Some((from, upto)));
-        Some(Frame::Part { call, shard, lost, more: false, runs: Vec::new() })
-    }
-
-    /// What to say instead of a frame that is longer than the reader's node takes: its call is over, unless it follows.
-    pub fn too_long(&mut self, way: Way, frame: Frame) -> Frame {
-        if let Some(lost) = self.leave_out(way, &frame) {
-            return lost;
-        }
-        let (Frame::Part { call, .. } | Frame::Lent { call, .. } | Frame::Ends { call, .. }) = frame else {
-            return frame;
-        };
-        self.fail(way, &frame);
-        self.forget(way, |asked| asked.call == call);
-        Frame::Refused { call, why: Why::Limit }
     }
 
     /// A frame that found no room: it goes first the next time.

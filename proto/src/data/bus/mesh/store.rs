@@ -445,10 +445,6 @@ impl Store {
         // Up to the last that gave way.
         let gone = self.at(base - 1);
         let begin = |lost: Lost| (Place::before(base, lost.map(|_| base - 1)), lost);
-        if let Some(event) = self.foreign(shard, stand)? {
-            // Nobody knows where the two histories part.
-            return Ok(begin(Some((event, gone))));
-        }
         // The last so many of each name come before that.
         let with_last = |last: u32, (recent, lost): (Place, Lost)| match last {
             0 => (recent, lost),
@@ -502,11 +498,11 @@ impl Store {
                 with_last(last, (Place::before(first, before), lost))
             }
             Stand::Rest(_, after, _) if after.major != self.major => begin(Some((after, gone))),
-            Stand::Rest(_, after, upto) if after.minor.max(upto) >= next => return Err(Why::Ahead),
+            Stand::Rest(_, after, upto) if after.minor.max(upto.minor) >= next => return Err(Why::Ahead),
             Stand::Rest(last, after, upto) => {
                 // Who had none of them yet misses none.
                 let told = Some(after.minor).filter(|had| *had > 0);
-                self.renew(shard, Place { next: after.minor + 1, told, last, end: upto + 1 })
+                self.renew(shard, Place { next: after.minor + 1, told, last, end: upto.minor + 1 })
             }
         })
     }

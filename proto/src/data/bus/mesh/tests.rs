@@ -210,7 +210,7 @@ fn who_lost_the_right_to_read_is_cut_off_at_once_and_learns_nothing_more() {
     let (until, from, names) = (Until::Now, vec![(0, Stand::Oldest)], vec!["dock".into()]);
     let asks = vec![
         Frame::Ask { call: 2 },
-        Frame::Took { call: 3, group: 1, event: 1, lent: 1, work: Work::Done },
+        Frame::Took { call: 3, group: 1, event: 1, anchor: 0, lent: 1, work: Work::Done },
         Frame::Read { call: 4, events: 9, bytes: 1 << 20, until, from, names },
     ];
     says(&mut plane, &mut line, asks);

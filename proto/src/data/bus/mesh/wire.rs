@@ -47,8 +47,8 @@ pub enum Stand {
     Last(u32, u64),
     /// Before what was written in the last so many microseconds; 0: from now on.
     Since(u64),
-    /// Behind this one, among the last so many events of each name up to that number: their reader was interrupted.
-    Rest(u32, Position, u64),
+    /// Behind this one, among the last so many events of each name up to that one: their reader was interrupted.
+    Rest(u32, Position, Position),
     /// As [`Stand::Last`], for a reader that has known of the name for so many microseconds, the third number, without being admitted. If
     /// it was not kept all that time, what it had before is lost. With the age [`Stand::ALWAYS`] the reader stands before everything.
     Waited(u32, u64, u64),
@@ -227,6 +227,8 @@ pub enum Frame {
         group: u64,
         /// The minor part of the event's position.
         event: u64,
+        /// The anchor of that; 0: none.
+        anchor: u32,
         /// How often it had been lent.
         lent: u32,
         /// What became of it.
@@ -385,7 +387,7 @@ impl Stand {
             Self::At(_) => POSITION,
             Self::Last(n, age) => varint_len(n as u64) + varint_len(age),
             Self::Since(age) => varint_len(age),
-            Self::Rest(n, _, upto) => varint_len(n as u64) + POSITION + varint_len(upto),
+            Self::Rest(n, ..) => varint_len(n as u64) + 2 * POSITION,
             Self::Waited(n, age, known) => varint_len(n as u64) + varint_len(age) + varint_len(known),
         }
     }
@@ -396,7 +398,7 @@ impl Stand {
             1 => Self::At(position(r)?),
             2 => Self::Last(small(r, "last")?, r.varint("age")?),
             3 => Self::Since(r.varint("age")?),
-            4 => Self::Rest(small(r, "last")?, position(r)?, r.varint("end of the last")?),
+            4 => Self::Rest(small(r, "last")?, position(r)?, position(r)?),
             5 => Self::Waited(small(r, "last")?, r.varint("age")?, r.varint("known")?),
             _ => return Err(DecodeError::Invalid("stands")),
         })
@@ -412,7 +414,7 @@ impl Stand {
                 w.u8(4)?;
                 w.varint(n.into())?;
                 put_position(w, after)?;
-                w.varint(upto)
+                put_position(w, upto)
             }
             Self::Waited(n, age, known) => {
                 w.u8(5)?;
@@ -543,7 +545,7 @@ impl Frame {
                 8 + varint_len(*group) + varint_len(u64::from(*lent)) + varint_len(*lost) + runs_size(runs)
             }
             Self::Took { group, event, lent, work, .. } => {
-                8 + varint_len(*group) + varint_len(*event) + varint_len(u64::from(*lent)) + work.size()
+                8 + varint_len(*group) + varint_len(*event) + 4 + varint_len(u64::from(*lent)) + work.size()
             }
         }
     }
@@ -603,6 +605,7 @@ impl Wire for Frame {
                 call,
                 group: r.varint("group")?,
                 event: r.varint("event")?,
+                anchor: r.u32("anchor")?,
                 lent: small(r, "lent")?,
                 work: Work::decode(r)?,
             },
@@ -686,10 +689,11 @@ impl Wire for Frame {
                 w.varint(*lost)?;
                 put_runs(w, runs)
             }
-            Self::Took { call, group, event, lent, work } => {
+            Self::Took { call, group, event, anchor, lent, work } => {
                 head(w, TOOK, *call)?;
                 w.varint(*group)?;
                 w.varint(*event)?;
+                w.u32(*anchor)?;
                 w.varint((*lent).into())?;
                 work.encode(w)
             }
@@ -717,7 +721,7 @@ mod tests {
             Stand::At(at),
             Stand::Last(9, 300),
             Stand::Since(1),
-            Stand::Rest(500, at, 70_000),
+            Stand::Rest(500, at, Position::new(4, 70_000)),
             Stand::Waited(2, Stand::ALWAYS, 300),
         ];
         let (until, names) = (Until::Cancelled, Vec::new());
@@ -753,7 +757,7 @@ mod tests {
             ("anchored", read(Until::Now, &[Stand::At(at.of(id)), Stand::At(at.of(id).before())], &[])),
             ("the last", read(Until::Some, &[Stand::Last(2, age)], plant)),
             ("since", read(Until::Cancelled, &[Stand::Since(age)], plant)),
-            ("amid the last", read(Until::Cancelled, &[Stand::Rest(2, at, 70)], plant)),
+            ("amid the last", read(Until::Cancelled, &[Stand::Rest(2, at, Position::new(4, 70))], plant)),
             ("waited", read(Until::Cancelled, &[Stand::Waited(2, age, 300)], plant)),
             ("waited, always", read(Until::Cancelled, &[Stand::Waited(0, Stand::ALWAYS, 300)], plant)),
             ("for a guest", read(Until::Cancelled, &[Stand::Oldest], &["plant/*", FOR_GUEST])),

@@ -294,15 +294,15 @@ impl Logs {
     }
 
     /// A read was refused, as it is ahead of the events of a name.
-    pub fn doubt(&mut self, name: &str, store: &mut Store, asked: &Asked) {
+    pub fn doubt(&mut self, now: Instant, (name, who): (&str, EntityId), store: &mut Store, asked: &Asked) {
         if !self.has(name) {
             return;
         }
-        for (shard, spot) in &asked.spots {
-            if let Spot::Asked(stand) = spot {
-                store.doubt(*shard, *stand);
-            }
-        }
+        let stands = asked.spots.iter().filter_map(|(shard, spot)| match spot {
+            Spot::Asked(stand) => Some((*shard, *stand)),
+            Spot::At(_) => None,
+        });
+        store.doubt(now, who, stands);
         self.inquire(name, store);
     }
 
@@ -378,7 +378,7 @@ impl Serving {
             Keeping::Doubt { answer } => {
                 let Some(topic) = self.topics.get_mut(&name) else { return };
                 logged.doubter = Some(answer);
-                topic.store.ahead.decide();
+                topic.store.ahead.decide(now);
                 self.logs.inquire(&name, &mut topic.store);
             }
             Keeping::Put { first, run, is_old } => {

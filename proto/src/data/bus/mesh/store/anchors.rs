@@ -4,13 +4,18 @@
 //! forked. Kafka's consumers notice that by the leader's epoch in their offsets (KIP-320). A keeper that went back may not know that it
 //! has begun an epoch, so here the event itself is compared, by the anchor in a [`Position`].
 
-use alloc::collections::VecDeque;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 
-use super::{Stand, Store, Why};
-use crate::data::event::{MAX_SHARDS, Position, Shard};
+use super::{Lost, Place, Stand, Store, Why};
+use crate::data::event::{Position, Shard};
+use crate::identity::EntityId;
+use crate::time::{Duration, Instant};
 
-/// Of so many events it is remembered that a reader has had them. Whoever is forgotten asks again.
-const MOST: usize = 2 * MAX_SHARDS as usize;
+/// While so many claims are noted, no further read's are;
+const MOST: usize = 2_048;
+/// unless some were decided so long ago. Their readers have had the time to ask again.
+const KEPT: Duration = Duration::from_secs(15);
 
 /// What a member of a replicated log knows of an event that a reader has had, and that lies behind its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,24 +24,22 @@ enum Verdict {
     Open,
     /// It is fetching all that is committed.
     Pending,
-    /// The event was not among that.
-    Foreign,
+    /// The event was not among that, at this time.
+    Foreign(Instant),
 }
 
-/// Such events, the latest last.
+/// A node says that it has had the event with this minor position and anchor. It may have made that up, so a verdict holds for no other one.
+type Claim = (EntityId, Shard, u64, u32);
+
+/// Such events.
 #[derive(Debug, Default)]
-pub struct Ahead(VecDeque<(Shard, Position, Verdict)>);
+pub struct Ahead(BTreeMap<Claim, Verdict>);
 
 impl Ahead {
-    fn verdict(&self, shard: Shard, event: Position) -> Option<Verdict> {
-        let found = self.0.iter().find(|(of, at, _)| (*of, *at, at.anchor) == (shard, event, event.anchor));
-        found.map(|(.., verdict)| *verdict)
-    }
-
     /// Whether there were any.
     fn change(&mut self, from: Verdict, to: Verdict) -> bool {
         let mut any = false;
-        for (.., verdict) in self.0.iter_mut().filter(|(.., verdict)| *verdict == from) {
+        for verdict in self.0.values_mut().filter(|verdict| **verdict == from) {
             (*verdict, any) = (to, true);
         }
         any
@@ -48,8 +51,8 @@ impl Ahead {
     }
 
     /// It has all that was committed when it began. Those that have come meanwhile are compared as any other.
-    pub fn decide(&mut self) {
-        self.change(Verdict::Pending, Verdict::Foreign);
+    pub fn decide(&mut self, now: Instant) {
+        self.change(Verdict::Pending, Verdict::Foreign(now));
     }
 }
 
@@ -65,7 +68,7 @@ impl Store {
 
     /// The event of this time that a reader has had, if it says so.
     fn claimed(&self, stand: Stand) -> Option<Position> {
-        let (Stand::At(at) | Stand::Rest(_, at, _)) = stand else { return None };
+        let (Stand::At(at) | Stand::Rest(.., at)) = stand else { return None };
         at.anchored_at().filter(|event| event.major == self.major && !planted!(AnchorIgnored))
     }
 
@@ -73,40 +76,55 @@ impl Store {
         event.minor >= self.shards.get(&shard).map_or(1, |kept| kept.next)
     }
 
-    /// The event that a reader has had, if it is of another history. One that has given way cannot be compared.
-    pub(super) fn foreign(&self, shard: Shard, stand: Stand) -> Result<Option<Position>, Why> {
-        let Some(event) = self.claimed(stand) else { return Ok(None) };
-        if !self.is_ahead(shard, event) {
-            return Ok((self.anchored(shard, event).anchor != event.anchor).then_some(event));
-        }
-        if self.ahead.verdict(shard, event) == Some(Verdict::Foreign) {
-            Ok(Some(event))
-        } else {
-            Err(Why::Ahead)
-        }
+    /// Whether another event is kept under this number than the one with that anchor. One that has given way cannot be compared.
+    pub fn differs(&self, shard: Shard, event: u64, anchor: u32) -> bool {
+        anchor != 0 && self.anchored(shard, Position { anchor, ..self.at(event) }).anchor != anchor
     }
 
-    /// A reader that stands there was refused.
-    pub fn doubt(&mut self, shard: Shard, stand: Stand) {
-        let is_new =
-            |event: &Position| self.is_ahead(shard, *event) && self.ahead.verdict(shard, *event).is_none();
-        if let Some(event) = self.claimed(stand).filter(is_new) {
-            self.ahead.0.drain(..(self.ahead.0.len() + 1).saturating_sub(MOST));
-            self.ahead.0.push_back((shard, event, Verdict::Open));
+    /// As [`Self::place`], but a reader of another history begins again: nobody knows where the two part.
+    pub fn admit(
+        &self,
+        now: Instant,
+        who: EntityId,
+        shard: Shard,
+        stand: Stand,
+    ) -> Result<(Place, Lost), Why> {
+        let Some(event) = self.claimed(stand) else { return self.place(now, shard, stand) };
+        if self.is_ahead(shard, event) {
+            let verdict = self.ahead.0.get(&(who, shard, event.minor, event.anchor));
+            let Some(Verdict::Foreign(_)) = verdict else { return Err(Why::Ahead) };
+        } else if !self.differs(shard, event.minor, event.anchor) {
+            return self.place(now, shard, stand);
+        }
+        let gone = self.oldest(shard) - 1;
+        Ok((Place::before(gone + 1, Some(gone)), Some((event, self.at(gone)))))
+    }
+
+    /// A read was refused that stands there. It needs all of its verdicts at once.
+    pub fn doubt(&mut self, now: Instant, who: EntityId, stands: impl Iterator<Item = (Shard, Stand)>) {
+        if self.ahead.0.len() >= MOST {
+            self.ahead.0.retain(|_, it| !matches!(it, Verdict::Foreign(at) if now.since(*at) >= KEPT));
+        }
+        let claim = |(shard, stand)| {
+            let event = self.claimed(stand).filter(|event| self.is_ahead(shard, *event))?;
+            Some((who, shard, event.minor, event.anchor))
+        };
+        if self.ahead.0.len() < MOST {
+            for claim in stands.filter_map(claim).collect::<Vec<_>>() {
+                self.ahead.0.entry(claim).or_insert(Verdict::Open);
+            }
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use alloc::vec::Vec;
-
-    use super::super::{Limits, Place};
+    use super::super::Limits;
     use super::*;
     use crate::data::event::{EventId, ProducerId};
-    use crate::identity::EntityId;
     use crate::log::RunBuilder;
-    use crate::time::Instant;
+
+    const READER: EntityId = EntityId([2; 32]);
 
     /// It has one event of each of these producers in turn, and keeps so many. Neighbours of one producer share a run if it `joins` them.
     fn store(producers: &[u64], events: u64, joins: bool) -> Store {
@@ -131,7 +149,7 @@ mod tests {
     }
 
     fn rewinds(store: &Store, at: Position) -> Result<bool, Why> {
-        let (place, lost) = store.place(Instant::ZERO, 0, Stand::At(at))?;
+        let (place, lost) = store.admit(Instant::ZERO, READER, 0, Stand::At(at))?;
         Ok(lost.is_some_and(|(from, to)| from.rewinds_to(to) && place.next == store.oldest(0)))
     }
 
@@ -155,14 +173,15 @@ mod tests {
     #[test]
     fn an_event_that_is_ahead_is_foreign_only_after_an_inquiry_that_began_behind_its_reader() {
         let (mut keeper, had) = (store(&[0], 5, true), positions(&store(&[0, 1, 1], 5, true)));
-        keeper.doubt(0, Stand::At(had[0]));
+        keeper.doubt(Instant::ZERO, READER, [(0, Stand::At(had[0]))].into_iter());
         assert!(!keeper.ahead.inquire());
-        keeper.doubt(0, Stand::At(had[1].before()));
+        keeper.doubt(Instant::ZERO, READER, [(0, Stand::At(had[1].before()))].into_iter());
         assert!(keeper.ahead.inquire());
-        keeper.doubt(0, Stand::At(had[2]));
+        keeper.doubt(Instant::ZERO, READER, [(0, Stand::At(had[2]))].into_iter());
         assert_eq!(rewinds(&keeper, had[1].before()), Err(Why::Ahead));
-        keeper.ahead.decide();
+        keeper.ahead.decide(Instant::ZERO);
         assert_eq!([1, 2].map(|n| rewinds(&keeper, had[n])), [Ok(true), Err(Why::Ahead)]);
+        assert_eq!(keeper.admit(Instant::ZERO, EntityId([3; 32]), 0, Stand::At(had[1])), Err(Why::Ahead));
         // Another member may have a true one there by now.
         assert_eq!(rewinds(&keeper, positions(&store(&[0, 0], 5, true))[1]), Err(Why::Ahead));
     }

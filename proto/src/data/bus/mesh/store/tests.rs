@@ -285,7 +285,7 @@ fn the_last_events_are_those_of_when_it_was_asked() {
     assert_eq!((lost, store.renew(0, place).1), (Some((had, gone)), None), "that is told once");
     assert_eq!(read_from(&store, place, &[], usize::MAX), Vec::from_iter(4..=11));
     // Its connection broke, and then its keeper ended.
-    let asks = |last, after, upto| store.place(NOW, 0, Stand::Rest(last, after, upto));
+    let asks = |last, after, upto| store.place(NOW, 0, Stand::Rest(last, after, store.at(upto)));
     assert_eq!(asks(3, had, 4), Ok((place, lost)));
     assert_eq!(asks(1, had, 4).map(|(_, lost)| lost), Ok(None), "the newest one is kept");
     assert_eq!(asks(3, had, 12), Err(Why::Ahead));

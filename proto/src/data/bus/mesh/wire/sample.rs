@@ -68,8 +68,8 @@ pub fn samples() -> Vec<Frame> {
         },
         Frame::Lent { call: 7, group: 3, lent: 1, lost: 0, runs: alloc::vec![(at, named)] },
         Frame::Lent { call: 7, group: 3, lent: 0, lost: 8, runs: Vec::new() },
-        Frame::Took { call: 8, group: 3, event: 17, lent: 1, work: Work::Done },
-        Frame::Took { call: 9, group: 3, event: 17, lent: 1, work: Work::Later(1_500_000) },
-        Frame::Took { call: 0, group: 3, event: 17, lent: 1, work: Work::GoesOn },
+        Frame::Took { call: 8, group: 3, event: 17, anchor: 906, lent: 1, work: Work::Done },
+        Frame::Took { call: 9, group: 3, event: 17, anchor: 906, lent: 1, work: Work::Later(1_500_000) },
+        Frame::Took { call: 0, group: 3, event: 17, anchor: 906, lent: 1, work: Work::GoesOn },
     ]
 }

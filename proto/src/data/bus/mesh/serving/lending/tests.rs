@@ -59,7 +59,7 @@ fn lent(serving: &mut Serving, now: Instant, way: Way) -> Vec<(u64, u32)> {
 }
 
 fn say(serving: &mut Serving, now: Instant, way: Way, (event, lent): (u64, u32), work: Work) {
-    serving.received(now, way, Some(Frame::Took { call: 0, group: GROUP, event, lent, work }));
+    serving.received(now, way, Some(Frame::Took { call: 0, group: GROUP, event, anchor: 0, lent, work }));
 }
 
 #[test]
@@ -244,7 +244,7 @@ fn nothing_is_said_of_a_job_on_the_way_to_another_log() {
     assert_eq!(lent(&mut serving, NOW, ONE), [(1, 1)]);
     serving.closed(ONE);
     serving.opened_here(THIRD, ME, Role::Read, "open");
-    let done = Frame::Took { call: 7, group: GROUP, event: 1, lent: 1, work: Work::Done };
+    let done = Frame::Took { call: 7, group: GROUP, event: 1, anchor: 0, lent: 1, work: Work::Done };
     serving.received(NOW, THIRD, Some(done));
     assert_eq!(serving.poll(NOW, THIRD, PART), Some(Frame::Refused { call: 7, why: Why::Taken }));
     assert_eq!(lent(&mut serving, NOW, OTHER), [(1, 2)]);
