@@ -1,6 +1,6 @@
 //! Very many use a replicated log at once.
 
-use net_sdk::log::Start;
+use net_sdk::log::{LogError, Start};
 use net_sdk::{ReplicatedLog, rt};
 use net_sim::plan::DiskFault;
 
@@ -88,4 +88,15 @@ fn two_members_that_append_the_same_names_in_opposite_orders_agree_on_each() {
     });
     let [one, other] = calls.map(|it| all.end(&it));
     assert!(one.iter().eq(other.iter().rev()));
+}
+
+/// A caller may have made it up.
+#[test]
+fn a_name_from_beyond_all_positions_is_not_appended_behind_a_backlog_either() {
+    let mut all = three(3, u64::MAX);
+    let name = postcard::from_bytes(&postcard::to_allocvec(&[u64::MAX; 2]).unwrap()).unwrap();
+    let log = all.log(1);
+    all.begin(1, append_named(log.clone(), 200));
+    all.run_for(MS);
+    assert_eq!(all.on(1, async move { log.append_once(name, &["one"]).await }), Err(LogError::Unsure));
 }

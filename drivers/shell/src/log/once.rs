@@ -168,7 +168,7 @@ impl Log {
     async fn find(&self, watch: &Watch<'_>, since: u64) -> Result<Option<u64>, LogError> {
         let (name, mut behind) = (watch.name, since);
         let through = watch.names(|names| Some(names.0.get(&name)?.clear)).flatten().unwrap_or(u64::MAX);
-        let (last, mut reader) = (self.last().min(through), self.read(Some(behind + 1)));
+        let (last, mut reader) = (self.last().min(through), self.read(Some(behind.saturating_add(1))));
         while behind < last {
             match poll_fn(|cx| reader.poll_next(cx)).await? {
                 Part::Records { first, run } if run.producer.0 == name => return Ok(Some(first)),

@@ -35,7 +35,7 @@ use crate::time::Instant;
 
 /// Reads under way on a lane, and bytes of all those of a node; more are refused.
 const MAX_READS: usize = 1024;
-const MAX_READING: usize = 8 << 20;
+const MAX_READING: usize = 9 << 20;
 /// Refusals that wait on a lane; a lane with more is closed.
 const MAX_OUT: usize = 1024;
 /// The same of questions where shards end, and of links that are to learn something.

@@ -68,8 +68,12 @@ impl Store {
 
     /// The event of this time that a reader has had, if it says so.
     fn claimed(&self, stand: Stand) -> Option<Position> {
-        let (Stand::At(at) | Stand::Rest(.., at)) = stand else { return None };
-        at.anchored_at().filter(|event| event.major == self.major && !planted!(AnchorIgnored))
+        let event = match stand {
+            Stand::At(at) => at.anchored_at(),
+            Stand::Rest(_, after, upto) => upto.anchored_at().or(after.anchored_at()),
+            _ => None,
+        };
+        event.filter(|event| event.major == self.major && !planted!(AnchorIgnored))
     }
 
     fn is_ahead(&self, shard: Shard, event: Position) -> bool {
@@ -175,7 +179,11 @@ mod tests {
         let (mut keeper, had) = (store(&[0], 5, true), positions(&store(&[0, 1, 1], 5, true)));
         keeper.doubt(Instant::ZERO, READER, [(0, Stand::At(had[0]))].into_iter());
         assert!(!keeper.ahead.inquire());
-        keeper.doubt(Instant::ZERO, READER, [(0, Stand::At(had[1].before()))].into_iter());
+        keeper.doubt(
+            Instant::ZERO,
+            READER,
+            [(0, Stand::Rest(3, had[1].before(), Position::new(5, 3)))].into_iter(),
+        );
         assert!(keeper.ahead.inquire());
         keeper.doubt(Instant::ZERO, READER, [(0, Stand::At(had[2]))].into_iter());
         assert_eq!(rewinds(&keeper, had[1].before()), Err(Why::Ahead));
