@@ -9,7 +9,7 @@ use super::book::Opening;
 use super::health::Subscriber;
 use super::ledger::{self, NEWEST};
 use super::operator::{Backup, KEEP, Operator, Outcome, RECORDS, SNAPSHOTS, STATE, holds};
-use super::program::CHANNEL;
+use super::program::{CHANNEL, LOG};
 use super::{MACHINES, archives, health, jobs, limits, rights, successor};
 use crate::grammar::work::{magnitude, ms};
 use crate::plan::{DiskFault, Fault, LinkFault, Nodes, Plan, What};
@@ -386,7 +386,19 @@ fn recover(op: &mut Operator, node: u32) -> Outcome<bool> {
     };
     let (is_closed, are_early) = (op.tosses(), others.len() >= 2 && op.rng.chance(300_000));
     if are_early {
-        // They could found a log without it, and wait for its copy.
+        // They could found a log without it, and wait for its copy: if the mesh shows that, which takes a moment after a start.
+        let (id, wanted) = (op.book.id(node), format!("replica:{LOG}"));
+        op.at_desk("told: that the mesh shows a copy", |mesh| async move {
+            let is_shown = || {
+                let said = mesh.caps_of(id).unwrap_or_default();
+                said.iter()
+                    .any(|(tag, value)| *tag == *wanted && value.number().is_some_and(|it| it.whole() > 0))
+            };
+            while !is_shown() {
+                sometimes!("a copy is too new for the mesh to show it");
+                rt::sleep(ms(100)).await;
+            }
+        })?;
         op.kills(node)?;
         op.book.open().named = Some(others.clone());
         come_back(op);
