@@ -279,6 +279,7 @@ pub const ALL: &[(&str, Scenario)] = &[
     ("channels", grammar::channels::live),
     ("replicas", grammar::replicas::live),
     ("runbook", grammar::runbook::live),
+    ("rush", grammar::runbook::rush::live),
     ("daemons", grammar::daemons::live),
     ("tunnels", tunnels::live),
     ("watchers", watchers::live),
@@ -347,6 +348,9 @@ pub fn swarm(name: &str, nodes: u32, time: Duration) -> Swarm {
     }
     if name == "runbook" {
         return grammar::runbook::swarm(name, time);
+    }
+    if name == "rush" {
+        return grammar::runbook::rush::swarm(name, time);
     }
     if name == "daemons" {
         return grammar::daemons::swarm(name, nodes, time);

@@ -10,7 +10,7 @@ use super::live;
 use super::workload::{self, Ciphers};
 
 /// Scenarios of a campaign: name, nodes, seeds for each thousand asked for.
-const SCENARIOS: [(&str, u32, u64); 15] = [
+const SCENARIOS: [(&str, u32, u64); 16] = [
     ("mesh", 8, 850),
     ("pair", 2, 850),
     ("ciphers", 2, 500),
@@ -22,6 +22,7 @@ const SCENARIOS: [(&str, u32, u64); 15] = [
     ("channels", 5, 100),
     ("replicas", 4, 200),
     ("runbook", 6, 40),
+    ("rush", 6, 12),
     ("daemons", 4, 100),
     ("tunnels", 2, 100),
     ("watchers", 4, 100),

@@ -71,7 +71,7 @@ pub(super) fn join(op: &mut Operator, archives: [u32; 2]) -> Outcome {
     health::check(op)
 }
 
-fn elects(op: &mut Operator, node: u32) -> Outcome {
+pub(super) fn elects(op: &mut Operator, node: u32) -> Outcome {
     let id = op.book.id(node);
     op.insists(&format!("to elect {node}"), move |log| log.elect(id)).map(drop)
 }

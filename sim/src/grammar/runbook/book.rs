@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use net_proto::identity::{EntityId, Identity};
 use net_proto::time::Duration;
-use net_sdk::log::{Status, WhenFull};
+use net_sdk::log::{AppendName, Status, WhenFull};
 use net_sdk::{Mesh, Right};
 
 use super::MACHINES;
@@ -36,6 +36,23 @@ pub(super) struct Uses {
     pub has_successor: bool,
     /// One of three first voters is put back at once, and there is a channel.
     pub has_stray: bool,
+    /// Members get a [`Crowd`] now and then.
+    pub has_crowds: bool,
+}
+
+/// Many calls of one member at a time.
+#[derive(Clone, Debug)]
+pub(super) enum Crowd {
+    /// So many read from the beginning, and one appends.
+    Readers(u64),
+    /// New names keep coming: for so long, and then until few of them wait.
+    Stream(Duration),
+    /// Three appends with a name, close behind each other.
+    Few,
+    /// It makes so many names, each for a new record.
+    Names(u64),
+    /// It appends under these names. Each call is given up after its time, and made again with more.
+    Appends(Vec<(AppendName, u64, Duration)>),
 }
 
 /// How a copy is opened the next time.
@@ -118,6 +135,8 @@ pub(super) struct Machine {
     pub may_fail: bool,
     /// It has another log than that of the run, so nothing counts that it sees.
     pub is_astray: bool,
+    /// Until all are served. After a crash they come again.
+    pub crowd: Option<Crowd>,
 }
 
 #[derive(Debug, Default)]
@@ -143,6 +162,8 @@ pub(super) struct Book {
     pub stored: BTreeSet<u64>,
     /// Jobs of which `done` has said `Ok`.
     pub done: BTreeSet<u64>,
+    /// Names that a member has made, with the numbers of their records.
+    pub names: Vec<(AppendName, u64)>,
     /// What the operator has done.
     pub diary: Vec<String>,
     pub broken: Option<Broken>,
@@ -233,6 +254,7 @@ impl Shared {
             has_archives: seed % 8 == 5,
             has_successor: seed % 16 == 7,
             has_stray: seed % 16 == 1,
+            has_crowds: false,
         };
         let uses = if uses.has_archives || uses.has_successor {
             Uses { voters: 3, trims: uses.has_archives, ..uses }

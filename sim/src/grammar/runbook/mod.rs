@@ -14,6 +14,7 @@ mod operator;
 mod procedures;
 mod program;
 mod rights;
+pub mod rush;
 mod successor;
 
 use net_proto::time::Duration;
@@ -27,7 +28,7 @@ use crate::run::Failure;
 use crate::topology::Topology;
 use crate::world::{World, WorldConfig};
 use book::Shared;
-use operator::Operator;
+use operator::{Operator, Outcome};
 
 pub use procedures::required;
 
@@ -51,8 +52,13 @@ fn shape(plan: &mut Plan) {
 
 /// Lives a plan.
 pub fn live(plan: &Plan) -> Result<World, Failure> {
+    live_with(plan, 20, procedures::run)
+}
+
+/// The operator does this work. Links take up to so many milliseconds.
+fn live_with(plan: &Plan, delay: u64, work: fn(&mut Operator, &Plan) -> Outcome) -> Result<World, Failure> {
     let mut rng = Rng::new(plan.seed, Domain::Application, KEY);
-    let link = LinkConfig::delay(ms(magnitude(&mut rng, 20)));
+    let link = LinkConfig::delay(ms(magnitude(&mut rng, delay)));
     let config = WorldConfig::new(plan.seed).link(link.clone());
     let config = WorldConfig { invariants_every: 256, right_clocks: true, ..config };
     let mut fleet = Sim::new(plan.seed).fleet_with::<()>(Topology::Full(MACHINES), config);
@@ -63,7 +69,7 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
     fleet.spawn_all(move |seat| ((), program::run(theirs.clone(), seat.clone())));
     fleet.run_for(Duration::ZERO)?;
     let mut operator = Operator::new(fleet.into_world(), book.clone(), rng, link);
-    let ended = procedures::run(&mut operator, plan);
+    let ended = work(&mut operator, plan);
     // Its node holds the book in turn.
     let desk = book.open().desk.take();
     drop(desk);

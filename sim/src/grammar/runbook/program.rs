@@ -1,5 +1,7 @@
 //! What runs on the machines. A member appends and publishes all the time, and goes through all that it has when it is asked to.
 
+mod crowds;
+
 use std::collections::BTreeSet;
 use std::future::pending;
 use std::mem::replace;
@@ -45,6 +47,7 @@ pub(super) async fn run(book: Shared, seat: Seat) {
     }
 }
 
+#[derive(Clone)]
 struct Program {
     book: Shared,
     seat: Seat,
@@ -230,7 +233,8 @@ impl Program {
                 rt::sleep(LOOK).await;
             }
         };
-        both(both(self.appends(log), publishes), both(audits, self.takes_jobs(mesh))).await
+        let errands = both(self.takes_jobs(mesh), self.serves_crowds(log));
+        both(both(self.appends(log), publishes), both(audits, errands)).await
     }
 
     /// One at a time, when it is told to.

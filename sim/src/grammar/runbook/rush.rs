@@ -1,0 +1,185 @@
+//! The scenario `rush`: the machines of the runbook while much has to wait, behind other calls or for a disk. What was so when a wait began
+//! need not be so at its end.
+
+use std::mem::take;
+
+use net_proto::time::Duration;
+use net_sdk::log::{AppendName, WhenFull};
+use net_sdk::rt;
+
+use super::archives::elects;
+use super::book::{Crowd, Setup, Uses};
+use super::operator::{KEEP, Operator, Outcome, RECORDS, holds};
+use super::{MACHINES, health};
+use crate::LinkConfig;
+use crate::grammar::work::{magnitude, ms};
+use crate::plan::{DiskFault, Plan, Swarm};
+use crate::run::Failure;
+use crate::world::World;
+
+/// It is given the voters, of which the first one leads.
+type Trial = fn(&mut Operator, [u32; 3]) -> Outcome;
+
+/// One comes before the faults of the plan. With each, what the voters keep.
+const TRIALS: [(&str, [Option<u64>; 3], Trial); 5] = [
+    ("many read what is only on a slow disk", [None; 3], readers),
+    ("names keep coming at a member that is cut off", [None; 3], backlog),
+    ("names wait at a member while others append and remove them", [Some(KEEP); 3], overtaken),
+    ("a successor dies while its list waits for a disk", [None; 3], successor_dies),
+    ("the disk of an archive hangs when another one comes", [Some(KEEP), None, Some(KEEP)], source_hangs),
+];
+
+/// The faults of the runbook, in a fifth of the time of other runs.
+pub fn swarm(name: &str, time: Duration) -> Swarm {
+    super::swarm(name, time / 10)
+}
+
+/// Lives a plan.
+pub fn live(plan: &Plan) -> Result<World, Failure> {
+    super::live_with(plan, 5, run)
+}
+
+fn run(op: &mut Operator, plan: &Plan) -> Outcome {
+    let (name, keeps, trial) = TRIALS[(plan.seed % TRIALS.len() as u64) as usize];
+    let (trims, has_state) = (keeps[0].is_some(), op.uses.has_state);
+    op.uses = Uses { voters: 3, trims, has_state, has_crowds: true, ..Uses::default() };
+    op.book.open().uses = op.uses;
+    op.until(|op| holds(op.book.open().desk.is_some(), || "the operator's node has not started".into()))?;
+    let voters = keeps.map(|keep| adds(op, keep));
+    op.book.open().named = Some(voters.into());
+    health::check(op)?;
+    elects(op, voters[0])?;
+    health::check(op)?;
+    op.notes(name);
+    trial(op, voters)?;
+    health::check(op)?;
+    op.notes("two members at a time append under the same names, while things break");
+    op.world.schedule(plan);
+    let end = op.world.now() + plan.time;
+    while op.world.now() < end {
+        let (all, count) = (op.shuffled(), magnitude(&mut op.rng, 200));
+        let names = names(op, all[0], count)?;
+        all[1..3].iter().for_each(|node| appends(op, *node, &names));
+        are_served(op, &all)?;
+    }
+    health::check(op)?;
+    op.world.at_end()
+}
+
+fn adds(op: &mut Operator, keep: Option<u64>) -> u32 {
+    let node = op.installs().expect("a spare machine");
+    op.book.of(node, |it| it.setup = Setup { keep, when_full: WhenFull::Wait, ..it.setup });
+    op.starts(node);
+    node
+}
+
+fn are_served(op: &mut Operator, nodes: &[u32]) -> Outcome {
+    op.until(|op| {
+        nodes.iter().try_for_each(|node| {
+            holds(op.book.of(*node, |it| it.crowd.is_none()), || format!("served: calls wait at {node}"))
+        })
+    })
+}
+
+fn crowds(op: &mut Operator, node: u32, crowd: Crowd) -> Outcome {
+    op.notes(format!("  {node} gets {crowd:?}"));
+    op.book.of(node, |it| it.crowd = Some(crowd));
+    are_served(op, &[node])
+}
+
+fn names(op: &mut Operator, node: u32, count: u64) -> Outcome<Vec<(AppendName, u64)>> {
+    crowds(op, node, Crowd::Names(count)).map(|()| take(&mut op.book.open().names))
+}
+
+/// In any order, and some twice.
+fn appends(op: &mut Operator, node: u32, names: &[(AppendName, u64)]) {
+    let mut calls = Vec::new();
+    for (name, number) in names.iter().chain(names.iter().step_by(8)) {
+        calls.push((*name, *number, ms(10 * magnitude(&mut op.rng, 100))));
+    }
+    calls.sort_by_cached_key(|_| op.rng.u64());
+    op.notes(format!("  {node} appends under these names, in {} calls", calls.len()));
+    op.book.of(node, |it| it.crowd = Some(Crowd::Appends(calls)));
+}
+
+/// Its next operations take so long. All know of that when this returns.
+fn hangs(op: &mut Operator, node: u32, time: Duration) -> Outcome {
+    op.notes(format!("  the disk of {node} hangs for {time:?}"));
+    op.folder(node, RECORDS).worsen(0, &DiskFault::Slow(time));
+    op.world.run_for(ms(2_500))?;
+    op.folder(node, RECORDS).mend(0);
+    Ok(())
+}
+
+fn readers(op: &mut Operator, [_, node, _]: [u32; 3]) -> Outcome {
+    op.floods()?;
+    // Then it has no records in memory.
+    op.stops(node)?;
+    op.starts(node);
+    health::check(op)?;
+    if op.tosses() {
+        elects(op, node)?;
+    }
+    op.folder(node, RECORDS).worsen(0, &DiskFault::Slow(ms(10)));
+    let count = op.rng.range(100, 300);
+    crowds(op, node, Crowd::Readers(count))?;
+    op.folder(node, RECORDS).mend(0);
+    Ok(())
+}
+
+/// More pile up than a leader remembers.
+fn backlog(op: &mut Operator, [_, node, _]: [u32; 3]) -> Outcome {
+    let time = ms(op.rng.range(3_500, 4_500));
+    op.cuts_off(node, time);
+    crowds(op, node, Crowd::Stream(time))?;
+    // So far that only round trips count.
+    let others = || (0..MACHINES).filter(move |it| *it != node);
+    others().for_each(|other| op.world.set_links(node, other, &LinkConfig::delay(ms(40))));
+    crowds(op, node, Crowd::Few)?;
+    others().for_each(|other| op.world.set_links(node, other, &op.link));
+    Ok(())
+}
+
+/// They are more than leave at a time.
+fn overtaken(op: &mut Operator, [leader, node, _]: [u32; 3]) -> Outcome {
+    let others: Vec<u32> = (0..MACHINES).filter(|it| *it != node).collect();
+    op.notes(format!("  cuts {node} off"));
+    op.world.partition(&[node], &others, true);
+    let count = op.rng.range(200, 300);
+    let names = names(op, leader, count)?;
+    [node, leader].into_iter().for_each(|it| appends(op, it, &names));
+    are_served(op, &[leader])?;
+    (0..2).try_for_each(|_| op.floods())?;
+    op.world.partition(&[node], &others, false);
+    are_served(op, &[node])
+}
+
+/// It has all records by then. With a vote for it, the two that are left would be no majority.
+fn successor_dies(op: &mut Operator, [leader, slow, gone]: [u32; 3]) -> Outcome {
+    let new = adds(op, None);
+    health::check(op)?;
+    op.kills(gone)?;
+    op.members.retain(|it| *it != gone);
+    let time = ms(op.rng.range(7_000, 10_000));
+    hangs(op, slow, time)?;
+    let ids = [leader, slow, new].map(|it| op.book.id(it));
+    _ = op.calls(leader, move |log| rt::timeout(ms(1_000), log.members(ids).into_future()))?;
+    op.kills(new)?;
+    op.floods()?;
+    op.world.run_for(ms(1_000))?;
+    let votes = op.status(leader).is_some_and(|it| it.voters().any(|voter| voter == ids[2]));
+    op.judge(holds(!votes, || format!("ready: {new} is long gone, and gets a vote")))?;
+    op.starts(new);
+    op.names(vec![leader, slow, new])
+}
+
+fn source_hangs(op: &mut Operator, [_, archive, _]: [u32; 3]) -> Outcome {
+    health::trims(op)?;
+    let had = op.book.of(archive, |it| it.report.read.clone());
+    let time = ms(op.rng.range(9_000, 12_000));
+    hangs(op, archive, time)?;
+    let new = adds(op, None);
+    health::check(op)?;
+    let lacks = op.book.of(new, |it| had.difference(&it.report.read).next().copied());
+    op.judge(holds(lacks.is_none(), || format!("archived: {new} lacks {lacks:?}, which {archive} has")))
+}
