@@ -292,7 +292,8 @@ impl ReplicatedLog {
             return Err(Some(Why::Full));
         }
         keeper.is_opening = false;
-        drop(rt::spawn_on(mesh.rt(), keeper.run(reading)));
+        // Without the box a debug build copies it over more than a MiB of stack.
+        drop(rt::spawn_on(mesh.rt(), Box::pin(keeper.run(reading))));
         Ok(())
     }
 }
@@ -372,7 +373,9 @@ impl Keeper {
     }
 
     async fn run(self, reading: Reading) {
-        let told = async { rt::first(self.look(), self.ask()).await.unwrap_or_else(|ended| ended) };
+        let told = async {
+            rt::first(Box::pin(self.look()), Box::pin(self.ask())).await.unwrap_or_else(|ended| ended)
+        };
         let (given, is_early) = (AtomicU64::new(reading.at), reading.is_early);
         let (is_slow, was_slow) = async_channel::bounded(1);
         let served = async {
