@@ -108,8 +108,12 @@ fn with_a_stranger(meanwhile: impl FnOnce(&mut Machines)) -> Machines {
     all.crash(0);
     write(&mut all, 1, 1);
     put_back(&mut all, 0, &earlier);
+    // If it heard the leader before its own election, it would just follow that.
+    all.world.partition(&[0], &[1, 2, 3, 4, 5], true);
     all.start(0);
     all.open([0], |log| log);
+    all.log(0);
+    all.world.partition(&[0], &[1, 2, 3, 4, 5], false);
     all.run_for(secs(10));
     assert_eq!([1, 2].map(|host| all.status(host).strangers), [[id(0)]; 2]);
     all

@@ -443,7 +443,7 @@ at 9s disk 3 rot
 at 9s disk 3 slow 40ms for 1s
 ";
         let plan: Plan = text.parse().unwrap();
-        assert_eq!(plan.faults.len(), 33);
+        assert_eq!(plan.faults.len(), 34);
         assert_eq!(plan.to_string(), text);
     }
 
