@@ -214,7 +214,7 @@ pub enum Command {
         group: u64,
         /// The minor part of its position.
         event: u64,
-        /// The [anchor](Position::anchor) of that.
+        /// The [anchor](Position::anchor()) of that.
         anchor: u32,
         /// As it was told with the event.
         lent: u32,
