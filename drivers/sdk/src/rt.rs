@@ -8,15 +8,17 @@
 use std::cell::RefCell;
 use std::fmt;
 use std::future::{Future, IntoFuture, poll_fn};
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+use futures_util::FutureExt;
 use net_proto::time::Duration;
 /// A point on a node's monotonic clock, from [`now`]: virtual in the simulator.
 pub use net_proto::time::Instant;
 pub(crate) use net_shell::runtime::sleep_until;
 use net_shell::runtime::{Runtime, Timer};
+use pin_project_lite::pin_project;
 
 thread_local! {
     static CURRENT: RefCell<Option<Arc<dyn Runtime>>> = const { RefCell::new(None) };
@@ -118,22 +120,22 @@ impl<T> Slot<T> {
     fn shared() -> Arc<Mutex<Self>> {
         Arc::new(Mutex::new(Self { result: None, waker: None, wish: Wish::None(Waker::noop().clone()) }))
     }
+
+    /// Ready when the task is to end.
+    fn poll_aborted(&mut self, cx: &Context<'_>) -> Poll<()> {
+        match &mut self.wish {
+            Wish::None(task) => task.clone_from(cx.waker()),
+            Wish::GoOn => {}
+            Wish::End => return Poll::Ready(()),
+        }
+        Poll::Pending
+    }
 }
 
 /// Fills the slot, at the latest when the task is dropped.
 struct Finish<T>(Arc<Mutex<Slot<T>>>);
 
 impl<T> Finish<T> {
-    /// Whether the task has to end; if not yet, `task` is woken when it has to.
-    fn over(&self, task: &Waker) -> bool {
-        match &mut self.0.lock().unwrap_or_else(PoisonError::into_inner).wish {
-            Wish::None(last) => last.clone_from(task),
-            Wish::GoOn => {}
-            Wish::End => return true,
-        }
-        false
-    }
-
     fn set(&self, result: Result<T, Gone>) {
         let waker = {
             let mut slot = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -180,18 +182,11 @@ pub fn spawn_on<T: Send + 'static>(
     runtime: Arc<dyn Runtime>,
     task: impl IntoFuture<Output = T, IntoFuture: Send + 'static>,
 ) -> Task<T> {
-    let (task, shared) = (task.into_future(), Slot::shared());
-    let finish = Finish(shared.clone());
-    let task = enter(runtime.clone(), async move {
-        let mut task = pin!(task);
-        let ended = poll_fn(|cx| {
-            if finish.over(cx.waker()) { Poll::Ready(None) } else { task.as_mut().poll(cx).map(Some) }
-        });
-        if let Some(result) = ended.await {
-            finish.set(Ok(result));
-        }
-    });
-    runtime.spawn("net task", Box::pin(task));
+    let shared = Slot::shared();
+    let (slot, finish) = (shared.clone(), Finish(shared.clone()));
+    let aborted = poll_fn(move |cx| slot.lock().unwrap_or_else(PoisonError::into_inner).poll_aborted(cx));
+    let task = first(aborted, task.into_future()).map(move |ended| finish.set(ended.err().ok_or(Gone)));
+    runtime.spawn("net task", Box::pin(enter(runtime.clone(), task)));
     Task { shared }
 }
 
@@ -214,7 +209,7 @@ pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) ->
     let shared = Slot::shared();
     let finish = Finish(shared.clone());
     need().blocking(Box::new(move || {
-        if !finish.over(Waker::noop()) {
+        if !matches!(finish.0.lock().unwrap_or_else(PoisonError::into_inner).wish, Wish::End) {
             finish.set(Ok(work()));
         }
     }));
@@ -231,16 +226,31 @@ pub async fn sleep(duration: Duration) {
 }
 
 /// What is ready first, the earlier one if both are.
-pub(crate) async fn first<A, B>(
-    one: impl Future<Output = A>,
-    other: impl Future<Output = B>,
-) -> Result<A, B> {
-    let (mut one, mut other) = (pin!(one), pin!(other));
-    poll_fn(|cx| match one.as_mut().poll(cx) {
-        Poll::Ready(one) => Poll::Ready(Ok(one)),
-        Poll::Pending => other.as_mut().poll(cx).map(Err),
-    })
-    .await
+pub(crate) const fn first<A: Future, B: Future>(one: A, other: B) -> First<A, B> {
+    First { other, one }
+}
+
+pin_project! {
+    /// An `async fn` would have room for each future twice, as an argument and where it is pinned; and so would each one around it.
+    #[must_use]
+    pub(crate) struct First<A, B> {
+        #[pin]
+        other: B,
+        #[pin]
+        one: A,
+    }
+}
+
+impl<A: Future, B: Future> Future for First<A, B> {
+    type Output = Result<A::Output, B::Output>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let both = self.project();
+        match both.one.poll(cx) {
+            Poll::Ready(one) => Poll::Ready(Ok(one)),
+            Poll::Pending => both.other.poll(cx).map(Err),
+        }
+    }
 }
 
 /// Runs a future for at most `limit`, then drops it.
@@ -329,14 +339,26 @@ pub fn rng() -> [u8; 32] {
 }
 
 /// Runs a future with `runtime` as the one that the functions here use.
-pub async fn enter<T>(runtime: Arc<dyn Runtime>, future: impl Future<Output = T>) -> T {
-    let mut future = pin!(future);
-    poll_fn(move |cx| {
+pub fn enter<T>(runtime: Arc<dyn Runtime>, future: impl Future<Output = T>) -> impl Future<Output = T> {
+    Enter { future, runtime }
+}
+
+pin_project! {
+    struct Enter<F> {
+        #[pin]
+        future: F,
+        runtime: Arc<dyn Runtime>,
+    }
+}
+
+impl<F: Future> Future for Enter<F> {
+    type Output = F::Output;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
         // Set for the time of one poll: tasks take turns on a thread.
-        let _restore = Restore(CURRENT.replace(Some(runtime.clone())));
-        future.as_mut().poll(cx)
-    })
-    .await
+        let _restore = Restore(CURRENT.replace(Some(self.runtime.clone())));
+        self.project().future.poll(cx)
+    }
 }
 
 struct Restore(Option<Arc<dyn Runtime>>);
@@ -344,5 +366,19 @@ struct Restore(Option<Arc<dyn Runtime>>);
 impl Drop for Restore {
     fn drop(&mut self) {
         CURRENT.set(self.0.take());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::*;
+
+    #[test]
+    fn a_future_takes_its_room_once_however_deep_it_is_nested() {
+        let nested = first(first(ready([0u8; 4_096]), pending::<()>()), pending::<()>());
+        let size = size_of_val(&enter(Arc::new(net_smol::Smol::new()), nested));
+        assert!(size < 4_200, "{size} bytes");
     }
 }
