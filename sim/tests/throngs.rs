@@ -7,6 +7,7 @@ use net_sim::plan::DiskFault;
 use crate::common::machines::{Machines, id};
 use crate::common::{MS, secs};
 use crate::forgetful::three;
+use crate::holes::elect;
 use crate::mended::{LOG, write};
 
 /// Each operation of the leader's disk takes 10 ms, as 2 MiB do at 200 MB a second.
@@ -99,4 +100,27 @@ fn a_name_from_beyond_all_positions_is_not_appended_behind_a_backlog_either() {
     all.begin(1, append_named(log.clone(), 200));
     all.run_for(MS);
     assert_eq!(all.on(1, async move { log.append_once(name, &["one"]).await }), Err(LogError::Unsure));
+}
+
+/// 90 MiB at 5 MiB a second stand for 3 GiB at the speed of a real disk.
+#[test]
+fn an_append_with_an_old_name_gets_through_if_it_is_repeated() {
+    let mut all = three(4, u64::MAX);
+    let log = all.log(0);
+    let name = all.on(0, async move {
+        let name = log.append_name();
+        for _ in 0..90 {
+            log.append(vec![7; 1 << 20]).expect("room").await.expect("it is committed");
+        }
+        name
+    });
+    elect(&mut all, 1);
+    all.world.disk(1, LOG).worsen(0, &DiskFault::Slow(200 * MS));
+    let attempt = |_| {
+        let mesh = all.node(3);
+        all.on(3, async move {
+            mesh.connect(id(1)).await.unwrap().log("orders").append_once(name, &["one"]).await.is_ok()
+        })
+    };
+    assert!((0..8).any(attempt), "80 s of calls, where the search takes 18");
 }

@@ -1,8 +1,9 @@
 //! Appends that may be repeated, at any member of a replicated log. The log itself says which ones it has: their names are in it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::{pending, poll_fn};
 use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 
 use futures_util::future::select;
@@ -15,6 +16,8 @@ use crate::bell::lock;
 
 /// An append that waits behind more names than this reads meanwhile what has come between its name and its call.
 const BACKLOG: usize = 48;
+/// Of so many names a member remembers how far it has searched.
+const SEARCHED: usize = 1_024;
 
 /// The name of one append to one replicated log: however often that is repeated, and at whichever members, its records get into the log
 /// once. It can be stored, and used after a restart.
@@ -29,7 +32,11 @@ pub struct AppendName {
 /// The names for which appends are under way on this member. They are looked for as records are committed. A leader remembers only so many
 /// names: else it would refuse all that have waited behind more, each would read the log, and a backlog would grow by itself.
 #[derive(Default)]
-pub(super) struct Names(BTreeMap<u64, Watched>);
+pub(super) struct Names {
+    watched: BTreeMap<u64, Watched>,
+    /// The newest names of calls that are over, each with a position up to which it is in no record. A search may take longer than any call.
+    searched: VecDeque<(AppendName, u64)>,
+}
 
 struct Watched {
     /// How many calls have it, and how many submissions. Those outlive their calls.
@@ -41,10 +48,24 @@ struct Watched {
 
 impl Names {
     fn change(&mut self, name: u64, change: impl FnOnce(&mut Watched)) {
-        let Some(watched) = self.0.get_mut(&name) else { return };
+        let Some(watched) = self.watched.get_mut(&name) else { return };
         change(watched);
         if watched.calls + watched.submissions == 0 {
-            self.0.remove(&name);
+            self.watched.remove(&name);
+        }
+    }
+
+    /// Where the last search for this name has ended. It is not remembered any more.
+    fn resume(&mut self, name: AppendName) -> u64 {
+        let index = self.searched.iter().position(|(other, _)| *other == name);
+        index.and_then(|index| self.searched.remove(index)).map_or(name.since, |(_, position)| position)
+    }
+
+    fn suspend(&mut self, name: AppendName, position: u64) {
+        let position = position.max(self.resume(name));
+        self.searched.extend((position > name.since).then_some((name, position)));
+        if self.searched.len() > SEARCHED {
+            self.searched.pop_front();
         }
     }
 
@@ -65,12 +86,12 @@ impl Names {
 
     /// The copy has not seen the records before this position.
     pub fn missed(&mut self, next: u64) {
-        self.0.values_mut().for_each(|it| it.clear = it.clear.max(next.saturating_sub(1)));
+        self.watched.values_mut().for_each(|it| it.clear = it.clear.max(next.saturating_sub(1)));
     }
 
     /// A submission is about to leave, and the log is committed up to there.
     pub fn renew(&self, mut submission: Submission, reached: u64) -> Submission {
-        if self.0.get(&submission.run.producer.0).is_some_and(|it| submission.last >= Some(it.clear)) {
+        if self.watched.get(&submission.run.producer.0).is_some_and(|it| submission.last >= Some(it.clear)) {
             submission.last = submission.last.max(Some(reached));
         }
         submission
@@ -80,17 +101,20 @@ impl Names {
 /// One call.
 struct Watch<'a> {
     shared: &'a Shared,
-    name: u64,
+    name: AppendName,
+    /// The name is in no record up to this position.
+    searched: AtomicU64,
 }
 
 impl<'a> Watch<'a> {
-    fn begin(shared: &'a Shared, name: u64) -> Self {
+    fn begin(shared: &'a Shared, name: AppendName) -> Self {
         let mut state = lock(&shared.state);
         let new = Watched { calls: 0, submissions: 0, clear: state.tail.durable() };
-        if let Some(desk) = &mut state.desk {
-            desk.names.0.entry(name).or_insert(new).calls += 1;
-        }
-        Self { shared, name }
+        let searched = state.desk.as_mut().map_or(name.since, |desk| {
+            desk.names.watched.entry(name.number).or_insert(new).calls += 1;
+            desk.names.resume(name)
+        });
+        Self { shared, name, searched: searched.into() }
     }
 
     fn names<T>(&self, with: impl FnOnce(&mut Names) -> T) -> Option<T> {
@@ -102,7 +126,7 @@ impl<'a> Watch<'a> {
         let mut waiting = Waiting { shared: self.shared, ticket: None };
         poll_fn(|cx| {
             let mut state = lock(&waiting.shared.state);
-            let watched = state.desk.as_ref().and_then(|desk| desk.names.0.get(&self.name));
+            let watched = state.desk.as_ref().and_then(|desk| desk.names.watched.get(&self.name.number));
             if watched.is_none_or(|it| it.submissions == 0) {
                 return Poll::Ready(Ok(()));
             }
@@ -118,7 +142,10 @@ impl<'a> Watch<'a> {
 
 impl Drop for Watch<'_> {
     fn drop(&mut self) {
-        self.names(|names| names.change(self.name, |it| it.calls -= 1));
+        self.names(|names| {
+            names.change(self.name.number, |it| it.calls -= 1);
+            names.suspend(self.name, self.searched.load(Ordering::Relaxed));
+        });
     }
 }
 
@@ -136,12 +163,13 @@ impl Log {
         name: AppendName,
         records: &[R],
     ) -> Result<u64, LogError> {
-        let (watch, mut since) = (Watch::begin(&self.0.shared, name.number), name.since);
+        let watch = Watch::begin(&self.0.shared, name);
+        let mut since = watch.searched.load(Ordering::Relaxed);
         loop {
             watch.turn().await?;
             let receipt = self.take(records, Some(since), How::Named(name.number))?;
             let meanwhile = async {
-                if watch.names(|names| names.0.len()) > Some(BACKLOG) {
+                if watch.names(|names| names.watched.len()) > Some(BACKLOG) {
                     _ = self.find(&watch, since).await;
                 }
                 pending().await
@@ -166,8 +194,9 @@ impl Log {
 
     /// The first record with this name among those that are committed behind a position.
     async fn find(&self, watch: &Watch<'_>, since: u64) -> Result<Option<u64>, LogError> {
-        let (name, mut behind) = (watch.name, since);
-        let through = watch.names(|names| Some(names.0.get(&name)?.clear)).flatten().unwrap_or(u64::MAX);
+        let (name, mut behind) = (watch.name.number, since);
+        let through =
+            watch.names(|names| Some(names.watched.get(&name)?.clear)).flatten().unwrap_or(u64::MAX);
         let (last, mut reader) = (self.last().min(through), self.read(Some(behind.saturating_add(1))));
         while behind < last {
             match poll_fn(|cx| reader.poll_next(cx)).await? {
@@ -175,6 +204,7 @@ impl Log {
                 Part::Records { first, run } => behind = first + u64::from(run.len()) - 1,
                 Part::Lost { .. } => return Err(LogError::Unsure),
             }
+            watch.searched.fetch_max(behind, Ordering::Relaxed);
         }
         // Unless it may have come meanwhile.
         watch.names(|names| {
