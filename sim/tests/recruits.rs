@@ -2,6 +2,7 @@
 
 use net_sdk::daemon::{Cx, Daemon, DaemonError, Event, Health, Host, Hosting, Spawning, Standby};
 use net_sdk::{Guard, Mesh, Right, rt};
+use net_sim::plan::DiskFault;
 use serde::{Deserialize, Serialize};
 
 use crate::common::machines::{Machines, id, identity};
@@ -203,6 +204,22 @@ fn calls_by_name_go_past_a_member_whose_disk_is_full() {
     until(&mut all, &count, Health::Healthy);
     fill(&mut all, &count, 1);
     until(&mut all, &count, Health::Degraded(1));
+    calls_are_answered(&mut all);
+}
+
+#[test]
+fn calls_by_name_go_past_a_member_whose_disk_hangs() {
+    let mut all = Machines::new(&[""; 4]);
+    let [count, _second, _third] = spawn(&mut all, [0, 1, 2], 3);
+    until(&mut all, &count, Health::Healthy);
+    all.world.disk(1, "node/net-logs/count").worsen(0, &DiskFault::Slow(secs(100)));
+    let teller = count.clone();
+    all.on(0, async move { teller.tell_bytes(vec![7_u8]).await.expect("a majority is well") });
+    all.run_for(secs(2));
+    calls_are_answered(&mut all);
+}
+
+fn calls_are_answered(all: &mut Machines) {
     let mesh = all.node(3);
     all.on(3, async move {
         for _ in 0..12 {

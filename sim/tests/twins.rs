@@ -83,12 +83,12 @@ fn named_voters_that_have_just_started_found_no_empty_log_beside_a_copy_that_the
     assert!(said.iter().flatten().all(Option::is_none), "they have no majority, and wait: {said:?}");
 }
 
-fn channel(all: &mut Machines, host: u32) -> Channel {
+pub fn channel(all: &mut Machines, host: u32) -> Channel {
     let opening = all.node(host).channel("plant").on(&all.log(host));
     all.on(host, async { opening.open().await.expect("it opens") })
 }
 
-fn publish(all: &mut Machines, host: u32, plant: &Channel, texts: &'static [&str]) {
+pub fn publish(all: &mut Machines, host: u32, plant: &Channel, texts: &'static [&str]) {
     let plant = plant.clone();
     all.on(host, async move {
         texts.iter().for_each(|text| plant.publish("plant", text).expect("room"));
@@ -120,7 +120,7 @@ fn with_a_stranger(meanwhile: impl FnOnce(&mut Machines)) -> Machines {
 }
 
 /// What a subscriber gets from now on.
-fn subscribe(all: &mut Machines, host: u32) -> Arc<Mutex<Vec<String>>> {
+pub fn subscribe(all: &mut Machines, host: u32) -> Arc<Mutex<Vec<String>>> {
     all.run_for(secs(4));
     let (mesh, got) = (all.node(host), Arc::<Mutex<Vec<String>>>::default());
     let put = got.clone();

@@ -42,7 +42,7 @@ use bytes::Bytes;
 use net_proto::bus::mesh::Entry as Events;
 pub use net_proto::log::{Gone, Refused};
 use net_proto::log::{Part, Sizes};
-pub use net_proto::replica::{Failure as ReplicaFailure, MemberStatus, Status, WhenFull};
+pub use net_proto::replica::{Failure as ReplicaFailure, MemberStatus, Stall, Status, WhenFull};
 pub use net_shell::log::{AppendName, LogError, Receipt};
 use net_shell::log::{Group, Reader, record_value, value_record};
 use net_shell::wait::Turn;

@@ -30,7 +30,7 @@ impl Mesh {
             publish_peer(&node, &peer.id().to_string(), &stats, paths.first());
         }
         let logs = self.inner.logs.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        for log in logs.iter().filter(|log| !log.is_closed()) {
+        for log in logs.iter().filter(|log| !log.is_closed() || log.has_failed()) {
             publish_log(self.id(), &log.name(), &log.status());
         }
         Ok(())
@@ -168,6 +168,7 @@ fn publish_log(node: EntityId, log: &str, s: &Status) {
         gauge "net_log_has_leader" = f64::from(s.leader.is_some());
         gauge "net_log_is_leader" = f64::from(s.leader == Some(node));
         gauge "net_log_is_full" = f64::from(s.is_full);
+        gauge "net_log_is_stalled" = f64::from(s.stall().is_some());
         gauge "net_log_voters" = s.voters().count() as f64;
         gauge "net_log_voters_heard" = s.members.iter().filter(|it| it.votes && it.is_heard).count() as f64;
         counter "net_log_leader_changes" = s.leader_changes;

@@ -7,6 +7,7 @@ pub(crate) mod mark;
 mod operator;
 mod records;
 
+mod backlog;
 mod keeping;
 mod rescue;
 mod snapshots;
@@ -449,7 +450,7 @@ fn is_like(one: &Status, other: &Status) -> bool {
             .map(|it| (it.node, it.votes, it.has_lost_vote, it.is_to_vote, it.is_heard))
             .collect()
     };
-    let rest = |status: &Status| (status.leader, status.term, status.is_current);
+    let rest = |status: &Status| (status.leader, status.term, status.is_current, status.stall());
     let policy = |status: &Status| (status.log, status.preferred, status.is_placed);
     policy(one) == policy(other)
         && rest(one) == rest(other)
@@ -575,7 +576,8 @@ impl ReplicatedLog {
     /// open. Those who voted before go on as members without a vote. The log can be used meanwhile. From then on it
     /// does not choose its voters itself.
     ///
-    /// `Ok`: exactly these vote, and that is committed. It waits for as long as one of them is missing. A later call takes this one's
+    /// `Ok`: exactly these vote, and that is committed. It waits for each one that has no vote yet, and for a majority of them all; one that
+    /// votes already may be away, as [`Self::status`] shows. A later call takes this one's
     /// place if this one has reached the leader; else they have no order, so drop this one first. It fails, too, if the leader is replaced before it has passed the change on; and it may if this node has missed an earlier change.
     /// If the future is dropped, the change may go on, but it undoes no later one.
     pub async fn members(&self, voters: impl IntoIterator<Item = EntityId>) -> Result<(), LogError> {

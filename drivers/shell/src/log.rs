@@ -604,7 +604,7 @@ impl Reader {
                     }
                     continue;
                 }
-                if state.is_over {
+                if state.is_over || state.error == Some(LogError::Closed) {
                     return Poll::Ready(Err(LogError::Closed));
                 }
                 state.waiters.enter(&mut self.ticket, cx);

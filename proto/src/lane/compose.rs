@@ -157,6 +157,10 @@ impl Effects for Scoped<'_> {
         self.fx.allow(lane, len);
     }
 
+    fn widen(&mut self, lane: Lane, len: usize) {
+        self.fx.widen(lane, len);
+    }
+
     fn consumed(&mut self, lane: Lane, len: usize) {
         self.fx.consumed(lane, len);
     }

@@ -396,6 +396,8 @@ pub trait Effects {
     /// So many more bytes will come on this lane, and the plane has room for them: their sender gets credit at once,
     /// as far as the node has it, instead of a little more each round trip.
     fn allow(&mut self, _lane: Lane, _len: usize) {}
+    /// The same for bytes that may never come: only while the node has plenty, as the credit stays with a sender that rests.
+    fn widen(&mut self, _lane: Lane, _len: usize) {}
     /// Starts a storage operation; [`In::Stored`] follows.
     fn store(&mut self, ticket: Ticket, op: StoreOp);
     /// Starts a job; [`In::Job`] follows.

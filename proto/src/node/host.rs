@@ -403,6 +403,11 @@ impl Effects for Fx<'_> {
         self.node.with(self.now, peer, |session, pool, _| session.streams.allow(stream, charge(len), pool));
     }
 
+    fn widen(&mut self, lane: Lane, len: usize) {
+        let Some(&State { peer, stream, .. }) = self.lanes.look(lane) else { return };
+        self.node.with(self.now, peer, |session, pool, _| session.streams.widen(stream, charge(len), pool));
+    }
+
     fn consumed(&mut self, lane: Lane, len: usize) {
         match self.dealt.last_mut() {
             Some((last, sum)) if *last == lane => *sum += charge(len),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use net_sdk::call::Cause;
-use net_sdk::log::Status;
+use net_sdk::log::{Stall, Status};
 use net_sdk::{EntityId, Mesh, RemoteLog, pred};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -200,11 +200,18 @@ async fn survey(mesh: &Mesh, name: &str) -> Result<Answers> {
     if answers.is_empty() { Err(failure) } else { Ok(answers) }
 }
 
-/// Who knows most: the leader, or else who is furthest.
+/// Who knows most: the leader, or else who follows it, or is furthest.
 fn best(answers: &Answers) -> Option<(EntityId, &Status)> {
     let all = answers.iter().map(|(node, status)| (*node, status));
     all.max_by_key(|(node, it)| {
-        (it.leader.is_some(), it.log.is_some(), it.term, it.leader == Some(*node), it.committed)
+        (
+            it.leader.is_some(),
+            it.log.is_some(),
+            it.term,
+            it.leader == Some(*node),
+            it.stall().is_none(),
+            it.committed,
+        )
     })
 }
 
@@ -268,12 +275,12 @@ fn table(mesh: &Mesh, name: &str, answers: &Answers, status: &Status, output: Ou
             None => "waiting",
         };
         let (lag, time) = member.map_or((None, None), |member| (member.lag, member.lag_time));
-        let is_full = own.is_some_and(|own| own.is_full);
+        let (is_full, stall) = (own.is_some_and(|own| own.is_full), own.and_then(Status::stall));
         let aside = own.map(|own| own.aside);
         members.push(json!({
             "id": node.to_string(), "name": visit::name(mesh, node), "role": role, "answers": own.is_some(),
             "committed": own.map(|own| own.committed), "end": own.and_then(|own| own.end), "full": is_full, "aside": aside,
-            "lag_records": lag, "lag_seconds": time.map(|time| time.as_secs_f64()),
+            "stall": stall.map(|why| why.to_string()), "lag_records": lag, "lag_seconds": time.map(|time| time.as_secs_f64()),
         }));
         let mut says = vec![match (lag, time, own) {
             (Some(0), Some(_), _) => "up to date".into(),
@@ -289,7 +296,9 @@ fn table(mesh: &Mesh, name: &str, answers: &Answers, status: &Status, output: Ou
         }];
         says.extend(has_lost_vote.then(|| "has lost its vote".into()));
         says.extend(own.is_none().then(|| "does not answer".into()));
-        says.extend(is_full.then(|| "its disk is full".into()));
+        // That nobody has a leader is said once.
+        let stall = stall.filter(|why| *why != Stall::Leaderless || status.leader.is_some());
+        says.extend(stall.map(|why| why.to_string()));
         says.extend(aside.filter(|n| *n > 0).map(|n| format!("{} set aside", several(n, "record"))));
         says.extend((status.preferred == Some(node)).then(|| "preferred".into()));
         rows.push((visit::shown(mesh, node), format!("{role:8}  {}", says.join(", "))));

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use net_proto::log::{Finding, Part};
+use net_sdk::call::Cause;
 use net_sdk::log::{Entry, Gone};
 use net_sdk::{Mesh, RemoteLog};
 use serde_json::json;
@@ -48,12 +49,11 @@ pub async fn tail(args: LogTail, output: Output) -> Result<()> {
     printer.end()
 }
 
-/// The same of a replicated log: what is committed. Who follows goes on at another member when one is gone.
+/// The same of a replicated log: what is committed. Who follows goes on at another member when one is gone or stalled.
 pub async fn tail_replicated(name: &str, args: &LogTail, config: &Config, output: Output) -> Result<()> {
     let work = async |mesh: &Mesh| {
         let mut log = member(mesh, name, Some(output)).await?;
-        let status = log.status().await.map_err(refused)?;
-        let (mut followed, mut term) = (status.log, status.term);
+        let mut followed = log.status().await.map_err(refused)?.log;
         let last = log.last().await.map_err(refused)?;
         let mut next = first_of(&log, last, args.last).await?;
         let (mut printer, end) = (Printer::new(output, false, u64::MAX), End::new());
@@ -67,25 +67,22 @@ pub async fn tail_replicated(name: &str, args: &LogTail, config: &Config, output
             };
             let mut entries = match read {
                 Ok(entries) => entries,
-                Err(error) if has_failed => return Err(refused(error)),
-                Err(_) => {
-                    (log, has_failed) = (member(mesh, name, None).await?, true);
+                Err(error) => {
+                    // All members may be stalled for a while. Each waits for records before it says so.
+                    let waits = args.follow && matches!(error.cause(), Cause::Refused(RemoteLog::STALLED, _));
+                    if has_failed && !waits {
+                        return Err(refused(error));
+                    }
+                    (log, has_failed) = (member(mesh, name, None).await?, !waits);
                     continue;
                 }
             };
             has_failed = false;
-            if let Ok(status) = log.status().await {
-                // Another log gives the positions that were read to other records.
-                if status.log.is_some_and(|now| *followed.get_or_insert(now) != now) {
-                    let what =
-                        "the log was recovered or founded anew, so records may be missing from here on";
-                    return Err(Failure::new(Code::NotVerified, what).remedy("run this command again"));
-                }
-                // A member that is cut off from the others would answer with nothing for as long as that lasts. So would one whose disk
-                // is full or hangs, and which has given up the lead for that.
-                if entries.is_empty() && (!status.is_current || status.is_full || status.term != term) {
-                    (log, term) = (member(mesh, name, None).await?, status.term);
-                }
+            // Another log gives the positions that were read to other records.
+            let number = log.status().await.ok().and_then(|status| status.log);
+            if number.is_some_and(|now| *followed.get_or_insert(now) != now) {
+                let what = "the log was recovered or founded anew, so records may be missing from here on";
+                return Err(Failure::new(Code::NotVerified, what).remedy("run this command again"));
             }
             next = entries.last().map_or(next, behind);
             entries.retain(|entry| args.follow || !matches!(entry, Entry::Record(it) if it.position > last));

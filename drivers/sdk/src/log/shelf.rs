@@ -61,6 +61,8 @@ pub(crate) struct Shelf {
     pub bytes: Arc<AtomicU64>,
     /// For the names of events among them, which ask the leader in turn.
     pub at_leader: Arc<async_lock::Mutex<Option<Answer>>>,
+    /// By such a name: held by who appends its events.
+    pub turns: Arc<Mutex<BTreeMap<String, Arc<async_lock::Mutex<()>>>>>,
     /// By the name of the fold.
     pub calls: Arc<Mutex<BTreeMap<String, Call>>>,
     /// What other members wait for.

@@ -7,7 +7,6 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
-use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use net_proto::authority::{No, Right, covers};
@@ -16,10 +15,11 @@ use net_proto::fold::{Pace, Progress, Snapshot};
 use net_proto::replica::Status;
 use net_shell::log::{record_value, value_record};
 
+use super::backlog::Backlog;
 use super::mark::{Mark, Server, major};
 use super::{LONG, ReplicatedLog, pause};
 use crate::log::shelf::{InUse, Shelf, Shortage};
-use crate::log::{Entry, Gone, LogError, Receipt, Start, Tail};
+use crate::log::{Entry, Gone, LogError, Start, Tail};
 use crate::offers::Offers;
 use crate::port::{Events, Port};
 use crate::{EntityId, Mesh, Predicate, rt};
@@ -278,6 +278,7 @@ impl ReplicatedLog {
         hosting: Hosting,
     ) -> Result<(), Option<Why>> {
         let mut keeper = self.keeper(mesh, offers, name, hosting).await?;
+        let backlog = Backlog::open(self, &keeper.shelf, name).await;
         let mut reading = Reading {
             tail: self.tail(Start::At(1)),
             at: 0,
@@ -292,8 +293,7 @@ impl ReplicatedLog {
             return Err(Some(Why::Full));
         }
         keeper.is_opening = false;
-        // Without the box a debug build copies it over more than a MiB of stack.
-        drop(rt::spawn_on(mesh.rt(), Box::pin(keeper.run(reading))));
+        drop(rt::spawn_on(mesh.rt(), keeper.run(reading, backlog)));
         Ok(())
     }
 }
@@ -372,10 +372,8 @@ impl Keeper {
         Ok(())
     }
 
-    async fn run(self, reading: Reading) {
-        let told = async {
-            rt::first(Box::pin(self.look()), Box::pin(self.ask())).await.unwrap_or_else(|ended| ended)
-        };
+    async fn run(self, reading: Reading, mut backlog: Backlog) {
+        let told = async { rt::first(self.look(), self.ask()).await.unwrap_or_else(|ended| ended) };
         let (given, is_early) = (AtomicU64::new(reading.at), reading.is_early);
         let (is_slow, was_slow) = async_channel::bounded(1);
         let served = async {
@@ -384,7 +382,7 @@ impl Keeper {
             }
             self.watch(Some(&given), Some(&was_slow)).await
         };
-        let records = rt::first(self.submit(&is_slow), self.follow(reading, &given));
+        let records = rt::first(self.submit(&mut backlog, &is_slow), self.follow(reading, &given));
         let told =
             async { rt::first(told, Box::pin(self.inquire(&given))).await.unwrap_or_else(|ended| ended) };
         let rest = rt::first(served, told);
@@ -392,6 +390,18 @@ impl Keeper {
         if let Err(why) = ended {
             self.complain(&why);
             _ = self.tell(Keeping::Fail).await;
+            if why != LogError::Closed {
+                return;
+            }
+            // Another part may have been the first to notice that the name is closed.
+            while let Some(Some(Event::Records { records, .. })) = self.feed.next().now_or_never() {
+                backlog.extend(records);
+            }
+        }
+        // The last notes of groups are to leave before another member takes the jobs over, but no more than a batch holds that up.
+        if backlog.goes_on_within(CUT_OFF).await {
+            drop(self);
+            while backlog.goes_on_within(FAR_BEHIND).await {}
         }
     }
 
@@ -555,14 +565,13 @@ impl Keeper {
     }
 
     /// Appends what the plane has, until the name is not kept any more. What comes during one commit goes with the next.
-    async fn submit(&self, is_slow: &Sender<()>) -> Result<(), LogError> {
+    async fn submit(&self, backlog: &mut Backlog, is_slow: &Sender<()>) -> Result<(), LogError> {
         let is_channel = Arc::ptr_eq(&self.offers, &self.log.mesh.inner.channels);
-        let mut last = None;
         loop {
             let collect = async {
                 // The batch may have begun before the lag did, so the first look can come a little early.
                 let mut wait = if is_channel { CUT_OFF } else { FAR_BEHIND };
-                while rt::first(self.settle(&mut last), pause(&self.log.mesh, wait))
+                while rt::first(backlog.settle(), pause(&self.log.mesh, wait))
                     .await
                     .ok()
                     .transpose()?
@@ -577,36 +586,12 @@ impl Keeper {
             let event =
                 rt::first(self.feed.next(), collect).await.or_else(|failed: Result<_, LogError>| failed)?;
             let Some(Event::Records { records, is_last, .. }) = event else { return Ok(()) };
+            backlog.extend(records);
             if is_last {
-                // None of these was confirmed. If they overtook what may have to be sent again, that would count as a repetition.
-                if matches!(rt::timeout(CUT_OFF, self.settle(&mut last)).await, Ok(Ok(()))) {
-                    let append = |record| self.log.inner().append(&[record], None).map(drop);
-                    _ = records.iter().try_for_each(append);
-                }
                 return Ok(());
             }
-            let receipt = self.log.inner().append_beside(&records)?;
-            last = Some((Some(receipt), records));
+            backlog.append()?;
         }
-    }
-
-    /// Waits until the last batch is committed. Dropping the future leaves it to the next one.
-    async fn settle(&self, last: &mut Option<(Option<Receipt>, Vec<Bytes>)>) -> Result<(), LogError> {
-        while let Some((receipt, records)) = last {
-            let outcome = match receipt {
-                Some(receipt) => receipt.await,
-                None => receipt.insert(self.log.inner().append_beside(records)?).await,
-            };
-            match outcome {
-                // Behind later ones they would count as repetitions.
-                Err(LogError::Unsure) => *receipt = None,
-                outcome => {
-                    *last = None;
-                    outcome?;
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Tells the plane who else serves the events, whenever that may have changed.
@@ -808,13 +793,13 @@ impl Keeper {
         was_slow: Option<&Receiver<()>>,
     ) -> Result<(), LogError> {
         let ReplicatedLog { group, mesh, .. } = &self.log;
-        // How far its disk has what it knows to be committed. One that hangs shows only by that.
+        // How far its disk has what it knows to be committed. One that is too slow shows only by that.
         let has = |status: &Status| {
             let me = status.members.iter().find(|member| member.node == mesh.id());
             status.committed.saturating_sub(me.and_then(|me| me.lag).unwrap_or(0))
         };
         let is_well = |status: &Status, upto: u64| {
-            status.is_following && !status.is_full && !status.is_outnumbered && has(status) >= upto
+            status.stall().is_none() && !status.is_outnumbered && has(status) >= upto
         };
         let is_over = |now: &Status, upto: u64| is_well(now, upto) || now.log != self.number;
         // Whether it is cut off; else the log is another one.

@@ -62,6 +62,9 @@ pub struct RemoteLog {
 }
 
 impl RemoteLog {
+    /// The status with which a member [refuses](crate::call::Cause::Refused) a [read](Self::read) because it gets no new records. Ask another one, or again.
+    pub const STALLED: u16 = 0x8002;
+
     fn ask(&self, order: &Order) -> Call<Status> {
         self.peer.call(SERVICE, &(&self.name, order))
     }
@@ -135,7 +138,7 @@ impl RemoteLog {
     /// The committed records from this position on, about 256 KiB of them; none if none comes within 2 s, or that node's disk gives none within 8 s.
     /// It takes the right to [`Read`](Right::Read) the name, too. Dropping the future has no effect.
     ///
-    /// A member that is cut off, or whose disk is full or hangs, has none either: its [status](Self::status) tells, and names the leader.
+    /// A member that is [stalled](Status::stall), and has the log open still, gives those that it has. Behind them it refuses after that time, with [`Self::STALLED`].
     ///
     /// If they do not arrive in time, it asks once more, for a few. From then on this handle and its clones ask for as many as the link carries.
     pub async fn read(&self, from: u64) -> Result<Vec<Entry>, CallError> {

@@ -8,7 +8,7 @@ use net_proto::time::{Instant, nanos};
 use net_shell::log::Group;
 use serde::{Deserialize, Serialize};
 
-use super::{ReplicatedLog, pause};
+use super::{RemoteLog, ReplicatedLog, pause};
 use crate::log::{AppendName, Entry, Gone, LogError, Record, Start, Tail, are_no_events};
 use crate::{Refused, rt};
 
@@ -104,13 +104,18 @@ pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> 
             let left = if from <= log.last() { until.since(mesh.rt().now()) } else { Duration::ZERO };
             // A reader waits here nearly all the time, and must not keep the log open.
             drop(log);
-            let mut all = Vec::new();
+            let (mut all, was_stalled) = (Vec::new(), group.status().stall().is_some());
             rt::first(
                 read(tail, &group, most.min(PAGE), &mut all),
                 pause(&mesh, left.saturating_sub(WAIT).max(WAIT)),
             )
             .await
             .unwrap_or(Ok(()))?;
+            // An empty answer would say that the log has nothing new. An election that has just begun is no reason to go elsewhere.
+            if let Some(why) = group.status().stall().filter(|_| was_stalled && all.is_empty()) {
+                let why = format!("this member gets no new records, as {why}: ask another one");
+                return Err(Refused::with_status(RemoteLog::STALLED, why));
+            }
             Answer::Entries(all)
         }
         Asked::Snapshot(fold, from, most) => {

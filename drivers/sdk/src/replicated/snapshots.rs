@@ -49,9 +49,20 @@ const EMPTY: &str = "this copy has never had a record: recover the log on a node
 pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping: Keeping) -> Shelf {
     let ((asks, asked), (tells, told)) = (async_channel::unbounded(), async_channel::unbounded());
     let every = keeping.trims().then(|| keeping.sizes().file);
-    let (open, bytes, at_leader, calls, wishes, lacks, whole) = Default::default();
-    let shelf =
-        Shelf { asks, group: group.clone(), every, open, bytes, at_leader, calls, wishes, lacks, whole };
+    let (open, bytes, at_leader, turns, calls, wishes, lacks, whole) = Default::default();
+    let shelf = Shelf {
+        asks,
+        group: group.clone(),
+        every,
+        open,
+        bytes,
+        at_leader,
+        turns,
+        calls,
+        wishes,
+        lacks,
+        whole,
+    };
     let grace = grace(tells.clone());
     let keeper = Keeper {
         store: Store::new(mesh.rt(), folder, log),

@@ -17,8 +17,8 @@ use net_proto::log::{Refused, Run, Tail};
 use net_proto::node::Builtin;
 use net_proto::replica::plane::{Command, Event, Link, ReplicaPlane};
 use net_proto::replica::{
-    Keeping, NAMED, Offers, Opening, Outcome, Replicated, Saved, Site, Status, Submission, Timeouts, Told,
-    Wish,
+    Keeping, NAMED, Offers, Opening, Outcome, Replicated, Saved, Site, Stall, Status, Submission, Timeouts,
+    Told, Wish,
 };
 use net_proto::storage::Storage;
 use net_proto::time::{Duration, Instant};
@@ -32,7 +32,7 @@ use crate::runtime::{Runtime, Timer};
 
 /// Events of the plane that wait for the task. Should more come, all links begin anew.
 const EVENTS: usize = 1024;
-/// How long a log that is closed waits for what was appended to be committed.
+/// How long a log that is closed waits for what was appended to be committed; and its receipts for the disk after that.
 const LINGER: Duration = Duration::from_secs(5);
 
 /// Which replicated log is opened, and how.
@@ -294,8 +294,15 @@ impl Group {
 
     /// How the log stands; once it is closed, how it stood last.
     pub fn status(&self) -> Status {
-        let now = self.0.runtime.now();
-        lock(&self.0.state).desk.as_ref().map(|desk| desk.status(now)).unwrap_or_default()
+        let (now, state) = (self.0.runtime.now(), lock(&self.0.state));
+        let mut status = state.desk.as_ref().map(|desk| desk.status(now)).unwrap_or_default();
+        status.has_ended = state.end().is_some();
+        status
+    }
+
+    /// Whether a fault of its copy has ended it.
+    pub fn has_failed(&self) -> bool {
+        matches!(lock(&self.0.state).error, Some(LogError::Replica { .. }))
     }
 
     /// The records that the copy has [set aside](Status::aside), the oldest first.
@@ -560,15 +567,18 @@ impl Task {
         }
         self.leave();
         lock(&self.shared.state).is_closing = true;
+        let mut patience = Some(self.shared.runtime.now() + LINGER);
         // What is being written, and then the seal.
         for _ in 0..2 {
             poll_fn(|cx| {
                 while self.store(cx) {}
                 if self.copy.is_idle() || self.copy.failure().is_some() {
-                    Poll::Ready(())
-                } else {
-                    Poll::Pending
+                    return Poll::Ready(());
                 }
+                if patience.take_if(|until| self.timer.poll(cx, Some(*until)).is_ready()).is_some() {
+                    self.dismiss();
+                }
+                Poll::Pending
             })
             .await;
             self.copy.seal();
@@ -582,6 +592,14 @@ impl Task {
         if unsure > 0 {
             tracing::warn!(log = %self.how.name, records = unsure, "a replicated log ends with records that are not confirmed");
         }
+    }
+
+    /// The disk hangs. Only those go on waiting who want the files.
+    fn dismiss(&mut self) {
+        tracing::warn!(log = %self.how.name, "a replicated log is closed only when its disk has answered");
+        self.tell();
+        lock(&self.shared.state).error.get_or_insert(LogError::Closed);
+        self.shared.close();
     }
 
     fn command(&self, command: Command) {
@@ -718,8 +736,14 @@ impl Task {
         if status != desk.status {
             desk.since = self.shared.runtime.now();
         }
-        if status.is_full && !desk.status.is_full {
-            tracing::warn!(log = %self.how.name, "the disk of a replicated log is full");
+        match status.stall() {
+            Some(Stall::Full) if !desk.status.is_full => {
+                tracing::warn!(log = %self.how.name, "the disk of a replicated log is full");
+            }
+            Some(Stall::Hanging) if !desk.status.is_hanging => {
+                tracing::warn!(log = %self.how.name, "the disk of a replicated log hangs");
+            }
+            _ => {}
         }
         // Their receipts may have been dropped.
         if status.unsure > desk.status.unsure {

@@ -332,7 +332,7 @@ impl Replicated {
         let mut status = Status::default();
         if let Phase::Keeping(replica, stand) = &self.phase {
             status = Status::of(replica, |node| self.others.get(node)?.copy);
-            self.steering.complete(&mut status, replica.is_leader());
+            self.steering.complete(&mut status, replica);
             let is_member = replica.members().list.iter().any(|member| member.replica == replica.copy());
             let takes_records = !self.mending.is_renewed && self.base.is_none();
             status.is_following = is_member && status.leader.is_some() && takes_records;

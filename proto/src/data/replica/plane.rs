@@ -28,6 +28,10 @@ pub const KIND: u8 = 5;
 const VERSION: u8 = 2;
 /// Longest piece of a message.
 const PIECE: usize = 64 << 10;
+/// A peer that takes only shorter messages than this may have a small pool, and events that wait for this very log may have all of that.
+const ROOMY: usize = 4 << 20;
+/// So its pieces fit the usual first credit of a lane.
+const SMALL_PIECE: usize = 8 << 10;
 /// Bytes that wait for one lane. Who is further behind gets a new one.
 const MAX_QUEUED: usize = 16 << 20;
 /// After a lane ended, the next one is opened so much later; after each further one twice as late, up to 6.4 s.
@@ -404,7 +408,8 @@ impl ReplicaPlane {
         if !line.is_own && line.link.is_none() {
             return self.up(key);
         }
-        let most = fx.largest(lane).unwrap_or(PIECE).clamp(2, PIECE) - 1;
+        let largest = fx.largest(lane).unwrap_or(ROOMY);
+        let most = largest.clamp(2, if largest < ROOMY { SMALL_PIECE } else { PIECE }) - 1;
         while let Some(message) = line.queue.front_mut() {
             let len = message.len().min(most);
             let Some((more, room)) = fx.reserve(lane, 1 + len).and_then(<[u8]>::split_first_mut) else {

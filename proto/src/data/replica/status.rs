@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use serde::{Deserialize, Serialize};
+use thiserror::Error;
 
 use super::Replica;
 use crate::identity::EntityId;
@@ -51,6 +52,10 @@ pub struct Status {
     pub is_full: bool,
     /// The members of which that is so, among this one and those that it can talk to.
     pub full: Vec<EntityId>,
+    /// Whether a write has waited for its disk longer than a leader would: for 1 s, or more if the disk was slow before.
+    pub is_hanging: bool,
+    /// Whether it was closed, or has failed. All else is then as it was last.
+    pub has_ended: bool,
     /// Whether the log, or only this copy, stands until full disks have room, which a snapshot of a fold on this node may give them. While
     /// a fold is open, this copy gets what is committed already, as far as it has room.
     pub is_jammed: bool,
@@ -63,6 +68,27 @@ pub struct Status {
     pub is_outnumbered: bool,
     /// The folds for which a majority of the voters keeps records, as far as this node has seen since it opened the log.
     pub folds: Vec<String>,
+}
+
+/// Why a member gets no new records, whatever the others commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum Stall {
+    /// It was closed, or an error has ended it: only opening it again helps.
+    #[error("its copy is closed or has failed")]
+    Ended,
+    /// See [`Status::is_full`].
+    #[error("its disk is full")]
+    Full,
+    /// See [`Status::is_hanging`].
+    #[error("its disk hangs")]
+    Hanging,
+    /// Nobody is elected, or it is cut off from who is.
+    #[error("it has no leader")]
+    Leaderless,
+    /// The leader has not taken its copy in yet, or it makes up for records that the leader has removed.
+    #[error("it does not follow the leader yet")]
+    Joining,
 }
 
 /// A node that keeps a replicated log.
@@ -120,6 +146,19 @@ impl Status {
             committed: replica.committed,
             members: all.map(member).collect(),
             ..Self::default()
+        }
+    }
+
+    /// What keeps new records from this node; of several reasons the one that may have caused the others. `None`: it knows of nothing, but may
+    /// [lag](MemberStatus::lag). Each election is a stall, so a health check should bear one for some seconds.
+    pub const fn stall(&self) -> Option<Stall> {
+        match self {
+            Self { has_ended: true, .. } => Some(Stall::Ended),
+            Self { is_full: true, .. } => Some(Stall::Full),
+            Self { is_hanging: true, .. } => Some(Stall::Hanging),
+            Self { leader: None, .. } => Some(Stall::Leaderless),
+            Self { is_following: false, .. } => Some(Stall::Joining),
+            _ => None,
         }
     }
 

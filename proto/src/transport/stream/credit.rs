@@ -60,6 +60,13 @@ impl Streams {
         }
     }
 
+    /// As [`Self::allow`], for what may never come: only out of the first quarter of the pool, and the first half of this association's share.
+    pub fn widen(&mut self, id: StreamId, charge: u64, pool: &mut Pool) {
+        let of_pool = (pool.total() / 4).saturating_sub(pool.leased());
+        let of_share = (self.config.max_session_window / 2).saturating_sub(self.budget.leased());
+        self.allow(id, charge.min(of_pool).min(of_share), pool);
+    }
+
     /// A window moves on, and its size with the pace at which it is drained.
     pub(super) fn drain(&mut self, slot: u32, charge: u64, pool: &mut Pool) {
         let (first, most) = (self.config.window, self.config.max_stream_window);

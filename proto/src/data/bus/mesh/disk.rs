@@ -52,8 +52,9 @@ pub(super) struct Writer {
     pub link: u64,
     /// Its number for the last of them.
     pub upto: u64,
-    /// Length of its message.
+    /// Length of its message, and when that came.
     pub len: usize,
+    pub came: Instant,
 }
 
 /// Events that were taken, and are not told to anybody before they are on the disk.

@@ -283,7 +283,7 @@ pub enum Event {
         call: u64,
         /// The records.
         records: Vec<bytes::Bytes>,
-        /// The name is not kept any more.
+        /// The name is not kept any more. These may be more than one [batch](Entry::batch).
         is_last: bool,
     },
     /// The answer to [`Keeping::Show`].
@@ -585,9 +585,7 @@ impl BusPlane {
         while let Some((ticket, op)) = self.serving.poll_store() {
             fx.store(ticket, op);
         }
-        while let Some((lane, len)) = self.serving.poll_dealt() {
-            fx.consumed(lane, len);
-        }
+        self.serving.give_credit(self.now, fx);
         self.dealt.drain(..).for_each(|(lane, len)| fx.consumed(lane, len));
     }
 

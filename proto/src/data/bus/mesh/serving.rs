@@ -2,6 +2,7 @@
 
 mod durable;
 mod ending;
+mod inflow;
 mod lending;
 mod oversize;
 mod replicated;
@@ -14,6 +15,7 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 
 use durable::Disks;
+use inflow::Inflow;
 use lending::{Asking, Finished, Member, UnderWay};
 use replicated::Logs;
 pub use replicated::{Entry, Image, Keeping, MAX_REPLICATED};
@@ -68,6 +70,7 @@ struct Served {
     finished: Vec<Finished>,
     /// Bytes that all of this takes, as it counts for its peer.
     owed: usize,
+    inflow: Inflow,
     /// By number, which rises with every read.
     reads: BTreeMap<u64, Asked>,
     /// Those that may have something to do, in turn.
@@ -520,6 +523,7 @@ impl Serving {
             asks: VecDeque::new(),
             finished: Vec::new(),
             owed: 0,
+            inflow: Inflow::default(),
             reads: BTreeMap::new(),
             line: VecDeque::new(),
             came: 0,
@@ -710,7 +714,7 @@ impl Serving {
         }
     }
 
-    /// What came on a way; `None` if it does not decode. Whether it waits for the disk: [`Self::poll_dealt`] tells when that has it.
+    /// What came on a way; `None` if it does not decode. Whether it waits for the disk: [`Self::give_credit`] tells when that has it.
     pub fn received(&mut self, now: Instant, way: Way, frame: Option<Frame>) -> bool {
         let Some(served) = self.ways.get_mut(&way) else { return false };
         // Also to close it, if it was just found that its peer may not do this any more.
@@ -776,7 +780,8 @@ impl Serving {
                     None => topic.store.append(now, &entity, shard, &run).map(Some),
                     Some(disk) if !disk.is_well() => Err(Why::Disk),
                     Some(disk) => topic.store.take(&entity, shard, &run).map(|new| {
-                        disk.take(entity, new, Writer { way, link, upto, len });
+                        disk.take(entity, new, Writer { way, link, upto, len, came: now });
+                        served.inflow.came(len);
                         waits = Some((served.topic.clone(), shard));
                         None
                     }),

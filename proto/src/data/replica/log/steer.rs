@@ -89,9 +89,10 @@ impl Steering {
     }
 
     /// Adds what it knows.
-    pub fn complete(&self, status: &mut Status, is_leader: bool) {
+    pub fn complete(&self, status: &mut Status, replica: &Replica) {
         status.leader_changes = self.changes;
-        let Some(now) = self.now.filter(|_| is_leader) else { return };
+        status.is_hanging = self.now.is_some_and(|now| hangs(now, replica));
+        let Some(now) = self.now.filter(|_| replica.is_leader()) else { return };
         for member in &mut status.members {
             member.lag_time = member.lag.map(|lag| self.commits.age(now, status.committed - lag));
         }

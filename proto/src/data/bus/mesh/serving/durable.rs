@@ -14,7 +14,7 @@ use super::super::{Hosting, Way};
 use super::lending::SHARD;
 use super::{Serving, Topic, wake};
 use crate::bus::{MAX_SHARDS, Position, Shard};
-use crate::lane::Lane;
+use crate::lane::Effects;
 use crate::storage::{StoreOp, StoreResult, Ticket};
 use crate::time::{Instant, nanos};
 
@@ -35,8 +35,8 @@ pub(super) struct Disks {
     hosted: VecDeque<(u64, Option<Why>)>,
     /// Flushes of what will not be durable.
     unflushed: Vec<(u64, Why)>,
-    /// Messages that were dealt with: their senders may send more.
-    dealt: Vec<(Lane, usize)>,
+    /// Messages that were dealt with: their senders may send more. With each, whether its events are kept.
+    dealt: Vec<(Writer, bool)>,
     /// What writers cannot guess.
     secret: u64,
     /// What the wall clock said last, in nanoseconds since 1970, and when.
@@ -148,7 +148,7 @@ impl Serving {
         self.groups.began = unix.saturating_sub(now.as_nanos());
     }
 
-    /// Whether messages count as dealt with only when [`Self::poll_dealt`] says so.
+    /// Whether messages count as dealt with only when [`Self::give_credit`] says so.
     pub fn holds(&self) -> bool {
         !self.disks.all.is_empty() || !self.logs.is_empty()
     }
@@ -234,9 +234,16 @@ impl Serving {
         self.disks.unflushed.pop()
     }
 
-    /// A message that was dealt with later than it came, and its length.
-    pub fn poll_dealt(&mut self) -> Option<(Lane, usize)> {
-        self.disks.dealt.pop()
+    /// Tells senders of the messages that were dealt with later than they came.
+    pub fn give_credit(&mut self, now: Instant, fx: &mut dyn Effects) {
+        for (Writer { way, len, came, .. }, is_kept) in self.disks.dealt.drain(..) {
+            let window = self.ways.get_mut(&way).and_then(|it| it.inflow.answered(now, came, len));
+            let Way::Lane(lane) = way else { continue };
+            if let Some(window) = window.filter(|_| is_kept) {
+                fx.widen(lane, window);
+            }
+            fx.consumed(lane, len);
+        }
     }
 
     /// When disks have to be looked at again.
@@ -471,10 +478,8 @@ impl Serving {
 
     /// Tells a writer what became of its events.
     pub(super) fn answer(&mut self, writer: Writer, why: Option<Why>) {
-        let Writer { way, link, upto, len } = writer;
-        if let Way::Lane(lane) = way {
-            self.disks.dealt.push((lane, len));
-        }
+        let Writer { way, link, upto, .. } = writer;
+        self.disks.dealt.push((writer, why.is_none()));
         let Some(served) = self.ways.get_mut(&way) else { return };
         let (is_over, frame) = match why {
             None => (false, Frame::Appended { link, upto }),

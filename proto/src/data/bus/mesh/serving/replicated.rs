@@ -166,6 +166,16 @@ impl Entry {
     /// What all records begin with that speak of events, or of their groups.
     pub const PREFIX: &'static [u8] = b"\0events";
 
+    /// How many of the first records a log appends at once, all or none.
+    pub fn batch(records: &VecDeque<Bytes>) -> usize {
+        let mut bytes = 0;
+        let fitting = records.iter().take_while(|record| {
+            bytes += record.len() + EACH;
+            bytes <= BATCH
+        });
+        fitting.count().max(1).min(records.len())
+    }
+
     /// For tests, fuzzers and the page of test vectors.
     #[doc(hidden)]
     pub fn samples() -> [Self; 3] {
@@ -264,18 +274,9 @@ impl Logged {
         if self.records.is_empty() || !mem::take(&mut self.is_asked) {
             return None;
         }
-        let mut bytes = 0;
-        let fitting = self.records.iter().take_while(|record| {
-            bytes += record.len() + EACH;
-            bytes <= BATCH
-        });
-        let count = fitting.count().max(1);
-        self.noted = self.noted.saturating_sub(count);
-        Some(Event::Records {
-            call: self.call,
-            records: self.records.drain(..count).collect(),
-            is_last: false,
-        })
+        let records: Vec<Bytes> = self.records.drain(..Entry::batch(&self.records)).collect();
+        self.noted = self.noted.saturating_sub(records.len());
+        Some(Event::Records { call: self.call, records, is_last: false })
     }
 }
 
@@ -474,7 +475,8 @@ impl Serving {
             return Some(false);
         }
         let upto = first.saturating_add(run.len().into()).saturating_sub(1);
-        let waiter = Waiter { way, link, upto, len };
+        let waiter = Waiter { way, link, upto, len, came: now };
+        served.inflow.came(len);
         if is_held {
             logged.own.held.push((waiter, entry));
         } else {
