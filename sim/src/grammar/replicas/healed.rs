@@ -92,10 +92,9 @@ pub(super) fn stand(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) 
     if work.has_workers {
         // Only now: this wait is often long, and costs little while the log rests.
         let are_done = |_: &World| truth.stacked(|it| it.open_jobs().next().is_none());
-        let end = world.now() + LEASE;
-        world.eventually(LEASE + limit, "healed: that all jobs are done, or dead letters", are_done)?;
-        // A job that was wrongly said to be done comes again only then.
-        world.run_for(end.saturating_sub(world.now()))?;
+        // A job that was wrongly said to be done comes again only then. No look before: each goes through all jobs.
+        world.run_for(LEASE)?;
+        world.eventually(limit, "healed: that all jobs are done, or dead letters", are_done)?;
     }
     Ok(())
 }

@@ -154,8 +154,9 @@ pub(super) struct Book {
     pub kind: u8,
     /// So many large records are still to be confirmed.
     pub flood: u64,
-    /// Bytes of the other records.
+    /// Bytes of the other records, and of the padding of events.
     pub size: usize,
+    pub event_size: usize,
     /// All members are to pass the audit with this number.
     pub audit: u64,
     /// Events that a subscriber has to get.

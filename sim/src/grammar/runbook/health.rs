@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use net_sdk::channel::{Cursor, Item};
 use net_sdk::log::Status;
+use net_sdk::rt;
 
 use super::book::Setup;
-use super::operator::{Operator, Outcome, RECORDS, holds};
+use super::operator::{Operator, Outcome, PATIENCE, RECORDS, holds};
 use super::program::CHANNEL;
 use crate::grammar::work::{Verdict, ms};
 
@@ -84,14 +85,18 @@ pub(super) struct Subscriber {
 /// It goes on, and gets each event that was stored.
 pub(super) fn events(op: &mut Operator, subscriber: Subscriber) -> Outcome {
     let due = op.book.open().stored.clone();
-    reads(op, subscriber, move |had| due.is_subset(had)).map(drop)
+    let has_all = move |had: &BTreeSet<u64>| {
+        let lacks: Vec<_> = due.difference(had).take(8).collect();
+        holds(lacks.is_empty(), || format!("events: a subscriber does not get {lacks:?}, which were stored"))
+    };
+    reads(op, subscriber, has_all).map(drop)
 }
 
 /// It goes on until it `has_enough`, and gets no event twice, unless it comes from elsewhere and is told that it begins again.
 pub(super) fn reads(
     op: &mut Operator,
     subscriber: Subscriber,
-    has_enough: impl Fn(&BTreeSet<u64>) -> bool + Send + 'static,
+    has_enough: impl Fn(&BTreeSet<u64>) -> Verdict + Send + 'static,
 ) -> Outcome<Subscriber> {
     let Subscriber { cursor, mut had } = subscriber;
     let may_rewind = !had.is_empty();
@@ -100,7 +105,9 @@ pub(super) fn reads(
     let verdict = op.at_desk("events: that a subscriber gets all that were stored", |mesh| async move {
         let items = mesh.subscribe(CHANNEL).after(cursor).await;
         let mut items = items.map_err(|error| format!("events: {error}"))?;
-        while !has_enough(&had) {
+        let end = rt::now() + PATIENCE;
+        while let Err(what) = has_enough(&had) {
+            holds(rt::now() < end, || format!("{what}, after {PATIENCE:?}"))?;
             match items.next().await.ok_or("events: the subscription ends")? {
                 Item::Event(event) if publisher.is_none_or(|it| it == event.publisher) => {
                     let number = event.bytes.first_chunk().copied().map_or(0, u64::from_le_bytes);

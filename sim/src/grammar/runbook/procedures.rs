@@ -158,7 +158,7 @@ fn restart(op: &mut Operator, node: u32) -> Outcome<bool> {
     service(op, node, |op| op.configures(node)).map(|()| true)
 }
 
-fn blackout(op: &mut Operator, _: u32) -> Outcome<bool> {
+pub(super) fn blackout(op: &mut Operator, _: u32) -> Outcome<bool> {
     op.shuffled().into_iter().try_for_each(|node| op.stops(node))?;
     for node in op.shuffled() {
         op.world.run_for(ms(magnitude(&mut op.rng, 15_000)))?;
@@ -465,7 +465,11 @@ fn put_back(op: &mut Operator, node: u32) -> Outcome<bool> {
     }
     let now = op.book.open().number();
     let serves = op.uses.has_events && !op.setup(node).is_bare;
-    let reads = || health::reads(op, Subscriber::default(), move |had| had.last() > Some(&now));
+    let reads = || {
+        health::reads(op, Subscriber::default(), move |had| {
+            holds(had.last() > Some(&now), || format!("events: no new one comes from {node}"))
+        })
+    };
     let misled = serves.then(reads).transpose()?;
     others.into_iter().for_each(|other| op.starts(other));
     stranger(op, node, misled)

@@ -287,7 +287,8 @@ impl Program {
     async fn publish(&self, channel: Option<&Channel>) -> Ended {
         let Some(channel) = channel else { return Ok(()) };
         let number = self.book.open().number();
-        channel.publish_bytes(CHANNEL, number.to_le_bytes())?;
+        let padding = vec![7; self.book.open().event_size];
+        channel.publish_bytes(CHANNEL, [&number.to_le_bytes()[..], &padding].concat())?;
         channel.stored().await?;
         if self.counts() {
             self.book.open().stored.insert(number);

@@ -8,9 +8,11 @@ use net_sdk::log::{AppendName, WhenFull};
 use net_sdk::rt;
 
 use super::archives::elects;
-use super::book::{Crowd, Setup, Uses};
+use super::book::{Crowd, Opening, Setup, Uses};
 use super::operator::{KEEP, Operator, Outcome, RECORDS, holds};
-use super::{MACHINES, health};
+use super::procedures::blackout;
+use super::program::LARGE;
+use super::{DESK, MACHINES, health};
 use crate::LinkConfig;
 use crate::grammar::work::{magnitude, ms};
 use crate::plan::{DiskFault, Plan, Swarm};
@@ -21,13 +23,22 @@ use crate::world::World;
 type Trial = fn(&mut Operator, [u32; 3]) -> Outcome;
 
 /// One comes before the faults of the plan. With each, what the voters keep.
-const TRIALS: [(&str, [Option<u64>; 3], Trial); 5] = [
+const TRIALS: [(&str, [Option<u64>; 3], Trial); 9] = [
     ("many read what is only on a slow disk", [None; 3], readers),
     ("names keep coming at a member that is cut off", [None; 3], backlog),
     ("names wait at a member while others append and remove them", [Some(KEEP); 3], overtaken),
     ("a successor dies while its list waits for a disk", [None; 3], successor_dies),
     ("the disk of an archive hangs when another one comes", [Some(KEEP), None, Some(KEEP)], source_hangs),
+    (EVENTS, [Some(KEEP); 3], events_fill),
+    ("a copy is restored while the only one with its last records is away", [None; 3], restored),
+    ("a leader dies with a change that waits for the others", [None; 3], change_lost),
+    (SERVER, [None; 3], server_hangs),
 ];
+/// Only these trials have a channel.
+const SERVER: &str = "the disk of a subscriber's member begins to hang under load";
+const EVENTS: &str = "events fill the log, and all go on from snapshots";
+/// Nodes that start have a leader by then, if they are enough.
+const WATCH: Duration = ms(5_000);
 
 /// The faults of the runbook, in a fifth of the time of other runs.
 pub fn swarm(name: &str, time: Duration) -> Swarm {
@@ -42,12 +53,17 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
 fn run(op: &mut Operator, plan: &Plan) -> Outcome {
     let (name, keeps, trial) = TRIALS[(plan.seed % TRIALS.len() as u64) as usize];
     let (trims, has_state) = (keeps[0].is_some(), op.uses.has_state);
-    op.uses = Uses { voters: 3, trims, has_state, has_crowds: true, ..Uses::default() };
+    op.uses = Uses {
+        voters: 3,
+        trims,
+        has_state,
+        has_events: [EVENTS, SERVER].contains(&name),
+        has_crowds: true,
+        ..Uses::default()
+    };
     op.book.open().uses = op.uses;
     op.until(|op| holds(op.book.open().desk.is_some(), || "the operator's node has not started".into()))?;
-    let voters = keeps.map(|keep| adds(op, keep));
-    op.book.open().named = Some(voters.into());
-    health::check(op)?;
+    let voters = founds(op, keeps)?;
     elects(op, voters[0])?;
     health::check(op)?;
     op.notes(name);
@@ -66,9 +82,34 @@ fn run(op: &mut Operator, plan: &Plan) -> Outcome {
     op.world.at_end()
 }
 
-fn adds(op: &mut Operator, keep: Option<u64>) -> u32 {
+/// By their names or by their number. One of them comes late.
+fn founds(op: &mut Operator, keeps: [Option<u64>; 3]) -> Outcome<[u32; 3]> {
+    let voters = keeps.map(|keep| installs(op, keep));
+    let (order, is_named) = (op.shuffled(), op.tosses());
+    op.book.open().named = is_named.then(|| voters.into());
+    wait_for(op, &order[1..], order[0], "founded")?;
+    health::check(op)?;
+    op.names(voters.into()).map(|()| voters)
+}
+
+/// These start first, and by this rule their `open` does not return before the `last` one has started, too.
+fn wait_for(op: &mut Operator, nodes: &[u32], last: u32, rule: &str) -> Outcome {
+    nodes.iter().for_each(|node| op.starts(*node));
+    op.world.run_for(WATCH)?;
+    let wait = nodes.iter().all(|node| op.status(*node).is_none());
+    op.judge(holds(wait, || format!("{rule}: {nodes:?} have to wait for {last}, and go on without it")))?;
+    op.starts(last);
+    Ok(())
+}
+
+fn installs(op: &mut Operator, keep: Option<u64>) -> u32 {
     let node = op.installs().expect("a spare machine");
     op.book.of(node, |it| it.setup = Setup { keep, when_full: WhenFull::Wait, ..it.setup });
+    node
+}
+
+fn adds(op: &mut Operator, keep: Option<u64>) -> u32 {
+    let node = installs(op, keep);
     op.starts(node);
     node
 }
@@ -182,4 +223,63 @@ fn source_hangs(op: &mut Operator, [_, archive, _]: [u32; 3]) -> Outcome {
     health::check(op)?;
     let lacks = op.book.of(new, |it| had.difference(&it.report.read).next().copied());
     op.judge(holds(lacks.is_none(), || format!("archived: {new} lacks {lacks:?}, which {archive} has")))
+}
+
+/// Elsewhere events are so small that a snapshot hardly ever ends with one.
+fn events_fill(op: &mut Operator, [leader, ..]: [u32; 3]) -> Outcome {
+    let due = op.book.open().stored.len() + op.rng.range(8, 16) as usize;
+    op.book.open().event_size = op.rng.range(LARGE as u64 / 2, LARGE as u64) as usize;
+    op.until(|op| {
+        holds(op.book.open().stored.len() >= due, || "available: too few events are stored".into())
+    })?;
+    op.book.open().event_size = 0;
+    blackout(op, leader).map(drop)
+}
+
+/// With its old vote it would elect one that has never had those records. No leader is there that could notice.
+fn restored(op: &mut Operator, [leader, node, behind]: [u32; 3]) -> Outcome {
+    let backup = op.backs_up(node);
+    op.stops(behind)?;
+    op.floods()?;
+    [leader, node].into_iter().try_for_each(|it| op.kills(it))?;
+    op.replaces_disk(node, &backup);
+    op.book.of(node, |it| it.setup.opening = Opening::Restore);
+    wait_for(op, &[node, behind], leader, "renewed")
+}
+
+/// Only its own disk has that list, and no later one comes that would put it right.
+fn change_lost(op: &mut Operator, [leader, others @ ..]: [u32; 3]) -> Outcome {
+    others.into_iter().try_for_each(|it| op.kills(it))?;
+    op.notes(format!("  asks {leader} to vote alone"));
+    let id = op.book.id(leader);
+    _ = op.calls(leader, move |log| rt::timeout(ms(300), log.members([id]).into_future()))?;
+    op.kills(leader)?;
+    others.into_iter().for_each(|it| op.starts(it));
+    op.floods()?;
+    op.starts(leader);
+    Ok(())
+}
+
+/// The third voter is so far away that the member's window is full before the next commit. So it never hears that it lacks anything.
+fn server_hangs(op: &mut Operator, [leader, node, far]: [u32; 3]) -> Outcome {
+    let slow = [(DESK, leader), (DESK, far), (leader, far)];
+    slow.iter().for_each(|(a, b)| op.world.set_links(*a, *b, &LinkConfig::delay(ms(100))));
+    // The desk measures the way to each member that it talks to.
+    for _ in 0..3 {
+        op.world.run_for(WATCH)?;
+        health::check(op)?;
+    }
+    let names = names(op, leader, 20)?;
+    op.notes(format!("  the disk of {node} hangs"));
+    op.folder(node, RECORDS).worsen(0, &DiskFault::Slow(ms(30_000)));
+    appends(op, leader, &names);
+    let (since, number) = (op.world.now(), op.book.open().number());
+    health::reads(op, health::Subscriber::default(), move |had| {
+        holds(had.last() > Some(&number), || "events: no new one comes".into())
+    })?;
+    let took = op.world.now() - since;
+    op.judge(holds(took < 3 * WATCH, || format!("left: a subscriber has waited at {node} for {took:?}")))?;
+    op.folder(node, RECORDS).mend(0);
+    slow.iter().for_each(|(a, b)| op.world.set_links(*a, *b, &op.link));
+    are_served(op, &[leader])
 }
