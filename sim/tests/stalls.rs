@@ -16,11 +16,11 @@ use crate::mended::{LOG, write};
 use crate::twins::{channel, publish, subscribe};
 
 /// How many entries a node without a copy gets from member 2.
-fn read(all: &mut Machines, from: u64) -> Result<usize, CallError> {
+fn read(all: &mut Machines, from: u64) -> Result<usize, Box<CallError>> {
     let mesh = all.node(3);
     all.on(3, async move {
         let log = mesh.connect(id(2)).await.expect("it is there").log("orders");
-        log.read(from).await.map(|entries| entries.len())
+        log.read(from).await.map(|entries| entries.len()).map_err(Box::new)
     })
 }
 
