@@ -84,7 +84,7 @@ fn flush_time(host: u32) -> Duration {
 #[test]
 fn a_bus_beside_its_member_is_about_as_fast_as_one_on_its_node() {
     let [here, beside] = [0, 3].map(flush_time);
-    assert!(beside <= 4 * here, "on its node {here:?}, beside it {beside:?}");
+    assert!(beside <= 2 * here, "on its node {here:?}, beside it {beside:?}");
 }
 
 /// All numbers that a new subscriber finds.
