@@ -22,7 +22,7 @@ const SCENARIOS: [(&str, u32, u64); 16] = [
     ("channels", 5, 100),
     ("replicas", 4, 200),
     ("runbook", 6, 40),
-    ("rush", 6, 16),
+    ("rush", 6, 22),
     ("daemons", 4, 100),
     ("tunnels", 2, 100),
     ("watchers", 4, 100),
