@@ -34,6 +34,10 @@ const ENOUGH: u64 = 500;
 const OF_REPLICAS: u64 = 200;
 /// And `runbook` so many, for its rarest procedures.
 const OF_RUNBOOK: u64 = 48;
+/// From one seed of a scenario to the next: a prime, so that it comes to each one once.
+const STRIDE: u64 = 137;
+/// How far it is, is said so often.
+const PROGRESS: Duration = Duration::from_secs(30);
 
 fn numbers(args: &[String], names: &[&str]) -> Result<Vec<Option<u64>>, String> {
     let mut found = vec![None; names.len()];
@@ -46,43 +50,67 @@ fn numbers(args: &[String], names: &[&str]) -> Result<Vec<Option<u64>>, String> 
     Ok(found)
 }
 
-/// `world campaign`: seeds of all scenarios; a failure, a kind of fault that never happened or a required
-/// mark that was never reached makes it fail.
-pub fn run(args: &[String]) -> Result<ExitCode, String> {
-    let given = numbers(args, &["--runs", "--from", "--seconds", "--faults"])?;
-    let (runs, from) = (given[0].unwrap_or(1_000), given[1].unwrap_or(0));
-    let (seconds, faults) = (given[2].unwrap_or(20), given[3].unwrap_or(40) as u32);
-    // Panics are failures of their seeds, and said with them.
-    std::panic::set_hook(Box::new(|_| {}));
-    // The wall clock only measures the simulator; nothing in the world sees it.
-    #[allow(clippy::disallowed_methods)]
-    let begin = std::time::Instant::now();
-    let (mut failed, mut simulated, mut tried) = (0, 0.0, 0);
-    for (name, nodes, share) in SCENARIOS {
-        let template = scenario::swarm(name, nodes, Duration::from_secs(seconds)).at_most(faults);
+/// The runs of a campaign: scenario, nodes, seed. Scenarios take turns, and each strides through its seeds, as neighbours share features.
+/// So the first minute is a sample of all.
+fn schedule(only: &[&str], runs: u64, from: u64) -> Vec<(&'static str, u32, u64)> {
+    let mut all = Vec::new();
+    for (name, nodes, share) in SCENARIOS.into_iter().filter(|it| only.is_empty() || only.contains(&it.0)) {
         let least = match name {
             "replicas" if runs >= ENOUGH => OF_REPLICAS,
             "runbook" if runs >= ENOUGH => OF_RUNBOOK,
             _ => 0,
         };
         let count = (runs * share).div_ceil(1_000).max(least);
-        for seed in from..from + count {
-            let plan = Plan::random(seed, &template);
-            simulated += f64::from(plan.nodes) * plan.time.as_secs_f64();
-            tried += 1;
-            if let Err(failure) = live(&plan) {
-                failed += 1;
-                let file = format!("{name}-{seed}.plan");
-                println!("{name}, seed {seed} failed {}; shrink it: world shrink {file}", failure.brief());
-                std::fs::write(&file, plan.to_string()).map_err(|e| format!("{file}: {e}"))?;
+        let stride = if count.is_multiple_of(STRIDE) { 1 } else { STRIDE };
+        all.extend((0..count).map(|turn| (turn, (name, nodes, from + turn * stride % count))));
+    }
+    all.sort_by_key(|(turn, _)| *turn);
+    all.into_iter().map(|(_, run)| run).collect()
+}
+
+/// `world campaign`: seeds of all scenarios, or of those that are named. A failure makes it fail; if none is named, also a kind of fault
+/// that never happened, or a required mark that was never reached.
+pub fn run(args: &[String]) -> Result<ExitCode, String> {
+    let only: Vec<&str> = args.iter().map(String::as_str).take_while(|it| !it.starts_with('-')).collect();
+    let known = SCENARIOS.map(|(name, ..)| name);
+    if let Some(name) = only.iter().find(|name| !known.contains(name)) {
+        return Err(format!("a campaign has no scenario {name}, only {}", known.join(", ")));
+    }
+    let given = numbers(&args[only.len()..], &["--runs", "--from", "--seconds", "--faults", "--failures"])?;
+    let (runs, from) = (given[0].unwrap_or(1_000), given[1].unwrap_or(0));
+    let (seconds, faults) = (given[2].unwrap_or(20), given[3].unwrap_or(40) as u32);
+    let (most, all) = (given[4], schedule(&only, runs, from));
+    // Panics are failures of their seeds, and said with them.
+    std::panic::set_hook(Box::new(|_| {}));
+    // The wall clock only measures the simulator; nothing in the world sees it.
+    #[allow(clippy::disallowed_methods)]
+    let begin = std::time::Instant::now();
+    let (mut failed, mut simulated, mut tried) = (0, 0.0, 0);
+    let mut told = Duration::ZERO;
+    for &(name, nodes, seed) in &all {
+        let template = scenario::swarm(name, nodes, Duration::from_secs(seconds)).at_most(faults);
+        let plan = Plan::random(seed, &template);
+        simulated += f64::from(plan.nodes) * plan.time.as_secs_f64();
+        tried += 1;
+        if let Err(failure) = live(&plan) {
+            failed += 1;
+            let file = format!("{name}-{seed}.plan");
+            println!("{name}, seed {seed} failed {}; shrink it: world shrink {file}", failure.brief());
+            std::fs::write(&file, plan.to_string()).map_err(|e| format!("{file}: {e}"))?;
+            if most.is_some_and(|most| failed >= most) {
+                println!("stopped after {tried} seeds and {} s", begin.elapsed().as_secs());
+                return Ok(ExitCode::FAILURE);
             }
         }
-        eprintln!("{name}: {count} seeds, {:.0} s so far", begin.elapsed().as_secs_f64());
+        if begin.elapsed() >= told + PROGRESS {
+            told = begin.elapsed();
+            eprintln!("{tried} of {} seeds in {} s, {failed} failed", all.len(), told.as_secs());
+        }
     }
     let marks = marks::take();
     println!("{}", marks.table());
     let mut missing = Vec::new();
-    if runs >= ENOUGH {
+    if runs >= ENOUGH && only.is_empty() {
         let wanted = Kind::ALL.concat();
         let never = wanted.into_iter().filter(|k| !marks.faults.keys().any(|(kind, _)| kind == k));
         missing.extend(never.map(|kind| format!("fault {}", kind.name())));

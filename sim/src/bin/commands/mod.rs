@@ -17,7 +17,7 @@ use net_sim::shrink::shrink;
 use net_sim::{Failure, Plan, check, marks, scenario};
 
 pub const USAGE: &str = "       world bench [CASE..] [--seconds N] [--runs N] [--seed N] [--ciphers null|portable|ring] [--json]
-       world campaign [--runs N] [--from SEED] [--seconds N] [--faults N]
+       world campaign [SCENARIO..] [--runs N] [--from SEED] [--seconds N] [--faults N] [--failures N]
        world traces [--seeds N] [--from SEED]
        world swarm [--scenario NAME] [--runs N] [--from SEED] [--nodes N] [--seconds N] [--faults N]
        world replay FILE [TIMELINE]     (writes what happened to TIMELINE, as text)
