@@ -225,7 +225,8 @@ fn crowded(tune: fn(MeshBuilder) -> MeshBuilder, buses: u32) -> (Machines, Event
 /// Ever smaller events fill the pool to its last bytes.
 #[test]
 fn events_that_wait_for_the_log_do_not_take_the_credit_by_which_it_comes() {
-    let (mut all, _kept, buses) = crowded(|it| it.config(|it| it.window_pool = 1 << 20), 26);
+    let (mut all, _kept, buses) =
+        crowded(|it| it.config(|it| (it.window_pool, it.session.streams.window) = (1 << 20, 1 << 10)), 26);
     let write = |((host, bus), n): ((u32, Net), u32)| {
         all.begin(host, async move {
             rt::sleep(10 * n * MS).await;
@@ -258,6 +259,11 @@ fn after_bursts(names: u32) -> Duration {
     };
     let _resting: Vec<_> = (0..names).map(burst).collect();
     elect(&mut all, 0);
+    time_of_8_mb(&mut all)
+}
+
+/// From the leader, 0, to member 1.
+fn time_of_8_mb(all: &mut Machines) -> Duration {
     let (leader, follower, since) = (all.log(0), all.log(1), all.world.now());
     all.on(0, async move {
         for _ in 0..8 {
@@ -302,4 +308,12 @@ fn bursts_of_other_buses_hold_up_a_writer_only_for_seconds_on_a_slow_log() {
     let since = all.world.now();
     all.on(host, async move { quiet.emit_durable("one").await.expect("it is kept") });
     assert!(all.world.now() - since < secs(8), "{:?}", all.world.now() - since);
+}
+
+#[test]
+fn a_member_without_credit_in_its_pool_gets_the_log_as_fast() {
+    let tunes: [fn(MeshBuilder) -> MeshBuilder; 2] =
+        [|it| it, |it| it.config(|it| it.session.streams.max_session_window = 0)];
+    let [with, without] = tunes.map(|tune| time_of_8_mb(&mut crowded(tune, 0).0));
+    assert!(without < 2 * with, "{without:?} against {with:?}");
 }

@@ -11,7 +11,7 @@ use net_sim::plan::DiskFault;
 use crate::common::machines::{Machines, id};
 use crate::common::{MS, secs};
 use crate::forgetful::three;
-use crate::holes::elect;
+use crate::holes::{damage, elect, put};
 use crate::mended::{LOG, write};
 use crate::twins::{channel, publish, subscribe};
 
@@ -63,6 +63,28 @@ fn a_full_disk_is_told() {
 #[test]
 fn a_disk_that_hangs_is_told() {
     of_disk(Stall::Hanging, &DiskFault::Slow(secs(20)));
+}
+
+/// Only voter 1, which is away, still has a record that 2 has missed.
+#[test]
+fn a_member_that_the_leader_cannot_feed_is_told_so() {
+    let begin = |all: &mut Machines| {
+        all.world.partition(&[2], &[0, 1, 3], true);
+        all.run_for(secs(2));
+        put(all, 0, "the missed one");
+        write(all, 0, 1);
+        all.crash(1);
+        all.crash(0);
+        damage(all, 0, b"the missed one");
+        all.world.partition(&[2], &[0, 1, 3], false);
+        all.start(0);
+        all.open([0], |log| log);
+        all.run_for(secs(30));
+    };
+    is_told(Stall::Starved, begin, |all| {
+        all.start(1);
+        all.open([1], |log| log);
+    });
 }
 
 #[test]

@@ -276,7 +276,8 @@ impl ReplicatedLogBuilder {
         let log = weak.with(inner);
         {
             let mut open = node.logs.lock().unwrap_or_else(PoisonError::into_inner);
-            open.retain(|other| !other.is_closed());
+            // One that has failed stays in the metrics until it is opened again.
+            open.retain(|other| !other.is_closed() || other.has_failed() && other.name() != weak.name());
             open.push(weak);
         }
         Ok(ReplicatedLog { log, group, mesh })

@@ -132,6 +132,7 @@ async fn figures_of_node_and_peer_reach_the_recorder() -> Result<()> {
     let of = format!("node={} log=orders", c.id());
     assert_eq!((value("net_log_is_leader", &of), value("net_log_committed", &of)), (1.0, position as f64));
     assert_eq!(value("net_log_lag_seconds", &format!("{of} member={}", c.id())), 0.0);
+    assert_eq!(value("net_log_is_stalled", &of), 0.0);
     soon("shutdown", c.shutdown()).await;
 
     // By itself, until the mesh ends.

@@ -8,6 +8,7 @@ use crate::identity::EntityId;
 use crate::path::Path;
 use crate::session::Peer;
 use crate::storage::{StoreOp, Ticket};
+use crate::stream::Allowance;
 use crate::time::Duration;
 
 /// Bytes that one plane may commit per drain before the next plane's turn.
@@ -153,12 +154,8 @@ impl Effects for Scoped<'_> {
         self.fx.reset(lane, why);
     }
 
-    fn allow(&mut self, lane: Lane, len: usize) {
-        self.fx.allow(lane, len);
-    }
-
-    fn widen(&mut self, lane: Lane, len: usize) {
-        self.fx.widen(lane, len);
+    fn allow(&mut self, lane: Lane, allowance: Allowance) {
+        self.fx.allow(lane, allowance);
     }
 
     fn consumed(&mut self, lane: Lane, len: usize) {

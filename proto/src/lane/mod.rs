@@ -25,7 +25,7 @@ use crate::identity::{EntityId, Incarnation};
 use crate::path::Path;
 use crate::session::Peer;
 use crate::storage::{StoreOp, StoreResult, Ticket};
-use crate::stream::Mode;
+use crate::stream::{Allowance, Mode};
 use crate::time::{Duration, Instant, Reason, WallClock};
 use alloc::vec::Vec;
 use serde::de::DeserializeOwned;
@@ -393,11 +393,8 @@ pub trait Effects {
     /// The plane has dealt with a message of `len` bytes that came on this lane: its sender may send more. For
     /// planes that [hold](Plane::holds) messages; those of a lane that is over need not be told.
     fn consumed(&mut self, lane: Lane, len: usize);
-    /// So many more bytes will come on this lane, and the plane has room for them: their sender gets credit at once,
-    /// as far as the node has it, instead of a little more each round trip.
-    fn allow(&mut self, _lane: Lane, _len: usize) {}
-    /// The same for bytes that may never come: only while the node has plenty, as the credit stays with a sender that rests.
-    fn widen(&mut self, _lane: Lane, _len: usize) {}
+    /// Gives the sender on this lane more credit than it would get by itself.
+    fn allow(&mut self, _lane: Lane, _allowance: Allowance) {}
     /// Starts a storage operation; [`In::Stored`] follows.
     fn store(&mut self, ticket: Ticket, op: StoreOp);
     /// Starts a job; [`In::Job`] follows.

@@ -23,7 +23,7 @@ use crate::lane::{
 use crate::path::{Nick, Path};
 use crate::session::Peer;
 use crate::storage::{StoreError, StoreOp, StoreResult, Ticket};
-use crate::stream::{Class, Messages, Mode, StreamId, charge, frame_message};
+use crate::stream::{Allowance, Class, Messages, Mode, StreamId, charge, frame_message};
 use crate::time::{Duration, Instant, Reason, earlier};
 
 /// Numbers of [`Command::Open`], [`Command::Flush`] and [`Command::Dial`] with this bit are the host's own.
@@ -397,15 +397,9 @@ impl Effects for Fx<'_> {
         self.end(lane, why, |peer, stream| Command::Reset { peer, stream, code: refusal::GIVEN_UP });
     }
 
-    fn allow(&mut self, lane: Lane, len: usize) {
-        let Some(State { peer, stream, .. }) = self.lanes.look(lane) else { return };
-        let (peer, stream) = (*peer, *stream);
-        self.node.with(self.now, peer, |session, pool, _| session.streams.allow(stream, charge(len), pool));
-    }
-
-    fn widen(&mut self, lane: Lane, len: usize) {
+    fn allow(&mut self, lane: Lane, allowance: Allowance) {
         let Some(&State { peer, stream, .. }) = self.lanes.look(lane) else { return };
-        self.node.with(self.now, peer, |session, pool, _| session.streams.widen(stream, charge(len), pool));
+        self.node.with(self.now, peer, |session, pool, _| session.streams.allow(stream, allowance, pool));
     }
 
     fn consumed(&mut self, lane: Lane, len: usize) {

@@ -30,7 +30,7 @@ use crate::codec::{BufferTooSmall, Wire, Writer};
 use crate::identity::{EntityId, Incarnation};
 use crate::lane::{Effects, Ended, Gone, In, Lane, LaneSpec, Plane, Refusal};
 use crate::session::Peer;
-use crate::stream::Mode;
+use crate::stream::{Allowance, Mode};
 use crate::time::{Instant, Reason};
 
 use caller::Calls;
@@ -647,7 +647,7 @@ impl Plane for Rpc {
         }
         self.turn.2 = if fx.is_spent() { (self.turn.2 + 1) % 3 } else { 0 };
         self.incoming.dealt.drain(..).for_each(|(lane, len)| fx.consumed(lane, len));
-        self.incoming.expected.drain(..).for_each(|(lane, len)| fx.allow(lane, len));
+        self.incoming.expected.drain(..).for_each(|(lane, len)| fx.allow(lane, Allowance::Expected(len)));
         for (lane, why) in core::mem::take(&mut self.closing) {
             fx.close(lane, why);
             match self.opened.remove(&lane) {

@@ -29,7 +29,7 @@ use crate::identity::EntityId;
 use crate::lane::{Effects, In, Job, JobDone, Lane, LaneSpec, Plane, Refusal};
 use crate::session::Peer;
 use crate::storage::Ticket;
-use crate::stream::Mode;
+use crate::stream::{Allowance, Mode};
 use crate::time::{Instant, Reason};
 
 pub use api::{Command, Event, Failure, Readers, State};
@@ -356,7 +356,7 @@ impl Exchange {
         line.open.insert(line.next, (shelf, id, what));
         line.next = line.next.wrapping_add(1);
         line.bytes += wanted(what);
-        fx.allow(lane, line.bytes);
+        fx.allow(lane, Allowance::Expected(line.bytes));
         self.last = shelf;
         true
     }

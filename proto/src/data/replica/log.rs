@@ -337,6 +337,8 @@ impl Replicated {
             let takes_records = !self.mending.is_renewed && self.base.is_none();
             status.is_following = is_member && status.leader.is_some() && takes_records;
             status.is_current = status.is_following && self.is_current(replica);
+            let leader = status.leader.and_then(|node| self.others.get(&node));
+            status.is_starved = leader.is_some_and(|it| it.standing.starves);
             // Who opens it is not told so before a recovery is durable.
             let is_opened = matches!(stand, Stand::Keeps(_)) && !replica.is_unfit && !self.mending.is_renewed;
             status.is_jammed = is_member && is_opened && self.waits_for_snapshot(replica);
@@ -697,6 +699,7 @@ impl Replicated {
             Message::Hello(stand) => other.stand = Some(stand),
             Message::Site(site) => other.standing.site = site,
             Message::Hangs(hangs) => other.standing.hangs = hangs,
+            Message::Starved(is_starved) => other.standing.starves = is_starved,
             _ if !other.is_up => {}
             Message::Lineage(lineage) => other.lineage = lineage,
             Message::Distance(distance) => self.reported(from, distance),

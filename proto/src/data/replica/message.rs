@@ -6,7 +6,7 @@ use super::founding::Stand;
 use super::kept::{MAX_VOTERS, number};
 use super::lineage::{Lineage, Reign};
 use super::upkeep::{Answer, HOLDS, SIZE, Upkeep};
-use super::wire::{Frame, Say, own_run};
+use super::wire::{Frame, Say, flag, own_run};
 use super::writers::Submission;
 use super::{Place, Site};
 use crate::codec::{BufferTooSmall, DecodeError, Reader, Wire, Writer};
@@ -30,6 +30,7 @@ const DISTANCE: u8 = 21;
 const PREFER: u8 = 22;
 const HANGS: u8 = 23;
 const LINEAGE: u8 = 24;
+const STARVED: u8 = 25;
 
 /// What somebody wants of the leader. It is done if it can be now; who asks sees whether it was.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,6 +58,8 @@ pub enum Message {
     Distance(Option<Duration>),
     /// Whether the sender's disk hangs, whenever that changes.
     Hangs(bool),
+    /// From a leader: whether it cannot read the record that the receiver needs next, whenever that changes.
+    Starved(bool),
     /// Who has written the sender's committed records: before its first frame, and whenever that changes.
     Lineage(Lineage),
     /// To the leader of this term: append this.
@@ -94,10 +97,8 @@ impl Wire for Message {
             }
             DISTANCE if r.is_empty() => Self::Distance(None),
             DISTANCE => Self::Distance(Some(Duration::from_micros(r.u32("distance")?.into()))),
-            HANGS => match r.u8("hangs")? {
-                flag @ 0..=1 => Self::Hangs(flag == 1),
-                _ => return Err(DecodeError::Invalid("hangs")),
-            },
+            HANGS => Self::Hangs(flag(r)?),
+            STARVED => Self::Starved(flag(r)?),
             LINEAGE => Self::Lineage(Lineage::read(r)?),
             PREFER if r.is_empty() => Self::Wish(Wish::Prefer(None)),
             PREFER => Self::Wish(Wish::Prefer(Some(EntityId(r.array("node")?)))),
@@ -161,6 +162,7 @@ impl Wire for Message {
                 distance.iter().try_for_each(|time| w.u32(time.as_micros().try_into().unwrap_or(u32::MAX)))
             }
             Self::Hangs(hangs) => w.put(&[HANGS, u8::from(*hangs)]),
+            Self::Starved(is_starved) => w.put(&[STARVED, u8::from(*is_starved)]),
             Self::Lineage(lineage) => w.u8(LINEAGE).and_then(|()| lineage.write(w)),
             Self::Wish(Wish::Prefer(node)) => {
                 w.u8(PREFER)?;
@@ -208,7 +210,7 @@ impl Message {
 
 /// The messages by which a log finds its voters and its leader, for the same use as [`message_samples`].
 #[doc(hidden)]
-pub fn steering_samples() -> [(&'static str, Message); 7] {
+pub fn steering_samples() -> [(&'static str, Message); 8] {
     let reigns = [Reign { begins: Place { term: 5, position: 7 }, nonce: 0x33 }].into();
     [
         ("SITE", Message::Site(Site { is_learner: false, is_near: true, zone: "@eu/1".into() })),
@@ -218,6 +220,7 @@ pub fn steering_samples() -> [(&'static str, Message); 7] {
         ("PREFER, nobody", Message::Wish(Wish::Prefer(None))),
         ("HANGS", Message::Hangs(true)),
         ("LINEAGE", Message::Lineage(Lineage { log: 0xa7, through: 9, reigns, disputed: None })),
+        ("STARVED", Message::Starved(true)),
     ]
 }
 

@@ -19,7 +19,7 @@ use crate::authority::{Pass, Right};
 use crate::identity::EntityId;
 use crate::lane::{Effects, In, Lane, LaneSpec, Plane, Refusal, Silence};
 use crate::session::Peer;
-use crate::stream::Mode;
+use crate::stream::{Allowance, Mode};
 use crate::time::{Duration, Instant, Reason};
 
 /// The plane's number on the wire. Compositions give it the same.
@@ -28,10 +28,8 @@ pub const KIND: u8 = 5;
 const VERSION: u8 = 2;
 /// Longest piece of a message.
 const PIECE: usize = 64 << 10;
-/// A peer that takes only shorter messages than this may have a small pool, and events that wait for this very log may have all of that.
-const ROOMY: usize = 4 << 20;
-/// So its pieces fit the usual first credit of a lane.
-const SMALL_PIECE: usize = 8 << 10;
+/// Events and calls that wait for this very log may hold all of the node's pool.
+const CREDIT: Allowance = Allowance::Unpooled;
 /// Bytes that wait for one lane. Who is further behind gets a new one.
 const MAX_QUEUED: usize = 16 << 20;
 /// After a lane ended, the next one is opened so much later; after each further one twice as late, up to 6.4 s.
@@ -403,13 +401,14 @@ impl ReplicaPlane {
                 LaneSpec { kind: KIND, mode: Mode::Reliable, priority: 32, head: &head, control: false };
             line.lane = self.peers.get(&key.0).and_then(|peer| fx.open(*peer, &spec));
             line.is_own = line.lane.is_some();
+            line.lane.into_iter().for_each(|lane| fx.allow(lane, CREDIT));
             return self.lanes.extend(line.lane.map(|lane| (lane, key)));
         };
         if !line.is_own && line.link.is_none() {
+            fx.allow(lane, CREDIT);
             return self.up(key);
         }
-        let largest = fx.largest(lane).unwrap_or(ROOMY);
-        let most = largest.clamp(2, if largest < ROOMY { SMALL_PIECE } else { PIECE }) - 1;
+        let most = fx.largest(lane).unwrap_or(PIECE).clamp(2, PIECE) - 1;
         while let Some(message) = line.queue.front_mut() {
             let len = message.len().min(most);
             let Some((more, room)) = fx.reserve(lane, 1 + len).and_then(<[u8]>::split_first_mut) else {

@@ -54,6 +54,8 @@ pub struct Status {
     pub full: Vec<EntityId>,
     /// Whether a write has waited for its disk longer than a leader would: for 1 s, or more if the disk was slow before.
     pub is_hanging: bool,
+    /// Whether the leader says that it cannot read the record which this copy needs next, and has not got it from another member yet.
+    pub is_starved: bool,
     /// Whether it was closed, or has failed. All else is then as it was last.
     pub has_ended: bool,
     /// Whether the log, or only this copy, stands until full disks have room, which a snapshot of a fold on this node may give them. While
@@ -86,6 +88,9 @@ pub enum Stall {
     /// Nobody is elected, or it is cut off from who is.
     #[error("it has no leader")]
     Leaderless,
+    /// See [`Status::is_starved`].
+    #[error("the leader cannot read the next record for it")]
+    Starved,
     /// The leader has not taken its copy in yet, or it makes up for records that the leader has removed.
     #[error("it does not follow the leader yet")]
     Joining,
@@ -157,6 +162,7 @@ impl Status {
             Self { is_full: true, .. } => Some(Stall::Full),
             Self { is_hanging: true, .. } => Some(Stall::Hanging),
             Self { leader: None, .. } => Some(Stall::Leaderless),
+            Self { is_starved: true, .. } => Some(Stall::Starved),
             Self { is_following: false, .. } => Some(Stall::Joining),
             _ => None,
         }

@@ -171,7 +171,7 @@ impl Wire for Frame {
     }
 }
 
-fn flag(r: &mut Reader<'_>) -> Result<bool, DecodeError> {
+pub(super) fn flag(r: &mut Reader<'_>) -> Result<bool, DecodeError> {
     match r.u8("flag")? {
         0 => Ok(false),
         1 => Ok(true),

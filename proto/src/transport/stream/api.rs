@@ -294,3 +294,19 @@ pub struct StreamStats {
     /// What was accepted and lost.
     pub lost: Tally,
 }
+
+/// Why the sender of a stream should get more credit than a little more each round trip. No window grows beyond
+/// [`max_stream_window`](super::Config::max_stream_window) by this.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Allowance {
+    /// So many bytes will come, and the reader has room for them: they get credit at once, if the node has it.
+    Expected(usize),
+    /// So many may come. A sender that rests keeps its credit, so this is only given out of the first quarter of the pool, and the first
+    /// half of the association's share.
+    Spare(usize),
+    /// Messages of other streams may wait for this one, and hold the whole pool meanwhile. From now on its window takes nothing from that,
+    /// and is never refused or called back. Only for a trusted peer, and a reader that takes each message at once and bounds how many
+    /// such streams there are.
+    Unpooled,
+}

@@ -6,10 +6,10 @@ use alloc::collections::VecDeque;
 use alloc::format;
 use alloc::vec::Vec;
 
-use super::api::{Event, Violation};
+use super::api::{Allowance, Event, Violation};
 use super::limits::AHEAD;
-use super::message::{Class, StreamId};
-use super::pool::{Claim, Demand, Pool};
+use super::message::{Class, StreamId, charge};
+use super::pool::{Account, Claim, Demand, Pool};
 use super::streams::Streams;
 use super::table::{Stream, owed};
 use super::window::Pace;
@@ -49,29 +49,41 @@ impl Streams {
         self.maybe_close(slot);
     }
 
-    /// So much more will come, and whoever reads this stream has room for it.
-    pub fn allow(&mut self, id: StreamId, charge: u64, pool: &mut Pool) {
+    /// Gives the peer more credit for a stream than it would get by itself.
+    pub fn allow(&mut self, id: StreamId, allowance: Allowance, pool: &mut Pool) {
         let Some(slot) = self.table.find(id) else { return };
         let Some(s) = self.table.get_mut(slot).filter(|s| s.recv.takes_more()) else { return };
-        let missing = charge.min(self.config.max_stream_window).saturating_sub(s.recv.window.size);
-        if missing > 0 && self.budget.claim(s.about.class, missing, Claim::Ordinary, pool) {
+        let size = match allowance {
+            Allowance::Expected(len) => charge(len),
+            Allowance::Spare(len) => {
+                let of_pool = (pool.total() / 4).saturating_sub(pool.leased());
+                let of_share = (self.config.max_session_window / 2).saturating_sub(self.budget.leased());
+                charge(len).min(of_pool).min(of_share)
+            }
+            Allowance::Unpooled => return self.leave_pool(slot, pool),
+        };
+        let missing = size.min(self.config.max_stream_window).saturating_sub(s.recv.window.size);
+        if missing > 0 && self.budget.claim(s.account, missing, Claim::Ordinary, pool) {
             s.recv.window.size += missing;
             self.serve(slot, Claim::Ordinary, pool);
         }
     }
 
-    /// As [`Self::allow`], for what may never come: only out of the first quarter of the pool, and the first half of this association's share.
-    pub fn widen(&mut self, id: StreamId, charge: u64, pool: &mut Pool) {
-        let of_pool = (pool.total() / 4).saturating_sub(pool.leased());
-        let of_share = (self.config.max_session_window / 2).saturating_sub(self.budget.leased());
-        self.allow(id, charge.min(of_pool).min(of_share), pool);
+    /// A stream pays for itself from now on, also for what it has already.
+    fn leave_pool(&mut self, slot: u32, pool: &mut Pool) {
+        let Some(s) = self.table.get_mut(slot) else { return };
+        if self.budget.claim(Account::Own, s.recv.window.size, Claim::Ordinary, pool) {
+            self.budget.release(core::mem::replace(&mut s.account, Account::Own), s.recv.window.size);
+            self.loans -= end_loan(s, &mut self.lent);
+            self.serve(slot, Claim::Ordinary, pool);
+        }
     }
 
     /// A window moves on, and its size with the pace at which it is drained.
     pub(super) fn drain(&mut self, slot: u32, charge: u64, pool: &mut Pool) {
         let (first, most) = (self.config.window, self.config.max_stream_window);
         let Some(s) = self.table.get_mut(slot).filter(|_| charge > 0) else { return };
-        let class = s.about.class;
+        let account = s.account;
         let pace = s.recv.window.drain(self.now, charge, Duration::from_nanos(self.rtt));
         if !s.recv.takes_more() {
             return self.free(slot);
@@ -80,7 +92,7 @@ impl Streams {
             // What was borrowed for a reader goes back when he has it. For the next message he borrows anew.
             if s.recv.borrowed > 0 {
                 let freed = s.recv.window.shrink(s.recv.window.size.saturating_sub(s.recv.borrowed));
-                self.budget.release(class, freed);
+                self.budget.release(account, freed);
                 self.loans -= end_loan(s, &mut self.lent);
             }
             // If the peer still waits, whoever read this may wait for more.
@@ -88,14 +100,14 @@ impl Streams {
         }
         let w = &mut s.recv.window;
         // While a reader waits, who holds more than is free makes room.
-        let over = pool.short && self.budget.leased() > pool.total() - pool.leased();
+        let over = account != Account::Own && pool.short && self.budget.leased() > pool.free();
         if pace == Pace::Slow || pace != Pace::Unknown && over {
             let floor = if w.is_wanted() { first.max(w.wanted.1) } else { first };
             let freed = w.shrink((w.size / 2).max(floor));
-            self.budget.release(class, freed);
+            self.budget.release(account, freed);
         } else if pace == Pace::Fast {
             let more = w.size.min(most.saturating_sub(w.size));
-            if more > 0 && self.budget.claim(class, more, Claim::Ordinary, pool) {
+            if more > 0 && self.budget.claim(account, more, Claim::Ordinary, pool) {
                 w.size += more;
             }
         }
@@ -107,11 +119,11 @@ impl Streams {
     /// Grants a stream what it can have now. `false`: its peer waits, and was refused.
     fn serve(&mut self, slot: u32, claim: Claim, pool: &mut Pool) -> bool {
         let Some(s) = self.table.get_mut(slot).filter(|s| s.recv.takes_more()) else { return true };
-        let (id, class, w) = (s.about.id, s.about.class, &mut s.recv.window);
+        let (id, account, w) = (s.about.id, s.account, &mut s.recv.window);
         if w.is_wanted() {
             // A message larger than the window makes the window as large as itself.
             let missing = self.config.window.max(w.wanted.1).saturating_sub(w.size);
-            if missing == 0 || self.budget.claim(class, missing, Claim::Ordinary, pool) {
+            if missing == 0 || self.budget.claim(account, missing, Claim::Ordinary, pool) {
                 w.size += missing;
             } else {
                 // A reader borrows for this one message, and no more: it may be the last. Not before all others
@@ -129,10 +141,10 @@ impl Streams {
                 s.recv.crowded = left > 0 && left + missing > 2 * pool.free() && !planted!(LeftUnbounded);
                 let free = free && !s.recv.crowded;
                 let may = claim == Claim::Reader && free && !planted!(UnreadStarves);
-                if missing > 0 && !(may && self.budget.claim(class, missing, Claim::Reader, pool)) {
+                if missing > 0 && !(may && self.budget.claim(account, missing, Claim::Reader, pool)) {
                     // Who waits keeps nothing that it cannot use: many who each have a part would wait for ever.
                     let freed = w.shrink(0);
-                    self.budget.release(class, freed);
+                    self.budget.release(account, freed);
                     self.loans -= end_loan(s, &mut self.lent);
                     self.want_reader(slot);
                     return false;
@@ -147,7 +159,7 @@ impl Streams {
         }
         if w.is_wanted() && w.size < UNREAD && w.drained + w.size + w.returned < w.wanted.0 {
             let more = UNREAD - w.size;
-            if self.budget.claim(class, more, Claim::Spare, pool) {
+            if self.budget.claim(account, more, Claim::Spare, pool) {
                 w.size += more;
             }
         }
@@ -176,7 +188,7 @@ impl Streams {
 
     /// The peer has a message for which it needs more credit.
     pub(super) fn blocked(&mut self, slot: u32, need: u64, size: u64, pool: &mut Pool) {
-        let max = super::message::charge(self.config.max_message as usize);
+        let max = charge(self.config.max_message as usize);
         let Some(s) = self.table.get_mut(slot).filter(|s| s.recv.takes_more()) else { return };
         let w = &mut s.recv.window;
         if size > max || need <= w.granted || need > w.granted + size {
@@ -283,7 +295,7 @@ impl Streams {
         let rest = s.recv.rest();
         let freed = s.recv.window.cut(rest);
         self.loans -= end_loan(s, &mut self.lent);
-        self.budget.release(s.about.class, freed);
+        self.budget.release(s.account, freed);
         self.leave_line(slot);
     }
 
@@ -330,7 +342,8 @@ impl Streams {
                 Some(w) => window.saturating_sub(w.returned + w.drained + w.size),
                 None => window * u64::from(!group.seen.contains(index)),
             };
-            if missing > 0 && !self.budget.claim(class, missing, Claim::Ordinary, pool) {
+            let account = open.map_or(Account::Shared(class), |s| s.account);
+            if missing > 0 && !self.budget.claim(account, missing, Claim::Ordinary, pool) {
                 break;
             }
             if let Some(s) = slot.and_then(|slot| self.table.get_mut(slot)) {
@@ -370,7 +383,8 @@ impl Streams {
             if complied {
                 (recall.mark, recall.known) = (0, false);
             }
-            if recall.mark == 0 && short && awaited && quiet && !planted!(RecallForgotten) {
+            let is_wanted = short && s.account != Account::Own;
+            if recall.mark == 0 && is_wanted && awaited && quiet && !planted!(RecallForgotten) {
                 recall.mark = granted;
                 self.owe(slot, owed::RECALL);
             }
@@ -408,7 +422,7 @@ impl Streams {
         if returned > w.returned && s.recv.state == super::recv::State::Open && s.recv.end.is_none() {
             w.returned = returned;
             let freed = w.shrink(0);
-            self.budget.release(s.about.class, freed);
+            self.budget.release(s.account, freed);
             self.loans -= end_loan(s, &mut self.lent);
             // It may wait for new credit already.
             if !self.serve(slot, Claim::Ordinary, pool) {
@@ -444,13 +458,16 @@ impl Streams {
     /// What is promised is there: the invariant of all of this.
     pub(super) fn promises(&self) -> Result<(), &'static str> {
         let check = |ok: bool, what| if ok { Ok(()) } else { Err(what) };
+        let adds_up = |account, to_come: u64| {
+            let streams = self.table.iter().filter(|s| s.account == account);
+            let sum = streams.map(|s| s.recv.window.size).sum::<u64>() + to_come * self.config.window;
+            check(sum == self.budget.promised(account), "what is promised to streams is not what was claimed")
+        };
+        adds_up(Account::Own, 0)?;
         for class in Class::ALL {
             let group = &self.groups[class as usize];
             let opened = group.seen.iter().map(|r| r.end.min(group.told.funded).saturating_sub(r.start));
-            let to_come = group.told.funded - opened.sum::<u64>();
-            let streams = self.table.iter().filter(|s| s.about.class == class);
-            let sum = streams.map(|s| s.recv.window.size).sum::<u64>() + to_come * self.config.window;
-            check(sum == self.budget.promised(class), "what is promised to streams is not what was claimed")?;
+            adds_up(Account::Shared(class), group.told.funded - opened.sum::<u64>())?;
         }
         for s in self.table.iter().filter(|s| s.recv.takes_more()) {
             let w = &s.recv.window;

@@ -247,7 +247,7 @@ impl Streams {
         if let Some(gone) = self.table.remove(slot) {
             self.resent += gone.send.retransmitted;
             self.prepaid = self.prepaid.saturating_sub(gone.recv.prepaid);
-            self.budget.release(class, gone.recv.window.size);
+            self.budget.release(gone.account, gone.recv.window.size);
         }
         if !ours {
             self.groups[class as usize].gone += u64::from(!planted!(PlaceKept));

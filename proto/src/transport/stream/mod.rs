@@ -19,7 +19,8 @@ mod table;
 mod window;
 
 pub use api::{
-    Event, FrameError, Ledger, OpenError, SendError, SentFrame, StreamStats, Taken, Tally, Violation,
+    Allowance, Event, FrameError, Ledger, OpenError, SendError, SentFrame, StreamStats, Taken, Tally,
+    Violation,
 };
 pub use limits::{Config, Limits, MIN_MESSAGE, MIN_WINDOW, Places};
 pub use message::{Class, MAX_MESSAGE, Messages, Mode, StreamId, charge, frame_message, framed_len};

@@ -8,6 +8,15 @@ use super::message::Class;
 /// One lease of a [`Pool`], in bytes.
 pub const LEASE: u64 = 64 << 10;
 
+/// What pays for the window of a stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Account {
+    /// The reserve of this class, and the pool.
+    Shared(Class),
+    /// Its reader: see [`Allowance::Unpooled`](super::Allowance::Unpooled).
+    Own,
+}
+
 /// For whom credit is claimed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Claim {
@@ -102,6 +111,8 @@ pub(super) struct Budget {
     most: u64,
     /// Promised to streams of each class, and to streams that may still be opened.
     promised: [u64; 3],
+    /// Promised to streams that pay for themselves.
+    unpooled: u64,
     leased: u64,
     /// Something was given back since [`Budget::settle`].
     eased: bool,
@@ -110,7 +121,14 @@ pub(super) struct Budget {
 impl Budget {
     pub fn new(config: &Config) -> Self {
         let promised = AHEAD.map(|windows| windows * config.window);
-        Self { window: config.window, most: config.max_session_window, promised, leased: 0, eased: false }
+        Self {
+            window: config.window,
+            most: config.max_session_window,
+            promised,
+            unpooled: 0,
+            leased: 0,
+            eased: false,
+        }
     }
 
     /// What has to be leased if the last window of each reserve is `spared` for readers.
@@ -119,9 +137,13 @@ impl Budget {
         promised.iter().zip(own).map(|(promised, own)| promised.saturating_sub(own)).sum()
     }
 
-    /// Takes `bytes` more for a stream of this class; `false` and no change if they are not to be had.
+    /// Takes `bytes` more for a stream; `false` and no change if they are not to be had.
     #[must_use]
-    pub fn claim(&mut self, class: Class, bytes: u64, claim: Claim, pool: &mut Pool) -> bool {
+    pub fn claim(&mut self, account: Account, bytes: u64, claim: Claim, pool: &mut Pool) -> bool {
+        let Account::Shared(class) = account else {
+            self.unpooled = self.unpooled.saturating_add(bytes);
+            return true;
+        };
         // What a reader gave back is a reader's: nobody else takes it before the pool had it again.
         if claim != Claim::Reader && self.eased && pool.is_scarce() {
             self.trim(pool);
@@ -142,8 +164,12 @@ impl Budget {
         true
     }
 
-    /// A stream of this class gives `bytes` of its promise up.
-    pub fn release(&mut self, class: Class, bytes: u64) {
+    /// A stream gives `bytes` of its promise up.
+    pub fn release(&mut self, account: Account, bytes: u64) {
+        let Account::Shared(class) = account else {
+            self.unpooled = self.unpooled.saturating_sub(bytes);
+            return;
+        };
         let promised = &mut self.promised[class as usize];
         *promised = promised.saturating_sub(bytes);
         self.eased |= bytes > 0;
@@ -178,15 +204,18 @@ impl Budget {
         if self.leased > 0 {
             pool.give_back(core::mem::take(&mut self.leased));
         }
-        self.promised = [0; 3];
+        (self.promised, self.unpooled) = ([0; 3], 0);
     }
 
     pub const fn leased(&self) -> u64 {
         self.leased
     }
 
-    pub const fn promised(&self, class: Class) -> u64 {
-        self.promised[class as usize]
+    pub const fn promised(&self, account: Account) -> u64 {
+        match account {
+            Account::Shared(class) => self.promised[class as usize],
+            Account::Own => self.unpooled,
+        }
     }
 
     /// Whether everything that is promised is there.

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use super::api::{Event, Ledger, OpenError, SendError, StreamStats, Taken, Tally};
 use super::limits::{Config, LATE, Limits, Places};
 use super::message::{Class, Mode, StreamId, charge};
-use super::pool::{Budget, Claim, Pool};
+use super::pool::{Account, Budget, Claim, Pool};
 use super::queue::header;
 use super::recv::{self, Effect, RecvHalf};
 use super::send::{self, SendHalf};
@@ -186,7 +186,8 @@ impl Streams {
         group.next += 1;
         // What comes back on it: if there is no credit for that now, the peer asks when it has something.
         let window = self.config.window;
-        let window = if self.budget.claim(class, window, Claim::Ordinary, pool) { window } else { 0 };
+        let window =
+            if self.budget.claim(Account::Shared(class), window, Claim::Ordinary, pool) { window } else { 0 };
         let (priority, label) = (priority.max(1), String::from(label));
         let about = About { id, class, ours: true, mode, priority, label, left_out: false };
         let slot = self.add(about, granted, window);
@@ -200,6 +201,7 @@ impl Streams {
         self.table.insert(Stream {
             send: SendHalf::new(granted, self.config.send_buffer),
             recv,
+            account: Account::Shared(about.class),
             first_credit: window,
             known: !about.ours,
             about,
@@ -524,9 +526,10 @@ impl Streams {
     }
 
     /// The most payload that the peer can make this side hold beyond what is leased from the pool, in
-    /// charged bytes: the reserve, and late fire-and-forget messages. Framing in chunks adds at most a quarter.
+    /// charged bytes: the reserve, unpooled windows, and late fire-and-forget messages.
+    /// Framing in chunks adds at most a quarter.
     pub const fn ceiling(&self) -> u64 {
-        self.config.reserve() + LATE
+        self.config.reserve().saturating_add(self.budget.promised(Account::Own)).saturating_add(LATE)
     }
 
     /// Gives memory back while there is no stream.

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use super::api::Tally;
 use super::message::{Class, Mode, StreamId};
+use super::pool::Account;
 use super::recv::RecvHalf;
 use super::send::SendHalf;
 use crate::bounded::Empty;
@@ -55,6 +56,7 @@ pub(super) struct Stream {
     pub opened_in: u64,
     pub send: SendHalf,
     pub recv: RecvHalf,
+    pub account: Account,
     pub owed: u16,
     /// In the lists of streams with control frames, with data, and whose peer waits for credit.
     pub in_control: bool,

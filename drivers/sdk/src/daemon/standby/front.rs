@@ -88,7 +88,7 @@ async fn ask(to: Weak<Member>, caller: Caller, body: Vec<u8>) -> Answer {
     let is_stopped = member.book.read().await.is_ok_and(|ledger| ledger.is_stopped());
     let status = member.log.status();
     // If all disks are slow for a moment nobody leads, and the call had better wait here.
-    let is_left_behind = status.is_full || status.is_hanging && status.leader.is_some();
+    let is_left_behind = status.is_full || status.is_starved || status.is_hanging && status.leader.is_some();
     if is_stopped || is_left_behind || member.lacking(&status).is_none() {
         // Another member may have a majority, and room for the answer in its copy.
         return Err(Refused::busy());

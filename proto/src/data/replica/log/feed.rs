@@ -42,6 +42,11 @@ pub(super) struct Feed {
 }
 
 impl Feed {
+    /// [`Self::starved_at`], if the follower still waits there for the leader of this term: it may have got the record from another member.
+    pub fn starved_in(&self, term: u64) -> Option<u64> {
+        self.starved_at.filter(|at| self.term == term && self.wanted.is_some_and(|(from, _)| from <= *at))
+    }
+
     /// Whether the follower may have put off a hole. It could take nothing behind that.
     pub fn awaits_hole(&self) -> bool {
         self.is_at_hole && !self.sent.is_empty()

@@ -34,6 +34,9 @@ pub(super) struct Standing {
     /// It has said that its disk hangs, and was told that of this node's.
     pub hangs: bool,
     told_hangs: bool,
+    /// It has said that it cannot give this node its next record, and was told the same.
+    pub starves: bool,
+    told_starved: bool,
 }
 
 /// A node that should lead instead of this one.
@@ -307,14 +310,20 @@ impl Replicated {
         {
             self.send(leader, &Message::Distance(distance));
         }
-        let is_led = matches!(&self.phase, Phase::Keeping(replica, _) if replica.hears_leader());
+        let replica = if let Phase::Keeping(replica, _) = &self.phase { Some(replica) } else { None };
+        let is_led = replica.is_some_and(|it| it.hears_leader());
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up) {
             // Followers do not hear of each other's new copies.
             other.copy.take_if(|_| is_led);
-            if mem::replace(&mut other.standing.told_hangs, hangs) != hangs {
-                let message = Message::Hangs(hangs).bytes().into();
-                self.told.push_back(Told::Send { to: *node, link: other.link, message });
-            }
+            let mut tell = |told: &mut bool, is_so, say: fn(bool) -> Message| {
+                if mem::replace(told, is_so) != is_so {
+                    let message = say(is_so).bytes().into();
+                    self.told.push_back(Told::Send { to: *node, link: other.link, message });
+                }
+            };
+            let is_starved = replica.is_some_and(|it| other.feed.starved_in(it.term()).is_some());
+            tell(&mut other.standing.told_hangs, hangs, Message::Hangs);
+            tell(&mut other.standing.told_starved, is_starved, Message::Starved);
         }
     }
 
@@ -353,9 +362,8 @@ impl Replicated {
         let staying = || members.voters().filter(|voter| members.aim.contains(&(voter.node, true)));
         let fit = || staying().filter_map(|it| Some((self.distance_of(replica, &it.node)?, it.node)));
         // One that has trimmed what this copy cannot give lets the follower begin behind that.
-        let heard =
-            self.others.iter().filter(|(node, it)| replica.hears(node) && it.feed.term == replica.term());
-        if let Some(position) = heard.filter_map(|(_, it)| it.feed.starved_at).min() {
+        let heard = self.others.iter().filter(|(node, _)| replica.hears(node));
+        if let Some(position) = heard.filter_map(|(_, it)| it.feed.starved_in(replica.term())).min() {
             let has_trimmed =
                 |node: &EntityId| self.others.get(node).is_some_and(|it| it.trimmed >= position);
             if let Some((_, node)) = fit().filter(|(_, node)| has_trimmed(node)).min() {

@@ -221,6 +221,11 @@ fn storm(seed: u64) {
                         .unwrap_or_else(|e| panic!("seed {seed}: {e}"));
                     (0..20).for_each(|_| pair.step());
                 }
+                29 => {
+                    let len = draw(200_000) as usize;
+                    let all = [Allowance::Expected(len), Allowance::Spare(len), Allowance::Unpooled];
+                    pair.ends[end].allow(one.id, all[draw(3) as usize], &mut pair.pools[end]);
+                }
                 _ => pair.step(),
             }
         }

@@ -16,6 +16,7 @@ use super::{Serving, Topic, wake};
 use crate::bus::{MAX_SHARDS, Position, Shard};
 use crate::lane::Effects;
 use crate::storage::{StoreOp, StoreResult, Ticket};
+use crate::stream::Allowance;
 use crate::time::{Instant, nanos};
 
 /// In the place of a shard, of the log with what groups need. No name has so many.
@@ -240,7 +241,7 @@ impl Serving {
             let window = self.ways.get_mut(&way).and_then(|it| it.inflow.answered(now, came, len));
             let Way::Lane(lane) = way else { continue };
             if let Some(window) = window.filter(|_| is_kept) {
-                fx.widen(lane, window);
+                fx.allow(lane, Allowance::Spare(window));
             }
             fx.consumed(lane, len);
         }
