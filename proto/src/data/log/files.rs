@@ -14,7 +14,7 @@ use crate::storage::{StoreError, StoreOp, StoreResult, Stored, Ticket};
 
 /// Locked while somebody has the log open.
 const LOCK: &str = "lock";
-/// A file grows by so many zeros; by the second once it has as much.
+/// A file grows by so many zeros; by the second once it has as much, if that is little beside its size: zeros count as kept.
 const GROW: (u64, u64) = (64 << 10, 1 << 20);
 /// Keys of marks that keep files from being removed.
 const HOLD: &[u8] = b"hold:";
@@ -660,7 +660,7 @@ impl Files {
         commit.end = offset + data.len() as u64;
         // Zeros are written twice, which costs a large commit more than a new length.
         if commit.end > file.size && !self.is_full && !self.is_tight && (data.len() as u64) < GROW.0 {
-            let step = if commit.end < GROW.1 { GROW.0 } else { GROW.1 };
+            let step = if commit.end < GROW.1 || self.sizes.file < 16 * GROW.1 { GROW.0 } else { GROW.1 };
             data.resize((commit.end.next_multiple_of(step) - offset) as usize, 0);
         }
         commit.size = offset + data.len() as u64;
