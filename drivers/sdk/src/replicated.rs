@@ -7,6 +7,7 @@ pub(crate) mod mark;
 mod operator;
 mod records;
 
+mod absent;
 mod backlog;
 mod keeping;
 mod rescue;
@@ -342,7 +343,7 @@ async fn tend(
             named.is_empty().then(|| Box::pin(founding::witnessed(&mesh, &name, &dead, !is_learner)));
         // Of whom the witnesses have told, and whose tags have not come.
         let mut rivals = BTreeSet::new();
-        let mut holders = founding::Holders::default();
+        let (mut holders, mut absent) = (founding::Holders::default(), absent::Absent::default());
         if !dead.is_empty() && group.status().log.is_none() {
             tracing::warn!(log = %name, ?dead, "a replicated log may be founded without these nodes, and without the records that they have");
         }
@@ -404,6 +405,7 @@ async fn tend(
                 shown.retain(|id| rivals.contains(id) || !founding::only_reads(&mesh, &name, *id));
                 group.show(shown, blank);
             }
+            let look = absent.look(node.runtime.now(), &name, &status);
             let time = async {
                 match (&mut news, &mut witnessed) {
                     (Some(fresh), _) if status.members.is_empty() => {
@@ -423,7 +425,10 @@ async fn tend(
                     }
                     // Nothing tells it of a new peer.
                     _ if seeks => pause(&mesh, AGAIN).await,
-                    _ => pending().await,
+                    _ => match look {
+                        Some(at) => rt::sleep_until(&*node.runtime, at).await,
+                        None => pending().await,
+                    },
                 }
             };
             let change = rt::first(changes.next(), group.until(|now| !is_like(now, &status)));
