@@ -48,3 +48,13 @@ fn a_swarm_does_not_pass_as_if_it_had_planted_a_bug() {
     let out = Command::new(env!("CARGO_BIN_EXE_world")).args(args).output().expect("the program runs");
     assert_eq!(out.status.code(), Some(2));
 }
+
+#[test]
+fn a_campaign_takes_only_the_scenarios_that_are_named() {
+    let run = |name| {
+        let args = ["campaign", "pair", name, "--runs", "2", "--seconds", "1"];
+        Command::new(env!("CARGO_BIN_EXE_world")).args(args).output().expect("the program runs")
+    };
+    assert!(String::from_utf8_lossy(&run("ciphers").stdout).contains("\n3 seeds from 0, 0 failed"));
+    assert!(String::from_utf8_lossy(&run("cyphers").stderr).contains("no scenario cyphers"));
+}

@@ -28,6 +28,7 @@
 pub(crate) mod losses;
 pub(crate) mod shelf;
 
+use std::any::TypeId;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::marker::PhantomData;
@@ -108,6 +109,8 @@ pub(crate) struct Follower {
     pub wanted: Receiver<()>,
     /// and when it is not computed any more.
     pub running: Receiver<()>,
+    /// The family and the type of its records, once it has appended one.
+    pub appends: Option<(&'static str, TypeId)>,
 }
 
 /// A replicated log that this does not keep open.
@@ -243,6 +246,24 @@ impl Log {
             return Err(earlier.clone());
         }
         followers.insert(name, follower.clone());
+        Ok(())
+    }
+
+    /// Notes which records a fold appends. `Err`: the name of an open one that appends others in the same family.
+    pub(crate) fn will_append(
+        &self,
+        name: &str,
+        family: &'static str,
+        of: TypeId,
+    ) -> Result<(), &'static str> {
+        let mut followers = self.followers.lock().unwrap_or_else(PoisonError::into_inner);
+        let differs = |it: &Follower| it.appends.is_some_and(|theirs| theirs.0 == family && theirs.1 != of);
+        if let Some((other, _)) = followers.iter().find(|(_, it)| !it.wanted.is_closed() && differs(it)) {
+            return Err(other);
+        }
+        if let Some(follower) = followers.get_mut(name) {
+            follower.appends = Some((family, of));
+        }
         Ok(())
     }
 

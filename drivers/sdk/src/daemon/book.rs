@@ -41,6 +41,10 @@ fn of_fold(name: &str, why: FoldError) -> DaemonError {
     match why {
         FoldError::Log(why) => of_log(why),
         FoldError::Forgotten { .. } => LogError::Unsure.into(),
+        FoldError::Version { .. } => {
+            let why = "another version of the program wrote its snapshots: use that one".into();
+            DaemonError::State { name: name.into(), why }
+        }
         FoldError::Gap { .. } => {
             let why = format!("{why}. If another version of the program wrote its snapshots, use that one");
             DaemonError::State { name: name.into(), why }

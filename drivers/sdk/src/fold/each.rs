@@ -5,6 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use net_proto::fold::{Outcome, Progress};
 
+use super::record::decode;
 use super::task::give_way;
 use super::{Fold, FoldError, Held, Shared, Watch};
 use crate::log::{Entry, LogError, Record, Start, Tail};
@@ -98,7 +99,9 @@ impl<F: Fold, R: Clone + PartialEq> Each<F, R> {
         let (position, state) = (record.position, &mut self.own.state);
         if !matches!(self.known.outcome(position), Outcome::Skipped(_)) {
             // One that it refuses leaves the state as it was.
-            let apply = AssertUnwindSafe(|| state.apply(position, record.time, F::decode(&record.value)?));
+            let apply = AssertUnwindSafe(|| {
+                decode::<F>(&record.value).map(|read| state.apply(position, record.time, read?))
+            });
             if catch_unwind(apply).is_err() {
                 (self.own.is_spoilt, self.end) = (true, Some(FoldError::Forgotten { position }));
             }

@@ -171,12 +171,25 @@ async fn list(runtime: &dyn Runtime, folder: &Path) -> Result<Stored, LogError> 
 /// Which of the two files count, and the newest state that can be used.
 type Loaded<F> = (Slots, Option<(F, Progress)>);
 
-/// Reads the snapshots of a fold, and says how many bytes the larger one has, and whether an older program made one of them.
+/// What any program can read of a snapshot.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Label {
+    pub through: u64,
+    pub version: u8,
+}
+
+impl Label {
+    pub fn of(snapshot: &Snapshot) -> Self {
+        Self { through: snapshot.progress.through(), version: Old(&snapshot.state).version() }
+    }
+}
+
+/// Reads the snapshots of a fold, and says how many bytes the larger one has, and which there are.
 pub(super) async fn load<F: Fold>(
     runtime: &dyn Runtime,
     folder: &Path,
     log: &Log,
-) -> Result<(Loaded<F>, usize, bool), FoldError> {
+) -> Result<(Loaded<F>, usize, Vec<Label>), FoldError> {
     let mut storage = runtime.storage(folder).map_err(|why| wrong(folder, why))?;
     let files = read(&mut *storage).await.map_err(|why| wrong(folder, why))?;
     drop(storage);
@@ -190,7 +203,7 @@ pub(super) async fn load<F: Fold>(
         shelf.group.until_shown(newest).await?;
         last = log.inner().reached();
     }
-    let is_updated = found.iter().flatten().any(restored::is_older::<F>);
+    let labels = found.iter().flatten().map(Label::of).collect();
     if found.iter().flatten().all(|snapshot| snapshot.belongs(number, last)) {
         restored::take_over::<F>(&mut found, log).await?;
         restored::make_up::<F>(&mut found, log).await;
@@ -201,7 +214,7 @@ pub(super) async fn load<F: Fold>(
     // If the code that reads a state panics, it is computed from the log.
     let loaded = rt::blocking(move || newest(found, number, last)).await;
     let loaded = loaded.unwrap_or_else(|rt::Gone| Ok(Loaded::default())).map_err(|why| wrong(folder, why))?;
-    Ok((loaded, size, is_updated))
+    Ok((loaded, size, labels))
 }
 
 /// `Err`: why nobody may go on from here.

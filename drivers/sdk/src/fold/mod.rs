@@ -50,15 +50,17 @@
 
 mod each;
 mod files;
+mod record;
 mod restored;
 mod table;
 mod task;
 
-use std::any::Any;
+use std::any::{Any, TypeId};
 use std::fmt;
 use std::mem;
 use std::ops::{Deref, Range};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -66,7 +68,7 @@ use async_channel::{Receiver, Sender};
 use async_lock::{RwLock, RwLockReadGuardArc};
 pub use net_proto::fold::Skipped;
 use net_proto::fold::{Outcome, Progress};
-use net_shell::log::{record_value, value_record};
+use net_shell::log::record_value;
 use net_shell::wait;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -77,6 +79,7 @@ use crate::rt;
 
 pub use each::Each;
 pub(crate) use files::{is_foreign, set_aside};
+pub use record::encode;
 pub use table::{Row, Table};
 use task::Task;
 
@@ -96,6 +99,13 @@ pub trait Fold: Clone + Default + Serialize + DeserializeOwned + Send + Sync + '
     /// Tells the folds of one log apart: 1 to 64 letters, digits, `-` and `_`.
     const NAME: &'static str;
 
+    /// Tells the records of one log apart, as nothing else in them says which type they have. Folds of one family get the same records, and
+    /// pass over those of others. Empty, or a name as [`Self::NAME`] is, which makes each record longer by itself and 6 bytes.
+    ///
+    /// Set it for a fold that shares its log with one that has other records, such as a [`NetDb`](crate::db::NetDb). Never change it: a
+    /// state that is computed anew would lack all earlier records.
+    const FAMILY: &'static str = "";
+
     /// Raise it whenever the form of the state changes, or what [`Self::apply`] makes of records. Then the state is computed anew, or
     /// [migrated](Self::migrate).
     const VERSION: u8;
@@ -109,7 +119,8 @@ pub trait Fold: Clone + Default + Serialize + DeserializeOwned + Send + Sync + '
     fn apply(&mut self, position: u64, time: Duration, record: Self::Record) -> Result<(), String>;
 
     /// Reads a record. Write your own for records that were not appended by [`Folded::append`] or [`Log::typed`] with version 1. An error
-    /// says why it cannot be read; it is then skipped as [unreadable](Skipped::is_unreadable).
+    /// says why it cannot be read; it is then skipped as [unreadable](Skipped::is_unreadable). The name of the fold's own
+    /// [family](Self::FAMILY) is taken off before; a fold without one is shown all records.
     fn decode(record: &[u8]) -> Result<Self::Record, String> {
         record_value(RECORD, 0, record).map_err(|error| match error {
             LogError::Value { why, .. } => why,
@@ -118,7 +129,8 @@ pub trait Fold: Clone + Default + Serialize + DeserializeOwned + Send + Sync + '
     }
 
     /// Makes a state from a snapshot of another version. `None`, as it is unless you write it: the state is computed from the log, which has
-    /// to reach back far enough.
+    /// to reach back far enough; else there is [`FoldError::Version`]. That version may be a later one: of a member that was updated first,
+    /// or of an update that was taken back.
     fn migrate(_old: Old<'_>) -> Option<Self> {
         None
     }
@@ -162,6 +174,18 @@ pub enum FoldError {
         positions: Range<u64>,
         /// What became of them.
         why: Gone,
+    },
+    /// The log has removed records, and the snapshot that has them is of a version which [`Fold::migrate`] does not read. Nothing is lost.
+    #[error(
+        "the snapshot of `{name}` has version {found}, not {own}, and the log has removed its records: run the program that wrote it, or let `migrate` read version {found}"
+    )]
+    Version {
+        /// The fold's name.
+        name: &'static str,
+        /// The version of the snapshot,
+        found: u8,
+        /// and that of this program.
+        own: u8,
     },
     /// The record is durable, but not in the state, and never will be.
     #[error("record {position} was skipped: {why}")]
@@ -291,6 +315,8 @@ struct Handle<F> {
     shared: Arc<Shared<F>>,
     /// The fold ends when this is closed, or gone.
     life: Sender<()>,
+    /// The log knows which type of records it appends.
+    has_appended: AtomicBool,
 }
 
 impl Log {
@@ -322,10 +348,11 @@ impl Log {
     /// Begins a fold of which no other member of a replicated log hears, so it needs no majority.
     pub(crate) async fn fold_alone<F: Fold>(&self) -> Result<Folded<F>, FoldError> {
         const { assert!(is_name(F::NAME), "a fold's name has 1 to 64 letters, digits, `-` and `_`") };
+        const { assert!(F::FAMILY.is_empty() || is_name(F::FAMILY), "a family is named as a fold is") };
         let runtime = rt::current().ok_or(LogError::NoRuntime)?;
         let (life, wanted) = async_channel::bounded(1);
         let (alive, running) = async_channel::bounded(1);
-        let follower = Follower { wanted, running };
+        let follower = Follower { wanted, running, appends: None };
         while let Err(earlier) = self.follow(F::NAME, &follower) {
             if !earlier.wanted.is_closed() {
                 return Err(FoldError::InUse { name: F::NAME });
@@ -338,7 +365,7 @@ impl Log {
         let shared = Arc::new(Shared { log: self.clone(), news, turn: wait::Turn::default() });
         let task = Task::new(shared.clone(), runtime.clone(), follower.wanted, alive);
         drop(rt::spawn_on(runtime, task.run()));
-        Ok(Folded { handle: Arc::new(Handle { shared, life }) })
+        Ok(Folded { handle: Arc::new(Handle { shared, life, has_appended: AtomicBool::new(false) }) })
     }
 
     /// Keeps no more records for the fold with this [name](Fold::NAME), which is not used any more. Should it be opened again, it may find
@@ -380,15 +407,30 @@ impl<F: Fold> fmt::Debug for Folded<F> {
 }
 
 impl<F: Fold> Folded<F> {
-    /// Appends a record to the log, as [`Log::append`] does. Never waits.
+    /// Appends a record to the log, as [`Log::append`] does. Never waits. Fails with [`LogError::Value`] if another open fold of its
+    /// [family](Fold::FAMILY) has appended records of another type here: each could take the other's for its own.
     pub fn append(&self, record: &F::Record) -> Result<Receipt, LogError> {
-        self.log().append(value_record(RECORD, record)?)
+        self.log().append(self.encode(record)?)
     }
 
     /// The same, if the last record is at this position now, as for [`Log::append_if`]. With the position that a state goes
     /// [through](State::through), nothing can have changed since you looked at it.
     pub fn append_if(&self, last: u64, record: &F::Record) -> Result<Receipt, LogError> {
-        self.log().append_if(last, value_record(RECORD, record)?)
+        self.log().append_if(last, self.encode(record)?)
+    }
+
+    fn encode(&self, record: &F::Record) -> Result<Vec<u8>, LogError> {
+        if !self.handle.has_appended.load(Ordering::Relaxed) {
+            self.log().will_append(F::NAME, F::FAMILY, TypeId::of::<F::Record>()).map_err(|other| {
+                let why = format!(
+                    "the folds `{other}` and `{}` would read each other's records, which have different types: give the newer one a `FAMILY`",
+                    F::NAME
+                );
+                LogError::Value { position: 0, why }
+            })?;
+            self.handle.has_appended.store(true, Ordering::Relaxed);
+        }
+        encode::<F>(record)
     }
 
     /// The log.

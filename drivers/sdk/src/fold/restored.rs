@@ -7,6 +7,7 @@ use std::time::Duration;
 use net_proto::bus::mesh::Entry as Events;
 use net_proto::fold::{Progress, Skipped, Snapshot};
 
+use super::record::decode;
 use super::{Fold, Old};
 use crate::log::losses::Losses;
 use crate::log::shelf::Shelf;
@@ -18,19 +19,9 @@ const PATIENCE: Duration = Duration::from_secs(3);
 /// So many ranges of unreadable records are tried again, each at the cost of a read. Those of a newer program are the newest.
 const RETRIED: usize = 16;
 
-/// Whether an older program made this snapshot.
-pub(super) fn is_older<F: Fold>(snapshot: &Snapshot) -> bool {
-    Old(&snapshot.state).version() < F::VERSION
-}
-
 /// Whether it may lack records of members that were updated before this one.
 pub(super) fn may_lack<F: Fold>(snapshot: &Snapshot) -> bool {
-    is_older::<F>(snapshot) && snapshot.progress.skipped().next().is_some()
-}
-
-/// Whether `apply` had these records. Then no state of the same version has them, though it may have forgotten that.
-fn is_refused(skipped: &Skipped) -> bool {
-    !skipped.is_unreadable() && !skipped.is_lost()
+    Old(&snapshot.state).version() < F::VERSION && snapshot.progress.skipped().next().is_some()
 }
 
 fn among<'a>(progress: &'a Progress, positions: &'a Range<u64>) -> impl Iterator<Item = &'a Skipped> {
@@ -46,7 +37,7 @@ pub(super) async fn take_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
     let (version, next) = (Old(&theirs.state).version(), theirs.progress.next());
     let is_earlier = version == Old(&own.state).version()
         && own.progress.skipped().any(|skipped| skipped.positions.end > next)
-        && theirs.progress.skipped().all(|it| is_refused(it) || own.progress.has_skipped(&it.positions));
+        && theirs.progress.skipped().all(|it| it.is_refused() || own.progress.has_skipped(&it.positions));
     let is_better = version == F::VERSION || is_earlier && !would_miss::<F>(log, next, &own.progress).await?;
     if !is_better || theirs.progress.through() > log.inner().reached() {
         return Ok(());
@@ -74,7 +65,7 @@ pub(super) async fn make_up<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &Lo
     }
     let is_better = Old(state).version() == F::VERSION
         && progress.through() <= log.inner().reached()
-        && progress.skipped().all(|it| is_refused(it) || own.has_skipped(&it.positions))
+        && progress.skipped().all(|it| it.is_refused() || own.has_skipped(&it.positions))
         && rt::first(would_miss::<F>(log, progress.next(), own), is_stuck(shelf)).await == Ok(Ok(false));
     if !is_better {
         return tracing::warn!(
@@ -151,8 +142,9 @@ async fn would_miss<F: Fold>(log: &Log, from: u64, progress: &Progress) -> Resul
     finds(log, from..progress.next(), is_lacking).await
 }
 
+/// Or passes it over.
 fn reads<F: Fold>(record: &[u8]) -> bool {
-    catch_unwind(AssertUnwindSafe(|| F::decode(record).is_ok())).unwrap_or(false)
+    catch_unwind(AssertUnwindSafe(|| decode::<F>(record).is_none_or(|read| read.is_ok()))).unwrap_or(false)
 }
 
 /// Whether the log has a record that was skipped as damaged; or as unreadable, and this program reads it, though its version may be the same.

@@ -16,10 +16,10 @@ use std::time::Duration;
 use async_channel::{Receiver, Sender};
 use async_lock::{RwLock, RwLockWriteGuardArc};
 use futures_util::FutureExt;
-use net_proto::bus::mesh::Entry as Events;
 use net_proto::fold::{Pace, Progress, Skipped, Slots};
 use net_shell::runtime::Runtime;
 
+use super::record::decode;
 use super::{Fold, FoldError, Held, Lock, Shared, files, last_words};
 use crate::log::shelf::{InUse, Shortage, mark};
 use crate::log::{Entry, Gone, LogError, Start, Tail};
@@ -108,6 +108,8 @@ pub(super) struct Task<F: Fold> {
     is_halfway: bool,
     /// The other members are to get a snapshot of this version soon. Else theirs stand in for records that only this one can read.
     is_updated: bool,
+    /// The newest snapshot of another version that it has come across. If it does not go on from that, it cannot read it.
+    foreign: Option<files::Label>,
     /// It was told that the state lacks records which could not be read.
     has_warned: bool,
     now: Lock<F>,
@@ -127,7 +129,7 @@ impl<F: Fold> Drop for Task<F> {
         }
         self.shared.tell(|news| {
             // A state that lacks what it needs is none.
-            if matches!(self.end, FoldError::Gap { .. }) {
+            if matches!(self.end, FoldError::Gap { .. } | FoldError::Version { .. }) {
                 news.now = None;
             }
             news.end = Some(self.end.clone());
@@ -159,6 +161,7 @@ impl<F: Fold> Task<F> {
             pace: Pace::default(),
             is_halfway: false,
             is_updated: false,
+            foreign: None,
             has_warned: false,
             panics: BTreeMap::new(),
             end: FoldError::Log(LogError::Closed),
@@ -318,7 +321,9 @@ impl<F: Fold> Task<F> {
         (self.pace, self.is_halfway) = (Pace::default(), false);
         if let Some(folder) = &self.folder {
             let log = &self.shared.log;
-            let ((slots, newest), size, is_updated) = files::load::<F>(&*self.runtime, folder, log).await?;
+            let ((slots, newest), size, labels) = files::load::<F>(&*self.runtime, folder, log).await?;
+            let is_updated = labels.iter().any(|it| it.version < F::VERSION);
+            self.foreign = labels.into_iter().filter(|it| it.version != F::VERSION).max();
             self.is_updated = is_updated && log.shelf().is_some_and(|shelf| shelf.every.is_some());
             let (value, progress) = newest.unwrap_or_default();
             (self.slots, self.now) = (slots, state(value, progress));
@@ -380,7 +385,7 @@ impl<F: Fold> Task<F> {
             Entry::Record(record) => record,
             Entry::Lost { positions, why } => {
                 if !can_miss(&held.state, &positions, why) && !net_proto::planted!(FoldGapIgnored) {
-                    return Err(Stop::Failed(FoldError::Gap { positions, why }));
+                    return Err(Stop::Failed(self.gap(positions, why)));
                 }
                 tracing::warn!(fold = F::NAME, ?positions, %why, "records are not in the state");
                 held.progress.skip(positions, &why.to_string());
@@ -400,15 +405,12 @@ impl<F: Fold> Task<F> {
             }
             None => {
                 let state = &mut held.state;
-                let apply = AssertUnwindSafe(|| {
-                    match F::decode(&record.value) {
-                        Ok(value) => state.apply(position, record.time, value),
-                        // The events of channels and of the bus are for no fold, so no state lacks them.
-                        Err(_) if record.value.starts_with(Events::PREFIX) => Ok(()),
-                        Err(why) => {
-                            is_unreadable = true;
-                            Err(format!("{}{why}", Skipped::UNREADABLE))
-                        }
+                let apply = AssertUnwindSafe(|| match decode::<F>(&record.value) {
+                    None => Ok(()),
+                    Some(Ok(value)) => state.apply(position, record.time, value),
+                    Some(Err(why)) => {
+                        is_unreadable = true;
+                        Err(format!("{}{why}", Skipped::UNREADABLE))
                     }
                 });
                 catch_unwind(apply).map_err(|panic| {
@@ -429,6 +431,14 @@ impl<F: Fold> Task<F> {
             self.warn_of_unreadable(&held.progress);
         }
         Ok(())
+    }
+
+    /// Why there is no state without these records.
+    fn gap(&self, positions: Range<u64>, why: Gone) -> FoldError {
+        match self.foreign.filter(|it| why == Gone::Expired && it.through >= positions.end - 1) {
+            Some(it) => FoldError::Version { name: F::NAME, found: it.version, own: F::VERSION },
+            None => FoldError::Gap { positions, why },
+        }
     }
 
     /// The state, to be changed. Who reads it for too long keeps it as it is, and everybody else gets a copy.

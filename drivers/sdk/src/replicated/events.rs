@@ -424,7 +424,7 @@ impl Keeper {
 
     /// Gives the plane the next record of the log, or a snapshot that stands in for it.
     async fn apply(&self, reading: &mut Reading, age: Age) -> Result<(), LogError> {
-        let is_due = |pace: Pace| self.shelf.every.is_some_and(|bytes| pace.is_due_after(bytes));
+        let is_due = |pace: Pace| self.shelf.every.map_or(pace.is_due(), |bytes| pace.is_due_after(bytes));
         let next = match age {
             // The last snapshot was not over when the next one became due. Events do not wait for that.
             Age::New if is_due(reading.pace) => {

@@ -11,6 +11,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
+use net_proto::bus::mesh::Image;
 use net_proto::codec::Wire;
 use net_proto::exchange::{BlobId, Command, Exchange, List, Readers};
 use net_proto::fold::Snapshot;
@@ -23,7 +24,7 @@ use net_shell::storage::state::StateError;
 
 use super::rescue::Rescue;
 use super::store::{Store, list_of};
-use super::versions::{Origin, Rival};
+use super::versions::{Lack, Origin, Rival};
 use crate::blob::{EVENTS, On};
 use crate::log::losses::Losses;
 use crate::log::shelf::{Ask, Shelf, Wish};
@@ -526,8 +527,8 @@ impl Keeper {
                 let wished =
                     Vec::from_iter(self.shelf.wishes().iter().filter(is_reached).map(|it| it.is_met(&lost)));
                 let is_whole = wished.contains(&true);
-                // One that is short may take the place of that of a member which has the record.
-                let is_usual = wished.is_empty() && self.shelf.every.is_some();
+                // One that is short may take the place of that of a member which has the record. Events are never short, and have no other.
+                let is_usual = wished.is_empty() && (self.shelf.every.is_some() || Image::is_fold(&name));
                 let is_lent = self.group.lends() && self.held(&name).is_some_and(|held| held.covers() > 0);
                 if is_awaited || is_whole || is_usual && !is_lent {
                     self.pass_on(name.clone(), snapshot, &done).await;
@@ -612,7 +613,7 @@ impl Keeper {
         if new.version >= held.version {
             return Some(rank);
         }
-        if held.has_more_than(new) {
+        if new.lacks(Some(held)) == Some(Lack::Unread) {
             tracing::warn!(
                 fold = %name, version = new.version, held = held.version,
                 "this program skips records, so the log is trimmed only behind snapshots of a newer version: update it, or raise its fold's `VERSION` above that"
@@ -647,30 +648,33 @@ impl Keeper {
             self.rivals.remove(name);
             return Some(rank);
         };
-        if self.origins.get(name).map_or(new.has_skipped(), |held| held.has_more_than(new)) {
+        let lack = new.lacks(self.origins.get(name));
+        if lack == Some(Lack::Unread) {
             tracing::warn!(
                 fold = %name, version = new.version, newer = newer.rank(),
                 "this program skips records, so the log keeps them for a member with a newer version: update it, or raise its fold's `VERSION` above that"
             );
             return None;
         }
+        // The newer program may not refuse the same records.
+        let meanwhile = lack.is_none().then_some(rank);
         let rival = self.rivals.entry(name.into()).or_insert_with(|| Rival::new(newer.clone()));
         if !rival.is_left_behind(&newer) {
-            return Some(rank);
+            return meanwhile;
         }
         // That snapshot may be all that is left of those records.
-        if new.has_skipped() {
+        if new.lacks(None) == Some(Lack::Unread) {
             tracing::warn!(
                 fold = %name, version = new.version, newer = newer.rank(),
                 "this program has skipped records, so a member with the snapshot of a newer version trims nothing: open the fold there, or raise its `VERSION` above that"
             );
-            return Some(rank);
+            return meanwhile;
         }
         // A voter that is away may still have the newer program.
         let (_, (heard, voters)) = self.group.offers_now().await.ok()?;
         if heard < voters {
             tracing::warn!(fold = %name, "a member with the snapshot of a newer version trims nothing, until all voters are there");
-            return Some(rank);
+            return meanwhile;
         }
         tracing::info!(fold = %name, version = new.version, "an update counts as taken back");
         Some(newer.rank())

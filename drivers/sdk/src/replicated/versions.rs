@@ -9,6 +9,15 @@ use net_proto::replica::Saved;
 /// An update counts as taken back when its snapshot has outlasted so many of an older program, at the pace of the larger ones.
 const OUTLASTED: u64 = 4;
 
+/// Records that an older program has skipped, and a newer one may have applied.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Lack {
+    /// Its `apply` has refused them, as most do now and then. Who takes an update back wants that verdict.
+    Refused,
+    /// It has never seen what they say.
+    Unread,
+}
+
 /// What only its file says of a snapshot.
 pub(super) struct Origin {
     pub version: u8,
@@ -28,14 +37,13 @@ impl Origin {
         if new.version > self.version { new.version.max(rank.saturating_add(1)) } else { rank }
     }
 
-    /// Whether the other one lacks records that this one may have: those of a newer program, which an older one cannot read.
-    pub fn has_more_than(&self, other: &Self) -> bool {
-        other.progress.skipped().any(|skipped| !self.progress.has_skipped(&skipped.positions))
-    }
-
-    /// Whether its state lacks any record.
-    pub fn has_skipped(&self) -> bool {
-        self.progress.skipped().next().is_some()
+    /// What its state lacks that the other one may have; without another one, all that it lacks.
+    pub fn lacks(&self, other: Option<&Self>) -> Option<Lack> {
+        let more = self
+            .progress
+            .skipped()
+            .filter(|it| other.is_none_or(|other| !other.progress.has_skipped(&it.positions)));
+        more.map(|it| if it.is_refused() { Lack::Refused } else { Lack::Unread }).max()
     }
 
     /// An older program offers a snapshot, as it does after so many `bytes` of records. Whether by now the newer one, which does so after

@@ -46,6 +46,11 @@ impl Skipped {
         LOST.contains(&self.why.as_str())
     }
 
+    /// Whether `apply` had them, and refused them or panicked. Then no state of the same version has them.
+    pub fn is_refused(&self) -> bool {
+        !self.is_unreadable() && !self.is_lost()
+    }
+
     /// Whether all of them were skipped.
     fn is_exact(&self) -> bool {
         self.why != MERGED

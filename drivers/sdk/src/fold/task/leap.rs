@@ -5,6 +5,7 @@ use std::ops::Range;
 use net_proto::fold::{Pace, Progress, Snapshot};
 
 use super::{AGAIN, Batch, Stop, Task, can_miss, state};
+use crate::fold::files::Label;
 use crate::fold::{Fold, files, restored};
 use crate::log::losses::Losses;
 use crate::log::shelf::{Shelf, mark};
@@ -33,8 +34,11 @@ impl<F: Fold> Task<F> {
         let found = async {
             let mut found = load::<F>(shelf, (positions.clone(), why), &is_worse).await;
             // Nothing renews the snapshots of a log that keeps everything, so that may be of a program long gone, or of a state that is short.
-            if let (Err(Some(through)), Gone::Damaged) = (&found, why) {
+            if let (Err(Some(Label { through, .. })), Gone::Damaged) = (&found, why) {
                 found = load(shelf, (through + 1..through + 2, why), &is_worse).await;
+            }
+            if let Err(label) = &found {
+                self.foreign = self.foreign.max(label.filter(|it| it.version != F::VERSION));
             }
             let Ok((value, progress, size)) = found else {
                 // A log that has ended answers the same.
@@ -74,16 +78,17 @@ impl<F: Fold> Task<F> {
     }
 }
 
-/// The state of a snapshot with these records, how far it goes, and its bytes. `Err`: how far one goes that this program cannot read, or that
+/// The state of a snapshot with these records, how far it goes, and its bytes. `Err`: one that this program cannot read, or that
 /// `is_worse` than what it has.
 async fn load<F: Fold>(
     shelf: &Shelf,
     lacks: (Range<u64>, Gone),
     is_worse: impl Fn(&Progress) -> bool,
-) -> Result<(F, Progress, u64), Option<u64>> {
+) -> Result<(F, Progress, u64), Option<Label>> {
     let snapshot = shelf.load(F::NAME, Some(lacks)).await.ok_or(None)?;
+    let label = Some(Label::of(&snapshot));
     if is_worse(&snapshot.progress) {
-        return Err(Some(snapshot.progress.through()));
+        return Err(label);
     }
     if restored::may_lack::<F>(&snapshot) {
         tracing::warn!(
@@ -94,5 +99,5 @@ async fn load<F: Fold>(
     let Snapshot { progress, state, .. } = snapshot;
     let size = state.len() as u64;
     let value = rt::blocking(move || files::revive::<F>(&state)).await.map_err(|_| None)?;
-    Ok((value.ok_or(Some(progress.through()))?, progress, size))
+    Ok((value.ok_or(label)?, progress, size))
 }

@@ -1,0 +1,219 @@
+//! What happens to a log over the years: it gets a second model, a release is taken back, and its history grows.
+
+use std::time::Duration;
+
+use net_sdk::channel::Item;
+use net_sdk::db::NetDb;
+use net_sdk::fold::{Fold, FoldError, Folded, Old, encode};
+use net_sdk::log::{Entry, Start};
+use net_sdk::{Log, rt};
+use serde::{Deserialize, Serialize};
+
+use crate::common::machines::Machines;
+use crate::common::tally::KEEP;
+use crate::common::{MS, secs};
+
+/// In postcard it is a task that was created.
+#[derive(Serialize, Deserialize)]
+enum Account {
+    Opened(String),
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Books<const N: usize>(Vec<String>);
+
+impl<const N: usize> Fold for Books<N> {
+    type Record = Account;
+    const NAME: &'static str = ["a", "b", "c", "d"][N];
+    const FAMILY: &'static str = ["", "book", "books", "books"][N];
+    const VERSION: u8 = 1;
+    fn apply(&mut self, _: u64, _: Duration, Account::Opened(owner): Account) -> Result<(), String> {
+        self.0.push(owner);
+        Ok(())
+    }
+}
+
+async fn owners<const N: usize>(log: &Log) -> Vec<String> {
+    let state = log.fold::<Books<N>>().await.unwrap().read().await.unwrap();
+    assert_eq!(state.skipped().count(), 0);
+    state.0.clone()
+}
+
+/// The log of an only voter.
+fn alone(keep: Option<u64>) -> Machines {
+    let mut all = Machines::new(&[""]);
+    all.open([0], move |log| keep.into_iter().fold(log.replicas(1), |log, keep| log.keep(keep)));
+    all
+}
+
+#[test]
+fn a_fold_gets_only_the_records_of_its_family() {
+    let mut all = alone(None);
+    let log = all.log(0);
+    all.on(0, async move {
+        let (db, books) = (NetDb::on(&log).await.unwrap(), log.fold::<Books<2>>().await.unwrap());
+        let mut each = books.watch(|it| it.0.concat()).each().await.unwrap();
+        db.tasks().create("water the plants").await.unwrap();
+        log.append(encode::<Books<1>>(&Account::Opened("Ada".into())).unwrap()).unwrap();
+        let last = books.append(&Account::Opened("Bo".into())).unwrap().await.unwrap();
+        let state = db.fold().after(last).await.unwrap();
+        assert_eq!((state.tasks.len(), state.skipped().count()), (1, 0));
+        assert_eq!([each.next().await.unwrap(), each.next().await.unwrap()], ["", "Bo"]);
+        assert_eq!([owners::<1>(&log).await, owners::<3>(&log).await], [["Ada"], ["Bo"]]);
+
+        let careless = log.fold::<Books<0>>().await.unwrap();
+        let refused = careless.append(&Account::Opened("Cy".into())).map(drop).unwrap_err().to_string();
+        assert!(refused.contains("`netdb` and `a`") && refused.contains("`FAMILY`"), "{refused}");
+    });
+}
+
+/// Version `V` reads snapshots up to version `READS`.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Stock<const V: u8, const READS: u8>(u64);
+
+impl<const V: u8, const READS: u8> Fold for Stock<V, READS> {
+    type Record = (i64, String);
+    const NAME: &'static str = "stock";
+    const VERSION: u8 = V;
+    fn apply(&mut self, _: u64, _: Duration, (more, _): Self::Record) -> Result<(), String> {
+        self.0 = self.0.checked_add_signed(more).ok_or("there are not so many")?;
+        Ok(())
+    }
+    fn migrate(old: Old<'_>) -> Option<Self> {
+        old.read().filter(|_| old.version() <= READS)
+    }
+}
+
+type First = Stock<1, 1>;
+type Second = Stock<2, 2>;
+const NEWER: FoldError = FoldError::Version { name: "stock", found: 2, own: 1 };
+
+fn open<F: Fold>(all: &mut Machines, host: u32) -> Result<Folded<F>, FoldError> {
+    let log = all.log(host);
+    all.on(host, async move {
+        log.latest().await?;
+        log.fold().await
+    })
+}
+
+fn restart<F: Fold>(all: &mut Machines, host: u32) -> Result<Folded<F>, FoldError> {
+    all.crash(host);
+    all.start(host);
+    all.open([host], |log| log.keep(KEEP));
+    open(all, host)
+}
+
+fn write(all: &mut Machines, count: u32, more: i64) {
+    let (log, record) = (all.log(0), encode::<First>(&(more, "x".repeat(16 << 10))).unwrap());
+    all.on(0, async move {
+        for _ in 0..count {
+            log.append(&record).expect("room").await.expect("it is committed");
+            rt::sleep(20 * MS).await;
+        }
+    });
+    all.run_for(secs(2));
+}
+
+async fn kept(log: &Log) -> u64 {
+    let Ok(Entry::Record(first)) = log.tail(Start::Oldest).next().await else { panic!("it has none") };
+    log.last() + 1 - first.position
+}
+
+/// Three members that have trimmed, and count 20.
+fn three() -> (Machines, [Folded<First>; 3]) {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.keep(KEEP));
+    let folds = [0, 1, 2].map(|host| open(&mut all, host).unwrap());
+    write(&mut all, 20, 1);
+    (all, folds)
+}
+
+#[test]
+fn a_refused_record_does_not_keep_an_update_from_being_taken_back() {
+    // If it is cut off, only its own member has the newer snapshot.
+    for is_cut_off in [false, true] {
+        let (mut all, [_first, _second, third]) = three();
+        let log = all.log(2);
+        all.world.partition(&[2], &[0, 1], is_cut_off);
+        all.on(2, async move {
+            third.close().await;
+            log.fold::<Second>().await.unwrap().close().await;
+        });
+        write(&mut all, if is_cut_off { 10 } else { 0 }, 0);
+        all.world.partition(&[2], &[0, 1], false);
+        all.run_for(secs(10));
+        write(&mut all, 1, -1_000);
+        write(&mut all, 50, 1);
+        // Also so that it has no records in memory.
+        let (old, log) = (restart::<First>(&mut all, 2).unwrap(), all.log(2));
+        assert_eq!(all.on(2, async move { old.read().await.unwrap().0 }), 70);
+        assert!(all.on(2, async move { kept(&log).await }) < 30, "cut off: {is_cut_off}");
+    }
+}
+
+#[test]
+fn an_update_of_all_is_taken_back_by_a_program_that_reads_its_state_and_others_say_so() {
+    let (mut all, _old) = three();
+    let _new = [0, 1, 2].map(|host| restart::<Second>(&mut all, host).unwrap());
+    write(&mut all, 20, 1);
+    for host in 0..3 {
+        assert_eq!(restart::<First>(&mut all, host).err(), Some(NEWER));
+        let old = restart::<Stock<1, 2>>(&mut all, host).unwrap();
+        assert_eq!(all.on(host, async move { old.read().await.unwrap().0 }), 40);
+    }
+}
+
+#[test]
+fn so_does_an_old_member_that_has_missed_records_beside_an_updated_one() {
+    let (mut all, [_first, second, _]) = three();
+    let _new = restart::<Second>(&mut all, 2).unwrap();
+    all.world.partition(&[1], &[0, 2], true);
+    write(&mut all, 80, 1);
+    all.world.partition(&[1], &[0, 2], false);
+    let log = all.log(1);
+    assert_eq!(all.on(1, async move { second.through(log.latest().await?).await.map(drop) }), Err(NEWER));
+}
+
+#[test]
+fn a_channel_does_not_read_all_history_of_a_log_that_keeps_everything() {
+    let mut all = alone(None);
+    let open = |all: &mut Machines| {
+        let opening = all.node(0).channel("plant").on(&all.log(0));
+        all.on(0, async { opening.open().await.unwrap() })
+    };
+    let (plant, log) = (open(&mut all), all.log(0));
+    all.on(0, async move {
+        plant.publish_bytes("plant", *b"first").unwrap();
+        for _ in 0..69 {
+            log.append(vec![7; 1_000_000]).unwrap().await.unwrap();
+        }
+        rt::sleep(secs(2)).await;
+    });
+    all.crash(0);
+    all.start(0);
+    all.open([0], |log| log);
+    all.log(0);
+    let before = all.world.disk_operations(0);
+    let _plant = open(&mut all);
+    let operations = all.world.disk_operations(0) - before;
+    assert!(operations < 25, "{operations}");
+    let subscribing = all.node(0).subscribe("plant").last(1);
+    let item = all.on(0, async {
+        let mut items = subscribing.await.unwrap();
+        assert!(matches!(items.next().await, Some(Item::Joined { .. })));
+        items.next().await
+    });
+    assert!(matches!(item, Some(Item::Event(event)) if event.bytes == "first"));
+}
+
+#[test]
+fn zeros_that_are_written_ahead_take_little_of_what_a_log_keeps() {
+    let mut all = alone(Some(4 << 20));
+    let log = all.log(0);
+    all.on(0, async move {
+        for count in 1..200 {
+            log.append([7; 32 << 10]).unwrap().await.unwrap();
+            assert!(count % 8 != 0 || kept(&log).await >= count.min(115), "of {count}");
+        }
+    });
+}
