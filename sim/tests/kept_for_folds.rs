@@ -191,7 +191,7 @@ fn a_member_trims_though_its_fold_has_failed() {
     all.world.partition(&[2], &[0, 1, 3], false);
     all.run_for(secs(20));
     let failed = all.on(2, async move { older.read().await.map(drop) });
-    assert!(matches!(failed, Err(FoldError::Gap { .. })), "{failed:?}");
+    assert!(matches!(failed, Err(FoldError::Version { .. })), "{failed:?}");
     write(&mut all, 100);
     has_trimmed(&all, 2);
 }

@@ -5,13 +5,15 @@ use std::time::Duration;
 use net_sdk::channel::Item;
 use net_sdk::db::NetDb;
 use net_sdk::fold::{Fold, FoldError, Folded, Old, encode};
-use net_sdk::log::{Entry, Start};
+use net_sdk::log::{Entry, Start, WhenFull};
 use net_sdk::{Log, rt};
 use serde::{Deserialize, Serialize};
 
 use crate::common::machines::Machines;
 use crate::common::tally::KEEP;
 use crate::common::{MS, secs};
+
+const LOG: &str = "node/net-logs/orders";
 
 /// In postcard it is a task that was created.
 #[derive(Serialize, Deserialize)]
@@ -61,13 +63,15 @@ fn a_fold_gets_only_the_records_of_its_family() {
         assert_eq!([each.next().await.unwrap(), each.next().await.unwrap()], ["", "Bo"]);
         assert_eq!([owners::<1>(&log).await, owners::<3>(&log).await], [["Ada"], ["Bo"]]);
 
+        db.fold().close().await;
+        let _db = NetDb::on(&log).await.unwrap();
         let careless = log.fold::<Books<0>>().await.unwrap();
         let refused = careless.append(&Account::Opened("Cy".into())).map(drop).unwrap_err().to_string();
         assert!(refused.contains("`netdb` and `a`") && refused.contains("`FAMILY`"), "{refused}");
     });
 }
 
-/// Version `V` reads snapshots up to version `READS`.
+/// Version `V` reads snapshots up to version `READS`. The second one has lifted a limit.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Stock<const V: u8, const READS: u8>(u64);
 
@@ -76,6 +80,9 @@ impl<const V: u8, const READS: u8> Fold for Stock<V, READS> {
     const NAME: &'static str = "stock";
     const VERSION: u8 = V;
     fn apply(&mut self, _: u64, _: Duration, (more, _): Self::Record) -> Result<(), String> {
+        if V == 1 && more > 100 {
+            return Err("that is too much at a time".into());
+        }
         self.0 = self.0.checked_add_signed(more).ok_or("there are not so many")?;
         Ok(())
     }
@@ -143,12 +150,57 @@ fn a_refused_record_does_not_keep_an_update_from_being_taken_back() {
         all.world.partition(&[2], &[0, 1], false);
         all.run_for(secs(10));
         write(&mut all, 1, -1_000);
-        write(&mut all, 50, 1);
+        write(&mut all, 40, 1);
+        all.run_for(secs(20));
+        write(&mut all, 10, 1);
         // Also so that it has no records in memory.
         let (old, log) = (restart::<First>(&mut all, 2).unwrap(), all.log(2));
         assert_eq!(all.on(2, async move { old.read().await.unwrap().0 }), 70);
         assert!(all.on(2, async move { kept(&log).await }) < 30, "cut off: {is_cut_off}");
     }
+}
+
+#[test]
+fn an_update_is_not_taken_back_while_its_member_runs_is_away_or_starts() {
+    for (keep, is_away) in [(16 * KEEP, false), (KEEP, true)] {
+        let (mut all, _old) = three();
+        let start = |all: &mut Machines| {
+            all.start(2);
+            all.open([2], |log| log.keep(keep));
+        };
+        let go_on = |all: &mut Machines| {
+            write(all, 20, 0);
+            all.run_for(secs(25));
+        };
+        all.crash(2);
+        start(&mut all);
+        let _new = open::<Second>(&mut all, 2).unwrap();
+        all.run_for(secs(2));
+        write(&mut all, 1, 1_000);
+        if is_away {
+            all.crash(2);
+            go_on(&mut all);
+            start(&mut all);
+        }
+        go_on(&mut all);
+        write(&mut all, 20, 0);
+        let updated = restart::<Second>(&mut all, 0).unwrap();
+        assert_eq!(all.on(0, async move { updated.read().await.unwrap().0 }), 1_020, "away: {is_away}");
+    }
+}
+
+#[test]
+fn to_take_an_update_back_needs_no_more_room_than_usual() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.keep(16 * KEEP).when_full(WhenFull::Trim));
+    for host in 0..3 {
+        let new = open::<Second>(&mut all, host).unwrap();
+        write(&mut all, 1, 1);
+        all.on(host, async move { new.close().await });
+        all.world.disk(host, LOG).resize(4 * KEEP);
+    }
+    let _old = [0, 1, 2].map(|host| open::<Stock<1, 2>>(&mut all, host).unwrap());
+    write(&mut all, 100, 1);
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod records;
 
 mod absent;
 mod backlog;
+mod checkpoint;
 mod keeping;
 mod rescue;
 mod snapshots;

@@ -45,10 +45,6 @@ fn of_fold(name: &str, why: FoldError) -> DaemonError {
             let why = "another version of the program wrote its snapshots: use that one".into();
             DaemonError::State { name: name.into(), why }
         }
-        FoldError::Gap { .. } => {
-            let why = format!("{why}. If another version of the program wrote its snapshots, use that one");
-            DaemonError::State { name: name.into(), why }
-        }
         why => DaemonError::State { name: name.into(), why: why.to_string() },
     }
 }

@@ -216,7 +216,11 @@ impl NetDb {
 
     async fn of(log: Log) -> Result<Self, FoldError> {
         match log.fold::<Models>().await {
-            Ok(fold) => Ok(Self { fold }),
+            Ok(fold) => {
+                // It cannot choose another family. If this one is taken, each change says so.
+                _ = fold.claim_family();
+                Ok(Self { fold })
+            }
             // The database that is open needs its log.
             Err(why @ FoldError::InUse { .. }) => Err(why),
             Err(why) => {

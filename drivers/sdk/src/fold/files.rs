@@ -20,7 +20,7 @@ use crate::rt;
 const LOCK: &str = "lock";
 
 /// Where the snapshots of a fold are, inside the folder of its log.
-pub(super) fn beside(log: &Path, name: &str) -> PathBuf {
+pub(crate) fn beside(log: &Path, name: &str) -> PathBuf {
     log.join(format!("fold-{name}"))
 }
 
@@ -64,7 +64,7 @@ pub(super) async fn has_room(runtime: &dyn Runtime, folder: &Path, bytes: u64) -
 }
 
 /// Writes a snapshot to one of the two files. `Ok`: it is durable.
-pub(super) async fn write(
+pub(crate) async fn write(
     runtime: &dyn Runtime,
     folder: &Path,
     slot: usize,
@@ -100,7 +100,7 @@ async fn write_to(storage: &mut dyn Storage, slot: usize, snapshot: Vec<u8>) -> 
 }
 
 /// What the two files have; nothing if there is no such file.
-async fn read(storage: &mut dyn Storage) -> Result<[Vec<u8>; 2], StateError> {
+pub(crate) async fn read(storage: &mut dyn Storage) -> Result<[Vec<u8>; 2], StateError> {
     let mut files = Files::new(storage);
     // From now on the folder shows that the log has this fold.
     files.run(LOCK, open(LOCK, false)).await?;

@@ -49,7 +49,7 @@
 //! `docs/STATE.md` is the guide.
 
 mod each;
-mod files;
+pub(crate) mod files;
 mod record;
 mod restored;
 mod table;
@@ -79,7 +79,7 @@ use crate::rt;
 
 pub use each::Each;
 pub(crate) use files::{is_foreign, set_aside};
-pub use record::encode;
+pub use record::{decode, encode};
 pub use table::{Row, Table};
 use task::Task;
 
@@ -129,7 +129,8 @@ pub trait Fold: Clone + Default + Serialize + DeserializeOwned + Send + Sync + '
     }
 
     /// Makes a state from a snapshot of another version. `None`, as it is unless you write it: the state is computed from the log, which has
-    /// to reach back far enough; else there is [`FoldError::Version`]. That version may be a later one: of a member that was updated first,
+    /// to reach back far enough; else there is [`FoldError::Version`], unless the state [can miss](Self::can_miss) the rest.
+    /// That version may be a later one: of a member that was updated first,
     /// or of an update that was taken back.
     fn migrate(_old: Old<'_>) -> Option<Self> {
         None
@@ -316,7 +317,7 @@ struct Handle<F> {
     /// The fold ends when this is closed, or gone.
     life: Sender<()>,
     /// The log knows which type of records it appends.
-    has_appended: AtomicBool,
+    has_claimed: AtomicBool,
 }
 
 impl Log {
@@ -365,7 +366,7 @@ impl Log {
         let shared = Arc::new(Shared { log: self.clone(), news, turn: wait::Turn::default() });
         let task = Task::new(shared.clone(), runtime.clone(), follower.wanted, alive);
         drop(rt::spawn_on(runtime, task.run()));
-        Ok(Folded { handle: Arc::new(Handle { shared, life, has_appended: AtomicBool::new(false) }) })
+        Ok(Folded { handle: Arc::new(Handle { shared, life, has_claimed: AtomicBool::new(false) }) })
     }
 
     /// Keeps no more records for the fold with this [name](Fold::NAME), which is not used any more. Should it be opened again, it may find
@@ -408,7 +409,7 @@ impl<F: Fold> fmt::Debug for Folded<F> {
 
 impl<F: Fold> Folded<F> {
     /// Appends a record to the log, as [`Log::append`] does. Never waits. Fails with [`LogError::Value`] if another open fold of its
-    /// [family](Fold::FAMILY) has appended records of another type here: each could take the other's for its own.
+    /// [family](Fold::FAMILY) has appended records of another type here, or is a `NetDb`: each could take the other's for its own.
     pub fn append(&self, record: &F::Record) -> Result<Receipt, LogError> {
         self.log().append(self.encode(record)?)
     }
@@ -420,7 +421,13 @@ impl<F: Fold> Folded<F> {
     }
 
     fn encode(&self, record: &F::Record) -> Result<Vec<u8>, LogError> {
-        if !self.handle.has_appended.load(Ordering::Relaxed) {
+        self.claim_family()?;
+        encode::<F>(record)
+    }
+
+    /// While this fold is open, others of its family append only records of the same type.
+    pub(crate) fn claim_family(&self) -> Result<(), LogError> {
+        if !self.handle.has_claimed.load(Ordering::Relaxed) {
             self.log().will_append(F::NAME, F::FAMILY, TypeId::of::<F::Record>()).map_err(|other| {
                 let why = format!(
                     "the folds `{other}` and `{}` would read each other's records, which have different types: give the newer one a `FAMILY`",
@@ -428,9 +435,9 @@ impl<F: Fold> Folded<F> {
                 );
                 LogError::Value { position: 0, why }
             })?;
-            self.handle.has_appended.store(true, Ordering::Relaxed);
+            self.handle.has_claimed.store(true, Ordering::Relaxed);
         }
-        encode::<F>(record)
+        Ok(())
     }
 
     /// The log.

@@ -15,8 +15,8 @@ pub fn encode<F: Fold>(record: &F::Record) -> Result<Vec<u8>, LogError> {
     Ok(if F::FAMILY.is_empty() { bytes } else { [PREFIX, F::FAMILY.as_bytes(), b"\0", &bytes].concat() })
 }
 
-/// `None`: it is not for this fold, so its state does not lack it. Panics if the fold's `decode` does.
-pub(super) fn decode<F: Fold>(record: &[u8]) -> Option<Result<F::Record, String>> {
+/// Reads a record of a log as this fold does. `None`: it is of another family, or has events, so the state does not lack it.
+pub fn decode<F: Fold>(record: &[u8]) -> Option<Result<F::Record, String>> {
     let named = record.strip_prefix(PREFIX);
     if !F::FAMILY.is_empty() {
         return named?.strip_prefix(F::FAMILY.as_bytes())?.strip_prefix(b"\0").map(F::decode);

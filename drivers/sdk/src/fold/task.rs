@@ -147,7 +147,7 @@ impl<F: Fold> Task<F> {
         let folder = shared.log.path().map(|log| files::beside(log, F::NAME));
         let kept = state(F::default(), Progress::default());
         Self {
-            in_use: shared.log.shelf().map(|shelf| shelf.uses(F::NAME)),
+            in_use: shared.log.shelf().map(|shelf| shelf.uses(F::NAME, F::VERSION)),
             shared,
             runtime,
             life,

@@ -15,6 +15,7 @@ use net_proto::replica::Status;
 use net_shell::log::{Group, LogError};
 
 use super::losses::Losses;
+use super::programs::Programs;
 use crate::rt;
 
 /// After so long a fold says again that it is needed: the others may have had it as forgotten.
@@ -38,6 +39,8 @@ pub(crate) enum Ask {
     /// A snapshot that goes at least through these positions, whose records the copy lacks, and why. The channel is closed if no member has one.
     /// `None`: any will do, and no voter is waited for, as the records may be there.
     Load(String, Option<(Range<u64>, Gone)>, Sender<Snapshot>),
+    /// The channel gets something if this member runs no greater version of it, and is not about to; else it is closed.
+    AtMost(String, u8, Sender<()>),
     /// Another member needs a snapshot.
     Make(Wish),
     /// These bytes of the snapshot that this copy holds, as far as it has them, behind its id; `None` if they cannot be read.
@@ -57,6 +60,8 @@ pub(crate) struct Shelf {
     pub every: Option<u64>,
     /// The folds that are open on this node, each as often as it is.
     pub open: Arc<Mutex<Vec<String>>>,
+    /// Their versions.
+    pub programs: Arc<Mutex<Programs>>,
     /// Bytes of the snapshots that this copy holds, of all folds.
     pub bytes: Arc<AtomicU64>,
     /// For the names of events among them, which ask the leader in turn.
@@ -166,8 +171,13 @@ impl Shelf {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub fn programs(&self) -> MutexGuard<'_, Programs> {
+        self.programs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Tells the other members that this fold is open here, so that none of them forgets it.
-    pub fn uses(&self, name: &str) -> InUse {
+    pub fn uses(&self, name: &str, version: u8) -> InUse {
+        self.programs().opens(name, version);
         let mut open = self.open();
         open.push(name.into());
         self.group.has_open(open.clone());
@@ -207,7 +217,7 @@ impl Shelf {
         self.wishes().iter().any(|wish| wish.name == name)
     }
 
-    fn is_open(&self, name: &str) -> bool {
+    pub fn is_open(&self, name: &str) -> bool {
         self.open().iter().any(|it| it == name)
     }
 
@@ -240,6 +250,13 @@ impl Shelf {
     pub async fn is_new(&self, name: &str) -> bool {
         let (answer, answered) = async_channel::bounded(1);
         self.ask(Ask::IsNew(name.into(), answer));
+        answered.recv().await.is_ok()
+    }
+
+    /// See [`Ask::AtMost`].
+    pub async fn runs_at_most(&self, name: &str, version: u8) -> bool {
+        let (answer, answered) = async_channel::bounded(1);
+        self.ask(Ask::AtMost(name.into(), version, answer));
         answered.recv().await.is_ok()
     }
 

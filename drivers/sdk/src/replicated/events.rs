@@ -16,6 +16,7 @@ use net_proto::replica::Status;
 use net_shell::log::{record_value, value_record};
 
 use super::backlog::Backlog;
+use super::checkpoint::Checkpoint;
 use super::mark::{Mark, Server, major};
 use super::{LONG, ReplicatedLog, pause};
 use crate::log::shelf::{InUse, Shelf, Shortage};
@@ -42,7 +43,7 @@ const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_sec
 /// How often in a row records are read again that the disk did not give, and the pause before that.
 const REREADS: (u32, Duration) = (60, Duration::from_millis(500));
 /// Of the snapshots.
-const VERSION: u8 = 1;
+pub(super) const VERSION: u8 = 1;
 
 /// Which records are read.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -61,6 +62,7 @@ struct Reading {
     at: u64,
     pace: Pace,
     shortage: Option<Shortage>,
+    checkpoint: Option<Checkpoint>,
     /// It has gone on behind records that are gone, without a snapshot of them.
     has_skipped: bool,
     /// It was opened while the log stood for want of room, and may lack events that were confirmed before.
@@ -242,7 +244,7 @@ impl ReplicatedLog {
         let (name, offers) = (name.to_string(), offers.clone());
         let (fold, shelf) = (Image::fold(&name), self.shelf().cloned().ok_or(Some(Why::Disk))?);
         let keeper = Keeper {
-            in_use: shelf.uses(&fold),
+            in_use: shelf.uses(&fold, VERSION),
             log,
             fold,
             shelf,
@@ -284,6 +286,7 @@ impl ReplicatedLog {
             at: 0,
             pace: Pace::default(),
             shortage: None,
+            checkpoint: Checkpoint::of(self, &keeper.fold),
             has_skipped: false,
             is_early: false,
             saving: None,
@@ -329,7 +332,13 @@ impl Keeper {
         let since = rt::now();
         let end = rt::first(self.log.latest(), self.jammed(age)).await;
         reading.is_early = end.is_err();
-        self.catch_up(reading, age, end.unwrap_or_else(|()| Ok(self.log.last()))?).await?;
+        let end = end.unwrap_or_else(|()| Ok(self.log.last()))?;
+        if let Some(checkpoint) = reading.checkpoint.as_mut().filter(|_| age == Age::Old)
+            && let Some(snapshot) = checkpoint.load(reading.at, end).await
+        {
+            self.restore(reading, snapshot).await?;
+        }
+        self.catch_up(reading, age, end).await?;
         if age == Age::Unused || reading.has_skipped {
             // The first that other members hear of the name is where it begins: they may lack the records before that.
             self.save(reading).await?;
@@ -424,7 +433,7 @@ impl Keeper {
 
     /// Gives the plane the next record of the log, or a snapshot that stands in for it.
     async fn apply(&self, reading: &mut Reading, age: Age) -> Result<(), LogError> {
-        let is_due = |pace: Pace| self.shelf.every.map_or(pace.is_due(), |bytes| pace.is_due_after(bytes));
+        let is_due = |pace: Pace| self.shelf.every.is_some_and(|bytes| pace.is_due_after(bytes));
         let next = match age {
             // The last snapshot was not over when the next one became due. Events do not wait for that.
             Age::New if is_due(reading.pace) => {
@@ -458,7 +467,13 @@ impl Keeper {
                 reading.pace.hidden(record.position.saturating_sub(reading.at + 1));
                 reading.at = record.position;
                 reading.pace.record(record.value.len());
+                let bytes = record.value.len();
                 self.tell(Keeping::Keep { record: record.value, is_old: age != Age::New }).await?;
+                if let Some(checkpoint) = &mut reading.checkpoint
+                    && checkpoint.passes(bytes)
+                {
+                    checkpoint.save(reading.at, self.image().await?);
+                }
                 if is_due(reading.pace) && age != Age::Unused && reading.gives_way() {
                     self.save(reading).await?;
                 }
@@ -510,17 +525,19 @@ impl Keeper {
 
     /// Goes on from a snapshot, which has to reach the last record that the copy lacks. Whether there is one.
     async fn load(&self, reading: &mut Reading, lacks: Option<(Range<u64>, Gone)>) -> Result<bool, LogError> {
-        let Some(Snapshot { progress, state, .. }) = self.shelf.load(&self.fold, lacks).await else {
-            return Ok(false);
-        };
+        let Some(snapshot) = self.shelf.load(&self.fold, lacks).await else { return Ok(false) };
+        self.restore(reading, snapshot).await.map(|()| true)
+    }
+
+    async fn restore(&self, reading: &mut Reading, snapshot: Snapshot) -> Result<(), LogError> {
+        let Snapshot { progress, state, .. } = snapshot;
         let at = progress.through();
         let image = rt::blocking(move || record_value::<Box<Image>>(VERSION, at, &state)).await;
         let image = image.map_err(|_| LogError::Closed)??;
         // As at the member that made it: so the next one is the same on all, and nobody has to fetch it.
         (reading.at, reading.pace) = (at, Pace::after(image.bytes()));
         reading.tail = self.log.tail(Start::At(at.saturating_add(1)));
-        self.tell(Keeping::Restore(image)).await?;
-        Ok(true)
+        self.tell(Keeping::Restore(image)).await
     }
 
     /// Begins to write a snapshot. Events go on meanwhile.

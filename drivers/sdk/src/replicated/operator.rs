@@ -39,6 +39,8 @@ enum Order {
     Recover,
     /// A snapshot of this fold that has records at these positions, and lacks none before them but those.
     Snapshot(String, Range<u64>, Losses),
+    /// Only to say that it runs no greater version of this fold.
+    Version(String, u8),
 }
 
 impl Peer {
@@ -127,6 +129,11 @@ impl RemoteLog {
     /// As [`Log::last`](crate::Log::last) at that node. It takes the right to [`Read`](Right::Read) the name, too.
     pub fn last(&self) -> Call<u64> {
         self.peer.call(RECORDS, &(&self.name, Asked::Last))
+    }
+
+    /// Refused unless that node runs no greater version of this fold.
+    pub(super) fn runs_at_most(&self, fold: &str, version: u8) -> Call<Status> {
+        self.peer.call(SERVICE, &(&self.name, Order::Version(fold.into(), version)))
     }
 
     /// As [`ReplicatedLog::latest`] at that node: what is [read](Self::read) there up to this position has all that was confirmed to anybody before
@@ -242,17 +249,22 @@ async fn admit(mesh: Mesh, by: EntityId, name: &str, right: Option<Right>) -> Re
 async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<Status, Refused> {
     let right = matches!(order, Order::Recover).then_some(Right::Force);
     let log = admit(mesh, by, &name, right).await?;
-    if !matches!(order, Order::Status | Order::Snapshot(..)) {
+    if !matches!(order, Order::Status | Order::Snapshot(..) | Order::Version(..)) {
         tracing::info!(log = %name, %by, ?order, "an operator asks for a change of a replicated log");
     }
+    let Some(shelf) = log.shelf() else { return Err(Refused::new("the log has ended")) };
     match order {
         Order::Status => {}
         Order::Elect(node) => log.elect(node).await?,
         Order::Prefer(node) => log.prefer(node).await?,
         Order::Members(voters) => log.members(voters).await?,
         Order::Recover => recover(&log, by).await?,
+        Order::Version(fold, version) => {
+            if !shelf.runs_at_most(&fold, version).await {
+                return Err(Refused::new("this node may run a newer version of that fold"));
+            }
+        }
         Order::Snapshot(fold, positions, lost) => {
-            let Some(shelf) = log.shelf() else { return Err(Refused::new("the log has ended")) };
             if !shelf.make(&fold, positions, lost).await {
                 return Err(Refused::new("no state that is open on this node has that record"));
             }

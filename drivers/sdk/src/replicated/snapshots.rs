@@ -11,7 +11,6 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
-use net_proto::bus::mesh::Image;
 use net_proto::codec::Wire;
 use net_proto::exchange::{BlobId, Command, Exchange, List, Readers};
 use net_proto::fold::Snapshot;
@@ -24,7 +23,7 @@ use net_shell::storage::state::StateError;
 
 use super::rescue::Rescue;
 use super::store::{Store, list_of};
-use super::versions::{Lack, Origin, Rival};
+use super::versions::{Inquiry, Lack, Origin};
 use crate::blob::{EVENTS, On};
 use crate::log::losses::Losses;
 use crate::log::shelf::{Ask, Shelf, Wish};
@@ -50,12 +49,13 @@ const EMPTY: &str = "this copy has never had a record: recover the log on a node
 pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping: Keeping) -> Shelf {
     let ((asks, asked), (tells, told)) = (async_channel::unbounded(), async_channel::unbounded());
     let every = keeping.trims().then(|| keeping.sizes().file);
-    let (open, bytes, at_leader, turns, calls, wishes, lacks, whole) = Default::default();
+    let (open, programs, bytes, at_leader, turns, calls, wishes, lacks, whole) = Default::default();
     let shelf = Shelf {
         asks,
         group: group.clone(),
         every,
         open,
+        programs,
         bytes,
         at_leader,
         turns,
@@ -76,7 +76,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         held: BTreeMap::new(),
         lists: BTreeMap::new(),
         origins: BTreeMap::new(),
-        rivals: BTreeMap::new(),
+        inquiries: BTreeMap::new(),
         fetching: BTreeMap::new(),
         remaking: BTreeMap::new(),
         replaced: BTreeSet::new(),
@@ -237,8 +237,8 @@ struct Keeper {
     lists: BTreeMap<String, Arc<List>>,
     /// which program made it, once a fold here has asked,
     origins: BTreeMap<String, Origin>,
-    /// what others hold of a newer one,
-    rivals: BTreeMap<String, Rival>,
+    /// whether a newer one still runs,
+    inquiries: BTreeMap<String, Inquiry>,
     /// and what is to take its place.
     fetching: BTreeMap<String, (Saved, Running)>,
     /// Damaged snapshots that are still told of, until this time at most. Who heard that there is none would go on without their records.
@@ -511,6 +511,11 @@ impl Keeper {
                 }
             }
             Ask::Make(..) => {}
+            Ask::AtMost(name, version, answer) => {
+                if self.runs_at_most(&name, version) {
+                    _ = answer.try_send(());
+                }
+            }
             Ask::Piece(name, bytes, answer) => {
                 let held = self.held(&name).filter(|held| held.covers() > 0).cloned();
                 let Some(saved @ Saved { form: Form::Blob { id, .. }, .. }) = held else { return };
@@ -527,8 +532,8 @@ impl Keeper {
                 let wished =
                     Vec::from_iter(self.shelf.wishes().iter().filter(is_reached).map(|it| it.is_met(&lost)));
                 let is_whole = wished.contains(&true);
-                // One that is short may take the place of that of a member which has the record. Events are never short, and have no other.
-                let is_usual = wished.is_empty() && (self.shelf.every.is_some() || Image::is_fold(&name));
+                // One that is short may take the place of that of a member which has the record.
+                let is_usual = wished.is_empty() && self.shelf.every.is_some();
                 let is_lent = self.group.lends() && self.held(&name).is_some_and(|held| held.covers() > 0);
                 if is_awaited || is_whole || is_usual && !is_lent {
                     self.pass_on(name.clone(), snapshot, &done).await;
@@ -552,8 +557,15 @@ impl Keeper {
             list_of(&bytes).map(|list| (bytes, list))
         });
         let Ok(Some((bytes, list))) = listed.await else { return };
-        let Some(version) = self.rank(&name, &origin, list.size(), again).await else { return };
-        let Some(version) = self.rank_among_others(&name, &origin, version).await else { return };
+        let verdict = self.inquiries.get(&name).and_then(|it| it.verdict(origin.version));
+        if verdict != Some(false) {
+            self.inquiries.remove(&name);
+        }
+        let is_taken_back = verdict == Some(true);
+        let Some(version) = self.rank(&name, &origin, is_taken_back).await else { return };
+        let Some(version) = self.rank_among_others(&name, &origin, version, is_taken_back).await else {
+            return;
+        };
         let saved = Saved { name, through, form: Form::Blob { version, id: list.id() } };
         if !self.is_better(&saved) {
             return;
@@ -594,9 +606,8 @@ impl Keeper {
         }
     }
 
-    /// The [rank](super::versions) for a snapshot of this node's fold, which has so many bytes. `None`: it is not passed on; `again` gets
-    /// something if it may be later.
-    async fn rank(&mut self, name: &str, new: &Origin, bytes: u64, again: &Sender<()>) -> Option<u8> {
+    /// The [rank](super::versions) for a snapshot of this node's fold. `None`: it is not passed on.
+    async fn rank(&mut self, name: &str, new: &Origin, is_taken_back: bool) -> Option<u8> {
         let Some(saved) = self.held(name).cloned() else { return Some(new.version) };
         let Form::Blob { version: rank, .. } = saved.form else { return Some(new.version) };
         if !self.origins.contains_key(name) {
@@ -608,7 +619,7 @@ impl Keeper {
             };
             self.origins.insert(name.into(), Origin::of(&snapshot));
         }
-        let held = self.origins.get_mut(name)?;
+        let held = self.origins.get(name)?;
         let rank = held.rank_of(new, rank);
         if new.version >= held.version {
             return Some(rank);
@@ -620,16 +631,8 @@ impl Keeper {
             );
             return None;
         }
-        let (every, size) =
-            (self.shelf.every.unwrap_or(0), self.lists.get(name).map_or(0, |list| list.size()));
-        if !held.is_left_behind(bytes.max(every), size.max(every)) {
-            return None;
-        }
-        // A voter that is away may still have the newer program.
-        let (_, (heard, voters)) = self.group.offers_now().await.ok()?;
-        if heard < voters {
-            tracing::warn!(fold = %name, "the log is trimmed only behind snapshots of a newer version, until all voters are there");
-            _ = again.try_send(());
+        if !is_taken_back {
+            self.inquire(name, new.version);
             return None;
         }
         tracing::info!(fold = %name, version = new.version, "an update counts as taken back");
@@ -637,7 +640,13 @@ impl Keeper {
     }
 
     /// The same once more, for a snapshot that has this `rank` by what is held here: another member may hold one of a newer program.
-    async fn rank_among_others(&mut self, name: &str, new: &Origin, rank: u8) -> Option<u8> {
+    async fn rank_among_others(
+        &mut self,
+        name: &str,
+        new: &Origin,
+        rank: u8,
+        is_taken_back: bool,
+    ) -> Option<u8> {
         // While the copy tells of a damaged one of a newer program as its own, it names none of those that others hold.
         if self.remaking.get(name).is_some_and(|(damaged, _)| damaged.rank() > rank) {
             self.remaking.remove(name);
@@ -645,7 +654,6 @@ impl Keeper {
             self.group.offers_now().await.ok()?;
         }
         let Some(newer) = self.group.newer_elsewhere(name).filter(|newer| newer.rank() > rank) else {
-            self.rivals.remove(name);
             return Some(rank);
         };
         let lack = new.lacks(self.origins.get(name));
@@ -658,10 +666,6 @@ impl Keeper {
         }
         // The newer program may not refuse the same records.
         let meanwhile = lack.is_none().then_some(rank);
-        let rival = self.rivals.entry(name.into()).or_insert_with(|| Rival::new(newer.clone()));
-        if !rival.is_left_behind(&newer) {
-            return meanwhile;
-        }
         // That snapshot may be all that is left of those records.
         if new.lacks(None) == Some(Lack::Unread) {
             tracing::warn!(
@@ -670,14 +674,33 @@ impl Keeper {
             );
             return meanwhile;
         }
-        // A voter that is away may still have the newer program.
-        let (_, (heard, voters)) = self.group.offers_now().await.ok()?;
-        if heard < voters {
-            tracing::warn!(fold = %name, "a member with the snapshot of a newer version trims nothing, until all voters are there");
+        if !is_taken_back {
+            self.inquire(name, new.version);
             return meanwhile;
         }
         tracing::info!(fold = %name, version = new.version, "an update counts as taken back");
         Some(newer.rank())
+    }
+
+    fn inquire(&mut self, name: &str, version: u8) {
+        let begin = || Inquiry::begin(&self.mesh, &self.shelf, name, version);
+        self.inquiries.entry(name.into()).or_insert_with(begin);
+    }
+
+    /// See [`Ask::AtMost`].
+    fn runs_at_most(&self, name: &str, version: u8) -> bool {
+        let (now, status) = (rt::now(), self.group.status());
+        let own = self.shelf.programs().version(name);
+        // A program opens its folds when its copy has caught up. One that is full may need the answer for that.
+        let is_awaited = status.voters().any(|it| it == self.mesh.id())
+            && (now < self.opened + GRACE || !(status.is_current || status.is_full || status.is_jammed));
+        match own {
+            Some(own) if own <= version => true,
+            Some(_) if self.shelf.is_open(name) => false,
+            None if is_awaited => false,
+            None if self.held(name).is_none() => true,
+            _ => self.shelf.programs().stays_closed(now, name),
+        }
     }
 
     /// Does what follows from what is held, offered and asked for. `Err`: some of it is left.

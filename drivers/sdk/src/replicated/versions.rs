@@ -3,11 +3,18 @@
 //! Members compare snapshots by a *rank*, and none replaces one of a greater rank. That is the version of its state, until an update is
 //! taken back: then the older program goes on with the rank of the newer one, and the next update gets a greater one.
 
-use net_proto::fold::{Progress, Snapshot};
-use net_proto::replica::Saved;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-/// An update counts as taken back when its snapshot has outlasted so many of an older program, at the pace of the larger ones.
-const OUTLASTED: u64 = 4;
+use futures_util::future::join_all;
+use net_proto::fold::{Progress, Snapshot};
+
+use crate::log::shelf::Shelf;
+use crate::{EntityId, Mesh, rt};
+
+/// Between two rounds of an [`Inquiry`].
+const AGAIN: Duration = Duration::from_secs(5);
 
 /// Records that an older program has skipped, and a newer one may have applied.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,14 +29,12 @@ pub(super) enum Lack {
 pub(super) struct Origin {
     pub version: u8,
     progress: Progress,
-    /// About how many bytes of records have come behind it, as far as an older program on this node has offered snapshots with them.
-    behind: u64,
 }
 
 impl Origin {
     pub fn of(snapshot: &Snapshot) -> Self {
         let version = snapshot.state.first().copied().unwrap_or(0);
-        Self { version, progress: snapshot.progress.clone(), behind: 0 }
+        Self { version, progress: snapshot.progress.clone() }
     }
 
     /// The rank of a snapshot that is to replace this one, which has that rank.
@@ -45,33 +50,65 @@ impl Origin {
             .filter(|it| other.is_none_or(|other| !other.progress.has_skipped(&it.positions)));
         more.map(|it| if it.is_refused() { Lack::Refused } else { Lack::Unread }).max()
     }
+}
 
-    /// An older program offers a snapshot, as it does after so many `bytes` of records. Whether by now the newer one, which does so after
-    /// `pace` bytes, would have replaced this one if it ran anywhere.
-    pub fn is_left_behind(&mut self, bytes: u64, pace: u64) -> bool {
-        self.behind = self.behind.saturating_add(bytes);
-        self.behind >= OUTLASTED.saturating_mul(pace)
+/// Asks the other members whether any of them runs a newer version of a fold, for as long as this one is open. When none does, the update is
+/// taken back, and the fold makes a snapshot.
+pub(super) struct Inquiry {
+    version: u8,
+    /// By the last round.
+    is_taken_back: Arc<AtomicBool>,
+    task: rt::Task<()>,
+}
+
+impl Inquiry {
+    pub fn begin(mesh: &Mesh, shelf: &Shelf, fold: &str, version: u8) -> Self {
+        let is_taken_back = Arc::new(AtomicBool::new(false));
+        let (mesh, shelf, fold, verdict) =
+            (mesh.clone(), shelf.clone(), fold.to_string(), is_taken_back.clone());
+        let task = rt::spawn(async move {
+            let mut last = None;
+            while shelf.is_open(&fold) && shelf.programs().version(&fold) == Some(version) {
+                let newer = first_newer(&mesh, &shelf, &fold, version).await;
+                verdict.store(newer.is_none(), Ordering::Relaxed);
+                match newer {
+                    _ if last.replace(newer) == Some(newer) => {}
+                    None => shelf.call_for(&fold, true),
+                    Some(member) => tracing::warn!(
+                        %fold, version, %member,
+                        "trimming waits for snapshots of a newer version, as this member runs one, or is away or starting"
+                    ),
+                }
+                rt::sleep(AGAIN).await;
+            }
+        });
+        Self { version, is_taken_back, task }
+    }
+
+    /// Whether nobody runs a greater version than this. `None`: it does not ask that any more.
+    pub fn verdict(&self, version: u8) -> Option<bool> {
+        (self.version == version && !self.task.is_finished())
+            .then(|| self.is_taken_back.load(Ordering::Relaxed))
     }
 }
 
-/// A snapshot of a greater rank that only other members hold, as this node's went further when it heard of that.
-pub(super) struct Rival {
-    saved: Saved,
-    /// How many snapshots this node has offered since.
-    outlasted: u64,
+impl Drop for Inquiry {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
 }
 
-impl Rival {
-    pub const fn new(saved: Saved) -> Self {
-        Self { saved, outlasted: 0 }
-    }
-
-    /// This node offers one more, and others hold `newest`. Whether by now their program would have replaced that if it ran anywhere.
-    pub fn is_left_behind(&mut self, newest: &Saved) -> bool {
-        if self.saved != *newest {
-            *self = Self::new(newest.clone());
+/// A member that may run a greater version. Learners that are away are not waited for: they need not come back.
+async fn first_newer(mesh: &Mesh, shelf: &Shelf, fold: &str, version: u8) -> Option<EntityId> {
+    let mut asked = Vec::new();
+    for member in shelf.group.status().members {
+        if member.node != mesh.id() && (member.votes || member.is_heard) {
+            let ask = async move {
+                let log = mesh.connect(member.node).await.ok()?.log(&shelf.group.name());
+                log.runs_at_most(fold, version).await.ok()
+            };
+            asked.push(async move { (!member.is_heard || ask.await.is_none()).then_some(member.node) });
         }
-        self.outlasted += 1;
-        self.outlasted >= OUTLASTED
     }
+    join_all(asked).await.into_iter().flatten().next()
 }

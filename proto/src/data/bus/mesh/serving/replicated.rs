@@ -123,11 +123,6 @@ impl Image {
         format!("events-{:032x}", u128::from_be_bytes(hash))
     }
 
-    /// Whether a name has that form.
-    pub fn is_fold(name: &str) -> bool {
-        name.strip_prefix("events-").is_some_and(|it| it.len() == 32 && u128::from_str_radix(it, 16).is_ok())
-    }
-
     /// About how many bytes it takes.
     pub fn bytes(&self) -> u64 {
         self.events.bytes()

@@ -1,0 +1,36 @@
+//! Which versions of its folds a member runs, for those that would take an update back.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::rt::Instant;
+
+/// A program opens a fold within this time after the log, and ends within it after it has closed the fold.
+const BETWEEN: Duration = Duration::from_secs(10);
+
+/// By the name of the fold, since the log was opened.
+#[derive(Debug, Default)]
+pub(crate) struct Programs(BTreeMap<String, Program>);
+
+#[derive(Debug, Default)]
+struct Program {
+    version: Option<u8>,
+    /// When it was first found closed, though it could have been open.
+    idle: Option<Instant>,
+}
+
+impl Programs {
+    pub fn opens(&mut self, fold: &str, version: u8) {
+        self.0.insert(fold.into(), Program { version: Some(version), idle: None });
+    }
+
+    /// The one that was opened last.
+    pub fn version(&self, fold: &str) -> Option<u8> {
+        self.0.get(fold)?.version
+    }
+
+    /// The fold could be open now, and is not. Whether that has lasted so long that nobody computes it here.
+    pub fn stays_closed(&mut self, now: Instant, fold: &str) -> bool {
+        now.since(*self.0.entry(fold.into()).or_default().idle.get_or_insert(now)) >= BETWEEN
+    }
+}
