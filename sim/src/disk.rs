@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use net_proto::storage::{Storage, StoreError, StoreOp, StoreResult, Stored, Ticket};
 use net_proto::time::{Duration, Instant, nanos};
@@ -77,6 +77,8 @@ struct Medium {
     faults: BTreeMap<usize, DiskFault>,
     /// What the next operation takes longer.
     delay: Duration,
+    /// While no operation ends: who waits for one, by the number of its holder.
+    stalled: Option<BTreeMap<u64, Waker>>,
     /// Files whose next sync fails.
     doomed: BTreeSet<String>,
     injured: u64,
@@ -170,6 +172,7 @@ impl Disk {
             life: 0,
             faults: BTreeMap::new(),
             delay: Duration::ZERO,
+            stalled: None,
             doomed: BTreeSet::new(),
             injured: 0,
             size: u64::MAX,
@@ -247,6 +250,17 @@ impl Disk {
     /// Whether that has not been asked for yet.
     pub fn will_delay(&self) -> bool {
         !self.medium().delay.is_zero()
+    }
+
+    /// No operation of a [`DiskStorage`] ends before [`Self::go_on`], also none that has begun.
+    pub fn stall(&self) {
+        self.medium().stalled.get_or_insert_default();
+    }
+
+    /// Those end whose time has come meanwhile.
+    pub fn go_on(&self) {
+        let waiting = self.medium().stalled.take();
+        waiting.into_iter().flatten().for_each(|(_, waker)| waker.wake());
     }
 
     /// The next sync of each of these files fails, in the place of those that were named before. Answers which of those are left.
@@ -603,6 +617,10 @@ impl Storage for DiskStorage {
 
     fn poll_done(&mut self, cx: &mut Context<'_>) -> Poll<(Ticket, StoreResult)> {
         let Some((due, ..)) = self.waiting.front() else { return Poll::Pending };
+        if let Some(waiting) = &mut self.holder.disk.medium().stalled {
+            waiting.insert(self.holder.number, cx.waker().clone());
+            return Poll::Pending;
+        }
         if let Some((_, timer)) = &mut self.wait
             && timer.poll(cx, Some(*due)).is_pending()
         {

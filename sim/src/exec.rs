@@ -140,7 +140,9 @@ struct Host {
     clock: Clock,
     /// How many faults stop it.
     pauses: u32,
-    /// Tasks that are ready while it stands still.
+    /// Tasks with this name stand still by themselves.
+    starved: Option<&'static str>,
+    /// Tasks that are ready while they stand still.
     held: Vec<TaskId>,
 }
 
@@ -411,9 +413,10 @@ impl Exec {
     /// later.
     fn puts_off(&self, state: &mut State, id: TaskId) -> bool {
         let Some(task) = state.task(id) else { return false };
-        let (host, number) = (task.host, task.number);
+        let (host, number, name) = (task.host, task.number, task.name);
+        let is_held = |h: &Host| h.pauses > 0 || h.starved == Some(name);
         if std::mem::take(&mut task.late) {
-            if state.host(host).pauses > 0 {
+            if is_held(state.host(host)) {
                 state.host(host).held.push(id);
                 return true;
             }
@@ -421,7 +424,7 @@ impl Exec {
         }
         task.turns += 1;
         let drawn = draw(self.seed, Domain::Late, u64::from(host) << 32 | number, task.turns);
-        if state.host(host).pauses > 0 {
+        if is_held(state.host(host)) {
             state.host(host).held.push(id);
             return true;
         }
@@ -451,6 +454,15 @@ impl Exec {
             let held = std::mem::take(&mut h.held);
             state.ready.extend(held);
         }
+    }
+
+    /// Only its tasks with this name stand still, in the place of those that were named before.
+    pub(crate) fn starve(&self, host: u32, name: Option<&'static str>) {
+        let mut state = self.state();
+        let h = state.host(host);
+        h.starved = name;
+        let held = std::mem::take(&mut h.held);
+        state.ready.extend(held);
     }
 
     pub(crate) fn disk_operations(&self, host: u32) -> u64 {

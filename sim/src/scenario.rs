@@ -321,9 +321,9 @@ pub const REQUIRED_OF_REPLICAS: &[&str] = grammar::replicas::REQUIRED;
 /// Those that it must reach in a campaign, too.
 pub const RARE_OF_REPLICAS: &[&str] = grammar::replicas::RARE;
 
-/// Those that the scenario `runbook` must reach in a campaign.
+/// Those that the scenarios `runbook` and `rush` must reach in a campaign.
 pub fn required_of_runbook() -> Vec<&'static str> {
-    grammar::runbook::required()
+    [&grammar::runbook::required(), grammar::runbook::rush::REQUIRED].concat()
 }
 
 /// The scenario of a plan.

@@ -50,6 +50,13 @@ impl World {
         self.settle(place);
     }
 
+    /// The tasks of a machine that have this name do not run, as when their thread is blocked; the others go on, and fill their queues.
+    /// `None` ends that.
+    pub fn starve(&mut self, host: u32, name: Option<&'static str>) {
+        self.exec.starve(host, name);
+        self.push(self.now, host, Kind::Tasks);
+    }
+
     /// Keeps what a node that stands still cannot do now.
     pub(super) fn holds(&mut self, entry: Entry) -> bool {
         let p = &self.places[entry.place as usize];

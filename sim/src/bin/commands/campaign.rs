@@ -22,7 +22,7 @@ const SCENARIOS: [(&str, u32, u64); 16] = [
     ("channels", 5, 100),
     ("replicas", 4, 200),
     ("runbook", 6, 40),
-    ("rush", 6, 22),
+    ("rush", 6, 24),
     ("daemons", 4, 100),
     ("tunnels", 2, 100),
     ("watchers", 4, 100),
@@ -95,7 +95,10 @@ pub fn run(args: &[String]) -> Result<ExitCode, String> {
         if let Err(failure) = live(&plan) {
             failed += 1;
             let file = format!("{name}-{seed}.plan");
-            println!("{name}, seed {seed} failed {}; shrink it: world shrink {file}", failure.brief());
+            println!(
+                "{name}, seed {seed} failed {}; `world replay {file}` tells more, `world shrink` makes it shorter",
+                failure.brief()
+            );
             std::fs::write(&file, plan.to_string()).map_err(|e| format!("{file}: {e}"))?;
             if most.is_some_and(|most| failed >= most) {
                 println!("stopped after {tried} seeds and {} s", begin.elapsed().as_secs());
@@ -132,7 +135,7 @@ pub fn run(args: &[String]) -> Result<ExitCode, String> {
     }
     missing.iter().for_each(|what| println!("never reached: {what}"));
     println!(
-        "{tried} seeds from {from}, {failed} failed; {:.1} node-hours simulated in {:.0} s",
+        "{tried} seeds from {from}, {failed} failed; {:.1} node-hours of plans in {:.0} s",
         simulated / 3_600.0,
         begin.elapsed().as_secs_f64()
     );

@@ -38,6 +38,8 @@ pub(super) struct Uses {
     pub has_stray: bool,
     /// Members get a [`Crowd`] now and then.
     pub has_crowds: bool,
+    /// An election gets some seconds.
+    pub is_patient: bool,
 }
 
 /// Many calls of one member at a time.
@@ -49,6 +51,8 @@ pub(super) enum Crowd {
     Stream(Duration),
     /// Three appends with a name, close behind each other.
     Few,
+    /// So many ask that nobody is preferred, one after the other, and give up at once.
+    Orders(u64),
     /// It makes so many names, each for a new record.
     Names(u64),
     /// It appends under these names. Each call is given up after its time, and made again with more.
@@ -204,6 +208,11 @@ impl Book {
         }
     }
 
+    /// Whether anybody has seen this record.
+    pub fn has(&self, record: u64) -> bool {
+        self.positions.contains_key(&record)
+    }
+
     /// Those of these positions at which anybody has seen a record.
     pub fn seen(&self, within: impl RangeBounds<u64>) -> impl DoubleEndedIterator<Item = u64> {
         self.records.range(within).map(|(position, _)| *position)
@@ -256,6 +265,7 @@ impl Shared {
             has_successor: seed % 16 == 7,
             has_stray: seed % 16 == 1,
             has_crowds: false,
+            is_patient: false,
         };
         let uses = if uses.has_archives || uses.has_successor {
             Uses { voters: 3, trims: uses.has_archives, ..uses }

@@ -30,6 +30,10 @@ impl<const VERSION: u8> Fold for Ledger<VERSION> {
     const VERSION: u8 = VERSION;
 
     fn apply(&mut self, position: u64, _: Duration, number: u64) -> Result<(), String> {
+        // Now and then, as most states do; but no more than a state remembers.
+        if number.is_multiple_of(5) && number < 4_000 {
+            return Err(number.to_string());
+        }
         self.0.push((position, number + u64::from(VERSION)));
         Ok(())
     }
@@ -42,6 +46,17 @@ impl<const VERSION: u8> Fold for Ledger<VERSION> {
         let shift = |(position, it)| (position, it + u64::from(VERSION) - u64::from(old.version()));
         Some(Self(old.read::<Self>()?.0.into_iter().map(shift).collect()))
     }
+}
+
+async fn entries<const V: u8>(fold: &Folded<Ledger<V>>, position: u64) -> Result<Vec<(u64, u64)>, FoldError> {
+    let state = fold.through(position).await?;
+    let applied = state.0.iter().map(|(position, it)| (*position, it - u64::from(V)));
+    let refused = state.skipped().filter_map(|it| Some((it.positions.start, it.why.parse().ok()?)));
+    let mut all = Vec::from_iter(applied);
+    for entry in refused {
+        all.insert(all.partition_point(|it| *it < entry), entry);
+    }
+    Ok(all)
 }
 
 /// An open state of any version.
@@ -60,14 +75,13 @@ impl State {
         }
     }
 
-    /// Positions and numbers of its records, once it has come so far.
+    /// Positions and numbers of its records, applied or refused, once it has come so far.
     pub async fn through(&self, position: u64) -> Result<Vec<(u64, u64)>, FoldError> {
-        let (entries, version) = match self {
-            Self::First(fold) => (Ledger::clone(&*fold.through(position).await?).0, 1),
-            Self::Second(fold) => (Ledger::clone(&*fold.through(position).await?).0, 2),
-            Self::Third(fold) => (Ledger::clone(&*fold.through(position).await?).0, NEWEST),
-        };
-        Ok(entries.into_iter().map(|(position, it)| (position, it - u64::from(version))).collect())
+        match self {
+            Self::First(fold) => entries(fold, position).await,
+            Self::Second(fold) => entries(fold, position).await,
+            Self::Third(fold) => entries(fold, position).await,
+        }
     }
 
     pub async fn close(&self) {

@@ -1,5 +1,6 @@
 //! What the guide tells an operator to do, and what it says of some mistakes. Each procedure begins with a healthy log.
 
+use net_proto::rpc::Ran;
 use net_proto::storage::StoreOp;
 use net_proto::time::Duration;
 use net_sdk::log::WhenFull;
@@ -552,7 +553,10 @@ fn repeat(op: &mut Operator, node: u32) -> Outcome<bool> {
     // A member that has removed the records since cannot tell.
     let second = if op.uses.trims {
         meanwhile(op, true)?;
-        op.calls(node, append)?.unwrap_or(first)
+        op.insists("to append under it again", move |log| {
+            let call = append(log);
+            async move { call.await.or_else(|why| if why.ran() == Ran::Maybe { Ok(first) } else { Err(why) }) }
+        })?
     } else {
         op.insists("to append under it again", append)?
     };

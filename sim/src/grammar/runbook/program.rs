@@ -170,6 +170,9 @@ impl Program {
         if self.uses.is_near {
             log = log.near(OTHER);
         }
+        if self.uses.is_patient {
+            log = log.timeouts(ms(3_000), ms(16_000));
+        }
         if is_learner {
             log = log.learner();
         }

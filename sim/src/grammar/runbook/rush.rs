@@ -3,27 +3,29 @@
 
 use std::mem::take;
 
+use net_proto::rpc::Ran;
 use net_proto::time::Duration;
-use net_sdk::log::{AppendName, WhenFull};
+use net_sdk::log::{AppendName, Status, WhenFull};
 use net_sdk::rt;
 
 use super::archives::elects;
 use super::book::{Crowd, Opening, Setup, Uses};
-use super::operator::{KEEP, Operator, Outcome, RECORDS, holds};
+use super::operator::{KEEP, Operator, Outcome, PATIENCE, RECORDS, holds};
 use super::procedures::blackout;
 use super::program::LARGE;
-use super::{DESK, MACHINES, health};
+use super::{DESK, MACHINES, health, ledger};
 use crate::LinkConfig;
 use crate::grammar::work::{magnitude, ms};
 use crate::plan::{DiskFault, Plan, Swarm};
 use crate::run::Failure;
+use crate::sometimes;
 use crate::world::World;
 
 /// It is given the voters, of which the first one leads.
 type Trial = fn(&mut Operator, [u32; 3]) -> Outcome;
 
 /// One comes before the faults of the plan. With each, what the voters keep.
-const TRIALS: [(&str, [Option<u64>; 3], Trial); 9] = [
+const TRIALS: [(&str, [Option<u64>; 3], Trial); 12] = [
     ("many read what is only on a slow disk", [None; 3], readers),
     ("names keep coming at a member that is cut off", [None; 3], backlog),
     ("names wait at a member while others append and remove them", [Some(KEEP); 3], overtaken),
@@ -33,7 +35,17 @@ const TRIALS: [(&str, [Option<u64>; 3], Trial); 9] = [
     ("a copy is restored while the only one with its last records is away", [None; 3], restored),
     ("a leader dies with a change that waits for the others", [None; 3], change_lost),
     (SERVER, [None; 3], server_hangs),
+    (RIVALS, [None; 3], rivals),
+    ("the log of a leader does not run, while its node does", [None; 3], starved),
+    ("a call ends while its record waits for the disks of a majority", [None; 3], in_doubt),
 ];
+/// Marks that a campaign must reach: else a trial misses its moment.
+pub const REQUIRED: &[&str] = &[
+    "a second candidate meets a voter that has restarted",
+    "a record is committed after its call has ended",
+];
+/// Only in this trial does an election get some seconds.
+const RIVALS: &str = "a call for votes waits for a disk until the voter has elected another, and restarted";
 /// Only these trials have a channel.
 const SERVER: &str = "the disk of a subscriber's member begins to hang under load";
 const EVENTS: &str = "events fill the log, and all go on from snapshots";
@@ -59,6 +71,7 @@ fn run(op: &mut Operator, plan: &Plan) -> Outcome {
         has_state,
         has_events: [EVENTS, SERVER].contains(&name),
         has_crowds: true,
+        is_patient: name == RIVALS,
         ..Uses::default()
     };
     op.book.open().uses = op.uses;
@@ -152,6 +165,17 @@ fn hangs(op: &mut Operator, node: u32, time: Duration) -> Outcome {
     Ok(())
 }
 
+fn cuts(op: &mut Operator, node: u32, is_cut: bool) {
+    op.notes(format!("  {} {node}", if is_cut { "cuts off" } else { "connects" }));
+    op.world.partition(&[node], &Vec::from_iter((0..MACHINES).filter(|it| *it != node)), is_cut);
+}
+
+/// Waits until the status of one of these is so, and not a millisecond longer.
+fn catches(op: &mut Operator, nodes: &[u32], what: &str, is: impl Fn(&Status) -> bool) -> Outcome {
+    let is_so = |node: &u32| op.book.of(*node, |it| it.report.status.as_ref().is_some_and(&is));
+    op.world.eventually(PATIENCE, what, |_| nodes.iter().any(is_so))
+}
+
 fn readers(op: &mut Operator, [_, node, _]: [u32; 3]) -> Outcome {
     op.floods()?;
     // Then it has no records in memory.
@@ -183,15 +207,13 @@ fn backlog(op: &mut Operator, [_, node, _]: [u32; 3]) -> Outcome {
 
 /// They are more than leave at a time.
 fn overtaken(op: &mut Operator, [leader, node, _]: [u32; 3]) -> Outcome {
-    let others: Vec<u32> = (0..MACHINES).filter(|it| *it != node).collect();
-    op.notes(format!("  cuts {node} off"));
-    op.world.partition(&[node], &others, true);
+    cuts(op, node, true);
     let count = op.rng.range(200, 300);
     let names = names(op, leader, count)?;
     [node, leader].into_iter().for_each(|it| appends(op, it, &names));
     are_served(op, &[leader])?;
     (0..2).try_for_each(|_| op.floods())?;
-    op.world.partition(&[node], &others, false);
+    cuts(op, node, false);
     are_served(op, &[node])
 }
 
@@ -282,4 +304,88 @@ fn server_hangs(op: &mut Operator, [leader, node, far]: [u32; 3]) -> Outcome {
     op.folder(node, RECORDS).mend(0);
     slow.iter().for_each(|(a, b)| op.world.set_links(*a, *b, &op.link));
     are_served(op, &[leader])
+}
+
+/// The voter has no record of the winner, so only the vote on its disk keeps it from electing a second leader in that term.
+fn rivals(op: &mut Operator, [rival, first, second]: [u32; 3]) -> Outcome {
+    // The first one of the aim must not be that voter: it would stand as soon as it is back.
+    elects(op, first)?;
+    health::check(op)?;
+    let (id, term, disk) = (op.book.id(rival), op.newest().term + 1, op.folder(rival, RECORDS));
+    // There is time to step in, also if a status comes late.
+    op.world.set_links(first, second, &LinkConfig::delay(ms(70)));
+    disk.worsen(0, &DiskFault::Slow(ms(40)));
+    _ = op.calls(first, move |log| async move {
+        drop(rt::spawn(log.elect(id).into_future()));
+        Ok::<_, ()>(())
+    })?;
+    catches(op, &[rival], "asked: that a successor stands", |it| it.term >= term)?;
+    op.notes(format!("  {rival} stands in term {term}, and its disk stalls"));
+    disk.stall();
+    disk.mend(0);
+    [first, rival].into_iter().for_each(|it| cuts(op, it, true));
+    catches(op, &[first], "replaced: that a leader gives up", |it| it.leader.is_none())?;
+    op.world.partition(&[first], &[DESK, second], false);
+    catches(op, &[first, second], "replaced: that two elect one", |it| {
+        it.term >= term && it.leader.is_some()
+    })?;
+    let leads = |op: &Operator, node| {
+        op.status(node).is_some_and(|it| (it.term, it.leader) == (term, Some(op.book.id(node))))
+    };
+    let (winner, voter) = if leads(op, first) { (first, second) } else { (second, first) };
+    let has_won = leads(op, winner);
+    [voter, winner].into_iter().try_for_each(|it| op.kills(it))?;
+    op.world.set_links(first, second, &op.link);
+    [first, rival].into_iter().for_each(|it| cuts(op, it, false));
+    let id = op.book.id(voter);
+    let hears = |status: &Status| status.members.iter().any(|it| it.node == id && it.is_heard);
+    catches(op, &[rival], "replaced: that a voter is missed", |it| !hears(it))?;
+    op.starts(voter);
+    catches(op, &[rival], "healthy: that a voter is back", hears)?;
+    disk.go_on();
+    catches(op, &[rival], "replaced: that two elect one", |it| it.leader.is_some())?;
+    op.judge(holds(!has_won || !leads(op, rival), || {
+        format!("leader: {voter} has elected {winner} in term {term}, and after a restart {rival}")
+    }))?;
+    sometimes!("a second candidate meets a voter that has restarted", has_won);
+    op.starts(winner);
+    Ok(())
+}
+
+/// More comes than may wait for it, and records behind that.
+fn starved(op: &mut Operator, [leader, node, other]: [u32; 3]) -> Outcome {
+    op.notes(format!("  the log of {leader} does not run"));
+    op.world.starve(leader, Some("net log"));
+    let count = op.rng.range(2_000, 2_500);
+    crowds(op, other, Crowd::Orders(count))?;
+    let names = names(op, node, 20)?;
+    appends(op, node, &names);
+    op.world.run_for(ms(500))?;
+    op.world.starve(leader, None);
+    are_served(op, &[node])
+}
+
+/// Its time is over, or its member shuts down. A caller who hears that it is refused would append it again.
+fn in_doubt(op: &mut Operator, _: [u32; 3]) -> Outcome {
+    for stays_on in [true, false] {
+        let (all, number, book) = (op.shuffled(), op.book.open().number(), op.book.clone());
+        let (node, others) = (all[0], &all[1..]);
+        op.notes(format!("  the disks of {others:?} stall; {node} is called, and stays on: {stays_on}"));
+        others.iter().for_each(|it| op.folder(*it, RECORDS).stall());
+        op.world.at(op.world.now() + ms(500), move |_| book.of(node, |it| it.is_on = stays_on));
+        let refusal = op.calls(node, move |log| async move {
+            match log.append_all(&[ledger::record(1, number, 0)]).await {
+                Err(error) if error.ran() != Ran::Maybe => Err(error),
+                _ => Ok(()),
+            }
+        })?;
+        others.iter().for_each(|it| op.folder(*it, RECORDS).go_on());
+        op.starts(node);
+        health::check(op)?;
+        if op.book.open().has(number) {
+            sometimes!("a record is committed after its call has ended");
+            op.judge(refusal.map_err(|why| format!("refused: record {number} is in the log, after {why}")))?;
+        }
+    }
+    Ok(())
 }

@@ -34,6 +34,11 @@ impl Program {
                 Some(Crowd::Readers(count)) => self.reads_at_once(log, count).await?,
                 Some(Crowd::Stream(time)) => self.streams(log, time).await?,
                 Some(Crowd::Few) => self.overlaps(log).await?,
+                Some(Crowd::Orders(count)) => {
+                    for _ in 0..count {
+                        _ = rt::timeout(ms(1), log.prefer(None)).await;
+                    }
+                }
                 Some(Crowd::Names(count)) => {
                     let names = (0..count).map(|_| (log.append_name(), self.book.open().number())).collect();
                     self.book.open().names = names;
