@@ -7,12 +7,15 @@ use net_sdk::db::NetDb;
 use net_sdk::fold::{Fold, FoldError, Folded, Old, encode};
 use net_sdk::log::{Entry, Start, WhenFull};
 use net_sdk::{Log, rt};
+use net_sim::LinkConfig;
 use serde::{Deserialize, Serialize};
 
 use crate::common::machines::Machines;
 use crate::common::tally::KEEP;
 use crate::common::{MS, secs};
 
+/// A new kind of record, which adds 50.
+const NEW: &[u8] = b"new";
 const LOG: &str = "node/net-logs/orders";
 
 /// In postcard it is a task that was created.
@@ -71,7 +74,7 @@ fn a_fold_gets_only_the_records_of_its_family() {
     });
 }
 
-/// Version `V` reads snapshots up to version `READS`. The second one has lifted a limit.
+/// Version `V` reads snapshots up to version `READS`. The second one has lifted a limit, and reads [`NEW`].
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Stock<const V: u8, const READS: u8>(u64);
 
@@ -85,6 +88,12 @@ impl<const V: u8, const READS: u8> Fold for Stock<V, READS> {
         }
         self.0 = self.0.checked_add_signed(more).ok_or("there are not so many")?;
         Ok(())
+    }
+    fn decode(record: &[u8]) -> Result<Self::Record, String> {
+        if V > 1 && record == NEW {
+            return Ok((50, String::new()));
+        }
+        net_shell::log::record_value(1, 0, record).map_err(|why| why.to_string())
     }
     fn migrate(old: Old<'_>) -> Option<Self> {
         old.read().filter(|_| old.version() <= READS)
@@ -128,7 +137,7 @@ async fn kept(log: &Log) -> u64 {
 
 /// Three members that have trimmed, and count 20.
 fn three() -> (Machines, [Folded<First>; 3]) {
-    let mut all = Machines::new(&[""; 3]);
+    let mut all = Machines::new(&[""; 4]);
     all.open(0..3, |log| log.keep(KEEP));
     let folds = [0, 1, 2].map(|host| open(&mut all, host).unwrap());
     write(&mut all, 20, 1);
@@ -141,13 +150,13 @@ fn a_refused_record_does_not_keep_an_update_from_being_taken_back() {
     for is_cut_off in [false, true] {
         let (mut all, [_first, _second, third]) = three();
         let log = all.log(2);
-        all.world.partition(&[2], &[0, 1], is_cut_off);
+        all.world.partition(&[2], &[0, 1, 3], is_cut_off);
         all.on(2, async move {
             third.close().await;
             log.fold::<Second>().await.unwrap().close().await;
         });
         write(&mut all, if is_cut_off { 10 } else { 0 }, 0);
-        all.world.partition(&[2], &[0, 1], false);
+        all.world.partition(&[2], &[0, 1, 3], false);
         all.run_for(secs(10));
         write(&mut all, 1, -1_000);
         write(&mut all, 40, 1);
@@ -190,6 +199,55 @@ fn an_update_is_not_taken_back_while_its_member_runs_is_away_or_starts() {
 }
 
 #[test]
+fn the_old_program_opens_at_its_first_start_also_on_a_log_at_rest_and_beside_a_newer_reader() {
+    let (mut all, _old) = three();
+    let new = restart::<Second>(&mut all, 2).unwrap();
+    all.open([3], |log| log.learner());
+    let _reader = open::<Second>(&mut all, 3).unwrap();
+    write(&mut all, 20, 1);
+    write(&mut all, 1, 1_000);
+    all.on(2, async move { new.close().await });
+    let old = restart::<First>(&mut all, 2).unwrap();
+    assert_eq!(all.on(2, async move { old.read().await.unwrap().0 }), 40);
+}
+
+#[test]
+fn a_voter_that_takes_minutes_to_catch_up_keeps_its_update() {
+    let (mut all, _old) = three();
+    crate::holes::elect(&mut all, 0);
+    let _new = restart::<Second>(&mut all, 2).unwrap();
+    write(&mut all, 10, 0);
+    all.crash(2);
+    [(250, 0), (1, 1_000), (30, 0)].into_iter().for_each(|(count, more)| write(&mut all, count, more));
+    let slow = LinkConfig::delay(5 * MS).with_rate(300_000, 10_000);
+    (0..2).for_each(|host| all.world.set_links(host, 2, &slow));
+    all.start(2);
+    all.open([2], |log| log.keep(KEEP));
+    all.run_for(secs(90));
+    let updated = restart::<Second>(&mut all, 1).unwrap();
+    assert_eq!(all.on(1, async move { updated.read().await.unwrap().0 }), 1_020);
+}
+
+/// Member 0 cannot read a record, and 1 goes back behind it.
+#[test]
+fn an_update_gives_up_no_record_for_the_snapshot_of_a_member_that_lacks_it() {
+    let (mut all, _old) = three();
+    write(&mut all, 1, -1_000);
+    let new = restart::<Second>(&mut all, 1).unwrap();
+    all.on(1, async move {
+        let position = new.log().append(NEW).unwrap().await.unwrap();
+        drop(new.after(position).await.unwrap());
+        new.close().await;
+    });
+    let _back = restart::<Stock<1, 2>>(&mut all, 1).unwrap();
+    write(&mut all, 40, 0);
+    let _short = restart::<Second>(&mut all, 0).unwrap();
+    write(&mut all, 5, 0);
+    let whole = restart::<Second>(&mut all, 1).unwrap();
+    assert_eq!(all.on(1, async move { whole.read().await.unwrap().0 }), 70);
+}
+
+#[test]
 fn to_take_an_update_back_needs_no_more_room_than_usual() {
     let mut all = Machines::new(&[""; 3]);
     all.open(0..3, |log| log.keep(16 * KEEP).when_full(WhenFull::Trim));
@@ -219,9 +277,9 @@ fn an_update_of_all_is_taken_back_by_a_program_that_reads_its_state_and_others_s
 fn so_does_an_old_member_that_has_missed_records_beside_an_updated_one() {
     let (mut all, [_first, second, _]) = three();
     let _new = restart::<Second>(&mut all, 2).unwrap();
-    all.world.partition(&[1], &[0, 2], true);
+    all.world.partition(&[1], &[0, 2, 3], true);
     write(&mut all, 80, 1);
-    all.world.partition(&[1], &[0, 2], false);
+    all.world.partition(&[1], &[0, 2, 3], false);
     let log = all.log(1);
     assert_eq!(all.on(1, async move { second.through(log.latest().await?).await.map(drop) }), Err(NEWER));
 }
@@ -229,33 +287,37 @@ fn so_does_an_old_member_that_has_missed_records_beside_an_updated_one() {
 #[test]
 fn a_channel_does_not_read_all_history_of_a_log_that_keeps_everything() {
     let mut all = alone(None);
-    let open = |all: &mut Machines| {
-        let opening = all.node(0).channel("plant").on(&all.log(0));
+    let open = |all: &mut Machines, events| {
+        let opening = all.node(0).channel("plant").keep(events, 1 << 20).on(&all.log(0));
         all.on(0, async { opening.open().await.unwrap() })
     };
-    let (plant, log) = (open(&mut all), all.log(0));
+    let (plant, log) = (open(&mut all, 1), all.log(0));
     all.on(0, async move {
         plant.publish_bytes("plant", *b"first").unwrap();
+        plant.publish_bytes("plant", *b"second").unwrap();
         for _ in 0..69 {
             log.append(vec![7; 1_000_000]).unwrap().await.unwrap();
         }
         rt::sleep(secs(2)).await;
     });
-    all.crash(0);
-    all.start(0);
-    all.open([0], |log| log);
-    all.log(0);
-    let before = all.world.disk_operations(0);
-    let _plant = open(&mut all);
-    let operations = all.world.disk_operations(0) - before;
-    assert!(operations < 25, "{operations}");
-    let subscribing = all.node(0).subscribe("plant").last(1);
-    let item = all.on(0, async {
-        let mut items = subscribing.await.unwrap();
-        assert!(matches!(items.next().await, Some(Item::Joined { .. })));
-        items.next().await
-    });
-    assert!(matches!(item, Some(Item::Event(event)) if event.bytes == "first"));
+    // With other limits it has to.
+    for (events, oldest, reads_all) in [(1, "second", false), (2, "first", true)] {
+        all.crash(0);
+        all.start(0);
+        all.open([0], |log| log);
+        all.log(0);
+        let before = all.world.disk_operations(0);
+        let _plant = open(&mut all, events);
+        let operations = all.world.disk_operations(0) - before;
+        assert_eq!(operations > 25, reads_all, "{operations}");
+        let subscribing = all.node(0).subscribe("plant").last(events as u32);
+        let item = all.on(0, async {
+            let mut items = subscribing.await.unwrap();
+            assert!(matches!(items.next().await, Some(Item::Joined { .. })));
+            items.next().await
+        });
+        assert!(matches!(item, Some(Item::Event(event)) if event.bytes == oldest));
+    }
 }
 
 #[test]

@@ -26,7 +26,7 @@
 //! Values of your own types are records, too ([`Log::typed`]).
 
 pub(crate) mod losses;
-mod programs;
+pub(crate) mod programs;
 pub(crate) mod shelf;
 
 use std::any::TypeId;

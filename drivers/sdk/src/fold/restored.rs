@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use net_proto::bus::mesh::Entry as Events;
-use net_proto::fold::{Progress, Skipped, Snapshot};
+use net_proto::fold::{Outcome, Progress, Skipped, Snapshot};
 
 use super::record::decode;
 use super::{Fold, Old};
@@ -39,7 +39,12 @@ pub(super) async fn take_over<F: Fold>(found: &mut [Option<Snapshot>; 2], log: &
         && own.progress.skipped().any(|skipped| skipped.positions.end > next)
         && theirs.progress.skipped().all(|it| it.is_refused() || own.progress.has_skipped(&it.positions));
     let is_better = version == F::VERSION || is_earlier && !would_miss::<F>(log, next, &own.progress).await?;
-    if !is_better || theirs.progress.through() > log.inner().reached() {
+    // Its maker may have gone back to an older program before this member did.
+    let is_short = theirs
+        .progress
+        .skipped()
+        .any(|it| it.is_unreadable() && own.progress.outcome(it.positions.start) == Outcome::Applied);
+    if !is_better || is_short || theirs.progress.through() > log.inner().reached() {
         return Ok(());
     }
     let mut theirs = Some(Snapshot { log: log.inner().number(), ..theirs });

@@ -3,10 +3,23 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use crate::rt::Instant;
 
 /// A program opens a fold within this time after the log, and ends within it after it has closed the fold.
 const BETWEEN: Duration = Duration::from_secs(10);
+
+/// Whether a member runs no greater version of a fold than the one that asks.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Question {
+    pub fold: String,
+    pub version: u8,
+    /// A member that lacks this position still catches up.
+    pub committed: u64,
+    /// The one that asks has no state without a snapshot of its version.
+    pub waits: bool,
+}
 
 /// By the name of the fold, since the log was opened.
 #[derive(Debug, Default)]

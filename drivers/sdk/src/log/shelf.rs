@@ -15,7 +15,7 @@ use net_proto::replica::Status;
 use net_shell::log::{Group, LogError};
 
 use super::losses::Losses;
-use super::programs::Programs;
+use super::programs::{Programs, Question};
 use crate::rt;
 
 /// After so long a fold says again that it is needed: the others may have had it as forgotten.
@@ -40,7 +40,9 @@ pub(crate) enum Ask {
     /// `None`: any will do, and no voter is waited for, as the records may be there.
     Load(String, Option<(Range<u64>, Gone)>, Sender<Snapshot>),
     /// The channel gets something if this member runs no greater version of it, and is not about to; else it is closed.
-    AtMost(String, u8, Sender<()>),
+    AtMost(Question, Sender<()>),
+    /// It has this version, and cannot read the snapshot of a greater one. Other members are to see whether that is taken back.
+    Older(String, u8),
     /// Another member needs a snapshot.
     Make(Wish),
     /// These bytes of the snapshot that this copy holds, as far as it has them, behind its id; `None` if they cannot be read.
@@ -254,9 +256,9 @@ impl Shelf {
     }
 
     /// See [`Ask::AtMost`].
-    pub async fn runs_at_most(&self, name: &str, version: u8) -> bool {
+    pub async fn runs_at_most(&self, question: Question) -> bool {
         let (answer, answered) = async_channel::bounded(1);
-        self.ask(Ask::AtMost(name.into(), version, answer));
+        self.ask(Ask::AtMost(question, answer));
         answered.recv().await.is_ok()
     }
 

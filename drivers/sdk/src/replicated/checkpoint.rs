@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use net_proto::bus::mesh::Image;
+use net_proto::bus::mesh::{Hosting, Image};
 use net_proto::codec::Wire;
 use net_proto::fold::{Pace, Progress, Snapshot};
 use net_shell::log::value_record;
@@ -22,16 +22,19 @@ pub(super) struct Checkpoint {
     folder: PathBuf,
     /// The log's number: after a recovery its positions may have other records.
     log: u64,
+    /// How much the name keeps. This stands before the image: with other limits that would have other events.
+    limits: Vec<u8>,
     pace: Pace,
     writing: Option<rt::Task<()>>,
 }
 
 impl Checkpoint {
     /// `None` on a member that trims.
-    pub fn of(log: &ReplicatedLog, fold: &str) -> Option<Self> {
+    pub fn of(log: &ReplicatedLog, fold: &str, hosting: &Hosting) -> Option<Self> {
         log.shelf().filter(|shelf| shelf.every.is_none())?;
         let folder = files::beside(log.path()?, fold);
-        Some(Self { folder, log: log.status().log?, pace: Pace::default(), writing: None })
+        let limits = value_record(VERSION, hosting).ok()?;
+        Some(Self { folder, limits, log: log.status().log?, pace: Pace::default(), writing: None })
     }
 
     /// The last one, if it is of use on the way from the position `at` to `end`.
@@ -41,10 +44,13 @@ impl Checkpoint {
         }
         let mut storage = rt::current()?.storage(&self.folder).ok()?;
         let [bytes, _] = files::read(&mut *storage).await.ok()?;
-        let found = rt::blocking(move || Snapshot::decode_exact(&bytes)).await.ok()?.ok()?;
-        self.pace = Pace::after(RARITY * found.state.len() as u64);
-        let is_ours = found.log == self.log && found.state.first() == Some(&VERSION);
-        (is_ours && (at + 1..=end).contains(&found.progress.through())).then_some(found)
+        let mut found = rt::blocking(move || Snapshot::decode_exact(&bytes)).await.ok()?.ok()?;
+        let is_ours = found.log == self.log && found.state.starts_with(&self.limits);
+        (is_ours && (at + 1..=end).contains(&found.progress.through())).then(|| {
+            found.state.drain(..self.limits.len());
+            self.pace = Pace::after(RARITY * found.state.len() as u64);
+            found
+        })
     }
 
     /// A record of so many bytes was read. Whether the next one is due.
@@ -58,10 +64,13 @@ impl Checkpoint {
         self.pace = Pace::after(RARITY * image.bytes());
         let (folder, log, mut progress) = (self.folder.clone(), self.log, Progress::default());
         progress.applied(at);
-        let encode =
-            move || value_record(VERSION, &image).map(|state| Snapshot { log, progress, state }.to_vec());
+        let mut state = self.limits.clone();
+        let encode = move || {
+            state.extend(value_record(VERSION, &image).ok()?);
+            Some(Snapshot { log, progress, state }.to_vec())
+        };
         self.writing = Some(rt::spawn(async move {
-            if let (Ok(Ok(bytes)), Some(runtime)) = (rt::blocking(encode).await, rt::current())
+            if let (Ok(Some(bytes)), Some(runtime)) = (rt::blocking(encode).await, rt::current())
                 && let Err(why) = files::write(&*runtime, &folder, 0, bytes).await
             {
                 tracing::warn!(%why, "the next opening of a name of events may read all of its log");

@@ -279,6 +279,7 @@ impl ReplicatedLog {
         name: &str,
         hosting: Hosting,
     ) -> Result<(), Option<Why>> {
+        let checkpoint = Checkpoint::of(self, &Image::fold(name), &hosting);
         let mut keeper = self.keeper(mesh, offers, name, hosting).await?;
         let backlog = Backlog::open(self, &keeper.shelf, name).await;
         let mut reading = Reading {
@@ -286,7 +287,7 @@ impl ReplicatedLog {
             at: 0,
             pace: Pace::default(),
             shortage: None,
-            checkpoint: Checkpoint::of(self, &keeper.fold),
+            checkpoint,
             has_skipped: false,
             is_early: false,
             saving: None,

@@ -17,6 +17,7 @@ use super::{AGAIN, MAX_NAME, ReplicatedLog, pause};
 use crate::call::Portion;
 use crate::fold::Fold;
 use crate::log::losses::Losses;
+use crate::log::programs::Question;
 use crate::log::{AppendName, Entry};
 use crate::{Call, CallError, Caller, Mesh, Peer, Refused, rt};
 
@@ -39,8 +40,7 @@ enum Order {
     Recover,
     /// A snapshot of this fold that has records at these positions, and lacks none before them but those.
     Snapshot(String, Range<u64>, Losses),
-    /// Only to say that it runs no greater version of this fold.
-    Version(String, u8),
+    Version(Question),
 }
 
 impl Peer {
@@ -132,8 +132,8 @@ impl RemoteLog {
     }
 
     /// Refused unless that node runs no greater version of this fold.
-    pub(super) fn runs_at_most(&self, fold: &str, version: u8) -> Call<Status> {
-        self.peer.call(SERVICE, &(&self.name, Order::Version(fold.into(), version)))
+    pub(super) fn runs_at_most(&self, question: &Question) -> Call<Status> {
+        self.peer.call(SERVICE, &(&self.name, Order::Version(question.clone())))
     }
 
     /// As [`ReplicatedLog::latest`] at that node: what is [read](Self::read) there up to this position has all that was confirmed to anybody before
@@ -259,8 +259,8 @@ async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<St
         Order::Prefer(node) => log.prefer(node).await?,
         Order::Members(voters) => log.members(voters).await?,
         Order::Recover => recover(&log, by).await?,
-        Order::Version(fold, version) => {
-            if !shelf.runs_at_most(&fold, version).await {
+        Order::Version(question) => {
+            if !shelf.runs_at_most(question).await {
                 return Err(Refused::new("this node may run a newer version of that fold"));
             }
         }

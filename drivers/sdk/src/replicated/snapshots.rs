@@ -23,9 +23,10 @@ use net_shell::storage::state::StateError;
 
 use super::rescue::Rescue;
 use super::store::{Store, list_of};
-use super::versions::{Inquiry, Lack, Origin};
+use super::versions::{Inquiry, Lack, Origin, first_newer};
 use crate::blob::{EVENTS, On};
 use crate::log::losses::Losses;
+use crate::log::programs::Question;
 use crate::log::shelf::{Ask, Shelf, Wish};
 use crate::port::Port;
 use crate::{Mesh, fold, rt};
@@ -511,10 +512,19 @@ impl Keeper {
                 }
             }
             Ask::Make(..) => {}
-            Ask::AtMost(name, version, answer) => {
-                if self.runs_at_most(&name, version) {
+            Ask::AtMost(question, answer) => {
+                if self.runs_at_most(&question) {
+                    if question.waits && self.shelf.makes(&question.fold) {
+                        self.shelf.call_for(&question.fold, true);
+                    }
                     _ = answer.try_send(());
                 }
+            }
+            Ask::Older(fold, version) => {
+                let question =
+                    Question { fold, version, committed: self.group.status().committed, waits: true };
+                let (mesh, shelf) = (self.mesh.clone(), self.shelf.clone());
+                drop(rt::spawn(async move { first_newer(&mesh, &shelf, &question).await }));
             }
             Ask::Piece(name, bytes, answer) => {
                 let held = self.held(&name).filter(|held| held.covers() > 0).cloned();
@@ -636,7 +646,8 @@ impl Keeper {
             return None;
         }
         tracing::info!(fold = %name, version = new.version, "an update counts as taken back");
-        Some(rank)
+        // At the same position their ids would decide.
+        Some(rank.saturating_add(u8::from(new.progress.through() == saved.through)))
     }
 
     /// The same once more, for a snapshot that has this `rank` by what is held here: another member may hold one of a newer program.
@@ -688,14 +699,19 @@ impl Keeper {
     }
 
     /// See [`Ask::AtMost`].
-    fn runs_at_most(&self, name: &str, version: u8) -> bool {
+    fn runs_at_most(&self, question: &Question) -> bool {
+        let Question { fold: name, version, committed, .. } = question;
         let (now, status) = (rt::now(), self.group.status());
         let own = self.shelf.programs().version(name);
         // A program opens its folds when its copy has caught up. One that is full may need the answer for that.
-        let is_awaited = status.voters().any(|it| it == self.mesh.id())
-            && (now < self.opened + GRACE || !(status.is_current || status.is_full || status.is_jammed));
+        let is_ready =
+            status.is_current && status.committed >= *committed || status.is_full || status.is_jammed;
+        let is_awaited =
+            status.voters().any(|it| it == self.mesh.id()) && (now < self.opened + GRACE || !is_ready);
         match own {
-            Some(own) if own <= version => true,
+            // It would make no snapshots for those that wait.
+            _ if self.shelf.every.is_none() => true,
+            Some(own) if own <= *version => true,
             Some(_) if self.shelf.is_open(name) => false,
             None if is_awaited => false,
             None if self.held(name).is_none() => true,

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use net_proto::fold::{Progress, Snapshot};
 
+use crate::log::programs::Question;
 use crate::log::shelf::Shelf;
 use crate::{EntityId, Mesh, rt};
 
@@ -28,7 +29,7 @@ pub(super) enum Lack {
 /// What only its file says of a snapshot.
 pub(super) struct Origin {
     pub version: u8,
-    progress: Progress,
+    pub progress: Progress,
 }
 
 impl Origin {
@@ -67,9 +68,12 @@ impl Inquiry {
         let (mesh, shelf, fold, verdict) =
             (mesh.clone(), shelf.clone(), fold.to_string(), is_taken_back.clone());
         let task = rt::spawn(async move {
-            let mut last = None;
+            let (mut last, mut committed) = (None, shelf.group.status().committed);
             while shelf.is_open(&fold) && shelf.programs().version(&fold) == Some(version) {
-                let newer = first_newer(&mesh, &shelf, &fold, version).await;
+                let question = Question { fold: fold.clone(), version, committed, waits: false };
+                // For the next round: under load every member lacks the newest position.
+                committed = shelf.group.status().committed;
+                let newer = first_newer(&mesh, &shelf, &question).await;
                 verdict.store(newer.is_none(), Ordering::Relaxed);
                 match newer {
                     _ if last.replace(newer) == Some(newer) => {}
@@ -99,13 +103,13 @@ impl Drop for Inquiry {
 }
 
 /// A member that may run a greater version. Learners that are away are not waited for: they need not come back.
-async fn first_newer(mesh: &Mesh, shelf: &Shelf, fold: &str, version: u8) -> Option<EntityId> {
+pub(super) async fn first_newer(mesh: &Mesh, shelf: &Shelf, question: &Question) -> Option<EntityId> {
     let mut asked = Vec::new();
     for member in shelf.group.status().members {
         if member.node != mesh.id() && (member.votes || member.is_heard) {
             let ask = async move {
                 let log = mesh.connect(member.node).await.ok()?.log(&shelf.group.name());
-                log.runs_at_most(fold, version).await.ok()
+                log.runs_at_most(question).await.ok()
             };
             asked.push(async move { (!member.is_heard || ask.await.is_none()).then_some(member.node) });
         }

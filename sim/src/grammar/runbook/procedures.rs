@@ -363,7 +363,11 @@ fn take_back(op: &mut Operator, node: u32) -> Outcome<bool> {
     }
     install(op, node, version + 1)?;
     op.floods()?;
-    install(op, node, version).map(|()| true)
+    install(op, node, version)?;
+    // With their next snapshots the members ask. One that has not opened the state takes its time to answer.
+    op.floods()?;
+    let is_slow = op.members.iter().map(|it| op.setup(*it)).any(|it| it.is_bare && it.keep.is_some());
+    op.world.run_for(ms(if is_slow { 80_000 } else { 6_000 })).map(|()| true)
 }
 
 // --- recoveries

@@ -1,6 +1,7 @@
 //! A fold of a replicated log goes on from another member's snapshot, where its own copy lacks records.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use net_proto::fold::{Pace, Progress, Snapshot};
 
@@ -8,9 +9,12 @@ use super::{AGAIN, Batch, Stop, Task, can_miss, state};
 use crate::fold::files::Label;
 use crate::fold::{Fold, files, restored};
 use crate::log::losses::Losses;
-use crate::log::shelf::{Shelf, mark};
+use crate::log::shelf::{Ask, Shelf, mark};
 use crate::log::{Entry, Gone, Start};
 use crate::rt;
+
+/// How often a snapshot of a newer version is looked at again, and the pause before that: the update may be taken back meanwhile.
+const LOOKS: (u32, Duration) = (5, Duration::from_secs(3));
 
 impl<F: Fold> Task<F> {
     /// If records are lost among these and a snapshot has them, that is the state from now on: how far it goes. `Ok(None)` only if there is
@@ -36,6 +40,17 @@ impl<F: Fold> Task<F> {
             // Nothing renews the snapshots of a log that keeps everything, so that may be of a program long gone, or of a state that is short.
             if let (Err(Some(Label { through, .. })), Gone::Damaged) = (&found, why) {
                 found = load(shelf, (through + 1..through + 2, why), &is_worse).await;
+            }
+            for look in 0..LOOKS.0 {
+                if !matches!((&found, why), (Err(Some(it)), Gone::Expired) if it.version > F::VERSION) {
+                    break;
+                }
+                // Twice, as it may not hear all members yet.
+                if look < 2 {
+                    shelf.ask(Ask::Older(F::NAME.into(), F::VERSION));
+                }
+                rt::sleep(LOOKS.1).await;
+                found = load(shelf, (positions.clone(), why), &is_worse).await;
             }
             if let Err(label) = &found {
                 self.foreign = self.foreign.max(label.filter(|it| it.version != F::VERSION));
