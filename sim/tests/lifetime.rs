@@ -209,6 +209,40 @@ fn the_old_program_opens_at_its_first_start_also_on_a_log_at_rest_and_beside_a_n
     all.on(2, async move { new.close().await });
     let old = restart::<First>(&mut all, 2).unwrap();
     assert_eq!(all.on(2, async move { old.read().await.unwrap().0 }), 40);
+
+    all.run_for(secs(1));
+    let again = restart::<Second>(&mut all, 2).unwrap();
+    assert_eq!(all.on(2, async move { again.read().await.unwrap().0 }), 40, "what was undone stays so");
+}
+
+#[test]
+fn a_member_that_goes_back_waits_for_the_next_one() {
+    let (mut all, _old) = three();
+    let [new, _other] = [1, 2].map(|host| restart::<Second>(&mut all, host).unwrap());
+    write(&mut all, 20, 1);
+    all.on(1, async move { new.close().await });
+    all.crash(1);
+    all.start(1);
+    all.open([1], |log| log.keep(KEEP));
+    let log = all.log(1);
+    let first = all.begin(1, async move { log.fold::<First>().await?.read().await.map(|it| it.0) });
+    all.run_for(secs(60));
+    let _second = restart::<First>(&mut all, 2).unwrap();
+    assert_eq!(all.end(&first), Ok(40));
+}
+
+#[test]
+fn the_others_hear_of_an_update_of_a_member_that_had_no_snapshot() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.keep(KEEP));
+    let _old = [0, 1].map(|host| open::<First>(&mut all, host).unwrap());
+    write(&mut all, 1, 1);
+    let _new = open::<Second>(&mut all, 2).unwrap();
+    write(&mut all, 1, 1_000);
+    all.crash(2);
+    write(&mut all, 40, 0);
+    let updated = restart::<Second>(&mut all, 0).unwrap();
+    assert_eq!(all.on(0, async move { updated.read().await.unwrap().0 }), 1_001);
 }
 
 #[test]

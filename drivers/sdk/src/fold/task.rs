@@ -110,6 +110,8 @@ pub(super) struct Task<F: Fold> {
     is_updated: bool,
     /// The newest snapshot of another version that it has come across. If it does not go on from that, it cannot read it.
     foreign: Option<files::Label>,
+    /// Its other file may have the state of an update that was taken back. The next attempt must not go on from that.
+    has_abandoned: bool,
     /// It was told that the state lacks records which could not be read.
     has_warned: bool,
     now: Lock<F>,
@@ -162,6 +164,7 @@ impl<F: Fold> Task<F> {
             is_halfway: false,
             is_updated: false,
             foreign: None,
+            has_abandoned: false,
             has_warned: false,
             panics: BTreeMap::new(),
             end: FoldError::Log(LogError::Closed),
@@ -226,6 +229,10 @@ impl<F: Fold> Task<F> {
             if self.is_updated && self.saving.is_none() && through >= self.shared.log.last() {
                 self.is_updated = false;
                 self.save().await;
+                // The one that is passed on may end behind records that no reader sees.
+                if through < self.shared.log.inner().reached() {
+                    self.shared.log.shelf().inspect(|shelf| shelf.call_for(F::NAME, true));
+                }
             }
             let mut batch = VecDeque::new();
             let next = rt::first(tail.next(), self.life.recv());
@@ -322,7 +329,9 @@ impl<F: Fold> Task<F> {
         if let Some(folder) = &self.folder {
             let log = &self.shared.log;
             let ((slots, newest), size, labels) = files::load::<F>(&*self.runtime, folder, log).await?;
-            let is_updated = labels.iter().any(|it| it.version < F::VERSION);
+            // Without any it cannot tell, but no version comes before the first.
+            let is_updated = labels.iter().any(|it| it.version < F::VERSION)
+                || labels.is_empty() && F::VERSION > 1 && log.last() > 0;
             self.foreign = labels.into_iter().filter(|it| it.version != F::VERSION).max();
             self.is_updated = is_updated && log.shelf().is_some_and(|shelf| shelf.every.is_some());
             let (value, progress) = newest.unwrap_or_default();
@@ -537,6 +546,9 @@ impl<F: Fold> Task<F> {
                         self.slots = Slots::default();
                     }
                     self.slots.written(slot, through);
+                    if mem::take(&mut self.has_abandoned) {
+                        self.pace.hurry();
+                    }
                 }
                 // A full disk cannot wait for a second one. Should this one be damaged, there is the one that members pass on.
                 let is_short = !fits && (slot.is_some() || is_offered)

@@ -17,8 +17,6 @@ pub(crate) struct Question {
     pub version: u8,
     /// A member that lacks this position still catches up.
     pub committed: u64,
-    /// The one that asks has no state without a snapshot of its version.
-    pub waits: bool,
 }
 
 /// By the name of the fold, since the log was opened.
@@ -30,16 +28,27 @@ struct Program {
     version: Option<u8>,
     /// When it was first found closed, though it could have been open.
     idle: Option<Instant>,
+    /// It has no state that could take the place of a newer one: it waits for one itself, or could not read some records.
+    is_short: bool,
 }
 
 impl Programs {
     pub fn opens(&mut self, fold: &str, version: u8) {
-        self.0.insert(fold.into(), Program { version: Some(version), idle: None });
+        self.0.insert(fold.into(), Program { version: Some(version), ..Program::default() });
     }
 
     /// The one that was opened last.
     pub fn version(&self, fold: &str) -> Option<u8> {
         self.0.get(fold)?.version
+    }
+
+    pub fn set_short(&mut self, fold: &str, is_short: bool) {
+        self.0.get_mut(fold).into_iter().for_each(|it| it.is_short = is_short);
+    }
+
+    /// Whether its state, if it is open, is of use to a program of this version.
+    pub fn can_give(&self, fold: &str, version: u8) -> bool {
+        self.0.get(fold).is_some_and(|it| it.version == Some(version) && !it.is_short)
     }
 
     /// The fold could be open now, and is not. Whether that has lasted so long that nobody computes it here.

@@ -41,8 +41,11 @@ pub(crate) enum Ask {
     Load(String, Option<(Range<u64>, Gone)>, Sender<Snapshot>),
     /// The channel gets something if this member runs no greater version of it, and is not about to; else it is closed.
     AtMost(Question, Sender<()>),
-    /// It has this version, and cannot read the snapshot of a greater one. Other members are to see whether that is taken back.
-    Older(String, u8),
+    /// It has this version, and cannot read the snapshot of a greater one. The channel gets something if another member says yes to
+    /// [`Ask::Gives`]; else it is closed.
+    Older(String, u8, Sender<()>),
+    /// The channel gets something if this member has a state of this version, which it passes on when no greater one runs; else it is closed.
+    Gives(String, u8, Sender<()>),
     /// Another member needs a snapshot.
     Make(Wish),
     /// These bytes of the snapshot that this copy holds, as far as it has them, behind its id; `None` if they cannot be read.
@@ -250,15 +253,13 @@ impl Shelf {
 
     /// Whether the log could have such a fold, and nobody whom this copy has heard ever needed records for it.
     pub async fn is_new(&self, name: &str) -> bool {
-        let (answer, answered) = async_channel::bounded(1);
-        self.ask(Ask::IsNew(name.into(), answer));
-        answered.recv().await.is_ok()
+        self.affirms(|answer| Ask::IsNew(name.into(), answer)).await
     }
 
-    /// See [`Ask::AtMost`].
-    pub async fn runs_at_most(&self, question: Question) -> bool {
+    /// For those that are answered by something in a channel, or by its end.
+    pub async fn affirms(&self, ask: impl FnOnce(Sender<()>) -> Ask) -> bool {
         let (answer, answered) = async_channel::bounded(1);
-        self.ask(Ask::AtMost(question, answer));
+        self.ask(ask(answer));
         answered.recv().await.is_ok()
     }
 
@@ -330,9 +331,7 @@ impl Shelf {
 
     /// See [`Wish`]. Whether the copy holds such a snapshot.
     pub async fn make(&self, name: &str, positions: Range<u64>, lost: Losses) -> bool {
-        let (granted, answered) = async_channel::bounded(1);
-        self.ask(Ask::Make(Wish { name: name.into(), positions, lost, granted }));
-        answered.recv().await.is_ok()
+        self.affirms(|granted| Ask::Make(Wish { name: name.into(), positions, lost, granted })).await
     }
 
     /// See [`Ask::Load`]. Waits while it is made, and fetched.

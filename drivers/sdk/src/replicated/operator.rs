@@ -18,6 +18,7 @@ use crate::call::Portion;
 use crate::fold::Fold;
 use crate::log::losses::Losses;
 use crate::log::programs::Question;
+use crate::log::shelf::Ask;
 use crate::log::{AppendName, Entry};
 use crate::{Call, CallError, Caller, Mesh, Peer, Refused, rt};
 
@@ -32,7 +33,7 @@ const LEADERLESS: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Order {
+pub(super) enum Order {
     Status,
     Elect(EntityId),
     Prefer(Option<EntityId>),
@@ -41,6 +42,8 @@ enum Order {
     /// A snapshot of this fold that has records at these positions, and lacks none before them but those.
     Snapshot(String, Range<u64>, Losses),
     Version(Question),
+    /// A snapshot of this fold in this version, as soon as no greater one runs.
+    Older(String, u8),
 }
 
 impl Peer {
@@ -131,9 +134,9 @@ impl RemoteLog {
         self.peer.call(RECORDS, &(&self.name, Asked::Last))
     }
 
-    /// Refused unless that node runs no greater version of this fold.
-    pub(super) fn runs_at_most(&self, question: &Question) -> Call<Status> {
-        self.peer.call(SERVICE, &(&self.name, Order::Version(question.clone())))
+    /// Whether that node does so.
+    pub(super) async fn obeys(&self, order: &Order) -> bool {
+        self.peer.call::<Status>(SERVICE, &(&self.name, order)).await.is_ok()
     }
 
     /// As [`ReplicatedLog::latest`] at that node: what is [read](Self::read) there up to this position has all that was confirmed to anybody before
@@ -249,7 +252,7 @@ async fn admit(mesh: Mesh, by: EntityId, name: &str, right: Option<Right>) -> Re
 async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<Status, Refused> {
     let right = matches!(order, Order::Recover).then_some(Right::Force);
     let log = admit(mesh, by, &name, right).await?;
-    if !matches!(order, Order::Status | Order::Snapshot(..) | Order::Version(..)) {
+    if !matches!(order, Order::Status | Order::Snapshot(..) | Order::Version(..) | Order::Older(..)) {
         tracing::info!(log = %name, %by, ?order, "an operator asks for a change of a replicated log");
     }
     let Some(shelf) = log.shelf() else { return Err(Refused::new("the log has ended")) };
@@ -260,8 +263,13 @@ async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<St
         Order::Members(voters) => log.members(voters).await?,
         Order::Recover => recover(&log, by).await?,
         Order::Version(question) => {
-            if !shelf.runs_at_most(question).await {
+            if !shelf.affirms(|answer| Ask::AtMost(question, answer)).await {
                 return Err(Refused::new("this node may run a newer version of that fold"));
+            }
+        }
+        Order::Older(fold, version) => {
+            if !shelf.affirms(|answer| Ask::Gives(fold, version, answer)).await {
+                return Err(Refused::new("this node passes on no state of that version"));
             }
         }
         Order::Snapshot(fold, positions, lost) => {

@@ -21,9 +21,10 @@ use net_shell::log::{Group, LogError};
 use net_shell::runtime::Runtime;
 use net_shell::storage::state::StateError;
 
+use super::operator::Order;
 use super::rescue::Rescue;
 use super::store::{Store, list_of};
-use super::versions::{Inquiry, Lack, Origin, first_newer};
+use super::versions::{Inquiry, Lack, Origin, ask_all};
 use crate::blob::{EVENTS, On};
 use crate::log::losses::Losses;
 use crate::log::programs::Question;
@@ -514,17 +515,26 @@ impl Keeper {
             Ask::Make(..) => {}
             Ask::AtMost(question, answer) => {
                 if self.runs_at_most(&question) {
-                    if question.waits && self.shelf.makes(&question.fold) {
-                        self.shelf.call_for(&question.fold, true);
-                    }
                     _ = answer.try_send(());
                 }
             }
-            Ask::Older(fold, version) => {
-                let question =
-                    Question { fold, version, committed: self.group.status().committed, waits: true };
-                let (mesh, shelf) = (self.mesh.clone(), self.shelf.clone());
-                drop(rt::spawn(async move { first_newer(&mesh, &shelf, &question).await }));
+            Ask::Older(name, version, answer) => {
+                let (mesh, shelf, order) =
+                    (self.mesh.clone(), self.shelf.clone(), Order::Older(name, version));
+                drop(rt::spawn(async move {
+                    if ask_all(&mesh, &shelf, &order).await.iter().any(|(_, gives)| *gives) {
+                        _ = answer.try_send(());
+                    }
+                }));
+            }
+            Ask::Gives(name, version, answer) => {
+                if self.shelf.makes(&name) && self.shelf.programs().can_give(&name, version) {
+                    _ = answer.try_send(());
+                    let is_held = self.origin(&name).await.is_some_and(|it| it.version == version);
+                    if !is_held || self.group.newer_elsewhere(&name).is_some() {
+                        self.inquire(&name, version);
+                    }
+                }
             }
             Ask::Piece(name, bytes, answer) => {
                 let held = self.held(&name).filter(|held| held.covers() > 0).cloned();
@@ -571,6 +581,7 @@ impl Keeper {
         if verdict != Some(false) {
             self.inquiries.remove(&name);
         }
+        self.shelf.programs().set_short(&name, false);
         let is_taken_back = verdict == Some(true);
         let Some(version) = self.rank(&name, &origin, is_taken_back).await else { return };
         let Some(version) = self.rank_among_others(&name, &origin, version, is_taken_back).await else {
@@ -616,20 +627,25 @@ impl Keeper {
         }
     }
 
+    /// Which program made the snapshot that is held. `None`: there is none, or it cannot be read.
+    async fn origin(&mut self, name: &str) -> Option<&Origin> {
+        let saved = self.held(name).filter(|it| matches!(it.form, Form::Blob { .. }))?.clone();
+        if !self.origins.contains_key(name) {
+            let Some((snapshot, _)) = self.store.load(&saved).await.ok()? else {
+                self.lose(saved).await;
+                self.say();
+                return None;
+            };
+            self.origins.insert(name.into(), Origin::of(&snapshot));
+        }
+        self.origins.get(name)
+    }
+
     /// The [rank](super::versions) for a snapshot of this node's fold. `None`: it is not passed on.
     async fn rank(&mut self, name: &str, new: &Origin, is_taken_back: bool) -> Option<u8> {
         let Some(saved) = self.held(name).cloned() else { return Some(new.version) };
         let Form::Blob { version: rank, .. } = saved.form else { return Some(new.version) };
-        if !self.origins.contains_key(name) {
-            let Ok(found) = self.store.load(&saved).await else { return Some(new.version) };
-            let Some((snapshot, _)) = found else {
-                self.lose(saved).await;
-                self.say();
-                return Some(new.version);
-            };
-            self.origins.insert(name.into(), Origin::of(&snapshot));
-        }
-        let held = self.origins.get(name)?;
+        let Some(held) = self.origin(name).await else { return Some(new.version) };
         let rank = held.rank_of(new, rank);
         if new.version >= held.version {
             return Some(rank);
@@ -639,6 +655,7 @@ impl Keeper {
                 fold = %name, version = new.version, held = held.version,
                 "this program skips records, so the log is trimmed only behind snapshots of a newer version: update it, or raise its fold's `VERSION` above that"
             );
+            self.shelf.programs().set_short(name, true);
             return None;
         }
         if !is_taken_back {
@@ -673,6 +690,7 @@ impl Keeper {
                 fold = %name, version = new.version, newer = newer.rank(),
                 "this program skips records, so the log keeps them for a member with a newer version: update it, or raise its fold's `VERSION` above that"
             );
+            self.shelf.programs().set_short(name, true);
             return None;
         }
         // The newer program may not refuse the same records.
@@ -683,6 +701,7 @@ impl Keeper {
                 fold = %name, version = new.version, newer = newer.rank(),
                 "this program has skipped records, so a member with the snapshot of a newer version trims nothing: open the fold there, or raise its `VERSION` above that"
             );
+            self.shelf.programs().set_short(name, true);
             return meanwhile;
         }
         if !is_taken_back {
@@ -694,13 +713,14 @@ impl Keeper {
     }
 
     fn inquire(&mut self, name: &str, version: u8) {
-        let begin = || Inquiry::begin(&self.mesh, &self.shelf, name, version);
-        self.inquiries.entry(name.into()).or_insert_with(begin);
+        if self.inquiries.get(name).and_then(|it| it.verdict(version)).is_none() {
+            self.inquiries.insert(name.into(), Inquiry::begin(&self.mesh, &self.shelf, name, version));
+        }
     }
 
     /// See [`Ask::AtMost`].
     fn runs_at_most(&self, question: &Question) -> bool {
-        let Question { fold: name, version, committed, .. } = question;
+        let Question { fold: name, version, committed } = question;
         let (now, status) = (rt::now(), self.group.status());
         let own = self.shelf.programs().version(name);
         // A program opens its folds when its copy has caught up. One that is full may need the answer for that.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use net_proto::fold::{Progress, Snapshot};
 
+use super::operator::Order;
 use crate::log::programs::Question;
 use crate::log::shelf::Shelf;
 use crate::{EntityId, Mesh, rt};
@@ -70,10 +71,11 @@ impl Inquiry {
         let task = rt::spawn(async move {
             let (mut last, mut committed) = (None, shelf.group.status().committed);
             while shelf.is_open(&fold) && shelf.programs().version(&fold) == Some(version) {
-                let question = Question { fold: fold.clone(), version, committed, waits: false };
+                let question = Question { fold: fold.clone(), version, committed };
                 // For the next round: under load every member lacks the newest position.
                 committed = shelf.group.status().committed;
-                let newer = first_newer(&mesh, &shelf, &question).await;
+                let answers = ask_all(&mesh, &shelf, &Order::Version(question)).await;
+                let newer = answers.into_iter().find_map(|(member, agrees)| (!agrees).then_some(member));
                 verdict.store(newer.is_none(), Ordering::Relaxed);
                 match newer {
                     _ if last.replace(newer) == Some(newer) => {}
@@ -102,17 +104,17 @@ impl Drop for Inquiry {
     }
 }
 
-/// A member that may run a greater version. Learners that are away are not waited for: they need not come back.
-pub(super) async fn first_newer(mesh: &Mesh, shelf: &Shelf, question: &Question) -> Option<EntityId> {
+/// The other members, and whether each has obeyed. Learners that are away are left out: they need not come back.
+pub(super) async fn ask_all(mesh: &Mesh, shelf: &Shelf, order: &Order) -> Vec<(EntityId, bool)> {
     let mut asked = Vec::new();
     for member in shelf.group.status().members {
         if member.node != mesh.id() && (member.votes || member.is_heard) {
-            let ask = async move {
-                let log = mesh.connect(member.node).await.ok()?.log(&shelf.group.name());
-                log.runs_at_most(question).await.ok()
+            let obeys = async move {
+                let Ok(peer) = mesh.connect(member.node).await else { return false };
+                peer.log(&shelf.group.name()).obeys(order).await
             };
-            asked.push(async move { (!member.is_heard || ask.await.is_none()).then_some(member.node) });
+            asked.push(async move { (member.node, member.is_heard && obeys.await) });
         }
     }
-    join_all(asked).await.into_iter().flatten().next()
+    join_all(asked).await
 }

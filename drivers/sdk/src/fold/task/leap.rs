@@ -13,8 +13,10 @@ use crate::log::shelf::{Ask, Shelf, mark};
 use crate::log::{Entry, Gone, Start};
 use crate::rt;
 
-/// How often a snapshot of a newer version is looked at again, and the pause before that: the update may be taken back meanwhile.
-const LOOKS: (u32, Duration) = (5, Duration::from_secs(3));
+/// Between two looks at a snapshot of a newer version, whose update may be taken back: at first, and at most.
+const PAUSES: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(30));
+/// After so many in a row at which no other member has a state of this version, it gives up.
+const IN_VAIN: u32 = 3;
 
 impl<F: Fold> Task<F> {
     /// If records are lost among these and a snapshot has them, that is the state from now on: how far it goes. `Ok(None)` only if there is
@@ -41,17 +43,23 @@ impl<F: Fold> Task<F> {
             if let (Err(Some(Label { through, .. })), Gone::Damaged) = (&found, why) {
                 found = load(shelf, (through + 1..through + 2, why), &is_worse).await;
             }
-            for look in 0..LOOKS.0 {
-                if !matches!((&found, why), (Err(Some(it)), Gone::Expired) if it.version > F::VERSION) {
-                    break;
-                }
-                // Twice, as it may not hear all members yet.
-                if look < 2 {
-                    shelf.ask(Ask::Older(F::NAME.into(), F::VERSION));
-                }
-                rt::sleep(LOOKS.1).await;
+            let (mut in_vain, mut pause) = (0, PAUSES.0);
+            while in_vain < IN_VAIN
+                && matches!((&found, why), (Err(Some(it)), Gone::Expired) if it.version > F::VERSION)
+            {
+                tracing::warn!(
+                    fold = F::NAME,
+                    "the state waits for a snapshot of its version, which comes only when no member runs a newer one"
+                );
+                shelf.programs().set_short(F::NAME, true);
+                let will_come = shelf.affirms(|answer| Ask::Older(F::NAME.into(), F::VERSION, answer)).await;
+                // Readers of a state that is open would not know that it stands.
+                in_vain = if will_come && self.shared.news().now.is_none() { 0 } else { in_vain + 1 };
+                rt::sleep(pause).await;
+                pause = PAUSES.1.min(pause * 2);
                 found = load(shelf, (positions.clone(), why), &is_worse).await;
             }
+            shelf.programs().set_short(F::NAME, false);
             if let Err(label) = &found {
                 self.foreign = self.foreign.max(label.filter(|it| it.version != F::VERSION));
             }
@@ -84,6 +92,7 @@ impl<F: Fold> Task<F> {
         (self.now, self.pace) = (state(value, progress), Pace::after(size));
         // Its own snapshots hold records that are of no use any more.
         self.pace.hurry();
+        self.has_abandoned = self.foreign.take().is_some_and(|it| it.version > F::VERSION);
         self.shared.tell(|news| {
             if let Some(now) = &mut news.now {
                 now.clone_from(&self.now);
