@@ -171,7 +171,9 @@ async fn what_was_sent_comes_before_the_error(_: &str) -> Result<()> {
         assert_eq!((error.cause(), error.ran()), (&Cause::Refused(0x8005, "out of rows".into()), Ran::Yes));
     }
     assert!(soon("the same", refused.answer()).await.is_err());
-    let panicked = soon("an end", begin::<()>(&peer, "fails", 0).await.answer()).await.unwrap_err();
+    // A quick panic overtakes the beginning.
+    let panics = async { peer.call::<()>("fails", &0).items::<u32>().await?.answer().await };
+    let panicked = soon("an end", panics).await.unwrap_err();
     assert_eq!((panicked.cause(), panicked.ran()), (&Cause::Server(6), Ran::Maybe));
     let odd = begin::<()>(&peer, "fails", 2).await;
     let error = loop {
