@@ -72,11 +72,9 @@ impl Streams {
     /// A stream pays for itself from now on, also for what it has already.
     fn leave_pool(&mut self, slot: u32, pool: &mut Pool) {
         let Some(s) = self.table.get_mut(slot) else { return };
-        if self.budget.claim(Account::Own, s.recv.window.size, Claim::Ordinary, pool) {
-            self.budget.release(core::mem::replace(&mut s.account, Account::Own), s.recv.window.size);
-            self.loans -= end_loan(s, &mut self.lent);
-            self.serve(slot, Claim::Ordinary, pool);
-        }
+        self.budget.release(core::mem::replace(&mut s.account, Account::Own), s.recv.window.size);
+        self.loans -= end_loan(s, &mut self.lent);
+        self.serve(slot, Claim::Ordinary, pool);
     }
 
     /// A window moves on, and its size with the pace at which it is drained.
@@ -455,19 +453,23 @@ impl Streams {
         )
     }
 
+    /// Bytes that are set aside for the streams of an account.
+    pub(super) fn windows(&self, account: Account) -> u64 {
+        self.table
+            .iter()
+            .filter(|s| s.account == account)
+            .fold(0, |sum, s| sum.saturating_add(s.recv.window.size))
+    }
+
     /// What is promised is there: the invariant of all of this.
     pub(super) fn promises(&self) -> Result<(), &'static str> {
         let check = |ok: bool, what| if ok { Ok(()) } else { Err(what) };
-        let adds_up = |account, to_come: u64| {
-            let streams = self.table.iter().filter(|s| s.account == account);
-            let sum = streams.map(|s| s.recv.window.size).sum::<u64>() + to_come * self.config.window;
-            check(sum == self.budget.promised(account), "what is promised to streams is not what was claimed")
-        };
-        adds_up(Account::Own, 0)?;
         for class in Class::ALL {
             let group = &self.groups[class as usize];
             let opened = group.seen.iter().map(|r| r.end.min(group.told.funded).saturating_sub(r.start));
-            adds_up(Account::Shared(class), group.told.funded - opened.sum::<u64>())?;
+            let to_come = group.told.funded - opened.sum::<u64>();
+            let sum = self.windows(Account::Shared(class)) + to_come * self.config.window;
+            check(sum == self.budget.promised(class), "what is promised to streams is not what was claimed")?;
         }
         for s in self.table.iter().filter(|s| s.recv.takes_more()) {
             let w = &s.recv.window;

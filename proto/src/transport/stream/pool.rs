@@ -111,8 +111,6 @@ pub(super) struct Budget {
     most: u64,
     /// Promised to streams of each class, and to streams that may still be opened.
     promised: [u64; 3],
-    /// Promised to streams that pay for themselves.
-    unpooled: u64,
     leased: u64,
     /// Something was given back since [`Budget::settle`].
     eased: bool,
@@ -121,14 +119,7 @@ pub(super) struct Budget {
 impl Budget {
     pub fn new(config: &Config) -> Self {
         let promised = AHEAD.map(|windows| windows * config.window);
-        Self {
-            window: config.window,
-            most: config.max_session_window,
-            promised,
-            unpooled: 0,
-            leased: 0,
-            eased: false,
-        }
+        Self { window: config.window, most: config.max_session_window, promised, leased: 0, eased: false }
     }
 
     /// What has to be leased if the last window of each reserve is `spared` for readers.
@@ -140,10 +131,7 @@ impl Budget {
     /// Takes `bytes` more for a stream; `false` and no change if they are not to be had.
     #[must_use]
     pub fn claim(&mut self, account: Account, bytes: u64, claim: Claim, pool: &mut Pool) -> bool {
-        let Account::Shared(class) = account else {
-            self.unpooled = self.unpooled.saturating_add(bytes);
-            return true;
-        };
+        let Account::Shared(class) = account else { return true };
         // What a reader gave back is a reader's: nobody else takes it before the pool had it again.
         if claim != Claim::Reader && self.eased && pool.is_scarce() {
             self.trim(pool);
@@ -166,10 +154,7 @@ impl Budget {
 
     /// A stream gives `bytes` of its promise up.
     pub fn release(&mut self, account: Account, bytes: u64) {
-        let Account::Shared(class) = account else {
-            self.unpooled = self.unpooled.saturating_sub(bytes);
-            return;
-        };
+        let Account::Shared(class) = account else { return };
         let promised = &mut self.promised[class as usize];
         *promised = promised.saturating_sub(bytes);
         self.eased |= bytes > 0;
@@ -204,18 +189,15 @@ impl Budget {
         if self.leased > 0 {
             pool.give_back(core::mem::take(&mut self.leased));
         }
-        (self.promised, self.unpooled) = ([0; 3], 0);
+        self.promised = [0; 3];
     }
 
     pub const fn leased(&self) -> u64 {
         self.leased
     }
 
-    pub const fn promised(&self, account: Account) -> u64 {
-        match account {
-            Account::Shared(class) => self.promised[class as usize],
-            Account::Own => self.unpooled,
-        }
+    pub const fn promised(&self, class: Class) -> u64 {
+        self.promised[class as usize]
     }
 
     /// Whether everything that is promised is there.

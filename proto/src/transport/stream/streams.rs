@@ -528,8 +528,8 @@ impl Streams {
     /// The most payload that the peer can make this side hold beyond what is leased from the pool, in
     /// charged bytes: the reserve, unpooled windows, and late fire-and-forget messages.
     /// Framing in chunks adds at most a quarter.
-    pub const fn ceiling(&self) -> u64 {
-        self.config.reserve().saturating_add(self.budget.promised(Account::Own)).saturating_add(LATE)
+    pub fn ceiling(&self) -> u64 {
+        self.config.reserve().saturating_add(self.windows(Account::Own)).saturating_add(LATE)
     }
 
     /// Gives memory back while there is no stream.

@@ -102,9 +102,7 @@ impl Pair {
         for (end, pool) in self.ends.iter().zip(&self.pools) {
             assert_eq!(end.count(), 0, "{:?}", end.table.iter().next());
             let fresh = Streams::new(&end.config, end.greater);
-            let promised =
-                |s: &Streams| Class::ALL.map(|class| s.budget.promised(pool::Account::Shared(class)));
-            assert_eq!(end.ceiling(), fresh.ceiling());
+            let promised = |s: &Streams| Class::ALL.map(|class| s.budget.promised(class));
             assert!(promised(end) <= promised(&fresh), "{:?}", promised(end));
             assert_eq!(pool.leased(), 0);
             assert_eq!(end.ledger().queued, Tally::default());
