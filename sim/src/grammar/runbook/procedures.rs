@@ -559,7 +559,12 @@ fn repeat(op: &mut Operator, node: u32) -> Outcome<bool> {
         meanwhile(op, true)?;
         op.insists("to append under it again", move |log| {
             let call = append(log);
-            async move { call.await.or_else(|why| if why.ran() == Ran::Maybe { Ok(first) } else { Err(why) }) }
+            async move {
+                match call.await {
+                    Err(why) if why.ran() == Ran::Maybe => Ok(first),
+                    other => other,
+                }
+            }
         })?
     } else {
         op.insists("to append under it again", append)?
