@@ -70,7 +70,7 @@ impl RemoteLog {
     /// The status with which a member [refuses](crate::call::Cause::Refused) a [read](Self::read) because it gets no new records. Ask another one, or again.
     pub const STALLED: u16 = 0x8002;
 
-    fn ask(&self, order: &Order) -> Call<Status> {
+    pub(super) fn ask(&self, order: &Order) -> Call<Status> {
         self.peer.call(SERVICE, &(&self.name, order))
     }
 
@@ -132,11 +132,6 @@ impl RemoteLog {
     /// As [`Log::last`](crate::Log::last) at that node. It takes the right to [`Read`](Right::Read) the name, too.
     pub fn last(&self) -> Call<u64> {
         self.peer.call(RECORDS, &(&self.name, Asked::Last))
-    }
-
-    /// Whether that node does so.
-    pub(super) async fn obeys(&self, order: &Order) -> bool {
-        self.peer.call::<Status>(SERVICE, &(&self.name, order)).await.is_ok()
     }
 
     /// As [`ReplicatedLog::latest`] at that node: what is [read](Self::read) there up to this position has all that was confirmed to anybody before

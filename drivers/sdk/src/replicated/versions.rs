@@ -111,7 +111,7 @@ pub(super) async fn ask_all(mesh: &Mesh, shelf: &Shelf, order: &Order) -> Vec<(E
         if member.node != mesh.id() && (member.votes || member.is_heard) {
             let obeys = async move {
                 let Ok(peer) = mesh.connect(member.node).await else { return false };
-                peer.log(&shelf.group.name()).obeys(order).await
+                peer.log(&shelf.group.name()).ask(order).await.is_ok()
             };
             asked.push(async move { (member.node, member.is_heard && obeys.await) });
         }
