@@ -188,11 +188,16 @@ impl State {
             }
             Step::Cut(one, other) => {
                 self.left.cuts -= 1;
-                self.cut(one, other);
-                self.feed(one, In::Up(id(other)));
-                self.feed(other, In::Up(id(one)));
+                self.reconnect(one, other);
             }
         }
+    }
+
+    /// Two nodes have a new connection, and what was on its way is lost.
+    pub fn reconnect(&mut self, one: usize, other: usize) {
+        self.cut(one, other);
+        self.feed(one, In::Up(id(other)));
+        self.feed(other, In::Up(id(one)));
     }
 
     /// The leader is told who is to be a member, and to vote.

@@ -138,18 +138,41 @@ pub fn a_longer_log_of_an_earlier_term_is_behind() {
     state.agree();
 }
 
-/// It hears how far its successor has committed before it gets any of those records.
+/// Node 1 hears where the log of this follower ends. Its disk is still reading when their connection ends, so over the next one it asks
+/// without records.
+fn fork_unanswered(state: &mut State, follower: usize) {
+    let fork = state.links[follower][1].pop_back().expect("it says where its log ends");
+    let fork = In::Frame { from: id(follower), frame: Frame::decode_exact(&fork).expect("what was sent") };
+    state.nodes[1].act(&mut state.promises, |replica, out| replica.handle(Instant::ZERO, fork, out));
+}
+
+/// The old leader hears how far its successor has committed before it gets any of those records.
 pub fn a_follower_commits_only_what_matches() {
     let mut state = with_a_long_dead_end();
     state.crash(0, false);
     state.step(Step::Frame(1, 0));
-    let fork = state.links[0][1].pop_front().expect("it says where its log ends");
-    let fork = In::Frame { from: id(0), frame: Frame::decode_exact(&fork).expect("what was sent") };
-    // The leader's disk is still reading when their connection ends, so over the next one it asks without records.
-    state.nodes[1].act(&mut state.promises, |replica, out| replica.handle(Instant::ZERO, fork, out));
+    fork_unanswered(&mut state, 0);
     state.crash(0, false);
     state.agree();
     assert!(state.promises.are_in(&state.nodes[0].synced));
+}
+
+/// A follower has records that their leader has lost in a crash, and the next leader has others in their place.
+pub fn what_matched_one_leader_does_not_match_the_next() {
+    let mut state = at_rest();
+    (0..5).for_each(|_| state.record(0));
+    talk(&mut state, [0, 2], &[2], |_| false);
+    state.crash(0, false);
+    assert!(last(&state, 2) > last(&state, 0) && elect(&mut state, 1, 0, &[0, 1]));
+    (0..2).for_each(|_| state.record(1));
+    talk(&mut state, [0, 1], &[0, 1], |_| false);
+    // As above, it hears how far that one has committed before it gets any of its records.
+    state.reconnect(1, 2);
+    state.step(Step::Frame(1, 2));
+    fork_unanswered(&mut state, 2);
+    state.reconnect(1, 2);
+    state.agree();
+    assert!(state.promises.are_in(&state.nodes[2].synced));
 }
 
 /// A voter loses its files, and with them a record that only one other node has.
@@ -205,7 +228,8 @@ pub fn a_hand_over_ends() {
 }
 
 /// All of them.
-pub const ALL: [fn(); 9] = [
+pub const ALL: [fn(); 10] = [
+    what_matched_one_leader_does_not_match_the_next,
     a_longer_log_of_an_earlier_term_is_behind,
     a_follower_commits_only_what_matches,
     what_an_earlier_term_left_may_be_replaced,
