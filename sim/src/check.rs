@@ -33,8 +33,11 @@ const LIVES: u64 = 4;
 /// Runs that shrinking takes at most.
 const SHRINK_RUNS: u32 = 2_000;
 
+/// Not generic: each test would have the shrinker and the reports compiled for itself.
+type Test<'a> = &'a dyn Fn(Sim) -> Result<(), Failure>;
+
 /// Runs `test` once more and says where it went another way than before.
-fn twice(test: &impl Fn(Sim) -> Result<(), Failure>, seed: u64, first: &[Vec<u64>]) -> Option<Failure> {
+fn twice(test: Test<'_>, seed: u64, first: &[Vec<u64>]) -> Option<Failure> {
     if first.is_empty() {
         return None;
     }
@@ -56,7 +59,7 @@ fn twice(test: &impl Fn(Sim) -> Result<(), Failure>, seed: u64, first: &[Vec<u64
 }
 
 /// Runs `test` once, and keeps what its worlds with tasks did.
-fn watched(test: &impl Fn(Sim) -> Result<(), Failure>, seed: u64) -> (Option<Failure>, Vec<Vec<u64>>) {
+fn watched(test: Test<'_>, seed: u64) -> (Option<Failure>, Vec<Vec<u64>>) {
     RUN.with_borrow_mut(|run| run.lived = Some(Vec::new()));
     let failure = once(test, seed, None);
     (failure, RUN.with_borrow_mut(|run| run.lived.take()).unwrap_or_default())
@@ -136,7 +139,7 @@ pub fn runs(default: u64) -> u64 {
 }
 
 /// Runs `test` once; a panic is a failure too.
-fn once(test: &impl Fn(Sim) -> Result<(), Failure>, seed: u64, given: Option<Plan>) -> Option<Failure> {
+fn once(test: Test<'_>, seed: u64, given: Option<Plan>) -> Option<Failure> {
     RUN.with_borrow_mut(|run| (run.given, run.used) = (given, None));
     let outcome = caught(|| test(Sim::new(seed)));
     RUN.with_borrow_mut(|run| run.given = None);
@@ -165,7 +168,7 @@ pub fn once_each(name: &str, default_runs: u64, test: impl Fn(Sim) -> Result<(),
 }
 
 /// Runs `test` once per seed; some seeds again, if it `repeats`.
-fn each(name: &str, default_runs: u64, repeats: bool, test: &impl Fn(Sim) -> Result<(), Failure>) {
+fn each(name: &str, default_runs: u64, repeats: bool, test: Test<'_>) {
     marks::take();
     if let Ok(file) = std::env::var("NET_SIM_REPLAY") {
         let plan = Plan::load(&file).unwrap_or_else(|error| {
@@ -238,7 +241,7 @@ fn explain(
     seed: u64,
     mut plan: Option<Plan>,
     failure: &Failure,
-    test: &impl Fn(Sim) -> Result<(), Failure>,
+    test: Test<'_>,
 ) -> ! {
     let dir = directory().join(name).join(format!("seed-{seed}"));
     let mut last = failure.clone();

@@ -507,6 +507,16 @@ impl World {
         what: &str,
         mut done: impl FnMut(&World) -> bool,
     ) -> Result<(), Failure> {
+        self.wait_for(limit, what, &mut done)
+    }
+
+    /// Compiled once, and not for each caller.
+    fn wait_for(
+        &mut self,
+        limit: Duration,
+        what: &str,
+        done: &mut dyn FnMut(&World) -> bool,
+    ) -> Result<(), Failure> {
         let end = self.now + nanos(limit);
         let mut look = 0;
         loop {

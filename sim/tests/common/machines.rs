@@ -1,6 +1,7 @@
 //! Whole nodes, one on each machine, which a test tells one by one what to do.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -113,6 +114,15 @@ impl Machines {
         host: u32,
         work: impl Future<Output = T> + Send + 'static,
     ) -> Later<T> {
+        self.begin_boxed(host, Box::pin(work))
+    }
+
+    /// Compiled for each type of result, and not for each caller.
+    fn begin_boxed<T: Send + 'static>(
+        &mut self,
+        host: u32,
+        work: Pin<Box<dyn Future<Output = T> + Send>>,
+    ) -> Later<T> {
         let later = Later::default();
         let put = later.clone();
         self.world.start_task(host, |runtime| {
@@ -134,7 +144,7 @@ impl Machines {
     /// Both.
     #[track_caller]
     pub fn on<T: Send + 'static>(&mut self, host: u32, work: impl Future<Output = T> + Send + 'static) -> T {
-        let later = self.begin(host, work);
+        let later = self.begin_boxed(host, Box::pin(work));
         self.end(&later)
     }
 
