@@ -10,13 +10,13 @@ use net_sdk::{Log, rt};
 use net_sim::LinkConfig;
 use serde::{Deserialize, Serialize};
 
-use crate::common::machines::Machines;
+use crate::common::machines::{Machines, id};
 use crate::common::tally::KEEP;
-use crate::common::{MS, secs};
+use crate::common::{MS, secs, warnings};
 
 /// A new kind of record, which adds 50.
 const NEW: &[u8] = b"new";
-const LOG: &str = "node/net-logs/orders";
+pub const LOG: &str = "node/net-logs/orders";
 
 /// In postcard it is a task that was created.
 #[derive(Serialize, Deserialize)]
@@ -76,7 +76,7 @@ fn a_fold_gets_only_the_records_of_its_family() {
 
 /// Version `V` reads snapshots up to version `READS`. The second one has lifted a limit, and reads [`NEW`].
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Stock<const V: u8, const READS: u8>(u64);
+pub struct Stock<const V: u8, const READS: u8>(pub u64);
 
 impl<const V: u8, const READS: u8> Fold for Stock<V, READS> {
     type Record = (i64, String);
@@ -100,11 +100,11 @@ impl<const V: u8, const READS: u8> Fold for Stock<V, READS> {
     }
 }
 
-type First = Stock<1, 1>;
-type Second = Stock<2, 2>;
+pub type First = Stock<1, 1>;
+pub type Second = Stock<2, 2>;
 const NEWER: FoldError = FoldError::Version { name: "stock", found: 2, own: 1 };
 
-fn open<F: Fold>(all: &mut Machines, host: u32) -> Result<Folded<F>, FoldError> {
+pub fn open<F: Fold>(all: &mut Machines, host: u32) -> Result<Folded<F>, FoldError> {
     let log = all.log(host);
     all.on(host, async move {
         log.latest().await?;
@@ -112,14 +112,14 @@ fn open<F: Fold>(all: &mut Machines, host: u32) -> Result<Folded<F>, FoldError> 
     })
 }
 
-fn restart<F: Fold>(all: &mut Machines, host: u32) -> Result<Folded<F>, FoldError> {
+pub fn restart<F: Fold>(all: &mut Machines, host: u32) -> Result<Folded<F>, FoldError> {
     all.crash(host);
     all.start(host);
     all.open([host], |log| log.keep(KEEP));
     open(all, host)
 }
 
-fn write(all: &mut Machines, count: u32, more: i64) {
+pub fn write(all: &mut Machines, count: u32, more: i64) {
     let (log, record) = (all.log(0), encode::<First>(&(more, "x".repeat(16 << 10))).unwrap());
     all.on(0, async move {
         for _ in 0..count {
@@ -136,7 +136,7 @@ async fn kept(log: &Log) -> u64 {
 }
 
 /// Three members that have trimmed, and count 20.
-fn three() -> (Machines, [Folded<First>; 3]) {
+pub fn three() -> (Machines, [Folded<First>; 3]) {
     let mut all = Machines::new(&[""; 4]);
     all.open(0..3, |log| log.keep(KEEP));
     let folds = [0, 1, 2].map(|host| open(&mut all, host).unwrap());
@@ -364,4 +364,13 @@ fn zeros_that_are_written_ahead_take_little_of_what_a_log_keeps() {
             assert!(count % 8 != 0 || kept(&log).await >= count.min(115), "of {count}");
         }
     });
+}
+
+#[test]
+fn both_others_warn_of_a_voter_that_stays_away() {
+    let (mut all, _folds) = three();
+    all.crash(2);
+    let [early, late] = [55, 15].map(|time| warnings::with("stays away", || all.run_for(secs(time))));
+    assert_eq!((early.len(), late.len()), (0, 2));
+    assert!(late[0].contains(&format!("voter={}", id(2))), "{late:?}");
 }

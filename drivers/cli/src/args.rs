@@ -13,7 +13,7 @@ pub use call::{At, Call, Serve, Services};
 pub use channels::{Channels, Pub, Sub};
 pub use daemon::{BenchDaemon, Daemon, DaemonMove, DaemonWork};
 pub use db::{Db, DbMemories, DbTasks};
-pub use log::{BenchLog, Log, LogAppend, LogExport, LogNamed, LogTail, LogWork};
+pub use log::{BenchLog, Log, LogAppend, LogCompare, LogExport, LogNamed, LogTail, LogWork};
 pub use nodes::{Grant, Graph, Guard, Hops, Name, Node, Nodes, Revoke, Tag, Why, begins};
 
 use std::net::SocketAddr;

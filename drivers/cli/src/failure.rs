@@ -19,7 +19,7 @@ pub enum Code {
     Refused = 4,
     /// Bytes arrived that are not those that were sent, or not all did.
     NotVerified = 5,
-    /// A replay did something else than its record.
+    /// A replay did something else than its record, or the states of two members differ.
     Differs = 6,
     /// Nobody can say whether a call had an effect.
     MayHaveRun = 7,

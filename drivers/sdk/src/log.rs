@@ -35,7 +35,7 @@ use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::ops::{Deref, Range};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -51,6 +51,7 @@ use net_shell::wait::Turn;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::fold::sample::Source;
 use crate::rt;
 use shelf::Shelf;
 
@@ -112,6 +113,7 @@ pub(crate) struct Follower {
     pub running: Receiver<()>,
     /// The family and the type of its records, once it has appended one.
     pub appends: Option<(&'static str, TypeId)>,
+    pub state: Weak<dyn Source>,
 }
 
 /// A replicated log that this does not keep open.
@@ -248,6 +250,12 @@ impl Log {
         }
         followers.insert(name, follower.clone());
         Ok(())
+    }
+
+    /// Who computes the state of this name, if somebody wants it.
+    pub(crate) fn follower(&self, name: &str) -> Option<Follower> {
+        let followers = self.followers.lock().unwrap_or_else(PoisonError::into_inner);
+        followers.get(name).filter(|it| !it.wanted.is_closed() && !it.running.is_closed()).cloned()
     }
 
     /// Notes which records a fold appends. `Err`: the name of an open one that appends others in the same family.

@@ -10,6 +10,7 @@ mod records;
 mod absent;
 mod backlog;
 mod checkpoint;
+mod compare;
 mod keeping;
 mod rescue;
 mod snapshots;

@@ -4,6 +4,7 @@
 pub mod counter;
 pub mod script;
 pub mod tally;
+pub mod warnings;
 
 pub mod machines;
 

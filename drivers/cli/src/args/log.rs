@@ -21,6 +21,8 @@ pub enum Log {
     Export(LogExport),
     /// Show who leads a replicated log, and how far behind each member is
     Status(LogNamed),
+    /// Check that the members of a replicated log have computed the same states
+    Compare(LogCompare),
     /// Hand the lead of a replicated log to another voter
     Elect(LogElect),
     /// Say which voter leads a replicated log whenever it can; without a node, the one that is nearest to a majority does
@@ -42,6 +44,18 @@ pub struct LogNamed {
     /// How long a change may take, in seconds
     #[arg(long, value_name = "S", default_value_t = 30, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     pub within: u64,
+}
+
+#[derive(Debug, Args)]
+pub struct LogCompare {
+    /// The name of the log
+    #[arg(value_name = "NAME")]
+    pub name: String,
+    /// The names of folds, such as `netdb`; without any, all that are open
+    #[arg(value_name = "FOLD")]
+    pub folds: Vec<String>,
+    #[command(flatten)]
+    pub at: At,
 }
 
 #[derive(Debug, Args)]

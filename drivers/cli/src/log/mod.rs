@@ -2,6 +2,7 @@
 
 mod append;
 mod check;
+mod compare;
 mod keep;
 mod reader;
 mod replicated;
@@ -44,6 +45,7 @@ pub async fn run(args: Log, config: impl FnOnce() -> Result<Config>, output: Out
         Log::Verify(args) => block_in_place(|| check::verify(&args.folder, output)),
         Log::Export(args) => block_in_place(|| show::export(&args, output)),
         Log::Status(log) => replicated::run(log, Order::Status, &config()?, output).await,
+        Log::Compare(args) => compare::run(args, &config()?, output).await,
         Log::Elect(args) => replicated::run(args.log, Order::Elect(args.node), &config()?, output).await,
         Log::Prefer(args) => replicated::run(args.log, Order::Prefer(args.node), &config()?, output).await,
         Log::Members(args) => {

@@ -129,12 +129,12 @@ fn unanswered(answers: &Answers, node: EntityId) -> Option<EntityId> {
 }
 
 /// Whether a node, whose answer is `theirs`, has another log than the one with this status.
-fn is_stranger(status: &Status, node: EntityId, theirs: &Status) -> bool {
+pub(super) fn is_stranger(status: &Status, node: EntityId, theirs: &Status) -> bool {
     theirs.log.is_some() && theirs.log != status.log || status.strangers.contains(&node)
 }
 
 /// Fails if two logs of the name have a leader: one command would use the one, and the next the other.
-fn is_one(answers: &Answers) -> Result<()> {
+pub(super) fn is_one(answers: &Answers) -> Result<()> {
     let led = || answers.iter().filter(|(_, it)| it.leader.is_some());
     if !led().any(|(_, one)| led().any(|(node, other)| is_stranger(one, *node, other))) {
         return Ok(());
@@ -177,7 +177,7 @@ pub fn refused(error: net_sdk::CallError) -> Failure {
 }
 
 /// Asks all who have the log open. At least one has answered.
-async fn survey(mesh: &Mesh, name: &str) -> Result<Answers> {
+pub(super) async fn survey(mesh: &Mesh, name: &str) -> Result<Answers> {
     let mut asking = JoinSet::new();
     // With the value 2 a node has a copy that is not open.
     for found in mesh.find_nodes(pred!(replica({ name }) && replica({ name }) != 2)).into_iter().take(ASKED) {
@@ -201,7 +201,7 @@ async fn survey(mesh: &Mesh, name: &str) -> Result<Answers> {
 }
 
 /// Who knows most: the leader, or else who follows it, or is furthest.
-fn best(answers: &Answers) -> Option<(EntityId, &Status)> {
+pub(super) fn best(answers: &Answers) -> Option<(EntityId, &Status)> {
     let all = answers.iter().map(|(node, status)| (*node, status));
     all.max_by_key(|(node, it)| {
         (

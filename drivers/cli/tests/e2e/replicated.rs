@@ -253,3 +253,41 @@ fn a_copy_with_fewer_records_is_recovered_only_when_asked_twice_and_two_logs_are
     site.log(&third, &["append", "orders"], "b\n", 9);
     site.log(&third, &["elect", "orders", "two"], "", 9);
 }
+
+/// Each record adds `BY`.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Count<const BY: u32>(u32);
+
+impl<const BY: u32> net_sdk::fold::Fold for Count<BY> {
+    type Record = ();
+    const NAME: &'static str = "count";
+    const VERSION: u8 = 1;
+    fn apply(&mut self, _: u64, _: std::time::Duration, (): ()) -> Result<(), String> {
+        self.0 += BY;
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn compare_says_whether_the_members_have_the_same_states() -> net_sdk::Result<()> {
+    let dir = tempfile::tempdir().expect("a folder");
+    let node = |name| net_sdk::Mesh::builder().bind("127.0.0.1:0").dir(dir.path().join(name));
+    let one = node("one").start().await?;
+    let two = node("two").join(&one.invite()).start().await?;
+    let [first, second] = [&one, &two].map(|mesh| mesh.log("orders").voters([one.id(), two.id()]).open());
+    let (first, second) = tokio::try_join!(first, second)?;
+    let (count, _flawed) = (first.fold::<Count<1>>().await?, second.fold::<Count<2>>().await?);
+
+    let (invite, desk) = (one.invite().to_string(), dir.path().join("desk"));
+    let at = ["--to", &invite, "--dir", desk.to_str().expect("UTF-8"), "--json"];
+    let compare = |folds: &[&str]| {
+        let done = run(&[&["log", "compare", "orders"], folds, &at].concat());
+        let line = told(&done).into_iter().find(|line| line["event"] == "compared").unwrap_or_default();
+        (done.status.code(), line["members"][0]["verdict"].clone())
+    };
+    assert_eq!(compare(&[]), (Some(0), json!("same")));
+    assert_eq!(compare(&["count", "other"]), (Some(9), json!("same")));
+    count.after(count.append(&())?.await?).await?;
+    assert_eq!(compare(&["count"]), (Some(6), json!("different")));
+    Ok(())
+}

@@ -48,10 +48,13 @@
 //!
 //! `docs/STATE.md` is the guide.
 
+mod digest;
 mod each;
 pub(crate) mod files;
 mod record;
+mod replay;
 mod restored;
+pub(crate) mod sample;
 mod table;
 mod task;
 
@@ -80,6 +83,7 @@ use crate::rt;
 pub use each::Each;
 pub(crate) use files::{is_foreign, set_aside};
 pub use record::{decode, encode};
+pub use sample::Verdict;
 pub use table::{Row, Table};
 use task::Task;
 
@@ -295,6 +299,43 @@ impl<F> Shared<F> {
         (news.now.clone(), news.end.clone(), news.told.clone())
     }
 
+    /// See [`Folded::after`].
+    async fn after(&self, position: u64) -> Result<State<F>, FoldError> {
+        self.turn.call().await;
+        if position > self.log.inner().reached() {
+            return Err(FoldError::NotYet { position });
+        }
+        // Another state may go through records that a replicated log has for itself, and this one need not get there.
+        let position = position.min(self.log.last());
+        loop {
+            let (now, end, told) = self.look();
+            if let Some(now) = now {
+                let held = now.read_arc().await;
+                match held.progress.outcome(position) {
+                    _ if held.is_spoilt => {}
+                    Outcome::Coming => {}
+                    Outcome::Applied => return Ok(State { held, part: whole }),
+                    Outcome::Skipped(why) => return Err(FoldError::Skipped { position, why }),
+                    Outcome::Forgotten => return Err(FoldError::Forgotten { position }),
+                }
+            }
+            if let Some(end) = end {
+                return Err(end);
+            }
+            // It is only closed, at the next news.
+            _ = told.recv().await;
+        }
+    }
+
+    /// See [`Folded::through`].
+    async fn through(&self, position: u64) -> Result<State<F>, FoldError> {
+        match self.after(position).await {
+            Err(FoldError::Skipped { .. } | FoldError::Forgotten { .. }) => {}
+            other => return other,
+        }
+        self.after(0).await
+    }
+
     /// Changes the news, and wakes all who wait for some.
     fn tell(&self, change: impl FnOnce(&mut News<F>)) {
         let old = {
@@ -353,7 +394,11 @@ impl Log {
         let runtime = rt::current().ok_or(LogError::NoRuntime)?;
         let (life, wanted) = async_channel::bounded(1);
         let (alive, running) = async_channel::bounded(1);
-        let follower = Follower { wanted, running, appends: None };
+        let (tells, told) = async_channel::bounded(1);
+        let news = Mutex::new(News { now: None, end: None, tells, told });
+        let shared = Arc::new(Shared { log: self.clone(), news, turn: wait::Turn::default() });
+        let state = Arc::downgrade(&shared);
+        let follower = Follower { wanted, running, appends: None, state };
         while let Err(earlier) = self.follow(F::NAME, &follower) {
             if !earlier.wanted.is_closed() {
                 return Err(FoldError::InUse { name: F::NAME });
@@ -361,9 +406,6 @@ impl Log {
             // It writes its last snapshot.
             _ = earlier.running.recv().await;
         }
-        let (tells, told) = async_channel::bounded(1);
-        let news = Mutex::new(News { now: None, end: None, tells, told });
-        let shared = Arc::new(Shared { log: self.clone(), news, turn: wait::Turn::default() });
         let task = Task::new(shared.clone(), runtime.clone(), follower.wanted, alive);
         drop(rt::spawn_on(runtime, task.run()));
         Ok(Folded { handle: Arc::new(Handle { shared, life, has_claimed: AtomicBool::new(false) }) })
@@ -455,41 +497,13 @@ impl<F: Fold> Folded<F> {
     /// the record cannot be applied, and with [`FoldError::Forgotten`] if it is older than the [skipped](State::skipped) ranges that are remembered.
     /// Dropping the future has no effect.
     pub async fn after(&self, position: u64) -> Result<State<F>, FoldError> {
-        let shared = &self.handle.shared;
-        shared.turn.call().await;
-        if position > shared.log.inner().reached() {
-            return Err(FoldError::NotYet { position });
-        }
-        // Another state may go through records that a replicated log has for itself, and this one need not get there.
-        let position = position.min(shared.log.last());
-        loop {
-            let (now, end, told) = shared.look();
-            if let Some(now) = now {
-                let held = now.read_arc().await;
-                match held.progress.outcome(position) {
-                    _ if held.is_spoilt => {}
-                    Outcome::Coming => {}
-                    Outcome::Applied => return Ok(State { held, part: whole }),
-                    Outcome::Skipped(why) => return Err(FoldError::Skipped { position, why }),
-                    Outcome::Forgotten => return Err(FoldError::Forgotten { position }),
-                }
-            }
-            if let Some(end) = end {
-                return Err(end);
-            }
-            // It is only closed, at the next news.
-            _ = told.recv().await;
-        }
+        self.handle.shared.after(position).await
     }
 
     /// The state once it goes [through](State::through) this position, whether that record was applied or skipped: for a position that is
     /// not your own record's, such as the last one of the log. Dropping the future has no effect.
     pub async fn through(&self, position: u64) -> Result<State<F>, FoldError> {
-        match self.after(position).await {
-            Err(FoldError::Skipped { .. } | FoldError::Forgotten { .. }) => {}
-            other => return other,
-        }
-        self.read().await
+        self.handle.shared.through(position).await
     }
 
     /// Asks the state now, and again after each change.

@@ -21,7 +21,7 @@ use net_shell::runtime::Runtime;
 
 use super::record::decode;
 use super::{Fold, FoldError, Held, Lock, Shared, files, last_words};
-use crate::log::shelf::{InUse, Shortage, mark};
+use crate::log::shelf::{Ask, InUse, Shortage, mark};
 use crate::log::{Entry, Gone, LogError, Start, Tail};
 use crate::rt;
 
@@ -333,6 +333,9 @@ impl<F: Fold> Task<F> {
             let is_updated = labels.iter().any(|it| it.version < F::VERSION)
                 || labels.is_empty() && F::VERSION > 1 && log.last() > 0;
             self.foreign = labels.into_iter().filter(|it| it.version != F::VERSION).max();
+            if let Some(shelf) = log.shelf().filter(|_| self.foreign.is_some() && self.panics.is_empty()) {
+                shelf.ask(Ask::Compare(F::NAME.into()));
+            }
             self.is_updated = is_updated && log.shelf().is_some_and(|shelf| shelf.every.is_some());
             let (value, progress) = newest.unwrap_or_default();
             (self.slots, self.now) = (slots, state(value, progress));

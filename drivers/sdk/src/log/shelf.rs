@@ -46,6 +46,8 @@ pub(crate) enum Ask {
     Older(String, u8, Sender<()>),
     /// The channel gets something if this member has a state of this version, which it passes on when no greater one runs; else it is closed.
     Gives(String, u8, Sender<()>),
+    /// Another version has run before it, so its state is to be compared with those of the other members.
+    Compare(String),
     /// Another member needs a snapshot.
     Make(Wish),
     /// These bytes of the snapshot that this copy holds, as far as it has them, behind its id; `None` if they cannot be read.

@@ -15,7 +15,8 @@ use serde::{Deserialize, Serialize};
 use super::records::{self, Asked, PAGE, Piece};
 use super::{AGAIN, MAX_NAME, ReplicatedLog, pause};
 use crate::call::Portion;
-use crate::fold::Fold;
+use crate::fold::sample::Sample;
+use crate::fold::{Fold, Verdict};
 use crate::log::losses::Losses;
 use crate::log::programs::Question;
 use crate::log::shelf::Ask;
@@ -107,6 +108,15 @@ impl RemoteLog {
     /// state cannot give one.
     pub(super) fn make_snapshot(&self, fold: &str, positions: &Range<u64>, lost: &Losses) -> Call<Status> {
         self.ask(&Order::Snapshot(fold.into(), positions.clone(), lost.clone()))
+    }
+
+    /// As [`ReplicatedLog::compare`] at that node. Give it more than a minute if members may lag.
+    pub fn compare(&self, fold: &str) -> Call<Option<Vec<(EntityId, Verdict)>>> {
+        self.peer.call(RECORDS, &(&self.name, Asked::Compare(fold.into())))
+    }
+
+    pub(super) fn sample(&self, fold: &str, from: u64) -> Call<Option<Sample>> {
+        self.peer.call(RECORDS, &(&self.name, Asked::Sample(fold.into(), from)))
     }
 
     /// As [`Log::append_all`](crate::Log::append_all) at that node; the answer is the position of the last record. It takes the right to [`Write`](Right::Write) the

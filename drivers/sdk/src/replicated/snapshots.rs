@@ -21,6 +21,7 @@ use net_shell::log::{Group, LogError};
 use net_shell::runtime::Runtime;
 use net_shell::storage::state::StateError;
 
+use super::compare::after_update;
 use super::operator::Order;
 use super::rescue::Rescue;
 use super::store::{Store, list_of};
@@ -513,6 +514,7 @@ impl Keeper {
                 }
             }
             Ask::Make(..) => {}
+            Ask::Compare(name) => drop(rt::spawn(after_update(self.mesh.clone(), self.group.clone(), name))),
             Ask::AtMost(question, answer) => {
                 if self.runs_at_most(&question) {
                     _ = answer.try_send(());

@@ -254,6 +254,11 @@ impl Group {
         self.when(|state, desk| (state.tail.durable() >= desk.shown_before.min(position)).then_some(())).await
     }
 
+    /// Waits until readers find all up to this position. Fails when the log has ended. Dropping the future has no effect.
+    pub async fn until_reached(&self, position: u64) -> Result<(), LogError> {
+        self.when(|state, _| (state.tail.durable() >= position).then_some(())).await
+    }
+
     /// Waits until this copy has every record that was confirmed to anybody before this call; the position of the last one. Fails when the
     /// log is closed. All who ask at a time share one record, so dropping the future leaves no work behind.
     pub async fn latest(&self) -> Result<u64, LogError> {

@@ -1,0 +1,113 @@
+//! The members of a replicated log compare their states.
+
+use std::time::Duration;
+
+use net_proto::storage::StoreOp;
+use net_sdk::fold::Verdict::{Closed, Different, Reordered, Same, Unknown, Version};
+use net_sdk::fold::{Fold, Verdict};
+use net_sdk::rt;
+use net_sim::disk::Disk;
+
+use crate::common::machines::{Machines, id};
+use crate::common::tally::KEEP;
+use crate::common::{MS, secs, warnings};
+use crate::lifetime::{First, LOG, Second, Stock, open, restart, three, write};
+use crate::mended::names;
+
+/// What a machine finds of the others, in their order.
+fn compare(all: &mut Machines, host: u32, fold: &'static str) -> Vec<Verdict> {
+    let log = all.log(host);
+    let mut verdicts = all.on(host, async move { log.compare(fold).await.expect("it is open") });
+    verdicts.sort_by_key(|(member, _)| (0..9).find(|host| id(*host) == *member));
+    verdicts.into_iter().map(|(_, verdict)| verdict).collect()
+}
+
+/// The programs 1 and 2 have a flaw each.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct List<const PROGRAM: u8>(Vec<u32>);
+
+impl<const PROGRAM: u8> Fold for List<PROGRAM> {
+    type Record = u32;
+    const NAME: &'static str = "list";
+    const VERSION: u8 = 1;
+    fn apply(&mut self, _: u64, _: Duration, number: u32) -> Result<(), String> {
+        match (PROGRAM, number) {
+            _ if number.is_multiple_of(7) => return Err("not this one".into()),
+            (1, 5) => self.0.insert(0, number),
+            (2, 5) => self.0.push(6),
+            _ => self.0.push(number),
+        }
+        Ok(())
+    }
+}
+
+#[test]
+fn states_are_compared_at_one_position_while_the_log_goes_on_and_at_rest() {
+    let mut all = Machines::apart(&[""; 5], |_, far| (1 + 10 * far) * MS);
+    all.open(0..5, |log| log.voters([0, 1, 2].map(id)));
+    let [list, _far] = [0, 4].map(|host| open::<List<0>>(&mut all, host).unwrap());
+    let _flawed = (open::<List<1>>(&mut all, 1).unwrap(), open::<List<2>>(&mut all, 2).unwrap());
+    let writer = list.clone();
+    let writing = all.begin(0, async move {
+        for number in 0..600 {
+            writer.append(&number).expect("room");
+            rt::sleep(5 * MS).await;
+        }
+    });
+    all.run_for(secs(1));
+    let check = |all: &mut Machines| {
+        assert_eq!(compare(all, 0, "list"), [Reordered, Different, Closed, Same]);
+        assert_eq!(compare(all, 4, "list"), [Same, Reordered, Different, Closed]);
+    };
+    (0..3).for_each(|_| check(&mut all));
+    assert!(writing.lock().unwrap().is_none());
+    all.end(&writing);
+    // The log ends with a record that no reader sees.
+    let log = all.log(3);
+    assert_eq!(all.on(3, async move { log.latest().await.and(Ok(log.compare("list").await)) }), Ok(None));
+    check(&mut all);
+}
+
+#[test]
+fn a_member_that_lags_or_is_away_does_not_differ_and_a_comparison_ends_with_its_fold() {
+    let (mut all, [first, _second, _third]) = three();
+    all.world.disk(2, LOG).stall();
+    write(&mut all, 1, 1);
+    assert!(matches!(compare(&mut all, 0, "stock")[..], [Same, Unknown(_)]));
+    assert!(matches!(compare(&mut all, 2, "stock")[..], [Unknown(_), Unknown(_)]));
+
+    let log = all.log(0);
+    let waiting = all.begin(0, async move { log.compare("stock").await });
+    all.run_for(secs(1));
+    drop(first);
+    assert_eq!(all.end(&waiting), None);
+
+    all.crash(2);
+    assert!(matches!(compare(&mut all, 1, "stock")[..], [Closed, Unknown(_)]));
+}
+
+fn copy(from: &Disk, to: &Disk) {
+    names(to).into_iter().for_each(|file| _ = to.hold().run(StoreOp::Remove { file }));
+    names(from).iter().for_each(|name| to.put(name, &from.content(name).expect("it is there")));
+}
+
+#[test]
+fn an_update_that_leaves_states_different_is_reported_and_the_guide_repairs_it() {
+    let (mut all, _old) = three();
+    let errors = |all: &mut Machines| warnings::with("the state differs", || all.run_for(secs(15))).len();
+    let new = restart::<Second>(&mut all, 2).unwrap();
+    write(&mut all, 1, 1_000);
+    assert_eq!((errors(&mut all), compare(&mut all, 0, "stock")), (0, vec![Same, Version(2)]));
+    all.on(2, async move { new.close().await });
+    let _back = restart::<Stock<1, 2>>(&mut all, 2).unwrap();
+    assert_eq!((errors(&mut all), compare(&mut all, 0, "stock")), (2, vec![Same, Different]));
+
+    all.crash(2);
+    for folder in ["", "/snapshots", "/fold-stock"].map(|within| format!("{LOG}{within}")) {
+        copy(&all.world.disk(0, &folder), &all.world.disk(2, &folder));
+    }
+    all.start(2);
+    let restoring = all.node(2).log("orders").keep(KEEP);
+    let _right = all.on(2, async { restoring.restore().await.unwrap().fold::<First>().await.unwrap() });
+    assert_eq!(compare(&mut all, 0, "stock"), [Same, Same]);
+}
