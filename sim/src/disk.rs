@@ -81,6 +81,7 @@ struct Medium {
     stalled: Option<BTreeMap<u64, Waker>>,
     /// Files whose next sync fails.
     doomed: BTreeSet<String>,
+    lacks_handles: bool,
     injured: u64,
     /// Most bytes in files.
     size: u64,
@@ -174,6 +175,7 @@ impl Disk {
             delay: Duration::ZERO,
             stalled: None,
             doomed: BTreeSet::new(),
+            lacks_handles: false,
             injured: 0,
             size: u64::MAX,
             beside: Vec::new(),
@@ -306,6 +308,11 @@ impl Disk {
         medium.files = files;
     }
 
+    /// Whether no further file can be opened, as in a program that has too many connections.
+    pub fn lack_handles(&self, lacks: bool) {
+        self.medium().lacks_handles = lacks;
+    }
+
     /// Makes it worse; `number` names the fault.
     pub fn worsen(&self, number: usize, fault: &DiskFault) {
         let mut medium = self.medium();
@@ -424,6 +431,9 @@ impl Holder {
                 check_name(&file)?;
                 if self.poisoned.contains(&file) {
                     return Err(StoreError::Poisoned);
+                }
+                if medium.lacks_handles && !self.open.contains(&file) {
+                    return Err(StoreError::NoHandle);
                 }
                 if full && !medium.files.contains_key(&file) {
                     medium.injured += 1;

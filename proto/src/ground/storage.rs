@@ -141,8 +141,8 @@ pub enum StoreError {
     /// The name is empty, has a separator, or is reserved.
     #[error("the file name is not allowed")]
     BadName,
-    /// There is no room on the device, or no handle for one more file. Either may pass.
-    #[error("the device is full, or too many files are open")]
+    /// There is no room on the device. That may pass.
+    #[error("the device is full")]
     Full,
     /// Permission was denied.
     #[error("permission was denied")]
@@ -156,6 +156,9 @@ pub enum StoreError {
     /// An earlier sync of this file failed; nothing that is written there can be promised any more. It can be read.
     #[error("an earlier sync of this file failed")]
     Poisoned,
+    /// There is no handle for one more file. That may pass, too, but not by removing any.
+    #[error("too many files are open")]
+    NoHandle,
 }
 
 /// An implementation of the storage effect, driven from outside by polling.

@@ -71,7 +71,7 @@ impl Book {
 
     /// The ledger as far as this member has read the log.
     pub(super) async fn read(&self) -> Result<State<Ledger>> {
-        self.ledger.read().await.map_err(|why| of_fold(&self.name, why))
+        self.ledger.through(0).await.map_err(|why| of_fold(&self.name, why))
     }
 
     /// The same once it has the record at this position.

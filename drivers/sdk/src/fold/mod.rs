@@ -415,7 +415,11 @@ impl Log {
     /// a [gap](FoldError::Gap). The other members of a replicated log hear of it, and drop its snapshots. But while one that this node can
     /// talk to has the fold open, only this node's own claim ends, with a warning: `status().folds` goes on showing the fold.
     /// It also comes back if a member has a snapshot with records that this copy lacks, so wait for `latest` first.
+    /// While it is open on this node, this only warns.
     pub fn forget_fold(&self, name: &str) {
+        if self.follower(name).is_some() {
+            return tracing::warn!(fold = name, "a fold is not forgotten, as it is open: close it first");
+        }
         self.shelf().inspect(|shelf| shelf.ask(Ask::Forget(name.into(), self.inner().reached())));
         self.inner().hold(&mark(name), None);
     }
@@ -489,8 +493,14 @@ impl<F: Fold> Folded<F> {
 
     /// The state as it is now. Waits at most for a moment, or while the state is computed again after a panic. Dropping the future has no
     /// effect.
+    ///
+    /// If an error has ended the fold, and the log may have gone on, this gives that error: open the fold again, and before it a log that has
+    /// failed. [`Self::through`] and [`Self::save`] still have the last state.
     pub async fn read(&self) -> Result<State<F>, FoldError> {
-        self.after(0).await
+        let state = self.after(0).await?;
+        let end = self.handle.shared.news().end.clone().filter(|end| *end != LogError::Closed.into());
+        let may_be_stale = || self.log().shelf().is_some() || state.through() < self.log().last();
+        end.filter(|_| may_be_stale()).map_or(Ok(state), Err)
     }
 
     /// The state once it has the record at this position: your own, if you wait for its receipt first. Fails with [`FoldError::Skipped`] if
@@ -537,7 +547,7 @@ impl<F: Fold> Folded<F> {
     pub async fn save(&self, folder: impl Into<PathBuf>) -> Result<u64, FoldError> {
         let folder: PathBuf = folder.into();
         let runtime = rt::current().ok_or(LogError::NoRuntime)?;
-        let held = self.read().await?.held;
+        let held = self.after(0).await?.held;
         let number = runtime.entropy().first_chunk().copied().map_or(0, u64::from_le_bytes);
         let next = held.progress.through() + 1;
         let snapshot = files::checked::<F>(files::encode(held, number).await?).await?;

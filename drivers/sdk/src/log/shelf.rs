@@ -22,6 +22,8 @@ use crate::rt;
 const AGAIN: Duration = Duration::from_millis(500);
 /// Between the snapshots for a member that stays full: at first, and at most.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(240));
+/// So many times [`AGAIN`] a fold may take to end after it was dropped.
+const CLOSING: u32 = 10;
 
 /// What a fold wants, beginning with its name; or an operator.
 #[derive(Debug)]
@@ -31,7 +33,7 @@ pub(crate) enum Ask {
     Need(String, Sender<()>),
     /// The channel gets something if the log has room for such a fold, and has never had one; else it is closed.
     IsNew(String, Sender<()>),
-    /// It needs none any more, unless another member has it open; the log ends at this position.
+    /// It needs none any more, unless a member has it open; the log ends at this position.
     Forget(String, u64),
     /// Others may have this snapshot. The channel is closed when it is durable, or of no use; a message says: not now.
     /// True: a caller waits for it, so it is not held back for a member.
@@ -246,6 +248,17 @@ impl Shelf {
         if let Some(log) = self.group.log().filter(|_| !open.iter().any(|it| it == name)) {
             log.hold(&mark(name), None);
         }
+    }
+
+    /// [`Ask::Forget`] for a fold that is open here, but may have been dropped just now.
+    pub async fn forget_once_closed(self, name: String, last: u64) {
+        for _ in 0..CLOSING {
+            rt::sleep(AGAIN).await;
+            if !self.is_open(&name) {
+                return self.ask(Ask::Forget(name, last));
+            }
+        }
+        tracing::warn!(fold = %name, "a fold is not forgotten, as it is open: close it first");
     }
 
     pub fn ask(&self, ask: Ask) {

@@ -181,7 +181,7 @@ impl Outlet {
 
 impl ReplicatedLog {
     /// Keeps no more records for the events of this [channel](crate::channel::Opening::on), or of this name of the bus, which no member serves
-    /// any more; nothing happens while another one is known to. The others hear of it.
+    /// any more; nothing happens while one is known to, be it this one. The others hear of it.
     /// Once the log has removed records, the name cannot be opened on it again.
     pub fn forget_events(&self, name: &str) {
         self.forget_fold(&Image::fold(name));

@@ -29,6 +29,8 @@ const ATTEMPTS: u32 = 8;
 const SERVICE: &str = "net/log";
 /// The one for records. It is not repeatable.
 const RECORDS: &str = "net/log/records";
+/// So many of its calls may wait for logs that are stalled. As many places are left for the other logs.
+const WAITING: u32 = 1_024;
 /// A log is recovered only if it stays without a leader for so long.
 const LEADERLESS: Duration = Duration::from_secs(3);
 
@@ -217,11 +219,14 @@ pub(super) async fn answer(mesh: &Mesh) {
         let mesh = running();
         async move { obey(mesh?, caller.id(), name, order).await }
     };
+    let places = Arc::new(async_lock::Semaphore::new(WAITING as usize));
     let data = move |caller: Caller, (name, asked): (String, Asked)| {
-        let mesh = still_running.clone();
+        let (mesh, places) = (still_running.clone(), places.clone());
         async move {
             let right = asked.right();
             let log = admit(mesh()?, caller.id(), &name, Some(right)).await?;
+            let _place =
+                log.status().stall().map(|_| places.try_acquire().ok_or_else(Refused::busy)).transpose()?;
             let answer = records::answer(log, asked, caller.until()).await?;
             // A reader waits for records, and may lose the right before they come.
             if right == Right::Read {
@@ -232,7 +237,7 @@ pub(super) async fn answer(mesh: &Mesh) {
     };
     // Repeatable, so that a handler ends when nobody waits for it.
     let Ok(orders) = mesh.serve(SERVICE, orders).repeatable().own().await else { return };
-    if let Ok(data) = mesh.serve(RECORDS, data).own().await {
+    if let Ok(data) = mesh.serve(RECORDS, data).limit(2 * WAITING).own().await {
         _ = mesh.inner.operated.set([orders, data]);
     }
 }

@@ -1,4 +1,5 @@
-//! All voters have lost a record, and no snapshot has it. It lives on in the states that have applied it, so their members are asked for one.
+//! No snapshot has a record that all voters have lost, or that some had removed before its fold was first opened.
+//! It lives on in the states that have applied it, so their members are asked for one.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -42,14 +43,10 @@ impl Rescue {
         let (mesh, group, lost) = (mesh.clone(), shelf.group.clone(), shelf.losses(fold));
         let (fold, (is_asking, asking)) = (fold.to_string(), async_channel::bounded(1));
         let task = rt::spawn(async move {
-            tracing::warn!(%fold, ?positions, "no voter has a record any more: the members that compute this state are asked for it");
+            tracing::warn!(%fold, ?positions, "records are gone, and no snapshot has them: the members that compute this state are asked for one");
             let mut until = last.filter(|last| rt::now() < *last + OPENING);
             loop {
-                let mut asked = Vec::new();
-                for member in group.status().members.iter().filter(|it| it.node != mesh.id()) {
-                    asked.push(ask(&mesh, &group, (member.node, member.votes), (&fold, &positions), &lost));
-                }
-                let answers = join_all(asked).await;
+                let answers = round(&mesh, &group, (&fold, &positions), &lost).await;
                 if answers.contains(&Answer::Yes) {
                     return rt::sleep(TELLING).await;
                 }
@@ -76,6 +73,19 @@ impl Drop for Rescue {
     fn drop(&mut self) {
         self.task.abort();
     }
+}
+
+/// Asks once, for a fold of which this copy hears only after it has removed records.
+pub(super) async fn make_up(mesh: Mesh, group: Group, fold: String) {
+    round(&mesh, &group, (&fold, &(1..group.gone() + 1)), &Losses::default()).await;
+}
+
+async fn round(mesh: &Mesh, group: &Group, wished: (&str, &Range<u64>), lost: &Losses) -> Vec<Answer> {
+    let mut asked = Vec::new();
+    for member in group.status().members.iter().filter(|it| it.node != mesh.id()) {
+        asked.push(ask(mesh, group, (member.node, member.votes), wished, lost));
+    }
+    join_all(asked).await
 }
 
 /// Whether a member holds such a snapshot.

@@ -23,7 +23,7 @@ use net_shell::storage::state::StateError;
 
 use super::compare::after_update;
 use super::operator::Order;
-use super::rescue::Rescue;
+use super::rescue::{self, Rescue};
 use super::store::{Store, list_of};
 use super::versions::{Inquiry, Lack, Origin, ask_all};
 use crate::blob::{EVENTS, On};
@@ -488,6 +488,9 @@ impl Keeper {
             {
                 tracing::warn!(fold = %name, "a fold is not forgotten, as another member has it open: close it there first");
             }
+            Ask::Forget(name, last) if self.shelf.is_open(&name) => {
+                drop(rt::spawn(self.shelf.clone().forget_once_closed(name, last)));
+            }
             Ask::Forget(name, last) if Saved::is_name(&name) => {
                 let through = self.held(&name).map_or(0, |held| held.through).max(last);
                 self.own.push(Saved { name, through, form: Form::Forgotten });
@@ -770,7 +773,10 @@ impl Keeper {
         for saved in notes {
             if self.is_better(&saved) {
                 self.store.write(&saved, Vec::new()).await?;
-                self.replace(saved, None).await;
+                self.replace(saved.clone(), None).await;
+                if self.is_late(&saved.name) && !self.fetching.contains_key(&saved.name) {
+                    drop(rt::spawn(rescue::make_up(self.mesh.clone(), self.group.clone(), saved.name)));
+                }
             }
         }
         self.own.clear();
@@ -839,16 +845,27 @@ impl Keeper {
         result
     }
 
-    /// Whether another member may still make a snapshot with the damaged records that a fold lacks. The first call asks for it.
+    /// Whether another member computes a fold for which this copy has neither all records nor a snapshot.
+    fn is_late(&self, name: &str) -> bool {
+        self.held(name).is_some_and(|held| held.form == Form::Needed)
+            && self.group.gone() > 0
+            && self.group.is_open_elsewhere(name)
+    }
+
+    /// Whether another member may still make a snapshot with the records that a fold lacks. The first call asks for it.
     fn may_be_made(&self, load: &mut Load) -> bool {
-        let Some((positions, Gone::Damaged)) = load.lacks.clone() else { return false };
+        let (positions, last) = match load.lacks.clone() {
+            Some((positions, Gone::Damaged)) => (positions, self.in_vain.get(&load.name).copied()),
+            // Nobody needs time to open it.
+            Some((positions, _)) if self.is_late(&load.name) => (positions, Some(rt::now())),
+            _ => return false,
+        };
         let Status { members, folds, .. } = self.group.status();
         let may_be_open =
             self.group.is_open_elsewhere(&load.name) || members.len() > 1 && folds.contains(&load.name);
         if load.rescue.is_none() && may_be_open {
             let (name, tells) = (load.name.clone(), self.tells.clone());
             let in_vain = move || _ = tells.try_send(News::InVain(name));
-            let last = self.in_vain.get(&load.name).copied();
             load.rescue =
                 Some(Rescue::begin(&self.mesh, &self.shelf, (&load.name, positions), last, in_vain));
         }

@@ -95,6 +95,8 @@ pub(super) struct Desk {
     voters_heard: (usize, usize),
     /// Position of the last record in the files, committed or not.
     end: u64,
+    /// See [`Group::gone`].
+    gone: u64,
     /// Readers may have come so far before the copy was opened; 0 once it is known to have all that they saw.
     shown_before: u64,
     /// How the log stands, and since when.
@@ -241,6 +243,11 @@ impl Group {
     /// Position of the last record in the copy's files, committed or not.
     pub fn end(&self) -> u64 {
         lock(&self.0.state).desk.as_ref().map_or(0, |desk| desk.end)
+    }
+
+    /// The last position that the copy has removed, or never had; 0 if it has all.
+    pub fn gone(&self) -> u64 {
+        lock(&self.0.state).desk.as_ref().map_or(0, |desk| desk.gone)
     }
 
     /// Whether readers find all that they did before the copy was opened. After a crash its disk may not say that the last ones are committed.
@@ -471,6 +478,7 @@ impl Log {
             newer: Vec::new(),
             voters_heard: (0, 0),
             end: copy.end(),
+            gone: copy.gone(),
             shown_before: copy.end(),
             name: how.name.clone(),
             status: copy.status(),
@@ -765,7 +773,7 @@ impl Task {
             tracing::warn!(log = %self.how.name, ?positions, "records are damaged, and are taken from other members");
         }
         (desk.status, desk.last, desk.voters_heard) = (status, self.copy.last(), self.copy.voters_heard());
-        desk.end = self.copy.end();
+        (desk.end, desk.gone) = (self.copy.end(), self.copy.gone());
         if desk.status.is_current {
             desk.shown_before = 0;
         }

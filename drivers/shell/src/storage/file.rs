@@ -568,7 +568,7 @@ impl Files {
     fn spoilt(&mut self, names: &[&str], why: io::Error) -> StoreError {
         let text = why.to_string();
         let why = error(why);
-        if why != StoreError::Full {
+        if !matches!(why, StoreError::Full | StoreError::NoHandle) {
             tracing::error!(?names, error = text, "sync failed; the files are not used any more");
             self.poisoned.extend(names.iter().map(|name| String::from(*name)));
         }
@@ -600,7 +600,7 @@ fn error(why: io::Error) -> StoreError {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => StoreError::Full,
         _ if why.raw_os_error().is_some_and(|code| NO_HANDLE.contains(&code)) => {
             tracing::warn!(error = %why, "a file cannot be opened now; what waits for it is tried again");
-            StoreError::Full
+            StoreError::NoHandle
         }
         _ => StoreError::Io,
     }
@@ -618,7 +618,7 @@ mod tests {
     fn only_a_sync_that_found_no_room_may_be_tried_again() {
         let mut files = Files::new(&std::env::temp_dir());
         assert_eq!(files.spoilt(&["f"], io::ErrorKind::QuotaExceeded.into()), StoreError::Full);
-        assert_eq!(files.spoilt(&["f"], io::Error::from_raw_os_error(NO_HANDLE[0])), StoreError::Full);
+        assert_eq!(files.spoilt(&["f"], io::Error::from_raw_os_error(NO_HANDLE[0])), StoreError::NoHandle);
         assert_eq!(files.file("f").err(), Some(StoreError::NotFound), "it can be opened again");
         assert_eq!(files.spoilt(&["f"], io::ErrorKind::Other.into()), StoreError::Io);
         assert_eq!(files.file("f").err(), Some(StoreError::Poisoned));

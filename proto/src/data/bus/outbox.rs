@@ -238,17 +238,19 @@ impl Outbox {
         match (what, result, &mut self.commit) {
             (What::Lock, Err(StoreError::Locked), _) => self.fail(OutboxError::InUse),
             // Nothing of it was promised. It is taken back once all of it was answered.
-            (What::Commit, Err(StoreError::Full), Some(commit)) => commit.full = true,
+            (What::Commit, Err(StoreError::Full | StoreError::NoHandle), Some(commit)) => commit.full = true,
             // What could not be created cannot be written either.
             (What::Commit, Err(StoreError::NotFound), Some(Commit { full: true, .. })) => {}
             (What::End(_), Err(StoreError::NotFound), _) => {}
-            (What::End(end), Err(StoreError::Full), _) => {
+            (What::End(end), Err(StoreError::Full | StoreError::NoHandle), _) => {
                 (self.open_end, self.room) = (Some(end), Room::None);
             }
             // It stays, and the next life removes it.
-            (What::Removed, Err(StoreError::Full), _) => {}
+            (What::Removed, Err(StoreError::Full | StoreError::NoHandle), _) => {}
             // It could not be opened, and is read later.
-            (What::Move(_), Err(StoreError::Full), _) => (self.changed, self.room) = (true, Room::None),
+            (What::Move(_), Err(StoreError::Full | StoreError::NoHandle), _) => {
+                (self.changed, self.room) = (true, Room::None)
+            }
             (_, Err(error), _) => self.fail(error.into()),
             (what, Ok(stored), _) => self.stored(what, stored),
         }

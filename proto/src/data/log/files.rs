@@ -251,8 +251,8 @@ pub struct Files {
     /// Operations of the commit that are not answered, and the first error of them.
     writing: u32,
     trouble: Option<StoreError>,
-    /// The last attempt found no room, or was not permitted.
-    is_full: bool,
+    /// The last attempt found no room or no handle, or was not permitted.
+    refused: Option<StoreError>,
     /// The last attempt failed, and this one goes to a new file.
     is_moving: bool,
     /// The disk has little room, so no zeros are written ahead.
@@ -288,7 +288,7 @@ impl Files {
             commit: None,
             writing: 0,
             trouble: None,
-            is_full: false,
+            refused: None,
             is_moving: false,
             is_tight: false,
             is_sealed: true,
@@ -659,7 +659,8 @@ impl Files {
         };
         commit.end = offset + data.len() as u64;
         // Zeros are written twice, which costs a large commit more than a new length.
-        if commit.end > file.size && !self.is_full && !self.is_tight && (data.len() as u64) < GROW.0 {
+        if commit.end > file.size && self.refused.is_none() && !self.is_tight && (data.len() as u64) < GROW.0
+        {
             let step = if commit.end < GROW.1 || self.sizes.file < 16 * GROW.1 { GROW.0 } else { GROW.1 };
             data.resize((commit.end.next_multiple_of(step) - offset) as usize, 0);
         }
@@ -708,8 +709,8 @@ impl Files {
             None => self.committed(),
             // The same bytes go to the same place once there is room, or somebody may write. There may be enough without zeros
             // behind them.
-            Some(StoreError::Full | StoreError::Denied) => {
-                if mem::replace(&mut self.is_full, true) {
+            Some(why @ (StoreError::Full | StoreError::Denied | StoreError::NoHandle)) => {
+                if self.refused.replace(why).is_some() {
                     self.trim();
                 } else {
                     self.write();
@@ -731,7 +732,7 @@ impl Files {
             (file.size, file.has_head) = (file.size.max(size), true);
             self.reached = (file.name.number, end);
         }
-        (self.is_full, self.is_moving) = (false, false);
+        (self.refused, self.is_moving) = (None, false);
         self.is_sealed = content.runs.is_empty();
         self.next += content.records();
         self.events.extend(content.runs.into_iter().map(Event::Committed));
@@ -740,12 +741,17 @@ impl Files {
 
     /// Whether the disk has no room, or may not be written. Then [`Self::retry`] now and then.
     pub const fn is_full(&self) -> bool {
-        self.is_full && self.writing == 0
+        self.refused.is_some() && self.writing == 0
+    }
+
+    /// Whether it is the first of those, so that removing files would help.
+    pub fn lacks_room(&self) -> bool {
+        self.is_full() && self.refused == Some(StoreError::Full)
     }
 
     /// Tries again to write what found no room.
     pub fn retry(&mut self) {
-        if self.is_full && self.writing == 0 && self.phase == Phase::Ready {
+        if self.is_full() && self.phase == Phase::Ready {
             self.write();
         }
     }

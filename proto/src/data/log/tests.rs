@@ -467,7 +467,7 @@ fn what_a_failed_sync_left_before_an_empty_file_is_written_too() {
 
 #[test]
 fn a_disk_that_takes_nothing_for_a_while_delays_and_no_more() {
-    for why in [StoreError::Full, StoreError::Denied] {
+    for why in [StoreError::Full, StoreError::Denied, StoreError::NoHandle] {
         let mut disk = Disk::default();
         let mut life = Life::whole(&mut disk, SMALL);
         disk.full = Some(why);

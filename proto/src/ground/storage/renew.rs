@@ -125,7 +125,9 @@ impl<C: Content> Renew<C> {
         let next = match result {
             Ok(stored) => self.step(stored),
             Err(StoreError::Locked) if self.state == State::Lock => Err(C::IN_USE),
-            Err(StoreError::Full) if self.is_there && self.state < State::Rename => Ok(State::Overwrite),
+            Err(StoreError::Full | StoreError::NoHandle) if self.is_there && self.state < State::Rename => {
+                Ok(State::Overwrite)
+            }
             Err(error) => Err(error.into()),
         };
         self.state = next.unwrap_or_else(|error| {

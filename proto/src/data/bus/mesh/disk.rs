@@ -267,8 +267,10 @@ impl Disk {
             }
             let files = self.files.as_mut()?;
             let Some(event) = files.poll_event() else {
-                let has_no_room =
-                    matches!(files.error(), Some(FilesError::Store(StoreError::Full | StoreError::Denied)));
+                let has_no_room = matches!(
+                    files.error(),
+                    Some(FilesError::Store(StoreError::Full | StoreError::Denied | StoreError::NoHandle))
+                );
                 // Whoever wants to keep the name hears of that at once. Later, what is written there waits.
                 if has_no_room && self.phase == Phase::Opening && self.major > 0 {
                     (self.phase, self.files) = (Phase::Again, None);

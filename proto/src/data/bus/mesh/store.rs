@@ -273,7 +273,15 @@ impl Store {
     /// The events of a run that `from` did not send before, if there are any. From now on they count as sent; who takes them
     /// [keeps](Self::keep) them, in this order.
     pub fn take(&mut self, from: &EntityId, shard: Shard, run: &Run) -> Result<Option<Run>, Why> {
-        if shard >= self.limits.shards.min(MAX_SHARDS) {
+        if shard >= self.limits.shards {
+            return Err(Why::Limit);
+        }
+        self.take_committed(from, shard, run)
+    }
+
+    /// The same for a run in a replicated log. The member that has confirmed it may allow more shards than this one.
+    pub fn take_committed(&mut self, from: &EntityId, shard: Shard, run: &Run) -> Result<Option<Run>, Why> {
+        if shard >= MAX_SHARDS {
             return Err(Why::Limit);
         }
         let Some(last) = run.seq.checked_add(run.len().into()).and_then(|end| end.checked_sub(1)) else {
@@ -642,7 +650,8 @@ impl Store {
         // The newest event is kept whatever its size, and the oldest run may take twice as much as is left of it.
         let aside = (self.limits.bytes / ASIDE_PART).saturating_add(2 << 20);
         let shard = self.limits.bytes.saturating_add(2 << 20).saturating_add(aside);
-        shard.saturating_mul(self.limits.shards.into()).saturating_add(writers)
+        let beyond = self.shards.range(self.limits.shards..).count() as u64;
+        shard.saturating_mul(u64::from(self.limits.shards) + beyond).saturating_add(writers)
     }
 }
 

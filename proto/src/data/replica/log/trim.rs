@@ -163,7 +163,7 @@ impl Replicated {
     }
 
     /// The last position that this copy does not have any more, or never had.
-    pub(super) fn gone(&self) -> u64 {
+    pub fn gone(&self) -> u64 {
         self.disk.summary.gone.max(self.disk.files.oldest() - 1)
     }
 
@@ -346,8 +346,9 @@ impl Replicated {
         disk.reserve.snapshots = bytes * (1 + u64::from(trimming.has_open())) + bytes / 4;
         if disk.is_full() {
             trimming.full_since.get_or_insert(now);
-            if trimming.when_full == WhenFull::Trim && (disk.files.is_full() || !disk.reserve.expects_room())
-            {
+            let helps =
+                if disk.files.is_full() { disk.files.lacks_room() } else { !disk.reserve.expects_room() };
+            if trimming.when_full == WhenFull::Trim && helps {
                 disk.files.release_oldest();
             }
         } else if disk.is_past_full() {

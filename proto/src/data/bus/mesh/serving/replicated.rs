@@ -490,7 +490,7 @@ impl Serving {
         let (Some(topic), Some(logged)) = (self.topics.get_mut(&name), self.logs.all.get_mut(&name)) else {
             return;
         };
-        let taken = topic.store.take(&from, shard, &run);
+        let taken = topic.store.take_committed(&from, shard, &run);
         let why = taken.as_ref().err().copied();
         if let Ok(Some(new)) = taken {
             if is_old {

@@ -1,0 +1,144 @@
+//! Members of a replicated log that are not alike: in what they keep, in their limits, and in what they have open.
+
+use net_sdk::fold::{FoldError, Folded};
+use net_sdk::log::{Entry, Start, WhenFull};
+use net_sdk::net::{Hosting, PollRequest};
+use net_sdk::{Net, Ticket, rt};
+use net_sim::plan::DiskFault;
+
+use crate::common::machines::{Machines, id};
+use crate::common::tally::{KEEP, Tally};
+use crate::common::{MS, secs, warnings};
+use crate::lifetime::{LOG, open};
+
+/// With 90 of them the first ones are in nobody's memory.
+fn write(all: &mut Machines, count: u32) {
+    let log = all.log(0);
+    all.on(0, async move {
+        for _ in 0..count {
+            log.append(vec![7; 60 << 10]).expect("room").await.expect("it is committed");
+            rt::sleep(70 * MS).await;
+        }
+    });
+}
+
+fn count<const M: bool>(all: &mut Machines, host: u32, fold: Folded<Tally<M>>) -> Result<u64, FoldError> {
+    all.on(host, async move { fold.read().await.map(|it| it.0) })
+}
+
+/// Only member 0 has all of 90 records.
+fn uneven(keep: u64) -> Machines {
+    let mut all = Machines::new(&[""; 3]);
+    all.open([0], |log| log.keep(keep));
+    all.open(1..3, |log| log.keep(KEEP));
+    write(&mut all, 90);
+    all
+}
+
+#[test]
+fn a_fold_that_comes_after_others_have_trimmed_outlives_its_member() {
+    for keep in [1 << 30, u64::MAX] {
+        let mut all = uneven(keep);
+        let _first = open::<Tally<false>>(&mut all, 0).unwrap();
+        all.run_for(secs(1));
+        all.crash(0);
+        let second = open::<Tally<false>>(&mut all, 1).unwrap();
+        assert_eq!(count(&mut all, 1, second), Ok(90));
+    }
+}
+
+#[test]
+fn a_fold_that_can_miss_records_waits_for_the_state_that_has_them() {
+    let mut all = uneven(1 << 30);
+    all.world.disk(0, format!("{LOG}/fold-count")).worsen(0, &DiskFault::Slow(secs(1)));
+    let _first = open::<Tally<true>>(&mut all, 0).unwrap();
+    let second = open::<Tally<true>>(&mut all, 1).unwrap();
+    assert_eq!(count(&mut all, 1, second), Ok(90));
+}
+
+#[test]
+fn a_member_with_fewer_shards_keeps_the_events_that_another_has_confirmed() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.keep(KEEP));
+    let [many, _few] = [(0, 4), (1, 1)].map(|(host, shards)| {
+        let (mesh, log, mut hosting) = (all.node(host), all.log(host), Hosting::default());
+        hosting.limits.shards = shards;
+        all.on(host, async move { mesh.host_events_on(&log, "readings", hosting).await.unwrap() })
+    });
+    let [writer, reader] =
+        [0, 1].map(|host| Net::builder().shards(4).mesh(&all.node(host), "readings", Vec::<Ticket>::new()));
+    all.on(0, async move {
+        let bus = writer.build().await.unwrap();
+        (0..40).for_each(|key| _ = bus.emit_keyed(&key.to_string(), b"1").unwrap());
+        bus.flush().await.unwrap();
+        drop(many);
+    });
+    all.run_for(secs(2));
+    let page = all.on(1, async { reader.build().await.unwrap().poll(PollRequest::new().limit(100)).await });
+    assert_eq!(page.unwrap().events.len(), 40);
+}
+
+#[test]
+fn what_is_open_on_the_member_itself_is_not_forgotten() {
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.replicas(1).keep(KEEP));
+    let log = all.log(0);
+    let _plant = all.on(0, all.node(0).channel("plant").on(&log).open()).unwrap();
+    let _count = open::<Tally<false>>(&mut all, 0).unwrap();
+    let said = warnings::with("is not forgotten", || {
+        all.on(0, async move {
+            log.forget_events("plant");
+            log.forget_fold("count");
+        });
+        all.run_for(secs(10));
+    });
+    assert_eq!((said.len(), all.status(0).folds.len()), (2, 2));
+}
+
+#[test]
+fn the_state_of_a_copy_that_has_failed_is_not_read_as_if_it_were_current() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log);
+    all.append(0);
+    let fold = open::<Tally<false>>(&mut all, 2).unwrap();
+    all.world.disk(2, LOG).worsen(0, &DiskFault::Errors(1_000_000));
+    all.append(0);
+    all.run_for(secs(1));
+    assert!(matches!(count(&mut all, 2, fold.clone()), Err(FoldError::Log(_))));
+    assert_eq!(all.on(2, async move { fold.through(0).await.map(|it| it.0) }), Ok(1));
+}
+
+#[test]
+fn no_record_is_removed_for_want_of_a_file_handle() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.keep(32 * KEEP).when_full(WhenFull::Trim));
+    write(&mut all, 70);
+    all.world.disk(2, LOG).lack_handles(true);
+    write(&mut all, 40);
+    all.run_for(secs(10));
+    assert!(all.status(2).is_full);
+    all.world.disk(2, LOG).lack_handles(false);
+    let log = all.log(2);
+    let first = all.on(2, async move { log.latest().await.and(log.tail(Start::At(1)).next().await) });
+    assert!(matches!(first, Ok(Entry::Record(_))), "{first:?}");
+}
+
+#[test]
+fn calls_that_wait_for_a_log_without_a_majority_leave_room_for_another_log() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(0..2, |log| log.replicas(2));
+    all.append(0);
+    let _well = all.on(0, all.node(0).log("well").voters([id(0)]).open()).unwrap();
+    all.crash(1);
+    all.run_for(secs(3));
+    let [crowd, other] = [2, 3].map(|host| all.node(host));
+    all.on(2, async move {
+        let peer = crowd.connect(id(0)).await.unwrap();
+        (0..2_100).for_each(|_| drop(rt::spawn(peer.log("orders").append_all(&["x"]).into_future())));
+    });
+    all.run_for(secs(1));
+    all.on(
+        3,
+        async move { other.connect(id(0)).await.unwrap().log("well").append_all(&["y"]).await.unwrap() },
+    );
+}
