@@ -1,5 +1,10 @@
-//! Members of a replicated log that are not alike: in what they keep, in their limits, and in what they have open.
+//! Members of a replicated log that are not alike: in what they keep, in their limits, in what they have open, and in what has failed.
 
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Wake};
+
+use net_proto::storage::StoreOp;
 use net_sdk::fold::{FoldError, Folded};
 use net_sdk::log::{Entry, Start, WhenFull};
 use net_sdk::net::{Hosting, PollRequest};
@@ -10,6 +15,7 @@ use crate::common::machines::{Machines, id};
 use crate::common::tally::{KEEP, Tally};
 use crate::common::{MS, secs, warnings};
 use crate::lifetime::{LOG, open};
+use crate::mended::names;
 
 /// With 90 of them the first ones are in nobody's memory.
 fn write(all: &mut Machines, count: u32) {
@@ -141,4 +147,54 @@ fn calls_that_wait_for_a_log_without_a_majority_leave_room_for_another_log() {
         3,
         async move { other.connect(id(0)).await.unwrap().log("well").append_all(&["y"]).await.unwrap() },
     );
+}
+
+#[test]
+fn a_member_names_the_fold_for_which_it_keeps_too_much() {
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.replicas(1).keep(KEEP));
+    drop(open::<Tally<false>>(&mut all, 0).unwrap());
+    let [early, late] =
+        [100, 200].map(|count| warnings::with("fold=\"count\" bytes=", || write(&mut all, count)));
+    assert_eq!((early.len(), late.len()), (0, 1));
+}
+
+#[test]
+fn the_snapshots_of_a_copy_that_has_lost_its_records_stay_until_it_begins_anew() {
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.replicas(1).keep(KEEP));
+    let _count = open::<Tally<false>>(&mut all, 0).unwrap();
+    write(&mut all, 10);
+    all.run_for(secs(2));
+    let (disk, snapshots) = (all.world.disk(0, LOG), all.world.disk(0, format!("{LOG}/snapshots")));
+    for (left, opens) in [("reached", false), ("", true)] {
+        all.crash(0);
+        let lost = names(&disk).into_iter().filter(|file| file != left);
+        lost.for_each(|file| _ = disk.hold().run(StoreOp::Remove { file }));
+        all.start(0);
+        let log = all.on(0, all.node(0).log("orders").replicas(1).open());
+        all.run_for(secs(1));
+        assert_eq!((log.is_ok(), names(&snapshots).is_empty()), (opens, opens));
+    }
+}
+
+#[test]
+fn who_gives_up_on_a_channel_without_a_majority_leaves_nothing_behind() {
+    struct Task;
+    impl Wake for Task {
+        fn wake(self: Arc<Self>) {
+            panic!("nothing is stored");
+        }
+    }
+    let mut all = Machines::new(&[""; 2]);
+    all.open(0..2, |log| log.replicas(2));
+    let log = all.log(0);
+    let plant = all.on(0, all.node(0).channel("plant").on(&log).open()).unwrap();
+    all.crash(1);
+    all.on(0, async move {
+        plant.publish("plant", &1).unwrap();
+        let task = Arc::new(Task);
+        assert!(pin!(plant.stored()).poll(&mut Context::from_waker(&task.clone().into())).is_pending());
+        assert_eq!(Arc::strong_count(&task), 1);
+    });
 }

@@ -13,7 +13,7 @@ use crate::sync::{AtomicU64, Ordering};
 /// waited longest is *called*, which takes it off the list ([`Waiters::call`]). Who was called and does not take
 /// what it was called for calls the next.
 #[derive(Debug, Default)]
-pub(crate) struct Waiters {
+pub struct Waiters {
     next: u64,
     /// Tickets ascend, so thousands of them are searched by halves.
     list: VecDeque<(u64, Waker)>,
@@ -26,7 +26,7 @@ impl Waiters {
 
     /// Enters the list under `ticket`, or renews the waker there. True: it had been called, and is at the end
     /// of the list now.
-    pub(crate) fn enter(&mut self, ticket: &mut Option<u64>, cx: &Context<'_>) -> bool {
+    pub fn enter(&mut self, ticket: &mut Option<u64>, cx: &Context<'_>) -> bool {
         if let Some(at) = ticket.and_then(|id| self.find(id))
             && let Some((_, waker)) = self.list.get_mut(at)
         {
@@ -40,7 +40,7 @@ impl Waiters {
     }
 
     /// Leaves the list; where it stood, from 0. `None`: it was called.
-    pub(crate) fn leave(&mut self, ticket: u64) -> Option<usize> {
+    pub fn leave(&mut self, ticket: u64) -> Option<usize> {
         let at = self.find(ticket)?;
         self.list.remove(at);
         Some(at)
@@ -60,33 +60,34 @@ impl Waiters {
     }
 
     /// Takes the head off the list, to be woken outside the lock.
-    pub(crate) fn call(&mut self) -> Option<Waker> {
+    pub fn call(&mut self) -> Option<Waker> {
         self.list.pop_front().map(|(_, waker)| waker)
     }
 
     /// Takes all off the list, to be woken outside the lock.
-    pub(crate) fn call_all(&mut self) -> Wakers {
+    pub fn call_all(&mut self) -> Wakers {
         let mut rest = self.list.drain(..).map(|(_, waker)| waker);
         Wakers { first: rest.next(), rest: rest.collect() }
     }
 
     /// All, to be woken outside the lock; they stay in the list until they leave. One waiter, the
     /// usual case, costs no allocation.
-    pub(crate) fn all(&self) -> Wakers {
+    pub fn all(&self) -> Wakers {
         let mut rest = self.list.iter().map(|(_, waker)| waker.clone());
         Wakers { first: rest.next(), rest: rest.collect() }
     }
 }
 
 /// Wakers taken out of a list.
-pub(crate) struct Wakers {
+#[derive(Debug)]
+pub struct Wakers {
     first: Option<Waker>,
     rest: Vec<Waker>,
 }
 
 impl Wakers {
     /// Wakes them. A waker may run anything, so the caller holds no lock.
-    pub(crate) fn wake(self) {
+    pub fn wake(self) {
         self.first.into_iter().chain(self.rest).for_each(Waker::wake);
     }
 }

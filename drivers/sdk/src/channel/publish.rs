@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
-use std::task::{Poll, Waker};
+use std::task::Poll;
 use std::time::Duration;
 
 use net_proto::authority::covers;
@@ -15,7 +15,7 @@ use net_proto::bus::mesh::{
 use net_proto::bus::{EventId, MAX_EVENT, ProducerId};
 use net_proto::identity::EntityId;
 use net_proto::node::BuiltinEvent;
-use net_shell::wait::Turn;
+use net_shell::wait::{Turn, Waiters};
 use serde::Serialize;
 
 use super::refusals::{self, Refusal};
@@ -330,7 +330,7 @@ struct State {
     kept: u64,
     /// The node will keep no more, and why.
     over: Option<ChannelError>,
-    wakers: Vec<Waker>,
+    waiters: Waiters,
 }
 
 impl State {
@@ -345,7 +345,35 @@ impl State {
     }
 }
 
+/// A place among [`State::waiters`], which a future that is dropped gives up.
+struct Waiting<'a>(&'a Shared, Option<u64>);
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        if let Some(ticket) = self.1 {
+            self.0.state().waiters.leave(ticket);
+        }
+    }
+}
+
 impl Shared {
+    /// Waits until this holds. Fails if the channel ends before.
+    async fn until(&self, holds: impl Fn(&State) -> bool) -> Result<()> {
+        let mut waiting = Waiting(self, None);
+        poll_fn(|cx| {
+            let mut state = self.state();
+            if holds(&state) {
+                return Poll::Ready(Ok(()));
+            }
+            if let Some(why) = &state.over {
+                return Poll::Ready(Err(why.clone()));
+            }
+            state.waiters.enter(&mut waiting.1, cx);
+            Poll::Pending
+        })
+        .await
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -387,17 +415,17 @@ impl Shared {
         if state.given.is_empty() {
             self.give(&mut state);
         }
-        let wakers = std::mem::take(&mut state.wakers);
+        let wakers = state.waiters.call_all();
         drop(state);
-        wakers.into_iter().for_each(Waker::wake);
+        wakers.wake();
     }
 
     fn end(&self, why: ChannelError) {
         let mut state = self.state();
         state.over = Some(why);
-        let wakers = std::mem::take(&mut state.wakers);
+        let wakers = state.waiters.call_all();
         drop(state);
-        wakers.into_iter().for_each(Waker::wake);
+        wakers.wake();
     }
 }
 
@@ -504,18 +532,7 @@ impl Channel {
 
     /// Waits until it does. `Ok`: those of a durable channel are on the disk. Dropping the future has no effect.
     pub(crate) async fn kept(&self, number: u64) -> Result<()> {
-        poll_fn(|cx| {
-            let mut state = self.open.shared.state();
-            if state.kept >= number {
-                return Poll::Ready(Ok(()));
-            }
-            if let Some(why) = &state.over {
-                return Poll::Ready(Err(why.clone()));
-            }
-            state.wakers.push(cx.waker().clone());
-            Poll::Pending
-        })
-        .await
+        self.open.shared.until(|state| state.kept >= number).await
     }
 
     fn push<'a>(
@@ -593,15 +610,7 @@ impl Channel {
     /// Waits for room after [`ChannelError::Behind`]; the next event is then accepted, whatever its size. Dropping the future has no effect.
     pub async fn ready(&self) {
         self.open.turn.call().await;
-        poll_fn(|cx| {
-            let mut state = self.open.shared.state();
-            if state.over.is_some() || state.has_room() {
-                return Poll::Ready(());
-            }
-            state.wakers.push(cx.waker().clone());
-            Poll::Pending
-        })
-        .await;
+        _ = self.open.shared.until(State::has_room).await;
     }
 
     /// Waits until every subscriber that is admitted by now has received all earlier events, or is gone. One that reads nothing for a while
@@ -679,18 +688,7 @@ impl Channel {
             shared.give(&mut state);
             state.next - 1
         };
-        poll_fn(|cx| {
-            let mut state = shared.state();
-            if state.given.front().is_none_or(|(upto, _)| *upto > last) {
-                return Poll::Ready(Ok(()));
-            }
-            if let Some(why) = &state.over {
-                return Poll::Ready(Err(why.clone()));
-            }
-            state.wakers.push(cx.waker().clone());
-            Poll::Pending
-        })
-        .await
+        shared.until(|state| state.given.front().is_none_or(|(upto, _)| *upto > last)).await
     }
 
     /// Which other nodes subscribe to names of this channel and do not read it, as their own [guards](Mesh::guard) do not let this node

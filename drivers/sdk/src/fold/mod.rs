@@ -369,7 +369,7 @@ impl Log {
     /// fold ends, on disk until [`Self::forget_fold`]. A log has one fold of a [name](Fold::NAME) at a time: clone it if you need it twice.
     ///
     /// On a replicated log it also waits until a majority of the voters keeps those records, unless this node has seen that since it opened
-    /// the log. If it fails as records were removed, no member keeps any more for it than before. It does not wait for records
+    /// the log. If it fails as records were removed, no member keeps any more for it than before; if it is dropped, they may. It does not wait for records
     /// that this copy has not seen committed, not even for this node's own: go [through](Folded::through) the latest position for those.
     pub async fn fold<F: Fold>(&self) -> Result<Folded<F>, FoldError> {
         let fold = self.fold_alone().await?;

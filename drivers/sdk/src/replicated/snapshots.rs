@@ -114,7 +114,7 @@ pub(super) async fn set_aside(
 ) -> Result<u64, LogError> {
     let store = Store::new(runtime.clone(), &folder, log);
     let all = async {
-        let mut folds = store.list().await?;
+        let (mut folds, _) = store.list().await?;
         // The newest of each counts.
         folds.reverse();
         folds.dedup_by(|one, other| one.name == other.name);
@@ -200,6 +200,15 @@ enum News {
     Started,
     /// A [`Rescue`] for this fold is over, and has brought nothing.
     InVain(String),
+}
+
+/// Removes snapshots whose records are gone, but only once the copy has begun anew: if it does not open, they may be all that is left.
+async fn sweep(store: Store, group: Group, orphans: Vec<String>) {
+    if group.until(|status| status.log.is_some()).await.is_ok() {
+        for file in orphans {
+            store.remove(file).await;
+        }
+    }
 }
 
 async fn grace(tells: Sender<News>) -> Infallible {
@@ -292,7 +301,11 @@ impl Keeper {
 
     /// Finds the newest of each fold that is whole. `insists`: it fails if one cannot be read.
     async fn open(&mut self, insists: bool) -> Result<(), StateError> {
-        for saved in self.store.list().await?.into_iter().rev() {
+        let (found, orphans) = self.store.list().await?;
+        if !orphans.is_empty() {
+            drop(rt::spawn(sweep(self.store.clone(), self.group.clone(), orphans)));
+        }
+        for saved in found.into_iter().rev() {
             // A newer one may be damaged, or cannot be read.
             let is_lost = self.held(&saved.name).is_some_and(|held| *held == lost(&saved));
             let may_stand_in = is_lost && saved.covers() > 0;

@@ -85,18 +85,20 @@ impl Store {
     }
 
     /// What the folder has, by name, the newest of each last; of ids only the first bytes. What is of no use is removed; parts stay, for the next fetch.
-    pub async fn list(&self) -> Result<Vec<Saved>, StateError> {
-        let Stored::Names(files) = self.run([StoreOp::List]).await? else { return Ok(Vec::new()) };
-        let mut found = Vec::new();
+    /// So do the files that lay beside other ones of the log, which are named second: those may be put back.
+    pub async fn list(&self) -> Result<(Vec<Saved>, Vec<String>), StateError> {
+        let Stored::Names(files) = self.run([StoreOp::List]).await? else { return Ok(Default::default()) };
+        let (mut found, mut orphans, own) = (Vec::new(), Vec::new(), format!("{:08x}.", self.log));
         for file in files {
             match self.parse(&file) {
                 Some(saved) => found.push(saved),
                 None if file.split('.').nth(1).is_some_and(|name| self.part(name, true) == file) => {}
+                None if !file.starts_with(&own) => orphans.push(file),
                 None => self.remove(file).await,
             }
         }
         found.sort_unstable();
-        Ok(found)
+        Ok((found, orphans))
     }
 
     /// Should that fail, it is found at the next start.

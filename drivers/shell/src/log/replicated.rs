@@ -505,6 +505,7 @@ impl Log {
             wanted: BTreeSet::new(),
             linked: BTreeSet::new(),
             until: None,
+            overdue: 0,
             asked: 0,
         };
         let over = Over(shared.clone());
@@ -537,6 +538,8 @@ struct Task {
     until: Option<Instant>,
     /// What the desk had counted when it was last emptied.
     asked: u64,
+    /// Bytes that a fold held back at the last warning.
+    overdue: u64,
 }
 
 impl Drop for Task {
@@ -736,6 +739,14 @@ impl Task {
                 }
                 (told, _) => news.push(told),
             }
+        }
+        match self.copy.overdue() {
+            Some((fold, bytes)) if bytes / 2 > self.overdue => {
+                self.overdue = bytes;
+                tracing::warn!(log = %self.how.name, fold, bytes, "records stay for want of a snapshot: open this fold on a member that trims, or forget it");
+            }
+            Some(_) => {}
+            None => self.overdue = 0,
         }
         let status = self.copy.status();
         let mut guard = lock(&self.shared.state);

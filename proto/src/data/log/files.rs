@@ -253,6 +253,8 @@ pub struct Files {
     trouble: Option<StoreError>,
     /// The last attempt found no room or no handle, or was not permitted.
     refused: Option<StoreError>,
+    /// No removal has failed since the last commit, or the last [retry](Self::retry).
+    may_remove: bool,
     /// The last attempt failed, and this one goes to a new file.
     is_moving: bool,
     /// The disk has little room, so no zeros are written ahead.
@@ -289,6 +291,7 @@ impl Files {
             writing: 0,
             trouble: None,
             refused: None,
+            may_remove: true,
             is_moving: false,
             is_tight: false,
             is_sealed: true,
@@ -348,7 +351,7 @@ impl Files {
                     // There may be room now.
                     self.retry();
                 } else if let Some(file) = file {
-                    // Tried again after the next commit.
+                    self.may_remove = false;
                     self.files.insert(0, file);
                 }
             }
@@ -732,7 +735,7 @@ impl Files {
             (file.size, file.has_head) = (file.size.max(size), true);
             self.reached = (file.name.number, end);
         }
-        (self.refused, self.is_moving) = (None, false);
+        (self.refused, self.is_moving, self.may_remove) = (None, false, true);
         self.is_sealed = content.runs.is_empty();
         self.next += content.records();
         self.events.extend(content.runs.into_iter().map(Event::Committed));
@@ -751,6 +754,7 @@ impl Files {
 
     /// Tries again to write what found no room.
     pub fn retry(&mut self) {
+        self.may_remove = true;
         if self.is_full() && self.phase == Phase::Ready {
             self.write();
         }
@@ -819,7 +823,7 @@ impl Files {
     /// Removes the oldest file if the log is too large, or it was released, and nobody needs it.
     fn trim(&mut self) {
         // One at a time, so that a crash leaves no gap.
-        if self.removing.is_some() {
+        if self.removing.is_some() || !self.may_remove {
             return;
         }
         let Some(end) = self.oldest_ends() else { return };

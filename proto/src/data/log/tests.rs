@@ -926,3 +926,21 @@ proptest! {
         prop_assert!(seen.iter().map(Option::as_ref).eq(list[..seen.len()].iter().map(Some)));
     }
 }
+
+#[test]
+fn a_file_that_cannot_be_removed_is_not_tried_again_at_once() {
+    let mut disk = Disk::default();
+    let mut life = Life::whole(&mut disk, SMALL);
+    for _ in 0..4 {
+        life.tail.append(&[[7; 500]], None, 0).expect("room");
+        life.run(&mut disk, &mut { u32::MAX });
+    }
+    for _ in 0..2 {
+        life.files.release_oldest();
+        let Some((ticket, StoreOp::Remove { .. })) = life.files.poll_store() else { panic!("it stays") };
+        life.files.handle_stored(ticket, Err(StoreError::Denied));
+        life.files.release_oldest();
+        assert!(life.files.is_idle());
+        life.files.retry();
+    }
+}

@@ -60,6 +60,11 @@ impl Trimming {
         self.trims() && self.snapshots.own().into_iter().flatten().any(|saved| saved.form != Form::Forgotten)
     }
 
+    /// Most bytes of records that it has to keep for a member that takes them twice as fast as they are appended.
+    fn most(&self) -> u64 {
+        self.keep.unwrap_or(0).saturating_mul(2).saturating_add(HEAD_START + 4 * self.bytes)
+    }
+
     /// Whether a fold is open on this node.
     pub const fn has_open(&self) -> bool {
         !self.open.is_empty()
@@ -160,6 +165,15 @@ impl Replicated {
         };
         let members = replica.members();
         (members.voters().filter(|voter| has_said(&voter.node)).count(), members.voters().count())
+    }
+
+    /// The fold with the oldest snapshot, or none, if the copy has far more records behind that than it is to keep; and their bytes.
+    pub fn overdue(&self) -> Option<(&str, u64)> {
+        let (files, most) = (&self.disk.files, self.trimming.most());
+        let own =
+            self.trimming.snapshots.own().filter(|_| self.trimming.keep.is_some() && files.size() > most)?;
+        let oldest = own.iter().filter(|it| it.form != Form::Forgotten).min_by_key(|it| it.covers())?;
+        Some((oldest.name.as_str(), files.bytes_behind(oldest.covers()))).filter(|(_, bytes)| *bytes > most)
     }
 
     /// The last position that this copy does not have any more, or never had.
@@ -294,9 +308,8 @@ impl Replicated {
             replica.hears(node) && self.others.get(node).is_some_and(|it| it.room.is_full())
         };
         let is_voter_full = replica.members().voters().any(|voter| is_full(&voter.node));
-        // Enough for a member that takes bytes twice as fast as they are appended. One that hangs must not fill this disk.
-        let most =
-            trimming.keep.unwrap_or(0).saturating_mul(2).saturating_add(HEAD_START + 4 * trimming.bytes);
+        // One that hangs must not fill this disk.
+        let most = trimming.most();
         let held =
             trimming.snapshots.own().into_iter().flatten().map(Saved::covers).filter(|through| *through > 0);
         let oldest = held.min();
