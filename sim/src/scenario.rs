@@ -321,9 +321,32 @@ pub const REQUIRED_OF_REPLICAS: &[&str] = grammar::replicas::REQUIRED;
 /// Those that it must reach in a campaign, too.
 pub const RARE_OF_REPLICAS: &[&str] = grammar::replicas::RARE;
 
-/// Those that the scenarios `runbook` and `rush` must reach in a campaign.
-pub fn required_of_runbook() -> Vec<&'static str> {
-    [&grammar::runbook::required(), grammar::runbook::rush::REQUIRED].concat()
+/// So many seeds in a row have all trials and drills of `rush`.
+pub const SEEDS_OF_RUSH: u64 = grammar::runbook::rush::SEEDS;
+
+/// All that a scenario must reach by itself in a campaign.
+pub fn required_of(name: &str) -> Vec<&'static str> {
+    match name {
+        "bus" => REQUIRED_OF_BUS.into(),
+        "calls" => REQUIRED_OF_CALLS.into(),
+        "channels" => [REQUIRED_OF_CHANNELS, REQUIRED_OF_JOBS].concat(),
+        "daemons" => REQUIRED_OF_DAEMONS.into(),
+        "discover" => REQUIRED_OF_DISCOVER.into(),
+        "replicas" => [REQUIRED_OF_REPLICAS, RARE_OF_REPLICAS].concat(),
+        "runbook" => grammar::runbook::required(),
+        "rush" => grammar::runbook::rush::required(),
+        _ => Vec::new(),
+    }
+}
+
+/// The trials and workloads of this seed that only some seeds of its scenario have. Only the scenarios of replicated logs tell that.
+pub fn features(name: &str, nodes: u32, seed: u64) -> Vec<String> {
+    match name {
+        "replicas" => grammar::replicas::features(seed, nodes),
+        "runbook" => grammar::runbook::features(seed),
+        "rush" => vec![grammar::runbook::rush::feature(seed).into()],
+        _ => Vec::new(),
+    }
 }
 
 /// The scenario of a plan.

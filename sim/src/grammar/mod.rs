@@ -9,6 +9,7 @@
 pub mod calls;
 pub mod channels;
 pub mod daemons;
+mod drills;
 pub mod replicas;
 pub mod runbook;
 mod user;

@@ -1,5 +1,7 @@
 //! Many seeds of every scenario, and the proof that a seed is a run.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -22,7 +24,7 @@ const SCENARIOS: [(&str, u32, u64); 16] = [
     ("channels", 5, 100),
     ("replicas", 4, 200),
     ("runbook", 6, 40),
-    ("rush", 6, 24),
+    ("rush", 6, 100),
     ("daemons", 4, 100),
     ("tunnels", 2, 100),
     ("watchers", 4, 100),
@@ -50,26 +52,51 @@ fn numbers(args: &[String], names: &[&str]) -> Result<Vec<Option<u64>>, String> 
     Ok(found)
 }
 
-/// The runs of a campaign: scenario, nodes, seed. Scenarios take turns, and each strides through its seeds, as neighbours share features.
-/// So the first minute is a sample of all.
+/// How many runs a scenario has in its turn: the cheaper they are, the more.
+fn runs_in_turn(name: &str) -> usize {
+    match name {
+        "runbook" => 1,
+        "rush" => 24,
+        _ => 3,
+    }
+}
+
+/// First the seed with most features that none before it has, for as long as there is one. The others keep their order.
+fn novel_first(mut seeds: Vec<(u64, Vec<String>)>) -> impl Iterator<Item = u64> {
+    let mut had = BTreeSet::new();
+    for next in 0..seeds.len() {
+        let news = |at: &usize| seeds[*at].1.iter().filter(|it| !had.contains(*it)).count();
+        let best = (next..seeds.len()).min_by_key(|at| Reverse(news(at)));
+        let Some(best) = best.filter(|at| news(at) > 0) else { break };
+        had.extend(seeds[best].1.clone());
+        seeds[next..=best].rotate_right(1);
+    }
+    seeds.into_iter().map(|(seed, _)| seed)
+}
+
+/// The runs of a campaign: scenario, nodes, seed. Scenarios take turns. Each begins with a few seeds that have all its features, and strides
+/// through the others, as neighbours are alike. So the beginning is a sample of all.
 fn schedule(only: &[&str], runs: u64, from: u64) -> Vec<(&'static str, u32, u64)> {
     let mut all = Vec::new();
     for (name, nodes, share) in SCENARIOS.into_iter().filter(|it| only.is_empty() || only.contains(&it.0)) {
         let least = match name {
             "replicas" if runs >= ENOUGH => OF_REPLICAS,
             "runbook" if runs >= ENOUGH => OF_RUNBOOK,
+            "rush" if runs >= ENOUGH => scenario::SEEDS_OF_RUSH,
             _ => 0,
         };
         let count = (runs * share).div_ceil(1_000).max(least);
         let stride = if count.is_multiple_of(STRIDE) { 1 } else { STRIDE };
-        all.extend((0..count).map(|turn| (turn, (name, nodes, from + turn * stride % count))));
+        let seeds = (0..count).map(|step| from + step * stride % count);
+        let seeds = novel_first(seeds.map(|seed| (seed, scenario::features(name, nodes, seed))).collect());
+        all.extend(seeds.enumerate().map(|(at, seed)| (at / runs_in_turn(name), (name, nodes, seed))));
     }
     all.sort_by_key(|(turn, _)| *turn);
     all.into_iter().map(|(_, run)| run).collect()
 }
 
-/// `world campaign`: seeds of all scenarios, or of those that are named. A failure makes it fail; if none is named, also a kind of fault
-/// that never happened, or a required mark that was never reached.
+/// `world campaign`: seeds of all scenarios, or of those that are named. A failure makes it fail, and so does a mark of theirs that was never
+/// reached; if none is named, also a kind of fault that never happened.
 pub fn run(args: &[String]) -> Result<ExitCode, String> {
     let only: Vec<&str> = args.iter().map(String::as_str).take_while(|it| !it.starts_with('-')).collect();
     let known = SCENARIOS.map(|(name, ..)| name);
@@ -113,24 +140,16 @@ pub fn run(args: &[String]) -> Result<ExitCode, String> {
     let marks = marks::take();
     println!("{}", marks.table());
     let mut missing = Vec::new();
-    if runs >= ENOUGH && only.is_empty() {
-        let wanted = Kind::ALL.concat();
-        let never = wanted.into_iter().filter(|k| !marks.faults.keys().any(|(kind, _)| kind == k));
-        missing.extend(never.map(|kind| format!("fault {}", kind.name())));
+    if runs >= ENOUGH {
+        let names = if only.is_empty() { &known[..] } else { &only[..] };
+        let mut required: Vec<_> = names.iter().flat_map(|name| scenario::required_of(name)).collect();
+        if only.is_empty() {
+            let wanted = Kind::ALL.concat();
+            let never = wanted.into_iter().filter(|k| !marks.faults.keys().any(|(kind, _)| kind == k));
+            missing.extend(never.map(|kind| format!("fault {}", kind.name())));
+            required.extend(scenario::REQUIRED);
+        }
         let reached = |name: &str| marks.marks.get(name).is_some_and(|(hits, _)| *hits > 0);
-        let required = [
-            scenario::REQUIRED,
-            scenario::REQUIRED_OF_BUS,
-            scenario::REQUIRED_OF_CALLS,
-            scenario::REQUIRED_OF_CHANNELS,
-            scenario::REQUIRED_OF_DAEMONS,
-            scenario::REQUIRED_OF_DISCOVER,
-            scenario::REQUIRED_OF_JOBS,
-            scenario::REQUIRED_OF_REPLICAS,
-            scenario::RARE_OF_REPLICAS,
-            &scenario::required_of_runbook(),
-        ]
-        .concat();
         missing.extend(required.into_iter().filter(|name| !reached(name)).map(|n| format!("mark {n}")));
     }
     missing.iter().for_each(|what| println!("never reached: {what}"));

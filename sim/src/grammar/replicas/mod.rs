@@ -12,6 +12,7 @@ mod ballots;
 mod commits;
 mod disks;
 mod faults;
+mod features;
 mod healed;
 mod hunt;
 mod jobs;
@@ -43,6 +44,7 @@ use user::User;
 use work::{LARGE, SMALL, Trial, Work};
 
 pub use faults::{RARE, REQUIRED, swarm};
+pub use features::features;
 
 /// Lives a plan.
 pub fn live(plan: &Plan) -> Result<World, Failure> {

@@ -35,6 +35,8 @@ pub use procedures::required;
 /// The operator's machine, which has no copy of the log. The others have one, or are spare.
 const DESK: u32 = 0;
 const MACHINES: u32 = 6;
+/// Most milliseconds that a link takes.
+const DELAY: u64 = 20;
 /// Keeps these draws apart from those of others.
 const KEY: u64 = 0x7275_6e62;
 
@@ -52,18 +54,39 @@ fn shape(plan: &mut Plan) {
 
 /// Lives a plan.
 pub fn live(plan: &Plan) -> Result<World, Failure> {
-    live_with(plan, 20, procedures::run)
+    live_with(plan, DELAY, procedures::run)
+}
+
+/// What only some seeds have, as far as that is known before the run.
+pub fn features(seed: u64) -> Vec<String> {
+    let (_, _, book) = draw(seed, DELAY);
+    let uses = book.open().uses;
+    let flags = [
+        ("near", uses.is_near),
+        ("beside", uses.is_beside),
+        ("archives", uses.has_archives),
+        ("successor", uses.has_successor),
+        ("stray", uses.has_stray),
+        ("jobs", uses.has_events && uses.voters >= 3 && !uses.has_archives),
+    ];
+    let flags = flags.into_iter().filter(|(_, has)| *has).map(|(name, _)| name.into());
+    flags.chain([format!("{} voters", uses.voters), format!("ending {}", seed % 4)]).collect()
+}
+
+fn draw(seed: u64, delay: u64) -> (Rng, LinkConfig, Shared) {
+    let mut rng = Rng::new(seed, Domain::Application, KEY);
+    let link = LinkConfig::delay(ms(magnitude(&mut rng, delay)));
+    let book = Shared::draw(seed, &mut rng);
+    (rng, link, book)
 }
 
 /// The operator does this work. Links take up to so many milliseconds.
 fn live_with(plan: &Plan, delay: u64, work: fn(&mut Operator, &Plan) -> Outcome) -> Result<World, Failure> {
-    let mut rng = Rng::new(plan.seed, Domain::Application, KEY);
-    let link = LinkConfig::delay(ms(magnitude(&mut rng, delay)));
+    let (rng, link, book) = draw(plan.seed, delay);
     let config = WorldConfig::new(plan.seed).link(link.clone());
     let config = WorldConfig { invariants_every: 256, right_clocks: true, ..config };
     let mut fleet = Sim::new(plan.seed).fleet_with::<()>(Topology::Full(MACHINES), config);
     fleet.replay(&Plan::quiet(&plan.scenario, plan.seed, MACHINES, Duration::ZERO));
-    let book = Shared::draw(plan.seed, &mut rng);
     fleet.world().check(book.clone());
     let theirs = book.clone();
     fleet.spawn_all(move |seat| ((), program::run(theirs.clone(), seat.clone())));

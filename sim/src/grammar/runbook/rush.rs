@@ -1,5 +1,5 @@
 //! The scenario `rush`: the machines of the runbook while much has to wait, behind other calls or for a disk. What was so when a wait began
-//! need not be so at its end.
+//! need not be so at its end. The other seeds of the scenario are drills.
 
 use std::mem::take;
 
@@ -15,6 +15,7 @@ use super::procedures::blackout;
 use super::program::LARGE;
 use super::{DESK, MACHINES, health, ledger};
 use crate::LinkConfig;
+use crate::grammar::drills;
 use crate::grammar::work::{magnitude, ms};
 use crate::plan::{DiskFault, Plan, Swarm};
 use crate::run::Failure;
@@ -39,8 +40,11 @@ const TRIALS: [(&str, [Option<u64>; 3], Trial); 12] = [
     ("the log of a leader does not run, while its node does", [None; 3], starved),
     ("a call ends while its record waits for the disks of a majority", [None; 3], in_doubt),
 ];
-/// Marks that a campaign must reach: else a trial misses its moment.
-pub const REQUIRED: &[&str] = &[
+/// So many seeds in a row have each trial twice, and each case of each drill.
+pub const SEEDS: u64 = OF_TRIALS + drills::SEEDS;
+const OF_TRIALS: u64 = 2 * TRIALS.len() as u64;
+/// Without these marks a trial has missed its moment.
+const MOMENTS: &[&str] = &[
     "a second candidate meets a voter that has restarted",
     "a record is committed after its call has ended",
 ];
@@ -52,18 +56,46 @@ const EVENTS: &str = "events fill the log, and all go on from snapshots";
 /// Nodes that start have a leader by then, if they are enough.
 const WATCH: Duration = ms(5_000);
 
+/// Marks that a campaign must reach.
+pub fn required() -> Vec<&'static str> {
+    MOMENTS.iter().copied().chain(drills::required()).collect()
+}
+
+/// The turn among the drills, if this seed has one.
+const fn drill(seed: u64) -> Option<u64> {
+    (seed % SEEDS).checked_sub(OF_TRIALS)
+}
+
+/// Else the number of its trial.
+const fn trial(seed: u64) -> usize {
+    (seed % SEEDS) as usize % TRIALS.len()
+}
+
+/// The name of either.
+pub fn feature(seed: u64) -> &'static str {
+    drill(seed).map_or(TRIALS[trial(seed)].0, drills::name)
+}
+
 /// The faults of the runbook, in a fifth of the time of other runs.
 pub fn swarm(name: &str, time: Duration) -> Swarm {
-    super::swarm(name, time / 10)
+    Swarm { shape: Some(shape), ..super::swarm(name, time / 10) }
+}
+
+/// A drill has only its own faults.
+fn shape(plan: &mut Plan) {
+    super::shape(plan);
+    if drill(plan.seed).is_some() {
+        plan.faults.clear();
+    }
 }
 
 /// Lives a plan.
 pub fn live(plan: &Plan) -> Result<World, Failure> {
-    super::live_with(plan, 5, run)
+    drill(plan.seed).map_or_else(|| super::live_with(plan, 5, run), |turn| drills::live(plan.seed, turn))
 }
 
 fn run(op: &mut Operator, plan: &Plan) -> Outcome {
-    let (name, keeps, trial) = TRIALS[(plan.seed % TRIALS.len() as u64) as usize];
+    let (name, keeps, trial) = TRIALS[trial(plan.seed)];
     let (trims, has_state) = (keeps[0].is_some(), op.uses.has_state);
     op.uses = Uses {
         voters: 3,

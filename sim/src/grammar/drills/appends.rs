@@ -1,0 +1,105 @@
+//! The limits of what a member takes.
+
+use net_sdk::log::{Entry, LogError, Refused, Start};
+use net_sdk::rt;
+
+use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, SPARE, VOTERS};
+use super::tally::Kind;
+use crate::grammar::work::ms;
+
+/// By no way does it get into the log.
+pub(super) fn refused(crew: &mut Crew) -> Outcome {
+    crew.open_as(&[1], &|log| log.replicas(1))?;
+    let (last, remote) = (crew.appends(1, Kind::Plain, 1 << 20)?, crew.remote(1)?);
+    let forged = b"\0events, forged".to_vec();
+    for record in [forged.clone(), Kind::Plain.record((1 << 20) + 1)] {
+        let log = crew.log(1);
+        let taken = crew.on(1, "refused: at once", async move {
+            let two = [b"one".to_vec(), record.clone()];
+            let once = log.append_once(log.append_name(), &two).await.is_ok();
+            [
+                once,
+                log.append(&record).is_ok(),
+                log.append_all(&two).is_ok(),
+                log.append_if(last, record).is_ok(),
+            ]
+        })?;
+        crew.equal("refused: such a record, by each call", taken, [false; 4])?;
+    }
+    crew.fails(
+        DESK,
+        "refused: events of a caller",
+        async move { remote.append_all(&[forged]).await },
+        |_| true,
+    )?;
+    let latest = crew.latest(1)?;
+    crew.equal("refused: nothing is appended", latest, last)
+}
+
+/// No more is taken, and all of that is confirmed later.
+pub(super) fn piled_up(crew: &mut Crew) -> Outcome {
+    const SIZE: usize = 256 << 10;
+    crew.open_as(&[1, 2], &|log| log.replicas(2))?;
+    let leader = crew.case([1, 2]);
+    crew.elects(leader)?;
+    crew.folder(2, RECORDS).stall();
+    let log = crew.log(1);
+    let (waiting, refusal) = crew.on(1, "refused: at once", async move {
+        let (record, mut waiting) = (Kind::Plain.record(SIZE), Vec::new());
+        loop {
+            match log.append(&record) {
+                Ok(receipt) if waiting.len() < 20 => waiting.push(receipt),
+                answer => return (waiting, answer.err()),
+            }
+            rt::sleep(ms(10)).await;
+        }
+    })?;
+    crew.equal("refused: more than may wait", refusal, Some(LogError::Refused(Refused::Full)))?;
+    crew.holds("refused: when 4 MiB wait", waiting.len().abs_diff((4 << 20) / SIZE) <= 1)?;
+    crew.folder(2, RECORDS).go_on();
+    waiting
+        .into_iter()
+        .try_for_each(|it| crew.does(1, "available: what has waited is confirmed", it).map(drop))?;
+    crew.appends(1, Kind::Plain, SIZE).map(drop)
+}
+
+/// A member that has removed the records since says `Unsure`. One that has them finds the last one of the call.
+pub(super) fn old_name(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.keep = ALL;
+    crew.open(&[SPARE])?;
+    let log = crew.log(1);
+    let name = crew.on(1, "error: a machine runs", async move { log.append_name() })?;
+    let append = |crew: &Crew, node| {
+        let log = crew.log(node);
+        async move { log.append_once(name, &["one", "two", "three"]).await }
+    };
+    let first = crew.does(1, "available: an append with a name", append(crew, 1))?;
+    crew.trim(&VOTERS)?;
+    let last = crew.latest(SPARE)?;
+    [1, 2, 3, SPARE].into_iter().try_for_each(|node| crew.stops(node))?;
+    crew.open(&[1, 2, 3, SPARE])?;
+    crew.fails(2, "once: a member cannot tell", append(crew, 2), |it| *it == LogError::Unsure)?;
+    let again = (crew.does(SPARE, "once: an archive can tell", append(crew, SPARE))?, crew.latest(SPARE)?);
+    crew.equal("once: it is where it was, and nothing is new", again, (first, last))
+}
+
+/// It gets only what comes from then on, and a condition holds across members.
+pub(super) fn typed(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    let last = crew.appends(2, Kind::Plain, 0)?;
+    let (mut tail, log) = (crew.log(2).typed::<u64>(3).tail(Start::New), crew.log(1).typed::<u64>(3));
+    let append = |value: u64| {
+        let log = log.clone();
+        async move { log.append_if(last, &value)?.await }
+    };
+    let position = crew.does(1, "condition: it holds", append(7))?;
+    crew.fails(1, "condition: it holds once", append(8), |it| {
+        *it == LogError::Refused(Refused::Changed(position))
+    })?;
+    let entry = crew.does(2, "kept: a reader is answered", async move { tail.next().await })?;
+    crew.holds(
+        "kept: it gets the next record",
+        matches!(entry, Entry::Record(it) if (it.position, it.value) == (position, 7)),
+    )
+}

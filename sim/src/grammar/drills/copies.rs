@@ -1,0 +1,171 @@
+//! A folder is not what its node has left there: how opening fails, and the way out.
+
+use net_sdk::log::{LogError, ReplicaFailure};
+
+use super::crew::{ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SNAPSHOTS, STATE, VOTERS, WATCH};
+use super::tally::{APART, Kind, OLD};
+use crate::grammar::work::ms;
+
+fn is(due: ReplicaFailure) -> impl Fn(&LogError) -> bool {
+    move |error| matches!(error, LogError::Replica { why, .. } if *why == due)
+}
+
+/// It never goes on by itself with less than it has confirmed.
+pub(super) fn only_voter(crew: &mut Crew) -> Outcome {
+    let log = crew.builder(1)?.replicas(1);
+    crew.fails(1, "refused: there is nothing to recover", log.clone().recover(), is(ReplicaFailure::Empty))?;
+    crew.fails(1, "refused: there is nothing to restore", log.clone().restore(), is(ReplicaFailure::Empty))?;
+    crew.open_as(&[1], &|log| log.replicas(1))?;
+    for is_backup in [false, true] {
+        crew.appends(1, Kind::Plain, 0)?;
+        let (old, since) = (crew.status(1)?.log, crew.world.now());
+        crew.closes(1)?;
+        if is_backup {
+            crew.fails(
+                1,
+                "renewed: not without other voters",
+                log.clone().restore(),
+                is(ReplicaFailure::Alone),
+            )?;
+            crew.holds("renewed: a backup waits 30 s for a leader", crew.world.now() - since >= ms(30_000))?;
+        } else {
+            crew.removes(1, RECORDS, "reached");
+            crew.fails(
+                1,
+                "renewed: not without other voters",
+                log.clone().open(),
+                is(ReplicaFailure::Alone),
+            )?;
+        }
+        crew.recovers(1)?;
+        crew.shows(1, "recovered: it is another log", WATCH, &|it| it.log != old)?;
+        crew.has_all(1)?;
+    }
+    crew.closes(1)?;
+    crew.removes(1, RECORDS, "0");
+    for _ in 0..2 {
+        crew.fails(
+            1,
+            "one: no empty log takes the place of lost records",
+            log.clone().open(),
+            is(ReplicaFailure::Lost),
+        )?;
+    }
+    crew.wipes(1);
+    crew.open_as(&[1], &|log| log.replicas(1))
+}
+
+/// It is not opened, but restored; or recovered, when all others are gone.
+pub(super) fn foreign(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.stops(2)?;
+    crew.copies(RECORDS, 1, 2);
+    let (log, id) = (crew.builder(2)?, crew.id(2));
+    crew.fails(2, "refused: the copy of another node", log.clone().open(), is(ReplicaFailure::Foreign))?;
+    if crew.case([true, false]) {
+        [1, 3].into_iter().for_each(|node| crew.kills(node));
+        crew.recovers(2)?;
+    } else {
+        crew.appends(1, Kind::Plain, 0)?;
+        crew.does(2, "renewed: a backup is restored", log.restore()).map(|log| crew.has(2, log))?;
+    }
+    crew.shows(2, "renewed: it votes", PATIENCE, &|it| it.voters().any(|voter| voter == id))?;
+    crew.appends(2, Kind::Plain, 0)?;
+    crew.has_all(2)
+}
+
+/// A caller is refused while there is a leader. The node itself is not, and then is in the way of a voter that starts alone.
+pub(super) fn mistake(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    let (remote, id) = (crew.remote(3)?, crew.id(3));
+    crew.fails(DESK, "refused: a recovery under a leader", async move { remote.recover().await }, |_| true)?;
+    VOTERS.into_iter().try_for_each(|node| crew.stops(node))?;
+    crew.recovers(3)?;
+    let call = crew.builder(1)?.open();
+    crew.fails(1, "told: a member has another log", call, |it| *it == LogError::Another { node: id })?;
+    crew.closes(3)?;
+    crew.wipes(3);
+    crew.open(&VOTERS)?;
+    crew.has_all(3)
+}
+
+/// Recovered, it goes on behind that snapshot.
+pub(super) fn snapshot_ahead(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    crew.floods(1)?;
+    crew.copies(RECORDS, 1, DESK);
+    crew.trim(&VOTERS)?;
+    crew.closes(1)?;
+    crew.copies(RECORDS, DESK, 1);
+    crew.removes(1, STATE, "");
+    [2, 3].into_iter().for_each(|node| crew.kills(node));
+    crew.keep = crew.case([KEEP, ALL]);
+    crew.recovers(1)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.compute(&[1], OLD)?;
+    crew.agree(&[1], &[])?;
+    crew.wipes(2);
+    crew.install(&[1, 2], OLD)?;
+    crew.agree(&[1, 2], &[])
+}
+
+/// Its vote counts for nothing, and the other one shows that, and where its own records end.
+pub(super) fn lost_vote(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(3)?;
+    let (last, term, id) = (crew.appends(1, Kind::Plain, 0)?, crew.status(1)?.term, crew.id(2));
+    [2, 3].into_iter().for_each(|node| crew.kills(node));
+    crew.wipes(2);
+    let calls = crew.begin_to_open(&[2], &|log| log)?;
+    crew.shows(1, "shown: a voter has lost its copy", PATIENCE, &|it| {
+        it.members.iter().all(|member| member.has_lost_vote == (member.node == id)) && it.votes_heard() == 1
+    })?;
+    crew.shows(1, "shown: where a copy ends", WATCH, &|it| it.end == Some((term, last)))?;
+    crew.wait("renewed: an empty copy makes no majority", WATCH, &calls)?;
+    crew.open(&[3])?;
+    crew.have_opened(&[2], &calls)?;
+    crew.has_all(2)
+}
+
+/// A recovery would give those up, and is refused until one of the snapshots is moved away.
+pub(super) fn torn_between(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[2], APART)?;
+    crew.compute(&[1], OLD)?;
+    crew.rests(2)?;
+    let last = crew.appends(1, Kind::Plain, 0)?;
+    crew.copies(RECORDS, 1, DESK);
+    crew.floods(1)?;
+    crew.closes(1)?;
+    crew.copies(RECORDS, DESK, 1);
+    [2, 3].into_iter().for_each(|node| crew.kills(node));
+    let call = crew.builder(1)?.recover();
+    crew.fails(1, "refused: a state needs the records", call, |it| matches!(it, LogError::Open { .. }))?;
+    for file in crew.files(1, SNAPSHOTS, "").iter().filter(|it| it.contains("tally")) {
+        crew.removes(1, SNAPSHOTS, file);
+    }
+    crew.recovers(1)?;
+    // Others take their positions, and its own snapshots must not stand in for those.
+    crew.records.retain(|position, _| *position <= last);
+    (0..20).try_for_each(|_| crew.appends(1, Kind::Bold, 0).map(drop))?;
+    crew.compute(&[1], OLD)?;
+    crew.agree(&[1], &[Kind::Bold])
+}
+
+/// It does not open, and a recovery does without.
+pub(super) fn damaged_vote(crew: &mut Crew) -> Outcome {
+    crew.open_as(&[1], &|log| log.replicas(1))?;
+    (0..3).try_for_each(|_| crew.appends(1, Kind::Plain, 0).map(drop))?;
+    crew.closes(1)?;
+    // The name of that mark, behind its length.
+    crew.damages(1, b"\x08\0replica")?;
+    let call = crew.builder(1)?.open();
+    crew.fails(1, "refused: a copy without its vote", call, is(ReplicaFailure::Damaged))?;
+    crew.recovers(1)?;
+    crew.open(&[2])?;
+    crew.appends(2, Kind::Plain, 0)?;
+    [1, 2].into_iter().try_for_each(|node| crew.has_all(node))
+}

@@ -1,0 +1,452 @@
+//! Machines that do nothing by themselves. A drill makes each call on them, and says how it has to end.
+
+use std::collections::BTreeMap;
+use std::fmt::{Debug, Display};
+use std::pin::Pin;
+use std::sync::mpsc::{Receiver, channel};
+
+use net_proto::storage::{StoreOp, Stored};
+use net_proto::time::Duration;
+use net_sdk::log::{Entry, LogError, Start, Status};
+use net_sdk::{EntityId, Invite, Mesh, RemoteLog, ReplicatedLog, ReplicatedLogBuilder, rt};
+
+use super::tally::{Kind, State};
+use crate::LinkConfig;
+use crate::disk::Disk;
+use crate::fleet::identity;
+use crate::grammar::work::ms;
+use crate::keyed::{Domain, Rng};
+use crate::run::Failure;
+use crate::world::{World, WorldConfig, default_addr};
+
+/// The name of the log, which no folder can have, and the folder of a copy.
+pub(super) const LOG: &str = "Plant/7";
+const FOLDER: &str = "node/net-logs/%50lant%2f7";
+/// Those within that.
+pub(super) const RECORDS: &str = "";
+pub(super) const SNAPSHOTS: &str = "/snapshots";
+pub(super) const STATE: &str = "/fold-tally";
+/// The machine that all join. Its node has no directory, and its disk takes backups.
+pub(super) const DESK: u32 = 0;
+pub(super) const VOTERS: [u32; 3] = [1, 2, 3];
+pub(super) const SPARE: u32 = 4;
+/// What a member keeps that trims, and one that does not.
+pub(super) const KEEP: u64 = 64 << 10;
+pub(super) const ALL: u64 = u64::MAX;
+/// Bytes of a record in a flood.
+pub(super) const LARGE: usize = 16 << 10;
+/// No call takes longer, and nothing else that a drill waits for.
+pub(super) const PATIENCE: Duration = ms(100_000);
+/// News has reached all by then, and they have a leader if they are enough.
+pub(super) const WATCH: Duration = ms(4_000);
+/// Keeps these draws apart from those of others.
+const KEY: u64 = 0x6472_696c;
+
+pub(super) type Outcome<T = ()> = Result<T, Failure>;
+/// An opening that is under way.
+pub(super) type Opening = Receiver<Result<ReplicatedLog, LogError>>;
+
+/// What runs on a machine.
+struct Program {
+    mesh: Mesh,
+    log: Option<ReplicatedLog>,
+}
+
+pub(super) struct Crew {
+    pub world: World,
+    pub rng: Rng,
+    /// How often this drill has come in earlier seeds.
+    round: u64,
+    /// What members keep that open the log from now on.
+    pub keep: u64,
+    pub zones: BTreeMap<u32, &'static str>,
+    /// All confirmed records, by their positions.
+    pub records: BTreeMap<u64, Kind>,
+    pub states: BTreeMap<u32, Box<dyn State>>,
+    pub diary: Vec<String>,
+    invite: Option<Invite>,
+    programs: BTreeMap<u32, Program>,
+}
+
+impl Crew {
+    pub fn new(seed: u64, round: u64) -> Self {
+        let mut rng = Rng::new(seed, Domain::Application, KEY);
+        let config = WorldConfig::new(seed).link(LinkConfig::delay(ms(rng.range(1, 8))));
+        let world = World::new(WorldConfig { invariants_every: 256, right_clocks: true, ..config });
+        let (zones, records, states, diary, invite, programs) = Default::default();
+        Self { world, rng, round, keep: ALL, zones, records, states, diary, invite, programs }
+    }
+
+    /// The cases of a drill take turns.
+    pub fn case<T: Copy + Debug, const N: usize>(&mut self, of: [T; N]) -> T {
+        let case = of[(self.round % N as u64) as usize];
+        self.notes(format!("the case is {case:?}"));
+        case
+    }
+
+    /// For the report of a failure.
+    fn notes(&mut self, what: String) {
+        self.diary.push(format!("{:8.3} s {what}", self.world.now().as_secs_f64()));
+    }
+
+    fn failure(&self, what: String) -> Failure {
+        Failure { at: self.world.now(), node: None, what }
+    }
+
+    // --- rules
+
+    pub fn holds(&self, rule: &str, is_so: bool) -> Outcome {
+        is_so.then_some(()).ok_or_else(|| self.failure(format!("{rule}: it is not so")))
+    }
+
+    pub fn equal<T: PartialEq + Debug>(&self, rule: &str, found: T, due: T) -> Outcome {
+        (found == due).then_some(()).ok_or_else(|| self.failure(format!("{rule}: {found:?} is not {due:?}")))
+    }
+
+    /// The status of a member is so within this time.
+    pub fn shows(&mut self, node: u32, rule: &str, limit: Duration, is: &dyn Fn(&Status) -> bool) -> Outcome {
+        let end = self.world.now() + limit;
+        loop {
+            match self.status(node)? {
+                status if is(&status) => return Ok(()),
+                _ if self.world.now() < end => self.world.run_for(ms(100))?,
+                status => {
+                    return Err(self.failure(format!("{rule}: after {limit:?} {node} shows {status:?}")));
+                }
+            }
+        }
+    }
+
+    // --- calls
+
+    fn spawns(&mut self, node: u32, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        self.world.start_task(node, |runtime| rt::enter(runtime, task));
+    }
+
+    pub fn begins<T: Send + 'static>(
+        &mut self,
+        node: u32,
+        call: impl Future<Output = T> + Send + 'static,
+    ) -> Receiver<T> {
+        let (sender, receiver) = channel();
+        self.spawns(node, Box::pin(async move { _ = sender.send(call.await) }));
+        receiver
+    }
+
+    pub fn ends<T>(&mut self, rule: &str, call: &Receiver<T>) -> Outcome<T> {
+        let mut found = None;
+        let has_ended: &mut dyn FnMut(&World) -> bool = &mut |_| {
+            found = call.try_recv().ok();
+            found.is_some()
+        };
+        self.world.eventually(PATIENCE, rule, has_ended)?;
+        Ok(found.expect("the wait has ended with it"))
+    }
+
+    pub fn succeeds<T, E: Display>(&mut self, rule: &str, call: &Receiver<Result<T, E>>) -> Outcome<T> {
+        self.ends(rule, call)?.map_err(|error| self.failure(format!("{rule}: {error}")))
+    }
+
+    /// None of these calls ends in this time.
+    pub fn wait<T>(&mut self, rule: &str, time: Duration, calls: &[Receiver<T>]) -> Outcome {
+        self.world.run_for(time)?;
+        self.holds(rule, calls.iter().all(|call| call.try_recv().is_err()))
+    }
+
+    /// A call that has to end,
+    pub fn on<T: Send + 'static>(
+        &mut self,
+        node: u32,
+        rule: &str,
+        call: impl Future<Output = T> + Send + 'static,
+    ) -> Outcome<T> {
+        let call = self.begins(node, call);
+        self.ends(rule, &call)
+    }
+
+    /// one that has to say `Ok`,
+    pub fn does<T: Send + 'static, E: Display + Send + 'static>(
+        &mut self,
+        node: u32,
+        rule: &str,
+        call: impl Future<Output = Result<T, E>> + Send + 'static,
+    ) -> Outcome<T> {
+        self.notes(format!("{node}, {rule}"));
+        let call = self.begins(node, call);
+        self.succeeds(rule, &call)
+    }
+
+    /// and one that has to fail with such an error.
+    pub fn fails<T, E: Debug + Send + 'static>(
+        &mut self,
+        node: u32,
+        rule: &str,
+        call: impl Future<Output = Result<T, E>> + Send + 'static,
+        is: impl Fn(&E) -> bool,
+    ) -> Outcome {
+        match self.on(node, rule, async { call.await.map(drop) })? {
+            Err(error) if is(&error) => Ok(()),
+            other => Err(self.failure(format!("{rule}: {node} says {other:?}"))),
+        }
+    }
+
+    // --- machines
+
+    pub fn id(&self, node: u32) -> EntityId {
+        identity(self.world.seed(), node).id()
+    }
+
+    /// The node of a machine, which starts if it does not run.
+    pub fn mesh(&mut self, node: u32) -> Outcome<Mesh> {
+        if let Some(program) = self.programs.get(&node) {
+            return Ok(program.mesh.clone());
+        }
+        while self.world.len() <= node as usize {
+            self.world.host();
+        }
+        let mut builder =
+            Mesh::builder().bind(default_addr(node)).identity(identity(self.world.seed(), node));
+        if let Some(invite) = &self.invite {
+            builder = builder.dir("node").join(invite);
+        }
+        if let Some(zone) = self.zones.get(&node) {
+            builder = builder.bear(*zone);
+        }
+        let mesh = self.does(node, "error: a node starts", builder.start())?;
+        self.invite.get_or_insert_with(|| mesh.invite());
+        self.programs.insert(node, Program { mesh: mesh.clone(), log: None });
+        Ok(mesh)
+    }
+
+    pub fn kills(&mut self, node: u32) {
+        self.notes(format!("{node} loses its power"));
+        self.world.crash_host(node);
+        self.states.remove(&node);
+        self.programs.remove(&node);
+    }
+
+    /// Its state and its log. Its node goes on.
+    pub fn closes(&mut self, node: u32) -> Outcome {
+        self.rests(node)?;
+        self.notes(format!("{node} closes the log"));
+        let Some(log) = self.programs.get_mut(&node).and_then(|it| it.log.take()) else { return Ok(()) };
+        self.on(node, "closed: a log is", async move { log.close().await })
+    }
+
+    /// Either of the two, if it runs.
+    pub fn stops(&mut self, node: u32) -> Outcome {
+        if !self.programs.contains_key(&node) || self.rng.chance(500_000) {
+            return self.closes(node);
+        }
+        self.kills(node);
+        Ok(())
+    }
+
+    pub fn cuts(&mut self, node: u32, is_cut: bool) {
+        self.notes(format!("{node} is cut off: {is_cut}"));
+        let others = Vec::from_iter((0..self.world.len() as u32).filter(|it| *it != node));
+        self.world.partition(&[node], &others, is_cut);
+    }
+
+    // --- files
+
+    pub fn folder(&self, node: u32, which: &str) -> Disk {
+        self.world.disk(node, format!("{FOLDER}{which}"))
+    }
+
+    /// The names in a folder that begin so, in order. Those of records begin with `0`.
+    pub fn files(&self, node: u32, which: &str, prefix: &str) -> Vec<String> {
+        let Ok(Stored::Names(mut names)) = self.folder(node, which).hold().run(StoreOp::List) else {
+            return Vec::new();
+        };
+        names.retain(|name| name.starts_with(prefix));
+        names.sort();
+        names
+    }
+
+    pub fn removes(&self, node: u32, which: &str, prefix: &str) {
+        for file in self.files(node, which, prefix) {
+            _ = self.folder(node, which).hold().run(StoreOp::Remove { file });
+        }
+    }
+
+    pub fn wipes(&self, node: u32) {
+        [RECORDS, SNAPSHOTS, STATE].into_iter().for_each(|which| self.removes(node, which, ""));
+    }
+
+    /// A folder gets the files that it has on another machine, and no others.
+    pub fn copies(&self, which: &str, from: u32, to: u32) {
+        self.removes(to, which, "");
+        for file in self.files(from, which, "") {
+            self.folder(to, which).put(&file, &self.folder(from, which).content(&file).unwrap_or_default());
+        }
+    }
+
+    /// The file of records that has these bytes last, and where.
+    pub fn place(&self, node: u32, sought: &[u8]) -> Option<(String, usize)> {
+        self.files(node, RECORDS, "0").into_iter().rev().find_map(|file| {
+            let at = self
+                .folder(node, RECORDS)
+                .content(&file)?
+                .windows(sought.len())
+                .rposition(|it| it == sought)?;
+            Some((file, at))
+        })
+    }
+
+    /// Turns over a bit there.
+    pub fn damages(&self, node: u32, sought: &[u8]) -> Outcome {
+        let (file, at) =
+            self.place(node, sought).ok_or_else(|| self.failure(format!("durable: {node} lacks a write")))?;
+        let mut bytes = self.folder(node, RECORDS).content(&file).unwrap_or_default();
+        bytes[at] ^= 1;
+        self.folder(node, RECORDS).put(&file, &bytes);
+        Ok(())
+    }
+
+    // --- the log
+
+    pub fn builder(&mut self, node: u32) -> Outcome<ReplicatedLogBuilder> {
+        Ok(self.mesh(node)?.log(LOG).keep(self.keep))
+    }
+
+    pub fn begin_to_open(
+        &mut self,
+        nodes: &[u32],
+        how: &dyn Fn(ReplicatedLogBuilder) -> ReplicatedLogBuilder,
+    ) -> Outcome<Vec<Opening>> {
+        self.notes(format!("{nodes:?} open the log"));
+        nodes.iter().map(|node| self.builder(*node).map(|log| self.begins(*node, how(log).open()))).collect()
+    }
+
+    pub fn have_opened(&mut self, nodes: &[u32], calls: &[Opening]) -> Outcome {
+        for (node, call) in nodes.iter().zip(calls) {
+            let log = self.succeeds(&format!("opened: the log is, at {node}"), call)?;
+            self.has(*node, log);
+        }
+        Ok(())
+    }
+
+    pub fn has(&mut self, node: u32, log: ReplicatedLog) {
+        self.programs.get_mut(&node).expect("it has opened the log").log = Some(log);
+    }
+
+    pub fn open_as(
+        &mut self,
+        nodes: &[u32],
+        how: &dyn Fn(ReplicatedLogBuilder) -> ReplicatedLogBuilder,
+    ) -> Outcome {
+        let calls = self.begin_to_open(nodes, how)?;
+        self.have_opened(nodes, &calls)
+    }
+
+    pub fn open(&mut self, nodes: &[u32]) -> Outcome {
+        self.open_as(nodes, &|log| log)
+    }
+
+    /// The three voters do, and any of them leads.
+    pub fn found(&mut self, keep: u64) -> Outcome {
+        self.keep = keep;
+        self.open(&VOTERS)?;
+        let leader = VOTERS[self.rng.below(3) as usize];
+        self.elects(leader)
+    }
+
+    pub fn recovers(&mut self, node: u32) -> Outcome {
+        let call = self.builder(node)?.recover();
+        self.does(node, "recovered: a copy is", call).map(|log| self.has(node, log))
+    }
+
+    pub fn log(&self, node: u32) -> ReplicatedLog {
+        self.programs[&node].log.clone().expect("the drill has opened it")
+    }
+
+    /// The log of a member, as the desk calls it.
+    pub fn remote(&mut self, node: u32) -> Outcome<RemoteLog> {
+        let (mesh, id) = (self.mesh(DESK)?, self.id(node));
+        self.does(
+            DESK,
+            "error: the desk connects",
+            async move { mesh.connect(id).await.map(|it| it.log(LOG)) },
+        )
+    }
+
+    pub fn status(&mut self, node: u32) -> Outcome<Status> {
+        let log = self.log(node);
+        self.on(node, "error: a machine runs", async move { log.status() })
+    }
+
+    pub fn latest(&mut self, node: u32) -> Outcome<u64> {
+        let log = self.log(node);
+        self.does(node, "latest: a member gets it", async move { log.latest().await })
+    }
+
+    pub fn elects(&mut self, node: u32) -> Outcome {
+        let (log, id) = (self.log(node), self.id(node));
+        self.does(node, "asked: a voter is elected", async move { log.elect(id).await })
+    }
+
+    /// The first of them asks that these vote.
+    pub fn names(&mut self, voters: &[u32]) -> Outcome {
+        let (log, ids) = (self.log(voters[0]), Vec::from_iter(voters.iter().map(|it| self.id(*it))));
+        self.does(voters[0], "asked: the voters are named", async move { log.members(ids).await })
+    }
+
+    pub fn begins_to_append(&mut self, node: u32, record: Vec<u8>) -> Receiver<Result<u64, LogError>> {
+        let log = self.log(node);
+        self.begins(node, async move { log.append(record)?.await })
+    }
+
+    pub fn appends(&mut self, node: u32, kind: Kind, size: usize) -> Outcome<u64> {
+        let call = self.begins_to_append(node, kind.record(size));
+        let position = self.succeeds("available: a record is confirmed", &call)?;
+        let before = self.records.insert(position, kind);
+        self.equal("same: a position is confirmed once", before, None).map(|()| position)
+    }
+
+    /// Appends three times what those keep that trim.
+    pub fn floods(&mut self, node: u32) -> Outcome {
+        self.notes(format!("{node} floods the log"));
+        for _ in 0..3 * KEEP / LARGE as u64 {
+            self.appends(node, Kind::Plain, LARGE)?;
+            self.world.run_for(ms(30))?;
+        }
+        self.world.run_for(ms(500))
+    }
+
+    /// Whether a reader gets the record at this position.
+    fn finds(&mut self, node: u32, position: u64) -> Outcome<bool> {
+        let log = self.log(node);
+        let entry = self.does(node, "kept: a reader is answered", async move {
+            log.tail(Start::At(position)).next().await
+        })?;
+        Ok(matches!(entry, Entry::Record(record) if record.position == position))
+    }
+
+    /// Its copy has all confirmed records.
+    pub fn has_all(&mut self, node: u32) -> Outcome {
+        for position in self.records.clone().into_keys() {
+            let is_there = self.finds(node, position)?;
+            self.holds(&format!("kept: {node} has record {position}"), is_there)?;
+        }
+        Ok(())
+    }
+
+    /// The first of them floods the log until they have removed all records up to now.
+    pub fn trim(&mut self, nodes: &[u32]) -> Outcome {
+        self.appends(nodes[0], Kind::Plain, 0)?;
+        nodes.iter().try_for_each(|node| self.latest(*node).map(drop))?;
+        // Readers would still find them in memory.
+        let mut left =
+            Vec::from_iter(nodes.iter().map(|node| (*node, self.files(*node, RECORDS, "0").pop())));
+        for pause in [0, 0, 6_000, 12_000, 12_000] {
+            self.world.run_for(ms(pause))?;
+            self.floods(nodes[0])?;
+            left.retain(|(node, last)| self.files(*node, RECORDS, "0").first() <= last.as_ref());
+            if left.is_empty() {
+                return Ok(());
+            }
+        }
+        Err(self.failure(format!("room: these files of members are never removed: {left:?}")))
+    }
+}

@@ -1,0 +1,155 @@
+//! Records or snapshots are damaged, or cannot be read for a while.
+
+use net_sdk::FoldError;
+use net_sdk::log::Gone;
+
+use super::crew::{
+    ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
+};
+use super::tally::{self, Kind, LENIENT, OLD};
+use crate::plan::DiskFault;
+
+/// The voters lose a record in the middle, and its position is the answer.
+fn ruin(crew: &mut Crew, meanwhile: fn(&mut Crew) -> Outcome) -> Outcome<u64> {
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.world.run_for(WATCH / 8)?;
+    let position = crew.appends(1, Kind::Marked, 0)?;
+    for _ in 0..2 {
+        // So that no commit has two of them.
+        crew.world.run_for(WATCH / 8)?;
+        crew.appends(1, Kind::Plain, 0)?;
+    }
+    meanwhile(crew)?;
+    for node in VOTERS {
+        crew.closes(node)?;
+        crew.damages(node, &Kind::Marked.record(0))?;
+    }
+    crew.open(&VOTERS).map(|()| position)
+}
+
+/// A new member gets all others. A state ends there, or names it if it can miss records.
+pub(super) fn lost(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    let position = ruin(crew, |_| Ok(()))?;
+    crew.open(&[SPARE])?;
+    let node = crew.case([SPARE, 2]);
+    let gap = FoldError::Gap { positions: position..position + 1, why: Gone::Damaged };
+    crew.fails(node, "lost: a state needs the record", tally::open(crew.log(node), OLD), |it| *it == gap)?;
+    crew.compute(&[node], LENIENT)?;
+    crew.agree(&[node], &[Kind::Marked])?;
+    crew.records.remove(&position);
+    crew.names(&[SPARE])?;
+    crew.stops(SPARE)?;
+    crew.open(&[SPARE, 5])?;
+    crew.has_all(5)
+}
+
+/// A member gets the state that has it. One that has gone on without does so when it is opened again.
+pub(super) fn inherited(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.compute(&[1], OLD)?;
+    ruin(crew, |crew| crew.agree(&[1], &[]))?;
+    crew.compute(&[2], LENIENT)?;
+    crew.rests(2)?;
+    crew.compute(&[1], OLD)?;
+    let (node, program) = crew.case([(SPARE, LENIENT), (3, OLD)]);
+    crew.install(&[node], program)?;
+    crew.world.run_for(WATCH)?;
+    crew.compute(&[2], LENIENT)?;
+    crew.agree(&[1, node, 2], &[])
+}
+
+/// A reader waits for that voter, and is told of no loss.
+pub(super) fn awaited(crew: &mut Crew) -> Outcome {
+    crew.open_as(&[1, 2, 3, SPARE], &|log| log.replicas(4))?;
+    let position = ruin(crew, |crew| crew.latest(SPARE).and_then(|_| crew.stops(SPARE)))?;
+    let calls = [crew.begins(1, tally::open(crew.log(1), LENIENT))];
+    crew.wait("lost: not while a voter is away", 3 * WATCH, &calls)?;
+    crew.shows(1, "shown: a record is damaged", WATCH, &|it| {
+        it.damaged.iter().any(|all| all.contains(&position))
+    })?;
+    let is_back = crew.case([true, false]);
+    if is_back { crew.open(&[SPARE]) } else { crew.names(&VOTERS) }?;
+    let state = crew.succeeds("lost: the wait for a voter ends", &calls[0])?;
+    crew.states.insert(1, state);
+    crew.agree(&[1], if is_back { &[] } else { &[Kind::Marked] })
+}
+
+/// A new member gets that of another one, or one that is made anew.
+pub(super) fn snapshots(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    crew.trim(&VOTERS)?;
+    crew.elects(1)?;
+    let hit = crew.case([&VOTERS[..], &[1, 2]]);
+    if hit != VOTERS {
+        crew.rests(1)?;
+    }
+    crew.world.run_for(WATCH)?;
+    for node in hit {
+        let folder = crew.folder(*node, SNAPSHOTS);
+        for file in crew.files(*node, SNAPSHOTS, "") {
+            let mut bytes = folder.content(&file).unwrap_or_default();
+            bytes.iter_mut().rev().take(1).for_each(|byte| *byte ^= 1);
+            folder.put(&file, &bytes);
+        }
+    }
+    crew.install(&[SPARE], OLD)?;
+    crew.agree(&[SPARE], &[])
+}
+
+/// Of the leader as a member joins, and then of one that starts. Neither takes that for a loss.
+pub(super) fn unreadable(crew: &mut Crew) -> Outcome {
+    let fails = DiskFault::Errors(1_000_000);
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    crew.trim(&VOTERS)?;
+    crew.elects(2)?;
+    crew.folder(2, SNAPSHOTS).worsen(0, &fails);
+    if crew.case([true, false]) {
+        crew.install(&[SPARE], LENIENT)?;
+        return crew.agree(&[SPARE], &[]);
+    }
+    crew.kills(2);
+    let calls = crew.begin_to_open(&[2], &|log| log)?;
+    crew.world.run_for(WATCH)?;
+    crew.folder(2, SNAPSHOTS).mend(0);
+    crew.have_opened(&[2], &calls)?;
+    crew.compute(&[2], LENIENT)?;
+    crew.agree(&[2], &[])?;
+    crew.trim(&VOTERS)
+}
+
+/// The records stay meanwhile, and go when that is over.
+pub(super) fn unwritable(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    let which = crew.case([SNAPSHOTS, STATE]);
+    crew.folder(1, which).worsen(0, &DiskFault::Errors(1_000_000));
+    crew.floods(2)?;
+    crew.folder(1, which).mend(0);
+    if crew.rng.chance(500_000) {
+        crew.kills(1);
+        crew.install(&[1], OLD)?;
+    }
+    crew.trim(&VOTERS)?;
+    crew.agree(&[1], &[])
+}
+
+/// A leader that has led all the time notices that.
+pub(super) fn put_back(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.appends(2, Kind::Plain, 0)?;
+    crew.copies(RECORDS, 2, DESK);
+    (0..3).try_for_each(|_| crew.appends(2, Kind::Plain, 0).map(drop))?;
+    crew.stops(2)?;
+    crew.copies(RECORDS, DESK, 2);
+    crew.open(&[2])?;
+    crew.has_all(2)?;
+    crew.latest(2)?;
+    crew.shows(2, "renewed: it votes again", PATIENCE, &|it| it.voters().count() == 3)?;
+    crew.latest(2)?;
+    crew.kills(1);
+    crew.appends(2, Kind::Plain, 0).map(drop)
+}

@@ -1,0 +1,153 @@
+//! Where a name of events opens, and what it has then.
+
+use std::ops::Range;
+
+use net_proto::bus::mesh::{Hosting, Image};
+use net_sdk::channel::{Cursor, Item};
+use net_sdk::{Channel, ChannelError, Guard, Mesh, Right, rt};
+
+use super::crew::{ALL, Crew, DESK, KEEP, LOG, Outcome, SPARE, VOTERS, WATCH};
+use super::tally::Kind;
+use crate::grammar::work::ms;
+
+const CHANNEL: &str = "news";
+/// More events than a drill has.
+pub(super) const MANY: u64 = 1_000;
+
+/// It keeps so many events.
+pub(super) fn open(crew: &mut Crew, node: u32, events: u64) -> Outcome<Channel> {
+    let call = crew.mesh(node)?.channel(CHANNEL).on(&crew.log(node)).keep(events, 1 << 20).open();
+    crew.does(node, "events: a channel opens", call)
+}
+
+pub(super) fn publish(crew: &mut Crew, node: u32, channel: &Channel, numbers: Range<u8>) -> Outcome {
+    let channel = channel.clone();
+    crew.does(node, "events: they are stored", async move {
+        for number in numbers {
+            channel.publish_bytes(CHANNEL, [number])?;
+            channel.stored().await?;
+        }
+        Ok::<_, ChannelError>(())
+    })
+}
+
+/// A new subscriber gets exactly these.
+pub(super) fn come(crew: &mut Crew, numbers: Range<u8>) -> Outcome {
+    let (mesh, last) = (crew.mesh(DESK)?, numbers.end - 1);
+    let had = crew.does(DESK, "events: a subscriber gets the last one", async move {
+        let (mut items, mut had) = (mesh.subscribe(CHANNEL).after(Cursor::default()).await?, Vec::new());
+        while had.last() != Some(&last)
+            && let Some(item) = items.next().await
+        {
+            if let Item::Event(event) = item {
+                had.extend_from_slice(&event.bytes);
+            }
+        }
+        Ok::<_, ChannelError>(had)
+    })?;
+    crew.equal("events: a subscriber gets each one once", had, numbers.collect())
+}
+
+/// It has the same events as from the log, also if it is to keep more from then on.
+pub(super) fn checkpoint(crew: &mut Crew) -> Outcome {
+    crew.open_as(&[1], &|log| log.replicas(1))?;
+    let channel = open(crew, 1, 50)?;
+    publish(crew, 1, &channel, 0..60)?;
+    // It becomes due at one of the next events.
+    for size in [1 << 20; 63].into_iter().chain([(1 << 20) - 4_000]) {
+        crew.appends(1, Kind::Plain, size)?;
+    }
+    publish(crew, 1, &channel, 60..100)?;
+    crew.world.run_for(WATCH)?;
+    let files = crew.files(1, &format!("/fold-{}", Image::fold(CHANNEL)), "");
+    crew.holds("events: a member that keeps everything has a checkpoint", !files.is_empty())?;
+    for (keep, first) in [(50, 50), (MANY, 0)] {
+        crew.kills(1);
+        crew.open(&[1])?;
+        let _channel = open(crew, 1, keep)?;
+        come(crew, first..100)?;
+    }
+    Ok(())
+}
+
+/// A new member serves its events alone. The log keeps records for it until it is forgotten.
+pub(super) fn late(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.trim(&VOTERS)?;
+    let channel = open(crew, 1, MANY)?;
+    publish(crew, 1, &channel, 0..3)?;
+    if crew.case([false, true]) {
+        crew.trim(&VOTERS)?;
+    }
+    publish(crew, 1, &channel, 3..6)?;
+    drop(channel);
+    crew.floods(2)?;
+    crew.open(&[SPARE])?;
+    let channel = open(crew, SPARE, MANY)?;
+    come(crew, 0..6)?;
+    drop(channel);
+    crew.world.run_for(WATCH)?;
+    let log = crew.log(2);
+    crew.does(2, "latest: a member gets it", async move {
+        log.latest().await.map(|_| log.forget_events(CHANNEL))
+    })?;
+    crew.trim(&VOTERS)
+}
+
+/// A guarded one needs a guarded log, and one of the bus has only one log.
+pub(super) fn refused(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    let (mesh, log, ids) = (crew.mesh(1)?, crew.log(1), VOTERS.map(|node| crew.id(node)));
+    let guard = |name: &'static str, right| {
+        let mesh = mesh.clone();
+        async move { mesh.guard(name, ids.into_iter().fold(Guard::new([right]), Guard::by)).await }
+    };
+    for (name, right) in [("read", Right::Read), ("written", Right::Write), (CHANNEL, Right::Host)] {
+        crew.does(1, "error: a name is guarded", guard(name, right))?;
+        crew.fails(1, "rights: a guard would keep nobody out", mesh.channel(name).on(&log).open(), |it| {
+            matches!(it, ChannelError::Unguarded { .. })
+        })?;
+    }
+    crew.does(1, "error: the log is guarded", guard(LOG, Right::Host))?;
+    let _channel = open(crew, 1, MANY)?;
+    let host = |mesh: Mesh, log| async move { mesh.host_events_on(&log, "bus", Hosting::default()).await };
+    let _kept = crew.does(1, "bus: a name opens", host(mesh, log))?;
+    let mesh = crew.mesh(2)?;
+    let other = crew.does(2, "opened: another log is", mesh.log("other").replicas(1).open())?;
+    crew.world.run_for(WATCH)?;
+    crew.fails(2, "bus: a name has one log", host(mesh, other), |_| true)
+}
+
+/// That is another publisher, with all events.
+pub(super) fn recovered(crew: &mut Crew) -> Outcome {
+    let keep = crew.case([KEEP, ALL]);
+    crew.found(keep)?;
+    let (channel, before) = (open(crew, 1, MANY)?, crew.log(1).publisher());
+    publish(crew, 1, &channel, 0..3)?;
+    crew.floods(1)?;
+    publish(crew, 1, &channel, 3..6)?;
+    crew.latest(2)?;
+    [1, 3].into_iter().for_each(|node| crew.kills(node));
+    crew.world.run_for(WATCH)?;
+    let remote = crew.remote(2)?;
+    crew.does(DESK, "recovered: an open copy is", async move { remote.recover().await })?;
+    crew.holds("recovered: it is another publisher", crew.log(2).publisher() != before)?;
+    let channel = open(crew, 2, MANY)?;
+    publish(crew, 2, &channel, 6..9)?;
+    come(crew, 0..9)
+}
+
+/// They get into the log all the same.
+pub(super) fn dropped(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    let (_other, channel) = (open(crew, 2, MANY)?, open(crew, 1, MANY)?);
+    publish(crew, 1, &channel, 0..1)?;
+    crew.does(1, "events: they are published", async move {
+        for number in 1..20 {
+            rt::sleep(ms(1)).await;
+            channel.publish_bytes(CHANNEL, [number])?;
+        }
+        Ok::<_, ChannelError>(())
+    })?;
+    come(crew, 0..20)
+}

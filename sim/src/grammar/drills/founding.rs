@@ -1,0 +1,156 @@
+//! Who founds a log, for whom that waits, and who votes then.
+
+use net_sdk::{LogError, rt};
+
+use super::crew::{ALL, Crew, DESK, Outcome, SPARE, VOTERS, WATCH};
+use super::tally::Kind;
+use crate::grammar::work::ms;
+
+/// Its node has not opened it. The others wait until it is removed, or they are told to do without.
+pub(super) fn old_copy(crew: &mut Crew) -> Outcome {
+    let id = crew.id(SPARE);
+    crew.open_as(&[SPARE], &|log| log.voters([id]))?;
+    crew.appends(SPARE, Kind::Plain, 0)?;
+    crew.kills(SPARE);
+    crew.mesh(SPARE)?;
+    crew.world.run_for(WATCH)?;
+    if crew.case([false, true]) {
+        crew.open_as(&VOTERS, &|log| log.without([id]))?;
+        crew.open(&[SPARE])?;
+        crew.shows(1, "told: a node has another log", 3 * WATCH, &|it| it.strangers == [id])?;
+        return crew.has_all(SPARE);
+    }
+    let calls = crew.begin_to_open(&VOTERS, &|log| log)?;
+    crew.wait("one: founders wait for a copy that is closed", 3 * WATCH, &calls)?;
+    crew.wipes(SPARE);
+    let since = crew.world.now();
+    crew.have_opened(&VOTERS, &calls)?;
+    crew.holds(
+        "founded: within a minute after a copy is removed",
+        crew.world.now() - since < ms(60_000) + WATCH,
+    )
+}
+
+/// Of four nodes with a directory and a tag two are dead. The others found only if the smallest id is among them, or without those.
+pub(super) fn half(crew: &mut Crew) -> Outcome {
+    let mut all = [1, 2, 3, SPARE];
+    for node in all {
+        let call = crew.mesh(node)?.log("other").learner().open();
+        drop(crew.begins(node, call));
+    }
+    all.sort_by_key(|node| crew.id(*node));
+    crew.world.run_for(WATCH)?;
+    let has_smallest = crew.case([false, true]);
+    all.rotate_left(usize::from(!has_smallest));
+    let (left, dead) = all.split_at(2);
+    dead.iter().for_each(|node| crew.kills(*node));
+    if has_smallest {
+        return crew.open_as(left, &|log| log.replicas(2));
+    }
+    let mut calls = Vec::new();
+    for node in left {
+        let call = crew.builder(*node)?.replicas(2).open();
+        calls.push(crew.begins(*node, rt::timeout(6 * WATCH, call)));
+    }
+    crew.wait("one: half of the nodes do not found without the smallest id", 5 * WATCH, &calls)?;
+    crew.world.run_for(2 * WATCH)?;
+    let dead = [dead[0], dead[1]].map(|node| crew.id(node));
+    crew.open_as(left, &|log| log.replicas(2).without(dead))
+}
+
+/// Each would be enough for a log of its own.
+pub(super) fn at_once(crew: &mut Crew) -> Outcome {
+    let (all, count) = ([1, 2, 3, SPARE], crew.case([1, 2]));
+    all.into_iter().try_for_each(|node| crew.mesh(node).map(drop))?;
+    crew.world.run_for(WATCH)?;
+    // These hold its next tag back.
+    for name in 0..12 {
+        let call = crew.mesh(1)?.log(&format!("other-{name}")).learner().open();
+        drop(crew.begins(1, call));
+        crew.world.run_for(ms(120))?;
+    }
+    let mut calls = Vec::new();
+    for node in all {
+        calls.extend(crew.begin_to_open(&[node], &|log| log.replicas(count))?);
+        crew.world.run_for(ms(crew.rng.below(400)))?;
+    }
+    crew.have_opened(&all, &calls)?;
+    let log = crew.status(1)?.log;
+    all.into_iter().try_for_each(|node| {
+        crew.shows(node, "one: all have the same log", WATCH, &|it| {
+            it.log == log && it.voters().count() == count
+        })
+    })
+}
+
+/// It founds nothing, gets no vote, and shares its copy, which is closed with the last reader.
+pub(super) fn reader(crew: &mut Crew) -> Outcome {
+    let builder = crew.builder(SPARE)?.replicas(1);
+    let calls = [(); 2].map(|()| crew.begins(SPARE, builder.clone().nearby()));
+    crew.wait("founded: not by a reader", WATCH, &calls)?;
+    crew.found(ALL)?;
+    let first = crew.succeeds("opened: a reader gets the log", &calls[0])?;
+    let second = crew.succeeds("opened: a reader gets the log", &calls[1])?;
+    crew.fails(SPARE, "opened: not beside a learner", builder.clone().open(), |_| true)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    drop(first);
+    crew.does(SPARE, "opened: a copy stays for its other reader", {
+        let log = second.clone();
+        async move { log.latest().await }
+    })?;
+    crew.cuts(SPARE, true);
+    crew.world.run_for(WATCH)?;
+    crew.does(SPARE, "opened: a reader gets a copy that is cut off", builder.nearby())?;
+    crew.cuts(SPARE, false);
+    drop(second);
+    crew.open(&[SPARE])?;
+    crew.has_all(SPARE)
+}
+
+/// Only one with a zone takes a place, not that of the preferred voter, and none after `members`.
+pub(super) fn zones(crew: &mut Crew) -> Outcome {
+    crew.zones = [(1, "@eu/1"), (2, "@eu/1"), (3, "@eu/2"), (5, "@us/1"), (6, "@asia/1")].into();
+    crew.found(ALL)?;
+    let liked = crew.case([1, 2]);
+    let (log, id) = (crew.log(3), crew.id(liked));
+    crew.does(3, "asked: a voter is preferred", async move { log.prefer(id).await })?;
+    VOTERS.into_iter().try_for_each(|node| crew.stops(node))?;
+    crew.open(&VOTERS)?;
+    let spread = [liked, 3, 5];
+    for (new, voters) in [(SPARE, VOTERS), (5, spread), (6, spread)] {
+        if new == 6 {
+            crew.names(&spread)?;
+        }
+        crew.open(&[new])?;
+        crew.world.run_for(2 * WATCH)?;
+        let ids = voters.map(|node| crew.id(node));
+        crew.shows(new, &format!("spread: {voters:?} vote, and {liked} leads"), 3 * WATCH, &|it| {
+            it.voters().count() == 3 && it.voters().all(|voter| ids.contains(&voter)) && it.leader == Some(id)
+        })?;
+    }
+    Ok(())
+}
+
+/// Each is refused at once.
+pub(super) fn bad_settings(crew: &mut Crew) -> Outcome {
+    let (mesh, id, log) = (crew.mesh(1)?, crew.id(1), crew.builder(1)?);
+    let is_of_members = |it: &LogError| matches!(it, LogError::Members(_));
+    for count in [0, 8] {
+        crew.fails(1, "refused: so many voters", log.clone().replicas(count).open(), is_of_members)?;
+    }
+    for name in ["", "a*", "a\n", &"a".repeat(65)] {
+        crew.fails(1, "refused: such a name", mesh.log(name).replicas(1).open(), |it| {
+            matches!(it, LogError::Open { .. })
+        })?;
+    }
+    crew.does(1, "opened: the longest name is", mesh.log(&"a".repeat(64)).replicas(1).open())?;
+    let call = crew.builder(DESK)?.replicas(1).open();
+    crew.fails(DESK, "refused: a node without a directory", call, |it| matches!(it, LogError::Open { .. }))?;
+    crew.open_as(&[1], &|log| log.replicas(1))?;
+    for voters in [vec![], vec![id, id], (1..=8).map(|node| crew.id(node)).collect()] {
+        let (call, log) = (mesh.log("other").voters(voters.clone()).open(), crew.log(1));
+        crew.fails(1, "refused: such voters", call, is_of_members)?;
+        crew.fails(1, "refused: such voters", async move { log.members(voters).await }, is_of_members)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,106 @@
+//! Drills, which are most seeds of the scenario `rush`: each goes straight to one case that `docs/REPLICATION.md` describes, and that random
+//! faults hardly ever bring about. Nothing else happens meanwhile, so a drill is cheap, and knows how each call has to end.
+//!
+//! The seed draws the ids, the times of links and disks, who leads, and whether a member that stops closes its log or loses its power.
+
+mod appends;
+mod copies;
+mod crew;
+mod damage;
+mod events;
+mod founding;
+mod room;
+mod stalls;
+mod states;
+mod tally;
+mod updates;
+
+use crate::run::Failure;
+use crate::sometimes;
+use crate::world::World;
+use crew::{Crew, DESK, Outcome};
+
+type Drill = fn(&mut Crew) -> Outcome;
+
+const ALL: &[(&str, Drill)] = &[
+    ("a log is opened with settings that cannot be", founding::bad_settings),
+    ("founders hear of an old copy", founding::old_copy),
+    ("half of the mesh is dead at a founding", founding::half),
+    ("more nodes open a new log than are to vote", founding::at_once),
+    ("a reader comes before the log", founding::reader),
+    ("members come from other zones", founding::zones),
+    ("the only voter loses files", copies::only_voter),
+    ("a member has the folder of another", copies::foreign),
+    ("a copy is recovered without need", copies::mistake),
+    ("a copy has a snapshot that is ahead of its records", copies::snapshot_ahead),
+    ("a voter comes back empty while nobody leads", copies::lost_vote),
+    ("one snapshot is ahead of the records that another state needs", copies::torn_between),
+    ("the vote of the only voter is damaged", copies::damaged_vote),
+    ("a disk is full, hangs, and fails", stalls::of_disk),
+    ("a leader is gone, or cannot read a record", stalls::of_leader),
+    ("a log is closed while its disk hangs", stalls::closed_hanging),
+    ("the leader of patient members stands still", stalls::silence),
+    ("a record is too large, or looks like events", appends::refused),
+    ("4 MiB wait for a majority", appends::piled_up),
+    ("an append is repeated behind records that are gone", appends::old_name),
+    ("a reader of typed records begins at the end", appends::typed),
+    ("members trim only when their disks are full", room::small_disks),
+    ("disks fill while the member with the state is away", room::jam),
+    ("the disk of a leader fills", room::full_leader),
+    ("two families share a log", states::families),
+    ("nobody computes a state any more", states::forgotten),
+    ("one member computes a state no more", states::given_up),
+    ("a state panics at a record", states::panics),
+    ("a caller fetches a large snapshot", states::fetched),
+    ("a state is opened at a member that is cut off", states::opened_alone),
+    ("a state is watched, and appended to", states::calls),
+    ("some members go back to a program without `migrate`", updates::some_go_back),
+    ("all members go back to the old program", updates::all_go_back),
+    ("new records come before all are updated", updates::early_records),
+    ("an update finds skipped records in the log", updates::made_up_from_the_log),
+    ("the only updated member is away", updates::updated_is_away),
+    ("the only old member is away", updates::old_is_away),
+    ("an update ends that has read more than the old program", updates::unread_stays),
+    ("a channel goes on from a checkpoint", events::checkpoint),
+    ("a channel is first opened on a log that has trimmed", events::late),
+    ("a name is opened on the wrong log", events::refused),
+    ("a channel goes on in a recovered log", events::recovered),
+    ("a channel is dropped with events on their way", events::dropped),
+    ("all voters lose a record", damage::lost),
+    ("only a state still has a record", damage::inherited),
+    ("only a voter that is away still has a record", damage::awaited),
+    ("snapshots are damaged unnoticed", damage::snapshots),
+    ("snapshots cannot be read", damage::unreadable),
+    ("snapshots cannot be written", damage::unwritable),
+    ("a backup is opened without `restore`", damage::put_back),
+];
+/// Else that drill misses its moment.
+const JAMMED: &str = "a log opens while it is jammed";
+
+/// So many seeds have each case of each drill: none has more than two.
+pub(super) const SEEDS: u64 = 2 * ALL.len() as u64;
+
+/// Marks that a campaign must reach.
+pub(super) fn required() -> impl Iterator<Item = &'static str> {
+    ALL.iter().map(|(name, _)| *name).chain([JAMMED])
+}
+
+/// That of the drill whose turn it is.
+pub(super) const fn name(turn: u64) -> &'static str {
+    ALL[(turn % ALL.len() as u64) as usize].0
+}
+
+/// Carries out the drill whose turn it is.
+pub(super) fn live(seed: u64, turn: u64) -> Result<World, Failure> {
+    let count = ALL.len() as u64;
+    let (name, drill) = ALL[(turn % count) as usize];
+    let mut crew = Crew::new(seed, turn / count);
+    if let Err(failure) = crew.mesh(DESK).and_then(|_| drill(&mut crew)).and_then(|()| crew.world.at_end()) {
+        return Err(Failure {
+            what: format!("{}\n{name}\n{}", failure.what, crew.diary.join("\n")),
+            ..failure
+        });
+    }
+    sometimes!(name);
+    Ok(crew.world)
+}

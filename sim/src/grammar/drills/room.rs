@@ -1,0 +1,93 @@
+//! Records and snapshots share a small disk.
+
+use net_sdk::log::WhenFull;
+
+use super::crew::{ALL, Crew, KEEP, LARGE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, STATE, VOTERS, WATCH};
+use super::events;
+use super::tally::{Kind, OLD, WEIGHT};
+use crate::disk::Disk;
+use crate::grammar::work::ms;
+
+fn open(crew: &mut Crew, nodes: &[u32]) -> Outcome {
+    crew.open_as(nodes, &|log| log.when_full(WhenFull::Trim))
+}
+
+/// It has what the guide asks for: so many quarters of a snapshot, records on their way, and marks.
+fn shrink(crew: &Crew, node: u32, quarters: u64) {
+    let disks = [RECORDS, SNAPSHOTS, STATE].map(|which| crew.folder(node, which));
+    Disk::share(&disks.each_ref(), (WEIGHT + 1_024) * quarters / 4 + 2 * LARGE as u64 + (256 << 10));
+}
+
+/// Only member 1 computes the state, and all know how large its snapshots are.
+fn found(crew: &mut Crew) -> Outcome {
+    open(crew, &VOTERS)?;
+    crew.compute(&[1], OLD)?;
+    crew.appends(1, Kind::Heavy, 0)?;
+    crew.agree(&[1], &[])?;
+    crew.rests(1)?;
+    crew.compute(&[1], OLD)?;
+    crew.world.run_for(WATCH)
+}
+
+/// The log takes more than they hold.
+pub(super) fn small_disks(crew: &mut Crew) -> Outcome {
+    let has_state = crew.case([true, false]);
+    if has_state { found(crew) } else { open(crew, &VOTERS) }?;
+    for (node, quarters) in [(1, 21), (2, 9), (3, 9)] {
+        shrink(crew, node, quarters);
+    }
+    for node in VOTERS.repeat(20) {
+        crew.appends(node, Kind::Plain, LARGE)?;
+    }
+    crew.agree(if has_state { &[1] } else { &[] }, &[])
+}
+
+/// It opens all the same, and its snapshots let the others trim.
+pub(super) fn jam(crew: &mut Crew) -> Outcome {
+    crew.keep = KEEP;
+    found(crew)?;
+    let has_channel = crew.case([true, false]);
+    let channel = has_channel.then(|| events::open(crew, 1, events::MANY)).transpose()?;
+    channel.iter().try_for_each(|channel| events::publish(crew, 1, channel, 0..3))?;
+    crew.elects(2)?;
+    crew.kills(1);
+    [2, 3].into_iter().for_each(|node| shrink(crew, node, 9));
+    let waiting = loop {
+        let call = crew.begins_to_append(2, Kind::Plain.record(LARGE));
+        crew.world.run_for(ms(700))?;
+        let Ok(Ok(position)) = call.try_recv() else { break call };
+        crew.records.insert(position, Kind::Plain);
+        crew.holds("covered: nothing is trimmed without a snapshot", crew.records.len() < 64)?;
+    };
+    crew.shows(2, "full: a disk is shown", PATIENCE, &|it| !it.full.is_empty())?;
+    crew.world.run_for(WATCH)?;
+    open(crew, &[1])?;
+    crate::sometimes!(super::JAMMED, crew.status(1)?.is_jammed);
+    crew.compute(&[1], OLD)?;
+    let channel = has_channel.then(|| events::open(crew, 1, events::MANY)).transpose()?;
+    let position = crew.succeeds("full: the log goes on", &waiting)?;
+    crew.records.insert(position, Kind::Plain);
+    crew.trim(&VOTERS)?;
+    crew.agree(&[1], &[])?;
+    channel.iter().try_for_each(|_| events::come(crew, 0..3))
+}
+
+/// Another one leads, and it removes nothing.
+pub(super) fn full_leader(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.floods(1)?;
+    crew.folder(1, RECORDS).resize(0);
+    crew.floods(2)?;
+    let id = crew.id(1);
+    for node in VOTERS {
+        crew.shows(node, "full: a leader makes way", WATCH, &|it| it.full == [id] && it.leader != Some(id))?;
+    }
+    let log = crew.log(2);
+    let calls = [crew.begins(2, async move { log.elect(id).await })];
+    crew.wait("full: it is not elected", WATCH, &calls)?;
+    crew.appends(3, Kind::Plain, 0)?;
+    crew.folder(1, RECORDS).resize(u64::MAX);
+    crew.succeeds("asked: it is elected when it has room", &calls[0])?;
+    crew.has_all(1)
+}

@@ -1,0 +1,146 @@
+//! Which records the members keep for a state, and what it has when those are gone.
+
+use net_sdk::LogError;
+use net_sdk::fold::{self, Fold, FoldError};
+
+use super::crew::{ALL, Crew, DESK, KEEP, Outcome, SPARE, VOTERS, WATCH};
+use super::tally::{self, APART, Kind, OLD, Tally};
+use crate::grammar::work::ms;
+
+/// Each passes over the records of the other, also on a member that has only held its snapshots.
+pub(super) fn families(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    crew.compute(&[2], APART)?;
+    let mut own = Vec::new();
+    for _ in 0..2 {
+        let record = fold::encode::<Tally<APART>>(&Kind::Plain).expect("it is a plain value");
+        let call = crew.begins_to_append(3, record);
+        own.push(crew.succeeds("available: a record is confirmed", &call)?);
+        crew.trim(&VOTERS)?;
+    }
+    crew.install(&[3], APART)?;
+    crew.install(&[SPARE], OLD)?;
+    for node in [2, 3] {
+        let found = crew.account(node)?;
+        crew.equal("state: it has the records of its family", found, (own.clone(), Vec::new()))?;
+    }
+    crew.agree(&[1, SPARE], &[])
+}
+
+/// Its records stay until it is forgotten. Then it finds a gap, and nobody keeps any for that attempt.
+pub(super) fn forgotten(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    crew.trim(&VOTERS)?;
+    crew.rests(1)?;
+    crew.appends(2, Kind::Marked, 0)?;
+    if crew.case([true, false]) {
+        VOTERS.into_iter().try_for_each(|node| crew.stops(node))?;
+        crew.open(&VOTERS)?;
+    }
+    crew.floods(2)?;
+    for node in VOTERS {
+        let is_there = crew.place(node, &Kind::Marked.record(0)).is_some();
+        crew.holds("covered: records stay for a state that nobody computes", is_there)?;
+    }
+    crew.latest(1)?;
+    let log = crew.log(1);
+    crew.on(1, "error: a machine runs", async move { log.forget_fold(Tally::<OLD>::NAME) })?;
+    crew.trim(&VOTERS)?;
+    // Then it has no records in memory.
+    crew.stops(3)?;
+    crew.open(&[3])?;
+    let call = tally::open(crew.log(3), OLD);
+    crew.fails(3, "state: it comes too late", call, |it| matches!(it, FoldError::Gap { .. }))?;
+    crew.trim(&VOTERS)
+}
+
+/// That member keeps no more than the others: at once if it has closed the state, else after a minute.
+pub(super) fn given_up(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1, 2], OLD)?;
+    crew.floods(1)?;
+    if crew.case([true, false]) {
+        crew.kills(2);
+        crew.open(&[2])?;
+        crew.world.run_for(ms(60_000))?;
+    }
+    crew.rests(2)?;
+    crew.trim(&VOTERS)?;
+    crew.compute(&[2], OLD)?;
+    crew.agree(&[2], &[])
+}
+
+/// The record is skipped, and nothing stays of what it has changed.
+pub(super) fn panics(crew: &mut Crew) -> Outcome {
+    let keep = crew.case([KEEP, ALL]);
+    crew.found(keep)?;
+    crew.compute(&[1, 2], OLD)?;
+    for _ in 0..2 {
+        crew.floods(1)?;
+        crew.appends(2, Kind::Poison, 0)?;
+    }
+    crew.compute(&[3], OLD)?;
+    crew.agree(&VOTERS, &[Kind::Poison])
+}
+
+/// It has several pieces, and comes from a member that does not compute it.
+pub(super) fn fetched(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    (0..3).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;
+    crew.trim(&VOTERS)?;
+    let remote = crew.remote(2)?;
+    let found =
+        crew.does(
+            DESK,
+            "state: a caller gets a snapshot",
+            async move { remote.snapshot::<Tally<OLD>>().await },
+        )?;
+    let (state, through) = found.unwrap_or_default();
+    let due = Vec::from_iter(crew.records.range(..=through).map(|it| *it.0));
+    crew.holds("state: a member that has trimmed has a snapshot", through > 0)?;
+    crew.equal("state: a snapshot has the records up to its position", state.applied, due)
+}
+
+/// A new one waits until a majority knows of it.
+pub(super) fn opened_alone(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.cuts(1, true);
+    let calls = [crew.begins(1, tally::open(crew.log(1), OLD))];
+    crew.wait("covered: a state opens only when a majority knows of it", WATCH, &calls)?;
+    crew.cuts(1, false);
+    let _state = crew.succeeds("state: it opens after the cut", &calls[0])?;
+    crew.kills(1);
+    (0..2).try_for_each(|_| crew.floods(2))?;
+    crew.install(&[1], OLD)?;
+    crew.agree(&[1], &[])
+}
+
+/// A watch, a condition, and calls that it refuses.
+pub(super) fn calls(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    let log = crew.log(1);
+    let state = crew.does(1, "state: it opens", async move { log.fold::<Tally<APART>>().await })?;
+    crew.fails(1, "refused: a state is open", tally::open(crew.log(1), APART), |it| {
+        matches!(it, FoldError::InUse { .. })
+    })?;
+    let mut watch = state.watch(|it| it.applied.clone());
+    let second = [crew.begins(1, async move { watch.next().await.and(watch.next().await) })];
+    let last = crew.appends(2, Kind::Plain, 0)?;
+    crew.wait("state: a watch gives no answer twice", WATCH / 4, &second)?;
+    let append = || {
+        let state = state.clone();
+        async move { state.append_if(last, &Kind::Plain)?.await }
+    };
+    let position = crew.does(1, "condition: it holds", append())?;
+    crew.fails(1, "condition: it holds once", append(), |it| matches!(it, LogError::Refused(_)))?;
+    let answer = crew.succeeds("state: a watch wakes", &second[0])?;
+    crew.equal("state: a watch has the change", answer, vec![position])?;
+    let call = async move { state.after(position + 100).await };
+    crew.fails(1, "refused: a position that is to come", call, |it| matches!(it, FoldError::NotYet { .. }))?;
+    // At once, though the last one is still ending.
+    crew.compute(&[1], APART)
+}

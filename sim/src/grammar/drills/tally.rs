@@ -1,0 +1,178 @@
+//! A state that lists the records which it has applied, in programs that make different things of them.
+
+use std::ops::Range;
+use std::panic::resume_unwind;
+use std::pin::Pin;
+
+use net_proto::time::Duration;
+use net_sdk::ReplicatedLog;
+use net_sdk::fold::{Fold, FoldError, Folded, Old};
+use net_sdk::log::Gone;
+use serde::{Deserialize, Serialize};
+
+use super::crew::{Crew, Outcome};
+
+/// The programs: version 1, which reads no other snapshot;
+pub(super) const OLD: u8 = 0;
+/// the same with a `migrate`, and it reads novel records;
+pub(super) const PATCHED: u8 = 1;
+/// version 2;
+pub(super) const NEW: u8 = 2;
+/// the second one with a state that can miss records;
+pub(super) const LENIENT: u8 = 3;
+/// and another fold, which has a family.
+pub(super) const APART: u8 = 4;
+/// Bytes that a heavy record adds to a state.
+pub(super) const WEIGHT: u64 = 96 << 10;
+
+/// What a record says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Kind {
+    Plain,
+    /// It is as a plain one, and can be found on a disk.
+    Marked,
+    Heavy,
+    /// The `apply` of version 1 refuses it.
+    Bold,
+    /// The old program cannot read it.
+    Novel,
+    /// `apply` panics when it has changed the state.
+    Poison,
+}
+
+impl Kind {
+    const ALL: [Self; 6] = [Self::Plain, Self::Marked, Self::Heavy, Self::Bold, Self::Novel, Self::Poison];
+
+    /// With padding up to this size.
+    pub fn record(self, size: usize) -> Vec<u8> {
+        let mut bytes = format!("a record: {self:?}").into_bytes();
+        bytes.extend(vec![7; size.saturating_sub(bytes.len())]);
+        bytes
+    }
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Tally<const PROGRAM: u8> {
+    pub applied: Vec<u64>,
+    ballast: String,
+}
+
+impl<const PROGRAM: u8> Fold for Tally<PROGRAM> {
+    type Record = Kind;
+    const NAME: &'static str = if PROGRAM == APART { "apart" } else { "tally" };
+    const FAMILY: &'static str = if PROGRAM == APART { "apart" } else { "" };
+    const VERSION: u8 = if PROGRAM == NEW { 2 } else { 1 };
+
+    fn apply(&mut self, position: u64, _: Duration, kind: Kind) -> Result<(), String> {
+        if kind == Kind::Bold && PROGRAM != NEW {
+            return Err("it is too bold".into());
+        }
+        self.applied.push(position);
+        match kind {
+            Kind::Heavy => self.ballast += &"x".repeat(WEIGHT as usize),
+            // Past the hook, which would print it.
+            Kind::Poison => resume_unwind(Box::new("poison")),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn decode(record: &[u8]) -> Result<Kind, String> {
+        if PROGRAM == APART {
+            return Ok(Kind::Plain);
+        }
+        let kind = Kind::ALL.into_iter().find(|kind| record.starts_with(&kind.record(0)));
+        kind.filter(|kind| *kind != Kind::Novel || PROGRAM != OLD).ok_or_else(|| "unknown".into())
+    }
+
+    fn can_miss(&self, _: &Range<u64>, _: Gone) -> bool {
+        PROGRAM == LENIENT
+    }
+
+    fn migrate(old: Old<'_>) -> Option<Self> {
+        old.read().filter(|_| PROGRAM != OLD)
+    }
+}
+
+type Call<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// The positions that a state has applied; and those that it has skipped, with whether it could not read them.
+pub(super) type Account = (Vec<u64>, Vec<(u64, bool)>);
+
+/// An open state of any program.
+pub(super) trait State: Send {
+    fn account(&self, through: u64) -> Call<Result<Account, FoldError>>;
+    fn end(self: Box<Self>) -> Call<()>;
+}
+
+impl<const PROGRAM: u8> State for Folded<Tally<PROGRAM>> {
+    fn account(&self, through: u64) -> Call<Result<Account, FoldError>> {
+        let fold = self.clone();
+        Box::pin(async move {
+            let state = fold.through(through).await?;
+            let skipped =
+                state.skipped().flat_map(|it| it.positions.clone().map(|at| (at, it.is_unreadable())));
+            Ok((state.applied.clone(), skipped.collect()))
+        })
+    }
+
+    fn end(self: Box<Self>) -> Call<()> {
+        Box::pin(async move { self.close().await })
+    }
+}
+
+pub(super) async fn open(log: ReplicatedLog, program: u8) -> Result<Box<dyn State>, FoldError> {
+    Ok(match program {
+        OLD => Box::new(log.fold::<Tally<OLD>>().await?),
+        PATCHED => Box::new(log.fold::<Tally<PATCHED>>().await?),
+        NEW => Box::new(log.fold::<Tally<NEW>>().await?),
+        LENIENT => Box::new(log.fold::<Tally<LENIENT>>().await?),
+        _ => Box::new(log.fold::<Tally<APART>>().await?),
+    })
+}
+
+impl Crew {
+    /// These open the state of this program, all at once.
+    pub fn compute(&mut self, nodes: &[u32], program: u8) -> Outcome {
+        let calls =
+            Vec::from_iter(nodes.iter().map(|node| self.begins(*node, open(self.log(*node), program))));
+        for (node, call) in nodes.iter().zip(calls) {
+            let state = self.succeeds(&format!("state: that of program {program} opens at {node}"), &call)?;
+            self.states.insert(*node, state);
+        }
+        Ok(())
+    }
+
+    /// It closes its state.
+    pub fn rests(&mut self, node: u32) -> Outcome {
+        self.states.remove(&node).map_or(Ok(()), |state| self.on(node, "closed: a state is", state.end()))
+    }
+
+    /// These stop, and come back with this program.
+    pub fn install(&mut self, nodes: &[u32], program: u8) -> Outcome {
+        nodes.iter().try_for_each(|node| self.stops(*node))?;
+        self.open(nodes)?;
+        self.compute(nodes, program)
+    }
+
+    pub fn account(&mut self, node: u32) -> Outcome<Account> {
+        let latest = self.latest(node)?;
+        self.does(node, "state: it goes on", self.states[&node].account(latest))
+    }
+
+    /// Their states have all confirmed records but those of these kinds, which they name.
+    pub fn agree(&mut self, nodes: &[u32], without: &[Kind]) -> Outcome {
+        let mut due = Account::default();
+        for (position, kind) in &self.records {
+            if without.contains(kind) {
+                due.1.push((*position, *kind == Kind::Novel));
+            } else {
+                due.0.push(*position);
+            }
+        }
+        nodes.iter().try_for_each(|node| {
+            let found = self.account(*node)?;
+            self.equal(&format!("state: {node} has all records but {without:?}"), &found, &due)
+        })
+    }
+}

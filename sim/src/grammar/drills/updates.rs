@@ -1,0 +1,130 @@
+//! Members run different versions of a state, and those make different things of some records.
+
+use net_sdk::FoldError;
+
+use super::crew::{ALL, Crew, KEEP, Outcome, SPARE, VOTERS, WATCH};
+use super::tally::{self, Kind, NEW, OLD, PATCHED};
+use crate::grammar::work::ms;
+
+/// All have had the old program, and these have the new one.
+fn update(crew: &mut Crew, nodes: &[u32]) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&VOTERS, OLD)?;
+    crew.trim(&VOTERS)?;
+    nodes.iter().try_for_each(|node| crew.install(&[*node], NEW))?;
+    crew.floods(1)
+}
+
+/// What only the new program has accepted is undone. The next update is passed on again.
+pub(super) fn some_go_back(crew: &mut Crew) -> Outcome {
+    let (updated, others) = VOTERS.split_at(crew.case([1, 2]));
+    update(crew, updated)?;
+    crew.appends(1, Kind::Bold, 0)?;
+    crew.trim(updated)?;
+    crew.agree(updated, &[])?;
+    crew.agree(others, &[Kind::Bold])?;
+    crew.install(updated, OLD)?;
+    crew.agree(&VOTERS, &[Kind::Bold])?;
+    crew.trim(&VOTERS)?;
+    crew.install(&[3], NEW)?;
+    crew.floods(3)?;
+    let bold = crew.appends(3, Kind::Bold, 0)?;
+    crew.trim(&[3])?;
+    crew.elects(3)?;
+    crew.install(&[SPARE], NEW)?;
+    let (applied, _) = crew.account(SPARE)?;
+    crew.holds("updated: members pass on the snapshot of the newest version", applied.contains(&bold))
+}
+
+/// That takes a `migrate`, and what the new program has accepted stays.
+pub(super) fn all_go_back(crew: &mut Crew) -> Outcome {
+    update(crew, &VOTERS)?;
+    crew.appends(1, Kind::Bold, 0)?;
+    crew.trim(&VOTERS)?;
+    crew.rests(1)?;
+    let call = tally::open(crew.log(1), OLD);
+    crew.fails(1, "updated: nobody has the old state", call, |it| {
+        matches!(it, FoldError::Version { found: 2, own: 1, .. })
+    })?;
+    VOTERS.into_iter().try_for_each(|node| crew.install(&[node], PATCHED))?;
+    crew.trim(&VOTERS)?;
+    crew.install(&[SPARE], OLD)?;
+    crew.agree(&[1, 2, 3, SPARE], &[])
+}
+
+/// The others skip such records, and make up for them when they are updated.
+pub(super) fn early_records(crew: &mut Crew) -> Outcome {
+    let is_away = crew.case([true, false]);
+    update(crew, &[1])?;
+    if is_away {
+        crew.stops(1)?;
+    }
+    crew.appends(2, Kind::Novel, 0)?;
+    (0..2).try_for_each(|_| crew.floods(2))?;
+    crew.agree(&[2, 3], &[Kind::Novel])?;
+    [2, 3, 1].into_iter().try_for_each(|node| crew.install(&[node], NEW))?;
+    crew.agree(&VOTERS, &[])?;
+    crew.trim(&VOTERS)
+}
+
+/// The same from a log that keeps everything, also if the version stays.
+pub(super) fn made_up_from_the_log(crew: &mut Crew) -> Outcome {
+    let program = crew.case([PATCHED, NEW]);
+    crew.found(ALL)?;
+    crew.compute(&VOTERS, OLD)?;
+    for kind in [Kind::Plain, Kind::Novel, Kind::Plain] {
+        crew.appends(1, kind, 0)?;
+        crew.agree(&VOTERS, &[Kind::Novel])?;
+        // With a snapshot.
+        crew.rests(2)?;
+        crew.compute(&[2], OLD)?;
+    }
+    crew.install(&VOTERS, program)?;
+    crew.agree(&VOTERS, &[])
+}
+
+/// The update does not count as taken back while that voter is away, or has only just started.
+pub(super) fn updated_is_away(crew: &mut Crew) -> Outcome {
+    let is_starting = crew.case([false, true]);
+    update(crew, &[1])?;
+    crew.kills(1);
+    if is_starting {
+        crew.open(&[1])?;
+    }
+    crew.appends(2, Kind::Bold, 0)?;
+    crew.floods(2)?;
+    crew.world.run_for(ms(17_000))?;
+    crew.floods(2)?;
+    crew.install(&[1], NEW)?;
+    crew.agree(&[1], &[])
+}
+
+/// It needs records that the others have removed, and cannot read their snapshot before it is updated, too.
+pub(super) fn old_is_away(crew: &mut Crew) -> Outcome {
+    update(crew, &[1, 2])?;
+    crew.cuts(3, true);
+    crew.world.run_for(WATCH)?;
+    crew.appends(1, Kind::Bold, 0)?;
+    crew.trim(&[1, 2])?;
+    crew.cuts(3, false);
+    let latest = crew.latest(3)?;
+    let call = crew.states[&3].account(latest);
+    crew.fails(3, "updated: an open state lacks records", call, |it| {
+        matches!(it, FoldError::Version { found: 2, own: 1, .. })
+    })?;
+    crew.install(&[3], NEW)?;
+    crew.agree(&VOTERS, &[])
+}
+
+/// The old program has skipped a record that the new one has read, so that stays for the next update.
+pub(super) fn unread_stays(crew: &mut Crew) -> Outcome {
+    update(crew, &[1])?;
+    crew.appends(1, Kind::Novel, 0)?;
+    crew.trim(&[1])?;
+    crew.rests(1)?;
+    crew.floods(2)?;
+    crew.world.run_for(ms(17_000))?;
+    crew.floods(2)?;
+    crew.install(&[2, 3], NEW)?;
+    crew.agree(&[2, 3], &[])
+}
