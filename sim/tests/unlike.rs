@@ -6,7 +6,6 @@ use std::task::{Context, Wake};
 
 use net_proto::storage::StoreOp;
 use net_sdk::fold::{FoldError, Folded};
-use net_sdk::log::{Entry, Start, WhenFull};
 use net_sdk::net::{Hosting, PollRequest};
 use net_sdk::{Net, Ticket, rt};
 use net_sim::plan::DiskFault;
@@ -112,21 +111,6 @@ fn the_state_of_a_copy_that_has_failed_is_not_read_as_if_it_were_current() {
     all.run_for(secs(1));
     assert!(matches!(count(&mut all, 2, fold.clone()), Err(FoldError::Log(_))));
     assert_eq!(all.on(2, async move { fold.through(0).await.map(|it| it.0) }), Ok(1));
-}
-
-#[test]
-fn no_record_is_removed_for_want_of_a_file_handle() {
-    let mut all = Machines::new(&[""; 3]);
-    all.open(0..3, |log| log.keep(32 * KEEP).when_full(WhenFull::Trim));
-    write(&mut all, 70);
-    all.world.disk(2, LOG).lack_handles(true);
-    write(&mut all, 40);
-    all.run_for(secs(10));
-    assert!(all.status(2).is_full);
-    all.world.disk(2, LOG).lack_handles(false);
-    let log = all.log(2);
-    let first = all.on(2, async move { log.latest().await.and(log.tail(Start::At(1)).next().await) });
-    assert!(matches!(first, Ok(Entry::Record(_))), "{first:?}");
 }
 
 #[test]

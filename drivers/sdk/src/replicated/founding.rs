@@ -10,6 +10,7 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use net_proto::identity::EntityId;
+use net_proto::mesh::Known;
 use net_proto::mesh::index::{Number, Value};
 
 use super::witness::{self, Word, is_announced};
@@ -50,6 +51,12 @@ pub(super) fn only_reads(mesh: &Mesh, name: &str, node: EntityId) -> bool {
         .is_some_and(|value| value.number() == Some(Number::default()))
 }
 
+/// Whether there is no way to a member of the mesh. The index forgets such a one if it has no tags.
+pub(super) fn is_lost(known: &Known, id: &EntityId) -> bool {
+    known.index.has_lost(id)
+        || known.node(id).is_some() && !known.routes.reaches(id) && known.index.caps(id).is_none()
+}
+
 /// Nodes that cannot be reached, and had this name open when they last could. Not learners without a copy: those have founded nothing since.
 pub(super) fn away(mesh: &Mesh, name: &str) -> Vec<EntityId> {
     let key = mesh.inner.replicas.key(name);
@@ -87,7 +94,7 @@ pub(super) fn is_untold(mesh: &Mesh, name: &str, dead: &[EntityId], id: EntityId
     let counts = mesh
         .inner
         .known
-        .read(|known| known.node(&id).is_some() && !(dead.contains(&id) && known.index.has_lost(&id)));
+        .read(|known| known.node(&id).is_some() && !(dead.contains(&id) && is_lost(known, &id)));
     counts && id != mesh.id() && !is_announced(mesh, name, id)
 }
 
@@ -155,7 +162,7 @@ async fn ask(
 ) -> Result<Nodes, Nodes> {
     let all: Vec<EntityId> = mesh.inner.known.read(|known| {
         let lasting = known.nodes().filter(|(_, node)| node.lasts).map(|(id, _)| *id);
-        lasting.filter(|id| !(dead.contains(id) && known.index.has_lost(id))).take(WITNESSES).collect()
+        lasting.filter(|id| !(dead.contains(id) && is_lost(known, id))).take(WITNESSES).collect()
     });
     let hear = |id: EntityId| async move {
         let Some(word) = answer(mesh, name, id, founds).await else { return Err(Nodes::from([id])) };

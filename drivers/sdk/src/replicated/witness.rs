@@ -7,7 +7,7 @@ use std::time::Duration;
 use net_proto::identity::EntityId;
 use net_proto::mesh::index::Number;
 
-use super::{ASKED, MAX_NAME, copies, operator};
+use super::{ASKED, MAX_NAME, copies, founding, operator};
 use crate::call::Cause;
 use crate::founders::{Note, Notes};
 use crate::mesh::Inner;
@@ -104,7 +104,7 @@ async fn look_after(node: Weak<Inner>) {
         let Some(mesh) = node.upgrade().map(|inner| Mesh { inner }) else { return };
         let mut notes = notes(&mesh);
         notes.0.retain(|id, names| {
-            let is_lost = mesh.inner.known.read(|known| known.index.has_lost(id));
+            let is_lost = mesh.inner.known.read(|known| founding::is_lost(known, id));
             names.retain(|name, note| note.stays(is_announced(&mesh, name, *id), is_lost));
             !names.is_empty()
         });

@@ -31,12 +31,11 @@ pub(super) fn old_copy(crew: &mut Crew) -> Outcome {
     )
 }
 
-/// Of four nodes with a directory and a tag two are dead. The others found only if the smallest id is among them, or without those.
+/// Of four nodes with a directory two are dead. The others found only if the smallest id is among them, or without those.
 pub(super) fn half(crew: &mut Crew) -> Outcome {
     let mut all = [1, 2, 3, SPARE];
     for node in all {
-        let call = crew.mesh(node)?.log("other").learner().open();
-        drop(crew.begins(node, call));
+        crew.mesh(node)?;
     }
     all.sort_by_key(|node| crew.id(*node));
     crew.world.run_for(WATCH)?;

@@ -73,6 +73,9 @@ const ALL: &[(&str, Drill)] = &[
     ("snapshots cannot be read", damage::unreadable),
     ("snapshots cannot be written", damage::unwritable),
     ("a backup is opened without `restore`", damage::put_back),
+    ("a state is first opened where the records still are", states::late),
+    ("an update leaves states different", updates::compared),
+    ("a member has no handle for its next file", room::no_handle),
 ];
 /// Else that drill misses its moment.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -91,3 +91,18 @@ pub(super) fn full_leader(crew: &mut Crew) -> Outcome {
     crew.succeeds("asked: it is elected when it has room", &calls[0])?;
     crew.has_all(1)
 }
+
+/// It waits as for room, but removes nothing.
+pub(super) fn no_handle(crew: &mut Crew) -> Outcome {
+    crew.keep = 16 * KEEP;
+    open(crew, &VOTERS)?;
+    (0..2).try_for_each(|_| crew.floods(1))?;
+    crew.folder(2, RECORDS).lack_handles(true);
+    (0..2).try_for_each(|_| crew.floods(1))?;
+    crew.shows(2, "full: a lack of handles is shown", WATCH, &|it| it.is_full)?;
+    crew.world.run_for(2 * WATCH)?;
+    crew.folder(2, RECORDS).lack_handles(false);
+    crew.stops(2)?;
+    open(crew, &[2])?;
+    crew.has_all(2)
+}

@@ -144,3 +144,18 @@ pub(super) fn calls(crew: &mut Crew) -> Outcome {
     // At once, though the last one is still ending.
     crew.compute(&[1], APART)
 }
+
+/// The others have trimmed by then. The state outlives its first member all the same, and that does not forget it while it is open.
+pub(super) fn late(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.keep = crew.case([ALL, 1 << 30]);
+    crew.open(&[SPARE])?;
+    crew.keep = KEEP;
+    crew.trim(&VOTERS)?;
+    crew.compute(&[SPARE], OLD)?;
+    crew.log(SPARE).forget_fold(Tally::<OLD>::NAME);
+    crew.world.run_for(WATCH)?;
+    crew.kills(SPARE);
+    crew.install(&[1], OLD)?;
+    crew.agree(&[1], &[])
+}

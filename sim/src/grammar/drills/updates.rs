@@ -1,9 +1,10 @@
 //! Members run different versions of a state, and those make different things of some records.
 
 use net_sdk::FoldError;
+use net_sdk::fold::{Fold, Verdict};
 
 use super::crew::{ALL, Crew, KEEP, Outcome, SPARE, VOTERS, WATCH};
-use super::tally::{self, Kind, NEW, OLD, PATCHED};
+use super::tally::{self, Kind, NEW, OLD, PATCHED, Tally};
 use crate::grammar::work::ms;
 
 /// All have had the old program, and these have the new one.
@@ -127,4 +128,23 @@ pub(super) fn unread_stays(crew: &mut Crew) -> Outcome {
     crew.floods(2)?;
     crew.install(&[2, 3], NEW)?;
     crew.agree(&[2, 3], &[])
+}
+
+/// A member goes back through `migrate`, with a record that the others have refused.
+pub(super) fn compared(crew: &mut Crew) -> Outcome {
+    let finds = |crew: &mut Crew, verdict| {
+        let log = crew.log(2);
+        let call = crew.begins(2, async move { log.compare(Tally::<OLD>::NAME).await });
+        crew.floods(3)?;
+        let mut due = vec![(crew.id(1), verdict), (crew.id(3), Verdict::Same)];
+        due.sort_by_key(|(member, _)| *member);
+        let found = crew.ends("compared: it ends", &call)?;
+        crew.equal("compared: states are", found, Some(due))
+    };
+    update(crew, &[1])?;
+    crew.appends(1, Kind::Bold, 0)?;
+    finds(crew, Verdict::Version(2))?;
+    crew.rests(1)?;
+    crew.compute(&[1], PATCHED)?;
+    finds(crew, Verdict::Different)
 }
