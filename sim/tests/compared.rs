@@ -66,6 +66,13 @@ fn states_are_compared_at_one_position_while_the_log_goes_on_and_at_rest() {
     let log = all.log(3);
     assert_eq!(all.on(3, async move { log.latest().await.and(Ok(log.compare("list").await)) }), Ok(None));
     check(&mut all);
+
+    all.crash(4);
+    all.run_for(secs(5));
+    let said = warnings::with("the state", || {
+        assert_eq!(compare(&mut all, 0, "list"), [Reordered, Different, Closed])
+    });
+    assert_eq!(said.len(), 2);
 }
 
 #[test]
@@ -74,7 +81,10 @@ fn a_member_that_lags_or_is_away_does_not_differ_and_a_comparison_ends_with_its_
     all.world.disk(2, LOG).stall();
     write(&mut all, 1, 1);
     assert!(matches!(compare(&mut all, 0, "stock")[..], [Same, Unknown(_)]));
-    assert!(matches!(compare(&mut all, 2, "stock")[..], [Unknown(_), Unknown(_)]));
+    let log = all.log(2);
+    let behind = all.begin(2, async move { log.compare("stock").await.unwrap() });
+    all.run_for(secs(60));
+    assert!(matches!(all.end(&behind)[..], [(_, Unknown(_)), (_, Unknown(_))]));
 
     let log = all.log(0);
     let waiting = all.begin(0, async move { log.compare("stock").await });
@@ -102,6 +112,11 @@ fn an_update_that_leaves_states_different_is_reported_and_the_guide_repairs_it()
     let _back = restart::<Stock<1, 2>>(&mut all, 2).unwrap();
     assert_eq!((errors(&mut all), compare(&mut all, 0, "stock")), (2, vec![Same, Different]));
 
+    let vote = |all: &mut Machines, count| {
+        let log = all.log(0);
+        all.on(0, async move { log.members((0..count).map(id)).await.unwrap() });
+    };
+    vote(&mut all, 2);
     all.crash(2);
     for folder in ["", "/snapshots", "/fold-stock"].map(|within| format!("{LOG}{within}")) {
         copy(&all.world.disk(0, &folder), &all.world.disk(2, &folder));
@@ -109,5 +124,51 @@ fn an_update_that_leaves_states_different_is_reported_and_the_guide_repairs_it()
     all.start(2);
     let restoring = all.node(2).log("orders").keep(KEEP);
     let _right = all.on(2, async { restoring.restore().await.unwrap().fold::<First>().await.unwrap() });
+    vote(&mut all, 3);
     assert_eq!(compare(&mut all, 0, "stock"), [Same, Same]);
+}
+
+#[test]
+fn the_first_member_of_an_update_waits_for_those_that_have_no_snapshot() {
+    let mut all = Machines::new(&[""; 2]);
+    all.open(0..2, |log| log.replicas(2));
+    write(&mut all, 1, 1_000);
+    let [old, _other] = [0, 1].map(|host| open::<First>(&mut all, host).unwrap());
+    all.on(0, async move { old.close().await });
+    let _first = open::<Second>(&mut all, 0).unwrap();
+    all.run_for(secs(40));
+    all.crash(1);
+    all.start(1);
+    all.open([1], |log| log);
+    let _second = open::<Flawed>(&mut all, 1).unwrap();
+    assert_eq!(warnings::with("the state differs", || all.run_for(secs(200))).len(), 1);
+}
+
+/// It says that it is [`Second`], and applies nothing.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Flawed(u64);
+
+impl Fold for Flawed {
+    type Record = <Second as Fold>::Record;
+    const NAME: &'static str = Second::NAME;
+    const VERSION: u8 = Second::VERSION;
+    fn apply(&mut self, _: u64, _: Duration, _: Self::Record) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+#[test]
+fn comparisons_take_turns_and_one_that_is_given_up_has_none() {
+    let (mut all, _folds) = three();
+    all.world.disk(2, LOG).stall();
+    write(&mut all, 1, 1);
+    let mesh = all.node(3);
+    all.begin(3, async move {
+        let log = mesh.connect(id(0)).await.unwrap().log("orders");
+        rt::timeout(secs(20), log.compare("stock").within(secs(600))).await.unwrap_err()
+    });
+    all.run_for(secs(1));
+    let before = all.world.now();
+    compare(&mut all, 0, "stock");
+    assert!((78..82).contains(&(all.world.now() - before).as_secs()));
 }

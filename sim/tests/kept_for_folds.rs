@@ -305,7 +305,7 @@ fn a_member_with_a_full_disk_removes_what_a_fold_has_let_go() {
     // The fold stays open and gets no snapshot, so it holds the first record.
     all.world.disk(0, "node/net-logs/orders/fold-count").resize(0);
     all.on(0, async move {
-        let _count = log.fold::<Count>().await.expect("there is a state");
+        let count = log.fold::<Count>().await.expect("there is a state");
         rt::sleep(secs(1)).await;
         let waits = loop {
             let mut receipt = log.append(RECORD).expect("room in memory");
@@ -314,6 +314,7 @@ fn a_member_with_a_full_disk_removes_what_a_fold_has_let_go() {
             }
         };
         assert!(log.status().is_full);
+        drop(count);
         log.forget_fold(Count::NAME);
         waits.await.expect("it is committed");
     });

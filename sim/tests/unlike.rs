@@ -5,9 +5,11 @@ use std::sync::Arc;
 use std::task::{Context, Wake};
 
 use net_proto::storage::StoreOp;
+use net_sdk::db::NetDb;
 use net_sdk::fold::{FoldError, Folded};
+use net_sdk::log::{Entry, LogError, Start};
 use net_sdk::net::{Hosting, PollRequest};
-use net_sdk::{Net, Ticket, rt};
+use net_sdk::{Log, Net, Ticket, rt};
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
@@ -44,8 +46,14 @@ fn uneven(keep: u64) -> Machines {
 fn a_fold_that_comes_after_others_have_trimmed_outlives_its_member() {
     for keep in [1 << 30, u64::MAX] {
         let mut all = uneven(keep);
+        // It restarts before it has made the snapshot.
+        all.world.disk(0, format!("{LOG}/fold-count")).worsen(0, &DiskFault::Slow(100 * MS));
         let _first = open::<Tally<false>>(&mut all, 0).unwrap();
-        all.run_for(secs(1));
+        all.crash(0);
+        all.start(0);
+        all.open([0], |log| log.keep(keep));
+        let _again = open::<Tally<false>>(&mut all, 0).unwrap();
+        all.run_for(secs(30));
         all.crash(0);
         let second = open::<Tally<false>>(&mut all, 1).unwrap();
         assert_eq!(count(&mut all, 1, second), Ok(90));
@@ -56,7 +64,9 @@ fn a_fold_that_comes_after_others_have_trimmed_outlives_its_member() {
 fn a_fold_that_can_miss_records_waits_for_the_state_that_has_them() {
     let mut all = uneven(1 << 30);
     all.world.disk(0, format!("{LOG}/fold-count")).worsen(0, &DiskFault::Slow(secs(1)));
-    let _first = open::<Tally<true>>(&mut all, 0).unwrap();
+    let log = all.log(0);
+    let _first = all.begin(0, async move { log.fold::<Tally<true>>().await });
+    all.run_for(secs(1));
     let second = open::<Tally<true>>(&mut all, 1).unwrap();
     assert_eq!(count(&mut all, 1, second), Ok(90));
 }
@@ -88,12 +98,13 @@ fn what_is_open_on_the_member_itself_is_not_forgotten() {
     let mut all = Machines::new(&[""]);
     all.open([0], |log| log.replicas(1).keep(KEEP));
     let log = all.log(0);
-    let _plant = all.on(0, all.node(0).channel("plant").on(&log).open()).unwrap();
+    let plant = all.on(0, all.node(0).channel("plant").on(&log).open()).unwrap();
     let _count = open::<Tally<false>>(&mut all, 0).unwrap();
     let said = warnings::with("is not forgotten", || {
         all.on(0, async move {
             log.forget_events("plant");
             log.forget_fold("count");
+            drop(plant);
         });
         all.run_for(secs(10));
     });
@@ -180,5 +191,32 @@ fn who_gives_up_on_a_channel_without_a_majority_leaves_nothing_behind() {
         let task = Arc::new(Task);
         assert!(pin!(plant.stored()).poll(&mut Context::from_waker(&task.clone().into())).is_pending());
         assert_eq!(Arc::strong_count(&task), 1);
+    });
+}
+
+#[test]
+fn a_database_that_does_not_open_leaves_the_log_open_and_a_closed_log_has_no_current_state() {
+    let mut all = uneven(KEEP);
+    let (fold, log) = (open::<Tally<true>>(&mut all, 1).unwrap(), all.log(1));
+    all.on(1, async move {
+        assert!(matches!(NetDb::on(&log).await, Err(FoldError::Gap { .. })));
+        log.latest().await.unwrap();
+        log.close().await;
+    });
+    all.run_for(secs(1));
+    assert_eq!(count(&mut all, 1, fold), Err(LogError::Closed.into()));
+}
+
+#[test]
+fn the_last_snapshot_of_a_fold_does_not_undo_that_it_is_forgotten() {
+    Machines::new(&[""]).on(0, async {
+        let log = Log::folder("log").keep(KEEP).open().await.unwrap();
+        log.append("one").unwrap();
+        drop(log.fold::<Tally<false>>().await.unwrap());
+        log.forget_fold("count");
+        for _ in 0..72 {
+            log.append(vec![7; 1 << 20]).unwrap().await.unwrap();
+        }
+        assert!(matches!(log.tail(Start::At(1)).next().await, Ok(Entry::Lost { .. })));
     });
 }

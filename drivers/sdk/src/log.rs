@@ -113,6 +113,8 @@ pub(crate) struct Follower {
     pub running: Receiver<()>,
     /// The family and the type of its records, once it has appended one.
     pub appends: Option<(&'static str, TypeId)>,
+    /// It was forgotten while it wrote its last snapshot, and is to hold no records after that.
+    pub is_forgotten: bool,
     pub state: Weak<dyn Source>,
 }
 
@@ -256,6 +258,20 @@ impl Log {
     pub(crate) fn follower(&self, name: &str) -> Option<Follower> {
         let followers = self.followers.lock().unwrap_or_else(PoisonError::into_inner);
         followers.get(name).filter(|it| !it.wanted.is_closed() && !it.running.is_closed()).cloned()
+    }
+
+    /// Keeps the records from this position on for a fold, unless that was forgotten since it was opened.
+    pub(crate) fn hold_for(&self, fold: &str, from: Option<u64>) {
+        let followers = self.followers.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_forgotten = followers.get(fold).is_some_and(|it| it.is_forgotten);
+        self.inner.hold(&shelf::mark(fold), from.filter(|_| !is_forgotten));
+    }
+
+    /// It is forgotten.
+    pub(crate) fn let_go(&self, fold: &str) {
+        let mut followers = self.followers.lock().unwrap_or_else(PoisonError::into_inner);
+        followers.get_mut(fold).into_iter().for_each(|it| it.is_forgotten = true);
+        self.inner.hold(&shelf::mark(fold), None);
     }
 
     /// Notes which records a fold appends. `Err`: the name of an open one that appends others in the same family.

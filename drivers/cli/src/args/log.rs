@@ -54,6 +54,9 @@ pub struct LogCompare {
     /// The names of folds, such as `netdb`; without any, all that are open
     #[arg(value_name = "FOLD")]
     pub folds: Vec<String>,
+    /// Another order of the same values is no difference, as for states with a `HashSet`
+    #[arg(long)]
+    pub any_order: bool,
     #[command(flatten)]
     pub at: At,
 }

@@ -14,15 +14,15 @@ use crate::failure::{Code, Failure, Result};
 use crate::output::{Output, printable};
 use crate::visit;
 
-/// For one fold. Its member waits a minute for the others, and may lag itself.
-const PATIENCE: Duration = Duration::from_secs(300);
+/// For one fold. Its member waits up to a minute for each other one, and may lag itself.
+const PATIENCE: Duration = Duration::from_secs(900);
 
 /// The command. For each fold, the member compares that is furthest of those that have it open.
 pub async fn run(args: LogCompare, config: &Config, output: Output) -> Result<()> {
     let work = async |mesh: &Mesh| {
         let answers = survey(mesh, &args.name).await?;
         is_one(&answers)?;
-        let Some((_, status)) = best(&answers) else { return outcome(&[]) };
+        let Some((_, status)) = best(&answers) else { return outcome(&[], false) };
         let mut members =
             Vec::from_iter(answers.iter().filter(|(node, it)| !is_stranger(status, **node, it)));
         members.sort_by_key(|(_, it)| Reverse((it.stall().is_none(), it.committed)));
@@ -42,15 +42,22 @@ pub async fn run(args: LogCompare, config: &Config, output: Output) -> Result<()
                 all.push(Verdict::Unknown(why));
             }
         }
-        outcome(&all)
+        outcome(&all, args.any_order)
     };
     visit::ask(&args.at, config, output, work).await
 }
 
-fn outcome(all: &[Verdict]) -> Result<()> {
+fn outcome(all: &[Verdict], is_any_order: bool) -> Result<()> {
     if all.contains(&Verdict::Different) {
         return Err(Failure::new(Code::Differs, "the states of some members differ")
-            .remedy("choose the right one, and restore the others from its folder"));
+            .remedy("see \"When states differ\" in the guide of replicated logs"));
+    }
+    if all.contains(&Verdict::Reordered) && !is_any_order {
+        return Err(Failure::new(
+            Code::Differs,
+            "the states of some members differ in the order of their values",
+        )
+        .remedy("if that is only of a `HashSet`, say --any-order"));
     }
     let what = if !all.iter().all(|it| matches!(it, Verdict::Same | Verdict::Reordered | Verdict::Closed)) {
         "not all states could be compared"
@@ -88,8 +95,9 @@ mod tests {
     #[test]
     fn it_succeeds_only_if_something_was_compared_and_nothing_left_out() {
         use Verdict::{Closed, Different, Reordered, Same, Version};
-        let code = |all: &[Verdict]| outcome(all).err().map(|it| it.code);
+        let code = |all: &[Verdict]| outcome(all, true).err().map(|it| it.code);
         assert_eq!(code(&[Same, Reordered, Closed]), None);
+        assert!(outcome(&[Reordered], false).is_err());
         assert_eq!(code(&[Version(2), Different]), Some(Code::Differs));
         assert_eq!([code(&[]), code(&[Closed]), code(&[Same, Version(2)])], [Some(Code::Partial); 3]);
     }

@@ -203,15 +203,14 @@ impl Opening {
         }
         let ports = Port::<BusPlane>::new(&mesh.inner.builtin);
         let hosted = match &log {
-            Some(log) => log.keep_events(&mesh, &mesh.inner.channels, &name, hosting).await,
+            Some(log) => log.keep_events(&mesh, &mesh.inner.channels, &name, hosting).await.map(Some),
             None => match ports.call(|call| Command::Host { call, name: name.clone(), hosting }).await {
-                Ok(Event::Hosted { refused, .. }) => refused.map_or(Ok(()), |why| Err(Some(why))),
+                Ok(Event::Hosted { refused, .. }) => refused.map_or(Ok(None), |why| Err(Some(why))),
                 _ => Err(None),
             },
         };
-        if let Err(why) = hosted {
-            return Err(why.map_or(ChannelError::Shutdown, |why| ChannelError::Open { name, why }));
-        }
+        let refused = |why| ChannelError::Open { name: name.clone(), why };
+        let _in_log = hosted.map_err(|why| why.map_or(ChannelError::Shutdown, refused))?;
         let publisher = log.as_ref().map_or(mesh.id(), ReplicatedLog::publisher);
         let log = log.as_ref().map(ReplicatedLog::guarded_as);
         let is_replicated = log.is_some();
@@ -240,7 +239,7 @@ impl Opening {
         let weak = Arc::downgrade(&shared);
         told.intercept(move |event| acknowledges(&weak, event));
         _ = shared.watch.set(rt::spawn_on(runtime, watch_link(Arc::downgrade(&shared), told)));
-        let channel = Channel { open: Arc::new(Open { shared, turn: Turn::default() }) };
+        let channel = Channel { open: Arc::new(Open { shared, turn: Turn::default(), _in_log }) };
         let shared = &channel.open.shared;
         if is_replicated {
             return Ok(channel);
@@ -281,6 +280,7 @@ pub struct Channel {
 struct Open {
     shared: Arc<Shared>,
     turn: Turn,
+    _in_log: Option<crate::log::shelf::Handle>,
 }
 
 impl fmt::Debug for Channel {

@@ -208,8 +208,8 @@ impl NetDb {
     }
 
     /// The database that this log has, such as a [replicated](crate::Mesh::log) one: then all of its members have the same tasks and
-    /// memories, though a change may be seen a moment later at the others. Closing the database closes the log, and so does an error, unless
-    /// it is [`FoldError::InUse`].
+    /// memories, though a change may be seen a moment later at the others. [`Self::close`] closes the log, too: to go on with that, drop the database.
+    /// An error closes a log that is not replicated, unless it is [`FoldError::InUse`].
     pub async fn on(log: &Log) -> Result<Self, FoldError> {
         Self::of(log.clone()).await
     }
@@ -223,6 +223,8 @@ impl NetDb {
             }
             // The database that is open needs its log.
             Err(why @ FoldError::InUse { .. }) => Err(why),
+            // The others may need its vote.
+            Err(why) if log.shelf().is_some() => Err(why),
             Err(why) => {
                 // Whoever mends it wants to try again.
                 log.close().await;

@@ -61,6 +61,11 @@ impl Parts {
     fn of_variant(index: u32) -> Self {
         Self { all: Digest::word(index.into()), ..Self::default() }
     }
+
+    /// Without that a sum of one part would look like a key, and `{a: [b]}` like `{b: [a]}`.
+    const fn sealed(self) -> Digest {
+        Digest::word(0).then(self.all)
+    }
 }
 
 macro_rules! words {
@@ -193,7 +198,7 @@ impl ser::SerializeSeq for Parts {
     }
 
     fn end(self) -> Result<Digest, Error> {
-        Ok(self.all)
+        Ok(self.sealed())
     }
 }
 
@@ -212,7 +217,7 @@ impl ser::SerializeMap for Parts {
     }
 
     fn end(self) -> Result<Digest, Error> {
-        Ok(self.all)
+        Ok(self.sealed())
     }
 }
 
@@ -278,6 +283,7 @@ mod tests {
         ]);
         all_differ(&[("", ""), ("\0", ""), ("", "\0"), ("ab", "c"), ("a", "bc"), ("ba", "c")]);
         all_differ(&[None, Some(None), Some(Some(Ok(0))), Some(Some(Err(0)))]);
+        all_differ(&[[(3, vec![9])], [(9, vec![3])]].map(BTreeMap::from));
         all_differ(&[0, 1, 1_i128 << 64, -1]);
     }
 
@@ -285,6 +291,6 @@ mod tests {
     #[test]
     fn it_is_as_the_page_says() {
         let digest = of((-1_i8, "two pumps", vec![Some(0.5), None], BTreeMap::from([(7_u32, true)])));
-        assert_eq!(digest, Digest { ordered: 0xc3a8_0ad6_c312_d291, unordered: 0x81c8_7b28_a483_5421 });
+        assert_eq!(digest, Digest { ordered: 0x78ad_ca45_eba5_76e0, unordered: 0x0407_bcb6_2cb6_0eba });
     }
 }

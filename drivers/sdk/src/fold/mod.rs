@@ -76,7 +76,7 @@ use net_shell::wait;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::log::shelf::{Ask, mark};
+use crate::log::shelf::Ask;
 use crate::log::{Follower, Gone, Log, LogError, Receipt};
 use crate::rt;
 
@@ -286,6 +286,8 @@ struct Shared<F> {
     log: Log,
     news: Mutex<News<F>>,
     turn: wait::Turn,
+    /// Held while the state is hashed for another member.
+    hashing: async_lock::Mutex<()>,
 }
 
 impl<F> Shared<F> {
@@ -357,6 +359,8 @@ struct Handle<F> {
     shared: Arc<Shared<F>>,
     /// The fold ends when this is closed, or gone.
     life: Sender<()>,
+    /// So that it does not look closed when the fold has ended by itself.
+    _wanted: Receiver<()>,
     /// The log knows which type of records it appends.
     has_claimed: AtomicBool,
 }
@@ -396,9 +400,10 @@ impl Log {
         let (alive, running) = async_channel::bounded(1);
         let (tells, told) = async_channel::bounded(1);
         let news = Mutex::new(News { now: None, end: None, tells, told });
-        let shared = Arc::new(Shared { log: self.clone(), news, turn: wait::Turn::default() });
+        let shared =
+            Arc::new(Shared { log: self.clone(), news, turn: wait::Turn::default(), hashing: ().into() });
         let state = Arc::downgrade(&shared);
-        let follower = Follower { wanted, running, appends: None, state };
+        let follower = Follower { wanted, running, appends: None, is_forgotten: false, state };
         while let Err(earlier) = self.follow(F::NAME, &follower) {
             if !earlier.wanted.is_closed() {
                 return Err(FoldError::InUse { name: F::NAME });
@@ -406,9 +411,16 @@ impl Log {
             // It writes its last snapshot.
             _ = earlier.running.recv().await;
         }
-        let task = Task::new(shared.clone(), runtime.clone(), follower.wanted, alive);
+        let task = Task::new(shared.clone(), runtime.clone(), follower.wanted.clone(), alive);
         drop(rt::spawn_on(runtime, task.run()));
-        Ok(Folded { handle: Arc::new(Handle { shared, life, has_claimed: AtomicBool::new(false) }) })
+        Ok(Folded {
+            handle: Arc::new(Handle {
+                shared,
+                life,
+                _wanted: follower.wanted,
+                has_claimed: AtomicBool::new(false),
+            }),
+        })
     }
 
     /// Keeps no more records for the fold with this [name](Fold::NAME), which is not used any more. Should it be opened again, it may find
@@ -417,11 +429,11 @@ impl Log {
     /// It also comes back if a member has a snapshot with records that this copy lacks, so wait for `latest` first.
     /// While it is open on this node, this only warns.
     pub fn forget_fold(&self, name: &str) {
-        if self.follower(name).is_some() {
+        if self.follower(name).is_some() || self.shelf().is_some_and(|shelf| shelf.has_handle(name)) {
             return tracing::warn!(fold = name, "a fold is not forgotten, as it is open: close it first");
         }
         self.shelf().inspect(|shelf| shelf.ask(Ask::Forget(name.into(), self.inner().reached())));
-        self.inner().hold(&mark(name), None);
+        self.let_go(name);
     }
 }
 
@@ -494,13 +506,14 @@ impl<F: Fold> Folded<F> {
     /// The state as it is now. Waits at most for a moment, or while the state is computed again after a panic. Dropping the future has no
     /// effect.
     ///
-    /// If an error has ended the fold, and the log may have gone on, this gives that error: open the fold again, and before it a log that has
-    /// failed. [`Self::through`] and [`Self::save`] still have the last state.
+    /// If the fold has ended without [`Self::close`] while its log may go on, as a replicated one does elsewhere, this fails: open both again.
+    /// [`Self::through`] and [`Self::save`] still have the last state.
     pub async fn read(&self) -> Result<State<F>, FoldError> {
         let state = self.after(0).await?;
-        let end = self.handle.shared.news().end.clone().filter(|end| *end != LogError::Closed.into());
-        let may_be_stale = || self.log().shelf().is_some() || state.through() < self.log().last();
-        end.filter(|_| may_be_stale()).map_or(Ok(state), Err)
+        let end = self.handle.shared.news().end.clone().filter(|_| !self.handle.life.is_closed());
+        let is_behind =
+            |end: &FoldError| *end != LogError::Closed.into() && state.through() < self.log().last();
+        end.filter(|end| self.log().shelf().is_some() || is_behind(end)).map_or(Ok(state), Err)
     }
 
     /// The state once it has the record at this position: your own, if you wait for its receipt first. Fails with [`FoldError::Skipped`] if

@@ -1,5 +1,5 @@
 //! What a member says of its state, and what another one makes of that. They are seldom at one position, so the one that asks takes a copy
-//! of its own state first, and brings that to where each of the others was.
+//! of its own state first, and brings that to where the other was.
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::rt;
 pub enum Verdict {
     /// Serde is shown the same values.
     Same,
-    /// It is, but some sequence has another order. That is usual with a `HashSet`, and a difference in a `Vec`.
+    /// It is, but some sequence has another order. That is usual with a `HashSet`, and a difference in a `Vec`, also one of bytes.
     Reordered,
     /// The same records have given different states.
     Different,
@@ -63,22 +63,20 @@ pub(crate) trait Source: Send + Sync {
     fn reference(self: Arc<Self>) -> BoxFuture<'static, Result<Box<dyn Reference>, FoldError>>;
 }
 
-/// With which the states of others are compared, in the order of their positions.
+/// With which the state of another member is compared.
 pub(crate) trait Reference: Send {
     /// The first position at which it can.
     fn through(&self) -> u64;
 
     /// Waits until this member has come as far as the other.
-    fn judge(self: Box<Self>, theirs: Sample) -> BoxFuture<'static, Result<Judged, FoldError>>;
+    fn judge(self: Box<Self>, theirs: Sample) -> BoxFuture<'static, Result<Verdict, FoldError>>;
 }
-
-/// With the reference, for the next one.
-type Judged = (Verdict, Box<dyn Reference>);
 
 impl<F: Fold> Source for Shared<F> {
     fn sample(&self, from: u64) -> BoxFuture<'_, Result<Sample, FoldError>> {
         Box::pin(async move {
             reach(&self.log, from).await?;
+            let _turn = self.hashing.lock().await;
             let state = self.through(from).await?;
             // No reader sees the records in between.
             let through = state.through().max(from);
@@ -97,10 +95,10 @@ impl<F: Fold> Reference for Replay<F> {
         self.own.progress.through()
     }
 
-    fn judge(mut self: Box<Self>, theirs: Sample) -> BoxFuture<'static, Result<Judged, FoldError>> {
+    fn judge(mut self: Box<Self>, theirs: Sample) -> BoxFuture<'static, Result<Verdict, FoldError>> {
         Box::pin(async move {
             if theirs.version != F::VERSION {
-                return Ok((Verdict::Version(theirs.version), self as Box<dyn Reference>));
+                return Ok(Verdict::Version(theirs.version));
             }
             reach(&self.shared.log, theirs.through).await?;
             let (limit, mut steps) = (theirs.through.min(self.shared.log.last()), 0);
@@ -111,13 +109,12 @@ impl<F: Fold> Reference for Replay<F> {
                     give_way().await;
                 }
             }
-            let (own, replay) = hash(move || Ok((Digest::of(&self.own.state)?, self))).await?;
-            let verdict = match theirs.digest {
+            let own = hash(move || Digest::of(&self.own.state)).await?;
+            Ok(match theirs.digest {
                 digest if digest == own => Verdict::Same,
                 digest if digest.unordered == own.unordered => Verdict::Reordered,
                 _ => Verdict::Different,
-            };
-            Ok((verdict, replay as Box<dyn Reference>))
+            })
         })
     }
 }

@@ -21,7 +21,7 @@ use net_shell::runtime::Runtime;
 
 use super::record::decode;
 use super::{Fold, FoldError, Held, Lock, Shared, files, last_words};
-use crate::log::shelf::{Ask, InUse, Shortage, mark};
+use crate::log::shelf::{Ask, InUse, Shortage};
 use crate::log::{Entry, Gone, LogError, Start, Tail};
 use crate::rt;
 
@@ -374,7 +374,7 @@ impl<F: Fold> Task<F> {
 
     /// From where on the log has to keep its records.
     fn hold(&self, from: Option<u64>) {
-        self.shared.log.inner().hold(&mark(F::NAME), from);
+        self.shared.log.hold_for(F::NAME, from);
     }
 
     /// Applies what came, for as long as readers may wait; how far the state goes then.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::future::pending;
 use std::ops::Range;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
@@ -22,8 +22,6 @@ use crate::rt;
 const AGAIN: Duration = Duration::from_millis(500);
 /// Between the snapshots for a member that stays full: at first, and at most.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(240));
-/// So many times [`AGAIN`] a fold may take to end after it was dropped.
-const CLOSING: u32 = 10;
 
 /// What a fold wants, beginning with its name; or an operator.
 #[derive(Debug)]
@@ -33,7 +31,7 @@ pub(crate) enum Ask {
     Need(String, Sender<()>),
     /// The channel gets something if the log has room for such a fold, and has never had one; else it is closed.
     IsNew(String, Sender<()>),
-    /// It needs none any more, unless a member has it open; the log ends at this position.
+    /// It needs none any more, unless another member has it open; the log ends at this position.
     Forget(String, u64),
     /// Others may have this snapshot. The channel is closed when it is durable, or of no use; a message says: not now.
     /// True: a caller waits for it, so it is not held back for a member.
@@ -69,7 +67,11 @@ pub(crate) struct Shelf {
     pub every: Option<u64>,
     /// The folds that are open on this node, each as often as it is.
     pub open: Arc<Mutex<Vec<String>>>,
-    /// Their versions.
+    /// Those of events that the program has not dropped. They stay open a little longer.
+    pub handles: Arc<Mutex<Vec<Weak<str>>>>,
+    /// Held by who compares a state, as that takes a copy of it.
+    pub comparing: Arc<async_lock::Mutex<()>>,
+    /// The versions of the folds.
     pub programs: Arc<Mutex<Programs>>,
     /// Bytes of the snapshots that this copy holds, of all folds.
     pub bytes: Arc<AtomicU64>,
@@ -86,6 +88,9 @@ pub(crate) struct Shelf {
     /// The folds of which this copy holds a whole snapshot.
     pub whole: Arc<Mutex<Vec<String>>>,
 }
+
+/// See [`Shelf::handle`].
+pub(crate) type Handle = Arc<str>;
 
 /// Has something while a fold is to make a snapshot out of turn, and has not begun.
 type Call = (Sender<()>, Receiver<()>);
@@ -250,15 +255,18 @@ impl Shelf {
         }
     }
 
-    /// [`Ask::Forget`] for a fold that is open here, but may have been dropped just now.
-    pub async fn forget_once_closed(self, name: String, last: u64) {
-        for _ in 0..CLOSING {
-            rt::sleep(AGAIN).await;
-            if !self.is_open(&name) {
-                return self.ask(Ask::Forget(name, last));
-            }
-        }
-        tracing::warn!(fold = %name, "a fold is not forgotten, as it is open: close it first");
+    /// The program has a handle of these events, or is about to, for as long as it keeps this.
+    pub fn handle(&self, name: &str) -> Handle {
+        let mut handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
+        handles.retain(|it| it.strong_count() > 0);
+        let handle = Handle::from(name);
+        handles.push(Arc::downgrade(&handle));
+        handle
+    }
+
+    pub fn has_handle(&self, name: &str) -> bool {
+        let handles = self.handles.lock().unwrap_or_else(PoisonError::into_inner);
+        handles.iter().filter_map(Weak::upgrade).any(|it| *it == *name)
     }
 
     pub fn ask(&self, ask: Ask) {

@@ -62,7 +62,7 @@ impl Mesh {
         match ports.call(host).await {
             Ok(Event::Hosted { refused: None, .. }) => {
                 self.inner.keeps.change(name, 0, true);
-                Ok(EventHost { mesh: self.clone(), ports, name: name.into() })
+                Ok(EventHost { mesh: self.clone(), ports, name: name.into(), _in_log: None })
             }
             Ok(Event::Hosted { refused: Some(why), .. }) => Err(SdkError::Host(why)),
             _ => Err(SdkError::Shutdown),
@@ -95,8 +95,13 @@ impl Mesh {
             return Err(SdkError::Host(Why::Exists));
         }
         let kept = log.keep_events(self, &self.inner.keeps, name, hosting).await;
-        kept.map_err(|why| why.map_or(SdkError::Shutdown, SdkError::Host))?;
-        Ok(EventHost { mesh: self.clone(), ports: Ports::new(&self.inner.builtin), name: name.into() })
+        let _in_log = Some(kept.map_err(|why| why.map_or(SdkError::Shutdown, SdkError::Host))?);
+        Ok(EventHost {
+            mesh: self.clone(),
+            ports: Ports::new(&self.inner.builtin),
+            name: name.into(),
+            _in_log,
+        })
     }
 }
 
@@ -107,6 +112,7 @@ pub struct EventHost {
     mesh: Mesh,
     ports: Ports,
     name: String,
+    _in_log: Option<crate::log::shelf::Handle>,
 }
 
 impl fmt::Debug for EventHost {

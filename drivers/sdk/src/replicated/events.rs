@@ -19,7 +19,7 @@ use super::backlog::Backlog;
 use super::checkpoint::Checkpoint;
 use super::mark::{Mark, Server, major};
 use super::{LONG, ReplicatedLog, pause};
-use crate::log::shelf::{InUse, Shelf, Shortage};
+use crate::log::shelf::{Handle, InUse, Shelf, Shortage};
 use crate::log::{Entry, Gone, LogError, Start, Tail};
 use crate::offers::Offers;
 use crate::port::{Events, Port};
@@ -278,9 +278,10 @@ impl ReplicatedLog {
         offers: &Arc<Offers>,
         name: &str,
         hosting: Hosting,
-    ) -> Result<(), Option<Why>> {
+    ) -> Result<Handle, Option<Why>> {
         let checkpoint = Checkpoint::of(self, &Image::fold(name), &hosting);
         let mut keeper = self.keeper(mesh, offers, name, hosting).await?;
+        let handle = keeper.shelf.handle(&keeper.fold);
         let backlog = Backlog::open(self, &keeper.shelf, name).await;
         let mut reading = Reading {
             tail: self.tail(Start::At(1)),
@@ -298,7 +299,7 @@ impl ReplicatedLog {
         }
         keeper.is_opening = false;
         drop(rt::spawn_on(mesh.rt(), keeper.run(reading, backlog)));
-        Ok(())
+        Ok(handle)
     }
 }
 

@@ -27,7 +27,8 @@ impl ReplicatedLogBuilder {
     /// As [`Self::open`], for a folder that was put back from a backup, or with a machine's snapshot; also one of another member. It becomes
     /// a new copy with the records that it has, and has no vote until it has caught up: the old one made promises that it has forgotten.
     ///
-    /// `Ok`: the others have taken it in, and from now on it is opened as any other. It waits for a majority of the voters without this one.
+    /// `Ok`: the others have taken it in, and from now on it is opened as any other. Its vote may take longer: see that it is among the
+    /// voters again before you restore another copy. It waits for a majority of the voters without this one.
     /// If there will be none, [`Self::recover`] is the way out. If the future is dropped, or the program ends before, call it again.
     ///
     /// A backup in which this node is the only voter waits 30 s for a leader, as the log may have got other voters since. Then it fails with

@@ -13,7 +13,7 @@ use net_shell::log::{Group, record_value};
 use serde::{Deserialize, Serialize};
 
 use super::records::{self, Asked, PAGE, Piece};
-use super::{AGAIN, MAX_NAME, ReplicatedLog, pause};
+use super::{AGAIN, MAX_NAME, ReplicatedLog, compare, pause};
 use crate::call::Portion;
 use crate::fold::sample::Sample;
 use crate::fold::{Fold, Verdict};
@@ -47,6 +47,17 @@ pub(super) enum Order {
     Version(Question),
     /// A snapshot of this fold in this version, as soon as no greater one runs.
     Older(String, u8),
+    /// Of the state of this fold, at this position or behind it.
+    Sample(String, u64),
+    Compare(String),
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Answer {
+    Status(Box<Status>),
+    Sample(Option<Sample>),
+    Verdicts(Option<Vec<(EntityId, Verdict)>>),
 }
 
 impl Peer {
@@ -112,13 +123,13 @@ impl RemoteLog {
         self.ask(&Order::Snapshot(fold.into(), positions.clone(), lost.clone()))
     }
 
-    /// As [`ReplicatedLog::compare`] at that node. Give it more than a minute if members may lag.
+    /// As [`ReplicatedLog::compare`] at that node. Give it a minute more for each member that may lag.
     pub fn compare(&self, fold: &str) -> Call<Option<Vec<(EntityId, Verdict)>>> {
-        self.peer.call(RECORDS, &(&self.name, Asked::Compare(fold.into())))
+        self.peer.call(SERVICE, &(&self.name, Order::Compare(fold.into())))
     }
 
     pub(super) fn sample(&self, fold: &str, from: u64) -> Call<Option<Sample>> {
-        self.peer.call(RECORDS, &(&self.name, Asked::Sample(fold.into(), from)))
+        self.peer.call(SERVICE, &(&self.name, Order::Sample(fold.into(), from)))
     }
 
     /// As [`Log::append_all`](crate::Log::append_all) at that node; the answer is the position of the last record. It takes the right to [`Write`](Right::Write) the
@@ -259,15 +270,19 @@ async fn admit(mesh: Mesh, by: EntityId, name: &str, right: Option<Right>) -> Re
     open(&mesh, name).ok_or_else(|| Refused::new("this node does not have that log open"))
 }
 
-async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<Status, Refused> {
+async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<Answer, Refused> {
     let right = matches!(order, Order::Recover).then_some(Right::Force);
     let log = admit(mesh, by, &name, right).await?;
-    if !matches!(order, Order::Status | Order::Snapshot(..) | Order::Version(..) | Order::Older(..)) {
+    if matches!(order, Order::Elect(_) | Order::Prefer(_) | Order::Members(_) | Order::Recover) {
         tracing::info!(log = %name, %by, ?order, "an operator asks for a change of a replicated log");
     }
     let Some(shelf) = log.shelf() else { return Err(Refused::new("the log has ended")) };
     match order {
         Order::Status => {}
+        Order::Sample(fold, from) => {
+            return Ok(Answer::Sample(compare::sample(log, &fold, from).await.transpose()?));
+        }
+        Order::Compare(fold) => return Ok(Answer::Verdicts(compare::compare(log, &fold, &[]).await)),
         Order::Elect(node) => log.elect(node).await?,
         Order::Prefer(node) => log.prefer(node).await?,
         Order::Members(voters) => log.members(voters).await?,
@@ -288,7 +303,7 @@ async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<St
             }
         }
     }
-    Ok(log.status())
+    Ok(Answer::Status(log.status().into()))
 }
 
 async fn recover(ReplicatedLog { log, group, mesh }: &ReplicatedLog, by: EntityId) -> Result<(), Refused> {

@@ -8,11 +8,9 @@ use net_proto::time::{Instant, nanos};
 use net_shell::log::Group;
 use serde::{Deserialize, Serialize};
 
-use super::{RemoteLog, ReplicatedLog, compare, pause};
-use crate::fold::Verdict;
-use crate::fold::sample::Sample;
+use super::{RemoteLog, ReplicatedLog, pause};
 use crate::log::{AppendName, Entry, Gone, LogError, Record, Start, Tail, are_no_events};
-use crate::{EntityId, Refused, rt};
+use crate::{Refused, rt};
 
 /// An answer ends when its records have the bytes that were asked for, or so many, with so many for each,
 pub(super) const PAGE: usize = 256 << 10;
@@ -32,9 +30,6 @@ pub(super) enum Asked {
     Once(AppendName, Vec<Vec<u8>>),
     /// Of this fold, from this byte on, at most so many.
     Snapshot(String, u64, usize),
-    /// Of the state of this fold, at this position or behind it.
-    Sample(String, u64),
-    Compare(String),
 }
 
 impl Asked {
@@ -43,16 +38,12 @@ impl Asked {
         match self {
             Self::Last | Self::Read(..) | Self::Snapshot(..) => true,
             Self::Append(records) => records.is_empty(),
-            Self::Latest | Self::Name | Self::Once(..) | Self::Sample(..) | Self::Compare(_) => false,
+            Self::Latest | Self::Name | Self::Once(..) => false,
         }
     }
 
     pub const fn right(&self) -> Right {
-        match self {
-            Self::Append(_) | Self::Name | Self::Once(..) => Right::Write,
-            Self::Last | Self::Latest | Self::Read(..) | Self::Snapshot(..) => Right::Read,
-            Self::Sample(..) | Self::Compare(_) => Right::Host,
-        }
+        if matches!(self, Self::Append(_) | Self::Name | Self::Once(..)) { Right::Write } else { Right::Read }
     }
 }
 
@@ -63,8 +54,6 @@ pub(super) enum Answer {
     Name(AppendName),
     Entries(Vec<Told>),
     Piece(Option<Piece>),
-    Sample(Option<Sample>),
-    Verdicts(Option<Vec<(EntityId, Verdict)>>),
 }
 
 /// Bytes of a snapshot; none behind its end. Equal states need not have equal bytes, so its position would not tell it from others.
@@ -136,14 +125,6 @@ pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> 
             let piece =
                 piece.map(|(blob, bytes)| bytes.map(|bytes| Piece { blob, bytes }).ok_or_else(unread));
             Answer::Piece(piece.transpose()?)
-        }
-        Asked::Sample(fold, from) => {
-            let sample = rt::timeout(until.since(rt::now()), compare::sample(log, &fold, from)).await;
-            Answer::Sample(sample.map_err(|_| Refused::ended())?.transpose()?)
-        }
-        Asked::Compare(fold) => {
-            let verdicts = rt::timeout(until.since(rt::now()), compare::compare(log, &fold)).await;
-            Answer::Verdicts(verdicts.map_err(|_| Refused::ended())?)
         }
         Asked::Append(records) => {
             are_no_events(&records)?;

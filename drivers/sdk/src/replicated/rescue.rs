@@ -20,6 +20,8 @@ const MAKING: Duration = Duration::from_secs(120);
 const OPENING: Duration = Duration::from_secs(3);
 /// Between two such rounds.
 const AGAIN: Duration = Duration::from_secs(1);
+/// And at most, between those that do not end.
+const SELDOM: Duration = Duration::from_secs(60);
 /// So long after it has said that it holds one, this copy has heard the same by its own link.
 const TELLING: Duration = Duration::from_secs(30);
 
@@ -43,7 +45,7 @@ impl Rescue {
         let (mesh, group, lost) = (mesh.clone(), shelf.group.clone(), shelf.losses(fold));
         let (fold, (is_asking, asking)) = (fold.to_string(), async_channel::bounded(1));
         let task = rt::spawn(async move {
-            tracing::warn!(%fold, ?positions, "records are gone, and no snapshot has them: the members that compute this state are asked for one");
+            tracing::warn!(%fold, ?positions, "no voter has a record any more: the members that compute this state are asked for it");
             let mut until = last.filter(|last| rt::now() < *last + OPENING);
             loop {
                 let answers = round(&mesh, &group, (&fold, &positions), &lost).await;
@@ -63,6 +65,41 @@ impl Rescue {
         Self { task, asking }
     }
 
+    /// For a fold here that lacks records which were removed before any member had a snapshot. Nobody is waited for who is away.
+    pub fn once(mesh: &Mesh, shelf: &Shelf, (fold, positions): (&str, Range<u64>)) -> Self {
+        let (mesh, group, lost, fold) =
+            (mesh.clone(), shelf.group.clone(), shelf.losses(fold), fold.to_string());
+        Self::spawn(async move {
+            if round(&mesh, &group, (&fold, &positions), &lost).await.contains(&Answer::Yes) {
+                rt::sleep(TELLING).await;
+            }
+        })
+    }
+
+    /// For the copy itself, in the same case: else the state would be on one disk. It does not end.
+    pub fn lasting(mesh: &Mesh, group: &Group, fold: &str) -> Self {
+        let (mesh, group, fold) = (mesh.clone(), group.clone(), fold.to_string());
+        Self::spawn(async move {
+            let mut pause = AGAIN;
+            loop {
+                if group.is_open_elsewhere(&fold) {
+                    round(&mesh, &group, (&fold, &(1..group.gone() + 1)), &Losses::default()).await;
+                }
+                rt::sleep(pause).await;
+                pause = SELDOM.min(pause * 2);
+            }
+        })
+    }
+
+    fn spawn(work: impl Future<Output = ()> + Send + 'static) -> Self {
+        let (is_asking, asking) = async_channel::bounded(1);
+        let task = rt::spawn(async move {
+            work.await;
+            drop(is_asking);
+        });
+        Self { task, asking }
+    }
+
     /// Whether nothing comes of it any more that is not offered by now.
     pub fn is_over(&self) -> bool {
         self.asking.is_closed()
@@ -73,11 +110,6 @@ impl Drop for Rescue {
     fn drop(&mut self) {
         self.task.abort();
     }
-}
-
-/// Asks once, for a fold of which this copy hears only after it has removed records.
-pub(super) async fn make_up(mesh: Mesh, group: Group, fold: String) {
-    round(&mesh, &group, (&fold, &(1..group.gone() + 1)), &Losses::default()).await;
 }
 
 async fn round(mesh: &Mesh, group: &Group, wished: (&str, &Range<u64>), lost: &Losses) -> Vec<Answer> {

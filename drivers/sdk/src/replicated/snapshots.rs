@@ -23,7 +23,7 @@ use net_shell::storage::state::StateError;
 
 use super::compare::after_update;
 use super::operator::Order;
-use super::rescue::{self, Rescue};
+use super::rescue::Rescue;
 use super::store::{Store, list_of};
 use super::versions::{Inquiry, Lack, Origin, ask_all};
 use crate::blob::{EVENTS, On};
@@ -52,12 +52,15 @@ const EMPTY: &str = "this copy has never had a record: recover the log on a node
 pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping: Keeping) -> Shelf {
     let ((asks, asked), (tells, told)) = (async_channel::unbounded(), async_channel::unbounded());
     let every = keeping.trims().then(|| keeping.sizes().file);
-    let (open, programs, bytes, at_leader, turns, calls, wishes, lacks, whole) = Default::default();
+    let (open, handles, comparing, programs, bytes, at_leader, turns, calls, wishes, lacks, whole) =
+        Default::default();
     let shelf = Shelf {
         asks,
         group: group.clone(),
         every,
         open,
+        handles,
+        comparing,
         programs,
         bytes,
         at_leader,
@@ -86,6 +89,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         offers: Offers::new(),
         own: Vec::new(),
         loads: Vec::new(),
+        late: BTreeMap::new(),
         in_vain: BTreeMap::new(),
         is_refused: false,
     };
@@ -261,6 +265,8 @@ struct Keeper {
     /// That this node's folds are needed, or forgotten, until the folder says so.
     own: Vec<Saved>,
     loads: Vec<Load>,
+    /// See [`Self::make_up`].
+    late: BTreeMap<String, Rescue>,
     /// By the name of the fold: when all members last said that their states lack a record.
     in_vain: BTreeMap<String, rt::Instant>,
     /// The disk has refused a snapshot, and no other was tried since.
@@ -500,9 +506,6 @@ impl Keeper {
                 if self.group.is_open_elsewhere(&name) && !net_proto::planted!(ForgottenInUse) =>
             {
                 tracing::warn!(fold = %name, "a fold is not forgotten, as another member has it open: close it there first");
-            }
-            Ask::Forget(name, last) if self.shelf.is_open(&name) => {
-                drop(rt::spawn(self.shelf.clone().forget_once_closed(name, last)));
             }
             Ask::Forget(name, last) if Saved::is_name(&name) => {
                 let through = self.held(&name).map_or(0, |held| held.through).max(last);
@@ -786,13 +789,11 @@ impl Keeper {
         for saved in notes {
             if self.is_better(&saved) {
                 self.store.write(&saved, Vec::new()).await?;
-                self.replace(saved.clone(), None).await;
-                if self.is_late(&saved.name) && !self.fetching.contains_key(&saved.name) {
-                    drop(rt::spawn(rescue::make_up(self.mesh.clone(), self.group.clone(), saved.name)));
-                }
+                self.replace(saved, None).await;
             }
         }
         self.own.clear();
+        self.make_up();
         answered
     }
 
@@ -858,29 +859,37 @@ impl Keeper {
         result
     }
 
-    /// Whether another member computes a fold for which this copy has neither all records nor a snapshot.
-    fn is_late(&self, name: &str) -> bool {
-        self.held(name).is_some_and(|held| held.form == Form::Needed)
-            && self.group.gone() > 0
-            && self.group.is_open_elsewhere(name)
+    /// Asks for a snapshot of each fold of which this copy has none, nor all records.
+    fn make_up(&mut self) {
+        let mut before = mem::take(&mut self.late);
+        for (name, (held, _)) in &self.held {
+            if held.form == Form::Needed && !self.fetching.contains_key(name) && self.group.gone() > 0 {
+                let rescue =
+                    before.remove(name).unwrap_or_else(|| Rescue::lasting(&self.mesh, &self.group, name));
+                self.late.insert(name.clone(), rescue);
+            }
+        }
     }
 
     /// Whether another member may still make a snapshot with the records that a fold lacks. The first call asks for it.
     fn may_be_made(&self, load: &mut Load) -> bool {
-        let (positions, last) = match load.lacks.clone() {
-            Some((positions, Gone::Damaged)) => (positions, self.in_vain.get(&load.name).copied()),
-            // Nobody needs time to open it.
-            Some((positions, _)) if self.is_late(&load.name) => (positions, Some(rt::now())),
-            _ => return false,
-        };
-        let Status { members, folds, .. } = self.group.status();
-        let may_be_open =
-            self.group.is_open_elsewhere(&load.name) || members.len() > 1 && folds.contains(&load.name);
-        if load.rescue.is_none() && may_be_open {
-            let (name, tells) = (load.name.clone(), self.tells.clone());
-            let in_vain = move || _ = tells.try_send(News::InVain(name));
-            load.rescue =
-                Some(Rescue::begin(&self.mesh, &self.shelf, (&load.name, positions), last, in_vain));
+        let (name, Status { members, folds, .. }) = (load.name.as_str(), self.group.status());
+        let is_open = self.group.is_open_elsewhere(name);
+        // Events need no records from before their name.
+        let is_late = self.held(name).is_none_or(|held| held.covers() == 0) && !self.shelf.has_handle(name);
+        match load.lacks.clone().filter(|_| load.rescue.is_none()) {
+            Some((positions, Gone::Damaged))
+                if is_open || members.len() > 1 && folds.contains(&load.name) =>
+            {
+                let (fold, tells) = (load.name.clone(), self.tells.clone());
+                let in_vain = move || _ = tells.try_send(News::InVain(fold));
+                let last = self.in_vain.get(name).copied();
+                load.rescue = Some(Rescue::begin(&self.mesh, &self.shelf, (name, positions), last, in_vain));
+            }
+            Some((positions, _)) if is_open && is_late => {
+                load.rescue = Some(Rescue::once(&self.mesh, &self.shelf, (name, positions)));
+            }
+            _ => {}
         }
         load.rescue.as_ref().is_some_and(|rescue| !rescue.is_over())
     }

@@ -9,7 +9,7 @@ use super::{AGAIN, Batch, Stop, Task, can_miss, state};
 use crate::fold::files::Label;
 use crate::fold::{Fold, files, restored};
 use crate::log::losses::Losses;
-use crate::log::shelf::{Ask, Shelf, mark};
+use crate::log::shelf::{Ask, Shelf};
 use crate::log::{Entry, Gone, Start};
 use crate::rt;
 
@@ -68,7 +68,7 @@ impl<F: Fold> Task<F> {
                 return shelf.group.until(|_| true).await.map(|_| None);
             };
             // The copy may have no room for all the records up to there. After a crash it has this snapshot, or a newer one.
-            log.inner().hold(&mark(F::NAME), Some(progress.next()));
+            log.hold_for(F::NAME, Some(progress.next()));
             // No state is ahead of its log: after a crash its own snapshot would be taken for a sign of damage.
             let mut tail = log.tail(Start::At(progress.through()));
             while log.inner().reached() < progress.through() {
