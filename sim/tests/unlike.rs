@@ -84,7 +84,7 @@ fn a_member_with_fewer_shards_keeps_the_events_that_another_has_confirmed() {
         [0, 1].map(|host| Net::builder().shards(4).mesh(&all.node(host), "readings", Vec::<Ticket>::new()));
     all.on(0, async move {
         let bus = writer.build().await.unwrap();
-        (0..40).for_each(|key| _ = bus.emit_keyed(&key.to_string(), b"1").unwrap());
+        (0..40).for_each(|key| _ = bus.emit_keyed(key.to_string(), b"1").unwrap());
         bus.flush().await.unwrap();
         drop(many);
     });
@@ -126,17 +126,21 @@ fn the_state_of_a_copy_that_has_failed_is_not_read_as_if_it_were_current() {
 
 #[test]
 fn calls_that_wait_for_a_log_without_a_majority_leave_room_for_another_log() {
-    let mut all = Machines::new(&[""; 4]);
+    let mut all = Machines::new(&[""; 5]);
     all.open(0..2, |log| log.replicas(2));
     all.append(0);
     let _well = all.on(0, all.node(0).log("well").voters([id(0)]).open()).unwrap();
     all.crash(1);
     all.run_for(secs(3));
-    let [crowd, other] = [2, 3].map(|host| all.node(host));
-    all.on(2, async move {
-        let peer = crowd.connect(id(0)).await.unwrap();
-        (0..2_100).for_each(|_| drop(rt::spawn(peer.log("orders").append_all(&["x"]).into_future())));
-    });
+    // One caller would not get all places.
+    for host in 2..5 {
+        let mesh = all.node(host);
+        all.on(host, async move {
+            let peer = mesh.connect(id(0)).await.unwrap();
+            (0..750).for_each(|_| drop(rt::spawn(peer.log("orders").append_all(&["x"]).into_future())));
+        });
+    }
+    let other = all.node(3);
     all.run_for(secs(1));
     all.on(
         3,
@@ -219,4 +223,46 @@ fn the_last_snapshot_of_a_fold_does_not_undo_that_it_is_forgotten() {
         }
         assert!(matches!(log.tail(Start::At(1)).next().await, Ok(Entry::Lost { .. })));
     });
+}
+
+#[test]
+fn a_late_fold_gives_a_member_that_comes_back_the_time_to_open_it() {
+    let mut all = uneven(u64::MAX);
+    all.world.disk(0, format!("{LOG}/fold-count")).worsen(0, &DiskFault::Slow(100 * MS));
+    let _first = open::<Tally<true>>(&mut all, 0).unwrap();
+    all.run_for(100 * MS);
+    all.crash(0);
+    all.run_for(secs(5));
+    let log = all.log(1);
+    let second = all.begin(1, async move { log.fold::<Tally<true>>().await.unwrap() });
+    all.start(0);
+    all.open([0], |log| log);
+    all.log(0);
+    all.run_for(secs(1));
+    let _again = open::<Tally<true>>(&mut all, 0).unwrap();
+    let second = all.end(&second);
+    assert_eq!(count(&mut all, 1, second), Ok(90));
+}
+
+#[test]
+fn a_fold_that_was_forgotten_by_mistake_comes_back_on_a_log_at_rest() {
+    for is_held_up in [false, true] {
+        let mut all = Machines::new(&[""; 3]);
+        all.open(0..3, |log| log.keep(KEEP));
+        let (first, log) = (open::<Tally<false>>(&mut all, 0).unwrap(), all.log(0));
+        write(&mut all, 90);
+        all.on(0, async move { first.close().await });
+        let disk = all.world.disk(0, format!("{LOG}/snapshots"));
+        disk.lack_handles(is_held_up);
+        let _again = all.on(0, async move {
+            log.forget_fold("count");
+            rt::sleep(secs(2)).await;
+            log.fold::<Tally<false>>().await.unwrap()
+        });
+        disk.lack_handles(false);
+        all.run_for(secs(5));
+        all.crash(0);
+        let second = open::<Tally<false>>(&mut all, 1).unwrap();
+        assert_eq!(count(&mut all, 1, second), Ok(90), "held up: {is_held_up}");
+    }
 }

@@ -45,7 +45,7 @@ impl Rescue {
         let (mesh, group, lost) = (mesh.clone(), shelf.group.clone(), shelf.losses(fold));
         let (fold, (is_asking, asking)) = (fold.to_string(), async_channel::bounded(1));
         let task = rt::spawn(async move {
-            tracing::warn!(%fold, ?positions, "no voter has a record any more: the members that compute this state are asked for it");
+            tracing::warn!(%fold, ?positions, "records are gone, and no snapshot has them: the members that compute this state are asked for one");
             let mut until = last.filter(|last| rt::now() < *last + OPENING);
             loop {
                 let answers = round(&mesh, &group, (&fold, &positions), &lost).await;
@@ -65,7 +65,7 @@ impl Rescue {
         Self { task, asking }
     }
 
-    /// For a fold here that lacks records which were removed before any member had a snapshot. Nobody is waited for who is away.
+    /// For a new fold that lacks records which this copy has removed. Nobody is waited for who is away.
     pub fn once(mesh: &Mesh, shelf: &Shelf, (fold, positions): (&str, Range<u64>)) -> Self {
         let (mesh, group, lost, fold) =
             (mesh.clone(), shelf.group.clone(), shelf.losses(fold), fold.to_string());

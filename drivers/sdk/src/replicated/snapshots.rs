@@ -491,8 +491,13 @@ impl Keeper {
                 }
                 let forgotten = self.held(&name).filter(|held| held.form == Form::Forgotten);
                 let through = forgotten.map_or(0, |forgotten| forgotten.through + 1);
-                // It asks again and again while the disk is full.
-                self.own.retain(|own| own.name != name || own.form != Form::Needed);
+                if through > self.group.status().committed {
+                    // No snapshot could replace that note before the log has come so far.
+                    let group = self.group.clone();
+                    drop(rt::spawn(rt::timeout(AGAIN, async move { group.latest().await })));
+                }
+                // It asks again and again while the disk is full, which may also have held up a note that it is forgotten.
+                self.own.retain(|own| own.name != name);
                 self.own.push(Saved { name, through, form: Form::Needed });
             }
             Ask::IsNew(name, answer) => {
@@ -875,11 +880,12 @@ impl Keeper {
     fn may_be_made(&self, load: &mut Load) -> bool {
         let (name, Status { members, folds, .. }) = (load.name.as_str(), self.group.status());
         let is_open = self.group.is_open_elsewhere(name);
+        let is_known = members.len() > 1 && folds.contains(&load.name);
         // Events need no records from before their name.
         let is_late = self.held(name).is_none_or(|held| held.covers() == 0) && !self.shelf.has_handle(name);
         match load.lacks.clone().filter(|_| load.rescue.is_none()) {
-            Some((positions, Gone::Damaged))
-                if is_open || members.len() > 1 && folds.contains(&load.name) =>
+            Some((positions, why))
+                if why == Gone::Damaged && (is_open || is_known) || is_late && is_known =>
             {
                 let (fold, tells) = (load.name.clone(), self.tells.clone());
                 let in_vain = move || _ = tells.try_send(News::InVain(fold));

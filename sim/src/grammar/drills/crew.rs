@@ -210,7 +210,7 @@ impl Crew {
             builder = builder.dir("node").join(invite);
         }
         if let Some(zone) = self.zones.get(&node) {
-            builder = builder.bear(*zone);
+            builder = builder.bear(zone);
         }
         let mesh = self.does(node, "error: a node starts", builder.start())?;
         self.invite.get_or_insert_with(|| mesh.invite());
