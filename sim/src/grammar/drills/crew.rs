@@ -415,7 +415,7 @@ impl Crew {
     }
 
     /// Whether a reader gets the record at this position.
-    fn finds(&mut self, node: u32, position: u64) -> Outcome<bool> {
+    pub fn finds(&mut self, node: u32, position: u64) -> Outcome<bool> {
         let log = self.log(node);
         let entry = self.does(node, "kept: a reader is answered", async move {
             log.tail(Start::At(position)).next().await

@@ -9,6 +9,7 @@ mod crew;
 mod damage;
 mod events;
 mod founding;
+mod returns;
 mod room;
 mod stalls;
 mod states;
@@ -76,16 +77,19 @@ const ALL: &[(&str, Drill)] = &[
     ("a state is first opened where the records still are", states::late),
     ("an update leaves states different", updates::compared),
     ("a member has no handle for its next file", room::no_handle),
+    ("an archive misses records again and again", returns::archive),
+    ("a watched state goes on from a snapshot, and nothing follows", returns::watched),
 ];
-/// Else that drill misses its moment.
+/// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
+const LEAPT: &str = "a member with a watch has missed records";
 
 /// So many seeds have each case of each drill: none has more than two.
 pub(super) const SEEDS: u64 = 2 * ALL.len() as u64;
 
 /// Marks that a campaign must reach.
 pub(super) fn required() -> impl Iterator<Item = &'static str> {
-    ALL.iter().map(|(name, _)| *name).chain([JAMMED])
+    ALL.iter().map(|(name, _)| *name).chain([JAMMED, LEAPT])
 }
 
 /// That of the drill whose turn it is.
