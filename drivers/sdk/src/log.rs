@@ -29,13 +29,13 @@ pub(crate) mod losses;
 pub(crate) mod programs;
 pub(crate) mod shelf;
 
-use std::any::TypeId;
+use std::any::{Any, TypeId};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::ops::{Deref, Range};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -51,7 +51,6 @@ use net_shell::wait::Turn;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::fold::sample::Source;
 use crate::rt;
 use shelf::Shelf;
 
@@ -115,7 +114,8 @@ pub(crate) struct Follower {
     pub appends: Option<(&'static str, TypeId)>,
     /// It was forgotten while it wrote its last snapshot, and is to hold no records after that.
     pub is_forgotten: bool,
-    pub state: Weak<dyn Source>,
+    /// By which others reach the state. Only folds know what that is.
+    pub state: Arc<dyn Any + Send + Sync>,
 }
 
 /// A replicated log that this does not keep open.

@@ -402,7 +402,7 @@ impl Log {
         let news = Mutex::new(News { now: None, end: None, tells, told });
         let shared =
             Arc::new(Shared { log: self.clone(), news, turn: wait::Turn::default(), hashing: ().into() });
-        let state = Arc::downgrade(&shared);
+        let state = sample::deposit(shared.clone());
         let follower = Follower { wanted, running, appends: None, is_forgotten: false, state };
         while let Err(earlier) = self.follow(F::NAME, &follower) {
             if !earlier.wanted.is_closed() {

@@ -1,8 +1,9 @@
 //! What a member says of its state, and what another one makes of that. They are seldom at one position, so the one that asks takes a copy
 //! of its own state first, and brings that to where the other was.
 
+use std::any::Any;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -11,7 +12,7 @@ use super::digest::Digest;
 use super::replay::{BATCH, Replay};
 use super::task::give_way;
 use super::{Fold, FoldError, Shared};
-use crate::log::{Log, LogError};
+use crate::log::{Follower, Log, LogError};
 use crate::rt;
 
 /// How the state of another member [compares](crate::ReplicatedLog::compare) with this one's.
@@ -61,6 +62,16 @@ pub(crate) trait Source: Send + Sync {
 
     /// A copy of the state as it is now.
     fn reference(self: Arc<Self>) -> BoxFuture<'static, Result<Box<dyn Reference>, FoldError>>;
+}
+
+/// What a fold leaves with its log, without keeping either open,
+pub(super) fn deposit(source: Arc<dyn Source>) -> Arc<dyn Any + Send + Sync> {
+    Arc::<Weak<dyn Source>>::new(Arc::downgrade(&source))
+}
+
+/// and the fold that has left it.
+pub(crate) fn source_of(follower: &Follower) -> Option<Arc<dyn Source>> {
+    follower.state.downcast_ref::<Weak<dyn Source>>()?.upgrade()
 }
 
 /// With which the state of another member is compared.

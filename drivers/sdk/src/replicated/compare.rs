@@ -9,7 +9,7 @@ use net_proto::replica::MemberStatus;
 use net_shell::log::Group;
 
 use super::{ReplicatedLog, operator};
-use crate::fold::sample::{Sample, Source};
+use crate::fold::sample::{Sample, Source, source_of};
 use crate::fold::{FoldError, Verdict};
 use crate::log::Follower;
 use crate::{Mesh, rt};
@@ -99,7 +99,7 @@ async fn while_open<W: Future>(
     work: impl FnOnce(Arc<dyn Source>) -> W,
 ) -> Option<W::Output> {
     let ends = rt::first(follower.wanted.recv(), follower.running.recv());
-    rt::first(ends, Box::pin(work(follower.state.upgrade()?))).await.err()
+    rt::first(ends, Box::pin(work(source_of(follower)?))).await.err()
 }
 
 async fn judge(
