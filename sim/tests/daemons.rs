@@ -11,7 +11,7 @@ use net_sim::{Sim, World, check, ensure};
 use serde::{Deserialize, Serialize};
 
 use crate::common::machines::{Machines, id};
-use crate::common::secs;
+use crate::common::{is_given_up, secs};
 
 /// Numbers that are published.
 const GOAL: u64 = 600;
@@ -195,4 +195,20 @@ fn a_host_counts_events_steps_and_errors() {
     assert_eq!(counted(&mut all), (3, steps + 1, 0));
     tell(&mut all, 0);
     assert_eq!(counted(&mut all), (3, steps + 1, 3), "it has failed three times");
+}
+
+#[test]
+fn who_gives_up_on_a_full_daemon_leaves_nothing_behind() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Sink;
+    impl Daemon for Sink {
+        fn handle(&mut self, _: &mut Cx, _: Event) {}
+    }
+    let mut all = Machines::new(&[""]);
+    let mesh = all.node(0);
+    all.on(0, async move {
+        let sink = mesh.host::<Sink>("sink").spawn().await.unwrap();
+        assert!((0..100).any(|_| is_given_up(sink.tell_bytes(vec![7; 1 << 20]))));
+        sink.tell_bytes(vec![7; 1 << 20]).await.unwrap();
+    });
 }

@@ -50,7 +50,8 @@ impl Waiters {
         self.list.front().is_some_and(|(id, _)| *id == ticket)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether nobody waits.
+    pub fn is_empty(&self) -> bool {
         self.list.is_empty()
     }
 
@@ -75,6 +76,27 @@ impl Waiters {
     pub fn all(&self) -> Wakers {
         let mut rest = self.list.iter().map(|(_, waker)| waker.clone());
         Wakers { first: rest.next(), rest: rest.collect() }
+    }
+}
+
+/// The place of a future among [`Waiters`], which it gives up when it is dropped.
+#[derive(Debug)]
+pub struct Place<F: FnMut(u64)> {
+    /// For [`Waiters::enter`].
+    pub ticket: Option<u64>,
+    leave: F,
+}
+
+impl<F: FnMut(u64)> Place<F> {
+    /// `leave` gets the ticket then, if there is one.
+    pub const fn new(leave: F) -> Self {
+        Self { ticket: None, leave }
+    }
+}
+
+impl<F: FnMut(u64)> Drop for Place<F> {
+    fn drop(&mut self) {
+        self.ticket.into_iter().for_each(&mut self.leave);
     }
 }
 

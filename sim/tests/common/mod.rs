@@ -87,3 +87,20 @@ pub fn transfer(s: Sim, link: &LinkConfig, messages: u64, limit: Duration) -> Re
     finish(&mut world, limit)?;
     Ok(world)
 }
+
+/// Polls a future once, and drops it, which has to leave no waker behind. Whether it was waiting.
+pub fn is_given_up(future: impl Future) -> bool {
+    use std::sync::Arc;
+    use std::task::{Context, Wake};
+
+    struct Task;
+    impl Wake for Task {
+        fn wake(self: Arc<Self>) {
+            panic!("nobody waits");
+        }
+    }
+    let task = Arc::new(Task);
+    let waits = Box::pin(future).as_mut().poll(&mut Context::from_waker(&task.clone().into())).is_pending();
+    assert_eq!(Arc::strong_count(&task), 1, "a waker is left");
+    waits
+}

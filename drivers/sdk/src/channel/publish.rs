@@ -15,7 +15,7 @@ use net_proto::bus::mesh::{
 use net_proto::bus::{EventId, MAX_EVENT, ProducerId};
 use net_proto::identity::EntityId;
 use net_proto::node::BuiltinEvent;
-use net_shell::wait::{Turn, Waiters};
+use net_shell::wait::{Place, Turn, Waiters};
 use serde::Serialize;
 
 use super::refusals::{self, Refusal};
@@ -345,21 +345,10 @@ impl State {
     }
 }
 
-/// A place among [`State::waiters`], which a future that is dropped gives up.
-struct Waiting<'a>(&'a Shared, Option<u64>);
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        if let Some(ticket) = self.1 {
-            self.0.state().waiters.leave(ticket);
-        }
-    }
-}
-
 impl Shared {
     /// Waits until this holds. Fails if the channel ends before.
     async fn until(&self, holds: impl Fn(&State) -> bool) -> Result<()> {
-        let mut waiting = Waiting(self, None);
+        let mut place = Place::new(|ticket| _ = self.state().waiters.leave(ticket));
         poll_fn(|cx| {
             let mut state = self.state();
             if holds(&state) {
@@ -368,7 +357,7 @@ impl Shared {
             if let Some(why) = &state.over {
                 return Poll::Ready(Err(why.clone()));
             }
-            state.waiters.enter(&mut waiting.1, cx);
+            state.waiters.enter(&mut place.ticket, cx);
             Poll::Pending
         })
         .await

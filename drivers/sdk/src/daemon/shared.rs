@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
-use std::mem;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Poll, Waker};
+use std::task::Poll;
 use std::time::Duration;
 
 use async_channel::{Receiver, Sender};
@@ -16,6 +15,7 @@ use net_proto::handover::{self, Chain, DaemonId, Failure, Progress, Request, Tit
 use net_proto::identity::EntityId;
 use net_proto::standby;
 use net_shell::runtime::Runtime;
+use net_shell::wait::{Place, Waiters};
 use serde::{Deserialize, Serialize};
 
 use super::clock::{self, Clock};
@@ -192,8 +192,10 @@ pub(super) struct State {
     pub(super) callers: Lazy<BTreeMap<u64, Sender<Answer>>>,
     /// Where the next short thing goes that it is told.
     pub(super) block: Option<Box<BytesMut>>,
-    /// Who waits for room.
-    wakers: Lazy<Vec<Waker>>,
+    /// Who waits for room. They stay until they leave: an empty list is dropped, and the next one gives out the same tickets.
+    waiters: Lazy<Waiters>,
+    /// One of them has found none since they were woken.
+    lacks_room: bool,
     /// It takes nothing more, and why.
     pub(super) end: Option<Box<DaemonError>>,
     /// It takes nothing for now, and why.
@@ -259,13 +261,13 @@ impl State {
         self.title.pack();
         self.mail.forget_if(VecDeque::is_empty);
         self.callers.forget_if(BTreeMap::is_empty);
-        self.wakers.forget_if(Vec::is_empty);
+        self.waiters.forget_if(Waiters::is_empty);
         self.block = None;
     }
 
     /// Whether the room that a commit has made is for those who tell or call: they wait for it, and channels have had their turn.
     pub(super) fn owes_room(&self) -> bool {
-        !self.wakers.is_empty() && self.cell.waiting().any(|event| matches!(event.from, Origin::Source(..)))
+        self.lacks_room && self.cell.waiting().any(|event| matches!(event.from, Origin::Source(..)))
     }
 
     /// How far it is behind with what it reads, and how much else waits.
@@ -315,7 +317,8 @@ impl Shared {
             mail: Lazy::default(),
             callers: Lazy::default(),
             block: None,
-            wakers: Lazy::default(),
+            waiters: Lazy::default(),
+            lacks_room: false,
             end: None,
             halt: None,
             refused: None,
@@ -429,6 +432,7 @@ impl Shared {
             return Err(DaemonError::TooLarge { len, limit });
         }
         let mut event = Some(event);
+        let mut place = Place::new(|ticket| _ = self.state().waiters.leave(ticket));
         let was_idle = poll_fn(|cx| {
             let state = &mut *self.state();
             if let Gate::Moved(to) = state.gate {
@@ -446,7 +450,8 @@ impl Shared {
             }
             // Room for an event of a channel always stays: those come from the task alone.
             if state.gate == Gate::Closed || !state.cell.has_room_before(len, limit) {
-                state.wakers.push(cx.waker().clone());
+                state.waiters.enter(&mut place.ticket, cx);
+                state.lacks_room = true;
                 return Poll::Pending;
             }
             // A cell that is busy begins no step, so it needs no time; and its task looks again anyway.
@@ -488,7 +493,10 @@ impl Shared {
 
     /// Wakes all who wait for room.
     pub(super) fn wake(&self) {
-        let wakers = mem::take(&mut *self.state().wakers);
-        wakers.into_iter().for_each(Waker::wake);
+        let mut state = self.state();
+        state.lacks_room = false;
+        let wakers = state.waiters.all();
+        drop(state);
+        wakers.wake();
     }
 }

@@ -45,6 +45,14 @@ struct State {
     reads: u64,
 }
 
+impl State {
+    fn wake_later(&mut self, cx: &Context<'_>) {
+        if !self.wakers.iter().any(|waker| waker.will_wake(cx.waker())) {
+            self.wakers.push(cx.waker().clone());
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 struct Stored {
     /// Position of the oldest event that is held.
@@ -165,7 +173,7 @@ impl Engine {
         if let Some(cx) = cx
             && pages.is_empty()
         {
-            state.wakers.push(cx.waker().clone());
+            state.wake_later(cx);
         }
         pages
     }
@@ -336,7 +344,7 @@ impl Link for EngineLink {
         {
             return Poll::Ready(Ok(Ack { upto }));
         }
-        state.wakers.push(cx.waker().clone());
+        state.wake_later(cx);
         Poll::Pending
     }
 }
