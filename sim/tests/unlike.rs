@@ -1,9 +1,5 @@
 //! Members of a replicated log that are not alike: in what they keep, in their limits, in what they have open, and in what has failed.
 
-use std::pin::pin;
-use std::sync::Arc;
-use std::task::{Context, Wake};
-
 use net_proto::storage::StoreOp;
 use net_sdk::db::NetDb;
 use net_sdk::fold::{FoldError, Folded};
@@ -14,7 +10,8 @@ use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
 use crate::common::tally::{KEEP, Tally};
-use crate::common::{MS, secs, warnings};
+use crate::common::{MS, is_given_up, secs, warnings};
+use crate::holes::elect;
 use crate::lifetime::{LOG, open};
 use crate::mended::names;
 
@@ -121,16 +118,28 @@ fn the_state_of_a_copy_that_has_failed_is_not_read_as_if_it_were_current() {
     all.append(0);
     all.run_for(secs(1));
     assert!(matches!(count(&mut all, 2, fold.clone()), Err(FoldError::Log(_))));
+    let [mut watch, each] = [(); 2].map(|()| fold.watch(|it| it.0));
+    assert!(all.on(2, async move { watch.next().await.is_err() && each.each().await.is_err() }));
     assert_eq!(all.on(2, async move { fold.through(0).await.map(|it| it.0) }), Ok(1));
 }
 
 #[test]
 fn calls_that_wait_for_a_log_without_a_majority_leave_room_for_another_log() {
+    calls_leave_room(|all| all.crash(1));
+    calls_leave_room(|all| {
+        elect(all, 0);
+        all.world.disk(1, LOG).stall();
+        let log = all.log(0);
+        all.on(0, async move { drop(log.append("it hangs")) });
+    });
+}
+
+fn calls_leave_room(stop: fn(&mut Machines)) {
     let mut all = Machines::new(&[""; 5]);
     all.open(0..2, |log| log.replicas(2));
     all.append(0);
     let _well = all.on(0, all.node(0).log("well").voters([id(0)]).open()).unwrap();
-    all.crash(1);
+    stop(&mut all);
     all.run_for(secs(3));
     // One caller would not get all places.
     for host in 2..5 {
@@ -179,12 +188,6 @@ fn the_snapshots_of_a_copy_that_has_lost_its_records_stay_until_it_begins_anew()
 
 #[test]
 fn who_gives_up_on_a_channel_without_a_majority_leaves_nothing_behind() {
-    struct Task;
-    impl Wake for Task {
-        fn wake(self: Arc<Self>) {
-            panic!("nothing is stored");
-        }
-    }
     let mut all = Machines::new(&[""; 2]);
     all.open(0..2, |log| log.replicas(2));
     let log = all.log(0);
@@ -192,9 +195,7 @@ fn who_gives_up_on_a_channel_without_a_majority_leaves_nothing_behind() {
     all.crash(1);
     all.on(0, async move {
         plant.publish("plant", &1).unwrap();
-        let task = Arc::new(Task);
-        assert!(pin!(plant.stored()).poll(&mut Context::from_waker(&task.clone().into())).is_pending());
-        assert_eq!(Arc::strong_count(&task), 1);
+        assert!(is_given_up(plant.stored()));
     });
 }
 

@@ -12,6 +12,7 @@ mod backlog;
 mod checkpoint;
 mod compare;
 mod keeping;
+mod outdated;
 mod rescue;
 mod snapshots;
 mod store;

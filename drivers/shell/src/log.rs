@@ -24,7 +24,7 @@ use serde::de::DeserializeOwned;
 use crate::apart::{apart, give_way};
 use crate::bell::{Bell, lock};
 use crate::runtime::{BoxFuture, Runtime, Timer};
-use crate::wait::Waiters;
+use crate::wait::{Place, Waiters};
 
 pub use once::AppendName;
 use replicated::Desk;
@@ -255,17 +255,26 @@ impl Shared {
         self.bell.ring();
     }
 
-    async fn closed(&self) {
-        let mut waiting = Waiting { shared: self, ticket: None };
+    /// Waits until `look` finds something.
+    async fn until<T>(&self, look: impl Fn(&State) -> Option<T>) -> T {
+        let mut place = self.place();
         poll_fn(|cx| {
-            let mut state = lock(&waiting.shared.state);
-            if state.is_over {
-                return Poll::Ready(());
+            let mut state = lock(&self.state);
+            if let Some(found) = look(&state) {
+                return Poll::Ready(found);
             }
-            state.waiters.enter(&mut waiting.ticket, cx);
+            state.waiters.enter(&mut place.ticket, cx);
             Poll::Pending
         })
-        .await;
+        .await
+    }
+
+    fn place(&self) -> Place<impl FnMut(u64)> {
+        Place::new(|ticket| _ = lock(&self.state).waiters.leave(ticket))
+    }
+
+    async fn closed(&self) {
+        self.until(|state| state.is_over.then_some(())).await;
     }
 }
 
@@ -477,18 +486,6 @@ impl Log {
     pub async fn close(&self) {
         self.0.shared.close();
         self.0.shared.closed().await;
-    }
-}
-
-/// Somebody in the list of waiters, for as long as this lives.
-struct Waiting<'a> {
-    shared: &'a Shared,
-    ticket: Option<u64>,
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        lock(&self.shared.state).leave(&mut self.ticket);
     }
 }
 

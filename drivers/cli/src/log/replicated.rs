@@ -225,6 +225,10 @@ fn show(mesh: &Mesh, name: &str, answers: &Answers, output: Output) -> Result<()
         }
     }
     match (status.leader, status.log) {
+        (Some(_), _) if status.is_blocked => is_one(answers).and_then(|()| {
+            Err(Failure::new(Code::Partial, "the log has a leader, but too few voters can write")
+                .remedy("make room on disks that are full, and bring back voters that hang or do not answer"))
+        }),
         (Some(_), _) => is_one(answers),
         (None, None) if answers.values().any(|it| !it.awaited.is_empty()) => {
             Err(Failure::new(Code::Partial, "no node that answers has a copy of the log, but one that does not may have all its records")

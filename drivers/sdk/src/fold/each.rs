@@ -26,6 +26,7 @@ impl<F: Fold, R> Watch<F, R> {
     /// it gets a copy of the state, and applies each record once more. Dropping the future ends the watch.
     pub async fn each(mut self) -> Result<Each<F, R>, FoldError> {
         rt::current().ok_or(LogError::NoRuntime)?;
+        self.fold.read().await?;
         let replay = Replay::begin(self.fold.handle.shared.clone()).await?;
         (self.asked, self.last) = (None, None);
         Ok(Each { watch: self, replay })

@@ -650,8 +650,12 @@ impl<F: Fold, R> fmt::Debug for Watch<F, R> {
 
 impl<F: Fold, R: Clone + PartialEq> Watch<F, R> {
     /// The first answer at once, then each that differs from the one before. Slow readers get the newest one only, and nobody waits for them;
-    /// [`Self::each`] leaves none out. Fails once the fold has ended and its last answer was given. Dropping the future loses nothing.
+    /// [`Self::each`] leaves none out. Fails once the fold has ended and its last answer was given; the first call as [`Folded::read`] does.
+    /// Dropping the future loses nothing.
     pub async fn next(&mut self) -> Result<R, FoldError> {
+        if self.asked.is_none() && self.fold.handle.shared.news().end.is_some() {
+            self.fold.read().await?;
+        }
         loop {
             let (now, end, told) = self.fold.handle.shared.look();
             if let Some(now) = now {

@@ -63,7 +63,7 @@ pub(crate) enum Ask {
 pub(crate) struct Shelf {
     pub asks: Sender<Ask>,
     pub group: Group,
-    /// After how many bytes of records a fold offers one; `None`: the log removes nothing, so nobody needs them.
+    /// After how many bytes of records a fold offers one; `None`: this copy removes nothing, and others have to ask.
     pub every: Option<u64>,
     /// The folds that are open on this node, each as often as it is.
     pub open: Arc<Mutex<Vec<String>>>,
@@ -244,6 +244,12 @@ impl Shelf {
     /// Whether a fold here would make another snapshot in the place of one that is lost.
     pub fn makes(&self, name: &str) -> bool {
         self.every.is_some() && self.is_open(name)
+    }
+
+    /// The same, and the others would take it: the state lacks nothing that a newer program has.
+    pub fn passes_on(&self, name: &str) -> bool {
+        let version = self.programs().version(name);
+        self.makes(name) && version.is_some_and(|version| self.programs().can_give(name, version))
     }
 
     /// Unless this fold is open here, the copy keeps no more records for it than the other members do.

@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use net_proto::authority::{No, Right, covers};
 use net_proto::bus::mesh::{BusPlane, Command, Event, Hosting, Image, Keeping, Run, Why};
 use net_proto::fold::{Pace, Progress, Snapshot};
-use net_proto::replica::Status;
+use net_proto::replica::{Stall, Status};
 use net_shell::log::{record_value, value_record};
 
 use super::backlog::Backlog;
@@ -818,7 +818,10 @@ impl Keeper {
             status.committed.saturating_sub(me.and_then(|me| me.lag).unwrap_or(0))
         };
         let is_well = |status: &Status, upto: u64| {
-            status.stall().is_none() && !status.is_outnumbered && has(status) >= upto
+            // While the log is blocked, no other member would do better.
+            matches!(status.stall(), None | Some(Stall::Blocked))
+                && !status.is_outnumbered
+                && has(status) >= upto
         };
         let is_over = |now: &Status, upto: u64| is_well(now, upto) || now.log != self.number;
         // Whether it is cut off; else the log is another one.

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use net_proto::authority::Right;
 use net_proto::codec::Wire;
 use net_proto::fold::Snapshot;
@@ -19,7 +20,7 @@ use crate::fold::sample::Sample;
 use crate::fold::{Fold, Verdict};
 use crate::log::losses::Losses;
 use crate::log::programs::Question;
-use crate::log::shelf::Ask;
+use crate::log::shelf::{Ask, Shelf};
 use crate::log::{AppendName, Entry};
 use crate::{Call, CallError, Caller, Mesh, Peer, Refused, rt};
 
@@ -31,6 +32,8 @@ const SERVICE: &str = "net/log";
 const RECORDS: &str = "net/log/records";
 /// So many of its calls may wait for logs that are stalled. As many places are left for the other logs.
 const WAITING: u32 = 1_024;
+/// So long a member has to make a snapshot.
+const MAKING: Duration = Duration::from_secs(120);
 /// A log is recovered only if it stays without a leader for so long.
 const LEADERLESS: Duration = Duration::from_secs(3);
 
@@ -44,6 +47,10 @@ pub(super) enum Order {
     Recover,
     /// A snapshot of this fold that has records at these positions, and lacks none before them but those.
     Snapshot(String, Range<u64>, Losses),
+    /// Whether it passes on snapshots of this fold by itself.
+    Passes(String),
+    /// Of a member that keeps everything: a snapshot of this fold that goes through this position.
+    Newer(String, u64),
     Version(Question),
     /// A snapshot of this fold in this version, as soon as no greater one runs.
     Older(String, u8),
@@ -85,7 +92,8 @@ impl RemoteLog {
     pub const STALLED: u16 = 0x8002;
 
     pub(super) fn ask(&self, order: &Order) -> Call<Status> {
-        self.peer.call(SERVICE, &(&self.name, order))
+        let call = self.peer.call(SERVICE, &(&self.name, order));
+        if matches!(order, Order::Snapshot(..) | Order::Newer(..)) { call.within(MAKING) } else { call }
     }
 
     /// As [`ReplicatedLog::status`]; also while that node still waits in `open`. Only the leader knows the lag of others.
@@ -208,6 +216,21 @@ impl RemoteLog {
     }
 }
 
+/// The other members, and whether each has obeyed. Learners that are away are left out: they need not come back.
+pub(super) async fn ask_all(mesh: &Mesh, shelf: &Shelf, order: &Order) -> Vec<(EntityId, bool)> {
+    let mut asked = Vec::new();
+    for member in shelf.group.status().members {
+        if member.node != mesh.id() && (member.votes || member.is_heard) {
+            let obeys = async move {
+                let Ok(peer) = mesh.connect(member.node).await else { return false };
+                peer.log(&shelf.group.name()).ask(order).await.is_ok()
+            };
+            asked.push(async move { (member.node, member.is_heard && obeys.await) });
+        }
+    }
+    join_all(asked).await
+}
+
 /// The log of this name, if it is open here.
 pub(crate) fn open(mesh: &Mesh, name: &str) -> Option<ReplicatedLog> {
     let logs = mesh.inner.logs.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -295,6 +318,17 @@ async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<An
         Order::Older(fold, version) => {
             if !shelf.affirms(|answer| Ask::Gives(fold, version, answer)).await {
                 return Err(Refused::new("this node passes on no state of that version"));
+            }
+        }
+        Order::Passes(fold) => {
+            if !shelf.passes_on(&fold) {
+                return Err(Refused::new("this node passes on no snapshots of that fold by itself"));
+            }
+        }
+        Order::Newer(fold, position) => {
+            let positions = position..position.saturating_add(1);
+            if shelf.every.is_some() || !shelf.make(&fold, positions, shelf.losses(&fold)).await {
+                return Err(Refused::new("this node trims, or has no open state that goes so far"));
             }
         }
         Order::Snapshot(fold, positions, lost) => {

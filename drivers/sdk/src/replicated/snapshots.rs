@@ -22,10 +22,11 @@ use net_shell::runtime::Runtime;
 use net_shell::storage::state::StateError;
 
 use super::compare::after_update;
-use super::operator::Order;
+use super::operator::{Order, ask_all};
+use super::outdated::renew;
 use super::rescue::Rescue;
 use super::store::{Store, list_of};
-use super::versions::{Inquiry, Lack, Origin, ask_all};
+use super::versions::{Inquiry, Lack, Origin};
 use crate::blob::{EVENTS, On};
 use crate::log::losses::Losses;
 use crate::log::programs::Question;
@@ -70,6 +71,9 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         lacks,
         whole,
     };
+    if keeping.trims() {
+        drop(rt::spawn_on(mesh.rt(), renew(mesh.clone(), shelf.clone())));
+    }
     let grace = grace(tells.clone());
     let keeper = Keeper {
         store: Store::new(mesh.rt(), folder, log),

@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::Poll;
 
 use futures_util::future::select;
 use net_proto::log::{Part, Refused, Run};
 use net_proto::replica::{NAMED, Submission};
 use serde::{Deserialize, Serialize};
 
-use super::{How, Log, LogError, Shared, Waiting};
+use super::{How, Log, LogError, Shared, State};
 use crate::bell::lock;
 
 /// An append that waits behind more names than this reads meanwhile what has come between its name and its call.
@@ -123,20 +122,14 @@ impl<'a> Watch<'a> {
 
     /// Waits for the outcome of an earlier call with this name: each that was given up would else take room once more.
     async fn turn(&self) -> Result<(), LogError> {
-        let mut waiting = Waiting { shared: self.shared, ticket: None };
-        poll_fn(|cx| {
-            let mut state = lock(&waiting.shared.state);
+        let look = |state: &State| {
             let watched = state.desk.as_ref().and_then(|desk| desk.names.watched.get(&self.name.number));
             if watched.is_none_or(|it| it.submissions == 0) {
-                return Poll::Ready(Ok(()));
+                return Some(Ok(()));
             }
-            if state.end().is_some() {
-                return Poll::Ready(Err(LogError::Unsure));
-            }
-            state.waiters.enter(&mut waiting.ticket, cx);
-            Poll::Pending
-        })
-        .await
+            state.end().map(|_| Err(LogError::Unsure))
+        };
+        self.shared.until(look).await
     }
 }
 

@@ -24,7 +24,7 @@ use net_proto::storage::Storage;
 use net_proto::time::{Duration, Instant};
 
 use super::once::Names;
-use super::{Handle, Log, LogError, NAME, Over, RECENT, Shared, State, Waiting};
+use super::{Handle, Log, LogError, NAME, Over, RECENT, Shared, State};
 use crate::bell::{Bell, lock};
 use crate::hub::{Control, Planes};
 use crate::ports::Feed;
@@ -91,6 +91,8 @@ pub(super) struct Desk {
     open_elsewhere: Vec<String>,
     /// Snapshots of other members that have a greater rank than this copy's.
     newer: Vec<Saved>,
+    /// See [`Replicated::outdated`].
+    outdated: Option<Saved>,
     /// Of how many voters these offers know, and how many there are.
     voters_heard: (usize, usize),
     /// Position of the last record in the files, committed or not.
@@ -278,20 +280,12 @@ impl Group {
     }
 
     /// Waits until `look` finds something. Fails when the log has ended.
-    async fn when<T>(&self, look: impl Fn(&State, &Desk) -> Option<T>) -> Result<T, LogError> {
-        let mut waiting = Waiting { shared: &self.0, ticket: None };
-        poll_fn(|cx| {
-            let mut state = lock(&waiting.shared.state);
-            if let Some(error) = state.end() {
-                return Poll::Ready(Err(error));
-            }
-            if let Some(found) = state.desk.as_deref().and_then(|desk| look(&state, desk)) {
-                return Poll::Ready(Ok(found));
-            }
-            state.waiters.enter(&mut waiting.ticket, cx);
-            Poll::Pending
-        })
-        .await
+    fn when<T>(
+        &self,
+        look: impl Fn(&State, &Desk) -> Option<T>,
+    ) -> impl Future<Output = Result<T, LogError>> {
+        self.0
+            .until(move |state| state.end().map(Err).or_else(|| look(state, state.desk.as_deref()?).map(Ok)))
     }
 
     /// The log itself, unless all have dropped it.
@@ -330,16 +324,16 @@ impl Group {
     /// Waits until the log has [reached](Log::reached) the position `until` with no record for readers behind `last`; how far it is then.
     /// If one comes, or the log ends, this waits for ever: readers hear of that. Dropping the future has no effect.
     pub async fn hides(&self, last: u64, until: u64) -> u64 {
-        let mut waiting = Waiting { shared: &self.0, ticket: None };
+        let mut place = self.0.place();
         poll_fn(|cx| {
-            let mut state = lock(&waiting.shared.state);
+            let mut state = lock(&self.0.state);
             if state.last() > last {
                 return Poll::Pending;
             }
             if state.tail.durable() >= until {
                 return Poll::Ready(state.tail.durable());
             }
-            state.waiters.enter(&mut waiting.ticket, cx);
+            state.waiters.enter(&mut place.ticket, cx);
             Poll::Pending
         })
         .await
@@ -375,6 +369,12 @@ impl Group {
         let state = lock(&self.0.state);
         let newer = state.desk.as_ref()?.newer.iter().filter(|saved| saved.name == fold);
         newer.max_by_key(|saved| (saved.rank(), saved.through)).cloned()
+    }
+
+    /// Waits until another snapshot than this is [outdated](Replicated::outdated), or none. Fails when the log has ended. Dropping the future
+    /// has no effect.
+    pub async fn outdated(&self, known: Option<&Saved>) -> Result<Option<Saved>, LogError> {
+        self.when(|_, desk| (desk.outdated.as_ref() != known).then(|| desk.outdated.clone())).await
     }
 
     /// Whether a member catches up from these snapshots, so that no newer ones are to take their place now.
@@ -476,6 +476,7 @@ impl Log {
             open: None,
             open_elsewhere: Vec::new(),
             newer: Vec::new(),
+            outdated: None,
             voters_heard: (0, 0),
             end: copy.end(),
             gone: copy.gone(),
@@ -743,7 +744,7 @@ impl Task {
         match self.copy.overdue() {
             Some((fold, bytes)) if bytes / 2 > self.overdue => {
                 self.overdue = bytes;
-                tracing::warn!(log = %self.how.name, fold, bytes, "records stay for want of a snapshot: open this fold on a member that trims, or forget it");
+                tracing::warn!(log = %self.how.name, fold, bytes, "records stay for want of a snapshot: open this fold on a member, or forget it");
             }
             Some(_) => {}
             None => self.overdue = 0,
@@ -793,6 +794,10 @@ impl Task {
         }
         if !self.copy.newer_elsewhere().eq(&desk.newer) {
             desk.newer = self.copy.newer_elsewhere().cloned().collect();
+        }
+        let outdated = self.copy.outdated();
+        if outdated != desk.outdated.as_ref() {
+            (desk.outdated, has_news) = (outdated.cloned(), true);
         }
         for told in news {
             match told {

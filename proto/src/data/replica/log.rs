@@ -339,6 +339,7 @@ impl Replicated {
             status.is_current = status.is_following && self.is_current(replica);
             let leader = status.leader.and_then(|node| self.others.get(&node));
             status.is_starved = leader.is_some_and(|it| it.standing.starves);
+            status.is_blocked = status.leader.is_some() && self.is_blocked(replica);
             // Who opens it is not told so before a recovery is durable.
             let is_opened = matches!(stand, Stand::Keeps(_)) && !replica.is_unfit && !self.mending.is_renewed;
             status.is_jammed = is_member && is_opened && self.waits_for_snapshot(replica);

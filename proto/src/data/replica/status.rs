@@ -56,6 +56,9 @@ pub struct Status {
     pub is_hanging: bool,
     /// Whether the leader says that it cannot read the record which this copy needs next, and has not got it from another member yet.
     pub is_starved: bool,
+    /// Whether there is a leader, but no majority of the voters takes records: their disks are full or hang. The leader also counts those that
+    /// are [starved](Self::is_starved), or that it does not hear; others cannot know of them.
+    pub is_blocked: bool,
     /// Whether it was closed, or has failed. All else is then as it was last.
     pub has_ended: bool,
     /// Whether the log, or only this copy, stands until full disks have room, which a snapshot of a fold on this node may give them. While
@@ -72,7 +75,7 @@ pub struct Status {
     pub folds: Vec<String>,
 }
 
-/// Why a member gets no new records, whatever the others commit.
+/// Why a member gets no new records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Stall {
@@ -94,6 +97,9 @@ pub enum Stall {
     /// The leader has not taken its copy in yet, or it makes up for records that the leader has removed.
     #[error("it does not follow the leader yet")]
     Joining,
+    /// See [`Status::is_blocked`]. Nothing is wrong with this member.
+    #[error("too few voters can write")]
+    Blocked,
 }
 
 /// A node that keeps a replicated log.
@@ -164,6 +170,7 @@ impl Status {
             Self { leader: None, .. } => Some(Stall::Leaderless),
             Self { is_starved: true, .. } => Some(Stall::Starved),
             Self { is_following: false, .. } => Some(Stall::Joining),
+            Self { is_blocked: true, .. } => Some(Stall::Blocked),
             _ => None,
         }
     }

@@ -79,6 +79,9 @@ const ALL: &[(&str, Drill)] = &[
     ("a member has no handle for its next file", room::no_handle),
     ("an archive misses records again and again", returns::archive),
     ("a watched state goes on from a snapshot, and nothing follows", returns::watched),
+    ("only an archive computes a state, and serves a channel", states::on_archive),
+    ("small disks wait for the snapshots of an archive", room::archive),
+    ("a leader has only voters that cannot write", stalls::of_voters),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

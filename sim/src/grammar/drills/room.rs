@@ -42,6 +42,19 @@ pub(super) fn small_disks(crew: &mut Crew) -> Outcome {
     crew.agree(if has_state { &[1] } else { &[] }, &[])
 }
 
+/// The same, but the member with the state keeps everything.
+pub(super) fn archive(crew: &mut Crew) -> Outcome {
+    found(crew)?;
+    crew.install(&[1], OLD)?;
+    let leader = crew.case([1, 2]);
+    crew.elects(leader)?;
+    [2, 3].into_iter().for_each(|node| shrink(crew, node, 9));
+    for node in VOTERS.repeat(20) {
+        crew.appends(node, Kind::Plain, LARGE)?;
+    }
+    crew.agree(&[1], &[])
+}
+
 /// It opens all the same, and its snapshots let the others trim.
 pub(super) fn jam(crew: &mut Crew) -> Outcome {
     crew.keep = KEEP;

@@ -92,6 +92,20 @@ pub(super) fn of_leader(crew: &mut Crew) -> Outcome {
     is_told(crew, Stall::Starved, starve, |crew| crew.open(&[2]))
 }
 
+/// One is gone, and the disk of the other one is full or hangs.
+pub(super) fn of_voters(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    let fault = if crew.case([true, false]) { DiskFault::Full } else { DiskFault::Slow(ms(12_000)) };
+    worsen(crew, &fault)?;
+    crew.world.run_for(WATCH)?;
+    crew.shows(1, "shown: no stall while a majority writes", ms(0), &|it| it.stall().is_none())?;
+    crew.stops(2)?;
+    crew.shows(1, "shown: the log is blocked", WATCH, &|it| it.stall() == Some(Stall::Blocked))?;
+    mend(crew)?;
+    crew.shows(1, "shown: a stall is over", WATCH, &|it| it.stall().is_none())
+}
+
 /// Its receipts say `Unsure` after 10 s, while `close` waits for the files.
 pub(super) fn closed_hanging(crew: &mut Crew) -> Outcome {
     crew.found(ALL)?;

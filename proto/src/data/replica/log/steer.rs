@@ -327,6 +327,20 @@ impl Replicated {
         }
     }
 
+    /// Whether so many other voters take no records that the rest is no majority.
+    pub(super) fn is_blocked(&self, replica: &Replica) -> bool {
+        let cannot_write = |node: &EntityId| match self.others.get(node).filter(|_| replica.hears(node)) {
+            Some(it) => {
+                it.standing.hangs || it.room.is_full() || it.feed.starved_in(replica.term()).is_some()
+            }
+            // The leader may hear one that a follower does not.
+            None => *node != self.me && replica.is_leader(),
+        };
+        let voters = || replica.members().voters();
+        let unable = voters().filter(|voter| cannot_write(&voter.node)).count();
+        unable > 0 && 2 * unable >= voters().count()
+    }
+
     /// The other voters that it hears.
     fn standings<'a>(&'a self, replica: &'a Replica) -> impl Iterator<Item = &'a Standing> {
         let heard = replica.members().voters().filter(|voter| replica.hears(&voter.node));
