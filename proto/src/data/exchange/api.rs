@@ -97,6 +97,7 @@ pub enum Command {
         items: Has,
     },
     /// As [`Command::Fetch`] without readers, of a blob that a replicated log waits for. Other fetches cannot take all places from these.
+    /// It fails with [`Failure::Full`] if one with other holders needs its place, while it is starved or nobody has answered for 30 s.
     FetchUrgently {
         /// The shelf.
         shelf: u64,

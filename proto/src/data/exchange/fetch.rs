@@ -158,7 +158,7 @@ pub(super) struct Fetch {
     skips: bool,
     tries: BTreeMap<u32, Try>,
     holders: BTreeMap<EntityId, Holder>,
-    state: State,
+    pub state: State,
     failed: Option<Failure>,
     /// What is to be hashed, and under which number.
     pub unhashed: VecDeque<(u64, Bytes)>,

@@ -30,7 +30,7 @@ use crate::lane::{Effects, In, Job, JobDone, Lane, LaneSpec, Plane, Refusal};
 use crate::session::Peer;
 use crate::storage::Ticket;
 use crate::stream::{Allowance, Mode};
-use crate::time::{Instant, Reason};
+use crate::time::{Duration, Instant, Reason};
 
 pub use api::{Command, Event, Failure, Readers, State};
 #[doc(hidden)]
@@ -57,6 +57,8 @@ pub const MAX_SHELVES: usize = 1 << 16;
 pub const MAX_FETCHES: usize = 16;
 /// So many more are left for [`Command::FetchUrgently`].
 const RESERVED: usize = 4;
+/// Such a fetch gives way to another one if nobody whom it asks has answered anything for so long.
+const MUTE: Duration = Duration::from_secs(30);
 /// Other nodes that are asked for a blob. Those above are not.
 pub const MAX_ASKED: usize = HOLDERS - 1;
 /// Events that all shelves together may have to answer.
@@ -91,6 +93,8 @@ struct Shelf {
     count: Option<u32>,
     /// Later ones have higher numbers.
     order: u64,
+    /// It came with [`Command::FetchUrgently`].
+    is_urgent: bool,
 }
 
 /// For whom a shelf reads.
@@ -119,6 +123,8 @@ struct Line {
     open: BTreeMap<u32, (u64, u64, Question)>,
     /// How many bytes they want.
     bytes: usize,
+    /// Since when it has owed answers, and given none.
+    owes: Option<Instant>,
 }
 
 /// The plane. Starts empty: it costs nothing until a blob is shared or fetched.
@@ -202,7 +208,7 @@ impl Exchange {
     /// Puts a shelf up. `false`: there are too many, or it is to fetch while the `most` do that.
     fn add(&mut self, shelf: u64, blob: BlobId, readers: Readers, count: Option<u32>, most: usize) -> bool {
         self.remove(shelf);
-        let is = Shelf { blob, readers, count, order: self.number() };
+        let is = Shelf { blob, readers, count, order: self.number(), is_urgent: most > MAX_FETCHES };
         let full = self.shelves.len() >= MAX_SHELVES || is.count.is_none() && self.fetches.len() >= most;
         if full {
             self.events.push_back(Event::Now { shelf, state: State::Failed(Failure::Full) });
@@ -217,6 +223,27 @@ impl Exchange {
         if self.add(shelf, blob, readers, None, most) {
             self.fetches.insert(shelf, Fetch::new(shelf, self.me, blob));
             self.ask_also(shelf, from);
+        }
+    }
+
+    /// If there is no place for an urgent fetch from these, another one ends that waits in vain: one bad disk must not stop all logs.
+    fn make_way(&mut self, from: &[EntityId]) {
+        let answers = |who: &EntityId| {
+            let owes = self.lines.get(who).and_then(|line| line.owes);
+            self.peers.contains_key(who) && owes.is_none_or(|since| self.now < since + MUTE)
+        };
+        if self.fetches.len() < MAX_FETCHES + RESERVED {
+            return;
+        }
+        let is_urgent = |shelf: &u64| self.shelves.get(shelf).is_some_and(|it| it.is_urgent);
+        let idle = self.fetches.iter().find(|(shelf, it)| {
+            let is_idle = it.state == State::Starved || !it.holders().any(answers);
+            // With the same holders they would only take turns.
+            is_urgent(shelf) && is_idle && from.iter().any(|who| answers(who) && !it.asks(who))
+        });
+        if let Some((&shelf, _)) = idle {
+            self.remove(shelf);
+            self.events.push_back(Event::Now { shelf, state: State::Failed(Failure::Full) });
         }
     }
 
@@ -276,6 +303,7 @@ impl Exchange {
         let Some(line) = self.lines.get_mut(who) else { return true };
         let Some((shelf, id, what)) = line.open.remove(&n) else { return false };
         line.bytes = line.bytes.saturating_sub(wanted(what));
+        line.owes = (!line.open.is_empty()).then_some(self.now);
         if let Some(fetch) = self.fetches.get_mut(&shelf) {
             fetch.answered(self.now, who, id, what, answer);
         }
@@ -356,6 +384,7 @@ impl Exchange {
         line.open.insert(line.next, (shelf, id, what));
         line.next = line.next.wrapping_add(1);
         line.bytes += wanted(what);
+        line.owes.get_or_insert(self.now);
         fx.allow(lane, Allowance::Expected(line.bytes));
         self.last = shelf;
         true
@@ -535,6 +564,7 @@ impl Plane for Exchange {
                 self.begin_fetch(shelf, blob, readers, &from, MAX_FETCHES)
             }
             Command::FetchUrgently { shelf, blob, from } => {
+                self.make_way(&from);
                 self.begin_fetch(shelf, blob, Readers::Nobody, &from, MAX_FETCHES + RESERVED);
             }
             Command::There { shelf, there } => {
