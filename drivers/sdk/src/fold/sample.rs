@@ -60,6 +60,9 @@ pub(crate) trait Source: Send + Sync {
     /// The state at this position, or a later one. Waits for that.
     fn sample(&self, from: u64) -> BoxFuture<'_, Result<Sample, FoldError>>;
 
+    /// Waits until there is a state, or will be none.
+    fn computed(&self) -> BoxFuture<'_, ()>;
+
     /// A copy of the state as it is now.
     fn reference(self: Arc<Self>) -> BoxFuture<'static, Result<Box<dyn Reference>, FoldError>>;
 }
@@ -94,6 +97,10 @@ impl<F: Fold> Source for Shared<F> {
             let digest = hash(move || Digest::of(&*state)).await?;
             Ok(Sample { through, version: F::VERSION, digest })
         })
+    }
+
+    fn computed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async { _ = self.after(0).await })
     }
 
     fn reference(self: Arc<Self>) -> BoxFuture<'static, Result<Box<dyn Reference>, FoldError>> {

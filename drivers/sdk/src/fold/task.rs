@@ -21,7 +21,7 @@ use net_shell::runtime::Runtime;
 
 use super::record::decode;
 use super::{Fold, FoldError, Held, Lock, Shared, files, last_words};
-use crate::log::shelf::{Ask, InUse, Shortage};
+use crate::log::shelf::{Ask, InUse, Shelf, Shortage};
 use crate::log::{Entry, Gone, LogError, Start, Tail};
 use crate::rt;
 
@@ -476,7 +476,7 @@ impl<F: Fold> Task<F> {
 
     /// Whether a snapshot is to begin.
     fn is_due(&self) -> bool {
-        let every = self.shared.log.shelf().and_then(|shelf| shelf.every);
+        let every = self.shared.log.shelf().and_then(Shelf::between);
         self.saving.is_none()
             && !self.is_halfway
             && every.map_or(self.pace.is_due(), |bytes| self.pace.is_due_after(bytes))

@@ -14,6 +14,10 @@ impl Losses {
         Self(progress.skipped().filter(|it| it.is_lost()).map(|it| it.positions.clone()).collect())
     }
 
+    pub fn only(positions: Range<u64>) -> Self {
+        Self([positions].into())
+    }
+
     /// Whether all of these records are among them.
     pub fn covers(&self, positions: &Range<u64>) -> bool {
         self.0.iter().fold(positions.start, |next, it| if it.contains(&next) { it.end } else { next })

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::future::pending;
 use std::ops::Range;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -75,6 +75,8 @@ pub(crate) struct Shelf {
     pub programs: Arc<Mutex<Programs>>,
     /// Bytes of the snapshots that this copy holds, of all folds.
     pub bytes: Arc<AtomicU64>,
+    /// At least half of that if they are several, and else 0.
+    pub round: Arc<AtomicU64>,
     /// For the names of events among them, which ask the leader in turn.
     pub at_leader: Arc<async_lock::Mutex<Option<Answer>>>,
     /// By such a name: held by who appends its events.
@@ -110,7 +112,12 @@ pub(crate) struct Wish {
 impl Wish {
     /// Whether a state that has `lost` these records has some of those that are wished, and would cost the other member none that it has.
     pub fn is_met(&self, lost: &Losses) -> bool {
-        !lost.covers(&self.positions) && !lost.exceeds(&self.lost, self.positions.start)
+        self.takes_any() || !lost.covers(&self.positions) && !lost.exceeds(&self.lost, self.positions.start)
+    }
+
+    /// Whether who asks does without these records, too.
+    pub fn takes_any(&self) -> bool {
+        self.lost.covers(&self.positions)
     }
 
     /// How far the snapshot has to go.
@@ -162,7 +169,7 @@ impl InUse {
             _ = call.recv().await;
             last
         };
-        let Some(every) = shelf.every else { return called.await };
+        let Some(every) = shelf.between() else { return called.await };
         let hidden = shelf.group.hides(through, through.saturating_add(pace.hidden_until(every)));
         let other = async { rt::first(hidden, called).await.unwrap_or_else(|last| last) };
         rt::first(other, shelf.due_for_room(through, shortage)).await.unwrap_or_else(|last| last)
@@ -183,6 +190,11 @@ impl Drop for InUse {
 impl Shelf {
     fn open(&self) -> MutexGuard<'_, Vec<String>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Bytes of records between two snapshots of a fold. Each record counts for all folds, so together they would else write many times as much as the log.
+    pub fn between(&self) -> Option<u64> {
+        self.every.map(|every| every.max(self.round.load(Ordering::Relaxed)))
     }
 
     pub fn programs(&self) -> MutexGuard<'_, Programs> {
@@ -237,8 +249,11 @@ impl Shelf {
 
     /// Whether a snapshot of this fold would be held back for a member that needs the one before.
     pub fn lends(&self, name: &str) -> bool {
-        let is_whole = self.whole.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|it| it == name);
-        is_whole && self.group.lends()
+        self.is_whole(name) && self.group.lends()
+    }
+
+    fn is_whole(&self, name: &str) -> bool {
+        self.whole.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|it| it == name)
     }
 
     /// Whether a fold here would make another snapshot in the place of one that is lost.
@@ -360,7 +375,15 @@ impl Shelf {
 
     /// See [`Wish`]. Whether the copy holds such a snapshot.
     pub async fn make(&self, name: &str, positions: Range<u64>, lost: Losses) -> bool {
-        self.affirms(|granted| Ask::Make(Wish { name: name.into(), positions, lost, granted })).await
+        // A no does not wait for the disk.
+        (self.is_open(name) || self.is_whole(name))
+            && self.affirms(|granted| Ask::Make(Wish { name: name.into(), positions, lost, granted })).await
+    }
+
+    /// The same for one that goes through this position, whatever it lacks.
+    pub async fn make_any(&self, name: &str, position: u64) -> bool {
+        let positions = position..position.saturating_add(1);
+        self.make(name, positions.clone(), Losses::only(positions)).await
     }
 
     /// See [`Ask::Load`]. Waits while it is made, and fetched.

@@ -43,6 +43,8 @@ pub(super) async fn compare(
     let (follower, turn) = (log.follower(fold)?, log.shelf()?.comparing.clone());
     drop(log);
     while_open(&follower, |source| async move {
+        // A fold that still waits for its state must not keep the turn from others.
+        source.computed().await;
         let _turn = turn.lock().await;
         let (log, mut others, mut verdicts) = (group.name(), group.status().members, Verdicts::new());
         others.retain(|it| it.node != mesh.id() && (it.votes || it.is_heard) && !done.contains(&it.node));

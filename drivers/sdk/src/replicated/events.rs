@@ -10,7 +10,7 @@ use async_channel::{Receiver, Sender};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use net_proto::authority::{No, Right, covers};
-use net_proto::bus::mesh::{BusPlane, Command, Event, Hosting, Image, Keeping, Run, Why};
+use net_proto::bus::mesh::{self, BusPlane, Command, Event, Hosting, Image, Keeping, Run, Why};
 use net_proto::fold::{Pace, Progress, Snapshot};
 use net_proto::replica::{Stall, Status};
 use net_shell::log::{record_value, value_record};
@@ -435,7 +435,7 @@ impl Keeper {
 
     /// Gives the plane the next record of the log, or a snapshot that stands in for it.
     async fn apply(&self, reading: &mut Reading, age: Age) -> Result<(), LogError> {
-        let is_due = |pace: Pace| self.shelf.every.is_some_and(|bytes| pace.is_due_after(bytes));
+        let is_due = |pace: Pace| self.shelf.between().is_some_and(|bytes| pace.is_due_after(bytes));
         let next = match age {
             // The last snapshot was not over when the next one became due. Events do not wait for that.
             Age::New if is_due(reading.pace) => {
@@ -470,7 +470,10 @@ impl Keeper {
                 reading.at = record.position;
                 reading.pace.record(record.value.len());
                 let bytes = record.value.len();
-                self.tell(Keeping::Keep { record: record.value, is_old: age != Age::New }).await?;
+                // The node's driver would else see each record once for each name.
+                if mesh::Entry::is_of(&record.value, &self.name) {
+                    self.tell(Keeping::Keep { record: record.value, is_old: age != Age::New }).await?;
+                }
                 if let Some(checkpoint) = &mut reading.checkpoint
                     && checkpoint.passes(bytes)
                 {

@@ -326,8 +326,7 @@ async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<An
             }
         }
         Order::Newer(fold, position) => {
-            let positions = position..position.saturating_add(1);
-            if shelf.every.is_some() || !shelf.make(&fold, positions, shelf.losses(&fold)).await {
+            if shelf.every.is_some() || !shelf.make_any(&fold, position).await {
                 return Err(Refused::new("this node trims, or has no open state that goes so far"));
             }
         }

@@ -120,8 +120,11 @@ pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> 
         }
         Asked::Snapshot(fold, from, most) => {
             let Some(shelf) = log.shelf() else { return Ok(Answer::Piece(None)) };
-            let piece = shelf.piece(&fold, from..from.saturating_add(most.clamp(1, PAGE) as u64)).await;
+            let piece = shelf.piece(&fold, from..from.saturating_add(most.clamp(1, PAGE) as u64));
             let unread = || Refused::new("this member cannot read its snapshot now: ask another one");
+            let piece = rt::first(piece, rt::sleep_until(&*log.mesh.inner.runtime, until))
+                .await
+                .map_err(|()| unread())?;
             let piece =
                 piece.map(|(blob, bytes)| bytes.map(|bytes| Piece { blob, bytes }).ok_or_else(unread));
             Answer::Piece(piece.transpose()?)

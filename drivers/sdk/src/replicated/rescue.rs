@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_channel::Receiver;
 use futures_util::future::join_all;
 use net_proto::identity::EntityId;
-use net_proto::replica::Status;
+use net_proto::replica::{Saved, Status};
 use net_shell::log::Group;
 
 use crate::log::losses::Losses;
@@ -23,7 +23,10 @@ const SELDOM: Duration = Duration::from_secs(60);
 /// So long after it has said that it holds one, this copy has heard the same by its own link.
 const TELLING: Duration = Duration::from_secs(30);
 
-/// Asks the other members, until this is dropped.
+/// A fold, the records that it lacks, and whether it is new. Then any state of another member will do: two that begin at different records stay different.
+type Lack<'a> = (&'a str, Range<u64>, bool);
+
+/// Asks for a snapshot, until this is dropped.
 pub(super) struct Rescue {
     task: rt::Task<()>,
     /// Closed when it is over.
@@ -36,7 +39,7 @@ impl Rescue {
     pub fn begin(
         mesh: &Mesh,
         shelf: &Shelf,
-        (fold, positions): (&str, Range<u64>),
+        (fold, positions, is_new): Lack<'_>,
         last: Option<rt::Instant>,
         in_vain: impl FnOnce() + Send + 'static,
     ) -> Self {
@@ -54,6 +57,9 @@ impl Rescue {
                     until = Some(rt::now() + OPENING);
                 }
                 if until <= Some(rt::now()) {
+                    if is_new && has_any(&mesh, &group, (&fold, &positions)).await {
+                        return rt::sleep(TELLING).await;
+                    }
                     drop(is_asking);
                     return in_vain();
                 }
@@ -64,11 +70,13 @@ impl Rescue {
     }
 
     /// For a new fold that lacks records which this copy has removed. Nobody is waited for who is away.
-    pub fn once(mesh: &Mesh, shelf: &Shelf, (fold, positions): (&str, Range<u64>)) -> Self {
+    pub fn once(mesh: &Mesh, shelf: &Shelf, (fold, positions, is_new): Lack<'_>) -> Self {
         let (mesh, group, lost, fold) =
             (mesh.clone(), shelf.group.clone(), shelf.losses(fold), fold.to_string());
         Self::spawn(async move {
-            if round(&mesh, &group, (&fold, &positions), &lost).await.contains(&Answer::Yes) {
+            if round(&mesh, &group, (&fold, &positions), &lost).await.contains(&Answer::Yes)
+                || is_new && has_any(&mesh, &group, (&fold, &positions)).await
+            {
                 rt::sleep(TELLING).await;
             }
         })
@@ -83,6 +91,23 @@ impl Rescue {
                 if group.is_open_elsewhere(&fold) {
                     round(&mesh, &group, (&fold, &(1..group.gone() + 1)), &Losses::default()).await;
                 }
+                rt::sleep(pause).await;
+                pause = SELDOM.min(pause * 2);
+            }
+        })
+    }
+
+    /// Asks this node's own fold, for one that replaces the note that it is forgotten. It does not end.
+    pub fn own(shelf: &Shelf, note: &Saved) -> Self {
+        let (shelf, fold, next) = (shelf.clone(), note.name.clone(), note.through + 1);
+        tracing::warn!(%fold, "another member has forgotten a fold that is open here, so it comes back");
+        Self::spawn(async move {
+            let mut pause = AGAIN;
+            loop {
+                if shelf.group.status().committed < next {
+                    _ = shelf.group.latest().await;
+                }
+                shelf.make_any(&fold, next).await;
                 rt::sleep(pause).await;
                 pause = SELDOM.min(pause * 2);
             }
@@ -116,6 +141,11 @@ async fn round(mesh: &Mesh, group: &Group, wished: (&str, &Range<u64>), lost: &L
         asked.push(ask(mesh, group, (member.node, member.votes), wished, lost));
     }
     join_all(asked).await
+}
+
+/// Whether a member gives a snapshot that goes so far, even without these records.
+async fn has_any(mesh: &Mesh, group: &Group, wished: (&str, &Range<u64>)) -> bool {
+    round(mesh, group, wished, &Losses::only(wished.1.clone())).await.contains(&Answer::Yes)
 }
 
 /// Whether a member holds such a snapshot.

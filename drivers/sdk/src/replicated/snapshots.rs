@@ -1,10 +1,11 @@
 //! The task that keeps one snapshot of each fold of a replicated log: it takes those of this node's folds, fetches what the copy says others
 //! have better, and gives what it has to them. `docs/protocol/replica.md` has the rules.
 
+mod loads;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::mem;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
@@ -15,8 +16,7 @@ use net_proto::codec::Wire;
 use net_proto::exchange::{BlobId, Command, Exchange, List, Readers};
 use net_proto::fold::Snapshot;
 use net_proto::identity::EntityId;
-use net_proto::log::Gone;
-use net_proto::replica::{Form, Keeping, MAX_FOLDS, Offers, Saved, Status};
+use net_proto::replica::{Form, Keeping, MAX_FOLDS, Offers, Saved};
 use net_shell::log::{Group, LogError};
 use net_shell::runtime::Runtime;
 use net_shell::storage::state::StateError;
@@ -33,13 +33,12 @@ use crate::log::programs::Question;
 use crate::log::shelf::{Ask, Shelf, Wish};
 use crate::port::Port;
 use crate::{Mesh, fold, rt};
+use loads::Load;
 
 /// After so long what the disk or the exchange refused is tried again.
 const AGAIN: Duration = Duration::from_secs(1);
 /// After so many attempts a copy is opened without the snapshots that it cannot read.
 const TRIES: u8 = 10;
-/// So long after a copy is opened its learners have said what they hold, if they are there: lanes are tried at least every 6.4 s.
-const LEARNERS: Duration = Duration::from_secs(10);
 /// A fetch that makes no progress for so long gives way to that of another snapshot.
 const STALL: Duration = Duration::from_secs(30);
 /// So long a fold has to replace a damaged snapshot, before others hear that there is none.
@@ -53,7 +52,7 @@ const EMPTY: &str = "this copy has never had a record: recover the log on a node
 pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping: Keeping) -> Shelf {
     let ((asks, asked), (tells, told)) = (async_channel::unbounded(), async_channel::unbounded());
     let every = keeping.trims().then(|| keeping.sizes().file);
-    let (open, handles, comparing, programs, bytes, at_leader, turns, calls, wishes, lacks, whole) =
+    let (open, handles, comparing, programs, bytes, round, at_leader, turns, calls, wishes, lacks, whole) =
         Default::default();
     let shelf = Shelf {
         asks,
@@ -64,6 +63,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         comparing,
         programs,
         bytes,
+        round,
         at_leader,
         turns,
         calls,
@@ -94,6 +94,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         own: Vec::new(),
         loads: Vec::new(),
         late: BTreeMap::new(),
+        objections: BTreeMap::new(),
         in_vain: BTreeMap::new(),
         is_refused: false,
     };
@@ -235,14 +236,6 @@ async fn watch(saved: &Saved, has_moved: &AtomicBool, tells: &Sender<News>) -> I
     }
 }
 
-/// A fold that waits for a snapshot: see [`Ask::Load`].
-struct Load {
-    name: String,
-    lacks: Option<(Range<u64>, Gone)>,
-    answer: Sender<Snapshot>,
-    rescue: Option<Rescue>,
-}
-
 struct Keeper {
     store: Store,
     port: Port<Exchange>,
@@ -271,6 +264,8 @@ struct Keeper {
     loads: Vec<Load>,
     /// See [`Self::make_up`].
     late: BTreeMap<String, Rescue>,
+    /// By the note that a fold is forgotten, which is in use here.
+    objections: BTreeMap<Saved, Rescue>,
     /// By the name of the fold: when all members last said that their states lack a record.
     in_vain: BTreeMap<String, rt::Instant>,
     /// The disk has refused a snapshot, and no other was tried since.
@@ -292,8 +287,8 @@ impl Keeper {
             // Nothing tells when a voter is back for which a fold waits, nor when a majority knows one that is not noted here.
             let are_noted = self.fetching.keys().all(|name| self.held.contains_key(name));
             let is_settled = is_settled && self.loads.is_empty() && self.remaking.is_empty() && are_noted;
-            // Nor when a fold is closed of which a snapshot is wished.
-            let is_settled = is_settled && self.shelf.wishes().is_empty();
+            // Nor when a fold is closed of which a snapshot is wished, or that others have forgotten.
+            let is_settled = is_settled && self.shelf.wishes().is_empty() && self.objections.is_empty();
             let again =
                 async { if is_settled { std::future::pending().await } else { rt::sleep(AGAIN).await } };
             // Offers go before the folds of this node, which may always have another snapshot.
@@ -366,6 +361,9 @@ impl Keeper {
         self.shelf.bytes.store(bytes, Ordering::Relaxed);
         let whole =
             self.held.values().filter(|(held, _)| held.covers() > 0).map(|(held, _)| held.name.clone());
+        // Rounded, so that members agree on it: then their snapshots are equal, and nobody has to fetch one.
+        let round = bytes.checked_ilog2().filter(|_| whole.clone().count() > 1).map_or(0, |bits| 1 << bits);
+        self.shelf.round.store(round, Ordering::Relaxed);
         *self.shelf.whole.lock().unwrap_or_else(PoisonError::into_inner) = whole.collect();
         let told = |held: &Saved| self.remaking.get(&held.name).map_or(held, |(damaged, _)| damaged).clone();
         self.group.saved(self.held.values().map(|(held, _)| told(held)).collect(), bytes);
@@ -532,8 +530,9 @@ impl Keeper {
                 self.group.recover(log);
                 self.offers = self.group.offers_now().await.unwrap_or_default().0;
             }
-            Ask::Load(name, lacks, answer) => self.loads.push(Load { name, lacks, answer, rescue: None }),
+            Ask::Load(name, lacks, answer) => self.loads.push(Load::new(name, lacks, answer)),
             Ask::Make(wish) if Saved::is_name(&wish.name) => {
+                self.yield_to(&wish);
                 if wish.through() <= self.group.status().committed {
                     let name = wish.name.clone();
                     self.shelf.wishes().push(wish);
@@ -566,6 +565,7 @@ impl Keeper {
                     }
                 }
             }
+            Ask::Piece(.., answer) if answer.is_closed() => {}
             Ask::Piece(name, bytes, answer) => {
                 let held = self.held(&name).filter(|held| held.covers() > 0).cloned();
                 let Some(saved @ Saved { form: Form::Blob { id, .. }, .. }) = held else { return };
@@ -645,7 +645,7 @@ impl Keeper {
             if is_held {
                 _ = wish.granted.try_send(());
             }
-            let waits = |load: &Load| load.name == wish.name && load.lacks.is_some();
+            let waits = |load: &Load| load.name == wish.name && load.refuses(wish);
             !is_held && wish.is_met(&self.shelf.losses(&wish.name)) && !self.loads.iter().any(waits)
         });
     }
@@ -776,7 +776,7 @@ impl Keeper {
         // A fetch goes on as long as it can, also if there is something better by now.
         self.fetching.retain(|_, (saved, _)| offers.contains_key(saved));
         let best: BTreeMap<&String, &Saved> = offers.keys().map(|saved| (&saved.name, saved)).collect();
-        let mut notes = self.own.clone();
+        let (mut notes, mut objections) = (self.own.clone(), mem::take(&mut self.objections));
         for (name, saved) in best {
             // A fetch can take long, and those who know of the fold may be away before it ends. But notes must not make a majority
             // for a new one: it may begin behind records that are gone, and only its snapshot says so.
@@ -791,6 +791,12 @@ impl Keeper {
                 (None, Form::Blob { id, .. }) => {
                     self.fetch(saved, id, offers.get(saved).cloned().unwrap_or_default())
                 }
+                // Who said so had not heard this member. What is held here may soon be the only snapshot.
+                (None, Form::Forgotten) if self.is_in_use(name) => {
+                    let objection =
+                        objections.remove(saved).unwrap_or_else(|| Rescue::own(&self.shelf, saved));
+                    self.objections.insert(saved.clone(), objection);
+                }
                 (None, Form::Needed | Form::Forgotten) => notes.push(saved.clone()),
             }
         }
@@ -804,6 +810,13 @@ impl Keeper {
         self.own.clear();
         self.make_up();
         answered
+    }
+
+    /// Whether a fold is open here, and does not wait for a majority to know of it.
+    fn is_in_use(&self, name: &String) -> bool {
+        self.shelf.is_open(name)
+            && self.group.status().folds.contains(name)
+            && !net_proto::planted!(ForgottenInUse)
     }
 
     fn fetch(&mut self, saved: &Saved, blob: BlobId, from: Vec<EntityId>) {
@@ -830,99 +843,5 @@ impl Keeper {
             _ = tells.try_send(News::Fetched(wanted, list));
         });
         self.fetching.insert(saved.name.clone(), (saved.clone(), Running { on, task }));
-    }
-
-    /// Gives folds what they wait for. Those for which nothing is coming hear that.
-    async fn answer(&mut self) -> Result<(), StateError> {
-        let (now, before) = (rt::now(), self.remaking.len());
-        self.remaking.retain(|name, (_, until)| now < *until && self.shelf.makes(name));
-        if self.remaking.len() < before {
-            self.say();
-        }
-        let mut result = Ok(());
-        for mut load in mem::take(&mut self.loads) {
-            let (name, lacks) =
-                (load.name.clone(), load.lacks.as_ref().map(|(positions, _)| positions.end - 1));
-            let (had, mut waits) = (self.held(&name).cloned(), false);
-            if let Some(saved) = had.clone().filter(|held| held.covers() >= lacks.unwrap_or(1)) {
-                match self.store.load(&saved).await {
-                    Ok(Some((snapshot, _))) => {
-                        _ = load.answer.try_send(snapshot);
-                        continue;
-                    }
-                    Ok(None) => self.lose(saved).await,
-                    Err(why) => (result, waits) = (Err(why), true),
-                }
-            }
-            // A fold that waits for a snapshot makes none.
-            if self.remaking.remove(&name).is_some() || had != self.held(&name).cloned() {
-                self.say();
-            }
-            if !load.answer.is_closed()
-                && (waits || self.may_come(&name, lacks).await || self.may_be_made(&mut load))
-            {
-                self.loads.push(load);
-            }
-        }
-        self.grant();
-        result
-    }
-
-    /// Asks for a snapshot of each fold of which this copy has none, nor all records.
-    fn make_up(&mut self) {
-        let mut before = mem::take(&mut self.late);
-        for (name, (held, _)) in &self.held {
-            if held.form == Form::Needed && !self.fetching.contains_key(name) && self.group.gone() > 0 {
-                let rescue =
-                    before.remove(name).unwrap_or_else(|| Rescue::lasting(&self.mesh, &self.group, name));
-                self.late.insert(name.clone(), rescue);
-            }
-        }
-    }
-
-    /// Whether another member may still make a snapshot with the records that a fold lacks. The first call asks for it.
-    fn may_be_made(&self, load: &mut Load) -> bool {
-        let (name, Status { members, folds, .. }) = (load.name.as_str(), self.group.status());
-        let is_open = self.group.is_open_elsewhere(name);
-        let is_known = members.len() > 1 && folds.contains(&load.name);
-        // Events need no records from before their name.
-        let is_late = self.held(name).is_none_or(|held| held.covers() == 0) && !self.shelf.has_handle(name);
-        match load.lacks.clone().filter(|_| load.rescue.is_none()) {
-            Some((positions, why))
-                if why == Gone::Damaged && (is_open || is_known) || is_late && is_known =>
-            {
-                let (fold, tells) = (load.name.clone(), self.tells.clone());
-                let in_vain = move || _ = tells.try_send(News::InVain(fold));
-                let last = self.in_vain.get(name).copied();
-                load.rescue = Some(Rescue::begin(&self.mesh, &self.shelf, (name, positions), last, in_vain));
-            }
-            Some((positions, _)) if is_open && is_late => {
-                load.rescue = Some(Rescue::once(&self.mesh, &self.shelf, (name, positions)));
-            }
-            _ => {}
-        }
-        load.rescue.as_ref().is_some_and(|rescue| !rescue.is_over())
-    }
-
-    /// Whether another member has a snapshot with the records that a fold lacks, or may have. A fold that is told otherwise may go on
-    /// without them, and its state would replace theirs.
-    async fn may_come(&mut self, name: &str, lacks: Option<u64>) -> bool {
-        // The copy may not have heard yet what is lacking here.
-        let Ok((offers, (heard, voters))) = self.group.offers_now().await else { return false };
-        let offered = || offers.keys().filter(|saved| saved.name == name);
-        let is_used = offered().chain(self.held(name)).any(|saved| saved.form != Form::Forgotten);
-        // A majority knows whether there is such a fold. But of the majority that had its snapshot, only one may still have it.
-        // A learner may have it, too. Those stay members when they have left for good, so they are not waited for without end.
-        let awaits_learner = || {
-            rt::now() < self.opened + LEARNERS
-                && self
-                    .group
-                    .status()
-                    .members
-                    .iter()
-                    .any(|member| !member.votes && member.node != self.mesh.id())
-        };
-        let is_sure = if is_used { heard == voters && !awaits_learner() } else { 2 * heard > voters };
-        offered().any(|saved| saved.covers() >= lacks.unwrap_or(1)) || lacks.is_some() && !is_sure
     }
 }

@@ -82,6 +82,8 @@ const ALL: &[(&str, Drill)] = &[
     ("only an archive computes a state, and serves a channel", states::on_archive),
     ("small disks wait for the snapshots of an archive", room::archive),
     ("a leader has only voters that cannot write", stalls::of_voters),
+    ("a member forgets a state of whose use it has not heard", states::forgotten_unawares),
+    ("a new state has to do without other records on each member", states::uneven),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -5,7 +5,7 @@ use net_sdk::fold::{self, Fold, FoldError};
 
 use super::crew::{ALL, Crew, DESK, KEEP, Outcome, SPARE, VOTERS, WATCH};
 use super::events;
-use super::tally::{self, APART, Kind, OLD, Tally};
+use super::tally::{self, APART, Kind, LENIENT, OLD, Tally};
 use crate::grammar::work::ms;
 
 /// Each passes over the records of the other, also on a member that has only held its snapshots.
@@ -179,4 +179,38 @@ pub(super) fn on_archive(crew: &mut Crew) -> Outcome {
     let _channel = events::open(crew, 2, events::MANY)?;
     events::come(crew, 0..3)?;
     crew.agree(&[2], &[])
+}
+
+/// It comes back, though the log rests.
+pub(super) fn forgotten_unawares(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    crew.trim(&VOTERS)?;
+    crew.closes(2)?;
+    crew.cuts(1, true);
+    crew.open(&[2])?;
+    crew.latest(2)?;
+    crew.log(2).forget_fold(Tally::<OLD>::NAME);
+    crew.shows(3, "forgotten: the others hear of it", WATCH, &|it| it.folds.is_empty())?;
+    crew.cuts(1, false);
+    crew.world.run_for(4 * WATCH)?;
+    crew.kills(1);
+    crew.install(&[3], OLD)?;
+    crew.agree(&[3], &[])
+}
+
+/// All get the same one, whether they open it at once or in turn.
+pub(super) fn uneven(crew: &mut Crew) -> Outcome {
+    crew.found(3 * KEEP)?;
+    (0..2).try_for_each(|_| crew.floods(1))?;
+    for node in VOTERS {
+        crew.keep = u64::from(node) * KEEP;
+        crew.stops(node)?;
+        crew.open(&[node])?;
+    }
+    crew.world.run_for(WATCH)?;
+    let at_once = crew.case([3, 1]);
+    VOTERS.chunks(at_once).try_for_each(|nodes| crew.compute(nodes, LENIENT))?;
+    let (first, last) = (crew.account(1)?, crew.account(3)?);
+    crew.equal("state: all have done without the same records", first, last)
 }

@@ -166,6 +166,12 @@ impl Entry {
     /// What all records begin with that speak of events, or of their groups.
     pub const PREFIX: &'static [u8] = b"\0events";
 
+    /// Whether a record speaks of the events of this name, or of their groups.
+    pub fn is_of(record: &[u8], of: &str) -> bool {
+        let rest = record.get(MAGIC.len()..).filter(|_| record.starts_with(Self::PREFIX));
+        rest.is_some_and(|rest| name(&mut Reader::new(rest), 1).is_ok_and(|name| name == of))
+    }
+
     /// How many of the first records a log appends at once, all or none.
     pub fn batch(records: &VecDeque<Bytes>) -> usize {
         let mut bytes = 0;

@@ -1,0 +1,149 @@
+//! Folds that wait for a snapshot: they get the one that is held, wait for one that is fetched or made, or hear that there is none.
+
+use std::mem;
+use std::ops::Range;
+use std::time::Duration;
+
+use async_channel::Sender;
+use net_proto::fold::Snapshot;
+use net_proto::log::Gone;
+use net_proto::replica::{Form, Status};
+use net_shell::storage::state::StateError;
+
+use super::{Keeper, News, Rescue};
+use crate::log::shelf::Wish;
+use crate::rt;
+
+/// So long after a copy is opened its learners have said what they hold, if they are there: lanes are tried at least every 6.4 s.
+const LEARNERS: Duration = Duration::from_secs(10);
+
+/// See [`Ask::Load`](super::Ask::Load).
+pub(super) struct Load {
+    pub name: String,
+    lacks: Option<(Range<u64>, Gone)>,
+    answer: Sender<Snapshot>,
+    rescue: Option<Rescue>,
+}
+
+impl Load {
+    pub const fn new(name: String, lacks: Option<(Range<u64>, Gone)>, answer: Sender<Snapshot>) -> Self {
+        Self { name, lacks, answer, rescue: None }
+    }
+
+    /// Where its copy begins, if the fold is new, and has come after that has trimmed.
+    const fn begins(&self) -> Option<u64> {
+        if let Some((Range { start: 1, end }, Gone::Expired)) = self.lacks { Some(end) } else { None }
+    }
+
+    /// Whether that member may be waiting for this one, too. Of two new folds the one with more records goes on, and the other one waits.
+    pub fn refuses(&self, wish: &Wish) -> bool {
+        self.lacks.is_some()
+            && !self.begins().is_some_and(|own| wish.positions.start == 1 && own < wish.positions.end)
+    }
+}
+
+impl Keeper {
+    /// A new fold asks all again if one with more records asks: that may have been opened since its member said no.
+    pub(super) fn yield_to(&mut self, wish: &Wish) {
+        let has_less = |load: &&mut Load| load.name == wish.name && load.begins() > Some(wish.positions.end);
+        if wish.takes_any() {
+            self.loads.iter_mut().filter(has_less).for_each(|load| load.rescue = None);
+        }
+    }
+
+    /// Gives folds what they wait for. Those for which nothing is coming hear that.
+    pub(super) async fn answer(&mut self) -> Result<(), StateError> {
+        let (now, before) = (rt::now(), self.remaking.len());
+        self.remaking.retain(|name, (_, until)| now < *until && self.shelf.makes(name));
+        if self.remaking.len() < before {
+            self.say();
+        }
+        let mut result = Ok(());
+        for mut load in mem::take(&mut self.loads) {
+            let (name, lacks) =
+                (load.name.clone(), load.lacks.as_ref().map(|(positions, _)| positions.end - 1));
+            let (had, mut waits) = (self.held(&name).cloned(), false);
+            if let Some(saved) = had.clone().filter(|held| held.covers() >= lacks.unwrap_or(1)) {
+                match self.store.load(&saved).await {
+                    Ok(Some((snapshot, _))) => {
+                        _ = load.answer.try_send(snapshot);
+                        continue;
+                    }
+                    Ok(None) => self.lose(saved).await,
+                    Err(why) => (result, waits) = (Err(why), true),
+                }
+            }
+            // A fold that waits for a snapshot makes none.
+            if self.remaking.remove(&name).is_some() || had != self.held(&name).cloned() {
+                self.say();
+            }
+            if !load.answer.is_closed()
+                && (waits || self.may_come(&name, lacks).await || self.may_be_made(&mut load))
+            {
+                self.loads.push(load);
+            }
+        }
+        self.grant();
+        result
+    }
+
+    /// Asks for a snapshot of each fold of which this copy has none that reaches its records.
+    pub(super) fn make_up(&mut self) {
+        let (mut before, gone) = (mem::take(&mut self.late), self.group.gone());
+        for (name, (held, _)) in &self.held {
+            if held.form != Form::Forgotten && held.covers() < gone && !self.fetching.contains_key(name) {
+                let rescue =
+                    before.remove(name).unwrap_or_else(|| Rescue::lasting(&self.mesh, &self.group, name));
+                self.late.insert(name.clone(), rescue);
+            }
+        }
+    }
+
+    /// Whether another member may still make a snapshot with the records that a fold lacks. The first call asks for it.
+    fn may_be_made(&self, load: &mut Load) -> bool {
+        let (name, Status { members, folds, .. }) = (load.name.as_str(), self.group.status());
+        let is_open = self.group.is_open_elsewhere(name);
+        let is_known = members.len() > 1 && folds.contains(&load.name);
+        // Events need no records from before their name.
+        let is_late = self.held(name).is_some_and(|held| held.covers() > 0) || !self.shelf.has_handle(name);
+        let is_new = load.begins().is_some();
+        match load.lacks.clone().filter(|_| load.rescue.is_none()) {
+            Some((positions, why))
+                if why == Gone::Damaged && (is_open || is_known) || is_late && is_known =>
+            {
+                let (fold, tells) = (load.name.clone(), self.tells.clone());
+                let in_vain = move || _ = tells.try_send(News::InVain(fold));
+                let last = self.in_vain.get(name).copied();
+                load.rescue =
+                    Some(Rescue::begin(&self.mesh, &self.shelf, (name, positions, is_new), last, in_vain));
+            }
+            Some((positions, _)) if is_late && (is_open || is_new && members.len() > 1) => {
+                load.rescue = Some(Rescue::once(&self.mesh, &self.shelf, (name, positions, is_new)));
+            }
+            _ => {}
+        }
+        load.rescue.as_ref().is_some_and(|rescue| !rescue.is_over())
+    }
+
+    /// Whether another member has a snapshot with the records that a fold lacks, or may have. A fold that is told otherwise may go on
+    /// without them, and its state would replace theirs.
+    async fn may_come(&mut self, name: &str, lacks: Option<u64>) -> bool {
+        // The copy may not have heard yet what is lacking here.
+        let Ok((offers, (heard, voters))) = self.group.offers_now().await else { return false };
+        let offered = || offers.keys().filter(|saved| saved.name == name);
+        let is_used = offered().chain(self.held(name)).any(|saved| saved.form != Form::Forgotten);
+        // A majority knows whether there is such a fold. But of the majority that had its snapshot, only one may still have it.
+        // A learner may have it, too. Those stay members when they have left for good, so they are not waited for without end.
+        let awaits_learner = || {
+            rt::now() < self.opened + LEARNERS
+                && self
+                    .group
+                    .status()
+                    .members
+                    .iter()
+                    .any(|member| !member.votes && member.node != self.mesh.id())
+        };
+        let is_sure = if is_used { heard == voters && !awaits_learner() } else { 2 * heard > voters };
+        offered().any(|saved| saved.covers() >= lacks.unwrap_or(1)) || lacks.is_some() && !is_sure
+    }
+}
