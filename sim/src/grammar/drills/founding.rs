@@ -153,3 +153,19 @@ pub(super) fn bad_settings(crew: &mut Crew) -> Outcome {
     }
     Ok(())
 }
+
+/// One voter is named, or all three. They wait for the copy, and join its log when it is back.
+pub(super) fn named(crew: &mut Crew) -> Outcome {
+    VOTERS.into_iter().try_for_each(|node| crew.mesh(node).map(drop))?;
+    crew.open_as(&[SPARE], &|log| log.replicas(1))?;
+    crew.appends(SPARE, Kind::Plain, 0)?;
+    crew.world.run_for(WATCH)?;
+    crew.stops(SPARE)?;
+    let nodes = &VOTERS[..crew.case([3, 1])];
+    let ids = Vec::from_iter(nodes.iter().map(|node| crew.id(*node)));
+    let calls = crew.begin_to_open(nodes, &|log| log.voters(ids.clone()))?;
+    crew.wait("one: named voters wait for a copy that is away", 3 * WATCH, &calls)?;
+    crew.open(&[SPARE])?;
+    crew.have_opened(nodes, &calls)?;
+    crew.has_all(1)
+}

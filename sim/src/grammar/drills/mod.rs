@@ -7,6 +7,7 @@ mod appends;
 mod copies;
 mod crew;
 mod damage;
+mod edges;
 mod events;
 mod founding;
 mod returns;
@@ -84,6 +85,10 @@ const ALL: &[(&str, Drill)] = &[
     ("a leader has only voters that cannot write", stalls::of_voters),
     ("a member forgets a state of whose use it has not heard", states::forgotten_unawares),
     ("a new state has to do without other records on each member", states::uneven),
+    ("one disk is missing for a majority", edges::majority),
+    ("a member lacks more than one message takes", edges::backlog),
+    ("several files of records are committed at once", edges::burst),
+    ("named founders have heard of a copy", founding::named),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
@@ -109,7 +114,7 @@ pub(super) fn live(seed: u64, turn: u64) -> Result<World, Failure> {
     let mut crew = Crew::new(seed, turn / count);
     if let Err(failure) = crew.mesh(DESK).and_then(|_| drill(&mut crew)).and_then(|()| crew.world.at_end()) {
         return Err(Failure {
-            what: format!("{}\n{name}\n{}", failure.what, crew.diary.join("\n")),
+            what: format!("{} (in the drill: {name})\n{}", failure.what, crew.diary.join("\n")),
             ..failure
         });
     }

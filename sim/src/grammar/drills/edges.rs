@@ -1,0 +1,80 @@
+//! Each side of a threshold: one disk more or less than a majority, and more records at once than a message takes or a member keeps.
+
+use super::crew::{ALL, Crew, KEEP, LARGE, Outcome, PATIENCE, RECORDS, WATCH};
+use super::tally::{Kind, OLD};
+use crate::grammar::work::ms;
+
+/// With any number of voters nothing is confirmed before that disk answers, and no further one is waited for. Learners do not count.
+pub(super) fn majority(crew: &mut Crew) -> Outcome {
+    let (all, keep) = ([1, 2, 3, 4, 5], crew.case([KEEP, ALL]));
+    crew.found(keep)?;
+    crew.open(&all[3..])?;
+    for count in 2..=all.len() {
+        crew.names(&all[..count])?;
+        crew.elects(1)?;
+        let (half, stalled) = (count / 2, &all[count / 2..count]);
+        stalled.iter().for_each(|node| crew.folder(*node, RECORDS).stall());
+        let calls = [crew.begins_to_append(1, Kind::Plain.record(0))];
+        crew.wait(&format!("durable: no receipt with {half} of {count} disks"), ms(500), &calls)?;
+        crew.folder(stalled[0], RECORDS).go_on();
+        crew.succeeds(&format!("available: a receipt with {} of {count} disks", half + 1), &calls[0])?;
+        stalled.iter().for_each(|node| crew.folder(*node, RECORDS).go_on());
+    }
+    Ok(())
+}
+
+/// The leader has those records in memory, or only on its disk.
+pub(super) fn backlog(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.stops(3)?;
+    (0..3).try_for_each(|_| crew.appends(1, Kind::Plain, 400 << 10).map(drop))?;
+    if crew.case([false, true]) {
+        [1, 2].into_iter().try_for_each(|node| crew.stops(node))?;
+        crew.open(&[1, 2])?;
+    }
+    let calls = crew.begin_to_open(&[3], &|log| log)?;
+    let log = crew.succeeds("healed: a member gets more than 1 MiB that it lacks", &calls[0])?;
+    crew.has(3, log);
+    crew.latest(3)?;
+    crew.has_all(3)
+}
+
+/// No commit in those files calls their records committed. The power fails as soon as they are removed, and the copy still has its vote.
+pub(super) fn burst(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    // Not at the leader: a state of its own would hold the records until the next commit.
+    if crew.case([true, false]) {
+        crew.compute(&[2], OLD)?;
+    }
+    crew.stops(3)?;
+    // The snapshot does not always come before the leader's next commit.
+    (0..3).try_for_each(|_| trims_and_dies(crew))
+}
+
+fn trims_and_dies(crew: &mut Crew) -> Outcome {
+    crew.elects(1)?;
+    crew.world.run_for(WATCH)?;
+    let (disk, file) = (crew.folder(1, RECORDS), crew.files(1, RECORDS, "0").pop().unwrap_or_default());
+    crew.folder(2, RECORDS).stall();
+    let mut calls = Vec::new();
+    for _ in 0..4 * KEEP / LARGE as u64 {
+        // With a name each is a commit of its own.
+        let (log, records) = (crew.log(1), [Kind::Plain.record(LARGE)]);
+        calls.push(crew.begins(1, async move { log.append_once(log.append_name(), &records).await }));
+        crew.world.run_for(ms(20))?;
+    }
+    crew.folder(2, RECORDS).go_on();
+    let mut last = 0;
+    for call in &calls {
+        last = last.max(crew.succeeds("available: a record is confirmed", call)?);
+    }
+    let is_there = || disk.find_synced(|name, _| (name == file).then_some(())).is_some();
+    crew.world.eventually(PATIENCE, "room: that the first of those files is removed", |_| !is_there())?;
+    crew.kills(1);
+    let call = crew.builder(1)?.open();
+    let log = crew.does(1, "kept: a copy opens and votes that lost its power as it trimmed", call)?;
+    crew.has(1, log);
+    let latest = crew.latest(1)?;
+    crew.equal("kept: the last record is the latest", latest, last)
+}
