@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use net_sdk::fold::{Fold, Old};
 use net_sdk::{Channel, ChannelError, ReplicatedLog, rt};
 use net_sim::disk::Disk;
 
@@ -10,6 +9,7 @@ use crate::common::machines::{Machines, id};
 use crate::common::tally::{KEEP, RECORD, Tally};
 use crate::common::{MS, secs};
 use crate::lifetime::{LOG, open};
+use crate::readers::Program;
 
 pub fn write(all: &mut Machines, count: u32, pause: Duration) {
     let log = all.log(0);
@@ -94,28 +94,6 @@ fn calls_for_a_snapshot_on_a_disk_that_hangs_give_their_places_back() {
         all.run_for(secs(25));
     }
     all.on(1, async move { log.last().await.unwrap() });
-}
-
-/// It reads the snapshots of older versions only.
-#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
-struct Program<const VERSION: u8>;
-
-impl<const VERSION: u8> Fold for Program<VERSION> {
-    type Record = ();
-    const NAME: &'static str = "program";
-    const VERSION: u8 = VERSION;
-
-    fn apply(&mut self, _: u64, _: Duration, (): ()) -> Result<(), String> {
-        Ok(())
-    }
-
-    fn decode(_: &[u8]) -> Result<(), String> {
-        Ok(())
-    }
-
-    fn migrate(old: Old<'_>) -> Option<Self> {
-        (old.version() < VERSION).then_some(Self)
-    }
 }
 
 #[test]

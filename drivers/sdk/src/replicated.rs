@@ -31,6 +31,7 @@ use net_proto::time::Instant;
 use net_shell::hub::Notice;
 use net_shell::log::{Group, LogError, Replicating};
 
+use crate::log::shelf::Ask;
 use crate::log::{AppendName, Log, Record, WeakLog, are_no_events};
 use crate::mesh::News;
 use crate::{Mesh, offers, rt};
@@ -206,7 +207,11 @@ impl ReplicatedLogBuilder {
     /// Other copies belong to the old log, and are refused until their folders are moved away. Then [`ReplicatedLog::members`] lets them vote.
     pub async fn recover(self) -> Result<ReplicatedLog, LogError> {
         tracing::warn!(log = %self.name, "a replicated log goes on from this copy alone");
-        self.open_as(Opening::Recover).await
+        let log = self.open_as(Opening::Recover).await?;
+        if let Some(shelf) = log.shelf() {
+            shelf.affirms(Ask::Flush).await;
+        }
+        Ok(log)
     }
 
     async fn open_as(self, opening: Opening) -> Result<ReplicatedLog, LogError> {
@@ -276,7 +281,11 @@ impl ReplicatedLogBuilder {
             net_shell::log::Log::open_replicated(mesh.rt(), node.builtin.clone(), &folder, how, found)
                 .await?;
         drop(rt::spawn_on(mesh.rt(), tend(mesh.clone(), name, named, dead, is_learner, group.clone())));
-        let weak = WeakLog::new(&folder, snapshots::start(&mesh, &group, &folder, inner.number(), keeping));
+        let (end, shelf) = (group.end(), snapshots::start(&mesh, &group, &folder, inner.number(), keeping));
+        if is_recovery {
+            shelf.ask(Ask::Align(end));
+        }
+        let weak = WeakLog::new(&folder, shelf);
         let log = weak.with(inner);
         {
             let mut open = node.logs.lock().unwrap_or_else(PoisonError::into_inner);
@@ -507,7 +516,7 @@ impl ReplicatedLog {
             let status = self.status();
             // It has had the time to hear of all that is known to be committed. Nobody may know that of its last records.
             if status.is_jammed && (was_jammed || self.group.has_all_it_showed()) {
-                tracing::warn!(log = %self.group.name(), full = ?status.full, "a replicated log stands until full disks have room: open its folds, so that they can be trimmed");
+                tracing::warn!(log = %self.group.name(), full = ?status.full, "a replicated log stands until full disks have room: if they trim, open its folds; else make room");
                 return Ok(());
             }
             was_jammed = status.is_jammed;

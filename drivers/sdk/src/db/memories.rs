@@ -11,7 +11,7 @@ use crate::fold::{FoldError, Row, State, Table, Watch};
 /// Something to remember.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Memory {
-    /// Its number, which no other task or memory gets.
+    /// Its number, which no other task or memory gets; unless this one is lost, as when the log is recovered from a backup.
     pub id: u64,
     /// What it says.
     pub content: String,

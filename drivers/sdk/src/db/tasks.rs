@@ -10,7 +10,7 @@ use crate::fold::{FoldError, Row, State, Table, Watch};
 /// Something to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Task {
-    /// Its number, which no other task or memory gets.
+    /// Its number, which no other task or memory gets; unless this one is lost, as when the log is recovered from a backup.
     pub id: u64,
     /// What is to be done.
     pub title: String,

@@ -15,7 +15,7 @@ use net_proto::replica::Status;
 use net_shell::log::{Group, LogError};
 
 use super::losses::Losses;
-use super::programs::{Programs, Question};
+use super::programs::{Maker, Programs, Question};
 use crate::rt;
 
 /// After so long a fold says again that it is needed: the others may have had it as forgotten.
@@ -48,6 +48,8 @@ pub(crate) enum Ask {
     Gives(String, u8, Sender<()>),
     /// Another version has run before it, so its state is to be compared with those of the other members.
     Compare(String),
+    /// Whether this member makes snapshots of it, and in which version.
+    Maker(String, Sender<Maker>),
     /// Another member needs a snapshot.
     Make(Wish),
     /// These bytes of the snapshot that this copy holds, as far as it has them, behind its id; `None` if they cannot be read.
@@ -56,6 +58,10 @@ pub(crate) enum Ask {
     /// As [`Group::recover`], of the log with this number. The channel is closed when that was tried; if it is closed before, it is not.
     /// A message says why it is refused.
     Recover(u64, Sender<String>),
+    /// The copy is recovered as it is opened, with records up to this position: its snapshots are to fit the new log.
+    Align(u64),
+    /// The channel is closed when all that was asked before has had its turn.
+    Flush(Sender<()>),
 }
 
 /// The snapshots of a replicated log.
@@ -261,10 +267,11 @@ impl Shelf {
         self.every.is_some() && self.is_open(name)
     }
 
-    /// The same, and the others would take it: the state lacks nothing that a newer program has.
-    pub fn passes_on(&self, name: &str) -> bool {
-        let version = self.programs().version(name);
-        self.makes(name) && version.is_some_and(|version| self.programs().can_give(name, version))
+    /// See [`Ask::Maker`]. `None`: the log has ended.
+    pub async fn maker(&self, name: &str) -> Option<Maker> {
+        let (answer, answered) = async_channel::bounded(1);
+        self.ask(Ask::Maker(name.into(), answer));
+        answered.recv().await.ok()
     }
 
     /// Unless this fold is open here, the copy keeps no more records for it than the other members do.

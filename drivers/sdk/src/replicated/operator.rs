@@ -19,7 +19,7 @@ use crate::call::Portion;
 use crate::fold::sample::Sample;
 use crate::fold::{Fold, Verdict};
 use crate::log::losses::Losses;
-use crate::log::programs::Question;
+use crate::log::programs::{Maker, Question};
 use crate::log::shelf::{Ask, Shelf};
 use crate::log::{AppendName, Entry};
 use crate::{Call, CallError, Caller, Mesh, Peer, Refused, rt};
@@ -47,8 +47,7 @@ pub(super) enum Order {
     Recover,
     /// A snapshot of this fold that has records at these positions, and lacks none before them but those.
     Snapshot(String, Range<u64>, Losses),
-    /// Whether it passes on snapshots of this fold by itself.
-    Passes(String),
+    Maker(String),
     /// Of a member that keeps everything: a snapshot of this fold that goes through this position.
     Newer(String, u64),
     Version(Question),
@@ -64,6 +63,7 @@ pub(super) enum Order {
 enum Answer {
     Status(Box<Status>),
     Sample(Option<Sample>),
+    Maker(Option<Maker>),
     Verdicts(Option<Vec<(EntityId, Verdict)>>),
 }
 
@@ -136,6 +136,10 @@ impl RemoteLog {
         self.peer.call(SERVICE, &(&self.name, Order::Compare(fold.into())))
     }
 
+    pub(super) fn maker(&self, fold: &str) -> Call<Option<Maker>> {
+        self.peer.call(SERVICE, &(&self.name, Order::Maker(fold.into())))
+    }
+
     pub(super) fn sample(&self, fold: &str, from: u64) -> Call<Option<Sample>> {
         self.peer.call(SERVICE, &(&self.name, Order::Sample(fold.into(), from)))
     }
@@ -175,6 +179,8 @@ impl RemoteLog {
     /// It takes the right to [`Read`](Right::Read) the name, too. Dropping the future has no effect.
     ///
     /// A member that is [stalled](Status::stall), and has the log open still, gives those that it has. Behind them it refuses after that time, with [`Self::STALLED`].
+    ///
+    /// After a [recovery](Self::recover) other records may have positions that you have read. The [number](Status::log) of the log tells of one.
     ///
     /// If they do not arrive in time, it asks once more, for a few. From then on this handle and its clones ask for as many as the link carries.
     pub async fn read(&self, from: u64) -> Result<Vec<Entry>, CallError> {
@@ -320,11 +326,7 @@ async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<An
                 return Err(Refused::new("this node passes on no state of that version"));
             }
         }
-        Order::Passes(fold) => {
-            if !shelf.passes_on(&fold) {
-                return Err(Refused::new("this node passes on no snapshots of that fold by itself"));
-            }
-        }
+        Order::Maker(fold) => return Ok(Answer::Maker(shelf.maker(&fold).await)),
         Order::Newer(fold, position) => {
             if shelf.every.is_some() || !shelf.make_any(&fold, position).await {
                 return Err(Refused::new("this node trims, or has no open state that goes so far"));
@@ -362,5 +364,6 @@ async fn recover(ReplicatedLog { log, group, mesh }: &ReplicatedLog, by: EntityI
         return Err(Refused::new("the log has a leader, so a majority is there: change its members instead"));
     }
     group.until(|status| status.is_current).await?;
+    shelf.affirms(Ask::Flush).await;
     Ok(())
 }

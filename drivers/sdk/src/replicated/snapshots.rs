@@ -2,11 +2,12 @@
 //! have better, and gives what it has to them. `docs/protocol/replica.md` has the rules.
 
 mod loads;
+mod recovery;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::mem;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -17,8 +18,7 @@ use net_proto::exchange::{BlobId, Command, Exchange, List, Readers};
 use net_proto::fold::Snapshot;
 use net_proto::identity::EntityId;
 use net_proto::replica::{Form, Keeping, MAX_FOLDS, Offers, Saved};
-use net_shell::log::{Group, LogError};
-use net_shell::runtime::Runtime;
+use net_shell::log::Group;
 use net_shell::storage::state::StateError;
 
 use super::compare::after_update;
@@ -29,11 +29,12 @@ use super::store::{Store, list_of};
 use super::versions::{Inquiry, Lack, Origin};
 use crate::blob::{EVENTS, On};
 use crate::log::losses::Losses;
-use crate::log::programs::Question;
+use crate::log::programs::{Maker, Question, Role};
 use crate::log::shelf::{Ask, Shelf, Wish};
 use crate::port::Port;
-use crate::{Mesh, fold, rt};
+use crate::{Mesh, rt};
 use loads::Load;
+pub(super) use recovery::set_aside;
 
 /// After so long what the disk or the exchange refused is tried again.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -45,8 +46,6 @@ const STALL: Duration = Duration::from_secs(30);
 const REMAKE: Duration = Duration::from_secs(30);
 /// So long after the log was opened, it keeps the records for the folds that were open when its program ended.
 const GRACE: Duration = Duration::from_secs(60);
-/// Why a copy is not recovered that has only heard of its log.
-const EMPTY: &str = "this copy has never had a record: recover the log on a node that has some. Only to begin an empty log, remove the folders of all copies";
 
 /// Starts the task for the copy in this folder, whose files have the number `log`. It ends with the copy.
 pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping: Keeping) -> Shelf {
@@ -111,77 +110,18 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
     shelf
 }
 
-/// Sets aside what folds have computed of records behind the `end` of the copy in this folder, whose files have the number `log`. That has
-/// lost them, and may get others at their positions: it may be the only voter, or be recovered, now or while it is open. If the disk does not
-/// let it, only a recovery fails; as it does if it would [cost a fold its records](check_recovery). `Ok`: the bytes of the copy's snapshots.
-pub(super) async fn set_aside(
-    runtime: Arc<dyn Runtime>,
-    folder: PathBuf,
-    log: u64,
-    end: u64,
-    is_recovery: bool,
-) -> Result<u64, LogError> {
-    let store = Store::new(runtime.clone(), &folder, log);
-    let all = async {
-        let (mut folds, _) = store.list().await?;
-        // The newest of each counts.
-        folds.reverse();
-        folds.dedup_by(|one, other| one.name == other.name);
-        let mut bytes = 0;
-        for saved in &folds {
-            fold::set_aside(&*runtime, &folder, &saved.name, log, end).await?;
-            bytes += store.len(&store.file(saved)).await.unwrap_or(0);
-        }
-        Ok::<_, StateError>((folds, bytes))
-    };
-    let all = all.await;
-    let folder = folder.display().to_string();
-    let why = match all {
-        Ok((folds, bytes)) if is_recovery => {
-            return check_recovery(&store, &folds, end)
-                .map(|()| bytes)
-                .map_err(|why| LogError::Open { folder, why });
-        }
-        Ok((_, bytes)) => return Ok(bytes),
-        Err(why) => why,
-    };
-    let why =
-        format!("the snapshots of its folds may be ahead of its records, and cannot be set aside: {why}");
-    if is_recovery {
-        return Err(LogError::Open { folder, why });
-    }
-    tracing::warn!(%folder, %why, "open this copy again before it is recovered");
-    Ok(0)
-}
-
-/// A copy that is recovered goes on behind a snapshot that is ahead of its `end`, and gives up all its records for that. `Err`: another of
-/// these `folds` still needs some, or there is nothing to go on from; and what to do.
-fn check_recovery(store: &Store, folds: &[Saved], end: u64) -> Result<(), String> {
-    let Some(ahead) = folds.iter().filter(|it| it.covers() > end).max_by_key(|it| it.covers()) else {
-        return if end > 0 { Ok(()) } else { Err(EMPTY.into()) };
-    };
-    let Some(behind) = folds.iter().find(|it| it.form != Form::Forgotten && it.covers() < end) else {
-        tracing::warn!(
-            fold = %ahead.name, through = ahead.through, end,
-            "a snapshot is ahead of this copy's records: the recovery gives them all up, and goes on behind it"
-        );
-        return Ok(());
-    };
-    let (newer, older) = (store.file(ahead), store.file(behind));
-    Err(format!(
-        "the snapshot of `{}` goes through {}, and this copy only through {end}: to go on behind it would remove all records, which `{}` needs from {} on. \
-         Recover a copy that has more. Or stop the program, move one file out of the log's folder `snapshots`, and recover again: \
-         `{newer}` to do without that snapshot, or `{older}` to do without the records and the fold that needs them",
-        ahead.name,
-        ahead.through,
-        behind.name,
-        behind.covers() + 1
-    ))
-}
-
 /// What a copy holds of a fold whose snapshot it has lost.
 fn lost(saved: &Saved) -> Saved {
     Saved { name: saved.name.clone(), through: 0, form: Form::Needed }
+}
+
+/// As it is passed on: without the number of a copy, equal states are one blob on all members. `None`: it is too large.
+async fn encode(snapshot: Snapshot) -> Option<(Vec<u8>, List)> {
+    let listed = rt::blocking(move || {
+        let bytes = Snapshot { log: 0, ..snapshot }.to_vec();
+        list_of(&bytes).map(|list| (bytes, list))
+    });
+    listed.await.ok()?
 }
 
 /// A blob that is given or fetched, until this is dropped.
@@ -520,16 +460,13 @@ impl Keeper {
             }
             Ask::Forget(..) => {}
             Ask::Recover(_, done) if done.is_closed() => {}
-            // Only this task gives snapshots their names, so the copy has been told of all. Fetches end with their offers.
             Ask::Recover(log, done) => {
-                let folds: Vec<Saved> = self.held.values().map(|(saved, _)| saved.clone()).collect();
-                if let Err(why) = check_recovery(&self.store, &folds, self.group.end()) {
+                if let Err(why) = Box::pin(self.recover(log)).await {
                     _ = done.try_send(why);
-                    return;
                 }
-                self.group.recover(log);
-                self.offers = self.group.offers_now().await.unwrap_or_default().0;
             }
+            Ask::Align(end) => Box::pin(self.align(end)).await,
+            Ask::Flush(done) => drop(done),
             Ask::Load(name, lacks, answer) => self.loads.push(Load::new(name, lacks, answer)),
             Ask::Make(wish) if Saved::is_name(&wish.name) => {
                 self.yield_to(&wish);
@@ -541,6 +478,7 @@ impl Keeper {
                 }
             }
             Ask::Make(..) => {}
+            Ask::Maker(name, answer) => _ = answer.try_send(self.maker(&name).await),
             Ask::Compare(name) => drop(rt::spawn(after_update(self.mesh.clone(), self.group.clone(), name))),
             Ask::AtMost(question, answer) => {
                 if self.runs_at_most(&question) {
@@ -601,12 +539,7 @@ impl Keeper {
     /// Holds a snapshot of this node's fold, if that is better. `again` gets something if it is to be offered again.
     async fn pass_on(&mut self, name: String, snapshot: Snapshot, again: &Sender<()>) {
         let (through, origin) = (snapshot.progress.through(), Origin::of(&snapshot));
-        let listed = rt::blocking(move || {
-            // Without the number of a copy, equal states are one blob on all members.
-            let bytes = Snapshot { log: 0, ..snapshot }.to_vec();
-            list_of(&bytes).map(|list| (bytes, list))
-        });
-        let Ok(Some((bytes, list))) = listed.await else { return };
+        let Some((bytes, list)) = encode(snapshot).await else { return };
         let verdict = self.inquiries.get(&name).and_then(|it| it.verdict(origin.version));
         if verdict != Some(false) {
             self.inquiries.remove(&name);
@@ -748,6 +681,19 @@ impl Keeper {
         }
     }
 
+    async fn maker(&mut self, name: &str) -> Maker {
+        let (version, status) = (self.shelf.programs().version(name), self.group.status());
+        let is_ready = status.is_current || status.is_full || status.is_jammed;
+        let role = match version {
+            None if rt::now() < self.opened + GRACE || !is_ready => Role::Starting,
+            _ if !self.shelf.is_open(name) || status.is_full || status.is_hanging => Role::Idle,
+            _ if self.shelf.every.is_some() => Role::Trims,
+            Some(own) if self.origin(name).await.is_some_and(|held| held.version != own) => Role::Changes,
+            _ => Role::Keeps,
+        };
+        Maker { version, role }
+    }
+
     /// See [`Ask::AtMost`].
     fn runs_at_most(&self, question: &Question) -> bool {
         let Question { fold: name, version, committed } = question;
@@ -759,7 +705,7 @@ impl Keeper {
         let is_awaited =
             status.voters().any(|it| it == self.mesh.id()) && (now < self.opened + GRACE || !is_ready);
         match own {
-            // It would make no snapshots for those that wait.
+            // It is asked for no snapshots while versions differ.
             _ if self.shelf.every.is_none() => true,
             Some(own) if own <= *version => true,
             Some(_) if self.shelf.is_open(name) => false,

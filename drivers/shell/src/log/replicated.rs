@@ -744,7 +744,7 @@ impl Task {
         match self.copy.overdue() {
             Some((fold, bytes)) if bytes / 2 > self.overdue => {
                 self.overdue = bytes;
-                tracing::warn!(log = %self.how.name, fold, bytes, "records stay for want of a snapshot: open this fold on a member, or forget it");
+                tracing::warn!(log = %self.how.name, fold, bytes, "records stay for want of a snapshot: open this fold on a member, or forget it if none ever will");
             }
             Some(_) => {}
             None => self.overdue = 0,
@@ -795,7 +795,7 @@ impl Task {
         if !self.copy.newer_elsewhere().eq(&desk.newer) {
             desk.newer = self.copy.newer_elsewhere().cloned().collect();
         }
-        let outdated = self.copy.outdated();
+        let outdated = self.copy.outdated(self.shared.runtime.now());
         if outdated != desk.outdated.as_ref() {
             (desk.outdated, has_news) = (outdated.cloned(), true);
         }

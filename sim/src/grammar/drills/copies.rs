@@ -2,7 +2,9 @@
 
 use net_sdk::log::{LogError, ReplicaFailure};
 
-use super::crew::{ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SNAPSHOTS, STATE, VOTERS, WATCH};
+use super::crew::{
+    ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
+};
 use super::tally::{APART, Kind, OLD};
 use crate::grammar::work::ms;
 
@@ -168,4 +170,35 @@ pub(super) fn damaged_vote(crew: &mut Crew) -> Outcome {
     crew.open(&[2])?;
     crew.appends(2, Kind::Plain, 0)?;
     [1, 2].into_iter().try_for_each(|node| crew.has_all(node))
+}
+
+/// As in a backup of a member that runs. Each state goes on from its own, also on a new member.
+pub(super) fn both_ahead(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[2], OLD)?;
+    crew.compute(&[3], APART)?;
+    crew.floods(1)?;
+    crew.copies(RECORDS, 1, DESK);
+    crew.floods(1)?;
+    crew.rests(2)?;
+    let had = crew.records.clone();
+    crew.floods(1)?;
+    crew.records = had;
+    crew.closes(1)?;
+    crew.copies(RECORDS, DESK, 1);
+    [2, 3].into_iter().for_each(|node| crew.kills(node));
+    if crew.case([true, false]) {
+        crew.recovers(1)?;
+    } else {
+        // Its folder `snapshots` is read by then.
+        let (calls, remote) = (crew.begin_to_open(&[1], &|log| log)?, crew.remote(1)?);
+        crew.world.run_for(WATCH)?;
+        crew.does(DESK, "recovered: an open copy is", async move { remote.recover().await })?;
+        crew.have_opened(&[1], &calls)?;
+    }
+    crew.kills(1);
+    crew.install(&[1, SPARE], OLD)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.agree(&[1, SPARE], &[])?;
+    crew.install(&[SPARE], APART)
 }

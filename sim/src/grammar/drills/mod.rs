@@ -89,6 +89,8 @@ const ALL: &[(&str, Drill)] = &[
     ("a member lacks more than one message takes", edges::backlog),
     ("several files of records are committed at once", edges::burst),
     ("named founders have heard of a copy", founding::named),
+    ("two snapshots are ahead of the records, and of each other", copies::both_ahead),
+    ("disks fill while the archive with the state is away", room::jam_of_archive),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

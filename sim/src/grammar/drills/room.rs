@@ -57,6 +57,15 @@ pub(super) fn archive(crew: &mut Crew) -> Outcome {
 
 /// It opens all the same, and its snapshots let the others trim.
 pub(super) fn jam(crew: &mut Crew) -> Outcome {
+    jam_among(crew, &VOTERS)
+}
+
+/// The same if it keeps everything from then on.
+pub(super) fn jam_of_archive(crew: &mut Crew) -> Outcome {
+    jam_among(crew, &[2, 3])
+}
+
+fn jam_among(crew: &mut Crew, trimming: &[u32]) -> Outcome {
     crew.keep = KEEP;
     found(crew)?;
     let has_channel = crew.case([true, false]);
@@ -74,13 +83,13 @@ pub(super) fn jam(crew: &mut Crew) -> Outcome {
     };
     crew.shows(2, "full: a disk is shown", PATIENCE, &|it| !it.full.is_empty())?;
     crew.world.run_for(WATCH)?;
-    open(crew, &[1])?;
+    if trimming.contains(&1) { open(crew, &[1]) } else { crew.open_as(&[1], &|log| log.keep(ALL)) }?;
     crate::sometimes!(super::JAMMED, crew.status(1)?.is_jammed);
     crew.compute(&[1], OLD)?;
     let channel = has_channel.then(|| events::open(crew, 1, events::MANY)).transpose()?;
     let position = crew.succeeds("full: the log goes on", &waiting)?;
     crew.records.insert(position, Kind::Plain);
-    crew.trim(&VOTERS)?;
+    crew.trim(trimming)?;
     crew.agree(&[1], &[])?;
     channel.iter().try_for_each(|_| events::come(crew, 0..3))
 }

@@ -57,9 +57,9 @@ impl Trimming {
         self.keep.is_some() || self.when_full == WhenFull::Trim
     }
 
-    /// Whether the log has a fold, and this copy would pass on snapshots of it.
-    pub fn may_offer(&self) -> bool {
-        self.trims() && self.snapshots.own().into_iter().flatten().any(|saved| saved.form != Form::Forgotten)
+    /// Whether the log has a fold.
+    pub fn has_folds(&self) -> bool {
+        self.snapshots.own().into_iter().flatten().any(|saved| saved.form != Form::Forgotten)
     }
 
     /// Most bytes of records that it has to keep for a member that takes them twice as fast as they are appended.
@@ -177,10 +177,12 @@ impl Replicated {
     }
 
     /// The oldest snapshot, if the copy needs a newer one to trim, none is offered, and another member has that fold open.
-    pub fn outdated(&self) -> Option<&Saved> {
+    pub fn outdated(&self, now: Instant) -> Option<&Saved> {
         let ((oldest, bytes), trimming) = (self.oldest_snapshot()?, &self.trimming);
         let enough = trimming.keep.unwrap_or(u64::MAX).clamp(OUTDATED.0, OUTDATED.1).max(trimming.bytes);
-        let is_needed = bytes > enough || trimming.full_since.is_some();
+        // One that is full again and again must not have all write more snapshots than records.
+        let is_needed =
+            bytes > enough || trimming.full_since.is_some() && bytes > trimming.bytes || self.stays_full(now);
         Some(oldest).filter(|it| {
             is_needed
                 && !trimming.lends
