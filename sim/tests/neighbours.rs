@@ -35,7 +35,7 @@ pub fn serve(
     name: u8,
     bytes: usize,
 ) -> Result<Channel, ChannelError> {
-    let opening = all.node(host).channel(&name.to_string()).on(log);
+    let opening = all.node(host).channel(name.to_string()).on(log);
     all.on(host, async move {
         let channel = opening.open().await?;
         channel.publish_bytes(&name.to_string(), vec![name; bytes])?;

@@ -1,9 +1,8 @@
-//! The voters trim, and members that keep everything compute the fold, in whichever version.
+//! The state of a reader that keeps everything does not stand in for that of the application.
 
 use std::time::Duration;
 
 use net_sdk::fold::{Fold, Folded, Old};
-use net_sim::plan::DiskFault;
 
 use crate::common::machines::Machines;
 use crate::common::tally::KEEP;
@@ -34,13 +33,12 @@ impl<const VERSION: u8> Fold for Program<VERSION> {
     }
 }
 
-/// Three voters, a reader that keeps everything, and one that keeps so much. All have had the time to start.
+/// Three voters, a reader that keeps everything, and one that keeps so much.
 fn five(keep: u64) -> Machines {
     let mut all = Machines::new(&[""; 5]);
     all.open(0..3, |log| log.keep(KEEP));
     all.open([3], |log| log.learner());
     all.open([4], |log| log.learner().keep(keep));
-    all.run_for(secs(62));
     all
 }
 
@@ -80,22 +78,4 @@ fn nor_does_an_older_one() {
     assert!(!trims(&mut all));
     all.world.partition(&[4], &[0, 1, 2, 3], false);
     assert_eq!(count(&mut all, 4, new), 201);
-}
-
-#[test]
-fn trimming_goes_on_when_all_readers_are_updated_and_when_they_go_back() {
-    fn run<const VERSION: u8>(all: &mut Machines) {
-        let _both = [3, 4].map(|host| open::<Program<VERSION>>(all, host).unwrap());
-        assert!(trims(all), "version {VERSION}");
-    }
-    let mut all = five(u64::MAX);
-    [run::<1>, run::<2>, run::<1>].into_iter().for_each(|run| run(&mut all));
-}
-
-#[test]
-fn a_reader_that_trims_and_cannot_write_its_snapshots_is_not_waited_for() {
-    let mut all = five(KEEP);
-    let _both = [3, 4].map(|host| open::<Program<1>>(&mut all, host).unwrap());
-    all.world.disk(4, format!("{LOG}/snapshots")).worsen(0, &DiskFault::Full);
-    assert!(trims(&mut all));
 }

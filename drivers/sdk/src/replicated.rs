@@ -12,7 +12,6 @@ mod backlog;
 mod checkpoint;
 mod compare;
 mod keeping;
-mod outdated;
 mod rescue;
 mod snapshots;
 mod store;
@@ -516,7 +515,7 @@ impl ReplicatedLog {
             let status = self.status();
             // It has had the time to hear of all that is known to be committed. Nobody may know that of its last records.
             if status.is_jammed && (was_jammed || self.group.has_all_it_showed()) {
-                tracing::warn!(log = %self.group.name(), full = ?status.full, "a replicated log stands until full disks have room: if they trim, open its folds; else make room");
+                tracing::warn!(log = %self.group.name(), full = ?status.full, "a replicated log stands until full disks have room: open its folds, so that they can be trimmed");
                 return Ok(());
             }
             was_jammed = status.is_jammed;

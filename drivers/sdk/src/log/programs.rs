@@ -19,29 +19,6 @@ pub(crate) struct Question {
     pub committed: u64,
 }
 
-/// What a member says of a fold to one that needs a newer snapshot of it.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Maker {
-    /// The last one that it has opened, since it opened the log.
-    pub version: Option<u8>,
-    pub role: Role,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Role {
-    /// It has not opened the fold, but may be about to.
-    Starting,
-    /// It makes no snapshots: the fold is closed, or its disk is full or hangs.
-    Idle,
-    /// It trims, and so passes them on by itself.
-    Trims,
-    /// It keeps everything, and makes one if it is asked;
-    Keeps,
-    /// the same, but that would replace one of another version.
-    Changes,
-}
-
 /// By the name of the fold, since the log was opened.
 #[derive(Debug, Default)]
 pub(crate) struct Programs(BTreeMap<String, Program>);

@@ -15,7 +15,7 @@ use net_proto::replica::Status;
 use net_shell::log::{Group, LogError};
 
 use super::losses::Losses;
-use super::programs::{Maker, Programs, Question};
+use super::programs::{Programs, Question};
 use crate::rt;
 
 /// After so long a fold says again that it is needed: the others may have had it as forgotten.
@@ -48,8 +48,6 @@ pub(crate) enum Ask {
     Gives(String, u8, Sender<()>),
     /// Another version has run before it, so its state is to be compared with those of the other members.
     Compare(String),
-    /// Whether this member makes snapshots of it, and in which version.
-    Maker(String, Sender<Maker>),
     /// Another member needs a snapshot.
     Make(Wish),
     /// These bytes of the snapshot that this copy holds, as far as it has them, behind its id; `None` if they cannot be read.
@@ -267,13 +265,6 @@ impl Shelf {
         self.every.is_some() && self.is_open(name)
     }
 
-    /// See [`Ask::Maker`]. `None`: the log has ended.
-    pub async fn maker(&self, name: &str) -> Option<Maker> {
-        let (answer, answered) = async_channel::bounded(1);
-        self.ask(Ask::Maker(name.into(), answer));
-        answered.recv().await.ok()
-    }
-
     /// Unless this fold is open here, the copy keeps no more records for it than the other members do.
     pub fn release(&self, name: &str) {
         // Locked until it is done: a fold that is opened meanwhile sets its mark afterwards.
@@ -385,12 +376,6 @@ impl Shelf {
         // A no does not wait for the disk.
         (self.is_open(name) || self.is_whole(name))
             && self.affirms(|granted| Ask::Make(Wish { name: name.into(), positions, lost, granted })).await
-    }
-
-    /// The same for one that goes through this position, whatever it lacks.
-    pub async fn make_any(&self, name: &str, position: u64) -> bool {
-        let positions = position..position.saturating_add(1);
-        self.make(name, positions.clone(), Losses::only(positions)).await
     }
 
     /// See [`Ask::Load`]. Waits while it is made, and fetched.

@@ -4,7 +4,6 @@ use std::ops::Range;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use net_proto::authority::Right;
 use net_proto::codec::Wire;
 use net_proto::fold::Snapshot;
@@ -19,8 +18,8 @@ use crate::call::Portion;
 use crate::fold::sample::Sample;
 use crate::fold::{Fold, Verdict};
 use crate::log::losses::Losses;
-use crate::log::programs::{Maker, Question};
-use crate::log::shelf::{Ask, Shelf};
+use crate::log::programs::Question;
+use crate::log::shelf::Ask;
 use crate::log::{AppendName, Entry};
 use crate::{Call, CallError, Caller, Mesh, Peer, Refused, rt};
 
@@ -32,8 +31,6 @@ const SERVICE: &str = "net/log";
 const RECORDS: &str = "net/log/records";
 /// So many of its calls may wait for logs that are stalled. As many places are left for the other logs.
 const WAITING: u32 = 1_024;
-/// So long a member has to make a snapshot.
-const MAKING: Duration = Duration::from_secs(120);
 /// A log is recovered only if it stays without a leader for so long.
 const LEADERLESS: Duration = Duration::from_secs(3);
 
@@ -47,9 +44,6 @@ pub(super) enum Order {
     Recover,
     /// A snapshot of this fold that has records at these positions, and lacks none before them but those.
     Snapshot(String, Range<u64>, Losses),
-    Maker(String),
-    /// Of a member that keeps everything: a snapshot of this fold that goes through this position.
-    Newer(String, u64),
     Version(Question),
     /// A snapshot of this fold in this version, as soon as no greater one runs.
     Older(String, u8),
@@ -63,7 +57,6 @@ pub(super) enum Order {
 enum Answer {
     Status(Box<Status>),
     Sample(Option<Sample>),
-    Maker(Option<Maker>),
     Verdicts(Option<Vec<(EntityId, Verdict)>>),
 }
 
@@ -92,8 +85,7 @@ impl RemoteLog {
     pub const STALLED: u16 = 0x8002;
 
     pub(super) fn ask(&self, order: &Order) -> Call<Status> {
-        let call = self.peer.call(SERVICE, &(&self.name, order));
-        if matches!(order, Order::Snapshot(..) | Order::Newer(..)) { call.within(MAKING) } else { call }
+        self.peer.call(SERVICE, &(&self.name, order))
     }
 
     /// As [`ReplicatedLog::status`]; also while that node still waits in `open`. Only the leader knows the lag of others.
@@ -134,10 +126,6 @@ impl RemoteLog {
     /// As [`ReplicatedLog::compare`] at that node. Give it a minute more for each member that may lag.
     pub fn compare(&self, fold: &str) -> Call<Option<Vec<(EntityId, Verdict)>>> {
         self.peer.call(SERVICE, &(&self.name, Order::Compare(fold.into())))
-    }
-
-    pub(super) fn maker(&self, fold: &str) -> Call<Option<Maker>> {
-        self.peer.call(SERVICE, &(&self.name, Order::Maker(fold.into())))
     }
 
     pub(super) fn sample(&self, fold: &str, from: u64) -> Call<Option<Sample>> {
@@ -220,21 +208,6 @@ impl RemoteLog {
         let through = progress.through();
         Ok(record_value::<F>(F::VERSION, through, &state).ok().map(|state| (state, through)))
     }
-}
-
-/// The other members, and whether each has obeyed. Learners that are away are left out: they need not come back.
-pub(super) async fn ask_all(mesh: &Mesh, shelf: &Shelf, order: &Order) -> Vec<(EntityId, bool)> {
-    let mut asked = Vec::new();
-    for member in shelf.group.status().members {
-        if member.node != mesh.id() && (member.votes || member.is_heard) {
-            let obeys = async move {
-                let Ok(peer) = mesh.connect(member.node).await else { return false };
-                peer.log(&shelf.group.name()).ask(order).await.is_ok()
-            };
-            asked.push(async move { (member.node, member.is_heard && obeys.await) });
-        }
-    }
-    join_all(asked).await
 }
 
 /// The log of this name, if it is open here.
@@ -324,12 +297,6 @@ async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<An
         Order::Older(fold, version) => {
             if !shelf.affirms(|answer| Ask::Gives(fold, version, answer)).await {
                 return Err(Refused::new("this node passes on no state of that version"));
-            }
-        }
-        Order::Maker(fold) => return Ok(Answer::Maker(shelf.maker(&fold).await)),
-        Order::Newer(fold, position) => {
-            if shelf.every.is_some() || !shelf.make_any(&fold, position).await {
-                return Err(Refused::new("this node trims, or has no open state that goes so far"));
             }
         }
         Order::Snapshot(fold, positions, lost) => {

@@ -14,6 +14,8 @@ use crate::log::losses::Losses;
 use crate::log::shelf::Shelf;
 use crate::{Mesh, rt};
 
+/// So long a member that is heard has to make a snapshot.
+const MAKING: Duration = Duration::from_secs(120);
 /// So long after the first no, and after a voter has come back, all are asked again: a program opens its states behind their log.
 const OPENING: Duration = Duration::from_secs(3);
 /// Between two such rounds.
@@ -107,7 +109,7 @@ impl Rescue {
                 if shelf.group.status().committed < next {
                     _ = shelf.group.latest().await;
                 }
-                shelf.make_any(&fold, next).await;
+                shelf.make(&fold, next..next + 1, Losses::only(next..next + 1)).await;
                 rt::sleep(pause).await;
                 pause = SELDOM.min(pause * 2);
             }
@@ -166,7 +168,7 @@ async fn ask(
 ) -> Answer {
     let asked = async {
         let log = mesh.connect(member).await.ok()?.log(&group.name());
-        log.make_snapshot(fold, positions, lost).await.ok()
+        log.make_snapshot(fold, positions, lost).within(MAKING).await.ok()
     };
     let is_silent = |now: &Status| !now.members.iter().any(|it| it.node == member && it.is_heard);
     match rt::first(group.until(is_silent), Box::pin(asked)).await {

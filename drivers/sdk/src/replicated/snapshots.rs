@@ -22,14 +22,13 @@ use net_shell::log::Group;
 use net_shell::storage::state::StateError;
 
 use super::compare::after_update;
-use super::operator::{Order, ask_all};
-use super::outdated::renew;
+use super::operator::Order;
 use super::rescue::Rescue;
 use super::store::{Store, list_of};
-use super::versions::{Inquiry, Lack, Origin};
+use super::versions::{Inquiry, Lack, Origin, ask_all};
 use crate::blob::{EVENTS, On};
 use crate::log::losses::Losses;
-use crate::log::programs::{Maker, Question, Role};
+use crate::log::programs::Question;
 use crate::log::shelf::{Ask, Shelf, Wish};
 use crate::port::Port;
 use crate::{Mesh, rt};
@@ -70,9 +69,6 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         lacks,
         whole,
     };
-    if keeping.trims() {
-        drop(rt::spawn_on(mesh.rt(), renew(mesh.clone(), shelf.clone())));
-    }
     let grace = grace(tells.clone());
     let keeper = Keeper {
         store: Store::new(mesh.rt(), folder, log),
@@ -478,7 +474,6 @@ impl Keeper {
                 }
             }
             Ask::Make(..) => {}
-            Ask::Maker(name, answer) => _ = answer.try_send(self.maker(&name).await),
             Ask::Compare(name) => drop(rt::spawn(after_update(self.mesh.clone(), self.group.clone(), name))),
             Ask::AtMost(question, answer) => {
                 if self.runs_at_most(&question) {
@@ -681,19 +676,6 @@ impl Keeper {
         }
     }
 
-    async fn maker(&mut self, name: &str) -> Maker {
-        let (version, status) = (self.shelf.programs().version(name), self.group.status());
-        let is_ready = status.is_current || status.is_full || status.is_jammed;
-        let role = match version {
-            None if rt::now() < self.opened + GRACE || !is_ready => Role::Starting,
-            _ if !self.shelf.is_open(name) || status.is_full || status.is_hanging => Role::Idle,
-            _ if self.shelf.every.is_some() => Role::Trims,
-            Some(own) if self.origin(name).await.is_some_and(|held| held.version != own) => Role::Changes,
-            _ => Role::Keeps,
-        };
-        Maker { version, role }
-    }
-
     /// See [`Ask::AtMost`].
     fn runs_at_most(&self, question: &Question) -> bool {
         let Question { fold: name, version, committed } = question;
@@ -705,7 +687,7 @@ impl Keeper {
         let is_awaited =
             status.voters().any(|it| it == self.mesh.id()) && (now < self.opened + GRACE || !is_ready);
         match own {
-            // It is asked for no snapshots while versions differ.
+            // It would make no snapshots for those that wait.
             _ if self.shelf.every.is_none() => true,
             Some(own) if own <= *version => true,
             Some(_) if self.shelf.is_open(name) => false,

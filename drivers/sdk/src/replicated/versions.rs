@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use net_proto::fold::{Progress, Snapshot};
 
-use super::operator::{Order, ask_all};
+use super::operator::Order;
 use crate::log::programs::Question;
 use crate::log::shelf::Shelf;
-use crate::{Mesh, rt};
+use crate::{EntityId, Mesh, rt};
 
 /// Between two rounds of an [`Inquiry`].
 const AGAIN: Duration = Duration::from_secs(5);
@@ -101,4 +102,19 @@ impl Drop for Inquiry {
     fn drop(&mut self) {
         self.task.abort();
     }
+}
+
+/// The other members, and whether each has obeyed. Learners that are away are left out: they need not come back.
+pub(super) async fn ask_all(mesh: &Mesh, shelf: &Shelf, order: &Order) -> Vec<(EntityId, bool)> {
+    let mut asked = Vec::new();
+    for member in shelf.group.status().members {
+        if member.node != mesh.id() && (member.votes || member.is_heard) {
+            let obeys = async move {
+                let Ok(peer) = mesh.connect(member.node).await else { return false };
+                peer.log(&shelf.group.name()).ask(order).await.is_ok()
+            };
+            asked.push(async move { (member.node, member.is_heard && obeys.await) });
+        }
+    }
+    join_all(asked).await
 }

@@ -91,8 +91,6 @@ pub(super) struct Desk {
     open_elsewhere: Vec<String>,
     /// Snapshots of other members that have a greater rank than this copy's.
     newer: Vec<Saved>,
-    /// See [`Replicated::outdated`].
-    outdated: Option<Saved>,
     /// Of how many voters these offers know, and how many there are.
     voters_heard: (usize, usize),
     /// Position of the last record in the files, committed or not.
@@ -371,12 +369,6 @@ impl Group {
         newer.max_by_key(|saved| (saved.rank(), saved.through)).cloned()
     }
 
-    /// Waits until another snapshot than this is [outdated](Replicated::outdated), or none. Fails when the log has ended. Dropping the future
-    /// has no effect.
-    pub async fn outdated(&self, known: Option<&Saved>) -> Result<Option<Saved>, LogError> {
-        self.when(|_, desk| (desk.outdated.as_ref() != known).then(|| desk.outdated.clone())).await
-    }
-
     /// Whether a member catches up from these snapshots, so that no newer ones are to take their place now.
     pub fn lends(&self) -> bool {
         lock(&self.0.state).desk.as_ref().is_some_and(|desk| desk.lends)
@@ -476,7 +468,6 @@ impl Log {
             open: None,
             open_elsewhere: Vec::new(),
             newer: Vec::new(),
-            outdated: None,
             voters_heard: (0, 0),
             end: copy.end(),
             gone: copy.gone(),
@@ -744,7 +735,7 @@ impl Task {
         match self.copy.overdue() {
             Some((fold, bytes)) if bytes / 2 > self.overdue => {
                 self.overdue = bytes;
-                tracing::warn!(log = %self.how.name, fold, bytes, "records stay for want of a snapshot: open this fold on a member, or forget it if none ever will");
+                tracing::warn!(log = %self.how.name, fold, bytes, "records stay for want of a snapshot: open this fold on a member with a `keep`, or forget it if none ever will");
             }
             Some(_) => {}
             None => self.overdue = 0,
@@ -794,10 +785,6 @@ impl Task {
         }
         if !self.copy.newer_elsewhere().eq(&desk.newer) {
             desk.newer = self.copy.newer_elsewhere().cloned().collect();
-        }
-        let outdated = self.copy.outdated(self.shared.runtime.now());
-        if outdated != desk.outdated.as_ref() {
-            (desk.outdated, has_news) = (outdated.cloned(), true);
         }
         for told in news {
             match told {

@@ -80,8 +80,6 @@ const ALL: &[(&str, Drill)] = &[
     ("a member has no handle for its next file", room::no_handle),
     ("an archive misses records again and again", returns::archive),
     ("a watched state goes on from a snapshot, and nothing follows", returns::watched),
-    ("only an archive computes a state, and serves a channel", states::on_archive),
-    ("small disks wait for the snapshots of an archive", room::archive),
     ("a leader has only voters that cannot write", stalls::of_voters),
     ("a member forgets a state of whose use it has not heard", states::forgotten_unawares),
     ("a new state has to do without other records on each member", states::uneven),
@@ -90,7 +88,6 @@ const ALL: &[(&str, Drill)] = &[
     ("several files of records are committed at once", edges::burst),
     ("named founders have heard of a copy", founding::named),
     ("two snapshots are ahead of the records, and of each other", copies::both_ahead),
-    ("disks fill while the archive with the state is away", room::jam_of_archive),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

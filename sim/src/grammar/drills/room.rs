@@ -42,30 +42,8 @@ pub(super) fn small_disks(crew: &mut Crew) -> Outcome {
     crew.agree(if has_state { &[1] } else { &[] }, &[])
 }
 
-/// The same, but the member with the state keeps everything.
-pub(super) fn archive(crew: &mut Crew) -> Outcome {
-    found(crew)?;
-    crew.install(&[1], OLD)?;
-    let leader = crew.case([1, 2]);
-    crew.elects(leader)?;
-    [2, 3].into_iter().for_each(|node| shrink(crew, node, 9));
-    for node in VOTERS.repeat(20) {
-        crew.appends(node, Kind::Plain, LARGE)?;
-    }
-    crew.agree(&[1], &[])
-}
-
 /// It opens all the same, and its snapshots let the others trim.
 pub(super) fn jam(crew: &mut Crew) -> Outcome {
-    jam_among(crew, &VOTERS)
-}
-
-/// The same if it keeps everything from then on.
-pub(super) fn jam_of_archive(crew: &mut Crew) -> Outcome {
-    jam_among(crew, &[2, 3])
-}
-
-fn jam_among(crew: &mut Crew, trimming: &[u32]) -> Outcome {
     crew.keep = KEEP;
     found(crew)?;
     let has_channel = crew.case([true, false]);
@@ -83,13 +61,13 @@ fn jam_among(crew: &mut Crew, trimming: &[u32]) -> Outcome {
     };
     crew.shows(2, "full: a disk is shown", PATIENCE, &|it| !it.full.is_empty())?;
     crew.world.run_for(WATCH)?;
-    if trimming.contains(&1) { open(crew, &[1]) } else { crew.open_as(&[1], &|log| log.keep(ALL)) }?;
+    open(crew, &[1])?;
     crate::sometimes!(super::JAMMED, crew.status(1)?.is_jammed);
     crew.compute(&[1], OLD)?;
     let channel = has_channel.then(|| events::open(crew, 1, events::MANY)).transpose()?;
     let position = crew.succeeds("full: the log goes on", &waiting)?;
     crew.records.insert(position, Kind::Plain);
-    crew.trim(trimming)?;
+    crew.trim(&VOTERS)?;
     crew.agree(&[1], &[])?;
     channel.iter().try_for_each(|_| events::come(crew, 0..3))
 }

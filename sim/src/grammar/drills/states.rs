@@ -4,7 +4,6 @@ use net_sdk::LogError;
 use net_sdk::fold::{self, Fold, FoldError};
 
 use super::crew::{ALL, Crew, DESK, KEEP, Outcome, SPARE, VOTERS, WATCH};
-use super::events;
 use super::tally::{self, APART, Kind, LENIENT, OLD, Tally};
 use crate::grammar::work::ms;
 
@@ -159,26 +158,6 @@ pub(super) fn late(crew: &mut Crew) -> Outcome {
     crew.kills(SPARE);
     crew.install(&[1], OLD)?;
     crew.agree(&[1], &[])
-}
-
-/// The voters trim behind its snapshots, and have both when it is gone.
-pub(super) fn on_archive(crew: &mut Crew) -> Outcome {
-    crew.found(KEEP)?;
-    crew.open_as(&[SPARE], &|log| log.learner().keep(ALL))?;
-    crew.compute(&[SPARE], OLD)?;
-    let channel = events::open(crew, SPARE, events::MANY)?;
-    events::publish(crew, SPARE, &channel, 0..3)?;
-    if crew.case([true, false]) {
-        crew.compute(&[1], OLD)?;
-        crew.floods(1)?;
-        crew.rests(1)?;
-    }
-    (0..2).try_for_each(|_| crew.trim(&VOTERS))?;
-    crew.kills(SPARE);
-    crew.install(&[2], OLD)?;
-    let _channel = events::open(crew, 2, events::MANY)?;
-    events::come(crew, 0..3)?;
-    crew.agree(&[2], &[])
 }
 
 /// It comes back, though the log rests.

@@ -33,7 +33,7 @@ impl Replicated {
 
     /// Whether it hears a majority only with voters that can write nothing, and a snapshot from here may change that.
     fn is_jammed(&self, replica: &Replica) -> bool {
-        if !replica.hears_majority() || !self.trimming.has_folds() {
+        if !replica.hears_majority() || !self.trimming.may_offer() {
             return false;
         }
         let (voters, full) = (|| replica.members().voters(), self.full());
@@ -44,7 +44,7 @@ impl Replicated {
     /// The same, or it is this copy that can write nothing: the others go on without it, and may compute no fold.
     pub(super) fn waits_for_snapshot(&self, replica: &Replica) -> bool {
         let is_full = replica.hears_leader() && self.full().contains(&self.me);
-        self.is_jammed(replica) || is_full && self.trimming.trims() && self.trimming.has_folds()
+        self.is_jammed(replica) || is_full && self.trimming.may_offer()
     }
 
     /// Whether readers find all that they did before the copy was opened. What has been replaced since, they have never seen.

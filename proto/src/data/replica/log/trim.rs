@@ -16,8 +16,6 @@ use crate::time::{Duration, Instant};
 const SHORTAGE: Duration = Duration::from_secs(5);
 /// So many bytes of records may come while a member catches up, however little is kept: that takes round trips and syncs, too.
 const HEAD_START: u64 = 16 << 20;
-/// A snapshot is outdated when the records behind it take what a copy keeps, but so many bytes at least and at most.
-const OUTDATED: (u64, u64) = (128 << 10, 128 << 20);
 
 #[derive(Debug, Default)]
 pub(super) struct Trimming {
@@ -57,9 +55,9 @@ impl Trimming {
         self.keep.is_some() || self.when_full == WhenFull::Trim
     }
 
-    /// Whether the log has a fold.
-    pub fn has_folds(&self) -> bool {
-        self.snapshots.own().into_iter().flatten().any(|saved| saved.form != Form::Forgotten)
+    /// Whether the log has a fold, and this copy would pass on snapshots of it.
+    pub fn may_offer(&self) -> bool {
+        self.trims() && self.snapshots.own().into_iter().flatten().any(|saved| saved.form != Form::Forgotten)
     }
 
     /// Most bytes of records that it has to keep for a member that takes them twice as fast as they are appended.
@@ -169,33 +167,13 @@ impl Replicated {
         (members.voters().filter(|voter| has_said(&voter.node)).count(), members.voters().count())
     }
 
-    /// The oldest snapshot, or a fold without any, if this copy trims; and the bytes of the records that it keeps behind that.
-    fn oldest_snapshot(&self) -> Option<(&Saved, u64)> {
-        let own = self.trimming.snapshots.own().filter(|_| self.trimming.trims())?;
-        let oldest = own.iter().filter(|it| it.form != Form::Forgotten).min_by_key(|it| it.covers())?;
-        Some((oldest, self.disk.files.bytes_behind(oldest.covers())))
-    }
-
-    /// The oldest snapshot, if the copy needs a newer one to trim, none is offered, and another member has that fold open.
-    pub fn outdated(&self, now: Instant) -> Option<&Saved> {
-        let ((oldest, bytes), trimming) = (self.oldest_snapshot()?, &self.trimming);
-        let enough = trimming.keep.unwrap_or(u64::MAX).clamp(OUTDATED.0, OUTDATED.1).max(trimming.bytes);
-        // One that is full again and again must not have all write more snapshots than records.
-        let is_needed =
-            bytes > enough || trimming.full_since.is_some() && bytes > trimming.bytes || self.stays_full(now);
-        Some(oldest).filter(|it| {
-            is_needed
-                && !trimming.lends
-                && it.covers() < self.disk.summary.applied
-                && !trimming.offers.keys().any(|offered| offered.name == it.name)
-                && self.open_elsewhere().any(|name| *name == it.name)
-        })
-    }
-
     /// The fold with the oldest snapshot, or none, if the copy has far more records behind that than it is to keep; and their bytes.
     pub fn overdue(&self) -> Option<(&str, u64)> {
-        let (oldest, bytes) = self.oldest_snapshot().filter(|_| self.trimming.keep.is_some())?;
-        (bytes > self.trimming.most()).then_some((&oldest.name, bytes))
+        let (files, most) = (&self.disk.files, self.trimming.most());
+        let own =
+            self.trimming.snapshots.own().filter(|_| self.trimming.keep.is_some() && files.size() > most)?;
+        let oldest = own.iter().filter(|it| it.form != Form::Forgotten).min_by_key(|it| it.covers())?;
+        Some((oldest.name.as_str(), files.bytes_behind(oldest.covers()))).filter(|(_, bytes)| *bytes > most)
     }
 
     /// The last position that this copy does not have any more, or never had.
