@@ -387,6 +387,11 @@ fn a_poll_says_that_there_is_more_until_it_has_what_its_bus_has_flushed() {
 
 #[test]
 fn a_poll_during_a_cut_does_not_forget_what_its_bus_has_flushed() {
+    // It goes to another member when the cut ends, at whichever step of a poll that is.
+    (0..6).for_each(|step| polls_through_a_cut(secs(8) + step * 85 * MS));
+}
+
+fn polls_through_a_cut(time: Duration) {
     let (mut site, bus) = having_flushed();
     site.all.world.partition(&[0], &[1, 2], true);
     let found = site.all.begin(0, async move {
@@ -397,7 +402,7 @@ fn a_poll_during_a_cut_does_not_forget_what_its_bus_has_flushed() {
             }
         }
     });
-    site.all.run_for(secs(8));
+    site.all.run_for(time);
     site.all.world.partition(&[0], &[1, 2], false);
     assert_eq!(site.all.end(&found), 1);
 }

@@ -445,7 +445,14 @@ impl MeshAdapter {
 
     /// The ends of these shards, or of all. Only their hosts are asked.
     async fn ends_of(&self, shards: Option<&[Shard]>) -> Result<Vec<(Shard, Position)>, AdapterError> {
-        let hosts = self.hosts();
+        self.at_any(|| self.ends_at(self.hosts(), shards)).await
+    }
+
+    async fn ends_at(
+        &self,
+        hosts: Arc<[Ticket]>,
+        shards: Option<&[Shard]>,
+    ) -> Result<Vec<(Shard, Position)>, AdapterError> {
         let count = hosts.len();
         let asked = hosts.iter().enumerate().map(|(index, host)| async move {
             let lies_here = |shard: &Shard| usize::from(*shard) % count == index;
@@ -671,7 +678,7 @@ impl Adapter for MeshAdapter {
         Box::pin(async {
             let newest = self.tail(shards).await?;
             let from: Vec<_> = newest.iter().map(|(shard, _)| (*shard, None)).collect();
-            let pages = self.read_all(&from, 1, Duration::ZERO).await?;
+            let pages = self.at_any(|| self.read_all(&from, 1, Duration::ZERO)).await?;
             let oldest =
                 |shard| Some(pages.iter().find(|page| page.shard == shard)?.events.first()?.position);
             // Numbers of one life have no gaps.

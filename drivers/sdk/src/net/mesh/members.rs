@@ -106,19 +106,27 @@ impl MeshAdapter {
         Some(Arc::new(Linked { mesh, name, log: self.log()?, to, read, hosts, own: self.own.clone() }))
     }
 
-    /// As [`Self::read_nearby`]. If another member takes over meanwhile, the reader need not know.
+    /// As [`Self::read_nearby`], [at any member](Self::at_any).
     pub(super) async fn read_any(
         &self,
         from: &[(Shard, Option<Position>)],
         limit: usize,
         wait: Duration,
     ) -> Result<Vec<Page>, AdapterError> {
+        self.at_any(|| self.read_nearby(from, limit, wait)).await
+    }
+
+    /// Asks again if another member takes over meanwhile: the caller need not know.
+    pub(super) async fn at_any<T, F>(&self, ask: impl Fn() -> F) -> Result<T, AdapterError>
+    where
+        F: Future<Output = Result<T, AdapterError>>,
+    {
         let mut others = if self.log().is_some() { MAX_MEMBERS } else { 0 };
         loop {
             let asked = self.hosts();
-            match self.read_nearby(from, limit, wait).await {
+            match ask().await {
                 Err(why) if may_come(&why) && others > 0 && self.hosts() != asked => others -= 1,
-                pages => return pages,
+                answer => return answer,
             }
         }
     }
