@@ -440,8 +440,8 @@ pub(super) fn has_trimmed(world: &World, work: &Work, truth: &Truth, node: u32, 
     let second = |file: &str, _: &[u8]| {
         (is_named(file) && !folds.insert(file.split('.').nth(1)?.to_owned())).then_some(())
     };
-    // No snapshot is due before the records take as much as the last one did, and a fold keeps those behind the older of its two.
-    let room = if work.is_heavy { ROOM + HEAVY } else { ROOM };
+    // No snapshot is due before the records take as much as those of all folds, and each fold keeps those behind the older of its two.
+    let room = if work.is_heavy { ROOM + 2 * (HEAVY + HEAVY / 8 - KEEP) } else { ROOM };
     oldest(&records) > Some(position)
         && size(&records) <= room
         && world.disk(node, path(disk) + "/snapshots").find_synced(second).is_none()
