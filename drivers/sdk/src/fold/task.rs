@@ -56,6 +56,8 @@ struct Saving {
     slot: Option<usize>,
     /// Whether there is room for one more. Else the other file goes.
     fits: bool,
+    /// The next one is due later than its own size asks for, as the log has other folds.
+    is_rare: bool,
     through: u64,
     /// `Ok(false)`: it is durable, but the one for other members was not taken.
     written: rt::Task<Result<bool, FoldError>>,
@@ -510,6 +512,7 @@ impl<F: Fold> Task<F> {
         // be looking at the same room. One that replaces another takes none, and may be all that this program can read.
         let size = snapshot.state.len() as u64;
         let passed_on = shelf.as_ref().map_or(0, |shelf| shelf.bytes.load(Ordering::Relaxed));
+        let is_rare = shelf.as_ref().is_some_and(|it| it.between() > it.every.max(Some(size)));
         let both = size + passed_on.max(size) * 5 / 4;
         let fits = match self.shared.log.path().filter(|_| shelf.is_some() && self.slots.hold() <= 1) {
             Some(log) => files::has_room(&*runtime, log, both).await,
@@ -528,7 +531,7 @@ impl<F: Fold> Task<F> {
             let Some((shelf, snapshot)) = offer else { return Ok(true) };
             Ok(shelf.offer(F::NAME, snapshot, false).await)
         });
-        self.saving = Some(Saving { slot, fits, through, written });
+        self.saving = Some(Saving { slot, fits, is_rare, through, written });
     }
 
     /// Waits for the snapshot that is being written.
@@ -541,7 +544,7 @@ impl<F: Fold> Task<F> {
 
     /// Once a snapshot is durable, the log need not keep what is in both.
     fn saved(&mut self, result: Written) {
-        let Some(Saving { slot, fits, through, .. }) = self.saving.take() else { return };
+        let Some(Saving { slot, fits, is_rare, through, .. }) = self.saving.take() else { return };
         match result {
             Ok(Ok(is_offered)) => {
                 if let Some(slot) = slot {
@@ -553,8 +556,10 @@ impl<F: Fold> Task<F> {
                         self.pace.hurry();
                     }
                 }
-                // A full disk cannot wait for a second one. Should this one be damaged, there is the one that members pass on.
+                // A full disk cannot wait for a second one, and many records come before a rare one. Should this one be damaged, there is
+                // the one that members pass on.
                 let is_short = !fits && (slot.is_some() || is_offered)
+                    || is_rare && is_offered
                     || self.shared.log.shelf().is_some_and(|shelf| !shelf.group.status().full.is_empty());
                 self.hold(Some(if is_short { through + 1 } else { self.slots.hold() }));
                 // A newer program may replace that at any time, so it writes one of its own as soon as the log has made room.
