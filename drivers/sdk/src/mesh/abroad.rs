@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::{pending, poll_fn};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::task::{Poll, Waker};
+use std::task::Poll;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -17,6 +17,7 @@ use net_proto::rpc::{self, Request, Rpc, Status};
 use net_proto::time::{Duration, Instant};
 use net_shell::known::Shared;
 use net_shell::runtime::Runtime;
+use net_shell::wait::{Place, Waiters};
 
 use super::Inner;
 use crate::port::Port;
@@ -72,7 +73,7 @@ struct Asking {
 struct State {
     /// Subnets for which a gateway answered or none did, and whether this node has all who fit there.
     whole: BTreeMap<String, bool>,
-    wakers: Vec<Waker>,
+    waiters: Waiters,
 }
 
 impl Inner {
@@ -135,15 +136,14 @@ impl Interest {
     /// Waits until the gateways that are worth asking now have answered or were given up, for 6 s and until `end` at most.
     pub(crate) async fn answered(&self, end: Instant) {
         let asking = &*self.asking;
+        let mut place = Place::new(|ticket| _ = asking.state().waiters.leave(ticket));
         let all = poll_fn(|cx| {
             let leads = asking.leads();
             let mut state = asking.state();
             if leads.keys().all(|subnet| state.whole.contains_key(subnet)) {
                 return Poll::Ready(());
             }
-            if !state.wakers.iter().any(|waker| waker.will_wake(cx.waker())) {
-                state.wakers.push(cx.waker().clone());
-            }
+            state.waiters.enter(&mut place.ticket, cx);
             Poll::Pending
         });
         let end = end.min(asking.runtime.now() + PATIENCE * GATEWAYS as u32);
@@ -192,9 +192,9 @@ impl Entered<'_> {
             Some(whole) => state.whole.insert(self.subnet.into(), whole),
             None => state.whole.remove(self.subnet),
         };
-        let wakers = std::mem::take(&mut state.wakers);
+        let wakers = state.waiters.all();
         drop(state);
-        wakers.into_iter().for_each(Waker::wake);
+        wakers.wake();
     }
 }
 
