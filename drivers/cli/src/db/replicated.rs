@@ -23,7 +23,7 @@ pub struct Remote {
 impl Remote {
     /// With all that the member which knows most has committed.
     pub async fn open(mesh: &Mesh, name: &str, output: Output) -> Result<Self> {
-        let log = member(mesh, name, Some(output)).await?;
+        let log = member(mesh, name, output).await?;
         let last = log.last().await.map_err(refused)?;
         let is_known = log.status().await.map_err(refused)?.folds.iter().any(|fold| fold == Models::NAME);
         let (models, through) = log.snapshot::<Models>().await.map_err(refused)?.unwrap_or_default();

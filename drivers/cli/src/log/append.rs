@@ -36,7 +36,7 @@ pub async fn run(args: LogAppend, output: Output) -> Result<()> {
 /// there twice.
 pub async fn run_replicated(name: &str, args: &LogAppend, config: &Config, output: Output) -> Result<()> {
     let work = async |mesh: &Mesh| {
-        let log = member(mesh, name, Some(output)).await?;
+        let log = member(mesh, name, output).await?;
         let last = log.append_all::<&[u8]>(&[]).await.map_err(refused)?;
         let (mut done, mut records) = (Done { last, skipped: 0 }, 0);
         let ended = send(&log, args.whole, &mut done, &mut records).await;

@@ -143,8 +143,18 @@ pub(super) fn is_one(answers: &Answers) -> Result<()> {
         .remedy("`net log status` shows each. Compare their records, and stop the nodes of all but one"))
 }
 
-/// The log at the node that knows most of it. With an `output`, that is told if it may not have what the user expects.
-pub async fn member(mesh: &Mesh, name: &str, output: Option<Output>) -> Result<RemoteLog> {
+/// The log at the node that knows most of it. The user is told if that may not have what is expected.
+pub async fn member(mesh: &Mesh, name: &str, output: Output) -> Result<RemoteLog> {
+    member_of(mesh, name, &mut None, Some(output)).await
+}
+
+/// The same for a command that may change its member. It stays with the first log that it finds, whose `number` is noted.
+pub(super) async fn member_of(
+    mesh: &Mesh,
+    name: &str,
+    number: &mut Option<u64>,
+    output: Option<Output>,
+) -> Result<RemoteLog> {
     let answers = survey(mesh, name).await?;
     is_one(&answers)?;
     let Some((node, status)) = best(&answers) else { return Ok(mesh.connect(mesh.id()).await?.log(name)) };
@@ -157,10 +167,19 @@ pub async fn member(mesh: &Mesh, name: &str, output: Option<Output>) -> Result<R
             output.note(format!("The log has no leader, so {shown} may lack confirmed records."));
         }
     }
-    Ok(mesh.connect(node).await?.log(name))
+    *number = number.or(status.log);
+    let log = mesh.connect(node).await?.log(name);
+    Ok(match *number {
+        Some(number) => log.numbered(number),
+        None => log,
+    })
 }
 
 pub fn refused(error: net_sdk::CallError) -> Failure {
+    if matches!(error.cause(), Cause::Refused(RemoteLog::ANOTHER, _)) {
+        let what = "the log was recovered or founded anew, so records may be missing";
+        return Failure::new(Code::NotVerified, what).remedy("`net log tail -r` says what it has now");
+    }
     let is_denied = *error.cause() == Cause::NotAllowed;
     let failure = Failure::from(error);
     if is_denied {
@@ -224,6 +243,11 @@ fn show(mesh: &Mesh, name: &str, answers: &Answers, output: Output) -> Result<()
             table(mesh, name, answers, other, output);
         }
     }
+    is_well(answers, status)
+}
+
+/// Fails if the log with this status cannot confirm records, or is not the only one.
+fn is_well(answers: &Answers, status: &Status) -> Result<()> {
     match (status.leader, status.log) {
         (Some(_), _) if status.is_blocked => is_one(answers).and_then(|()| {
             Err(Failure::new(Code::Partial, "the log has a leader, but too few voters can write")
@@ -322,6 +346,17 @@ fn table(mesh: &Mesh, name: &str, answers: &Answers, status: &Status, output: Ou
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_leader_is_not_enough_while_too_few_voters_can_write() {
+        let (node, mut status) = (EntityId([1; 32]), Status::default());
+        (status.log, status.leader) = (Some(7), Some(node));
+        let code =
+            |status: &Status| is_well(&[(node, status.clone())].into(), status).err().map(|it| it.code);
+        assert_eq!(code(&status), None);
+        status.is_blocked = true;
+        assert_eq!(code(&status), Some(Code::Partial));
+    }
 
     #[test]
     fn a_node_that_did_not_answer_is_not_recovered_beside_a_leader() {

@@ -12,7 +12,7 @@ use serde_json::json;
 use tokio::task::block_in_place;
 
 use super::reader::{Extent, Reader};
-use super::replicated::{member, refused};
+use super::replicated::{member_of, refused};
 use crate::args::{LogExport, LogTail};
 use crate::config::Config;
 use crate::end::End;
@@ -52,8 +52,8 @@ pub async fn tail(args: LogTail, output: Output) -> Result<()> {
 /// The same of a replicated log: what is committed. Who follows goes on at another member when one is gone or stalled.
 pub async fn tail_replicated(name: &str, args: &LogTail, config: &Config, output: Output) -> Result<()> {
     let work = async |mesh: &Mesh| {
-        let mut log = member(mesh, name, Some(output)).await?;
-        let mut followed = log.status().await.map_err(refused)?.log;
+        let mut followed = None;
+        let mut log = member_of(mesh, name, &mut followed, Some(output)).await?;
         let last = log.last().await.map_err(refused)?;
         let mut next = first_of(&log, last, args.last).await?;
         let (mut printer, end) = (Printer::new(output, false, u64::MAX), End::new());
@@ -73,17 +73,11 @@ pub async fn tail_replicated(name: &str, args: &LogTail, config: &Config, output
                     if has_failed && !waits {
                         return Err(refused(error));
                     }
-                    (log, has_failed) = (member(mesh, name, None).await?, !waits);
+                    (log, has_failed) = (member_of(mesh, name, &mut followed, None).await?, !waits);
                     continue;
                 }
             };
             has_failed = false;
-            // Another log gives the positions that were read to other records.
-            let number = log.status().await.ok().and_then(|status| status.log);
-            if number.is_some_and(|now| *followed.get_or_insert(now) != now) {
-                let what = "the log was recovered or founded anew, so records may be missing from here on";
-                return Err(Failure::new(Code::NotVerified, what).remedy("run this command again"));
-            }
             next = entries.last().map_or(next, behind);
             entries.retain(|entry| args.follow || !matches!(entry, Entry::Record(it) if it.position > last));
             match block_in_place(|| printer.entries(&entries, if args.follow { last } else { u64::MAX })) {

@@ -10,9 +10,10 @@ use net_proto::fold::Snapshot;
 use net_proto::identity::EntityId;
 use net_proto::replica::Status;
 use net_shell::log::{Group, record_value};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use super::records::{self, Asked, PAGE, Piece};
+use super::records::{self, Asked, PAGE, Piece, Request};
 use super::{AGAIN, MAX_NAME, ReplicatedLog, compare, pause};
 use crate::call::Portion;
 use crate::fold::sample::Sample;
@@ -63,7 +64,12 @@ enum Answer {
 impl Peer {
     /// The replicated log of this name that this peer has open, for who runs the mesh. This node becomes no member by that.
     pub fn log(&self, name: &str) -> RemoteLog {
-        RemoteLog { peer: self.clone(), name: name.into(), portion: Arc::new(Portion::new(PAGE)) }
+        RemoteLog {
+            peer: self.clone(),
+            name: name.into(),
+            number: None,
+            portion: Arc::new(Portion::new(PAGE)),
+        }
     }
 }
 
@@ -76,6 +82,8 @@ impl Peer {
 pub struct RemoteLog {
     peer: Peer,
     name: String,
+    /// See [`Self::numbered`].
+    number: Option<u64>,
     /// Of records, or of a snapshot, in one answer.
     portion: Arc<Portion>,
 }
@@ -83,6 +91,22 @@ pub struct RemoteLog {
 impl RemoteLog {
     /// The status with which a member [refuses](crate::call::Cause::Refused) a [read](Self::read) because it gets no new records. Ask another one, or again.
     pub const STALLED: u16 = 0x8002;
+    /// The status with which it refuses a handle that is [for another log](Self::numbered). Do not go on from the positions of that.
+    pub const ANOTHER: u16 = 0x8003;
+
+    /// A handle that reads and appends only in the log with this [number](Status::log). A log that is [recovered](Self::recover) or founded
+    /// anew has another number, and may have other records at the positions that you know: its members refuse with [`Self::ANOTHER`].
+    ///
+    /// An append that already waits at the member which is recovered goes into the new log. The calls for operators, such as
+    /// [`status`](Self::status), go to any log of the name.
+    #[must_use]
+    pub fn numbered(self, log: u64) -> Self {
+        Self { number: Some(log), ..self }
+    }
+
+    fn records<A: DeserializeOwned + 'static>(&self, asked: Asked) -> Call<A> {
+        self.peer.call(RECORDS, &Request(self.name.clone(), asked, self.number))
+    }
 
     pub(super) fn ask(&self, order: &Order) -> Call<Status> {
         self.peer.call(SERVICE, &(&self.name, order))
@@ -137,30 +161,30 @@ impl RemoteLog {
     /// A second call is another append: use [`Self::append_once`] for what you may have to repeat.
     pub fn append_all<R: AsRef<[u8]>>(&self, records: &[R]) -> Call<u64> {
         let records = records.iter().map(|record| record.as_ref().to_vec()).collect();
-        self.peer.call(RECORDS, &(&self.name, Asked::Append(records)))
+        self.records(Asked::Append(records))
     }
 
     /// As [`ReplicatedLog::append_name`], once that member has the [latest](Self::latest). It takes the right to [`Write`](Right::Write) the log's name, too.
     pub fn append_name(&self) -> Call<AppendName> {
-        self.peer.call(RECORDS, &(&self.name, Asked::Name))
+        self.records(Asked::Name)
     }
 
     /// As [`ReplicatedLog::append_once`]: after any error, call it again with the same name and records, at this member or another one. It takes
     /// the right to [`Write`](Right::Write) the log's name, too.
     pub fn append_once<R: AsRef<[u8]>>(&self, name: AppendName, records: &[R]) -> Call<u64> {
         let records = records.iter().map(|record| record.as_ref().to_vec()).collect();
-        self.peer.call(RECORDS, &(&self.name, Asked::Once(name, records)))
+        self.records(Asked::Once(name, records))
     }
 
     /// As [`Log::last`](crate::Log::last) at that node. It takes the right to [`Read`](Right::Read) the name, too.
     pub fn last(&self) -> Call<u64> {
-        self.peer.call(RECORDS, &(&self.name, Asked::Last))
+        self.records(Asked::Last)
     }
 
     /// As [`ReplicatedLog::latest`] at that node: what is [read](Self::read) there up to this position has all that was confirmed to anybody before
     /// this call. It takes the right to [`Read`](Right::Read) the name, too, and runs out of time while that node reaches no majority.
     pub fn latest(&self) -> Call<u64> {
-        self.peer.call(RECORDS, &(&self.name, Asked::Latest))
+        self.records(Asked::Latest)
     }
 
     /// The committed records from this position on, about 256 KiB of them; none if none comes within 2 s, or that node's disk gives none within 8 s.
@@ -168,11 +192,11 @@ impl RemoteLog {
     ///
     /// A member that is [stalled](Status::stall), and has the log open still, gives those that it has. Behind them it refuses after that time, with [`Self::STALLED`].
     ///
-    /// After a [recovery](Self::recover) other records may have positions that you have read. The [number](Status::log) of the log tells of one.
+    /// After a [recovery](Self::recover) other records may have positions that you have read. A [numbered](Self::numbered) handle is told of one.
     ///
     /// If they do not arrive in time, it asks once more, for a few. From then on this handle and its clones ask for as many as the link carries.
     pub async fn read(&self, from: u64) -> Result<Vec<Entry>, CallError> {
-        let ask = |most: usize| self.peer.call(RECORDS, &(&self.name, Asked::Read(from, most)));
+        let ask = |most: usize| self.records(Asked::Read(from, most));
         let told: Vec<records::Told> = self.portion.call(ask).await?;
         Ok(told.into_iter().map(records::Told::entry).collect())
     }
@@ -185,9 +209,7 @@ impl RemoteLog {
         let (mut begun, mut all, mut attempts) = (None, Vec::<u8>::new(), 0);
         loop {
             let (fold, from) = (F::NAME, all.len() as u64);
-            let ask = |most: usize| {
-                self.peer.call(RECORDS, &(&self.name, Asked::Snapshot(fold.into(), from, most)))
-            };
+            let ask = |most: usize| self.records(Asked::Snapshot(fold.into(), from, most));
             let piece: Option<Piece> = self.portion.call(ask).await?;
             let Some(Piece { blob, bytes }) = piece else { return Ok(None) };
             if begun.replace(blob) != Some(blob) && !all.is_empty() {
@@ -233,16 +255,19 @@ pub(super) async fn answer(mesh: &Mesh) {
         async move { obey(mesh?, caller.id(), name, order).await }
     };
     let places = Arc::new(async_lock::Semaphore::new(WAITING as usize));
-    let data = move |caller: Caller, (name, asked): (String, Asked)| {
+    let data = move |caller: Caller, Request(name, asked, number)| {
         let (mesh, places) = (still_running.clone(), places.clone());
         async move {
             let right = asked.right();
             let log = admit(mesh()?, caller.id(), &name, Some(right)).await?;
             let _place =
                 log.status().stall().map(|_| places.try_acquire().ok_or_else(Refused::busy)).transpose()?;
+            let group = log.group.clone();
+            records::has_number(&group, number)?;
             let answer = records::answer(log, asked, caller.until()).await?;
-            // A reader waits for records, and may lose the right before they come.
+            // A reader waits for records. Before they come the log may be recovered, or the right may end.
             if right == Right::Read {
+                records::has_number(&group, number)?;
                 allow(&mesh()?, caller.id(), &name, Some(right)).await?;
             }
             Ok::<_, Refused>(answer)

@@ -18,6 +18,14 @@ const EACH: usize = 64;
 /// or after this time. For records that are there, a slow disk has until so long before the call ends.
 const WAIT: Duration = Duration::from_secs(2);
 
+/// The name of the log, what is asked of it, and the number that it has to have.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Request(
+    pub String,
+    pub Asked,
+    #[serde(default, skip_serializing_if = "Option::is_none")] pub Option<u64>,
+);
+
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Asked {
@@ -85,16 +93,34 @@ impl Told {
     }
 }
 
+fn no_records() -> Refused {
+    Refused::new("this node has no records of the log yet: ask another member")
+}
+
+/// Refuses a request for another log of the same name.
+pub(super) fn has_number(group: &Group, wanted: Option<u64>) -> Result<(), Refused> {
+    let Some(wanted) = wanted else { return Ok(()) };
+    let found = group.status().log.ok_or_else(no_records)?;
+    if found != wanted {
+        let why =
+            format!("this member has log {found}, not {wanted}: one of them was recovered or founded anew");
+        return Err(Refused::with_status(RemoteLog::ANOTHER, why));
+    }
+    Ok(())
+}
+
 /// Its caller waits until then.
 pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> Result<Answer, Refused> {
     // Each log begins with records of its own.
     if asked.reads_copy() && log.status().committed == 0 {
-        return Err(Refused::new("this node has no records of the log yet: ask another member"));
+        return Err(no_records());
     }
+    let runtime = log.mesh.rt();
+    let time_is_over = rt::sleep_until(&*runtime, until);
     Ok(match asked {
         Asked::Last => Answer::Position(log.last()),
         Asked::Latest => {
-            let outcome = rt::first(log.latest(), rt::sleep_until(&*log.mesh.inner.runtime, until)).await;
+            let outcome = rt::first(log.latest(), time_is_over).await;
             Answer::Position(
                 outcome.map_err(|()| Refused::new("this member reaches no majority: ask another one"))??,
             )
@@ -122,9 +148,7 @@ pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> 
             let Some(shelf) = log.shelf() else { return Ok(Answer::Piece(None)) };
             let piece = shelf.piece(&fold, from..from.saturating_add(most.clamp(1, PAGE) as u64));
             let unread = || Refused::new("this member cannot read its snapshot now: ask another one");
-            let piece = rt::first(piece, rt::sleep_until(&*log.mesh.inner.runtime, until))
-                .await
-                .map_err(|()| unread())?;
+            let piece = rt::first(piece, time_is_over).await.map_err(|()| unread())?;
             let piece =
                 piece.map(|(blob, bytes)| bytes.map(|bytes| Piece { blob, bytes }).ok_or_else(unread));
             Answer::Piece(piece.transpose()?)
@@ -132,12 +156,12 @@ pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> 
         Asked::Append(records) => {
             are_no_events(&records)?;
             let receipt = log.append_all(&records)?;
-            let outcome = rt::first(receipt, rt::sleep_until(&*log.mesh.inner.runtime, until)).await;
+            let outcome = rt::first(receipt, time_is_over).await;
             appended(outcome)?
         }
         Asked::Name => {
             // Else its position may be so old that no member has the records behind it.
-            let outcome = rt::first(log.latest(), rt::sleep_until(&*log.mesh.inner.runtime, until)).await;
+            let outcome = rt::first(log.latest(), time_is_over).await;
             outcome.map_err(|()| {
                 Refused::new("this member has no leader, or does not keep up: ask another one")
             })??;
@@ -145,7 +169,7 @@ pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> 
         }
         Asked::Once(name, records) => {
             let appending = log.append_once(name, &records);
-            let outcome = rt::first(appending, rt::sleep_until(&*log.mesh.inner.runtime, until)).await;
+            let outcome = rt::first(appending, time_is_over).await;
             appended(outcome)?
         }
     })

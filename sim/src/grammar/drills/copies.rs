@@ -1,6 +1,8 @@
 //! A folder is not what its node has left there: how opening fails, and the way out.
 
+use net_sdk::call::Cause;
 use net_sdk::log::{LogError, ReplicaFailure};
+use net_sdk::{CallError, RemoteLog};
 
 use super::crew::{
     ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
@@ -90,7 +92,28 @@ pub(super) fn mistake(crew: &mut Crew) -> Outcome {
     crew.closes(3)?;
     crew.wipes(3);
     crew.open(&VOTERS)?;
-    crew.has_all(3)
+    crew.has_all(3)?;
+    callers_are_told(crew)
+}
+
+/// Then there is need. Callers that have named the log's number get nothing of the new one, also if they wait just then.
+fn callers_are_told(crew: &mut Crew) -> Outcome {
+    let is_another = |it: &CallError| matches!(it.cause(), Cause::Refused(RemoteLog::ANOTHER, _));
+    let (any, next) = (crew.remote(3)?, crew.latest(3)? + 1);
+    let old = any.clone().numbered(crew.status(3)?.log.unwrap_or_default());
+    [1, 2].into_iter().for_each(|node| crew.kills(node));
+    crew.world.run_for(WATCH)?;
+    let receipt = crew.begins_to_append(3, Kind::Plain.record(0));
+    let operator = any.clone();
+    let recovered = crew.begins(DESK, async move { operator.recover().await });
+    crew.world.run_for(WATCH / 2)?;
+    let reader = old.clone();
+    crew.fails(DESK, "told: a reader that waits", async move { reader.read(next).await }, is_another)?;
+    let new = any.numbered(crew.succeeds("recovered: a copy is", &recovered)?.log.unwrap_or_default());
+    let last = crew.succeeds("available: a record is confirmed", &receipt)?;
+    crew.fails(DESK, "told: a writer", async move { old.append_all(&["stale"]).await }, is_another)?;
+    let latest = crew.does(DESK, "latest: of the new log", async move { new.latest().await })?;
+    crew.equal("refused: nothing is appended", latest, last)
 }
 
 /// Recovered, it goes on behind that snapshot.
