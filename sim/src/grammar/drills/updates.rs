@@ -3,7 +3,7 @@
 use net_sdk::FoldError;
 use net_sdk::fold::{Fold, Verdict};
 
-use super::crew::{ALL, Crew, KEEP, Outcome, SPARE, VOTERS, WATCH};
+use super::crew::{ALL, Crew, DESK, KEEP, Outcome, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
 use super::tally::{self, Kind, NEW, OLD, PATCHED, Tally};
 use crate::grammar::work::ms;
 
@@ -146,5 +146,29 @@ pub(super) fn compared(crew: &mut Crew) -> Outcome {
     finds(crew, Verdict::Version(2))?;
     crew.rests(1)?;
     crew.compute(&[1], PATCHED)?;
-    finds(crew, Verdict::Different)
+    finds(crew, Verdict::Different)?;
+    repair(crew)
+}
+
+/// As the guide says, from the state of member 1, while the log goes on.
+fn repair(crew: &mut Crew) -> Outcome {
+    let copy = |crew: &Crew, from, to| {
+        [RECORDS, SNAPSHOTS, STATE].into_iter().for_each(|which| crew.copies(which, from, to));
+    };
+    [2, 3].into_iter().try_for_each(|node| crew.rests(node))?;
+    crew.closes(1)?;
+    copy(crew, 1, DESK);
+    crew.floods(2)?;
+    crew.install(&[1], PATCHED)?;
+    for (wrong, other) in [(2, 3), (3, 2)] {
+        crew.names(&[1, other])?;
+        crew.stops(wrong)?;
+        copy(crew, DESK, wrong);
+        crew.floods(1)?;
+        let call = crew.builder(wrong)?.restore();
+        crew.does(wrong, "restored: a copy is", call).map(|log| crew.has(wrong, log))?;
+        crew.compute(&[wrong], PATCHED)?;
+        crew.names(&VOTERS)?;
+    }
+    crew.agree(&VOTERS, &[])
 }
