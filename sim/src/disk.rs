@@ -370,6 +370,16 @@ impl Disk {
         medium.files.iter().filter(|(_, it)| it.view != it.medium).map(|(name, _)| name.clone()).collect()
     }
 
+    /// The files that were written to since they were last synced. It compares no bytes.
+    pub(crate) fn changed(&self) -> Vec<String> {
+        self.medium()
+            .files
+            .iter()
+            .filter(|(_, it)| !it.changes.is_empty())
+            .map(|(name, _)| name.clone())
+            .collect()
+    }
+
     /// The images since the last call. Before the first one none are taken.
     pub(crate) fn images(&self) -> Vec<Image> {
         self.medium().images.replace(Vec::new()).unwrap_or_default()

@@ -606,6 +606,13 @@ impl Exec {
         self.state().paths.push((node, addr));
     }
 
+    /// The disks that a host has used in such folders.
+    pub(crate) fn disks_in(&self, host: u32, is: impl Fn(&Path) -> bool) -> Vec<Disk> {
+        let state = self.state();
+        let own = state.disks.range((host, PathBuf::new())..).take_while(|((of, _), _)| *of == host);
+        own.filter(|((_, dir), _)| is(dir)).map(|(_, disk)| disk.clone()).collect()
+    }
+
     /// A disk of a host.
     pub(crate) fn disk(&self, host: u32, dir: &Path) -> Disk {
         let mut state = self.state();

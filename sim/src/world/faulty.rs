@@ -5,6 +5,16 @@ use crate::checkers::Checker;
 use crate::nat::NatConfig;
 use crate::plan::DiskFault;
 
+/// The disks of all machines, for a checker; also those that come later.
+pub(crate) struct Disks(std::sync::Arc<crate::exec::Exec>);
+
+impl Disks {
+    /// Those that a machine has used in such folders.
+    pub fn of(&self, host: u32, is: impl Fn(&std::path::Path) -> bool) -> Vec<crate::disk::Disk> {
+        self.0.disks_in(host, is)
+    }
+}
+
 impl World {
     /// Adds a checker. It sees what happens from now on, so add it before the nodes.
     pub fn check(&mut self, checker: impl Checker + 'static) {
@@ -145,6 +155,10 @@ impl World {
     /// A disk of a machine: what tasks on it store in `dir`.
     pub fn disk(&self, host: u32, dir: impl AsRef<std::path::Path>) -> crate::disk::Disk {
         self.exec.disk(host, dir.as_ref())
+    }
+
+    pub(crate) fn disks(&self) -> Disks {
+        Disks(self.exec.clone())
     }
 
     /// How many operations the disks of a machine have carried out. A test that [steps](Self::step) can crash it after each.

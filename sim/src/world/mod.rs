@@ -43,6 +43,7 @@ use crate::stage::{self, Stage};
 use crate::trace::{self, Chain};
 
 pub use app::{App, Ctx};
+pub(crate) use faulty::Disks;
 use queue::{Entry, Kind, Queue, Slab};
 
 /// GSO batches that a node may send at one instant; more is no protocol.

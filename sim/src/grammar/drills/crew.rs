@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::{Debug, Display};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
 
 use net_proto::storage::{StoreOp, Stored};
@@ -14,8 +15,10 @@ use super::tally::{Kind, State};
 use crate::LinkConfig;
 use crate::disk::Disk;
 use crate::fleet::identity;
+use crate::grammar::replicas::promises;
 use crate::grammar::work::ms;
 use crate::keyed::{Domain, Rng};
+use crate::null::Null;
 use crate::run::Failure;
 use crate::world::{World, WorldConfig, default_addr};
 
@@ -72,7 +75,8 @@ impl Crew {
     pub fn new(seed: u64, round: u64) -> Self {
         let mut rng = Rng::new(seed, Domain::Application, KEY);
         let config = WorldConfig::new(seed).link(LinkConfig::delay(ms(rng.range(1, 8))));
-        let world = World::new(WorldConfig { invariants_every: 256, right_clocks: true, ..config });
+        let mut world = World::new(WorldConfig { invariants_every: 256, right_clocks: true, ..config });
+        promises::watch(&mut world);
         let (zones, records, states, diary, invite, programs) = Default::default();
         Self { world, rng, round, keep: ALL, zones, records, states, diary, invite, programs }
     }
@@ -206,6 +210,8 @@ impl Crew {
         }
         let mut builder =
             Mesh::builder().bind(default_addr(node)).identity(identity(self.world.seed(), node));
+        // Else no checker could read what it sends.
+        builder = builder.config(|config| config.ciphers = Arc::new(Null));
         if let Some(invite) = &self.invite {
             builder = builder.dir("node").join(invite);
         }

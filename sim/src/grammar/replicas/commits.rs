@@ -119,6 +119,12 @@ pub(super) fn oldest(disk: &Disk) -> Option<u64> {
     firsts(disk).into_iter().min()
 }
 
+/// The last one.
+pub(super) fn end(disk: &Disk) -> u64 {
+    let last = |file: &[u8]| backwards(file).find_map(|commit| commit.last());
+    disk.find_synced(|name, file| name.starts_with('0').then(|| last(file)).flatten()).unwrap_or(0)
+}
+
 /// Where its newest file begins.
 pub(super) fn newest(disk: &Disk) -> Option<u64> {
     firsts(disk).into_iter().max()

@@ -317,7 +317,7 @@ fn numbers(files: &[(String, Vec<u8>)]) -> BTreeSet<u64> {
     whole.filter_map(|it| Reader::new(it.content.marks.get(REPLICA)?.get(1..)?).u64("copy").ok()).collect()
 }
 
-fn is_named(snapshot: &str) -> bool {
+pub(super) fn is_named(snapshot: &str) -> bool {
     !snapshot.ends_with(".part") && !snapshot.ends_with(".new")
 }
 
@@ -440,8 +440,8 @@ pub(super) fn has_trimmed(world: &World, work: &Work, truth: &Truth, node: u32, 
     let second = |file: &str, _: &[u8]| {
         (is_named(file) && !folds.insert(file.split('.').nth(1)?.to_owned())).then_some(())
     };
-    // No snapshot is due before the records take as much as those of all folds, and each fold keeps those behind the older of its two.
-    let room = if work.is_heavy { ROOM + 2 * (HEAVY + HEAVY / 8 - KEEP) } else { ROOM };
+    // No snapshot is due before the records take as much as the last one did, and a fold keeps those behind the older of its two.
+    let room = if work.is_heavy { ROOM + HEAVY } else { ROOM };
     oldest(&records) > Some(position)
         && size(&records) <= room
         && world.disk(node, path(disk) + "/snapshots").find_synced(second).is_none()

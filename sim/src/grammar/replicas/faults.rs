@@ -44,6 +44,7 @@ pub(super) const ORDERED: &str = "the voters are changed through another member"
 pub(super) const DISCARDED: &str = "a subscriber is told that a replicated channel has discarded events";
 pub(super) const AWAITED: &str = "a poll waits for what its bus has flushed at another member";
 pub(super) const VOTED: &str = "a vote leaves, and is on disk";
+pub(super) const ACKNOWLEDGED: &str = "an ACK leaves, and its records are on disk";
 pub(super) const COMPARED: &str = "an ACK leaves, and is compared with the disk of the leader";
 pub(super) const WOKEN: &str = "a member that has rested asks behind records that are gone";
 pub(super) const FORGOTTEN: &str = "an append is repeated behind more names than a leader remembers";
@@ -72,7 +73,7 @@ const LOST: &str = "a copy is lost";
 
 /// Marks that a few seeds must reach,
 pub const REQUIRED: &[&str] =
-    &[LEADS, CONFIRMED, ELECTS, CHANGES, REFUSED, REPEATED, LOST, TRIMMED, HEARD, VOTED, READY];
+    &[LEADS, CONFIRMED, ELECTS, CHANGES, REFUSED, REPEATED, LOST, TRIMMED, HEARD, VOTED, ACKNOWLEDGED, READY];
 /// and those that take a campaign.
 pub const RARE: &[&str] = &[
     DAMAGED, RESTORED, RECOVERED, NO_TASK, IN_DOUBT, FLUSHED, DONE, DEAD, BACK, ALONE, AWAITED, WOKEN,

@@ -6,9 +6,9 @@
 //! is healed all write again, the voters and the leader can be chosen, and the history of all calls has to be linearizable.
 
 mod absence;
+mod acks;
 mod annex;
 mod archive;
-mod ballots;
 mod commits;
 mod disks;
 mod faults;
@@ -20,6 +20,7 @@ mod latecomers;
 mod later;
 mod lists;
 mod outages;
+pub(super) mod promises;
 mod ruins;
 mod scarce;
 mod stacked;
@@ -38,7 +39,7 @@ use crate::plan::{DiskFault, Plan, What};
 use crate::run::Failure;
 use crate::topology::Topology;
 use crate::world::{World, WorldConfig};
-use ballots::Ballots;
+use acks::Acks;
 use truth::{Phase, Truth};
 use user::User;
 use work::{LARGE, SMALL, Trial, Work};
@@ -87,6 +88,7 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
     fleet.world().check(truth.clone());
     fleet.world().check(CreditReturned);
     fleet.world().check(Honest);
+    promises::watch(fleet.world());
     let (its_work, its_truth) = (work.clone(), truth.clone());
     fleet.spawn_all(move |seat| ((), User::new(&its_work, &its_truth, seat).live()));
     fleet.run_for(Duration::ZERO)?;
@@ -129,7 +131,7 @@ fn run(world: &mut World, plan: &Plan, work: &Work, truth: &Truth) -> Result<(),
         world.eventually(trial::FOUNDED, "steady: that all compute their states", are_calm)?;
         disks::guard(world, work.clone(), truth.clone(), vec![(1, 0); work.nodes as usize]);
     }
-    world.check(Ballots::new(truth.clone(), disks::folders(world, work.nodes)));
+    world.check(Acks::new(truth.clone(), disks::folders(world, work.nodes)));
     // Members that trim begin many files, and few of those hide anything.
     if !work.trims {
         outages::guard(world, truth.clone(), disks::folders(world, work.nodes));

@@ -21,6 +21,7 @@ use net_proto::time::Duration;
 
 use crate::LinkConfig;
 use crate::check::Sim;
+use crate::grammar::replicas::promises;
 use crate::grammar::work::{magnitude, ms};
 use crate::keyed::{Domain, Rng};
 use crate::plan::{Kind, Plan, Swarm};
@@ -88,6 +89,7 @@ fn live_with(plan: &Plan, delay: u64, work: fn(&mut Operator, &Plan) -> Outcome)
     let mut fleet = Sim::new(plan.seed).fleet_with::<()>(Topology::Full(MACHINES), config);
     fleet.replay(&Plan::quiet(&plan.scenario, plan.seed, MACHINES, Duration::ZERO));
     fleet.world().check(book.clone());
+    promises::watch(fleet.world());
     let theirs = book.clone();
     fleet.spawn_all(move |seat| ((), program::run(theirs.clone(), seat.clone())));
     fleet.run_for(Duration::ZERO)?;

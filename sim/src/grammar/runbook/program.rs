@@ -198,12 +198,16 @@ impl Program {
         if log.last() < shown && !log.status().is_jammed {
             self.judge(Err(format!("kept: it has shown {shown}, and now its log ends at {}", log.last())));
         }
-        both(self.watches(&log), self.works(mesh, &log, &mut open.state)).await
+        both(self.watches(mesh, &log), self.works(mesh, &log, &mut open.state)).await
     }
 
-    async fn watches(&self, log: &ReplicatedLog) -> Ended {
+    async fn watches(&self, mesh: &Mesh, log: &ReplicatedLog) -> Ended {
+        let mut led = 0;
         loop {
             let status = log.status();
+            if status.leader == Some(mesh.id()) && replace(&mut led, status.term) != status.term {
+                self.seat.note("leads", status.term);
+            }
             self.reports(|it| (it.status, it.publisher) = (Some(status.clone()), Some(log.publisher())));
             rt::timeout(4 * LOOK, log.changed(&status)).await.ok().transpose()?;
         }

@@ -1,0 +1,144 @@
+//! What leaves a machine must be on its disk: votes, ACKs, and the snapshots that it may tell of. A promise that is not does harm only if
+//! the power fails just then, and it has made a majority; here it shows each time.
+//!
+//! This finds the copies by itself and knows nothing of the workload, so it watches all logs of all scenarios. Ciphers must hide nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use net_proto::codec::{Reader, Wire};
+use net_proto::replica::{Frame, Say};
+use net_proto::time::Duration;
+
+use super::commits::end;
+use super::disks::{is_named, last_vote};
+use super::faults::{ACKNOWLEDGED, VOTED};
+use crate::checkers::{Broken, Checker, Seen, Wants};
+use crate::disk::Disk;
+use crate::grammar::work::{Verdict, ms};
+use crate::sometimes;
+use crate::world::{Disks, World};
+
+/// Longer datagrams are not searched: they carry records, and few of them a vote.
+const SHORT: usize = 256;
+/// Bytes of a frame's type, log, copy and term.
+const HEAD: usize = 25;
+/// Between two looks at the snapshots of a machine, at least.
+const LOOK: Duration = ms(2);
+
+/// What may be a vote, a call for votes or an ACK in a datagram: the type, two random numbers and a small one. Other bytes that look so
+/// name no copy.
+pub(super) fn frames(data: &[u8]) -> impl Iterator<Item = Frame> {
+    let data = if data.len() <= SHORT { data } else { &[] };
+    let heads =
+        data.windows(HEAD).enumerate().filter(|(_, it)| matches!(it, [2 | 4 | 5, .., 0, 0, 0, 0, 0, 0]));
+    let frames = heads.filter_map(|(start, _)| Frame::decode(&mut Reader::new(&data[start..])).ok());
+    frames.filter(|it| it.log.min(it.replica) > u32::MAX.into() && it.term > 0)
+}
+
+/// From now on the run fails at a promise that a loss of power would break.
+pub(in crate::grammar) fn watch(world: &mut World) {
+    let (ballots, acks, homes, looks) = Default::default();
+    world.check(Promises { disks: world.disks(), ballots, acks, homes, looks });
+}
+
+/// Each is checked when it first leaves: a relay or a repetition may send it when the disk is long gone.
+struct Promises {
+    disks: Disks,
+    /// Copy, term, and whether it stood itself.
+    ballots: BTreeSet<(u64, u64, bool)>,
+    /// The last one, by copy and term.
+    acks: BTreeMap<(u64, u64), u64>,
+    /// By the same: the folder in which an ACK was found.
+    homes: BTreeMap<(u64, u64), Disk>,
+    /// By machine: when the next look at its snapshots is due.
+    looks: BTreeMap<u32, Duration>,
+}
+
+fn is_copy(folder: &Path) -> bool {
+    folder.parent().is_some_and(|it| it.ends_with("net-logs"))
+}
+
+impl Promises {
+    /// The folders of a machine that have this copy, each with the term and the vote that a loss of power would leave.
+    fn copies(&self, node: u32, copy: u64) -> Vec<(Disk, (u64, u64))> {
+        let folders = self.disks.of(node, is_copy).into_iter();
+        folders.filter_map(|disk| last_vote(&disk, copy).map(|vote| (disk, vote))).collect()
+    }
+
+    fn voted(&mut self, node: u32, (copy, term): (u64, u64), stands: bool) -> Verdict {
+        if !self.ballots.insert((copy, term, stands)) {
+            return Ok(());
+        }
+        let fits = |(at, vote): (u64, u64)| at > term || at == term && vote != 0 && (vote == copy) == stands;
+        match self.copies(node, copy).into_iter().map(|(_, vote)| fits(vote)).max() {
+            Some(false) => {
+                return Err(format!("votes: one leaves in term {term}, and its disk does not have that"));
+            }
+            found => sometimes!(VOTED, found.is_some()),
+        }
+        Ok(())
+    }
+
+    fn acknowledged(&mut self, node: u32, (copy, term): (u64, u64), position: u64) -> Verdict {
+        let last = self.acks.entry((copy, term)).or_default();
+        if position <= *last {
+            return Ok(());
+        }
+        *last = position;
+        if self.homes.get(&(copy, term)).is_some_and(|disk| end(disk) >= position) {
+            sometimes!(ACKNOWLEDGED);
+            return Ok(());
+        }
+        // The leader of a later term may have replaced the records.
+        let found = self.copies(node, copy).into_iter().map(|(disk, (at, _))| ((at, end(&disk)), disk));
+        let Some(((at, end), disk)) = found.max_by_key(|(reach, _)| *reach) else { return Ok(()) };
+        if (at, end) < (term, position) {
+            return Err(format!(
+                "acks: one for {position} leaves in term {term}, and its disk ends at {end} in term {at}"
+            ));
+        }
+        self.homes.insert((copy, term), disk);
+        Ok(())
+    }
+
+    fn holds(&mut self, now: Duration, node: u32) -> Verdict {
+        let due = self.looks.entry(node).or_default();
+        if now < *due {
+            return Ok(());
+        }
+        *due = now + LOOK;
+        let folders = self.disks.of(node, |it| it.ends_with("snapshots") && it.parent().is_some_and(is_copy));
+        let file = folders.iter().flat_map(Disk::changed).find(|name| is_named(name));
+        file.map_or(Ok(()), |name| {
+            Err(format!("durable: the snapshot {name} has its name, and is not synced"))
+        })
+    }
+
+    fn sent(&mut self, now: Duration, node: u32, data: &[u8]) -> Verdict {
+        for Frame { replica, term, say, .. } in frames(data) {
+            match say {
+                Say::Vote { is_asking: false, .. } => self.voted(node, (replica, term), true)?,
+                Say::Grant { is_asking: false } => self.voted(node, (replica, term), false)?,
+                Say::Ack { durable } => self.acknowledged(node, (replica, term), durable)?,
+                _ => {}
+            }
+        }
+        self.holds(now, node)
+    }
+}
+
+impl Checker for Promises {
+    fn name(&self) -> &'static str {
+        "replicas"
+    }
+
+    fn wants(&self) -> Wants {
+        Wants::DATAGRAMS
+    }
+
+    fn see(&mut self, at: Duration, seen: &Seen<'_>) -> Result<(), Broken> {
+        let Seen::Sent { node, data, .. } = seen else { return Ok(()) };
+        self.sent(at, *node, data).map_err(|what| Broken::at(*node, what))
+    }
+}
