@@ -20,15 +20,24 @@ pub(crate) fn closeness(one: &str, other: &str) -> usize {
     steps.position(|(one, other)| one != other).unwrap_or(usize::MAX)
 }
 
+/// For each level of the zones, from the root on: how many of these may fail with each one, the greatest number first.
+fn crowding(voters: &[&Site]) -> Vec<Vec<usize>> {
+    let row = |one: &&Site| Vec::from_iter(voters.iter().map(|other| closeness(&one.zone, &other.zone)));
+    let rows = Vec::from_iter(voters.iter().map(row));
+    let depth = rows.iter().flatten().filter_map(|steps| steps.checked_add(1)).max().unwrap_or(1);
+    let level = |level: usize| {
+        let mut counts = Vec::from_iter(rows.iter().map(|row| row.iter().filter(|it| **it >= level).count()));
+        counts.sort_unstable_by(|a, b| b.cmp(a));
+        counts
+    };
+    // No two part further down, which is worse than if some do.
+    (1..=depth).map(level).chain([[usize::MAX].into()]).collect()
+}
+
 /// What speaks against these voters, the weightiest first. Less is better.
-pub(crate) fn cost(voters: &[&Site]) -> (usize, usize, Vec<usize>) {
+pub(crate) fn cost(voters: &[&Site]) -> (usize, usize, Vec<Vec<usize>>) {
     let count = |is: fn(&Site) -> bool| voters.iter().filter(|site| is(site)).count();
-    let mut pairs = Vec::new();
-    for (n, one) in voters.iter().enumerate() {
-        pairs.extend(voters.iter().take(n).map(|other| closeness(&one.zone, &other.zone)));
-    }
-    pairs.sort_unstable_by(|a, b| b.cmp(a));
-    (count(|site| site.is_learner), count(|site| !site.is_near), pairs)
+    (count(|site| site.is_learner), count(|site| !site.is_near), crowding(voters))
 }
 
 /// Which voter is best replaced by which of the others, if that is an improvement. The first `fixed` voters stay, and of equal ones the
@@ -63,6 +72,28 @@ mod tests {
     }
 
     #[test]
+    fn no_exchange_lets_a_region_or_a_zone_stop_a_log_that_could_do_without_any() {
+        let all = sites("a/1 a/2 a/3 b/1 b/2 c/1");
+        let bears = |voters: &[&Site], len: usize| {
+            voters.iter().all(|one| voters.iter().filter(|it| it.zone[..len] == one.zone[..len]).count() < 3)
+        };
+        for number in 0..6usize.pow(6) {
+            let mut voters = Vec::from_iter((0..6).map(|digit| &all[number / 6usize.pow(digit) % 6]));
+            let other = voters.remove(5);
+            if !voters.is_sorted_by_key(|site| &site.zone) {
+                continue;
+            }
+            let Some((old, _)) = swap(&voters, 0, &[other]) else { continue };
+            let mut then = voters.clone();
+            then[old] = other;
+            assert!(
+                [1, 3].iter().all(|len| bears(&then, *len) >= bears(&voters, *len)),
+                "{voters:?}, {other:?}"
+            );
+        }
+    }
+
+    #[test]
     fn voters_move_apart_and_then_stay() {
         for (voters, fixed, others, expected) in [
             ("a a a", 0, "a b", Some((2, 1))),
@@ -73,6 +104,11 @@ mod tests {
             ("a a a a b", 0, "b", Some((3, 0))),
             ("eu/1 eu/2 eu/3", 0, "eu/4 us/1", Some((2, 1))),
             ("eu/1 eu/1 us/1", 0, "eu eu/1/7 us/2", Some((1, 2))),
+            ("eu/1 eu/1 eu/1", 0, "eu/2", Some((2, 0))),
+            ("eu/1/a eu/1/a us", 0, "eu/1/b", Some((1, 0))),
+            // A region counts before the zones in it.
+            ("asia us/1 us/1 eu/1 eu/2", 0, "eu/3", None),
+            ("asia us/1 eu/1 eu/2 eu/3", 0, "us/1", Some((4, 0))),
             // Nobody knows whether that is elsewhere.
             ("a a a", 0, "?", None),
             ("? ? ?", 0, "a", None),

@@ -7,12 +7,12 @@ use super::work::Work;
 use crate::run::Failure;
 use crate::world::World;
 
-/// How many pairs of these nodes have the same zone, and how many the same region.
+/// How many pairs of these nodes have the same region, and how many the same zone.
 fn crowding(work: &Work, nodes: &[u32]) -> [usize; 2] {
     let zones: Vec<&str> = nodes.iter().filter_map(|node| work.zone(*node)).collect();
     let pairs = || zones.iter().enumerate().flat_map(|(n, one)| zones[..n].iter().map(move |it| (*one, *it)));
     let share_region = |(one, other): &(&str, &str)| one.split('/').next() == other.split('/').next();
-    [pairs().filter(|(one, other)| one == other).count(), pairs().filter(share_region).count()]
+    [pairs().filter(share_region).count(), pairs().filter(|(one, other)| one == other).count()]
 }
 
 /// Whether as many vote as were asked for, and no willing node would be a better voter than one that is not preferred.
