@@ -817,6 +817,7 @@ impl Replicated {
                         *visible = self.disk.visible_at(at.position);
                     }
                     match (self.others.get_mut(&to), &frame.say) {
+                        (Some(_), Say::Lead) => self.before_lead(to),
                         (Some(other), Say::Ack { .. }) => other.fits = true,
                         (Some(other), Say::Fork { .. }) => other.fits = false,
                         (Some(other), Say::Base { .. }) => {

@@ -57,6 +57,7 @@ struct Attempt {
     matched: Option<u64>,
     /// How many there were before it.
     tries: u32,
+    is_over: bool,
 }
 
 #[derive(Debug, Default)]
@@ -232,8 +233,14 @@ impl Replicated {
             self.steering.elected = replica.term() + u64::from(!replica.is_leader());
         } else if !is_unfit && !is_stalled && replica.hand_over_again(now, node, tries, &mut self.out).is_ok()
         {
-            self.steering.attempt = Some(Attempt { node, at: now, matched, tries });
-            self.send(node, &Message::Wish(Wish::Leader(node)));
+            self.steering.attempt = Some(Attempt { node, at: now, matched, tries, is_over: false });
+        }
+    }
+
+    /// LEAD is about to leave. Only now does a successor hear that it was asked for: the hand-over might have ended before.
+    pub(super) fn before_lead(&mut self, to: EntityId) {
+        if self.steering.attempt.is_some_and(|it| it.node == to && !it.is_over) {
+            self.send(to, &Message::Wish(Wish::Leader(to)));
         }
     }
 
@@ -284,6 +291,7 @@ impl Replicated {
         steering.commits.note(now, replica.committed);
 
         steering.attempt.take_if(|attempt| Some(attempt.node) == leader);
+        steering.attempt.iter_mut().for_each(|attempt| attempt.is_over |= replica.lead.moving.is_none());
         if let Some(moving) = &mut replica.lead.moving
             && self.others.get(&moving.to).is_none_or(|it| it.is_silent || it.standing.hangs)
         {
