@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::args::{Db, DbMemories, DbTasks};
 use crate::config::Config;
-use crate::failure::{Failure, Result};
+use crate::failure::{Code, Failure, Result};
 use crate::log::{Extent, patiently, with_room};
 use crate::output::{Output, printable, several};
 use crate::visit;
@@ -197,6 +197,7 @@ impl From<FoldError> for Failure {
             FoldError::Log(error) => error.into(),
             // The change is in the log, and has no effect.
             FoldError::Skipped { why, .. } => Self::failed(why),
+            FoldError::Unseen { .. } => Self::new(Code::MayHaveRun, error.to_string()),
             error => Self::failed(error),
         }
     }

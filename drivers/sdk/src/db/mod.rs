@@ -276,6 +276,8 @@ impl NetDb {
     }
 
     /// Closes it for all of its clones. When this returns it can be opened again. Dropping the future leaves it closing.
+    ///
+    /// Changes that are under way are still written, but may show only when it is opened again. Those say [`FoldError::Unseen`].
     pub async fn close(&self) {
         self.fold.close().await;
         self.fold.log().close().await;
@@ -289,7 +291,8 @@ impl NetDb {
             Ok(_) => Ok(position),
             // Those are never refused.
             Err(FoldError::Forgotten { .. }) if is_new => Ok(position),
-            Err(why) => Err(why),
+            Err(why @ (FoldError::Skipped { .. } | FoldError::Forgotten { .. })) => Err(why),
+            Err(why) => Err(FoldError::Unseen { position, why: why.into() }),
         }
     }
 }

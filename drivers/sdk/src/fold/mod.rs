@@ -208,6 +208,16 @@ pub enum FoldError {
         /// Its position.
         position: u64,
     },
+    /// A change of a [`NetDb`](crate::db::NetDb) is durable, but the state has ended before it came to that.
+    #[error(
+        "the change is in the log at {position}, so do not repeat it; open the database again to see what came of it: {why}"
+    )]
+    Unseen {
+        /// Its position, which is also the id of what it creates.
+        position: u64,
+        /// Why the state has ended.
+        why: Box<Self>,
+    },
     /// Nothing was appended there yet.
     #[error("the log has no record {position} yet: wait for positions of your receipts")]
     NotYet {
@@ -518,7 +528,7 @@ impl<F: Fold> Folded<F> {
 
     /// The state once it has the record at this position: your own, if you wait for its receipt first. Fails with [`FoldError::Skipped`] if
     /// the record cannot be applied, and with [`FoldError::Forgotten`] if it is older than the [skipped](State::skipped) ranges that are remembered.
-    /// Dropping the future has no effect.
+    /// No error takes back what the receipt has said. Dropping the future has no effect.
     pub async fn after(&self, position: u64) -> Result<State<F>, FoldError> {
         self.handle.shared.after(position).await
     }
