@@ -56,11 +56,13 @@ fn unfit(why: &str) -> LogError {
     LogError::Value { position: 0, why: why.into() }
 }
 
-/// Whether the disk with this folder has so many bytes free. One that does not tell is simply tried.
-pub(super) async fn has_room(runtime: &dyn Runtime, folder: &Path, bytes: u64) -> bool {
-    let Ok(mut storage) = runtime.storage(folder) else { return true };
-    let space = Files::new(&mut *storage).run(".", StoreOp::Space).await;
-    !matches!(space, Ok(Stored::Space { free }) if free < bytes)
+/// Free bytes of the disk with this folder. One that does not tell is simply tried.
+pub(super) async fn room(runtime: &dyn Runtime, folder: &Path) -> u64 {
+    let Ok(mut storage) = runtime.storage(folder) else { return u64::MAX };
+    match Files::new(&mut *storage).run(".", StoreOp::Space).await {
+        Ok(Stored::Space { free }) => free,
+        _ => u64::MAX,
+    }
 }
 
 /// Writes a snapshot to one of the two files. `Ok`: it is durable.

@@ -56,17 +56,22 @@ struct Saving {
     slot: Option<usize>,
     /// Whether there is room for one more. Else the other file goes.
     fits: bool,
-    /// The next one is due later than its own size asks for, as the log has other folds.
-    is_rare: bool,
     through: u64,
-    /// `Ok(false)`: it is durable, but the one for other members was not taken.
-    written: rt::Task<Result<bool, FoldError>>,
+    written: rt::Task<Result<Durable, FoldError>>,
+}
+
+/// What else became of a snapshot that is written.
+struct Durable {
+    /// False: the one for other members was not taken.
+    is_offered: bool,
+    /// Whether the other file has it, too, if that was tried.
+    is_in_both: Option<bool>,
 }
 
 /// What is to be applied; with each entry, whether the state is [halfway](Task::is_halfway) behind it.
 type Batch = VecDeque<(Entry, bool)>;
 
-type Written = Result<Result<bool, FoldError>, rt::Gone>;
+type Written = Result<Result<Durable, FoldError>, rt::Gone>;
 
 /// What becomes of the snapshot that is being written; `None` once it is time to begin one `again`. With neither, this waits for ever.
 /// Cancel safe.
@@ -108,6 +113,8 @@ pub(super) struct Task<F: Fold> {
     /// The state has some of the records that were appended together. A copy that is recovered may go on from a snapshot alone, so none of a
     /// replicated log ends there.
     is_halfway: bool,
+    /// So after a panic among those, this copy stands in for one until the next begins.
+    interim: Option<Lock<F>>,
     /// The other members are to get a snapshot of this version soon. Else theirs stand in for records that only this one can read.
     is_updated: bool,
     /// The newest snapshot of another version that it has come across. If it does not go on from that, it cannot read it.
@@ -164,6 +171,7 @@ impl<F: Fold> Task<F> {
             pause: PAUSES.0,
             pace: Pace::default(),
             is_halfway: false,
+            interim: None,
             is_updated: false,
             foreign: None,
             has_abandoned: false,
@@ -182,7 +190,10 @@ impl<F: Fold> Task<F> {
             match self.follow(until).await {
                 Stop::Closed => {
                     self.settle().await;
-                    if self.folder.is_some() && (self.pace.is_behind() || self.again.is_some()) {
+                    if self.folder.is_some()
+                        && !self.is_halfway
+                        && (self.pace.is_behind() || self.again.is_some())
+                    {
                         self.save().await;
                     }
                     break;
@@ -316,6 +327,8 @@ impl<F: Fold> Task<F> {
                 }
                 if self.is_due() {
                     self.save().await;
+                } else if self.is_halfway && self.panics.contains_key(&through) {
+                    self.interim = copy(&self.now).await.ok();
                 }
                 if through < self.shared.log.last() {
                     give_way().await;
@@ -327,8 +340,11 @@ impl<F: Fold> Task<F> {
     /// The state to go on from: that of the newest snapshot, or the one before the first record.
     async fn load(&mut self) -> Result<Progress, FoldError> {
         self.settle().await;
-        (self.pace, self.is_halfway) = (Pace::default(), false);
-        if let Some(folder) = &self.folder {
+        (self.pace, self.is_halfway) = (Pace::default(), self.interim.is_some());
+        if let Some(interim) = self.interim.take() {
+            (self.now, self.again) = (interim, None);
+            self.pace.hurry();
+        } else if let Some(folder) = &self.folder {
             let log = &self.shared.log;
             let ((slots, newest), size, labels) = files::load::<F>(&*self.runtime, folder, log).await?;
             // Without any it cannot tell, but no version comes before the first.
@@ -386,7 +402,10 @@ impl<F: Fold> Task<F> {
         while let Some((entry, is_halfway)) = batch.pop_front() {
             self.is_halfway = is_halfway;
             self.turn(&mut held, entry)?;
-            if self.is_due() || self.runtime.now().since(begin) >= SLICE {
+            if self.is_due()
+                || self.panics.contains_key(&held.progress.through())
+                || self.runtime.now().since(begin) >= SLICE
+            {
                 break;
             }
         }
@@ -487,7 +506,7 @@ impl<F: Fold> Task<F> {
     /// Begins to write a snapshot. No record is applied while the state is encoded.
     async fn save(&mut self) {
         // Should the state not be fit for one, the next is due as late as after any other.
-        (self.pace, self.again) = (Pace::after(0), None);
+        (self.pace, self.again, self.interim) = (Pace::after(0), None, None);
         let Some(folder) = self.folder.clone() else {
             if let Ok(kept) = copy(&self.now).await {
                 let next = kept.read_arc().await.progress.next();
@@ -505,33 +524,45 @@ impl<F: Fold> Task<F> {
         if net_proto::planted!(FoldSnapshotAhead) {
             snapshot.progress.applied(self.shared.log.last());
         }
-        self.pace = Pace::after(snapshot.state.len() as u64);
+        let size = snapshot.size();
+        self.pace = Pace::after(size);
         let shelf = self.shared.log.shelf().filter(|it| it.every.is_some() || it.is_wished(F::NAME)).cloned();
         let runtime = self.runtime.clone();
         // The log trims behind the snapshots that members pass on, so its own one leaves the room for those of all folds: the others may
         // be looking at the same room. One that replaces another takes none, and may be all that this program can read.
-        let size = snapshot.state.len() as u64;
         let passed_on = shelf.as_ref().map_or(0, |shelf| shelf.bytes.load(Ordering::Relaxed));
-        let is_rare = shelf.as_ref().is_some_and(|it| it.between() > it.every.max(Some(size)));
         let both = size + passed_on.max(size) * 5 / 4;
-        let fits = match self.shared.log.path().filter(|_| shelf.is_some() && self.slots.hold() <= 1) {
-            Some(log) => files::has_room(&*runtime, log, both).await,
-            None => true,
+        let room = match self.shared.log.path().filter(|_| shelf.is_some() && self.slots.hold() <= 1) {
+            Some(log) => files::room(&*runtime, log).await,
+            None => u64::MAX,
         };
+        let fits = room >= both;
+        // Where other folds make its snapshots rare, many records would stay for the older file.
+        let is_rare = shelf.as_ref().is_some_and(|it| it.between() > it.every.max(Some(size)));
+        // But an update may be taken back to what that has.
+        let may_be_foreign = self.foreign.is_some() && self.slots.hold() <= 1;
+        let is_doubled = is_rare && !may_be_foreign && room >= both + passed_on;
         let slot = (fits || self.slots != Slots::default()).then(|| self.slots.begin());
         let written = rt::spawn(async move {
             let offer = shelf.map(|shelf| (shelf, snapshot.clone()));
             let bytes = files::checked::<F>(snapshot).await?;
+            let second = slot.filter(|_| is_doubled).map(|slot| (1 - slot, bytes.clone()));
             if let Some(slot) = slot {
                 files::write(&*runtime, &folder, slot, bytes).await?;
                 if !fits {
                     files::remove(&*runtime, &folder, 1 - slot).await;
                 }
             }
-            let Some((shelf, snapshot)) = offer else { return Ok(true) };
-            Ok(shelf.offer(F::NAME, snapshot, false).await)
+            let mut durable = Durable { is_offered: true, is_in_both: None };
+            if let Some((shelf, snapshot)) = offer {
+                durable.is_offered = shelf.offer(F::NAME, snapshot, false).await;
+            }
+            if let Some((slot, bytes)) = second {
+                durable.is_in_both = Some(files::write(&*runtime, &folder, slot, bytes).await.is_ok());
+            }
+            Ok(durable)
         });
-        self.saving = Some(Saving { slot, fits, is_rare, through, written });
+        self.saving = Some(Saving { slot, fits, through, written });
     }
 
     /// Waits for the snapshot that is being written.
@@ -544,26 +575,26 @@ impl<F: Fold> Task<F> {
 
     /// Once a snapshot is durable, the log need not keep what is in both.
     fn saved(&mut self, result: Written) {
-        let Some(Saving { slot, fits, is_rare, through, .. }) = self.saving.take() else { return };
+        let Some(Saving { slot, fits, through, .. }) = self.saving.take() else { return };
         match result {
-            Ok(Ok(is_offered)) => {
+            Ok(Ok(Durable { is_offered, is_in_both })) => {
                 if let Some(slot) = slot {
-                    if !fits {
+                    if !fits || is_in_both == Some(false) {
                         self.slots = Slots::default();
+                    } else if is_in_both.is_some() {
+                        self.slots.written(1 - slot, through);
                     }
                     self.slots.written(slot, through);
                     if mem::take(&mut self.has_abandoned) {
                         self.pace.hurry();
                     }
                 }
-                // A full disk cannot wait for a second one, and many records come before a rare one. Should this one be damaged, there is
-                // the one that members pass on.
+                // A full disk cannot wait for a second one. Should this one be damaged, there is the one that members pass on.
                 let is_short = !fits && (slot.is_some() || is_offered)
-                    || is_rare && is_offered
                     || self.shared.log.shelf().is_some_and(|shelf| !shelf.group.status().full.is_empty());
                 self.hold(Some(if is_short { through + 1 } else { self.slots.hold() }));
                 // A newer program may replace that at any time, so it writes one of its own as soon as the log has made room.
-                if is_offered && slot.is_some() {
+                if is_offered && slot.is_some() && is_in_both != Some(false) {
                     self.pause = PAUSES.0;
                 } else {
                     self.again = Some(self.runtime.now() + self.pause);

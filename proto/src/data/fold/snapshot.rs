@@ -30,6 +30,12 @@ impl Snapshot {
         rest.first_chunk().copied().map(u64::from_le_bytes)
     }
 
+    /// About how many bytes it has. The reasons for skipped records may take far more than the state.
+    pub fn size(&self) -> u64 {
+        let skipped = self.progress.skipped().map(|it| size_of_val(&it.positions) + it.why.len());
+        (self.state.len() + skipped.sum::<usize>()) as u64
+    }
+
     /// Whether it was computed from the log with this number, whose last record is at `last`. A log that ends earlier was put back to
     /// an older copy, and has other records at the same positions now.
     pub const fn belongs(&self, log: u64, last: u64) -> bool {

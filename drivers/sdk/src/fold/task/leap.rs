@@ -90,6 +90,7 @@ impl<F: Fold> Task<F> {
         self.warn_of_unreadable(&progress);
         self.tell_losses(&progress);
         (self.now, self.pace) = (state(value, progress), Pace::after(size));
+        (self.is_halfway, self.interim) = (false, None);
         // Its own snapshots hold records that are of no use any more.
         self.pace.hurry();
         self.has_abandoned = self.foreign.take().is_some_and(|it| it.version > F::VERSION);
@@ -120,8 +121,8 @@ async fn load<F: Fold>(
             "the state may have to do without records that an older program has skipped and removed: `skipped()` names them"
         );
     }
+    let size = snapshot.size();
     let Snapshot { progress, state, .. } = snapshot;
-    let size = state.len() as u64;
     let value = rt::blocking(move || files::revive::<F>(&state)).await.map_err(|_| None)?;
     Ok((value.ok_or(label)?, progress, size))
 }
