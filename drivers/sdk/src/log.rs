@@ -191,7 +191,9 @@ impl Log {
         self.take(&[record], None)
     }
 
-    /// Appends records together, at most 1 MiB in all: after a crash all or none of them are there. The receipt is for the last.
+    /// Appends records together, at most 1 MiB in all: after a crash all or none of them are there. The receipt is for the last;
+    /// without any it is ready when all earlier ones are. It is then [unsure](LogError::Unsure) if one that it has waited for is, and says
+    /// nothing of those that were ready before.
     pub fn append_all<R: AsRef<[u8]>>(&self, records: &[R]) -> Result<Receipt, LogError> {
         self.take(records, None)
     }

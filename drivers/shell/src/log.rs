@@ -401,11 +401,15 @@ impl Log {
         }
         let (position, sequence) = match (&mut state.desk, how) {
             (None, _) => (state.tail.append(records, after, now)?, None),
-            (Some(desk), _) if records.is_empty() => (desk.last, None),
+            (Some(desk), _) if records.is_empty() => (0, Some(desk.taken)),
             (Some(desk), How::Plain) => (0, Some(desk.append(records, after, None, now)?)),
             (Some(desk), How::Named(name)) => (0, Some(desk.append(records, after, Some(name), now)?)),
             (Some(desk), How::Beside) => (0, Some(desk.append_beside(records, now)?)),
         };
+        if let (Some(desk), Some(sequence)) = (&mut state.desk, sequence) {
+            desk.taken = sequence;
+        }
+        let behind = state.desk.as_ref().filter(|_| records.is_empty()).map(|desk| desk.settled());
         let mut wakers = None;
         if shared.folder.is_none() {
             while let Some(batch) = state.tail.take() {
@@ -418,7 +422,7 @@ impl Log {
             Some(wakers) => wakers.wake(),
             None => shared.bell.ring(),
         }
-        Ok(Receipt { shared: shared.clone(), position, sequence, ticket: None })
+        Ok(Receipt { shared: shared.clone(), position, sequence, behind, ticket: None })
     }
 
     /// Position of the last record that was taken, or in a replicated log committed; 0 if there was none.
@@ -496,6 +500,8 @@ pub struct Receipt {
     position: u64,
     /// By which a replicated log says what became of the record.
     sequence: Option<u64>,
+    /// It has no records of its own, and waits for those behind this sequence, up to that one.
+    behind: Option<u64>,
     ticket: Option<u64>,
 }
 
@@ -517,10 +523,11 @@ impl Future for Receipt {
     type Output = Result<u64, LogError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let Self { shared, position, sequence, ticket } = &mut *self;
+        let Self { shared, position, sequence, behind, ticket } = &mut *self;
         let mut state = lock(&shared.state);
-        let outcome = match (&state.desk, *sequence) {
-            (Some(desk), Some(sequence)) => desk.outcomes.get(&sequence).cloned().flatten(),
+        let outcome = match (&state.desk, *sequence, *behind) {
+            (Some(desk), Some(last), Some(after)) => desk.outcome_of_all(after, last),
+            (Some(desk), Some(sequence), None) => desk.outcomes.get(&sequence).cloned().flatten(),
             _ => (state.tail.durable() >= *position).then_some(Ok(*position)),
         };
         let result = match (outcome, state.end()) {
@@ -546,7 +553,7 @@ impl Drop for Receipt {
             let mut state = lock(&self.shared.state);
             state.receipts -= u64::from(self.ticket.is_some());
             state.leave(&mut self.ticket);
-            if let (Some(desk), Some(sequence)) = (&mut state.desk, self.sequence) {
+            if let (Some(desk), Some(sequence), None) = (&mut state.desk, self.sequence, self.behind) {
                 desk.outcomes.remove(&sequence);
             }
         }

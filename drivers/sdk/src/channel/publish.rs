@@ -617,7 +617,8 @@ impl Channel {
     /// # Errors
     ///
     /// [`ChannelError::NoGrant`] if this node may no longer publish there, or has only now learnt that it may not, so that nobody finds the
-    /// channel. Its events are kept, and read if it gets the right back. [`ChannelError::Disk`] if the disk of a durable channel fails.
+    /// channel. Its events are kept, and read if it gets the right back; but one in a replicated log has to be [opened](Opening::on) again.
+    /// [`ChannelError::Disk`] if the disk of a durable channel fails.
     /// [`ChannelError::Unguarded`] if the channel is guarded by now, and its replicated log is not: the events are committed, and every member
     /// can get them. [`ChannelError::Open`] while a later [guard](Mesh::guard) on [`See`](Right::See) leaves this node no room to announce the
     /// channel to all who may see it.

@@ -153,6 +153,8 @@ pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> 
                 piece.map(|(blob, bytes)| bytes.map(|bytes| Piece { blob, bytes }).ok_or_else(unread));
             Answer::Piece(piece.transpose()?)
         }
+        // What others have appended here is none of this caller's business.
+        Asked::Append(records) if records.is_empty() => Answer::Position(log.last()),
         Asked::Append(records) => {
             are_no_events(&records)?;
             let receipt = log.append_all(&records)?;

@@ -83,6 +83,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         origins: BTreeMap::new(),
         inquiries: BTreeMap::new(),
         fetching: BTreeMap::new(),
+        parts: BTreeMap::new(),
         remaking: BTreeMap::new(),
         replaced: BTreeSet::new(),
         offers: Offers::new(),
@@ -190,6 +191,8 @@ struct Keeper {
     inquiries: BTreeMap<String, Inquiry>,
     /// and what is to take its place.
     fetching: BTreeMap<String, (Saved, Running)>,
+    /// The last one of which a part may have arrived.
+    parts: BTreeMap<String, Saved>,
     /// Damaged snapshots that are still told of, until this time at most. Who heard that there is none would go on without their records.
     remaking: BTreeMap<String, (Saved, rt::Instant)>,
     /// What the disk would not remove, or could not yet do without. That is tried again with each snapshot.
@@ -273,8 +276,21 @@ impl Keeper {
                 Form::Needed | Form::Forgotten => self.hold(saved, None),
             }
         }
+        self.miss_lost_files().await;
         self.remove_replaced().await;
         Ok(())
+    }
+
+    /// Takes the snapshots of folds for damaged whose files are gone. The copy still votes, and may be the only one of a majority that knows of them.
+    async fn miss_lost_files(&mut self) {
+        for name in self.group.promised() {
+            if !self.held.contains_key(&name) {
+                let form = Form::Blob { version: 0, id: BlobId([0; 32]) };
+                self.lose(Saved { name: name.clone(), through: 0, form }).await;
+                // Nobody can be told which one it was.
+                self.remaking.remove(&name);
+            }
+        }
     }
 
     fn held(&self, name: &str) -> Option<&Saved> {
@@ -367,7 +383,7 @@ impl Keeper {
 
     /// A snapshot is damaged. The fold is still needed, so it is fetched again, or made anew.
     async fn lose(&mut self, saved: Saved) {
-        tracing::warn!(fold = %saved.name, "a snapshot is damaged, and is fetched from other members");
+        tracing::warn!(fold = %saved.name, "a snapshot is damaged or gone, and is fetched from other members");
         self.hold(lost(&saved), None);
         if self.shelf.every.is_some() {
             self.shelf.call_for(&saved.name, true);
@@ -394,7 +410,10 @@ impl Keeper {
                     return;
                 }
                 match self.store.keep(&saved).await {
-                    Ok(()) => self.replace(saved, list).await,
+                    Ok(()) => {
+                        self.parts.remove(&saved.name);
+                        self.replace(saved, list).await;
+                    }
                     Err(why) => {
                         tracing::warn!(fold = %saved.name, %why, "a snapshot cannot be kept now");
                         self.refused(true);
@@ -728,6 +747,7 @@ impl Keeper {
                 (None, Form::Needed | Form::Forgotten) => notes.push(saved.clone()),
             }
         }
+        self.remove_parts().await;
         let answered = self.answer().await;
         for saved in notes {
             if self.is_better(&saved) {
@@ -738,6 +758,19 @@ impl Keeper {
         self.own.clear();
         self.make_up();
         answered
+    }
+
+    /// Gives the room back of fetches that were overtaken, as by this node's own fold. No other one may ever come.
+    async fn remove_parts(&mut self) {
+        for (name, saved) in mem::take(&mut self.parts) {
+            let is_overtaken = !self.fetching.contains_key(&name)
+                && self
+                    .held(&name)
+                    .is_some_and(|held| held.through >= saved.through && !saved.replaces(held));
+            if !is_overtaken || !self.store.is_removed(self.store.part(&name, true)).await {
+                self.parts.insert(name, saved);
+            }
+        }
     }
 
     /// Whether a fold is open here, and does not wait for a majority to know of it.
@@ -770,6 +803,7 @@ impl Keeper {
             }
             _ = tells.try_send(News::Fetched(wanted, list));
         });
+        self.parts.insert(saved.name.clone(), saved.clone());
         self.fetching.insert(saved.name.clone(), (saved.clone(), Running { on, task }));
     }
 }

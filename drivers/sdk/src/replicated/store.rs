@@ -53,7 +53,7 @@ impl Store {
     }
 
     /// What is written of a fold's next snapshot: by a fetch, or by the fold.
-    fn part(&self, name: &str, is_fetched: bool) -> String {
+    pub fn part(&self, name: &str, is_fetched: bool) -> String {
         format!("{:08x}.{name}.{}", self.log, if is_fetched { "part" } else { "new" })
     }
 
@@ -125,12 +125,16 @@ impl Store {
         Ok(bytes)
     }
 
-    /// A snapshot with its chunks; `None`: it is damaged.
+    /// A snapshot with its chunks; `None`: it is damaged, or another one than its name says.
     pub async fn load(&self, saved: &Saved) -> Result<Option<(Snapshot, List)>, StateError> {
         let file = self.file(saved);
         let bytes = self.read(&file, 0, self.len(&file).await?).await?;
         let checked = rt::blocking(move || Snapshot::decode_exact(&bytes).ok().zip(list_of(&bytes)));
-        Ok(checked.await.ok().flatten())
+        let Form::Blob { version, .. } = saved.form else { return Ok(None) };
+        Ok(checked.await.ok().flatten().filter(|(snapshot, list)| {
+            let (through, form) = (snapshot.progress.through(), Form::Blob { version, id: list.id() });
+            self.file(&Saved { name: saved.name.clone(), through, form }) == file
+        }))
     }
 
     /// These bytes of a snapshot, as far as their first chunk has them; `None`: that is damaged.

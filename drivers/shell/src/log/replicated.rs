@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::mem;
+use std::ops::Range;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, Weak};
@@ -63,6 +64,10 @@ type Conditions = BTreeMap<u64, (u32, u64, Option<u64>)>;
 pub(super) struct Desk {
     /// Records that were appended here and are not committed. Their positions in it are their sequences.
     outbox: Tail,
+    /// The sequence of the last one that has had a receipt.
+    pub(super) taken: u64,
+    /// Those whose outcome is not known: a range for each time that the copy has missed records.
+    unknown: Vec<Range<u64>>,
     conditions: Conditions,
     /// The rest of the last batch, for which the copy has had no room.
     ready: VecDeque<Submission>,
@@ -95,6 +100,8 @@ pub(super) struct Desk {
     voters_heard: (usize, usize),
     /// Position of the last record in the files, committed or not.
     end: u64,
+    /// See [`Group::promised`].
+    promised: Vec<String>,
     /// See [`Group::gone`].
     gone: u64,
     /// Readers may have come so far before the copy was opened; 0 once it is known to have all that they saw.
@@ -137,6 +144,17 @@ impl Desk {
         self.outbox.append_beside(records, now).inspect(|last| _ = self.outcomes.insert(*last, None))
     }
 
+    /// The sequence of the last record that has its outcome.
+    pub(super) fn settled(&self) -> u64 {
+        self.outbox.durable()
+    }
+
+    /// The outcome of a receipt for no records, which waits for those behind the sequence `after`, up to `last`.
+    pub(super) fn outcome_of_all(&self, after: u64, last: u64) -> Option<Result<u64, LogError>> {
+        let is_unsure = self.unknown.iter().any(|it| it.start.max(after + 1) < it.end.min(last + 1));
+        (self.settled() >= last).then_some(if is_unsure { Err(LogError::Unsure) } else { Ok(self.last) })
+    }
+
     /// How the log stands. Who lags falls further behind while nothing happens.
     fn status(&self, now: Instant) -> Status {
         let mut status = self.status.clone();
@@ -166,7 +184,10 @@ impl Desk {
                 Outcome::Unknown => Err(LogError::Unsure),
             });
         }
-        if outcome != Outcome::Unknown {
+        if outcome == Outcome::Unknown {
+            let first = self.unknown.pop_if(|it| it.end == run.seq).map_or(run.seq, |it| it.start);
+            self.unknown.push(first..end + 1);
+        } else {
             self.decided = end;
         }
         self.names.settled(&run);
@@ -248,6 +269,11 @@ impl Group {
     /// The last position that the copy has removed, or never had; 0 if it has all.
     pub fn gone(&self) -> u64 {
         lock(&self.0.state).desk.as_ref().map_or(0, |desk| desk.gone)
+    }
+
+    /// The folds for which the copy had promised to keep records when it was opened.
+    pub fn promised(&self) -> Vec<String> {
+        lock(&self.0.state).desk.as_ref().map(|desk| desk.promised.clone()).unwrap_or_default()
     }
 
     /// Whether readers find all that they did before the copy was opened. After a crash its disk may not say that the last ones are committed.
@@ -451,6 +477,8 @@ impl Log {
         };
         let desk = Desk {
             outbox: Tail::new(number & !NAMED, random(), 1, 0),
+            taken: 0,
+            unknown: Vec::new(),
             conditions: BTreeMap::new(),
             ready: VecDeque::new(),
             names: Names::default(),
@@ -470,6 +498,7 @@ impl Log {
             newer: Vec::new(),
             voters_heard: (0, 0),
             end: copy.end(),
+            promised: copy.promised(),
             gone: copy.gone(),
             shown_before: copy.end(),
             name: how.name.clone(),

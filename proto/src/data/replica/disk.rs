@@ -21,6 +21,8 @@ const EARLIER: &[u8] = b"replica:earlier";
 const MAX_EARLIER: usize = 256;
 /// The key of the mark with the [`Lineage`], as its message has it.
 const LINEAGE: &[u8] = b"replica:lineage";
+/// The key of the mark with the names of the folds that are not forgotten. Spaces part them.
+pub(super) const FOLDS: &[u8] = b"replica:folds";
 /// Most runs of a commit, and so of a batch.
 pub(super) const RUNS: usize = 512;
 /// Bytes of applied records that stay in memory for followers.
@@ -109,6 +111,8 @@ pub(super) struct Disk {
     pub lineage: Lineage,
     /// So many more commits are to have it.
     lineage_due: u8,
+    /// What the next commit is to have as [`FOLDS`]. None is made for that alone.
+    pub folds: Option<Vec<u8>>,
     /// It never removes records, so it may be the only one that has the old ones.
     pub keeps_all: bool,
     /// It removes them for room, also those that it is to keep.
@@ -148,6 +152,7 @@ impl Disk {
             summary,
             lineage: Lineage::default(),
             lineage_due: 0,
+            folds: None,
             keeps_all: false,
             gives_way: false,
             reserve: Reserve::new(),
@@ -462,6 +467,10 @@ impl Disk {
         let summary = Summary { applied, visible, ..self.summary };
         self.marked = summary.applied;
         self.files.mark(SUMMARY, &summary.bytes()).then_some(()).ok_or(Unsound)?;
+        if let Some(names) = self.folds.take().filter(|it| self.files.marked(FOLDS).unwrap_or_default() != it)
+        {
+            _ = self.files.mark(FOLDS, &names);
+        }
         if self.lineage_due > 0 {
             let is_next = !self.files.has_changed(LINEAGE);
             let fits = self.files.mark(LINEAGE, &Message::Lineage(self.lineage.clone()).to_vec());

@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 
 use super::{Base, Opening, Phase, REST, Replicated, Told};
 use crate::identity::EntityId;
+use crate::replica::disk::FOLDS;
 use crate::replica::message::Message;
 use crate::replica::saved::{Form, MAX_FOLDS, Misses, Offers, Saved, Snapshots, narrow, pass_over};
 use crate::replica::upkeep::{Room, Upkeep, WhenFull};
@@ -16,6 +17,8 @@ use crate::time::{Duration, Instant};
 const SHORTAGE: Duration = Duration::from_secs(5);
 /// So many bytes of records may come while a member catches up, however little is kept: that takes round trips and syncs, too.
 const HEAD_START: u64 = 16 << 20;
+/// Most bytes of the mark with the names of folds: others need their room.
+const MAX_PROMISED: usize = 4 << 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Trimming {
@@ -111,6 +114,7 @@ impl Replicated {
     pub fn handle_saved(&mut self, now: Instant, mut saved: Vec<Saved>, bytes: u64) {
         self.trimming.bytes = bytes;
         saved.truncate(MAX_FOLDS);
+        self.promise(&saved);
         let position = saved.iter().map(Saved::covers).max().unwrap_or(0);
         self.trimming.misses.note(&self.trimming.snapshots, &saved);
         let is_first = self.trimming.snapshots.own().is_none();
@@ -126,6 +130,23 @@ impl Replicated {
             replica.begin_anew(now, at, position, (position, members), &mut self.out);
         }
         self.settle(now);
+    }
+
+    /// Notes in a mark which folds are needed. Their files say the same, so nothing waits for it.
+    fn promise(&mut self, saved: &[Saved]) {
+        let mut names = String::new();
+        for Saved { name, .. } in saved.iter().filter(|it| it.form != Form::Forgotten) {
+            if names.len() + name.len() < MAX_PROMISED {
+                names.extend([name, " "]);
+            }
+        }
+        self.disk.folds = Some(names.trim_end().into());
+    }
+
+    /// The folds for which this copy has promised to keep records, as its marks have them: the files that say so may be lost.
+    pub fn promised(&self) -> Vec<String> {
+        let names = self.disk.files.marked(FOLDS).and_then(|it| str::from_utf8(it).ok()).unwrap_or_default();
+        names.split(' ').filter(|name| Saved::is_name(name)).map(String::from).collect()
     }
 
     /// Whether the disk has just refused a snapshot that was fetched. Meanwhile no other copy holds its snapshots back for this one.

@@ -1,0 +1,178 @@
+//! What calls of a replicated log say, and leave behind, where something else comes in between.
+
+use std::collections::BTreeMap;
+use std::panic::resume_unwind;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use net_sdk::db::NetDb;
+use net_sdk::fold::{Fold, FoldError};
+use net_sdk::log::LogError;
+use net_sdk::rt;
+
+use crate::common::machines::{Machines, id};
+use crate::common::tally::{KEEP, RECORD};
+use crate::common::{MS, secs};
+use crate::holes::elect;
+use crate::mended::names;
+use crate::neighbours::write;
+
+/// Three voters, of which the first one leads.
+fn three(keep: u64) -> Machines {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters((0..3).map(id)).keep(keep));
+    elect(&mut all, 0);
+    all
+}
+
+#[test]
+fn a_change_that_is_written_while_the_database_closes_says_so() {
+    let mut all = three(KEEP);
+    let log = all.log(1);
+    let created = all.on(1, async move {
+        let db = NetDb::on(&log).await.unwrap();
+        let (old, one, other) = (db.tasks().create("old").await.unwrap(), db.clone(), db.clone());
+        let created = rt::spawn(async move { one.tasks().create("new").await });
+        let deleted = rt::spawn(async move { other.tasks().delete(old).await });
+        rt::sleep(MS).await;
+        db.close().await;
+        assert!(matches!(deleted.await.unwrap(), Err(FoldError::Unseen { .. })));
+        assert_eq!(db.tasks().create("late").await, Err(LogError::Closed.into()));
+        let Err(FoldError::Unseen { position, .. }) = created.await.unwrap() else { panic!("it was seen") };
+        position
+    });
+    let log = all.log(0);
+    all.on(0, async move {
+        let db = NetDb::on(&log).await.unwrap();
+        let state = db.fold().through(log.latest().await.unwrap()).await.unwrap();
+        assert!(state.tasks.len() == 1 && state.tasks.get(&created).is_some());
+    });
+}
+
+#[test]
+fn a_receipt_for_no_records_waits_for_earlier_ones() {
+    let mut all = three(KEEP);
+    let log = all.log(1);
+    all.world.partition(&[1], &[0, 2], true);
+    let (earlier, empty) = all.on(1, async move {
+        let none = || log.append_all::<&str>(&[]).unwrap();
+        assert!(rt::timeout(secs(1), log.latest()).await.is_err());
+        assert_eq!(none().await, Ok(log.last()));
+        let earlier = log.append("one").unwrap();
+        assert!(rt::timeout(secs(5), none()).await.is_err());
+        (earlier, none())
+    });
+    all.world.partition(&[1], &[0, 2], false);
+    all.on(1, async move { assert_eq!(empty.await.unwrap(), earlier.await.unwrap()) });
+}
+
+#[test]
+fn and_is_unsure_if_one_of_those_is() {
+    let mut all = three(KEEP);
+    elect(&mut all, 2);
+    let log = all.log(2);
+    let before = all.on(2, async move {
+        let (earlier, empty) = (log.append("zero").unwrap(), log.append_all::<&str>(&[]).unwrap());
+        earlier.await.map(|_| empty)
+    });
+    let log = all.log(2);
+    all.world.partition(&[2], &[0, 1], true);
+    let said = all.begin(2, async move {
+        let earlier = log.append("one").unwrap();
+        (log.append_all::<&str>(&[]).unwrap().await, earlier.await)
+    });
+    write(&mut all, 100, 30 * MS);
+    all.world.partition(&[2], &[0, 1], false);
+    assert_eq!(all.end(&said), (Err(LogError::Unsure), Err(LogError::Unsure)));
+    assert!(all.on(2, before.unwrap()).is_ok(), "not for a later one");
+}
+
+#[test]
+fn a_hand_over_that_failed_gives_no_claim_to_the_next_term() {
+    let mut all = three(KEEP);
+    let (log, disk) = (all.log(0), all.world.disk(1, "node/net-logs/orders"));
+    disk.stall();
+    all.append(0);
+    all.on(0, async move { assert!(rt::timeout(400 * MS, log.elect(id(1))).await.is_err()) });
+    all.run_for(secs(3));
+    disk.go_on();
+    let log = all.log(0);
+    all.on(0, async move { log.prefer(id(0)).await.unwrap() });
+    all.run_for(secs(3));
+    all.crash(0);
+    all.append(1);
+    assert_eq!(all.status(1).leader, Some(id(1)));
+    all.start(0);
+    all.open([0], |log| log);
+    all.run_for(secs(30));
+    assert_eq!(all.status(1).leader, Some(id(0)));
+}
+
+static CALLS: AtomicU64 = AtomicU64::new(0);
+
+/// Counts records, and panics at some when it has.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Brittle(u64);
+
+impl Fold for Brittle {
+    type Record = bool;
+    const NAME: &'static str = "brittle";
+    const VERSION: u8 = 1;
+
+    fn apply(&mut self, _: u64, _: Duration, panics: bool) -> Result<(), String> {
+        CALLS.fetch_add(1, Ordering::Relaxed);
+        self.0 += 1;
+        if panics { resume_unwind(Box::new("poison")) } else { Ok(()) }
+    }
+}
+
+#[test]
+fn panics_among_records_that_came_together_repeat_no_record_twice() {
+    let mut all = three(u64::MAX);
+    let log = all.log(1);
+    all.on(1, async move {
+        let fold = log.fold::<Brittle>().await.unwrap();
+        (0..600).for_each(|n| drop(fold.append(&(n % 3 > 0 && n >= 300)).unwrap()));
+        let state = fold.through(log.latest().await.unwrap()).await.unwrap();
+        assert_eq!((state.0, state.skipped().count()), (400, 100));
+    });
+    assert!(CALLS.load(Ordering::Relaxed) <= 2 * 600, "{CALLS:?}");
+}
+
+/// Refuses short records, each for a long reason of its own.
+#[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+struct Wordy;
+
+impl Fold for Wordy {
+    type Record = usize;
+    const NAME: &'static str = "wordy";
+    const VERSION: u8 = 1;
+
+    fn apply(&mut self, position: u64, _: Duration, len: usize) -> Result<(), String> {
+        if len == 1 { Err(format!("{position:200}")) } else { Ok(()) }
+    }
+
+    fn decode(record: &[u8]) -> Result<usize, String> {
+        Ok(record.len())
+    }
+}
+
+#[test]
+fn reasons_count_towards_the_size_of_a_snapshot() {
+    let mut all = three(KEEP);
+    let (log, disk) = (all.log(0), all.world.disk(1, "node/net-logs/orders/snapshots"));
+    let fetched = all.on(0, async move {
+        let _fold = log.fold::<Wordy>().await.unwrap();
+        log.append_all(&["x"; 1_100]).unwrap().await.unwrap();
+        let mut sizes = BTreeMap::new();
+        for _ in 0..100 {
+            log.append(RECORD).unwrap().await.unwrap();
+            rt::sleep(200 * MS).await;
+            for name in names(&disk).into_iter().filter(|name| name.contains('-')) {
+                sizes.insert(name.clone(), disk.content(&name).unwrap().len());
+            }
+        }
+        sizes.values().sum::<usize>()
+    });
+    assert!((1..200 * RECORD.len()).contains(&fetched), "{fetched}");
+}
