@@ -40,6 +40,10 @@ const BATCH: usize = 64;
 const MAX_POLLS: u64 = 1_000_000;
 /// A task that is ready runs at most so many nanoseconds later.
 const LATEST: u64 = 60_000_000;
+/// Of a million wakes of an eager task, so many have it run at once.
+const EAGER: u32 = 500_000;
+/// The name of the task that drives a node.
+const DRIVER: &str = "net driver";
 /// First port that is given out.
 const FIRST_PORT: u16 = 40_000;
 /// Buffers of datagrams that are kept to be used again.
@@ -153,6 +157,12 @@ struct State {
     free: Vec<u32>,
     serial: u64,
     ready: VecDeque<TaskId>,
+    /// The machine and the name of the task whose turn it is.
+    running: Option<(u32, &'static str)>,
+    /// Tasks with this name may run amid that turn,
+    eager: Option<&'static str>,
+    /// and these have, by machine and number.
+    amid: Vec<(u32, u64)>,
     hosts: Vec<Host>,
     /// Those whose first timer may have become an earlier one.
     earlier: Vec<u32>,
@@ -275,7 +285,14 @@ impl Exec {
             drop(state);
             panic!("{what}");
         }
-        if !task.queued {
+        if task.queued {
+            return;
+        }
+        let turn = (task.host, task.number);
+        if self.cuts_in(&mut state, id) {
+            state.amid.push(turn);
+            drop(self.poll(state, id));
+        } else if let Some(task) = state.task(id) {
             task.queued = true;
             state.ready.push_back(id);
         }
@@ -371,29 +388,8 @@ impl Exec {
                 state.failure.get_or_insert((Some(host), what));
                 break;
             }
-            let Some(task) = state.task(id) else { continue };
-            let waker = task.waker.clone();
-            let Some(mut future) = task.future.take() else { continue };
-            // Polled without the lock: tasks use timers, sockets and spawn.
-            drop(state);
-            let poll = || future.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
-            let done =
-                catch_unwind(AssertUnwindSafe(poll)).unwrap_or_else(|panic| named(name, host, now, panic));
-            if done {
-                let task = self.state().remove(id);
-                drop((task, future));
-                state = self.state();
-            } else {
-                state = self.state();
-                if let Some(task) = state.task(id) {
-                    task.future = Some(future);
-                } else {
-                    // It ended its own machine.
-                    drop(state);
-                    drop(future);
-                    state = self.state();
-                }
-            }
+            state = self.poll(state, id);
+            ran.polled.append(&mut state.amid);
         }
         std::mem::swap(&mut state.outbox, &mut ran.outbox);
         std::mem::swap(&mut state.bound, &mut ran.bound);
@@ -407,6 +403,47 @@ impl Exec {
                 ran.calls.push((host, at));
             }
         }
+    }
+
+    /// Gives a task its turn.
+    fn poll<'a>(&'a self, mut state: MutexGuard<'a, State>, id: TaskId) -> MutexGuard<'a, State> {
+        let now = state.now;
+        let Some(task) = state.task(id) else { return state };
+        let (name, host, waker) = (task.name, task.host, task.waker.clone());
+        let Some(mut future) = task.future.take() else { return state };
+        let outer = state.running.replace((host, name));
+        // Polled without the lock: tasks use timers, sockets and spawn.
+        drop(state);
+        let poll = || future.as_mut().poll(&mut Context::from_waker(&waker)).is_ready();
+        let done = catch_unwind(AssertUnwindSafe(poll));
+        state = self.state();
+        state.running = outer;
+        if let (Ok(false), Some(task)) = (&done, state.task(id)) {
+            task.future = Some(future);
+            return state;
+        }
+        // It is done, or has ended its own machine.
+        let task = state.remove(id);
+        drop(state);
+        if let Err(panic) = done {
+            named(name, host, now, panic);
+        }
+        drop((task, future));
+        self.state()
+    }
+
+    /// Whether a task that is woken runs at once, amid the turn of the one that wakes it.
+    fn cuts_in(&self, state: &mut State, id: TaskId) -> bool {
+        let (Some(eager), Some((host, by))) = (state.eager, state.running) else { return false };
+        // A driver may wake others while it holds locks that they take.
+        if [eager, DRIVER].contains(&by) || state.host(host).starved == Some(eager) || thread::panicking() {
+            return false;
+        }
+        let Some(task) = state.task(id).filter(|it| (it.host, it.name) == (host, eager)) else {
+            return false;
+        };
+        task.turns += 1;
+        chance(draw(self.seed, Domain::Late, u64::from(host) << 32 | task.number, task.turns), EAGER)
     }
 
     /// Whether a task that is ready does not run now: its machine stands still, or the machine is busy and comes to it
@@ -463,6 +500,11 @@ impl Exec {
         h.starved = name;
         let held = std::mem::take(&mut h.held);
         state.ready.extend(held);
+    }
+
+    /// Tasks with this name may run as soon as they are woken.
+    pub(crate) fn preempt(&self, name: &'static str) {
+        self.state().eager = Some(name);
     }
 
     pub(crate) fn disk_operations(&self, host: u32) -> u64 {

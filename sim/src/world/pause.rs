@@ -57,6 +57,12 @@ impl World {
         self.push(self.now, host, Kind::Tasks);
     }
 
+    /// Half of the times that a task with this name is woken by another one of its machine, it runs before that goes on, as on a second
+    /// thread; not if that is a node's driver. Nobody else may wake it while holding a lock that it takes: the run would hang.
+    pub(crate) fn preempt(&mut self, name: &'static str) {
+        self.exec.preempt(name);
+    }
+
     /// Keeps what a node that stands still cannot do now.
     pub(super) fn holds(&mut self, entry: Entry) -> bool {
         let p = &self.places[entry.place as usize];

@@ -77,6 +77,7 @@ impl Crew {
         let config = WorldConfig::new(seed).link(LinkConfig::delay(ms(rng.range(1, 8))));
         let mut world = World::new(WorldConfig { invariants_every: 256, right_clocks: true, ..config });
         promises::watch(&mut world);
+        world.preempt("net log");
         let (zones, records, states, diary, invite, programs) = Default::default();
         Self { world, rng, round, keep: ALL, zones, records, states, diary, invite, programs }
     }

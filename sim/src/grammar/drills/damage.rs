@@ -6,7 +6,7 @@ use net_sdk::log::Gone;
 use super::crew::{
     ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
 };
-use super::tally::{self, Kind, LENIENT, OLD};
+use super::tally::{self, Kind, LENIENT, OLD, Tally};
 use crate::plan::DiskFault;
 
 /// The voters lose a record in the middle, and its position is the answer.
@@ -152,4 +152,32 @@ pub(super) fn put_back(crew: &mut Crew) -> Outcome {
     crew.latest(2)?;
     crew.kills(1);
     crew.appends(2, Kind::Plain, 0).map(drop)
+}
+
+/// Member 3 has never heard of the state, and 2, which computes it, is away. So only 1 can keep its records.
+pub(super) fn folder_lost(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.stops(3)?;
+    crew.compute(&[2], OLD)?;
+    crew.trim(&[1, 2])?;
+    crew.copies(SNAPSHOTS, 1, DESK);
+    crew.trim(&[1, 2])?;
+    [2, 1].into_iter().for_each(|node| crew.kills(node));
+    let named =
+        |node| crew.files(node, SNAPSHOTS, "").into_iter().find(|it| it.contains('-')).unwrap_or_default();
+    let (file, older) = (named(1), crew.folder(DESK, SNAPSHOTS).content(&named(DESK)).unwrap_or_default());
+    crew.removes(1, SNAPSHOTS, "");
+    if crew.case(["it is empty", "its file has an older snapshot"]) != "it is empty" {
+        crew.folder(1, SNAPSHOTS).put(&file, &older);
+    }
+    crew.open(&[1, 3])?;
+    (0..2).try_for_each(|_| crew.floods(1))?;
+    let remote = crew.remote(1)?;
+    let given =
+        crew.does(DESK, "state: a caller asks", async move { remote.snapshot::<Tally<OLD>>().await })?;
+    crew.holds("state: the member knows that it has no snapshot", given.is_none())?;
+    crew.open(&[2])?;
+    crew.compute(&VOTERS, OLD)?;
+    crew.agree(&VOTERS, &[])?;
+    crew.trim(&VOTERS)
 }

@@ -169,3 +169,14 @@ pub(super) fn named(crew: &mut Crew) -> Outcome {
     crew.have_opened(nodes, &calls)?;
     crew.has_all(1)
 }
+
+/// Five voters can do without any region. A further zone in one of them is not worth that.
+pub(super) fn regions(crew: &mut Crew) -> Outcome {
+    crew.zones = [(1, "@asia"), (2, "@us/1"), (3, "@us/1"), (4, "@eu/1"), (5, "@eu/2"), (6, "@eu/3")].into();
+    let late = crew.case([6, 3]);
+    crew.open_as(&Vec::from_iter((1..=6).filter(|node| *node != late)), &|log| log.replicas(5))?;
+    crew.open(&[late])?;
+    crew.world.run_for(2 * WATCH)?;
+    (4..=6).for_each(|node| crew.kills(node));
+    crew.appends(1, Kind::Plain, 0).map(drop)
+}

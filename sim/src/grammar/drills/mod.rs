@@ -7,6 +7,7 @@ mod appends;
 mod copies;
 mod crew;
 mod damage;
+mod database;
 mod edges;
 mod events;
 mod founding;
@@ -88,6 +89,11 @@ const ALL: &[(&str, Drill)] = &[
     ("several files of records are committed at once", edges::burst),
     ("named founders have heard of a copy", founding::named),
     ("two snapshots are ahead of the records, and of each other", copies::both_ahead),
+    ("the only voter in reach that knew of a state loses its snapshots", damage::folder_lost),
+    ("records are replaced while a disk still writes them", returns::replaced),
+    ("a state is computed anew on an archive with a gap", returns::across_gap),
+    ("a region fails that has more zones than the others", founding::regions),
+    ("a database is closed amid changes of all kinds", database::closed),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

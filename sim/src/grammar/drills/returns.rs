@@ -3,8 +3,10 @@
 use std::sync::mpsc::channel;
 
 use super::LEAPT;
-use super::crew::{ALL, Crew, KEEP, Outcome, SPARE, VOTERS, WATCH};
-use super::tally::{Kind, OLD, Tally};
+use super::crew::{ALL, Crew, KEEP, Outcome, PATIENCE, RECORDS, SPARE, STATE, VOTERS, WATCH};
+use super::tally::{Kind, LENIENT, OLD, Tally};
+use crate::grammar::work::ms;
+use crate::plan::DiskFault;
 use crate::sometimes;
 
 /// It keeps what it had before each gap, not only before the last one.
@@ -58,4 +60,56 @@ pub(super) fn watched(crew: &mut Crew) -> Outcome {
     let is_there = crew.finds(3, missed)?;
     sometimes!(LEAPT, !is_there);
     crew.equal("rest: a watch has counted all records", answers.try_iter().last(), Some(crew.records.len()))
+}
+
+/// A write that is under way ends behind all that the next leader has. It makes none of those records durable.
+pub(super) fn replaced(crew: &mut Crew) -> Outcome {
+    let keep = crew.case([ALL, KEEP]);
+    crew.found(keep)?;
+    crew.elects(1)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    let (log, disk, term) = (crew.log(1), crew.folder(1, RECORDS), crew.status(1)?.term);
+    crew.cuts(1, true);
+    disk.stall();
+    let records = vec![Kind::Plain.record(0); crew.rng.range(50, 200) as usize];
+    let receipt = crew.begins(1, async move { log.append_all(&records)?.await });
+    crew.world.run_for(WATCH / 2)?;
+    let last = crew.appends(2, Kind::Plain, 0)?;
+    crew.cuts(1, false);
+    crew.shows(1, "healed: an old leader hears the next one", PATIENCE, &|it| {
+        it.term > term && it.leader.is_some()
+    })?;
+    crew.world.run_for(WATCH / 8)?;
+    disk.worsen(0, &DiskFault::Slow(ms(50)));
+    disk.go_on();
+    for _ in 0..20 {
+        crew.appends(2, Kind::Plain, 0)?;
+        crew.world.run_for(ms(50))?;
+    }
+    disk.mend(0);
+    let position = crew.succeeds("available: records that were replaced are confirmed", &receipt)?;
+    crew.holds("same: they stand behind those of the next leader", position > last)?;
+    crew.has_all(1)
+}
+
+/// It reads up to the gap, and goes on from a snapshot, also if it could miss records.
+pub(super) fn across_gap(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    crew.keep = ALL;
+    crew.open(&[SPARE])?;
+    (0..3).try_for_each(|_| crew.appends(SPARE, Kind::Plain, 0).map(drop))?;
+    crew.stops(SPARE)?;
+    crew.world.run_for(WATCH)?;
+    crew.trim(&VOTERS)?;
+    crew.open(&[SPARE])?;
+    let program = crew.case([LENIENT, OLD]);
+    // Only now and then does the log answer so soon that the state gets the gap together with the records before it.
+    for _ in 0..8 {
+        crew.compute(&[SPARE], program)?;
+        crew.agree(&[SPARE], &[])?;
+        crew.rests(SPARE)?;
+        crew.removes(SPARE, STATE, "");
+    }
+    Ok(())
 }

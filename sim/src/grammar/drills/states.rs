@@ -81,6 +81,10 @@ pub(super) fn panics(crew: &mut Crew) -> Outcome {
         crew.floods(1)?;
         crew.appends(2, Kind::Poison, 0)?;
     }
+    let (log, kinds) = (crew.log(2), [Kind::Poison, Kind::Plain, Kind::Poison, Kind::Poison, Kind::Plain]);
+    let together = async move { log.append_all(&kinds.map(|kind| kind.record(0)))?.await };
+    let last = crew.does(2, "available: records are confirmed", together)?;
+    crew.records.extend((last + 1 - kinds.len() as u64..).zip(kinds));
     crew.compute(&[3], OLD)?;
     crew.agree(&VOTERS, &[Kind::Poison])
 }

@@ -1,0 +1,84 @@
+//! A `NetDb` beside a model: what its calls have said is what all members have.
+
+use net_sdk::FoldError;
+use net_sdk::db::{Models, NetDb, Status};
+
+use super::crew::{Crew, KEEP, Outcome};
+use crate::grammar::work::ms;
+
+/// What the database shows after so many steps of [`change`]; the last leaves it as it began.
+const SHOWN: [&str; 10] = [
+    "",
+    "water",
+    "weed",
+    "weed done",
+    "",
+    "loud house",
+    "quiet house",
+    "quiet cellar",
+    "quiet cellar pinned",
+    "quiet cellar",
+];
+
+/// `id` is that of the last creation.
+async fn change(db: &NetDb, step: usize, id: &mut u64) -> Result<(), FoldError> {
+    let (tasks, memories) = (db.tasks(), db.memories());
+    match step % SHOWN.len() {
+        0 => tasks.create("water").await.map(|new| *id = new),
+        1 => tasks.rename(*id, "weed").await,
+        2 => tasks.complete(*id).await,
+        3 => tasks.delete(*id).await,
+        4 => memories.store("loud", &["house"], "Ada").await.map(|new| *id = new),
+        5 => memories.rewrite(*id, "quiet").await,
+        6 => memories.retag(*id, &["cellar"]).await,
+        7 => memories.pin(*id).await,
+        8 => memories.unpin(*id).await,
+        _ => memories.delete(*id).await,
+    }
+}
+
+/// By its indexes, where it has some.
+fn shown(Models { tasks, memories }: &Models) -> String {
+    let mut words = Vec::new();
+    for task in tasks.containing("") {
+        words.push(task.title.as_str());
+        words.extend((task.status == Status::Done).then_some("done"));
+    }
+    words.extend(memories.by_source("Ada").map(|it| it.content.as_str()));
+    words.extend(["house", "cellar"].into_iter().filter(|tag| memories.tagged(tag).next().is_some()));
+    words.extend(memories.pinned().map(|_| "pinned"));
+    words.join(" ")
+}
+
+fn opens(crew: &mut Crew, node: u32) -> Outcome<NetDb> {
+    let log = crew.log(node);
+    crew.does(node, "state: a database opens", async move { NetDb::on(&log).await })
+}
+
+/// Each change is under way as its member closes the database. It is written all the same, and its caller hears that.
+pub(super) fn closed(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    let (witness, mut id) = (opens(crew, 1)?, 0);
+    for step in 0..SHOWN.len() {
+        let db = opens(crew, 2)?;
+        let writer = db.clone();
+        let call = crew.begins(2, async move { (change(&writer, step, &mut id).await, id) });
+        let pause = ms(crew.rng.range(1, 40));
+        crew.world.run_for(pause)?;
+        crew.on(2, "closed: a database is", async move { db.close().await })?;
+        let said;
+        (said, id) = crew.ends("served: a change ends", &call)?;
+        let is_told = matches!(said, Ok(()) | Err(FoldError::Unseen { .. }));
+        crew.holds(&format!("told: {said:?} says that the change is written"), is_told)?;
+        if let (Err(FoldError::Unseen { position, .. }), "") = (said, SHOWN[step]) {
+            id = position;
+        }
+        let (latest, db) = (crew.latest(1)?, witness.clone());
+        let read = async move { db.fold().through(latest).await.map(|state| shown(&state)) };
+        let found = crew.does(1, "state: it goes on", read)?;
+        crew.equal("state: it has the change", found.as_str(), SHOWN[(step + 1) % SHOWN.len()])?;
+        crew.open(&[2])?;
+    }
+    Ok(())
+}
