@@ -277,7 +277,8 @@ impl NetDb {
 
     /// Closes it for all of its clones. When this returns it can be opened again. Dropping the future leaves it closing.
     ///
-    /// Changes that are under way are still written, but may show only when it is opened again. Those say [`FoldError::Unseen`].
+    /// Changes that are under way are still written, but may show only when it is opened again. Those say [`FoldError::Unseen`];
+    /// or [`LogError::Unsure`], if a replicated log does not confirm them in time.
     pub async fn close(&self) {
         self.fold.close().await;
         self.fold.log().close().await;

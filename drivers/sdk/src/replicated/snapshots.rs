@@ -281,7 +281,7 @@ impl Keeper {
         Ok(())
     }
 
-    /// Takes the snapshots of folds for damaged whose files are gone. The copy still votes, and may be the only one of a majority that knows of them.
+    /// A snapshot whose file is gone counts as damaged. The copy still votes, and may be the only one of a majority that knows of its fold.
     async fn miss_lost_files(&mut self) {
         for name in self.group.promised() {
             if !self.held.contains_key(&name) {

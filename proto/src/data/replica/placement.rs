@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn no_exchange_lets_a_region_or_a_zone_stop_a_log_that_could_do_without_any() {
+    fn no_exchange_lets_a_region_or_a_zone_stop_five_voters_that_could_do_without_any() {
         let all = sites("a/1 a/2 a/3 b/1 b/2 c/1");
         let bears = |voters: &[&Site], len: usize| {
             voters.iter().all(|one| voters.iter().filter(|it| it.zone[..len] == one.zone[..len]).count() < 3)
