@@ -86,6 +86,18 @@ fn a_fold_has_the_records_of_the_recovered_log() {
 }
 
 #[test]
+fn a_fold_has_the_records_of_the_recovered_log_though_the_files_that_name_it_are_lost() {
+    let mut all = cut_short(&[0], u64::MAX);
+    let snapshots = all.world.disk(0, "node/net-logs/orders/snapshots");
+    for file in names(&snapshots) {
+        snapshots.hold().run(StoreOp::Remove { file }).expect("it is there");
+    }
+    let mesh = all.node(0);
+    let log = all.on(0, async move { mesh.log("orders").recover().await.expect("it has a copy") });
+    go_on(all, log);
+}
+
+#[test]
 fn a_fold_has_the_records_of_a_log_that_was_recovered_while_it_was_open() {
     let mut all = cut_short(&[0, 2], u64::MAX);
     // As a new copy it has no vote, and waits for a leader.

@@ -265,7 +265,9 @@ impl ReplicatedLogBuilder {
         let is_near = near.is_some_and(|near| operator::open(&mesh, &near).is_some());
         let site = Site { is_learner, is_near, zone: node.zone.clone() };
         let is_recovery = opening == Opening::Recover;
-        let found = |number, end| snapshots::set_aside(mesh.rt(), folder.clone(), number, end, is_recovery);
+        let found = |number, end, folds| {
+            snapshots::set_aside(mesh.rt(), folder.clone(), number, end, folds, is_recovery)
+        };
         let how = Replicating {
             me: mesh.id(),
             name: name.clone(),

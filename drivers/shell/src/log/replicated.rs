@@ -442,14 +442,14 @@ impl Log {
     /// Opens this node's copy of a replicated log, and makes the folder if there is none. `Ok`: it is locked, and takes part as soon as
     /// the [`Group`] is told with whom. Dropping the future opens nothing.
     ///
-    /// If there are files already, `found` gets their number and the position of their last record, and answers with the bytes of the
-    /// snapshots beside them. The copy adds nothing to them before that is done, and is not opened if it fails.
+    /// If there are files already, `found` gets their number, the position of their last record and the [folds](Group::promised) that
+    /// they name, and answers with the bytes of the snapshots beside them. The copy adds nothing to them before that is done, and is not opened if it fails.
     pub async fn open_replicated<F: Future<Output = Result<u64, LogError>>>(
         runtime: Arc<dyn Runtime>,
         planes: Arc<Planes<Builtin>>,
         folder: &Path,
         how: Replicating,
-        found: impl Fn(u64, u64) -> F,
+        found: impl Fn(u64, u64, Vec<String>) -> F,
     ) -> Result<(Self, Group), LogError> {
         let name = folder.display().to_string();
         let mut storage = runtime
@@ -461,7 +461,7 @@ impl Log {
         copy = copy.at(how.site.clone(), how.timeouts).on_trial(how.is_on_trial);
         let number = loop {
             if let Some((number, end)) = copy.found() {
-                copy.found_snapshots(found(number, end).await?);
+                copy.found_snapshots(found(number, end, copy.promised()).await?);
             }
             while let Some((ticket, op)) = copy.poll_store() {
                 storage.submit(ticket, op);

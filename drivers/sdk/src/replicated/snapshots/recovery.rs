@@ -17,11 +17,14 @@ const EMPTY: &str = "this copy has never had a record: recover the log on a node
 /// Sets aside what folds have computed of records behind the `end` of the copy in this folder, whose files have the number `log`. That has
 /// lost them, and may get others at their positions: it may be the only voter, or be recovered, now or while it is open. If the disk does not
 /// let it, only a recovery fails; as it does if it would [cost a fold its records](check_recovery). `Ok`: the bytes of the copy's snapshots.
+///
+/// The files of the folds that it has `promised` to keep records for may be lost as well.
 pub(crate) async fn set_aside(
     runtime: Arc<dyn Runtime>,
     folder: PathBuf,
     log: u64,
     end: u64,
+    promised: Vec<String>,
     is_recovery: bool,
 ) -> Result<u64, LogError> {
     let store = Store::new(runtime.clone(), &folder, log);
@@ -30,6 +33,9 @@ pub(crate) async fn set_aside(
         // The newest of each counts.
         folds.reverse();
         folds.dedup_by(|one, other| one.name == other.name);
+        for name in promised.iter().filter(|name| folds.iter().all(|saved| saved.name != **name)) {
+            fold::set_aside(&*runtime, &folder, name, log, end).await?;
+        }
         let mut bytes = 0;
         for saved in &folds {
             fold::set_aside(&*runtime, &folder, &saved.name, log, end).await?;
