@@ -11,6 +11,7 @@ mod database;
 mod edges;
 mod events;
 mod founding;
+mod outdated;
 mod returns;
 mod room;
 mod stalls;
@@ -94,6 +95,9 @@ const ALL: &[(&str, Drill)] = &[
     ("a state is computed anew on an archive with a gap", returns::across_gap),
     ("a region fails that has more zones than the others", founding::regions),
     ("a database is closed amid changes of all kinds", database::closed),
+    ("a member loses its right while its lanes are open", outdated::right),
+    ("the answer to a batch of events is lost with its member", outdated::batch),
+    ("a member asks for the latest while its own record waits for its disk", outdated::record),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

@@ -1,0 +1,105 @@
+//! A lane, a batch or a call is under way, and what held when it began holds no more.
+
+use net_proto::bus::mesh::Hosting;
+use net_sdk::net::{EventHost, Item, SdkError};
+use net_sdk::{Guard, Net, Right};
+
+use super::crew::{ALL, Crew, DESK, KEEP, LOG, Outcome, RECORDS, SPARE, VOTERS, WATCH};
+use super::tally::Kind;
+
+const BUS: &str = "bus";
+
+/// Not even the first record reaches its disk. It would lag all the same if only its ACKs were ignored.
+pub(super) fn right(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.open(&[SPARE])?;
+    let (banned, others) = crew.case([(3, [1, 2, SPARE]), (SPARE, VOTERS)]);
+    crew.appends(banned, Kind::Plain, 0)?;
+    let guard = |crew: &mut Crew, guard: Guard| {
+        others.into_iter().try_for_each(|node| {
+            let (mesh, guard) = (crew.mesh(node)?, guard.clone());
+            crew.does(node, "error: a guard is set", async move { mesh.guard(LOG, guard).await }).map(drop)
+        })
+    };
+    let ids = others.map(|node| crew.id(node));
+    guard(crew, ids.into_iter().fold(Guard::new([Right::Host]), Guard::by))?;
+    crew.appends(1, Kind::Marked, 0)?;
+    crew.world.run_for(WATCH)?;
+    let place = |crew: &Crew| crew.place(banned, &Kind::Marked.record(0));
+    crew.equal("rights: where a member has a record from after its right has ended", place(crew), None)?;
+    guard(crew, Guard::default())?;
+    crew.latest(banned)?;
+    crew.holds("healed: with the right it gets that record", place(crew).is_some())
+}
+
+fn hosts(crew: &mut Crew, node: u32) -> Outcome<EventHost> {
+    let (mesh, log) = (crew.mesh(node)?, crew.log(node));
+    crew.does(
+        node,
+        "bus: a name opens",
+        async move { mesh.host_events_on(&log, BUS, Hosting::default()).await },
+    )
+}
+
+/// The bus sends it again, to a member that knows of it only from a snapshot, or from the log.
+pub(super) fn batch(crew: &mut Crew) -> Outcome {
+    let keep = crew.case([KEEP, ALL]);
+    crew.found(keep)?;
+    let (first, mesh) = (hosts(crew, 1)?, crew.mesh(DESK)?);
+    let bus = crew.does(DESK, "bus: an event is flushed", async move {
+        let bus = Net::builder().shards(1).mesh(&mesh, BUS, []).build().await?;
+        bus.emit_to(0, [0u8])?;
+        bus.flush().await?;
+        Ok::<_, SdkError>(bus)
+    })?;
+    let (before, its) = (crew.latest(1)?, bus.clone());
+    VOTERS.into_iter().for_each(|node| crew.world.link(node, DESK).config.cut = true);
+    crew.does(DESK, "bus: a deaf one emits", async move { its.emit_to(0, [1u8]).map(drop) })?;
+    crew.world.run_for(WATCH / 4)?;
+    let last = crew.latest(1)?;
+    crew.holds("bus: its event is committed", last > before)?;
+    if keep == KEEP {
+        crew.trim(&VOTERS)?;
+    }
+    crew.kills(1);
+    drop(first);
+    let _second = hosts(crew, 2)?;
+    crew.cuts(DESK, false);
+    let had = crew.does(DESK, "bus: a reader gets the last event", async move {
+        bus.emit_to(0, [2u8])?;
+        bus.flush().await?;
+        let (mut items, mut had) = (bus.subscribe().await?, Vec::<u8>::new());
+        while had.last() != Some(&2)
+            && let Some(item) = items.next().await
+        {
+            if let Ok(Item::Event(event)) = item {
+                had.extend_from_slice(&event.raw);
+            }
+        }
+        Ok::<_, SdkError>(had)
+    })?;
+    crew.equal("bus: what it sends again is kept once", had, vec![0, 1, 2])
+}
+
+/// That has left before the question, so it says nothing of what was confirmed in between.
+pub(super) fn record(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.open(&[SPARE])?;
+    let node = crew.case([3, SPARE]);
+    crew.appends(node, Kind::Plain, 0)?;
+    crew.folder(node, RECORDS).stall();
+    let receipt = crew.begins_to_append(node, Kind::Plain.record(0));
+    crew.world.run_for(WATCH / 8)?;
+    crew.cuts(node, true);
+    let (last, log) = (crew.appends(1, Kind::Plain, 0)?, crew.log(node));
+    let call = crew.begins(node, async move { log.latest().await });
+    crew.world.run_for(WATCH / 8)?;
+    crew.folder(node, RECORDS).go_on();
+    crew.succeeds("available: a record that is known to be committed is confirmed", &receipt)?;
+    crew.world.run_for(WATCH / 8)?;
+    crew.cuts(node, false);
+    let latest = crew.succeeds("latest: a member gets it", &call)?;
+    crew.equal("linearizable: the latest is what was confirmed before", latest, last)
+}
