@@ -5,13 +5,15 @@ use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use net_proto::storage::StoreOp;
 use net_sdk::db::NetDb;
 use net_sdk::fold::{Fold, FoldError};
 use net_sdk::log::LogError;
-use net_sdk::rt;
+use net_sdk::{Guard, Net, Right, rt};
+use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Machines, id};
-use crate::common::tally::{KEEP, RECORD};
+use crate::common::tally::{KEEP, RECORD, Tally};
 use crate::common::{MS, secs};
 use crate::holes::elect;
 use crate::mended::names;
@@ -175,4 +177,90 @@ fn reasons_count_towards_the_size_of_a_snapshot() {
         sizes.values().sum::<usize>()
     });
     assert!((1..200 * RECORD.len()).contains(&fetched), "{fetched}");
+}
+
+#[test]
+fn a_change_of_voters_is_not_done_while_only_the_old_one_has_the_snapshot() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(1..3, |log| log.voters([id(1)]).keep(KEEP));
+    let (old, _) = (all.log(1), all.log(2));
+    let log = old.clone();
+    let _state = all.on(1, async move {
+        let state = log.fold::<Tally<false>>().await.unwrap();
+        for _ in 0..100 {
+            log.append(RECORD).unwrap().await.unwrap();
+        }
+        state
+    });
+    all.run_for(secs(5));
+    all.crash(2);
+    let [kept, lost] = [1, 2].map(|host| all.world.disk(host, "node/net-logs/orders/snapshots"));
+    for file in names(&lost) {
+        lost.hold().run(StoreOp::Remove { file }).unwrap();
+    }
+    kept.worsen(0, &DiskFault::Slow(secs(3)));
+    all.start(2);
+    all.open([2], |log| log.keep(KEEP));
+    let new = all.log(2);
+    all.on(1, async move { old.members([id(2)]).await }).unwrap();
+    all.crash(1);
+    all.on(2, async move {
+        let state = new.fold::<Tally<false>>().await.unwrap();
+        assert_eq!(state.through(new.latest().await.unwrap()).await.unwrap().0, 100);
+    });
+}
+
+/// Operators choose by that which copy to recover.
+#[test]
+fn the_end_of_a_full_copy_is_that_on_its_disk() {
+    let mut all = three(u64::MAX);
+    let last = all.append(2);
+    all.world.disk(2, "node/net-logs/orders").resize(1);
+    let log = all.log(0);
+    all.on(0, async move { log.append(vec![7; 1_000_000]).unwrap().await.unwrap() });
+    all.run_for(secs(1));
+    (0..2).for_each(|host| all.crash(host));
+    all.run_for(secs(5));
+    assert_eq!(all.status(2).end.map(|(_, position)| position), Some(last));
+}
+
+#[test]
+fn an_order_that_waits_ends_with_the_right_of_its_caller() {
+    let mut all = Machines::new(&[""; 4]);
+    all.open(1..4, |log| log.voters((1..4).map(id)));
+    elect(&mut all, 1);
+    let (operator, member) = (all.node(0), all.node(1));
+    all.world.partition(&[1], &[2, 3], true);
+    all.world.partition(&[0], &[2, 3], true);
+    all.run_for(secs(5));
+    let call = all.begin(0, async move {
+        operator.connect(id(1)).await.unwrap().log("orders").members([id(1)]).within(secs(3_000)).await
+    });
+    all.run_for(secs(2));
+    all.on(1, async move { member.guard("orders", Guard::new([Right::Host])).await.unwrap() });
+    let why = all.end(&call).expect_err("it may not any more").to_string();
+    assert!(why.contains("has ended meanwhile"), "{why}");
+}
+
+#[test]
+fn the_host_of_a_name_hears_of_a_recovery_and_opens_it_again() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(1..3, |log| log.voters((1..3).map(id)));
+    let (operator, mesh, log) = (all.node(0), all.node(1), all.log(1));
+    let again = all.begin(1, async move {
+        let open = || mesh.host_events_on(&log, "readings", Default::default());
+        open().await.unwrap().failed().await;
+        open().await.unwrap()
+    });
+    all.run_for(secs(5));
+    all.crash(2);
+    all.run_for(secs(10));
+    assert!(again.lock().unwrap().is_none(), "a log without a majority may go on");
+    all.on(0, async move { operator.connect(id(1)).await.unwrap().log("orders").recover().await.unwrap() });
+    let (_host, writer) = (all.end(&again), all.node(0));
+    all.on(0, async move {
+        let bus = Net::builder().mesh(&writer, "readings", []).build().await.unwrap();
+        bus.emit(&7).unwrap();
+        bus.flush().await.unwrap();
+    });
 }

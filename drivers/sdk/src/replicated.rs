@@ -35,7 +35,7 @@ use crate::log::{AppendName, Log, Record, WeakLog, are_no_events};
 use crate::mesh::News;
 use crate::{Mesh, offers, rt};
 
-pub(crate) use events::Outlet;
+pub(crate) use events::{InLog, Outlet};
 pub use operator::RemoteLog;
 pub(crate) use operator::open as open_copy;
 
@@ -529,7 +529,7 @@ impl ReplicatedLog {
             if mute.is_empty() {
                 tracing::warn!(log = %name, heard, voters, "a replicated log waits for more nodes to open it");
             } else {
-                tracing::warn!(log = %name, ?mute, "a replicated log waits for nodes that may have a copy: open it there, or name them in `without` if they are gone for good, or their copies are of no use");
+                tracing::warn!(log = %name, ?mute, "a replicated log waits for nodes that may have a copy: see that this node may `host` the name, and open it there; or name them in `without` if they are gone for good, or their copies are of no use");
             }
         }
     }
@@ -596,7 +596,8 @@ impl ReplicatedLog {
     /// does not choose its voters itself.
     ///
     /// `Ok`: exactly these vote, and that is committed. It waits for each one that has no vote yet, and for a majority of them all; one that
-    /// votes already may be away, as [`Self::status`] shows. A later call takes this one's
+    /// votes already may be away, as [`Self::status`] shows. It also waits while half of them or more are
+    /// [without a snapshot](Status::without_snapshot) that another member has. A later call takes this one's
     /// place if this one has reached the leader; else they have no order, so drop this one first. It fails, too, if the leader is replaced before it has passed the change on; and it may if this node has missed an earlier change.
     /// If the future is dropped, the change may go on, but it undoes no later one.
     pub async fn members(&self, voters: impl IntoIterator<Item = EntityId>) -> Result<(), LogError> {
@@ -607,7 +608,10 @@ impl ReplicatedLog {
                 && status.members.iter().filter(|it| it.is_to_vote).map(|it| &it.node).eq(&voters)
         };
         self.until_granted(Wish::Voters(voters.clone()), is_aim).await?;
-        let is_done = |status: &Status| status.members.iter().all(|it| it.votes == it.is_to_vote);
+        let is_done = |status: &Status| {
+            let lacking = voters.iter().filter(|node| status.without_snapshot.contains(node)).count();
+            status.members.iter().all(|it| it.votes == it.is_to_vote) && 2 * lacking < voters.len()
+        };
         let status = self.agreed(|status| is_done(status) || !is_aim(status)).await?;
         if is_aim(&status) && is_done(&status) {
             return Ok(());

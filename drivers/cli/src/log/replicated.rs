@@ -20,8 +20,8 @@ const PATIENCE: Duration = Duration::from_secs(3);
 /// Most nodes that are asked.
 const ASKED: usize = 64;
 /// What is left to do after a recovery.
-pub(super) const RECOVERED: &str = "Recovered. Move the log's folder away on all other nodes, and keep it until you have compared the records; \
-    then `net log members` lets them vote.";
+pub(super) const RECOVERED: &str = "Recovered. Move the log's folder away on all other nodes, also those that only read, and keep it until you have compared the records; \
+    then `net log members` lets them vote. Programs have to open their channels and buses on the log again.";
 
 /// What is wanted, with nodes as they were named.
 pub enum Order {
@@ -304,11 +304,12 @@ fn table(mesh: &Mesh, name: &str, answers: &Answers, status: &Status, output: Ou
         };
         let (lag, time) = member.map_or((None, None), |member| (member.lag, member.lag_time));
         let (is_full, stall) = (own.is_some_and(|own| own.is_full), own.and_then(Status::stall));
-        let aside = own.map(|own| own.aside);
+        let (aside, lacks_snapshot) = (own.map(|own| own.aside), status.without_snapshot.contains(&node));
         members.push(json!({
             "id": node.to_string(), "name": visit::name(mesh, node), "role": role, "answers": own.is_some(),
             "committed": own.map(|own| own.committed), "end": own.and_then(|own| own.end), "full": is_full, "aside": aside,
             "stall": stall.map(|why| why.to_string()), "lag_records": lag, "lag_seconds": time.map(|time| time.as_secs_f64()),
+            "lacks_snapshot": lacks_snapshot,
         }));
         let mut says = vec![match (lag, time, own) {
             (Some(0), Some(_), _) => "up to date".into(),
@@ -323,6 +324,7 @@ fn table(mesh: &Mesh, name: &str, answers: &Answers, status: &Status, output: Ou
             _ => "nobody knows how far it is".into(),
         }];
         says.extend(has_lost_vote.then(|| "has lost its vote".into()));
+        says.extend(lacks_snapshot.then(|| "lacks a snapshot".into()));
         says.extend(own.is_none().then(|| "does not answer".into()));
         // That nobody has a leader is said once.
         let stall = stall.filter(|why| *why != Stall::Leaderless || status.leader.is_some());

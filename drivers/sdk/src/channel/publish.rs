@@ -280,7 +280,7 @@ pub struct Channel {
 struct Open {
     shared: Arc<Shared>,
     turn: Turn,
-    _in_log: Option<crate::log::shelf::Handle>,
+    _in_log: Option<crate::replicated::InLog>,
 }
 
 impl fmt::Debug for Channel {

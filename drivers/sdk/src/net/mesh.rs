@@ -62,7 +62,7 @@ impl Mesh {
         match ports.call(host).await {
             Ok(Event::Hosted { refused: None, .. }) => {
                 self.inner.keeps.change(name, 0, true);
-                Ok(EventHost { mesh: self.clone(), ports, name: name.into(), _in_log: None })
+                Ok(EventHost { mesh: self.clone(), ports, name: name.into(), in_log: None })
             }
             Ok(Event::Hosted { refused: Some(why), .. }) => Err(SdkError::Host(why)),
             _ => Err(SdkError::Shutdown),
@@ -75,7 +75,7 @@ impl Mesh {
     ///
     /// `Ok`: this node has all events; or the log [is jammed](crate::log::Status::is_jammed) after 10 s, and it serves them when that is
     /// over. It waits while the log has no majority; dropping the future keeps nothing. Events have at most
-    /// 1 MiB less 256 bytes. If the log fails, or is closed or recovered, the name is not served here any more.
+    /// 1 MiB less 256 bytes. If the log fails, or is closed or recovered, the name is not served here any more: [`EventHost::failed`] tells.
     ///
     /// It is refused if reading, writing or hosting the name is guarded, and every member may [`Host`](crate::Right::Host) the log, and so do
     /// all that. Of a later guard only [`Self::logs_of`] and `net why` tell.
@@ -95,12 +95,12 @@ impl Mesh {
             return Err(SdkError::Host(Why::Exists));
         }
         let kept = log.keep_events(self, &self.inner.keeps, name, hosting).await;
-        let _in_log = Some(kept.map_err(|why| why.map_or(SdkError::Shutdown, SdkError::Host))?);
+        let in_log = Some(kept.map_err(|why| why.map_or(SdkError::Shutdown, SdkError::Host))?);
         Ok(EventHost {
             mesh: self.clone(),
             ports: Ports::new(&self.inner.builtin),
             name: name.into(),
-            _in_log,
+            in_log,
         })
     }
 }
@@ -112,7 +112,7 @@ pub struct EventHost {
     mesh: Mesh,
     ports: Ports,
     name: String,
-    _in_log: Option<crate::log::shelf::Handle>,
+    in_log: Option<crate::replicated::InLog>,
 }
 
 impl fmt::Debug for EventHost {
@@ -140,6 +140,15 @@ impl EventHost {
     /// The name.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Waits until a name that is kept [in a replicated log](Mesh::host_events_on) is not served here any more: the log has failed, or was closed or
+    /// recovered. Drop this then, and open the name again. For other names it waits for ever. Dropping the future has no effect.
+    pub async fn failed(&self) {
+        match &self.in_log {
+            Some(in_log) => in_log.ended().await,
+            None => std::future::pending().await,
+        }
     }
 
     /// What it holds now. Dropping the future has no effect.

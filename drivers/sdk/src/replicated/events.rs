@@ -88,6 +88,20 @@ impl Reading {
     }
 }
 
+/// Held by whoever has opened a name in a log.
+pub(crate) struct InLog {
+    _handle: Handle,
+    /// Closed when its [`Keeper`] ends.
+    has_ended: Receiver<()>,
+}
+
+impl InLog {
+    /// Waits until the name is no longer kept here.
+    pub(crate) async fn ended(&self) {
+        _ = self.has_ended.recv().await;
+    }
+}
+
 struct Keeper {
     log: ReplicatedLog,
     /// To the log the events are a fold of this name.
@@ -278,7 +292,7 @@ impl ReplicatedLog {
         offers: &Arc<Offers>,
         name: &str,
         hosting: Hosting,
-    ) -> Result<Handle, Option<Why>> {
+    ) -> Result<InLog, Option<Why>> {
         let checkpoint = Checkpoint::of(self, &Image::fold(name), &hosting);
         let mut keeper = self.keeper(mesh, offers, name, hosting).await?;
         let handle = keeper.shelf.handle(&keeper.fold);
@@ -298,8 +312,9 @@ impl ReplicatedLog {
             return Err(Some(Why::Full));
         }
         keeper.is_opening = false;
-        drop(rt::spawn_on(mesh.rt(), keeper.run(reading, backlog)));
-        Ok(handle)
+        let (runs, has_ended) = async_channel::bounded(1);
+        drop(rt::spawn_on(mesh.rt(), keeper.run(reading, backlog, runs)));
+        Ok(InLog { _handle: handle, has_ended })
     }
 }
 
@@ -383,7 +398,7 @@ impl Keeper {
         Ok(())
     }
 
-    async fn run(self, reading: Reading, mut backlog: Backlog) {
+    async fn run(self, reading: Reading, mut backlog: Backlog, _runs: Sender<()>) {
         let told = async { rt::first(self.look(), self.ask()).await.unwrap_or_else(|ended| ended) };
         let (given, is_early) = (AtomicU64::new(reading.at), reading.is_early);
         let (is_slow, was_slow) = async_channel::bounded(1);

@@ -133,7 +133,8 @@ impl RemoteLog {
     }
 
     /// As [`ReplicatedLogBuilder::recover`](crate::ReplicatedLogBuilder::recover), of the copy that is open there: **records that only other
-    /// nodes had are lost.** The program there goes on with the same handles, and what it appended meanwhile is committed.
+    /// nodes had are lost.** The program there goes on with the same handles of the log and its states, and what it appended meanwhile is committed.
+    /// It has to open its channels on the log again, and its [names of the bus](crate::net::EventHost::failed).
     ///
     /// It takes the right to [`Force`](Right::Force) the name, too, and is refused if that node has a leader within 3 s. The node logs who
     /// asked for it, as a warning.
@@ -252,7 +253,7 @@ pub(super) async fn answer(mesh: &Mesh) {
     let still_running = running.clone();
     let orders = move |caller: Caller, (name, order): (String, Order)| {
         let mesh = running();
-        async move { obey(mesh?, caller.id(), name, order).await }
+        async move { obey_while_allowed(mesh?, caller.id(), name, order).await }
     };
     let places = Arc::new(async_lock::Semaphore::new(WAITING as usize));
     let data = move |caller: Caller, Request(name, asked, number)| {
@@ -297,12 +298,25 @@ async fn admit(mesh: Mesh, by: EntityId, name: &str, right: Option<Right>) -> Re
     open(&mesh, name).ok_or_else(|| Refused::new("this node does not have that log open"))
 }
 
-async fn obey(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<Answer, Refused> {
+/// A change can wait for as long as its caller likes, and must not outlast the right to ask for it.
+async fn obey_while_allowed(mesh: Mesh, by: EntityId, name: String, order: Order) -> Result<Answer, Refused> {
     let right = matches!(order, Order::Recover).then_some(Right::Force);
-    let log = admit(mesh, by, &name, right).await?;
-    if matches!(order, Order::Elect(_) | Order::Prefer(_) | Order::Members(_) | Order::Recover) {
-        tracing::info!(log = %name, %by, ?order, "an operator asks for a change of a replicated log");
+    let log = admit(mesh.clone(), by, &name, right).await?;
+    if !matches!(order, Order::Elect(_) | Order::Prefer(_) | Order::Members(_) | Order::Recover) {
+        return obey(log, by, order).await;
     }
+    tracing::info!(log = %name, %by, ?order, "an operator asks for a change of a replicated log");
+    let revoked = async {
+        while allow(&mesh, by, &name, right).await.is_ok() {
+            pause(&mesh, AGAIN).await;
+        }
+    };
+    // Not `not_allowed`, which would say that nothing was done.
+    let ended = |()| Refused::new("the right to ask for this has ended meanwhile: the change may have begun");
+    rt::first(Box::pin(obey(log, by, order)), revoked).await.map_err(ended)?
+}
+
+async fn obey(log: ReplicatedLog, by: EntityId, order: Order) -> Result<Answer, Refused> {
     let Some(shelf) = log.shelf() else { return Err(Refused::new("the log has ended")) };
     match order {
         Order::Status => {}

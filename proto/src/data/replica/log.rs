@@ -350,6 +350,7 @@ impl Replicated {
                 .strangers
                 .extend(self.others.iter().filter(|(_, other)| is_stranger(other)).map(|(node, _)| node));
             status.is_outnumbered = self.is_outnumbered(replica);
+            status.without_snapshot = self.without_snapshot();
         } else {
             status.awaited.extend(self.shown.iter().flatten().filter(|node| self.is_mute(node)));
         }

@@ -112,6 +112,9 @@ struct Compared {
     older: Vec<(EntityId, Saved)>,
     /// and what is of a newer one.
     newer: Vec<Saved>,
+    /// Whether any copy has a snapshot, and the copies that have none of some fold which has one; `None` is this copy.
+    has_any: bool,
+    lacking: Vec<Option<EntityId>>,
     /// The voters for which it has [counted](Snapshots::count), and the last [bound](Snapshots::bound) with its voters.
     counted: Option<Vec<EntityId>>,
     bound: Option<(Vec<EntityId>, u64)>,
@@ -173,6 +176,7 @@ impl Snapshots {
 
     fn compare(&mut self) {
         self.compared = Compared::default();
+        self.find_lacking();
         let (Some(own), Compared { better, older, newer, .. }) = (&self.own, &mut self.compared) else {
             return;
         };
@@ -187,6 +191,31 @@ impl Snapshots {
         }
         let all = self.heard.values().chain(self.away.values()).flatten();
         newer.extend(all.filter(|it| own.get(&it.name).is_some_and(|own| own.rank() < it.rank())).cloned());
+    }
+
+    fn find_lacking(&mut self) {
+        let others = self.heard.iter().map(|(node, list)| (Some(*node), list));
+        let lists = others.chain(self.own.iter().map(|list| (None, list)));
+        let mut best: BTreeMap<&String, &Saved> = BTreeMap::new();
+        for saved in lists.clone().flat_map(|(_, list)| list) {
+            best.entry(&saved.name).and_modify(|best| *best = saved.max(*best)).or_insert(saved);
+        }
+        best.retain(|_, saved| saved.covers() > 0);
+        self.compared.has_any = !best.is_empty();
+        for (node, list) in lists {
+            let named = list.iter().filter(|saved| best.contains_key(&saved.name));
+            // A copy that knows as many folds as it may takes no others.
+            let due = if list.len() < MAX_FOLDS { best.len() } else { named.clone().count() };
+            if named.filter(|saved| saved.covers() > 0).count() < due {
+                self.compared.lacking.push(node);
+            }
+        }
+    }
+
+    /// Whether a node may have no snapshot of a fold of which another one has one.
+    pub fn may_lack(&self, me: EntityId, node: EntityId) -> bool {
+        let has_said = if node == me { self.own.is_some() } else { self.has_heard(&node) };
+        self.compared.has_any && (!has_said || self.compared.lacking.contains(&(node != me).then_some(node)))
     }
 
     /// What others hold that replaces what this copy does.

@@ -32,7 +32,7 @@ pub struct Status {
     pub awaited: Vec<EntityId>,
     /// The last position that is known to be committed.
     pub committed: u64,
-    /// While this node has no leader: the term and the position of its last record, committed or not. An election prefers the copy of
+    /// While this node has no leader: the term and the position of the last record on its disk, committed or not. An election prefers the copy of
     /// which this is greater. After several elections in a row, another one may still have confirmed records that this one lacks.
     pub end: Option<(u64, u64)>,
     /// All nodes that keep the log or are about to; those that are to vote come first.
@@ -73,6 +73,9 @@ pub struct Status {
     pub is_outnumbered: bool,
     /// The folds for which a majority of the voters keeps records, as far as this node has seen since it opened the log.
     pub folds: Vec<String>,
+    /// The members that have no snapshot of a fold of which another one has one, or have not said yet what they have; among this one and
+    /// those that it can talk to. They fetch it. Until then that state may be lost with the others, though they have all records that are left.
+    pub without_snapshot: Vec<EntityId>,
 }
 
 /// Why a member gets no new records.
@@ -127,7 +130,8 @@ pub struct MemberStatus {
 impl Status {
     /// `copy` says which one another node has, if that is known.
     pub(super) fn of(replica: &Replica, copy: impl Fn(&EntityId) -> Option<u64>) -> Self {
-        let (leader, last) = (replica.leader.filter(|_| replica.hears_leader()), replica.last());
+        let (leader, outline) = (replica.leader.filter(|_| replica.hears_leader()), &replica.kept.outline);
+        let last = outline.at(replica.durable).unwrap_or(outline.base);
         let members = replica.members();
         let is_aimed_at = |node: &EntityId| members.aim.iter().any(|(other, _)| other == node);
         let leaving = members.list.iter().filter(|member| !is_aimed_at(&member.node));

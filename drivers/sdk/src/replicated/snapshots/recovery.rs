@@ -80,7 +80,7 @@ fn check_recovery(store: &Store, folds: &[Saved], end: u64) -> Result<(), String
     Err(format!(
         "the snapshot of `{}` goes through {}, and this copy only through {end}: to go on behind it would remove all records, which `{}` needs from {} on. \
          Recover a copy that has more. Or stop the program, move one file out of the log's folder `snapshots`, and recover again without opening the log first: \
-         `{newer}` to do without that snapshot, or `{older}` to do without the records and the fold that needs them, which you then have to forget",
+         `{newer}` to do without that snapshot, and without its fold if that needs trimmed records and was not computed here; or `{older}` to do without the records and the fold that needs them, which you then have to forget",
         ahead.name,
         ahead.through,
         behind.name,

@@ -266,7 +266,9 @@ pub enum Why {
     #[error("the cursor lies ahead of the events")]
     Ahead,
     /// The name is in use on this node, or by another replicated log.
-    #[error("this node, or another replicated log, keeps events of this name already: take another name")]
+    #[error(
+        "this node, or another replicated log, keeps events of this name already: close that first, or take another name"
+    )]
     Exists,
     /// The other side broke the protocol.
     #[error("protocol violation")]

@@ -216,6 +216,12 @@ impl Replicated {
         self.trimming.full_since.map(|_| self.me).into_iter().chain(others).collect()
     }
 
+    /// See [`Status::without_snapshot`](crate::replica::Status::without_snapshot).
+    pub(super) fn without_snapshot(&self) -> Vec<EntityId> {
+        let others = self.others.iter().filter(|(_, other)| other.is_up).map(|(node, _)| *node);
+        others.chain([self.me]).filter(|node| self.trimming.snapshots.may_lack(self.me, *node)).collect()
+    }
+
     /// Does what follows from the state that it is in. Whether the replica was told something.
     pub(super) fn trim(&mut self, now: Instant) -> bool {
         let Phase::Keeping(replica, _) = &self.phase else { return false };
