@@ -12,7 +12,7 @@ use net_sdk::log::LogError;
 use net_sdk::{Guard, Net, Right, rt};
 use net_sim::plan::DiskFault;
 
-use crate::common::machines::{Machines, id};
+use crate::common::machines::{Later, Machines, id};
 use crate::common::tally::{KEEP, RECORD, Tally};
 use crate::common::{MS, secs};
 use crate::holes::elect;
@@ -179,30 +179,52 @@ fn reasons_count_towards_the_size_of_a_snapshot() {
     assert!((1..200 * RECORD.len()).contains(&fetched), "{fetched}");
 }
 
-#[test]
-fn a_change_of_voters_is_not_done_while_only_the_old_one_has_the_snapshot() {
+/// Only voter 1 has the snapshot of 100 records, on a disk with this fault. Member 2 has just asked to vote instead.
+fn only_holder(fault: &DiskFault) -> (Machines, Later<Result<(), LogError>>) {
     let mut all = Machines::new(&[""; 3]);
     all.open(1..3, |log| log.voters([id(1)]).keep(KEEP));
-    let (old, _) = (all.log(1), all.log(2));
-    let log = old.clone();
-    let _state = all.on(1, async move {
+    let (log, _) = (all.log(1), all.log(2));
+    let state = all.on(1, async move {
         let state = log.fold::<Tally<false>>().await.unwrap();
         for _ in 0..100 {
             log.append(RECORD).unwrap().await.unwrap();
         }
         state
     });
+    all.on(1, async move { state.close().await });
     all.run_for(secs(5));
     all.crash(2);
     let [kept, lost] = [1, 2].map(|host| all.world.disk(host, "node/net-logs/orders/snapshots"));
     for file in names(&lost) {
         lost.hold().run(StoreOp::Remove { file }).unwrap();
     }
-    kept.worsen(0, &DiskFault::Slow(secs(3)));
+    kept.worsen(0, fault);
     all.start(2);
     all.open([2], |log| log.keep(KEEP));
     let new = all.log(2);
-    all.on(1, async move { old.members([id(2)]).await }).unwrap();
+    let change = all.begin(2, async move { new.members([id(2)]).await });
+    (all, change)
+}
+
+#[test]
+fn a_change_of_voters_fails_if_the_only_snapshot_does_not_come() {
+    for holder_goes in [false, true] {
+        let (mut all, change) = only_holder(&DiskFault::Errors(1_000_000));
+        all.run_for(secs(5));
+        if holder_goes {
+            let log = all.log(1);
+            all.on(1, async move { log.close().await });
+        }
+        let why = all.end(&change).expect_err("the state is not safe").to_string();
+        assert!(why.contains("may lack a snapshot"), "{why}");
+    }
+}
+
+#[test]
+fn a_change_of_voters_is_not_done_while_only_the_old_one_has_the_snapshot() {
+    let (mut all, change) = only_holder(&DiskFault::Slow(secs(3)));
+    let new = all.log(2);
+    all.end(&change).unwrap();
     all.crash(1);
     all.on(2, async move {
         let state = new.fold::<Tally<false>>().await.unwrap();

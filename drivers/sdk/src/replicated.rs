@@ -47,6 +47,8 @@ const SILENCE: Duration = Duration::from_millis(1_450);
 const AGAIN: Duration = Duration::from_millis(500);
 /// Who has waited so long for a log to open says for what.
 const LONG: Duration = Duration::from_secs(10);
+/// So long new voters have to fetch the snapshots that they lack.
+const FETCH: Duration = Duration::from_secs(60);
 /// So many of its peers a node asks whether they have opened a name, before it founds a log by number.
 const ASKED: usize = 32;
 
@@ -596,10 +598,12 @@ impl ReplicatedLog {
     /// does not choose its voters itself.
     ///
     /// `Ok`: exactly these vote, and that is committed. It waits for each one that has no vote yet, and for a majority of them all; one that
-    /// votes already may be away, as [`Self::status`] shows. It also waits while half of them or more are
-    /// [without a snapshot](Status::without_snapshot) that another member has. A later call takes this one's
+    /// votes already may be away, as [`Self::status`] shows. A later call takes this one's
     /// place if this one has reached the leader; else they have no order, so drop this one first. It fails, too, if the leader is replaced before it has passed the change on; and it may if this node has missed an earlier change.
     /// If the future is dropped, the change may go on, but it undoes no later one.
+    ///
+    /// If half of them or more are then [without a snapshot](Status::without_snapshot) that a member in reach has, it waits for that. It fails,
+    /// though they vote, after a minute or if a member has gone meanwhile. `Ok` does not prove that they can compute all states.
     pub async fn members(&self, voters: impl IntoIterator<Item = EntityId>) -> Result<(), LogError> {
         let voters: Vec<EntityId> = voters.into_iter().collect();
         check_voters(&voters)?;
@@ -608,17 +612,36 @@ impl ReplicatedLog {
                 && status.members.iter().filter(|it| it.is_to_vote).map(|it| &it.node).eq(&voters)
         };
         self.until_granted(Wish::Voters(voters.clone()), is_aim).await?;
-        let is_done = |status: &Status| {
-            let lacking = voters.iter().filter(|node| status.without_snapshot.contains(node)).count();
-            status.members.iter().all(|it| it.votes == it.is_to_vote) && 2 * lacking < voters.len()
-        };
+        let is_done = |status: &Status| status.members.iter().all(|it| it.votes == it.is_to_vote);
         let status = self.agreed(|status| is_done(status) || !is_aim(status)).await?;
         if is_aim(&status) && is_done(&status) {
-            return Ok(());
+            return self.until_fetched(&status).await;
         }
         Err(LogError::Members(
             "they were changed again meanwhile, or the leader was: look at the status, and call again".into(),
         ))
+    }
+
+    /// Waits until fewer than half of the voters in this status are without a snapshot.
+    async fn until_fetched(&self, before: &Status) -> Result<(), LogError> {
+        let is_enough = |now: &Status| {
+            let lacking = before.voters().filter(|node| now.without_snapshot.contains(node));
+            2 * lacking.count() < before.voters().count()
+        };
+        if is_enough(before) {
+            return Ok(());
+        }
+        let heard = |status: &Status| -> BTreeSet<_> {
+            status.members.iter().filter(|it| it.is_heard).map(|it| it.node).collect()
+        };
+        // It also looks so when the holder has gone, or one that lacks it.
+        if let Ok(now) = rt::first(self.group.until(is_enough), pause(&self.mesh, FETCH)).await
+            && heard(before).is_subset(&heard(&now?))
+        {
+            return Ok(());
+        }
+        let why = "these vote now, but half of them or more may lack a snapshot: keep the other members until your states have opened on them";
+        Err(LogError::Members(why.into()))
     }
 
     /// Hands the lead to this voter, as before the leader's machine is taken away. Records wait until it has caught up, and none fails.
