@@ -2,6 +2,7 @@
 //! trace by which two runs are compared, a smaller plan.
 
 use std::cell::RefCell;
+use std::fs::File;
 use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
@@ -29,8 +30,12 @@ fn small() -> Plan {
 fn tcpdump() -> Command {
     let there = || Command::new("tcpdump").arg("--version").output().is_ok();
     if !there() {
-        let _ =
-            Command::new("apt-get").args(["install", "-y", "--no-install-recommends", "tcpdump"]).output();
+        // Tests with real servers install theirs under the same lock.
+        let lock = File::create(std::env::temp_dir().join("net-test-packages.lock")).unwrap();
+        lock.lock().unwrap();
+        for arguments in [&["update"][..], &["install", "--yes", "--no-install-recommends", "tcpdump"]] {
+            _ = Command::new("apt-get").args(arguments).output();
+        }
     }
     assert!(there(), "this test needs the program tcpdump: install the Debian package `tcpdump`");
     Command::new("tcpdump")
