@@ -8,6 +8,7 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use common::machines::{Machines, id};
 use common::script::{node, on};
 use common::secs;
 use net_proto::bus::mesh::{BusPlane, Frame, Hosting, KIND, RunBuilder};
@@ -278,6 +279,24 @@ fn an_event_is_in_memory_once_however_many_subscribe() {
 }
 
 /// Else a search of many seeds takes all the memory of its machine.
+#[test]
+fn records_that_were_refused_do_not_stay_in_memory() {
+    const SIZE: usize = 512 << 10;
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.voters([id(0)]));
+    let (log, before) = (all.log(0), LIVE.load(Ordering::Relaxed));
+    all.on(0, async move {
+        for _ in 0..40 {
+            let (last, taken) = (log.last(), log.append("tick").unwrap());
+            log.append_if(last, vec![7; SIZE]).unwrap().await.unwrap_err();
+            taken.await.unwrap();
+        }
+    });
+    let held = LIVE.load(Ordering::Relaxed).saturating_sub(before);
+    assert!(held < 8 * SIZE, "{held}");
+}
+
 #[test]
 fn a_world_that_is_dropped_leaves_nothing_behind() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);

@@ -8,15 +8,15 @@ use std::time::Duration;
 use net_proto::storage::StoreOp;
 use net_sdk::db::NetDb;
 use net_sdk::fold::{Fold, FoldError};
-use net_sdk::log::LogError;
+use net_sdk::log::{LogError, Stall};
 use net_sdk::{Guard, Net, Right, rt};
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Later, Machines, id};
 use crate::common::tally::{KEEP, RECORD, Tally};
-use crate::common::{MS, secs};
+use crate::common::{MS, secs, warnings};
 use crate::holes::elect;
-use crate::mended::names;
+use crate::mended::{LOG, names};
 use crate::neighbours::write;
 
 /// Three voters, of which the first one leads.
@@ -179,10 +179,11 @@ fn reasons_count_towards_the_size_of_a_snapshot() {
     assert!((1..200 * RECORD.len()).contains(&fetched), "{fetched}");
 }
 
-/// Only voter 1 has the snapshot of 100 records, on a disk with this fault. Member 2 has just asked to vote instead.
-fn only_holder(fault: &DiskFault) -> (Machines, Later<Result<(), LogError>>) {
+/// Only voter 1 has the snapshot of 100 records, on a disk with this fault. Member 2, which keeps so much, has just asked to vote instead.
+fn only_holder(fault: &DiskFault, keep: u64) -> (Machines, Later<Result<(), LogError>>) {
     let mut all = Machines::new(&[""; 3]);
-    all.open(1..3, |log| log.voters([id(1)]).keep(KEEP));
+    all.open([1], |log| log.voters([id(1)]).keep(KEEP));
+    all.open([2], |log| log.voters([id(1)]).keep(keep));
     let (log, _) = (all.log(1), all.log(2));
     let state = all.on(1, async move {
         let state = log.fold::<Tally<false>>().await.unwrap();
@@ -200,7 +201,7 @@ fn only_holder(fault: &DiskFault) -> (Machines, Later<Result<(), LogError>>) {
     }
     kept.worsen(0, fault);
     all.start(2);
-    all.open([2], |log| log.keep(KEEP));
+    all.open([2], |log| log.keep(keep));
     let new = all.log(2);
     let change = all.begin(2, async move { new.members([id(2)]).await });
     (all, change)
@@ -209,7 +210,7 @@ fn only_holder(fault: &DiskFault) -> (Machines, Later<Result<(), LogError>>) {
 #[test]
 fn a_change_of_voters_fails_if_the_only_snapshot_does_not_come() {
     for holder_goes in [false, true] {
-        let (mut all, change) = only_holder(&DiskFault::Errors(1_000_000));
+        let (mut all, change) = only_holder(&DiskFault::Errors(1_000_000), KEEP);
         all.run_for(secs(5));
         if holder_goes {
             let log = all.log(1);
@@ -222,7 +223,7 @@ fn a_change_of_voters_fails_if_the_only_snapshot_does_not_come() {
 
 #[test]
 fn a_change_of_voters_is_not_done_while_only_the_old_one_has_the_snapshot() {
-    let (mut all, change) = only_holder(&DiskFault::Slow(secs(3)));
+    let (mut all, change) = only_holder(&DiskFault::Slow(secs(3)), KEEP);
     let new = all.log(2);
     all.end(&change).unwrap();
     all.crash(1);
@@ -230,6 +231,70 @@ fn a_change_of_voters_is_not_done_while_only_the_old_one_has_the_snapshot() {
         let state = new.fold::<Tally<false>>().await.unwrap();
         assert_eq!(state.through(new.latest().await.unwrap()).await.unwrap().0, 100);
     });
+}
+
+#[test]
+fn a_change_of_voters_is_not_done_because_the_one_without_the_snapshot_restarts() {
+    let (mut all, _) = only_holder(&DiskFault::Errors(1_000_000), KEEP);
+    let log = all.log(1);
+    let change = all.begin(1, async move { log.members([id(2)]).await });
+    all.run_for(secs(5));
+    all.crash(2);
+    all.start(2);
+    all.open([2], |log| log.keep(KEEP));
+    assert!(matches!(all.end(&change), Err(LogError::Members(_))));
+}
+
+#[test]
+fn a_voter_with_all_records_needs_no_snapshot() {
+    let (mut all, change) = only_holder(&DiskFault::Errors(1_000_000), u64::MAX);
+    all.end(&change).unwrap();
+}
+
+#[test]
+fn other_members_hear_who_lacks_a_snapshot_until_it_has_come() {
+    let (mut all, change) = only_holder(&DiskFault::Errors(1_000_000), KEEP);
+    all.run_for(secs(5));
+    assert_eq!(all.status(1).without_snapshot, [id(2)]);
+    all.world.disk(1, "node/net-logs/orders/snapshots").mend(0);
+    all.end(&change).unwrap();
+    all.run_for(secs(1));
+    assert_eq!(all.status(1).without_snapshot, []);
+}
+
+#[test]
+fn a_member_whose_disk_hangs_takes_only_so_much_from_new_leaders_and_then_catches_up() {
+    let mut all = three(u64::MAX);
+    all.append(2);
+    let (log, disk) = (all.log(0), all.world.disk(2, "node/net-logs/orders"));
+    disk.stall();
+    let last = all.on(0, async move {
+        for _ in 0..17 {
+            log.append(vec![7; 1_000_000]).unwrap().await.unwrap();
+        }
+        log.last()
+    });
+    for leader in [1, 0, 1, 0, 1] {
+        elect(&mut all, leader);
+        all.run_for(secs(1));
+    }
+    // It counts only those as committed that it has taken.
+    assert!(all.status(2).committed < last - 2, "{:?}", all.status(2));
+    disk.go_on();
+    assert!(all.append(2) > last);
+}
+
+#[test]
+fn both_sides_warn_once_of_a_member_that_lacks_the_right() {
+    let mut all = three(KEEP);
+    let member = all.node(0);
+    let lines = warnings::with("may not `host`", || {
+        let guard = Guard::new([Right::Host]).by(id(0)).by(id(1));
+        all.on(0, async move { member.guard("orders", guard).await.unwrap() });
+        all.run_for(secs(30));
+    });
+    let who = format!("node={} by={}", id(2), id(0));
+    assert!(lines.len() == 2 && lines.iter().all(|line| line.contains(&who)), "{lines:?}");
 }
 
 /// Operators choose by that which copy to recover.
@@ -285,4 +350,38 @@ fn the_host_of_a_name_hears_of_a_recovery_and_opens_it_again() {
         bus.emit(&7).unwrap();
         bus.flush().await.unwrap();
     });
+}
+
+#[test]
+fn what_a_member_appends_while_it_makes_up_for_trimmed_records_is_confirmed() {
+    let mut all = three(KEEP);
+    let (leader, log, disk) = (all.log(0), all.log(2), all.world.disk(2, LOG));
+    let _state = all.on(0, async move { leader.fold::<Tally<false>>().await.unwrap() });
+    all.append(2);
+    disk.stall();
+    write(&mut all, 100, 5 * MS);
+    all.run_for(secs(2));
+    let receipt = all.begin(2, async move {
+        let mut status = log.status();
+        while status.stall() != Some(Stall::Joining) {
+            status = log.changed(&status).await.unwrap();
+        }
+        log.append("mine").unwrap().await
+    });
+    disk.go_on();
+    all.end(&receipt).unwrap();
+}
+
+#[test]
+fn a_latest_that_was_given_up_does_not_hold_up_closing() {
+    let mut all = three(KEEP);
+    let log = all.log(2);
+    all.world.partition(&[2], &[0, 1], true);
+    let lines = warnings::with("not confirmed", || {
+        all.on(2, async move {
+            rt::timeout(secs(1), log.latest()).await.unwrap_err();
+            rt::timeout(secs(1), log.close()).await.unwrap();
+        });
+    });
+    assert!(lines.is_empty(), "{lines:?}");
 }

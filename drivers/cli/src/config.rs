@@ -91,6 +91,8 @@ pub struct KeptLog {
     #[serde(default, deserialize_with = "each")]
     pub without: Vec<EntityId>,
     #[serde(default)]
+    pub existing: bool,
+    #[serde(default)]
     pub learner: bool,
     pub keep: Option<u64>,
     #[serde(default, with = "Full")]
@@ -299,6 +301,7 @@ mod tests {
             replicas = 3
             voters = []
             without = []
+            existing = false
             learner = false
             keep = 1073741824
             when_full = "step-aside"

@@ -71,6 +71,7 @@ impl Mesh {
             silence: SILENCE,
             timeouts: Timeouts::default(),
             near: None,
+            exists: false,
             is_learner: false,
             is_on_trial: false,
             dead: Vec::new(),
@@ -89,6 +90,7 @@ pub struct ReplicatedLogBuilder {
     silence: Duration,
     timeouts: Timeouts,
     near: Option<String>,
+    exists: bool,
     is_learner: bool,
     is_on_trial: bool,
     /// No founding waits for these.
@@ -106,7 +108,7 @@ impl ReplicatedLogBuilder {
     /// need no majority of it, and [`Self::without`] says who is not to be waited for.
     /// It also waits for a node that has a copy in its directory, until that opens it. But nobody can know of a log whose members have all
     /// been shut down, or whom the mesh has forgotten, and new nodes would found a second one.
-    /// [`Self::voters`] rules that out, as long as one of those that it names has its copy.
+    /// [`Self::existing`] rules that out; so does [`Self::voters`], as long as one of those that it names has its copy.
     pub fn replicas(mut self, count: usize) -> Self {
         self.voters = Voters::Any(count);
         self
@@ -116,6 +118,15 @@ impl ReplicatedLogBuilder {
     /// they cannot reach. It does not change a log that exists: [`ReplicatedLog::members`] does.
     pub fn voters(mut self, nodes: impl IntoIterator<Item = EntityId>) -> Self {
         self.voters = Voters::These(nodes.into_iter().collect());
+        self
+    }
+
+    /// The log has been founded: this node founds none, and helps nobody to, whatever else is set. Without a copy it waits until it reaches
+    /// a node that has one open. Say it from the second start of a log on: then nodes that cannot know of its copies, as all of those are
+    /// shut down or have lost their rights, begin no empty log in its place. Nor do others found one by [number](Self::replicas), or with a
+    /// single voter, while this node waits: so do not say it before the log is founded.
+    pub fn existing(mut self) -> Self {
+        self.exists = true;
         self
     }
 
@@ -170,9 +181,14 @@ impl ReplicatedLogBuilder {
         match &self.voters {
             Voters::Any(count) => check_count(*count)?,
             Voters::These(nodes) => check_voters(nodes)?,
+            Voters::Existing => {}
         }
-        let opening = Opening::Join(self.voters.clone());
+        let opening = self.joining();
         self.open_as(opening).await
+    }
+
+    fn joining(&self) -> Opening {
+        Opening::Join(if self.exists { Voters::Existing } else { self.voters.clone() })
     }
 
     /// The log for a reader: the copy that is open on this node, or else a new [learner](Self::learner), which is opened as this builder says.
@@ -187,7 +203,7 @@ impl ReplicatedLogBuilder {
             Some(log) if log.last() > 0 && log.group.has_all_it_showed() => return Ok(log),
             Some(log) => log,
             None => {
-                let opening = Opening::Join(self.voters.clone());
+                let opening = self.joining();
                 self.learner().begin(opening).await?
             }
         };
@@ -203,7 +219,7 @@ impl ReplicatedLogBuilder {
     ///
     /// If the copy holds a fold's snapshot that is ahead of its records, it gives up all of them and goes on behind that, with a warning.
     /// If another fold still needs some, this fails with [`LogError::Open`] instead, which says how to choose between the two. So it does if the copy
-    /// has never had a record.
+    /// has never had a record, or has no whole snapshot of a fold whose records it has trimmed: another copy may have one.
     ///
     /// Other copies belong to the old log, and are refused until their folders are moved away. Then [`ReplicatedLog::members`] lets them vote.
     pub async fn recover(self) -> Result<ReplicatedLog, LogError> {
@@ -240,7 +256,9 @@ impl ReplicatedLogBuilder {
 
     /// Opens this node's copy, which then looks for the others.
     async fn begin(self, opening: Opening) -> Result<ReplicatedLog, LogError> {
-        let Self { mesh, name, keeping, silence, timeouts, near, is_learner, is_on_trial, dead, .. } = self;
+        let Self {
+            mesh, name, voters, keeping, silence, timeouts, near, is_learner, is_on_trial, dead, ..
+        } = self;
         let node = &mesh.inner;
         let refuse = |why: String| LogError::Open { folder: format!("the mesh as `{name}`"), why };
         if !(1..=MAX_NAME).contains(&name.len()) || name.contains(|c: char| c == '*' || c.is_control()) {
@@ -254,8 +272,8 @@ impl ReplicatedLogBuilder {
             .dir()
             .ok_or_else(|| refuse("the node has no directory: start it with `dir`".into()))?;
         let folder = copies::folder_of(dir, &name);
-        let named = match &opening {
-            Opening::Join(Voters::These(nodes)) => nodes.clone(),
+        let named = match (&opening, voters) {
+            (Opening::Join(_), Voters::These(nodes)) => nodes,
             _ => Vec::new(),
         };
         // One that was dropped, or whose `open` was given up, has its files for a moment longer.
@@ -267,8 +285,8 @@ impl ReplicatedLogBuilder {
         let is_near = near.is_some_and(|near| operator::open(&mesh, &near).is_some());
         let site = Site { is_learner, is_near, zone: node.zone.clone() };
         let is_recovery = opening == Opening::Recover;
-        let found = |number, end, folds| {
-            snapshots::set_aside(mesh.rt(), folder.clone(), number, end, folds, is_recovery)
+        let found = |number, records, folds| {
+            snapshots::set_aside(mesh.rt(), folder.clone(), number, records, folds, is_recovery)
         };
         let how = Replicating {
             me: mesh.id(),
@@ -602,8 +620,8 @@ impl ReplicatedLog {
     /// place if this one has reached the leader; else they have no order, so drop this one first. It fails, too, if the leader is replaced before it has passed the change on; and it may if this node has missed an earlier change.
     /// If the future is dropped, the change may go on, but it undoes no later one.
     ///
-    /// If half of them or more are then [without a snapshot](Status::without_snapshot) that a member in reach has, it waits for that. It fails,
-    /// though they vote, after a minute or if a member has gone meanwhile. `Ok` does not prove that they can compute all states.
+    /// If one of them is then [without a snapshot](Status::without_snapshot) that it needs, this waits until it hears a majority that is not.
+    /// After a minute it fails, though they vote. A snapshot counts until its copy notices that it is damaged or gone.
     pub async fn members(&self, voters: impl IntoIterator<Item = EntityId>) -> Result<(), LogError> {
         let voters: Vec<EntityId> = voters.into_iter().collect();
         check_voters(&voters)?;
@@ -622,23 +640,20 @@ impl ReplicatedLog {
         ))
     }
 
-    /// Waits until fewer than half of the voters in this status are without a snapshot.
+    /// Waits until a majority of the voters in this status is known to have the snapshots that it needs, if one lacks some.
     async fn until_fetched(&self, before: &Status) -> Result<(), LogError> {
-        let is_enough = |now: &Status| {
-            let lacking = before.voters().filter(|node| now.without_snapshot.contains(node));
-            2 * lacking.count() < before.voters().count()
-        };
-        if is_enough(before) {
+        let lacks = |now: &Status| before.voters().any(|node| now.without_snapshot.contains(&node));
+        if !lacks(before) && !lacks(&self.status()) {
             return Ok(());
         }
-        let heard = |status: &Status| -> BTreeSet<_> {
-            status.members.iter().filter(|it| it.is_heard).map(|it| it.node).collect()
+        let is_enough = |now: &Status| {
+            let whole =
+                now.members.iter().filter(|it| it.is_heard && !now.without_snapshot.contains(&it.node));
+            2 * whole.filter(|it| before.voters().any(|node| node == it.node)).count()
+                > before.voters().count()
         };
-        // It also looks so when the holder has gone, or one that lacks it.
-        if let Ok(now) = rt::first(self.group.until(is_enough), pause(&self.mesh, FETCH)).await
-            && heard(before).is_subset(&heard(&now?))
-        {
-            return Ok(());
+        if let Ok(status) = rt::first(self.group.until(is_enough), pause(&self.mesh, FETCH)).await {
+            return status.map(drop);
         }
         let why = "these vote now, but half of them or more may lack a snapshot: keep the other members until your states have opened on them";
         Err(LogError::Members(why.into()))

@@ -76,6 +76,9 @@ fn builder(mesh: &Mesh, kept: &KeptLog) -> ReplicatedLogBuilder {
     if !kept.voters.is_empty() {
         builder = builder.voters(kept.voters.clone());
     }
+    if kept.existing {
+        builder = builder.existing();
+    }
     if kept.learner {
         builder = builder.learner();
     }

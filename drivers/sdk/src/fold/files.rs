@@ -125,20 +125,21 @@ pub(crate) async fn read(storage: &mut dyn Storage) -> Result<[Vec<u8>; 2], Stat
 }
 
 /// Renames the snapshots of a fold that go beyond the `end` of the log in this folder, which has the number `log`: they may be all that is
-/// left of those records. `Ok`: that is durable.
+/// left of those records. `Ok`: that is durable; how far the others say that they go.
 pub(crate) async fn set_aside(
     runtime: &dyn Runtime,
     folder: &Path,
     name: &str,
     log: u64,
     end: u64,
-) -> Result<(), StateError> {
+) -> Result<u64, StateError> {
     let folder = beside(folder, name);
     let place = folder.display().to_string();
     let mut storage =
         runtime.storage(&folder).map_err(|why| StateError::Open(place.clone(), why.to_string()))?;
     let mut files = Files::new(&mut *storage);
-    let Stored::Names(names) = files.run(&place, StoreOp::List).await? else { return Ok(()) };
+    let Stored::Names(names) = files.run(&place, StoreOp::List).await? else { return Ok(0) };
+    let mut reach = 0;
     for file in names {
         if file != "0" && file != "1" {
             continue;
@@ -146,13 +147,16 @@ pub(crate) async fn set_aside(
         files.run(&place, open(&file, false)).await?;
         let op = StoreOp::Read { file: file.clone(), offset: 0, len: Snapshot::HEAD };
         let Stored::Data(head) = files.run(&place, op).await? else { continue };
-        if let Some(through) = Snapshot::through_in(&head, log).filter(|through| *through > end) {
+        let through = Snapshot::through_in(&head, log).unwrap_or(0);
+        if through <= end {
+            reach = reach.max(through);
+        } else {
             let to = format!("ahead-{through}");
             tracing::warn!(folder = %place, file = %to, end, "a snapshot has records that this copy has lost, and is set aside");
             files.run(&place, StoreOp::Rename { from: file, to }).await?;
         }
     }
-    Ok(())
+    Ok(reach)
 }
 
 /// Whether a folder has a log that never had a fold of this name. Changes no file.

@@ -7,7 +7,7 @@ mod recovery;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::mem;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -72,6 +72,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
     let grace = grace(tells.clone());
     let keeper = Keeper {
         store: Store::new(mesh.rt(), folder, log),
+        files: (folder.into(), log),
         port: Port::new(&mesh.inner.builtin),
         group: group.clone(),
         shelf: shelf.clone(),
@@ -86,6 +87,7 @@ pub(super) fn start(mesh: &Mesh, group: &Group, folder: &Path, log: u64, keeping
         parts: BTreeMap::new(),
         remaking: BTreeMap::new(),
         replaced: BTreeSet::new(),
+        spares: BTreeSet::new(),
         offers: Offers::new(),
         own: Vec::new(),
         loads: Vec::new(),
@@ -175,6 +177,8 @@ async fn watch(saved: &Saved, has_moved: &AtomicBool, tells: &Sender<News>) -> I
 
 struct Keeper {
     store: Store,
+    /// The folder of the copy, and the number of its files.
+    files: (PathBuf, u64),
     port: Port<Exchange>,
     group: Group,
     shelf: Shelf,
@@ -197,6 +201,8 @@ struct Keeper {
     remaking: BTreeMap<String, (Saved, rt::Instant)>,
     /// What the disk would not remove, or could not yet do without. That is tried again with each snapshot.
     replaced: BTreeSet<Saved>,
+    /// See [`Self::give_up_spares`].
+    spares: BTreeSet<Saved>,
     offers: Offers,
     /// That this node's folds are needed, or forgotten, until the folder says so.
     own: Vec<Saved>,
@@ -228,6 +234,7 @@ impl Keeper {
             let is_settled = is_settled && self.loads.is_empty() && self.remaking.is_empty() && are_noted;
             // Nor when a fold is closed of which a snapshot is wished, or that others have forgotten.
             let is_settled = is_settled && self.shelf.wishes().is_empty() && self.objections.is_empty();
+            let is_settled = is_settled && self.spares.is_empty();
             let again =
                 async { if is_settled { std::future::pending().await } else { rt::sleep(AGAIN).await } };
             // Offers go before the folds of this node, which may always have another snapshot.
@@ -257,6 +264,7 @@ impl Keeper {
                 _ if self
                     .held(&saved.name)
                     .is_some_and(|held| self.store.file(held) == self.store.file(&saved)) => {}
+                _ if self.is_spare(&saved) => _ = self.spares.insert(saved),
                 _ if self.held.contains_key(&saved.name) && !may_stand_in => {
                     self.store.remove(self.store.file(&saved)).await
                 }
@@ -318,7 +326,8 @@ impl Keeper {
         self.shelf.round.store(round, Ordering::Relaxed);
         *self.shelf.whole.lock().unwrap_or_else(PoisonError::into_inner) = whole.collect();
         let told = |held: &Saved| self.remaking.get(&held.name).map_or(held, |(damaged, _)| damaged).clone();
-        self.group.saved(self.held.values().map(|(held, _)| told(held)).collect(), bytes);
+        let spare = self.spares.iter().map(Saved::covers).min();
+        self.group.saved(self.held.values().map(|(held, _)| told(held)).collect(), bytes, spare);
     }
 
     fn refused(&mut self, is_refused: bool) {
@@ -359,9 +368,10 @@ impl Keeper {
 
     /// The same for what takes the place of another.
     async fn replace(&mut self, saved: Saved, list: Option<List>) {
-        self.replaced.extend(self.held(&saved.name).cloned());
+        self.spares.extend(self.held(&saved.name).cloned());
         self.hold(saved, list);
         self.refused(false);
+        self.give_up_spares();
         self.say();
         self.remove_replaced().await;
     }
@@ -388,7 +398,8 @@ impl Keeper {
         if self.shelf.every.is_some() {
             self.shelf.call_for(&saved.name, true);
         }
-        if self.shelf.makes(&saved.name) {
+        // No fold here can make one that is ahead of the records, and a recovery would go on behind it.
+        if self.shelf.makes(&saved.name) && saved.covers() <= self.group.end() {
             self.remaking.insert(saved.name.clone(), (saved.clone(), rt::now() + REMAKE));
         }
         self.replaced.insert(saved);
@@ -476,7 +487,7 @@ impl Keeper {
             Ask::Forget(..) => {}
             Ask::Recover(_, done) if done.is_closed() => {}
             Ask::Recover(log, done) => {
-                if let Err(why) = Box::pin(self.recover(log)).await {
+                if let Err(why) = Box::pin(self.recover(log, &done)).await {
                     _ = done.try_send(why);
                 }
             }
@@ -718,6 +729,10 @@ impl Keeper {
 
     /// Does what follows from what is held, offered and asked for. `Err`: some of it is left.
     async fn settle(&mut self) -> Result<(), StateError> {
+        if !self.spares.is_empty() {
+            // One that cannot be read stays, and is tried again.
+            _ = Box::pin(self.settle_spares()).await;
+        }
         let offers: Offers =
             self.offers.clone().into_iter().filter(|(saved, _)| self.is_wanted(saved)).collect();
         // A fetch goes on as long as it can, also if there is something better by now.

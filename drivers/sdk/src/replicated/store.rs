@@ -72,6 +72,11 @@ impl Store {
         (Saved::is_name(name) && self.file(&saved) == file).then_some(saved)
     }
 
+    /// The fold of which this file is a fetched [part](Self::part).
+    fn fetched_in<'a>(&self, file: &'a str) -> Option<&'a str> {
+        file.split('.').nth(1).filter(|name| self.part(name, true) == file)
+    }
+
     /// The result of the last of these operations.
     async fn run(&self, ops: impl IntoIterator<Item = StoreOp>) -> Result<Stored, StateError> {
         let (folder, ops) = (self.folder.display().to_string(), Vec::from_iter(ops));
@@ -92,13 +97,19 @@ impl Store {
         for file in files {
             match self.parse(&file) {
                 Some(saved) => found.push(saved),
-                None if file.split('.').nth(1).is_some_and(|name| self.part(name, true) == file) => {}
+                None if self.fetched_in(&file).is_some() => {}
                 None if !file.starts_with(&own) => orphans.push(file),
                 None => self.remove(file).await,
             }
         }
         found.sort_unstable();
         Ok((found, orphans))
+    }
+
+    /// The folds of which a fetch has left something.
+    pub async fn parts(&self) -> Result<Vec<String>, StateError> {
+        let Stored::Names(files) = self.run([StoreOp::List]).await? else { return Ok(Vec::new()) };
+        Ok(files.iter().filter_map(|file| self.fetched_in(file)).map(String::from).collect())
     }
 
     /// Should that fail, it is found at the next start.

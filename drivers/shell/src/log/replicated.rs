@@ -85,7 +85,7 @@ pub(super) struct Desk {
     name: String,
     /// Which snapshots this copy should hold; which it does, with their bytes, if that is news; and whether those are to stay.
     offers: Offers,
-    saved: Option<(Vec<Saved>, u64)>,
+    saved: Option<(Vec<Saved>, u64, Option<u64>)>,
     lends: bool,
     /// Whether the disk refuses snapshots, if that is news.
     refused: Option<bool>,
@@ -149,6 +149,11 @@ impl Desk {
         self.outbox.durable()
     }
 
+    /// How many records wait for their outcome. Those behind the last of a caller only ask for the latest.
+    fn unsettled(&self) -> u64 {
+        self.taken.saturating_sub(self.settled())
+    }
+
     /// The outcome of a receipt for no records, which waits for those behind the sequence `after`, up to `last`.
     pub(super) fn outcome_of_all(&self, after: u64, last: u64) -> Option<Result<u64, LogError>> {
         let is_unsure = self.unknown.iter().any(|it| it.start.max(after + 1) < it.end.min(last + 1));
@@ -209,6 +214,10 @@ fn cut(mut rest: Option<Run>, conditions: &mut Conditions) -> Vec<Submission> {
             |(count, last, name)| (count, Some(last), name),
         );
         let mut part = run.part(0, count, usize::MAX);
+        // Else a record that is appended would keep those in memory that are refused, and no limit would count them.
+        if count < run.len() || !all.is_empty() {
+            part = part.own();
+        }
         part.producer = name.map_or(part.producer, ProducerId);
         all.push(Submission { run: part, last, is_named: name.is_some() });
         rest = (count < run.len()).then(|| run.rest(count.into(), 0));
@@ -364,8 +373,9 @@ impl Group {
     }
 
     /// This is durable in the log's folder of each fold, and has so many bytes. Before that is said, the log removes nothing.
-    pub fn saved(&self, saved: Vec<Saved>, bytes: u64) {
-        self.tell(|desk| desk.saved = Some((saved, bytes)));
+    /// The records behind `spare` stay, as an earlier snapshot needs them.
+    pub fn saved(&self, saved: Vec<Saved>, bytes: u64, spare: Option<u64>) {
+        self.tell(|desk| desk.saved = Some((saved, bytes, spare)));
     }
 
     /// Whether the disk has just refused a snapshot that was fetched. Other members do not wait for a copy that cannot keep theirs.
@@ -442,14 +452,14 @@ impl Log {
     /// Opens this node's copy of a replicated log, and makes the folder if there is none. `Ok`: it is locked, and takes part as soon as
     /// the [`Group`] is told with whom. Dropping the future opens nothing.
     ///
-    /// If there are files already, `found` gets their number, the position of their last record and the [folds](Group::promised) that
+    /// If there are files already, `found` gets their number, the positions of their records and the [folds](Group::promised) that
     /// they name, and answers with the bytes of the snapshots beside them. The copy adds nothing to them before that is done, and is not opened if it fails.
     pub async fn open_replicated<F: Future<Output = Result<u64, LogError>>>(
         runtime: Arc<dyn Runtime>,
         planes: Arc<Planes<Builtin>>,
         folder: &Path,
         how: Replicating,
-        found: impl Fn(u64, u64, Vec<String>) -> F,
+        found: impl Fn(u64, Range<u64>, Vec<String>) -> F,
     ) -> Result<(Self, Group), LogError> {
         let name = folder.display().to_string();
         let mut storage = runtime
@@ -461,7 +471,7 @@ impl Log {
         copy = copy.at(how.site.clone(), how.timeouts).on_trial(how.is_on_trial);
         let number = loop {
             if let Some((number, end)) = copy.found() {
-                copy.found_snapshots(found(number, end, copy.promised()).await?);
+                copy.found_snapshots(found(number, copy.gone() + 1..end + 1, copy.promised()).await?);
             }
             while let Some((ticket, op)) = copy.poll_store() {
                 storage.submit(ticket, op);
@@ -525,6 +535,7 @@ impl Log {
             seat: None,
             wanted: BTreeSet::new(),
             linked: BTreeSet::new(),
+            barred: BTreeSet::new(),
             until: None,
             overdue: 0,
             asked: 0,
@@ -555,6 +566,8 @@ struct Task {
     seat: Option<u64>,
     wanted: BTreeSet<EntityId>,
     linked: BTreeSet<EntityId>,
+    /// Wanted nodes with which it cannot talk for lack of a right, once it has warned of that.
+    barred: BTreeSet<EntityId>,
     /// When a log that is being closed stops waiting for the others.
     until: Option<Instant>,
     /// What the desk had counted when it was last emptied.
@@ -593,7 +606,11 @@ impl Task {
                 continue;
             }
             match what {
-                Link::Up(_) => _ = self.linked.insert(node),
+                Link::Up(_) => {
+                    self.linked.insert(node);
+                    self.barred.remove(&node);
+                }
+                Link::Barred | Link::Refuses => self.warn_of_right(node, what == Link::Refuses),
                 Link::Down => _ = self.linked.remove(&node),
                 Link::Speaks(version) => {
                     tracing::warn!(log = %self.how.name, %node, version, "a node speaks another version of replication, and is not heard: update all members");
@@ -622,12 +639,20 @@ impl Task {
         }
         self.tell();
         // Their receipts say so, but nobody may look at those.
-        let unsure = lock(&self.shared.state)
-            .desk
-            .as_ref()
-            .map_or(0, |desk| desk.outbox.last() - desk.outbox.durable());
+        let unsure = lock(&self.shared.state).desk.as_ref().map_or(0, |desk| desk.unsettled());
         if unsure > 0 {
             tracing::warn!(log = %self.how.name, records = unsure, "a replicated log ends with records that are not confirmed");
+        }
+    }
+
+    /// Else the node would only seem to be away. A founder also tries peers that have nothing to do with the log.
+    fn warn_of_right(&mut self, node: EntityId, is_own: bool) {
+        let Status { members, awaited, .. } = self.copy.status();
+        let matters = is_own || awaited.contains(&node) || members.iter().any(|it| it.node == node);
+        self.barred.retain(|node| self.wanted.contains(node));
+        if matters && self.barred.insert(node) {
+            let (node, by) = if is_own { (self.how.me, node) } else { (node, self.how.me) };
+            tracing::warn!(log = %self.how.name, %node, %by, "a node is refused, as it may not `host` the name, and counts as away: ask `net why`");
         }
     }
 
@@ -705,7 +730,7 @@ impl Task {
         let Some(desk) = state.desk.as_deref_mut() else { return (false, true) };
         let (saved, refused, open) = (desk.saved.take(), desk.refused.take(), desk.open.take());
         self.asked = desk.asked;
-        let stays = mem::take(&mut desk.stays);
+        let (stays, is_settled) = (mem::take(&mut desk.stays), desk.unsettled() == 0);
         if desk.ready.is_empty() && self.copy.has_room() {
             desk.ready = desk.take().into();
         }
@@ -729,7 +754,10 @@ impl Task {
             self.copy.handle_shown(now, nodes);
         }
         // First: a recovery has to know of all snapshots.
-        saved.into_iter().for_each(|(saved, bytes)| self.copy.handle_saved(now, saved, bytes));
+        if let Some((saved, bytes, spare)) = saved {
+            self.copy.keep_for_spare(spare);
+            self.copy.handle_saved(now, saved, bytes);
+        }
         refused.into_iter().for_each(|is_refused| self.copy.handle_refused(now, is_refused));
         stalled.into_iter().for_each(|saved| self.copy.handle_stalled(now, saved));
         open.into_iter().for_each(|folds| self.copy.handle_open(now, folds));
@@ -743,7 +771,7 @@ impl Task {
         if is_closing {
             self.until.get_or_insert(now + LINGER);
         }
-        (took, is_closing && self.copy.is_settled())
+        (took, is_closing && (is_settled || self.copy.is_settled()))
     }
 
     /// Sends what is to be sent, and tells callers what happened; whether anything did.

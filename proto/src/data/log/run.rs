@@ -138,8 +138,9 @@ impl Run {
         self.part(self.count.saturating_sub(1), 1, usize::MAX).own()
     }
 
-    /// The same run in memory of its own.
-    pub(crate) fn own(&self) -> Self {
+    /// The same run in memory of its own. A [part](Self::part) keeps all of its whole there.
+    #[must_use]
+    pub fn own(&self) -> Self {
         let own = |bytes: &Bytes| Bytes::copy_from_slice(bytes);
         Self { name: own(&self.name), entries: own(&self.entries), ..*self }
     }

@@ -309,6 +309,11 @@ impl Disk {
         self.queued < QUEUED
     }
 
+    /// Whether more waits than this copy as a leader and the window of another one can have brought.
+    pub const fn is_swamped(&self) -> bool {
+        self.queued >= 3 * QUEUED
+    }
+
     /// Whether the records end before this position, whenever it crashes.
     pub fn ends_before(&self, position: u64) -> bool {
         self.reach.max(self.summary.end) < position

@@ -16,6 +16,8 @@ pub enum Voters {
     Any(usize),
     /// These nodes.
     These(Vec<EntityId>),
+    /// It is not new: this node founds no log, and helps nobody to.
+    Existing,
 }
 
 /// Which log a node has under a name. The numbers are those of logs.
@@ -118,6 +120,9 @@ impl Founding {
             self.stand = Stand::Pledged(log);
             return Some(Begin { log, voters: None });
         }
+        if self.voters == Voters::Existing {
+            return None;
+        }
         // Who was told the voters helps nobody to found a log with others.
         let is_by_number = matches!(self.voters, Voters::Any(_));
         let proposals = others.iter().filter_map(|(node, stand)| match stand {
@@ -159,6 +164,7 @@ impl Founding {
                 let is_new = if nodes.len() > 1 { shown.is_some() && !self.may_exist } else { is_new };
                 (is_new && nodes.iter().all(is_pledged)).then(|| nodes.clone())?
             }
+            Voters::Existing => return None,
             Voters::Any(count) => {
                 let all = [&self.me].into_iter().chain(others.keys());
                 let able = all.filter(|node| is_pledged(node) && !self.learners.contains(node));

@@ -9,6 +9,7 @@
 mod base;
 mod feed;
 mod jam;
+mod join;
 mod mend;
 mod pull;
 mod steer;
@@ -28,7 +29,7 @@ use thiserror::Error;
 use super::aside::Aside;
 use super::beside::Beside;
 use super::disk::{Disk, Unsound};
-use super::founding::{Begin, Founding, Stand, Voters};
+use super::founding::{Founding, Stand, Voters};
 use super::message::{Message, Wish};
 use super::plane::Link;
 use super::saved::Offers;
@@ -174,10 +175,15 @@ struct Other {
     /// Bytes of its snapshots, and what it was told of those here.
     bytes: u64,
     told_bytes: u64,
+    /// It has said that it lacks a snapshot, and was told the same.
+    lacks: bool,
+    told_lacks: bool,
     /// The folds that it has open.
     open: Vec<String>,
     /// The last answer to its records was an ACK.
     fits: bool,
+    /// The term in which this copy has dropped records from it, and not asked for them again.
+    dropped: Option<u64>,
     /// The last position that it has called committed as a leader, and trimmed when it was asked for such a one.
     committed: u64,
     trimmed: u64,
@@ -193,7 +199,7 @@ impl Other {
     /// It has another log from now on, so nothing counts that it has said of this one.
     fn part(&mut self) {
         (self.is_up, self.feed, self.room) = (false, Feed::default(), Room::Enough);
-        (self.committed, self.trimmed) = (0, 0);
+        (self.committed, self.trimmed, self.dropped) = (0, 0, None);
     }
 }
 
@@ -391,7 +397,7 @@ impl Replicated {
             }
             Link::Rtt(rtt) => self.measured(node, rtt),
             Link::Down => self.down(now, node),
-            Link::Speaks(_) => {}
+            Link::Speaks(_) | Link::Barred | Link::Refuses => {}
             Link::Silent | Link::Back => {
                 let Some(other) = self.others.get_mut(&node) else { return };
                 (other.is_silent, self.steering.placed) = (what == Link::Silent, None);
@@ -646,26 +652,6 @@ impl Replicated {
         self.random >> 2
     }
 
-    fn begin(&mut self, Begin { log, voters }: Begin, stand: Stand) -> Result<(), Failure> {
-        // Not the number of the files: they may be what is left of a copy that has promised something.
-        let copy = self.random.max(1);
-        let kept = match voters {
-            Some(_) if self.beside.had_commits => return Err(Failure::Lost),
-            Some(voters) => {
-                let mut kept =
-                    Kept::founder(copy, self.me, voters.into_iter().map(|node| (node, true)).collect());
-                kept.settled.1.policy.is_placed = matches!(self.opening, Opening::Join(Voters::Any(_)));
-                kept
-            }
-            None => Kept::new(copy),
-        };
-        let mut replica = Replica::open(log, self.me, kept, 0, 0).map_err(|_| Failure::Damaged)?;
-        (replica.is_changed, replica.nonce) = (true, self.nonce());
-        (self.disk.summary.log, self.disk.summary.owner) = (log, crate::hash::of(&self.me.0));
-        self.phase = Phase::Keeping(Box::new(replica), stand);
-        Ok(())
-    }
-
     // --- others
 
     fn raft(&mut self, now: Instant, input: In) {
@@ -702,6 +688,7 @@ impl Replicated {
             Message::Site(site) => other.standing.site = site,
             Message::Hangs(hangs) => other.standing.hangs = hangs,
             Message::Starved(is_starved) => other.standing.starves = is_starved,
+            Message::Lacks(lacks) => other.lacks = lacks,
             _ if !other.is_up => {}
             Message::Lineage(lineage) => other.lineage = lineage,
             Message::Distance(distance) => self.reported(from, distance),
@@ -894,7 +881,7 @@ impl Replicated {
         };
         let other = self.others.get(&leader);
         // This copy may have to begin behind records, and would not know whether these are among them.
-        if other.is_some_and(|other| other.is_silent || !other.fits) {
+        if self.base.is_some() || other.is_some_and(|other| other.is_silent || !other.fits) {
             return;
         }
         let (link, committed) = other.map_or((0, 0), |other| (other.link, other.committed));
@@ -933,19 +920,7 @@ impl Replicated {
                 moved = true;
                 self.beside(event)?;
             }
-            self.before_founding(now);
-            if let Phase::Blank(founding) = &mut self.phase {
-                // Who has said nothing yet may keep the log.
-                let stand = |other: &Other| other.stand.unwrap_or(Stand::Blank);
-                let others = self.others.iter().map(|(node, other)| (*node, stand(other))).collect();
-                if let Some(begin) = founding.step(&others, self.shown.as_ref()) {
-                    let stand = founding.stand;
-                    self.begin(begin, stand)?;
-                    moved = true;
-                } else if founding.gives_up(now, self.shown.is_some()) {
-                    return Err(Failure::Lost);
-                }
-            }
+            moved |= self.join(now)?;
             if let (true, Phase::Keeping(replica, _)) = (moved, &mut self.phase) {
                 replica.settle(now, &mut self.out);
             }
@@ -954,6 +929,7 @@ impl Replicated {
             self.apply();
             moved |= self.compare_lineages(now) | self.trim(now) | self.mend(now);
             self.pull_in_jam(now);
+            self.ask_for_dropped();
             self.forward();
             self.lead(now);
             self.steer(now);

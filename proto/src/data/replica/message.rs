@@ -31,6 +31,7 @@ const PREFER: u8 = 22;
 const HANGS: u8 = 23;
 const LINEAGE: u8 = 24;
 const STARVED: u8 = 25;
+const LACKS: u8 = 26;
 
 /// What somebody wants of the leader. It is done if it can be now; who asks sees whether it was.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,6 +61,8 @@ pub enum Message {
     Hangs(bool),
     /// From a leader: whether it cannot read the record that the receiver needs next, whenever that changes.
     Starved(bool),
+    /// Whether the sender needs a snapshot of another member for records that it does not have, whenever that changes.
+    Lacks(bool),
     /// Who has written the sender's committed records: before its first frame, and whenever that changes.
     Lineage(Lineage),
     /// To the leader of this term: append this.
@@ -99,6 +102,7 @@ impl Wire for Message {
             DISTANCE => Self::Distance(Some(Duration::from_micros(r.u32("distance")?.into()))),
             HANGS => Self::Hangs(flag(r)?),
             STARVED => Self::Starved(flag(r)?),
+            LACKS => Self::Lacks(flag(r)?),
             LINEAGE => Self::Lineage(Lineage::read(r)?),
             PREFER if r.is_empty() => Self::Wish(Wish::Prefer(None)),
             PREFER => Self::Wish(Wish::Prefer(Some(EntityId(r.array("node")?)))),
@@ -163,6 +167,7 @@ impl Wire for Message {
             }
             Self::Hangs(hangs) => w.put(&[HANGS, u8::from(*hangs)]),
             Self::Starved(is_starved) => w.put(&[STARVED, u8::from(*is_starved)]),
+            Self::Lacks(lacks) => w.put(&[LACKS, u8::from(*lacks)]),
             Self::Lineage(lineage) => w.u8(LINEAGE).and_then(|()| lineage.write(w)),
             Self::Wish(Wish::Prefer(node)) => {
                 w.u8(PREFER)?;
@@ -210,7 +215,7 @@ impl Message {
 
 /// The messages by which a log finds its voters and its leader, for the same use as [`message_samples`].
 #[doc(hidden)]
-pub fn steering_samples() -> [(&'static str, Message); 8] {
+pub fn steering_samples() -> [(&'static str, Message); 9] {
     let reigns = [Reign { begins: Place { term: 5, position: 7 }, nonce: 0x33 }].into();
     [
         ("SITE", Message::Site(Site { is_learner: false, is_near: true, zone: "@eu/1".into() })),
@@ -221,6 +226,7 @@ pub fn steering_samples() -> [(&'static str, Message); 8] {
         ("HANGS", Message::Hangs(true)),
         ("LINEAGE", Message::Lineage(Lineage { log: 0xa7, through: 9, reigns, disputed: None })),
         ("STARVED", Message::Starved(true)),
+        ("LACKS", Message::Lacks(true)),
     ]
 }
 

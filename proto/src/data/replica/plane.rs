@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use super::message::MAX_MESSAGE;
 use crate::authority::{Pass, Right};
 use crate::identity::EntityId;
-use crate::lane::{Effects, In, Lane, LaneSpec, Plane, Refusal, Silence};
+use crate::lane::{Effects, Ended, In, Lane, LaneSpec, Plane, Refusal, Silence};
 use crate::session::Peer;
 use crate::stream::{Allowance, Mode};
 use crate::time::{Duration, Instant, Reason};
@@ -102,6 +102,10 @@ pub enum Link {
     Came(Bytes),
     /// They cannot talk, as its program speaks this other version. Told once for each association.
     Speaks(u8),
+    /// They cannot talk, as it may not host the name. Told at each attempt of this node,
+    Barred,
+    /// and so is that it says the same of this one.
+    Refuses,
 }
 
 /// What the plane tells a log.
@@ -391,6 +395,10 @@ impl ReplicaPlane {
         }
         if !line.pass.as_ref().is_some_and(|pass| fx.holds(pass)) {
             let Ok(pass) = fx.may(&key.0, Right::Host, &seat.name) else {
+                // Not for its own attempts, which it can make as often as it likes.
+                if line.lane.is_none() {
+                    self.tell(key, Link::Barred);
+                }
                 return self.cut(key, Some(NO_RIGHT));
             };
             line.pass = Some(pass);
@@ -482,8 +490,12 @@ impl Plane for ReplicaPlane {
                     self.came(key, piece);
                 }
             }
-            In::Closed(lane, _) => {
+            In::Closed(lane, how) => {
                 if let Some(key) = self.lanes.get(&lane).copied() {
+                    if how == Ended::ByPeer(NO_RIGHT) && self.lines.get(&key).is_some_and(|line| line.is_own)
+                    {
+                        self.tell(key, Link::Refuses);
+                    }
                     self.cut(key, None);
                 } else if let Some(node) = self.silence.closed(lane) {
                     self.changed.insert(node);
@@ -613,7 +625,7 @@ mod tests {
     use super::*;
     use crate::authority::No;
     use crate::identity::Incarnation;
-    use crate::lane::{Ended, Job, forge};
+    use crate::lane::{Job, forge};
     use crate::storage::{StoreOp, Ticket};
 
     /// A node at which a grant expires: [`Effects::rights`] stays the same.

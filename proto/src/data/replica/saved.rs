@@ -5,6 +5,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::RangeInclusive;
 
 use crate::exchange::BlobId;
 use crate::identity::EntityId;
@@ -62,6 +63,11 @@ impl Saved {
         if let Form::Blob { .. } = self.form { self.through } else { 0 }
     }
 
+    /// Whether a fold of which this is held needs the record at that position.
+    pub fn needs(&self, position: u64) -> bool {
+        self.form != Form::Forgotten && self.covers() < position
+    }
+
     /// The rank of the snapshot; 0 if it is none.
     pub const fn rank(&self) -> u8 {
         if let Form::Blob { version, .. } = self.form { version } else { 0 }
@@ -112,9 +118,8 @@ struct Compared {
     older: Vec<(EntityId, Saved)>,
     /// and what is of a newer one.
     newer: Vec<Saved>,
-    /// Whether any copy has a snapshot, and the copies that have none of some fold which has one; `None` is this copy.
-    has_any: bool,
-    lacking: Vec<Option<EntityId>>,
+    /// The positions for which a snapshot of another member, also of one that is away, stands in, and that of this copy does not.
+    uncovered: Vec<RangeInclusive<u64>>,
     /// The voters for which it has [counted](Snapshots::count), and the last [bound](Snapshots::bound) with its voters.
     counted: Option<Vec<EntityId>>,
     bound: Option<(Vec<EntityId>, u64)>,
@@ -163,6 +168,7 @@ impl Snapshots {
     /// What these nodes have said is of another log.
     pub fn forget(&mut self, is_stranger: impl Fn(&EntityId) -> bool) {
         self.heard.retain(|node, _| !is_stranger(node));
+        self.away.retain(|node, _| !is_stranger(node));
         self.compare();
     }
 
@@ -176,8 +182,8 @@ impl Snapshots {
 
     fn compare(&mut self) {
         self.compared = Compared::default();
-        self.find_lacking();
-        let (Some(own), Compared { better, older, newer, .. }) = (&self.own, &mut self.compared) else {
+        let (Some(own), Compared { better, older, newer, uncovered, .. }) = (&self.own, &mut self.compared)
+        else {
             return;
         };
         let own: BTreeMap<&String, &Saved> = own.iter().map(|saved| (&saved.name, saved)).collect();
@@ -190,32 +196,22 @@ impl Snapshots {
             }
         }
         let all = self.heard.values().chain(self.away.values()).flatten();
+        uncovered.extend(all.clone().filter_map(|saved| match own.get(&saved.name) {
+            Some(own) => (own.through < saved.covers()).then(|| own.covers() + 1..=saved.covers()),
+            None => (own.len() < MAX_FOLDS).then(|| 1..=saved.covers()),
+        }));
         newer.extend(all.filter(|it| own.get(&it.name).is_some_and(|own| own.rank() < it.rank())).cloned());
     }
 
-    fn find_lacking(&mut self) {
-        let others = self.heard.iter().map(|(node, list)| (Some(*node), list));
-        let lists = others.chain(self.own.iter().map(|list| (None, list)));
-        let mut best: BTreeMap<&String, &Saved> = BTreeMap::new();
-        for saved in lists.clone().flat_map(|(_, list)| list) {
-            best.entry(&saved.name).and_modify(|best| *best = saved.max(*best)).or_insert(saved);
-        }
-        best.retain(|_, saved| saved.covers() > 0);
-        self.compared.has_any = !best.is_empty();
-        for (node, list) in lists {
-            let named = list.iter().filter(|saved| best.contains_key(&saved.name));
-            // A copy that knows as many folds as it may takes no others.
-            let due = if list.len() < MAX_FOLDS { best.len() } else { named.clone().count() };
-            if named.filter(|saved| saved.covers() > 0).count() < due {
-                self.compared.lacking.push(node);
-            }
-        }
+    /// Whether this copy needs the snapshot of another member to do without the records up to `gone`.
+    pub fn lacks(&self, gone: u64) -> bool {
+        self.compared.uncovered.iter().any(|positions| positions.contains(&gone))
     }
 
-    /// Whether a node may have no snapshot of a fold of which another one has one.
-    pub fn may_lack(&self, me: EntityId, node: EntityId) -> bool {
-        let has_said = if node == me { self.own.is_some() } else { self.has_heard(&node) };
-        self.compared.has_any && (!has_said || self.compared.lacking.contains(&(node != me).then_some(node)))
+    /// Whether any copy is known to have a snapshot.
+    pub fn has_any(&self) -> bool {
+        let all = self.own.iter().chain(self.heard.values()).chain(self.away.values());
+        all.flatten().any(|saved| saved.covers() > 0)
     }
 
     /// What others hold that replaces what this copy does.

@@ -73,8 +73,8 @@ pub struct Status {
     pub is_outnumbered: bool,
     /// The folds for which a majority of the voters keeps records, as far as this node has seen since it opened the log.
     pub folds: Vec<String>,
-    /// The members that have no snapshot of a fold of which another one has one, or have not said yet what they have; among this one and
-    /// those that it can talk to. They fetch it. Until then that state may be lost with the others, though they have all records that are left.
+    /// The members that need a snapshot for records which they do not have, and have heard of one that another member holds; or have not said
+    /// yet what they hold. Among this one and those that it can talk to. Until they have fetched it, that state may be lost with the others.
     pub without_snapshot: Vec<EntityId>,
 }
 

@@ -12,6 +12,7 @@ mod edges;
 mod events;
 mod founding;
 mod outdated;
+mod remains;
 mod returns;
 mod room;
 mod stalls;
@@ -98,6 +99,10 @@ const ALL: &[(&str, Drill)] = &[
     ("a member loses its right while its lanes are open", outdated::right),
     ("the answer to a batch of events is lost with its member", outdated::batch),
     ("a member asks for the latest while its own record waits for its disk", outdated::record),
+    ("a copy with a damaged snapshot is to be recovered", remains::damaged),
+    ("a copy is to be recovered that has fetched one of two snapshots", remains::halfway),
+    ("a state was forgotten behind the end of a recovered copy", remains::forgotten),
+    ("new nodes come while all copies are shut down", remains::out_of_sight),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";

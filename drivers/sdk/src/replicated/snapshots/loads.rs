@@ -73,6 +73,7 @@ impl Keeper {
                     Err(why) => (result, waits) = (Err(why), true),
                 }
             }
+            waits |= self.spares.iter().any(|spare| spare.name == name && self.is_all_that_is_left(spare));
             // A fold that waits for a snapshot makes none.
             if self.remaking.remove(&name).is_some() || had != self.held(&name).cloned() {
                 self.say();

@@ -5,10 +5,11 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use super::{OWN, Other, Phase, Replicated};
+use crate::identity::EntityId;
 use crate::log::{Cursor, MAX_RUN, Page, Part, Run};
 use crate::replica::disk::{RUNS, Runs, in_memory};
 use crate::replica::message::MAX_RUNS;
-use crate::replica::{Hole, In};
+use crate::replica::{Frame, Hole, In, Say};
 use crate::time::Instant;
 
 /// The [`weight`] of the batches that are under way to a follower. What comes meanwhile goes with the next one.
@@ -96,6 +97,36 @@ impl Replicated {
             self.raft(now, In::Read { to, term, from, runs });
         }
         has_any
+    }
+
+    /// Each new leader or link begins with a whole window, whatever still waits for the follower's disk. So one that is swamped drops
+    /// further records, and does not answer the batches behind them: the leader would only send them again.
+    pub(super) fn shed(&mut self, now: Instant, leader: EntityId, mut frame: Frame) -> Option<Frame> {
+        if let (Phase::Keeping(replica, _), Say::Batch { before, runs, .. }) =
+            (&mut self.phase, &mut frame.say)
+            && let Some(other) = self.others.get_mut(&leader)
+            && frame.term == replica.term()
+        {
+            if other.dropped == Some(frame.term) && !replica.has(*before) {
+                replica.heed(now, leader, frame.term, &mut self.out);
+                return None;
+            }
+            if self.disk.is_swamped() && *before == replica.last() && !runs.is_empty() {
+                runs.clear();
+                other.dropped = Some(frame.term);
+            }
+        }
+        Some(frame)
+    }
+
+    /// Has the leader go on behind the records of this copy, once its disk has written most of them.
+    pub(super) fn ask_for_dropped(&mut self) {
+        let Phase::Keeping(replica, _) = &self.phase else { return };
+        for (node, other) in &mut self.others {
+            if other.dropped.take_if(|_| self.disk.has_room()) == Some(replica.term()) {
+                replica.say(*node, Say::Fork { ends: replica.kept.outline.ends() }, &mut self.out);
+            }
+        }
     }
 
     /// A page for a follower.

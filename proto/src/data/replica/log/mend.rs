@@ -435,6 +435,7 @@ impl Replicated {
             other.has_diverged = true;
             return self.part(now, from);
         }
+        let Some(frame) = self.shed(now, from, frame) else { return };
         let Some(frame) = self.put_off(now, from, frame) else { return };
         let end =
             if let Say::Fork { ends } = &frame.say { ends.last().map(|end| end.position) } else { None };

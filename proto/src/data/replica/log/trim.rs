@@ -40,6 +40,8 @@ pub(super) struct Trimming {
     misses: Misses,
     /// While one of those has missed too many: the last position that was applied, and when the log rests if no other follows.
     rests: Option<(u64, Instant)>,
+    /// Where the oldest snapshot ends that stays beside a newer one.
+    spare: Option<u64>,
     /// The disk has just refused a snapshot that was fetched.
     is_refused: bool,
     /// Snapshots that are offered, but did not come.
@@ -107,6 +109,12 @@ impl Replicated {
     /// The snapshots in its folder have so many bytes. It keeps room for the next ones before it is [told](Self::handle_saved) which they are.
     pub const fn found_snapshots(&mut self, bytes: u64) {
         self.trimming.bytes = bytes;
+    }
+
+    /// An earlier snapshot stays beside one that is ahead of the records, and needs those behind this position. It counts from the next
+    /// [`Self::handle_saved`] on.
+    pub const fn keep_for_spare(&mut self, position: Option<u64>) {
+        self.trimming.spare = position;
     }
 
     /// This is durable here of each fold, in the place of what was before; [`Told::Offers`] says what should be. Until it is told for the
@@ -218,8 +226,15 @@ impl Replicated {
 
     /// See [`Status::without_snapshot`](crate::replica::Status::without_snapshot).
     pub(super) fn without_snapshot(&self) -> Vec<EntityId> {
-        let others = self.others.iter().filter(|(_, other)| other.is_up).map(|(node, _)| *node);
-        others.chain([self.me]).filter(|node| self.trimming.snapshots.may_lack(self.me, *node)).collect()
+        let snapshots = &self.trimming.snapshots;
+        let others = self.others.iter().filter(|(_, other)| other.is_up);
+        let others = others.map(|(node, other)| (*node, snapshots.has_heard(node).then_some(other.lacks)));
+        let all = others.chain([(self.me, snapshots.own().map(|_| self.lacks_snapshot()))]);
+        all.filter(|(_, lacks)| lacks.unwrap_or_else(|| snapshots.has_any())).map(|(node, _)| node).collect()
+    }
+
+    fn lacks_snapshot(&self) -> bool {
+        [self.gone(), self.mending.lost].into_iter().any(|position| self.trimming.snapshots.lacks(position))
     }
 
     /// Does what follows from the state that it is in. Whether the replica was told something.
@@ -232,7 +247,7 @@ impl Replicated {
         let holders = self.holders(now, replica, &voters);
         let bound = if may_trim { self.trimming.snapshots.bound(self.me, &holders) } else { 0 };
         // After a crash the copy reads all records again of which its disk does not say that they are committed.
-        let unneeded = bound.max(self.disk.summary.gone);
+        let unneeded = bound.min(self.trimming.spare.unwrap_or(u64::MAX)).max(self.disk.summary.gone);
         self.trimming.snapshots.count(self.me, &voters);
         self.trimming.snapshots.keep_away(|node| replica.members().list.iter().any(|it| it.node == *node));
         let lent = self.lend(now);
@@ -356,6 +371,15 @@ impl Replicated {
     fn say_what_it_holds(&mut self) {
         let Trimming { snapshots, room, said, open, .. } = &self.trimming;
         let Some(own) = snapshots.own() else { return };
+        let (lacks, gone) = (self.lacks_snapshot(), self.gone());
+        for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up) {
+            // Who has not said what it holds may have the snapshot.
+            let lacks = lacks || !snapshots.has_heard(node) && own.iter().any(|saved| saved.needs(gone));
+            if core::mem::replace(&mut other.told_lacks, lacks) != lacks {
+                let message = Message::Lacks(lacks).bytes().into();
+                self.told.push_back(Told::Send { to: *node, link: other.link, message });
+            }
+        }
         for (node, other) in self.others.iter_mut().filter(|(_, other)| other.is_up && other.said != *said) {
             other.said = *said;
             if core::mem::replace(&mut other.told_bytes, self.trimming.bytes) != self.trimming.bytes {

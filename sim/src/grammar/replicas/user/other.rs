@@ -13,7 +13,7 @@ impl User {
         let opening = match asked() {
             Some(Voters::Any(count)) => mesh.log(OTHER).replicas(count),
             Some(Voters::These(nodes)) => mesh.log(OTHER).voters(nodes),
-            None => return,
+            Some(Voters::Existing) | None => return,
         };
         let log = match opening.open().await {
             Ok(log) => log,

@@ -123,6 +123,11 @@ impl Image {
         format!("events-{:032x}", u128::from_be_bytes(hash))
     }
 
+    /// Whether a fold of a log is called as [those](Self::fold) are.
+    pub fn is_fold(fold: &str) -> bool {
+        fold.strip_prefix("events-").is_some_and(|hash| hash.len() == 32)
+    }
+
     /// About how many bytes it takes.
     pub fn bytes(&self) -> u64 {
         self.events.bytes()

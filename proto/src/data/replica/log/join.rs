@@ -1,0 +1,44 @@
+//! How a node without records comes by a copy: of a log that it founds, or of one that others keep.
+
+use alloc::boxed::Box;
+
+use super::{Failure, Opening, Other, Phase, Replicated};
+use crate::replica::founding::{Begin, Stand, Voters};
+use crate::replica::{Kept, Replica};
+use crate::time::Instant;
+
+impl Replicated {
+    /// Takes the next step. Whether a copy has begun.
+    pub(super) fn join(&mut self, now: Instant) -> Result<bool, Failure> {
+        self.before_founding(now);
+        let Phase::Blank(founding) = &mut self.phase else { return Ok(false) };
+        // Who has said nothing yet may keep the log.
+        let stand = |other: &Other| other.stand.unwrap_or(Stand::Blank);
+        let others = self.others.iter().map(|(node, other)| (*node, stand(other))).collect();
+        if let Some(begin) = founding.step(&others, self.shown.as_ref()) {
+            let stand = founding.stand;
+            return self.begin(begin, stand).map(|()| true);
+        }
+        if founding.gives_up(now, self.shown.is_some()) { Err(Failure::Lost) } else { Ok(false) }
+    }
+
+    fn begin(&mut self, Begin { log, voters }: Begin, stand: Stand) -> Result<(), Failure> {
+        // Not the number of the files: they may be what is left of a copy that has promised something.
+        let copy = self.random.max(1);
+        let kept = match voters {
+            Some(_) if self.beside.had_commits => return Err(Failure::Lost),
+            Some(voters) => {
+                let mut kept =
+                    Kept::founder(copy, self.me, voters.into_iter().map(|node| (node, true)).collect());
+                kept.settled.1.policy.is_placed = matches!(self.opening, Opening::Join(Voters::Any(_)));
+                kept
+            }
+            None => Kept::new(copy),
+        };
+        let mut replica = Replica::open(log, self.me, kept, 0, 0).map_err(|_| Failure::Damaged)?;
+        (replica.is_changed, replica.nonce) = (true, self.nonce());
+        (self.disk.summary.log, self.disk.summary.owner) = (log, crate::hash::of(&self.me.0));
+        self.phase = Phase::Keeping(Box::new(replica), stand);
+        Ok(())
+    }
+}

@@ -1,0 +1,116 @@
+//! A log has lost its majority, and what is left of it is not in good order.
+
+use net_sdk::fold::Fold;
+
+use super::crew::{Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SNAPSHOTS, VOTERS, WATCH};
+use super::tally::{APART, Kind, LENIENT, OLD, Tally};
+use crate::grammar::work::ms;
+use crate::plan::DiskFault;
+
+/// A recovery of a copy that is closed, or is opened first. The file that its refusal names first.
+fn refusal(crew: &mut Crew, node: u32, is_open: bool) -> Outcome<String> {
+    let rule = "refused: a recovery that would cost a state";
+    let why = if is_open {
+        let (_calls, remote) = (crew.begin_to_open(&[node], &|log| log)?, crew.remote(node)?);
+        crew.world.run_for(WATCH)?;
+        crew.on(DESK, rule, async move { remote.recover().await.err().map(|it| it.to_string()) })?
+    } else {
+        let call = crew.builder(node)?.recover();
+        crew.on(node, rule, async { call.await.err().map(|it| it.to_string()) })?
+    };
+    crew.kills(node);
+    let (why, files) = (why.unwrap_or_default(), crew.files(node, SNAPSHOTS, ""));
+    let file = why.split('`').find(|word| files.iter().any(|file| file == word));
+    crew.holds(&format!("{rule} names one of {files:?} in \"{why}\""), file.is_some())?;
+    Ok(file.unwrap_or_default().into())
+}
+
+/// Only the copy is recovered on which the state was computed, or one whose operator does without it.
+pub(super) fn damaged(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    crew.trim(&VOTERS)?;
+    for node in VOTERS {
+        crew.closes(node)?;
+        crew.files(node, SNAPSHOTS, "").iter().for_each(|it| crew.folder(node, SNAPSHOTS).put(it, b"rot"));
+    }
+    let is_open = crew.case([false, true]);
+    let file = refusal(crew, 2, is_open)?;
+    crew.removes(2, SNAPSHOTS, &file);
+    crew.recovers(2)?;
+    crew.compute(&[2], LENIENT)?;
+    crew.kills(2);
+    crew.recovers(1)?;
+    crew.compute(&[1], OLD)?;
+    crew.agree(&[1], &[])
+}
+
+/// Without the new one it has both states, as they were when it left.
+pub(super) fn halfway(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[1], OLD)?;
+    crew.compute(&[2], APART)?;
+    crew.trim(&VOTERS)?;
+    crew.latest(3)?;
+    crew.closes(3)?;
+    let (had, files) = (crew.records.clone(), crew.files(3, SNAPSHOTS, ""));
+    (0..8).try_for_each(|_| crew.appends(1, Kind::Heavy, 0).map(drop))?;
+    crew.trim(&[1, 2])?;
+    crew.folder(3, SNAPSHOTS).worsen(0, &DiskFault::Slow(ms(100)));
+    let (_calls, end) = (crew.begin_to_open(&[3], &|log| log)?, crew.world.now() + PATIENCE);
+    while !crew.files(3, SNAPSHOTS, "").iter().any(|it| it.contains('-') && !files.contains(it)) {
+        crew.holds("healed: a snapshot comes", crew.world.now() < end)?;
+        crew.world.run_for(ms(20))?;
+    }
+    VOTERS.into_iter().for_each(|node| crew.kills(node));
+    crew.folder(3, SNAPSHOTS).mend(0);
+    let is_open = crew.case([false, true]);
+    let file = refusal(crew, 3, is_open)?;
+    crew.removes(3, SNAPSHOTS, &file);
+    crew.recovers(3)?;
+    crew.records = had;
+    crew.compute(&[3], OLD)?;
+    crew.agree(&[3], &[])?;
+    crew.install(&[3], APART)?;
+    crew.account(3).map(drop)
+}
+
+/// It is used again, and the log is trimmed long before it has come so far.
+pub(super) fn forgotten(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.compute(&[2], OLD)?;
+    crew.rests(2)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.copies(RECORDS, 1, DESK);
+    let log = crew.log(1);
+    crew.does(1, "available: records are confirmed", async move {
+        log.append_all(&[""; 500])?.await.map(|_| log.forget_fold(Tally::<OLD>::NAME))
+    })?;
+    crew.world.run_for(WATCH)?;
+    VOTERS.into_iter().for_each(|node| crew.kills(node));
+    crew.copies(RECORDS, DESK, 1);
+    crew.recovers(1)?;
+    crew.compute(&[1], OLD)?;
+    crew.trim(&[1])?;
+    crew.agree(&[1], &[])
+}
+
+/// They were told that it exists, and so wait for it.
+pub(super) fn out_of_sight(crew: &mut Crew) -> Outcome {
+    crew.open_as(&[1], &|log| log.replicas(1))?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.closes(1)?;
+    let mesh = crew.mesh(1)?;
+    crew.on(1, "error: a node shuts down", async move { _ = mesh.shutdown().await })?;
+    crew.kills(1);
+    crew.world.run_for(WATCH)?;
+    let (are_named, ids) = (crew.case([false, true]), [crew.id(2), crew.id(3)]);
+    let calls = crew.begin_to_open(&[2, 3], &|log| {
+        if are_named { log.existing().voters(ids) } else { log.existing().replicas(2) }
+    })?;
+    crew.wait("one: no empty log takes the place of one that exists", PATIENCE, &calls)?;
+    crew.open_as(&[1], &|log| log.existing())?;
+    crew.have_opened(&[2, 3], &calls)?;
+    crew.latest(3)?;
+    crew.has_all(3)
+}
