@@ -8,7 +8,7 @@ use std::time::Duration;
 use net_proto::storage::StoreOp;
 use net_sdk::db::NetDb;
 use net_sdk::fold::{Fold, FoldError};
-use net_sdk::log::{LogError, Stall};
+use net_sdk::log::{Entry, LogError, Stall, Start};
 use net_sdk::{Guard, Net, Right, rt};
 use net_sim::plan::DiskFault;
 
@@ -384,4 +384,56 @@ fn a_latest_that_was_given_up_does_not_hold_up_closing() {
         });
     });
     assert!(lines.is_empty(), "{lines:?}");
+}
+
+#[test]
+fn a_remote_reader_gets_past_more_hidden_records_than_one_call_can_read() {
+    let mut all = Machines::new(&[""; 2]);
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    let log = all.log(0);
+    let first = all.on(0, async move {
+        // The files stay for this state, and are small: so it takes many reads.
+        log.fold::<Tally<false>>().await.unwrap().close().await;
+        let first = log.append("first").unwrap().await.unwrap();
+        for _ in 0..2_000 {
+            log.latest().await.unwrap();
+        }
+        log.append("second").unwrap().await.unwrap();
+        log.close().await;
+        first
+    });
+    all.open([0], |log| log.keep(KEEP));
+    all.log(0);
+    all.run_for(secs(3));
+    all.world.disk(0, LOG).worsen(0, &DiskFault::Slow(secs(2)));
+    let mesh = all.node(1);
+    let calls = all.on(1, async move {
+        let (log, mut calls) = (mesh.connect(id(0)).await.unwrap().log("orders"), 1);
+        while calls < 10 && log.read(first + 1).await.unwrap().is_empty() {
+            calls += 1;
+        }
+        calls
+    });
+    assert!((2..10).contains(&calls), "{calls}");
+}
+
+#[test]
+fn a_reader_that_has_waited_at_the_end_hears_of_what_is_trimmed_later() {
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    let log = all.log(0);
+    all.on(0, async move {
+        for _ in 0..80 {
+            log.latest().await.unwrap();
+        }
+        // The second one begins behind those.
+        rt::timeout(100 * MS, log.tail(Start::Oldest).next()).await.unwrap_err();
+        let mut tail = log.tail(Start::Oldest);
+        rt::timeout(100 * MS, tail.next()).await.unwrap_err();
+        for _ in 0..70 {
+            log.append(vec![7; 80 << 10]).unwrap().await.unwrap();
+        }
+        rt::sleep(secs(3)).await;
+        assert!(matches!(tail.next().await, Ok(Entry::Lost { .. })));
+    });
 }

@@ -6,6 +6,7 @@ mod replicated;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::future::{Future, poll_fn};
+use std::ops::Range;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -33,6 +34,10 @@ pub use replicated::{Group, Replicating};
 const NAME: &str = "net log";
 /// Bytes of durable records that a log on disk keeps in memory for readers.
 const RECENT: usize = 4 << 20;
+/// So many stretches without a record for readers are remembered,
+const STRETCHES: usize = 16;
+/// of at least so many positions.
+const STRETCH: u64 = 64;
 /// How long a full disk is left alone before the next attempt.
 const RETRY: Duration = Duration::from_millis(500);
 /// A log that nobody wrote to for so long is sealed.
@@ -199,6 +204,9 @@ struct State {
     /// Marks that the files do not have yet, by key; in memory all that there are.
     marks: BTreeMap<Vec<u8>, Vec<u8>>,
     readers: u64,
+    /// Positions that readers have passed before they left, and that have no record for them; the newest last. Who asks again goes on
+    /// behind those, so a stretch is read once, however long it is and however soon each reader gives up.
+    hidden: VecDeque<Range<u64>>,
     error: Option<LogError>,
     is_full: bool,
     is_closing: bool,
@@ -219,6 +227,7 @@ impl State {
             left: Vec::new(),
             marks: BTreeMap::new(),
             readers: 0,
+            hidden: VecDeque::new(),
             error: None,
             is_full: false,
             is_closing: false,
@@ -468,16 +477,20 @@ impl Log {
     /// A reader that begins with the record at this position; with the oldest for `None`.
     pub fn read(&self, from: Option<u64>) -> Reader {
         let shared = self.0.shared.clone();
-        let number = {
+        let first = from.unwrap_or(1).max(1);
+        let (number, passed) = {
             let mut state = lock(&shared.state);
             state.readers += 1;
-            state.readers
+            (
+                state.readers,
+                state.hidden.iter().rfind(|it| it.contains(&first)).cloned().unwrap_or(first..first),
+            )
         };
-        let cursor = Cursor::new(from.unwrap_or(1).max(1));
         Reader {
             shared,
             number,
-            cursor,
+            cursor: Cursor::new(passed.end),
+            hidden_from: passed.start,
             ready: VecDeque::new(),
             is_asking: false,
             skips: from.is_none(),
@@ -565,6 +578,8 @@ pub struct Reader {
     shared: Arc<Shared>,
     number: u64,
     cursor: Cursor,
+    /// From this position up to what is ready, or else to the cursor, there is nothing for readers.
+    hidden_from: u64,
     ready: VecDeque<Part>,
     /// The disk was asked.
     is_asking: bool,
@@ -587,6 +602,11 @@ impl Reader {
             if let Some(part) = self.ready.pop_front() {
                 let expired = matches!(part, Part::Lost { why: Gone::Expired, .. });
                 let is_hidden = matches!(&part, Part::Records { run, .. } if run.is_hidden());
+                match &part {
+                    Part::Records { .. } if is_hidden => {}
+                    Part::Records { first, run } => self.hidden_from = first + u64::from(run.len()),
+                    Part::Lost { positions, .. } => self.hidden_from = positions.end,
+                }
                 if std::mem::take(&mut self.skips) && expired || is_hidden {
                     continue;
                 }
@@ -634,6 +654,7 @@ impl Reader {
                     self.shared.bell.ring();
                 }
                 Seen::End => {
+                    self.skips = false;
                     if let Some(error) = state.end() {
                         return Poll::Ready(Err(error));
                     }
@@ -652,6 +673,14 @@ impl Drop for Reader {
         if let Some(None) = state.pages.remove(&self.number) {
             state.asked.retain(|(reader, _)| *reader != self.number);
             state.left.push(self.number);
+        }
+        let passed = self.hidden_from..self.cursor.at;
+        if self.ready.is_empty() && passed.end.saturating_sub(passed.start) >= STRETCH {
+            state.hidden.retain(|it| it.start < passed.start || it.end > passed.end);
+            state.hidden.push_back(passed);
+            if state.hidden.len() > STRETCHES {
+                state.hidden.pop_front();
+            }
         }
     }
 }
