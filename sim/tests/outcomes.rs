@@ -437,3 +437,16 @@ fn a_reader_that_has_waited_at_the_end_hears_of_what_is_trimmed_later() {
         assert!(matches!(tail.next().await, Ok(Entry::Lost { .. })));
     });
 }
+
+#[test]
+fn a_node_starts_though_the_folder_of_a_log_hangs() {
+    let mut all = three(KEEP);
+    all.append(2);
+    all.crash(2);
+    let disk = all.world.disk(2, LOG);
+    disk.stall();
+    all.start(2);
+    disk.go_on();
+    all.open([2], |log| log);
+    all.append(2);
+}

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use net_proto::identity::EntityId;
 use net_proto::log::Inspector;
@@ -11,11 +12,14 @@ use net_proto::mesh::index::Number;
 use net_proto::storage::StoreOp;
 use net_shell::storage::state::Files;
 
-use crate::Mesh;
+use super::pause;
 use crate::offers::CLOSED;
+use crate::{Mesh, rt};
 
 /// Where a node's directory has its copies.
 const FOLDER: &str = "net-logs";
+/// So long a folder has to say what is in it. One may lie on a disk of its own, which must not keep the node from starting.
+const LISTING: Duration = Duration::from_secs(10);
 
 /// The folder of a copy in this directory. Every file system keeps its name apart from all others.
 pub(super) fn folder_of(dir: &Path, name: &str) -> PathBuf {
@@ -55,7 +59,10 @@ fn names(mesh: &Mesh, dir: &Path) -> Option<Vec<String>> {
 /// Whether a folder has files of a log, or may have. One in which a node has only waited for the others has none.
 async fn has_records(mesh: &Mesh, folder: &Path) -> bool {
     let Ok(mut storage) = mesh.inner.runtime.storage(folder) else { return true };
-    let Ok(names) = Files::new(&mut *storage).run(FOLDER, StoreOp::List).await else { return true };
+    let mut files = Files::new(&mut *storage);
+    let Ok(Ok(names)) = rt::first(files.run(FOLDER, StoreOp::List), pause(mesh, LISTING)).await else {
+        return true;
+    };
     let mut inspector = Inspector::new(None, false);
     inspector.handle(Ok(names)).is_err() || inspector.files().next().is_some()
 }
