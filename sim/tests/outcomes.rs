@@ -418,7 +418,7 @@ fn a_remote_reader_gets_past_more_hidden_records_than_one_call_can_read() {
 }
 
 #[test]
-fn a_reader_that_has_waited_at_the_end_hears_of_what_is_trimmed_later() {
+fn readers_hear_of_what_is_trimmed_after_they_began_whoever_has_read_before() {
     let mut all = Machines::new(&[""]);
     all.open([0], |log| log.voters([id(0)]).keep(KEEP));
     let log = all.log(0);
@@ -426,15 +426,19 @@ fn a_reader_that_has_waited_at_the_end_hears_of_what_is_trimmed_later() {
         for _ in 0..80 {
             log.latest().await.unwrap();
         }
-        // The second one begins behind those.
+        // The others begin behind what this one has passed.
         rt::timeout(100 * MS, log.tail(Start::Oldest).next()).await.unwrap_err();
-        let mut tail = log.tail(Start::Oldest);
-        rt::timeout(100 * MS, tail.next()).await.unwrap_err();
+        let (mut waiting, late) = (log.tail(Start::Oldest), log.tail(Start::Oldest));
+        rt::timeout(100 * MS, waiting.next()).await.unwrap_err();
+        let first = log.append("first").unwrap().await.unwrap();
         for _ in 0..70 {
             log.append(vec![7; 80 << 10]).unwrap().await.unwrap();
         }
         rt::sleep(secs(3)).await;
-        assert!(matches!(tail.next().await, Ok(Entry::Lost { .. })));
+        for (mut tail, from) in [(waiting, first), (late, first), (log.tail(Start::At(1)), 1)] {
+            let Ok(Entry::Lost { positions, .. }) = tail.next().await else { panic!("nothing is lost") };
+            assert_eq!(positions.start, from);
+        }
     });
 }
 

@@ -478,14 +478,17 @@ impl Log {
     pub fn read(&self, from: Option<u64>) -> Reader {
         let shared = self.0.shared.clone();
         let first = from.unwrap_or(1).max(1);
-        let (number, passed) = {
-            let mut state = lock(&shared.state);
-            state.readers += 1;
-            (
-                state.readers,
-                state.hidden.iter().rfind(|it| it.contains(&first)).cloned().unwrap_or(first..first),
-            )
+        let mut state = lock(&shared.state);
+        state.readers += 1;
+        let passed = state.hidden.iter().rfind(|it| it.contains(&first)).cloned().unwrap_or(first..first);
+        let told_from = match from {
+            // What it was spared changes nothing that it is told.
+            Some(_) => (passed.end > first).then_some(first),
+            // Only records that come after it has begun can be lost to it.
+            None => Some(state.tail.durable() + 1),
         };
+        let number = state.readers;
+        drop(state);
         Reader {
             shared,
             number,
@@ -493,7 +496,7 @@ impl Log {
             hidden_from: passed.start,
             ready: VecDeque::new(),
             is_asking: false,
-            skips: from.is_none(),
+            told_from,
             ticket: None,
         }
     }
@@ -583,8 +586,8 @@ pub struct Reader {
     ready: VecDeque<Part>,
     /// The disk was asked.
     is_asking: bool,
-    /// Whatever was removed before it began is none of its business.
-    skips: bool,
+    /// If the first thing that it finds is that records were removed, it hears of those from this position on.
+    told_from: Option<u64>,
     ticket: Option<u64>,
 }
 
@@ -599,16 +602,19 @@ impl Reader {
     /// another error the same records are read again.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Part, LogError>> {
         loop {
-            if let Some(part) = self.ready.pop_front() {
-                let expired = matches!(part, Part::Lost { why: Gone::Expired, .. });
-                let is_hidden = matches!(&part, Part::Records { run, .. } if run.is_hidden());
-                match &part {
-                    Part::Records { .. } if is_hidden => {}
-                    Part::Records { first, run } => self.hidden_from = first + u64::from(run.len()),
-                    Part::Lost { positions, .. } => self.hidden_from = positions.end,
-                }
-                if std::mem::take(&mut self.skips) && expired || is_hidden {
-                    continue;
+            if let Some(mut part) = self.ready.pop_front() {
+                let told_from = self.told_from.take();
+                match &mut part {
+                    Part::Records { run, .. } if run.is_hidden() => continue,
+                    Part::Records { first, run } => self.hidden_from = *first + u64::from(run.len()),
+                    Part::Lost { positions, why } => {
+                        self.hidden_from = positions.end;
+                        positions.start =
+                            told_from.filter(|_| *why == Gone::Expired).unwrap_or(positions.start);
+                        if positions.is_empty() {
+                            continue;
+                        }
+                    }
                 }
                 return Poll::Ready(Ok(part));
             }
@@ -654,7 +660,6 @@ impl Reader {
                     self.shared.bell.ring();
                 }
                 Seen::End => {
-                    self.skips = false;
                     if let Some(error) = state.end() {
                         return Poll::Ready(Err(error));
                     }
