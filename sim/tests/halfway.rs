@@ -13,6 +13,7 @@ use net_sim::plan::DiskFault;
 use crate::common::machines::{Machines, id};
 use crate::common::tally::{KEEP, RECORD, Tally};
 use crate::common::{MS, secs};
+use crate::holes::elect;
 use crate::mended::{SNAPSHOTS, names};
 
 /// Its snapshot takes several round trips. Like a database, it goes on without records that nobody has.
@@ -193,6 +194,49 @@ fn the_records_behind_the_earlier_snapshot_stay() {
     follow(&all, &refusal);
     let log = recover(&mut all).unwrap();
     assert_eq!(all.on(2, compute::<Tally<false>>(log)).0, 122);
+}
+
+#[test]
+fn and_so_do_those_of_a_state_that_had_no_snapshot() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open([1], |log| log.voters([id(1)]).keep(KEEP));
+    all.open([2], |log| log.keep(KEEP));
+    // It keeps everything, so it passes on no snapshot.
+    all.open([0], |log| log.learner());
+    let [reader, log, _] = [0, 1, 2].map(|host| all.log(host));
+    all.on(1, compute::<Large>(log));
+    all.on(0, compute::<Tally<false>>(reader.clone()));
+    all.on(0, async move { reader.close().await });
+    round(&mut all, false);
+    all.crash(2);
+    round(&mut all, true);
+    all.start(2);
+    all.open([2], |log| log.keep(KEEP));
+    until_halfway(&mut all);
+    let refusal = recover(&mut all).unwrap_err();
+    follow(&all, &refusal);
+    let log = recover(&mut all).unwrap();
+    assert_eq!(all.on(2, compute::<Tally<false>>(log)).0, 61);
+}
+
+#[test]
+fn a_state_that_is_new_to_a_voter_counts_though_only_a_part_of_it_has_come() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open(0..3, |log| log.voters((0..3).map(id)).keep(KEEP));
+    let log = all.log(1);
+    all.on(1, compute::<Tally<false>>(log.clone()));
+    all.append(2);
+    all.crash(2);
+    all.on(1, compute::<Large>(log));
+    round(&mut all, true);
+    elect(&mut all, 1);
+    all.start(2);
+    // So it sees no majority that knows of the large state.
+    all.crash(0);
+    all.open([2], |log| log.keep(KEEP));
+    until_halfway(&mut all);
+    let refusal = recover(&mut all).unwrap_err();
+    assert!(refusal.contains("`large`"), "{refusal}");
 }
 
 #[test]

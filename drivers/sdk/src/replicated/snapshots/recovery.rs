@@ -101,7 +101,10 @@ async fn is_whole(store: &Store, saved: &Saved) -> Result<bool, String> {
 }
 
 fn unread(store: &Store, saved: &Saved, why: &StateError) -> String {
-    format!("a snapshot cannot be read: {why}. {WAY_OUT}: `{}` to do without it", store.file(saved))
+    format!(
+        "a snapshot cannot be read: {why}. Try again first. {WAY_OUT}: `{}` to do without it",
+        store.file(saved)
+    )
 }
 
 /// A copy that is recovered goes on behind a snapshot that is ahead of its `end`, and gives up all its records for that. `Err`: one of
@@ -119,9 +122,7 @@ async fn check_recovery(store: &Store, folds: &[Left], gone: u64, end: u64) -> R
     let Some(Left { saved: ahead, file: newer, .. }) = ahead else {
         return if end > 0 { Ok(()) } else { Err(EMPTY.into()) };
     };
-    if end == 0 {
-        check_first_snapshots(store, folds).await?;
-    }
+    check_first_snapshots(store, folds, end).await?;
     let Some(Left { saved: behind, file: older, .. }) = needing(end).next() else {
         tracing::warn!(
             fold = %ahead.name, through = ahead.through, end,
@@ -140,16 +141,18 @@ async fn check_recovery(store: &Store, folds: &[Left], gone: u64, end: u64) -> R
     ))
 }
 
-/// A copy that has never had a record knows of some folds only by what has arrived of their snapshots. `Err`: one of those is not whole yet.
-async fn check_first_snapshots(store: &Store, folds: &[Left]) -> Result<(), String> {
+/// A copy that catches up knows of some folds only by what has arrived of their snapshots. `Err`: one of those is not whole yet; or the copy
+/// has no records for a fold without one, as they `end` at 0.
+async fn check_first_snapshots(store: &Store, folds: &[Left], end: u64) -> Result<(), String> {
     let mut parts = store.parts().await.map_err(|why| format!("its snapshots cannot be listed: {why}"))?;
     parts.retain(|name| folds.iter().all(|it| it.saved.name != *name));
-    let noted = folds.iter().filter(|it| it.saved.needs(1)).map(|it| (&it.saved.name, it.file.clone()));
+    let noted =
+        folds.iter().filter(|it| end == 0 && it.saved.needs(1)).map(|it| (&it.saved.name, it.file.clone()));
     let Some((name, file)) = noted.chain(parts.iter().map(|it| (it, store.part(it, true)))).next() else {
         return Ok(());
     };
     Err(format!(
-        "this copy has no records, and no whole snapshot of `{name}`. {WAY_OUT}: `{file}` to do without that state"
+        "this copy was catching up, and has no whole snapshot of `{name}`. {WAY_OUT}: `{file}` to do without that state"
     ))
 }
 
@@ -158,10 +161,12 @@ impl Keeper {
         self.held.values().map(|(saved, _)| saved.clone()).collect()
     }
 
-    /// Whether a snapshot fits the records of this copy, and the one that has replaced it is ahead of them.
+    /// Whether a snapshot, or the note that a fold has none, fits the records of this copy, and what has replaced it is ahead of them.
     pub(super) fn is_spare(&self, old: &Saved) -> bool {
         let (gone, end) = (self.group.gone(), self.group.end());
-        (gone.max(1)..=end).contains(&old.covers())
+        end > 0
+            && old.form != Form::Forgotten
+            && (gone..=end).contains(&old.covers())
             && self.held(&old.name).is_some_and(|new| new.covers() > end)
     }
 
@@ -169,7 +174,8 @@ impl Keeper {
     /// But they must not take the room that it needs to get there.
     pub(super) fn give_up_spares(&mut self) {
         let (end, has_room) = (self.group.end(), !self.is_refused && !self.group.status().is_full);
-        let may_stay = has_room && self.held.values().any(|(held, _)| held.needs(end));
+        let awaits_first = self.fetching.keys().any(|name| !self.held.contains_key(name));
+        let may_stay = has_room && (awaits_first || self.held.values().any(|(held, _)| held.needs(end)));
         let stays = |old: &Saved| may_stay && self.is_spare(old) || self.is_all_that_is_left(old);
         let (spares, useless): (_, BTreeSet<_>) = self.spares.iter().cloned().partition(stays);
         self.spares = spares;
