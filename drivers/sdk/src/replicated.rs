@@ -37,7 +37,6 @@ use crate::{Mesh, offers, rt};
 
 pub(crate) use events::{InLog, Outlet};
 pub use operator::RemoteLog;
-pub(crate) use operator::open as open_copy;
 
 /// Longest name, in bytes.
 const MAX_NAME: usize = 64;
@@ -199,7 +198,7 @@ impl ReplicatedLogBuilder {
     /// It founds no log, and waits while there is none, or while 16 other members are connected. Dropping the future has no effect on other readers.
     pub async fn nearby(self) -> Result<ReplicatedLog, LogError> {
         let turn = self.turn().await;
-        let log = match operator::open(&self.mesh, &self.name) {
+        let log = match open_copy(&self.mesh, &self.name) {
             Some(log) if log.last() > 0 && log.group.has_all_it_showed() => return Ok(log),
             Some(log) => log,
             None => {
@@ -282,7 +281,7 @@ impl ReplicatedLogBuilder {
             log.leave(&folder).await;
         }
         operator::answer(&mesh).await;
-        let is_near = near.is_some_and(|near| operator::open(&mesh, &near).is_some());
+        let is_near = near.is_some_and(|near| open_copy(&mesh, &near).is_some());
         let site = Site { is_learner, is_near, zone: node.zone.clone() };
         let is_recovery = opening == Opening::Recover;
         let found = |number, records, folds| {
@@ -478,6 +477,14 @@ async fn tend(
     } else {
         node.replicas.change(&name, number, false);
     }
+}
+
+/// The log of this name, if it is open here.
+pub(crate) fn open_copy(mesh: &Mesh, name: &str) -> Option<ReplicatedLog> {
+    let logs = mesh.inner.logs.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    logs.iter().filter(|weak| weak.name() == name).find_map(|weak| {
+        Some(ReplicatedLog { log: weak.upgrade()?, group: Group::clone(weak), mesh: mesh.clone() })
+    })
 }
 
 /// Whether nothing differs but how far the records go.

@@ -9,7 +9,6 @@ use net_proto::fold::{Pace, Progress, Snapshot};
 use net_shell::log::value_record;
 
 use super::ReplicatedLog;
-use super::events::VERSION;
 use crate::fold::files;
 use crate::rt;
 
@@ -33,7 +32,7 @@ impl Checkpoint {
     pub fn of(log: &ReplicatedLog, fold: &str, hosting: &Hosting) -> Option<Self> {
         log.shelf().filter(|shelf| shelf.every.is_none())?;
         let folder = files::beside(log.path()?, fold);
-        let limits = value_record(VERSION, hosting).ok()?;
+        let limits = value_record(Image::VERSION, hosting).ok()?;
         Some(Self { folder, limits, log: log.status().log?, pace: Pace::default(), writing: None })
     }
 
@@ -66,7 +65,7 @@ impl Checkpoint {
         progress.applied(at);
         let mut state = self.limits.clone();
         let encode = move || {
-            state.extend(value_record(VERSION, &image).ok()?);
+            state.extend(value_record(Image::VERSION, &image).ok()?);
             Some(Snapshot { log, progress, state }.to_vec())
         };
         self.writing = Some(rt::spawn(async move {

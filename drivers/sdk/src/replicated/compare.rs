@@ -8,7 +8,7 @@ use net_proto::identity::EntityId;
 use net_proto::replica::MemberStatus;
 use net_shell::log::Group;
 
-use super::{ReplicatedLog, operator};
+use super::{ReplicatedLog, open_copy};
 use crate::fold::sample::{Sample, Source, source_of};
 use crate::fold::{FoldError, Verdict};
 use crate::log::Follower;
@@ -83,7 +83,7 @@ pub(super) async fn after_update(mesh: Mesh, group: Group, fold: String) {
         let mut done = Vec::new();
         for round in 0..ROUNDS {
             rt::sleep(PAUSE * (1 << round)).await;
-            let verdicts = compare(operator::open(&mesh, &group.name())?, &fold, &done).await?;
+            let verdicts = compare(open_copy(&mesh, &group.name())?, &fold, &done).await?;
             let is_final =
                 |it: &Verdict| matches!(it, Verdict::Same | Verdict::Reordered | Verdict::Different);
             done.extend(verdicts.iter().filter(|(_, it)| is_final(it)).map(|(member, _)| *member));

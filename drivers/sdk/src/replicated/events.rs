@@ -42,8 +42,6 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(240));
 /// How often in a row records are read again that the disk did not give, and the pause before that.
 const REREADS: (u32, Duration) = (60, Duration::from_millis(500));
-/// Of the snapshots.
-pub(super) const VERSION: u8 = 1;
 
 /// Which records are read.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -258,7 +256,7 @@ impl ReplicatedLog {
         let (name, offers) = (name.to_string(), offers.clone());
         let (fold, shelf) = (Image::fold(&name), self.shelf().cloned().ok_or(Some(Why::Disk))?);
         let keeper = Keeper {
-            in_use: shelf.uses(&fold, VERSION),
+            in_use: shelf.uses(&fold, Image::VERSION),
             log,
             fold,
             shelf,
@@ -552,7 +550,7 @@ impl Keeper {
     async fn restore(&self, reading: &mut Reading, snapshot: Snapshot) -> Result<(), LogError> {
         let Snapshot { progress, state, .. } = snapshot;
         let at = progress.through();
-        let image = rt::blocking(move || record_value::<Box<Image>>(VERSION, at, &state)).await;
+        let image = rt::blocking(move || record_value::<Box<Image>>(Image::VERSION, at, &state)).await;
         let image = image.map_err(|_| LogError::Closed)??;
         // As at the member that made it: so the next one is the same on all, and nobody has to fetch it.
         (reading.at, reading.pace) = (at, Pace::after(image.bytes()));
@@ -579,7 +577,7 @@ impl Keeper {
             let mut wait = PAUSES.0;
             loop {
                 let (image, progress) = (image.clone(), progress.clone());
-                let Ok(Ok(state)) = rt::blocking(move || value_record(VERSION, &*image)).await else {
+                let Ok(Ok(state)) = rt::blocking(move || value_record(Image::VERSION, &*image)).await else {
                     return;
                 };
                 let is_taken = shelf.offer(&fold, Snapshot { log: 0, progress, state }, is_awaited).await;

@@ -10,10 +10,9 @@ use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use net_proto::identity::EntityId;
-use net_proto::mesh::Known;
 use net_proto::mesh::index::{Number, Value};
 
-use super::witness::{self, Word, is_announced};
+use super::witness::{self, Word, is_announced, is_lost};
 use super::{AGAIN, ReplicatedLogBuilder, copies, pause};
 use crate::{Mesh, offers, rt};
 
@@ -49,12 +48,6 @@ impl ReplicatedLogBuilder {
 pub(super) fn only_reads(mesh: &Mesh, name: &str, node: EntityId) -> bool {
     mesh.offer_of(node, &mesh.inner.replicas, name)
         .is_some_and(|value| value.number() == Some(Number::default()))
-}
-
-/// Whether there is no way to a member of the mesh. The index forgets such a one if it has no tags.
-pub(super) fn is_lost(known: &Known, id: &EntityId) -> bool {
-    known.index.has_lost(id)
-        || known.node(id).is_some() && !known.routes.reaches(id) && known.index.caps(id).is_none()
 }
 
 /// Nodes that cannot be reached, and had this name open when they last could. Not learners without a copy: those have founded nothing since.

@@ -1,7 +1,7 @@
 //! What an operator asks of the replicated logs that are open on another node. `docs/protocol/replica.md` has the calls.
 
 use std::ops::Range;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use net_proto::authority::Right;
@@ -9,12 +9,12 @@ use net_proto::codec::Wire;
 use net_proto::fold::Snapshot;
 use net_proto::identity::EntityId;
 use net_proto::replica::Status;
-use net_shell::log::{Group, record_value};
+use net_shell::log::record_value;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::records::{self, Asked, PAGE, Piece, Request};
-use super::{AGAIN, MAX_NAME, ReplicatedLog, compare, pause};
+use super::{AGAIN, MAX_NAME, ReplicatedLog, compare, open_copy, pause};
 use crate::call::Portion;
 use crate::fold::sample::Sample;
 use crate::fold::{Fold, Verdict};
@@ -233,14 +233,6 @@ impl RemoteLog {
     }
 }
 
-/// The log of this name, if it is open here.
-pub(crate) fn open(mesh: &Mesh, name: &str) -> Option<ReplicatedLog> {
-    let logs = mesh.inner.logs.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    logs.iter().filter(|weak| weak.name() == name).find_map(|weak| {
-        Some(ReplicatedLog { log: weak.upgrade()?, group: Group::clone(weak), mesh: mesh.clone() })
-    })
-}
-
 /// Has this node answer operators.
 pub(super) async fn answer(mesh: &Mesh) {
     let _turn = mesh.inner.first_use.acquire().await;
@@ -295,7 +287,7 @@ async fn allow(mesh: &Mesh, by: EntityId, name: &str, right: Option<Right>) -> R
 /// The log, for somebody who is [allowed](allow).
 async fn admit(mesh: Mesh, by: EntityId, name: &str, right: Option<Right>) -> Result<ReplicatedLog, Refused> {
     allow(&mesh, by, name, right).await?;
-    open(&mesh, name).ok_or_else(|| Refused::new("this node does not have that log open"))
+    open_copy(&mesh, name).ok_or_else(|| Refused::new("this node does not have that log open"))
 }
 
 /// A change can wait for as long as its caller likes, and must not outlast the right to ask for it.

@@ -5,9 +5,10 @@ use std::sync::{Arc, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use net_proto::identity::EntityId;
+use net_proto::mesh::Known;
 use net_proto::mesh::index::Number;
 
-use super::{ASKED, MAX_NAME, copies, founding, operator};
+use super::{ASKED, MAX_NAME, copies, open_copy};
 use crate::call::Cause;
 use crate::founders::{Note, Notes};
 use crate::mesh::Inner;
@@ -52,6 +53,12 @@ pub(super) fn is_announced(mesh: &Mesh, name: &str, node: EntityId) -> bool {
         .is_some_and(|value| value.number() != Some(Number::default()))
 }
 
+/// Whether there is no way to a member of the mesh. The index forgets such a one if it has no tags.
+pub(super) fn is_lost(known: &Known, id: &EntityId) -> bool {
+    known.index.has_lost(id)
+        || known.node(id).is_some() && !known.routes.reaches(id) && known.index.caps(id).is_none()
+}
+
 fn notes(mesh: &Mesh) -> MutexGuard<'_, Notes> {
     mesh.inner.founders.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -83,7 +90,7 @@ async fn say(mesh: &Mesh, by: EntityId, name: &str, founds: bool) -> Word {
         return Word::default();
     }
     copies::look_again(mesh, name).await;
-    let takes_part = operator::open(mesh, name).is_some() || mesh.inner.replicas.has_closed(name);
+    let takes_part = open_copy(mesh, name).is_some() || mesh.inner.replicas.has_closed(name);
     let has_tag = is_announced(mesh, name, by);
     let mut notes = notes(mesh);
     if founds {
@@ -104,7 +111,7 @@ async fn look_after(node: Weak<Inner>) {
         let Some(mesh) = node.upgrade().map(|inner| Mesh { inner }) else { return };
         let mut notes = notes(&mesh);
         notes.0.retain(|id, names| {
-            let is_lost = mesh.inner.known.read(|known| founding::is_lost(known, id));
+            let is_lost = mesh.inner.known.read(|known| is_lost(known, id));
             names.retain(|name, note| note.stays(is_announced(&mesh, name, *id), is_lost));
             !names.is_empty()
         });

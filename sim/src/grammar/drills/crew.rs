@@ -11,7 +11,7 @@ use net_proto::time::Duration;
 use net_sdk::log::{Entry, LogError, Start, Status};
 use net_sdk::{EntityId, Invite, Mesh, RemoteLog, ReplicatedLog, ReplicatedLogBuilder, rt};
 
-use super::tally::{Kind, State};
+use super::tally::{self, Account, Kind, State};
 use crate::LinkConfig;
 use crate::disk::Disk;
 use crate::fleet::identity;
@@ -455,5 +455,52 @@ impl Crew {
             }
         }
         Err(self.failure(format!("room: these files of members are never removed: {left:?}")))
+    }
+
+    // --- states
+
+    /// These open the state of this program, all at once.
+    pub fn compute(&mut self, nodes: &[u32], program: u8) -> Outcome {
+        let calls = Vec::from_iter(
+            nodes.iter().map(|node| self.begins(*node, tally::open(self.log(*node), program))),
+        );
+        for (node, call) in nodes.iter().zip(calls) {
+            let state = self.succeeds(&format!("state: that of program {program} opens at {node}"), &call)?;
+            self.states.insert(*node, state);
+        }
+        Ok(())
+    }
+
+    /// It closes its state.
+    pub fn rests(&mut self, node: u32) -> Outcome {
+        self.states.remove(&node).map_or(Ok(()), |state| self.on(node, "closed: a state is", state.end()))
+    }
+
+    /// These stop, and come back with this program.
+    pub fn install(&mut self, nodes: &[u32], program: u8) -> Outcome {
+        nodes.iter().try_for_each(|node| self.stops(*node))?;
+        self.open(nodes)?;
+        self.compute(nodes, program)
+    }
+
+    pub fn account(&mut self, node: u32) -> Outcome<Account> {
+        let latest = self.latest(node)?;
+        self.does(node, "state: it goes on", self.states[&node].account(latest))
+    }
+
+    /// Their states have all confirmed records but those of these kinds, which they name.
+    pub fn agree(&mut self, nodes: &[u32], without: &[Kind]) -> Outcome {
+        let mut due = Account::default();
+        for (position, kind) in &self.records {
+            if without.contains(kind) {
+                due.1.push((*position, *kind == Kind::Novel));
+            } else {
+                due.0.push(*position);
+            }
+        }
+        nodes.iter().try_for_each(|node| {
+            let found = self.account(*node)?;
+            self.equal(&format!("state: {node} has all records but {without:?}"), &found, &due)
+        })
     }
 }

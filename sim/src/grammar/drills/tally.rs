@@ -10,8 +10,6 @@ use net_sdk::fold::{Fold, FoldError, Folded, Old};
 use net_sdk::log::Gone;
 use serde::{Deserialize, Serialize};
 
-use super::crew::{Crew, Outcome};
-
 /// The programs: version 1, which reads no other snapshot;
 pub(super) const OLD: u8 = 0;
 /// the same with a `migrate`, and it reads novel records;
@@ -129,50 +127,4 @@ pub(super) async fn open(log: ReplicatedLog, program: u8) -> Result<Box<dyn Stat
         LENIENT => Box::new(log.fold::<Tally<LENIENT>>().await?),
         _ => Box::new(log.fold::<Tally<APART>>().await?),
     })
-}
-
-impl Crew {
-    /// These open the state of this program, all at once.
-    pub fn compute(&mut self, nodes: &[u32], program: u8) -> Outcome {
-        let calls =
-            Vec::from_iter(nodes.iter().map(|node| self.begins(*node, open(self.log(*node), program))));
-        for (node, call) in nodes.iter().zip(calls) {
-            let state = self.succeeds(&format!("state: that of program {program} opens at {node}"), &call)?;
-            self.states.insert(*node, state);
-        }
-        Ok(())
-    }
-
-    /// It closes its state.
-    pub fn rests(&mut self, node: u32) -> Outcome {
-        self.states.remove(&node).map_or(Ok(()), |state| self.on(node, "closed: a state is", state.end()))
-    }
-
-    /// These stop, and come back with this program.
-    pub fn install(&mut self, nodes: &[u32], program: u8) -> Outcome {
-        nodes.iter().try_for_each(|node| self.stops(*node))?;
-        self.open(nodes)?;
-        self.compute(nodes, program)
-    }
-
-    pub fn account(&mut self, node: u32) -> Outcome<Account> {
-        let latest = self.latest(node)?;
-        self.does(node, "state: it goes on", self.states[&node].account(latest))
-    }
-
-    /// Their states have all confirmed records but those of these kinds, which they name.
-    pub fn agree(&mut self, nodes: &[u32], without: &[Kind]) -> Outcome {
-        let mut due = Account::default();
-        for (position, kind) in &self.records {
-            if without.contains(kind) {
-                due.1.push((*position, *kind == Kind::Novel));
-            } else {
-                due.0.push(*position);
-            }
-        }
-        nodes.iter().try_for_each(|node| {
-            let found = self.account(*node)?;
-            self.equal(&format!("state: {node} has all records but {without:?}"), &found, &due)
-        })
-    }
 }

@@ -117,6 +117,9 @@ pub struct Image {
 }
 
 impl Image {
+    /// Of its encoding, in snapshots and checkpoints.
+    pub const VERSION: u8 = 1;
+
     /// To the log the events of a name are a fold that is called so.
     pub fn fold(name: &str) -> String {
         let hash = blake3::hash(name.as_bytes()).as_bytes().first_chunk().copied().unwrap_or_default();
