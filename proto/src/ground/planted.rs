@@ -199,6 +199,17 @@ bugs! {
     LatestLocal: "the latest record is the last one that this node has",
     FoundedAlone: "a named voter founds a log without the others",
     SilenceStays: "a node that was silent when its association ended is silent in the next one",
+    // These take a drill: see `of_drills`.
+    OldestUntold: "a reader from the oldest record hears nothing of later ones that are removed before it reads",
+    SubmittedBehind: "a copy submits records while it makes up for others that are gone",
+    FirstForgotten: "a copy knows only until it restarts that the first records, which it has removed, were none for readers",
+    SealedOnce: "a copy never notes that its last records are committed, if it hears that after a second of rest",
+    MostStays: "elections get no more than the time that was set, though none can end within that",
+    SlowLeads: "a leader stays though its disk is much slower than the log",
+    PreferRestarts: "the wait for the preferred voter begins anew each time that somebody names it",
+    MemoryTrusted: "a new state needs no snapshot of removed records which it has found in memory",
+    CallersHold: "calls of other nodes keep a log open that its program has dropped",
+    SnapshotUnawaited: "a change of the voters is done though the new ones lack a snapshot",
     // The last of them take an operator: see `of_procedures`.
     PauseUnnoted: "a job is said to be put off before its replicated log has that",
     LineageUntold: "copies compare only the terms of their records, not who has written them",
@@ -336,6 +347,11 @@ impl Bug {
     /// Whether it is one of what stands between a replica and its files, lanes and callers.
     pub const fn of_copies(self) -> bool {
         self as u8 >= Self::WrittenEarly as u8 && (self as u8) < Self::DeadLinksNamed as u8
+    }
+
+    /// Whether it is one of those that only a drill of the simulator shows.
+    pub const fn of_drills(self) -> bool {
+        self as u8 >= Self::OldestUntold as u8 && (self as u8) < Self::PauseUnnoted as u8
     }
 
     /// Whether it is one of those that only an operator's work on a log shows.

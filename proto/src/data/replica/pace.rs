@@ -2,6 +2,9 @@
 
 use crate::time::{Duration, Instant};
 
+/// After so many elections in vain, a short limit is too short.
+const IN_VAIN: u32 = 3;
+
 /// The limits of the time that an election or a hand-over gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Timeouts {
@@ -64,17 +67,26 @@ impl Pace {
 
     /// How long an election or a hand-over may take at first: twice its two round trips and two writes.
     pub fn patience(&self) -> Duration {
-        self.rtt.saturating_add(self.sync).saturating_mul(4).clamp(self.limits.least, self.limits.most)
+        let Timeouts { least, most } = self.for_elections();
+        self.rtt.saturating_add(self.sync).saturating_mul(4).clamp(least, most)
+    }
+
+    /// If no election can end within the limits that were set, each would begin the next one for ever: so the usual upper one counts then.
+    fn for_elections(&self) -> Timeouts {
+        let takes = self.rtt.saturating_add(self.sync).saturating_mul(2);
+        let is_too_short = (takes > self.limits.most || self.lost >= IN_VAIN) && !planted!(MostStays);
+        let usual = if is_too_short { Timeouts::default().most } else { Duration::ZERO };
+        Timeouts { most: self.limits.most.max(usual), ..self.limits }
     }
 
     /// How long a hand-over may take after so many in vain.
     pub fn hand_over(&self, tries: u32) -> Duration {
-        self.patience().saturating_mul(1 << tries.min(16)).min(self.limits.most)
+        self.patience().saturating_mul(1 << tries.min(16)).min(self.for_elections().most)
     }
 
     /// How long it waits before it stands, at this place in the order and after so many attempts in vain.
     pub fn delay(&self, place: u32, tries: u32) -> Duration {
-        let Timeouts { least, most } = self.limits;
+        let Timeouts { least, most } = self.for_elections();
         // By then the call for votes of the one before it has come.
         let step = self.rtt.saturating_mul(2).saturating_add(self.sync).clamp(least / 9, most / 4);
         let place = step.saturating_mul(place);
@@ -124,5 +136,9 @@ mod tests {
         assert_eq!(delays(&pace), [100, 500, 500, 500]);
         (pace.rtt, pace.lost) = (millis(1), 2);
         assert_eq!(delays(&pace), [10, 400, 400, 410]);
+        pace.lost = IN_VAIN;
+        assert_eq!(delays(&pace), [10, 800, 800, 800], "no election has ended within the limit");
+        (pace.rtt, pace.lost) = (millis(250), 0);
+        assert_eq!((pace.patience(), pace.hand_over(1)), (millis(1_000), millis(2_000)), "none can");
     }
 }

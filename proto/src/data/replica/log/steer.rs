@@ -21,6 +21,8 @@ const CALM: Duration = Duration::from_secs(600);
 const REMEMBERED: Duration = Duration::from_secs(60);
 /// A node is nearer if it saves so much, and a quarter of the leader's time.
 const GAIN: Duration = Duration::from_millis(5);
+/// A leader whose disk is so far behind what the others have committed is worse than they are.
+const LAG: Duration = Duration::from_secs(1);
 
 /// What is known of another node, over its present link.
 #[derive(Debug, Default)]
@@ -247,8 +249,12 @@ impl Replicated {
     /// Somebody wants this node to lead whenever it can, or the nearest one.
     fn prefer(&mut self, now: Instant, preferred: Option<EntityId>) {
         let Phase::Keeping(replica, _) = &mut self.phase else { return };
-        (self.steering.elected, self.steering.moves, self.steering.successor) = (0, None, None);
-        let members = replica.members();
+        let (members, was_elected) =
+            (replica.members(), mem::take(&mut self.steering.elected) == replica.term());
+        // A program may say it again and again. That must neither keep the lead from moving, nor hurry it to a node that fails with it.
+        if was_elected || members.policy.preferred != preferred || planted!(PreferRestarts) {
+            (self.steering.moves, self.steering.successor) = (None, None);
+        }
         let is_voter = preferred.is_none_or(|node| members.aim.contains(&(node, true)));
         if is_voter && members.policy.preferred != preferred {
             let (aim, policy) = (members.aim.clone(), Policy { preferred, ..members.policy });
@@ -279,7 +285,7 @@ impl Replicated {
         let Phase::Keeping(replica, _) = &self.phase else { return };
         let rtt = self.standings(replica).filter_map(|it| it.rtt).max().unwrap_or_default();
         let (hangs, distance) = (hangs(now, replica), self.distance(now, replica));
-        let better = self.better_leader(replica, distance);
+        let better = self.better_leader(now, replica, distance);
         let exchange = self.relief(now, replica).map(Some).or_else(|| self.better_voters(now, replica));
         let (Phase::Keeping(replica, _), steering) = (&mut self.phase, &mut self.steering) else { return };
         (replica.pace.rtt, replica.pace.limits, steering.now) = (rtt, steering.timeouts, Some(now));
@@ -372,7 +378,7 @@ impl Replicated {
     }
 
     /// Who should lead instead of this node, which is so far from a majority.
-    fn better_leader(&self, replica: &Replica, own: Option<Duration>) -> Option<EntityId> {
+    fn better_leader(&self, now: Instant, replica: &Replica, own: Option<Duration>) -> Option<EntityId> {
         let members = replica.members();
         let is_chosen = self.steering.elected == replica.term() || members.policy.preferred == Some(self.me);
         replica.can_lead().ok()?;
@@ -397,6 +403,14 @@ impl Replicated {
         }
         if let Some((_, node)) = fit().find(|(_, node)| members.policy.preferred == Some(*node)) {
             return Some(node);
+        }
+        // Others commit without its disk, which limits what it takes all the same.
+        let lag = |had| self.steering.commits.age(now, had);
+        if lag(replica.durable) >= LAG && !planted!(SlowLeads) {
+            let keeps_up = |node: &EntityId| replica.lead.matched(node).is_some_and(|had| lag(had) < LAG / 2);
+            if let Some((_, node)) = fit().filter(|(_, node)| keeps_up(node)).min() {
+                return Some(node);
+            }
         }
         let own = own?;
         let nearer = || fit().filter(|(distance, _)| own.saturating_sub(*distance) > GAIN.max(own / 4));
