@@ -23,6 +23,8 @@ const MAX_EARLIER: usize = 256;
 const LINEAGE: &[u8] = b"replica:lineage";
 /// The key of the mark with the names of the folds that are not forgotten. Spaces part them.
 pub(super) const FOLDS: &[u8] = b"replica:folds";
+/// The key of the mark with the position of the first record for readers, if a whole file lies before that.
+const FIRST: &[u8] = b"replica:first";
 /// Most runs of a commit, and so of a batch.
 pub(super) const RUNS: usize = 512;
 /// Bytes of applied records that stay in memory for followers.
@@ -140,7 +142,8 @@ pub(super) struct Disk {
     pub settled: u64,
     /// The last record for readers among those behind which the copy has begun, since it was opened.
     last_gone: u64,
-    /// Positions between two records for readers, applied since it was opened. Only where a file ends: there the log may come to begin.
+    /// Positions between two records for readers, applied since it was opened; and those before the very first one, on which a state may have
+    /// begun without a snapshot. Only where a file ends: there the log may come to begin.
     hidden: Vec<Range<u64>>,
 }
 
@@ -201,6 +204,8 @@ impl Disk {
         if let Some(Ok(Message::Lineage(lineage))) = self.files.marked(LINEAGE).map(Message::decode_exact) {
             self.lineage = lineage;
         }
+        let first = self.files.marked(FIRST).and_then(|it| it.try_into().ok()).map(u64::from_le_bytes);
+        self.hidden.extend(first.filter(|_| !planted!(FirstForgotten)).map(|first| 1..first));
         // A crash may leave a new file without its first commit. One that was to begin further on is hidden; one that was to replace
         // records has taken them away, and as the leader had others they were not committed.
         let end = summary.end.min(self.files.next() - 1);
@@ -476,6 +481,11 @@ impl Disk {
         {
             _ = self.files.mark(FOLDS, &names);
         }
+        if let Some(Range { start: 1, end }) = self.hidden.first()
+            && self.files.marked(FIRST).is_none()
+        {
+            _ = self.files.mark(FIRST, &end.to_le_bytes());
+        }
         if self.lineage_due > 0 {
             let is_next = !self.files.has_changed(LINEAGE);
             let fits = self.files.mark(LINEAGE, &Message::Lineage(self.lineage.clone()).to_vec());
@@ -493,8 +503,12 @@ impl Disk {
         Ok(())
     }
 
+    /// Also if it was sealed before its last records were committed.
     pub fn is_open_ended(&self) -> bool {
-        self.queue.is_empty() && self.files.is_open_ended() && self.files.marked(SUMMARY).is_some()
+        let has_news = self.files.is_free() && self.marked < self.summary.applied && !planted!(SealedOnce);
+        self.queue.is_empty()
+            && (self.files.is_open_ended() || has_news)
+            && self.files.marked(SUMMARY).is_some()
     }
 
     /// After an answer of the storage: how many writes became durable by it.
