@@ -47,6 +47,8 @@ enum Chance {
     Kept,
     Rot,
     Late,
+    Scattered,
+    Anyway,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -82,6 +84,8 @@ struct Medium {
     /// Files whose next sync fails.
     doomed: BTreeSet<String>,
     lacks_handles: bool,
+    /// See [`Disk::be_spiteful`].
+    is_spiteful: bool,
     injured: u64,
     /// Most bytes in files.
     size: u64,
@@ -89,6 +93,26 @@ struct Medium {
     beside: Vec<Weak<Mutex<Self>>>,
     /// If somebody has asked for them.
     images: Option<Vec<Image>>,
+}
+
+/// The parts of a write that lie in one sector each, with their offsets.
+fn sectors(offset: usize, data: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
+    let (first, rest) = data.split_at(data.len().min(SECTOR - offset % SECTOR));
+    std::iter::once((offset, first)).chain((offset + first.len()..).step_by(SECTOR).zip(rest.chunks(SECTOR)))
+}
+
+/// What may have happened of an operation that has failed.
+fn part_of(op: StoreOp, luck: u64) -> Option<StoreOp> {
+    match op {
+        StoreOp::Write { file, offset, mut data } => {
+            let parts = || sectors(offset as usize % SECTOR, &data).map(|(_, part)| part.len());
+            let len = parts().take(below(luck, parts().count() as u64) as usize).sum();
+            data.truncate(len);
+            (len > 0).then_some(StoreOp::Write { file, offset, data })
+        }
+        StoreOp::Rename { .. } | StoreOp::Remove { .. } => Some(op),
+        _ => None,
+    }
 }
 
 /// What was synced of each file just before another one was made.
@@ -176,6 +200,7 @@ impl Disk {
             stalled: None,
             doomed: BTreeSet::new(),
             lacks_handles: false,
+            is_spiteful: false,
             injured: 0,
             size: u64::MAX,
             beside: Vec::new(),
@@ -298,6 +323,16 @@ impl Disk {
                             Change::Write { offset, data: data[..kept].to_vec() }.apply(&mut inode.medium);
                         }
                     }
+                    Change::Write { offset, data }
+                        if medium.is_spiteful && hit(Chance::Scattered, 500_000) =>
+                    {
+                        let luck = medium.draw(Chance::TornAt, number);
+                        let kept =
+                            sectors(offset, &data).filter(|(at, _)| chance(mix(luck ^ *at as u64), 700_000));
+                        kept.for_each(|(offset, it)| {
+                            Change::Write { offset, data: it.into() }.apply(&mut inode.medium)
+                        });
+                    }
                     change if hit(Chance::Kept, 500_000) => change.apply(&mut inode.medium),
                     _ => {}
                 }
@@ -306,6 +341,12 @@ impl Disk {
             inode.room = inode.medium.len();
         }
         medium.files = files;
+    }
+
+    /// From now on it does the worst that a sound disk may. A loss of power leaves any sectors of a write that was not synced. A write that fails
+    /// may leave its first sectors, and a rename or a removal that fails may have happened.
+    pub fn be_spiteful(&self) {
+        self.medium().is_spiteful = true;
     }
 
     /// Whether no further file can be opened, as in a program that has too many connections.
@@ -433,8 +474,16 @@ impl Holder {
                 self.poisoned.insert(file.clone());
                 medium.sync(file, true);
             }
+            if medium.is_spiteful && chance(medium.draw(Chance::Anyway, medium.done), 500_000) {
+                let luck = medium.draw(Chance::TornAt, medium.done);
+                part_of(op, luck).into_iter().for_each(|part| _ = self.carry_out(&mut medium, part));
+            }
             return Err(StoreError::Io);
         }
+        self.carry_out(&mut medium, op)
+    }
+
+    fn carry_out(&mut self, medium: &mut Medium, op: StoreOp) -> StoreResult {
         let full = medium.faults.values().any(|f| *f == DiskFault::Full);
         match op {
             StoreOp::Open { file, exclusive, .. } => {
@@ -461,7 +510,7 @@ impl Holder {
                 Ok(Stored::Opened { len })
             }
             StoreOp::Write { file, offset, data } => {
-                self.known(&medium, &file)?;
+                self.known(medium, &file)?;
                 // What a file has already it keeps.
                 let end = offset.saturating_add(data.len() as u64);
                 let len = medium.files.get(&file).map_or(0, |inode| inode.view.len() as u64);
@@ -496,7 +545,7 @@ impl Holder {
                 if len > MAX_FILE {
                     return Err(StoreError::Full);
                 }
-                self.known(&medium, &file)?;
+                self.known(medium, &file)?;
                 let (number, change) = (medium.done, Change::Truncate(len as usize));
                 if let Some(inode) = medium.files.get_mut(&file) {
                     change.apply(&mut inode.view);
@@ -505,7 +554,7 @@ impl Holder {
                 Ok(Stored::Done)
             }
             StoreOp::Sync { file } => {
-                self.known(&medium, &file)?;
+                self.known(medium, &file)?;
                 let found_none =
                     full && medium.files.get(&file).is_some_and(|inode| inode.view.len() > inode.room);
                 medium.sync(&file, found_none);
@@ -887,5 +936,31 @@ mod tests {
         assert!(disk.latency() > Duration::from_secs(1));
         disk.mend(0);
         assert!(disk.latency() < Duration::from_secs(1));
+    }
+
+    #[test]
+    fn a_spiteful_disk_keeps_any_sectors_and_fails_what_has_happened() {
+        let (mut kept, mut left) = (BTreeSet::new(), BTreeSet::new());
+        for seed in 0..100 {
+            let (disk, file) = (Disk::new(seed, 0), String::from("one"));
+            disk.be_spiteful();
+            let write = || {
+                disk.put(&file, &[0; 2 * SECTOR]);
+                let mut holder = disk.hold();
+                holder.open.insert(file.clone());
+                _ = holder.run(StoreOp::Write { file: file.clone(), offset: 0, data: vec![1; 2 * SECTOR] });
+            };
+            let found = || disk.content(&file).map(|it| [it[0], it[SECTOR]]);
+            write();
+            disk.crash();
+            kept.extend(found());
+            disk.worsen(0, &DiskFault::Errors(1_000_000));
+            write();
+            left.insert(found());
+            assert!(disk.hold().run(StoreOp::Remove { file: file.clone() }).is_err());
+            left.insert(found());
+        }
+        assert_eq!(kept, [[0, 0], [0, 1], [1, 0], [1, 1]].into());
+        assert_eq!(left, [None, Some([0, 0]), Some([1, 0])].into());
     }
 }

@@ -177,6 +177,7 @@ struct State {
     disks: BTreeMap<(u32, PathBuf), Disk>,
     /// Faults of disks that last, for disks that are opened later.
     disk_faults: BTreeMap<(u32, usize), DiskFault>,
+    has_spiteful_disks: bool,
     overflow: u64,
     failure: Option<(Option<u32>, String)>,
 }
@@ -658,16 +659,23 @@ impl Exec {
     /// A disk of a host.
     pub(crate) fn disk(&self, host: u32, dir: &Path) -> Disk {
         let mut state = self.state();
-        let State { disks, disk_faults, .. } = &mut *state;
+        let State { disks, disk_faults, has_spiteful_disks, .. } = &mut *state;
         let entry = disks.entry((host, dir.to_path_buf()));
         let disk = entry.or_insert_with_key(|(_, dir)| {
             let name = dir.to_string_lossy();
             let disk = Disk::new(self.seed, crate::null::fold(u64::from(host), name.as_bytes())).of(host);
             let faults = disk_faults.iter().filter(|((h, _), _)| *h == host);
             faults.for_each(|((_, number), fault)| disk.worsen(*number, fault));
+            has_spiteful_disks.then(|| disk.be_spiteful());
             disk
         });
         disk.clone()
+    }
+
+    pub(crate) fn make_disks_spiteful(&self) {
+        let mut state = self.state();
+        state.has_spiteful_disks = true;
+        state.disks.values().for_each(Disk::be_spiteful);
     }
 
     /// Makes the disks of a host worse.

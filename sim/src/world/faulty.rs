@@ -157,6 +157,11 @@ impl World {
         self.exec.disk(host, dir.as_ref())
     }
 
+    /// From now on all disks are [spiteful](crate::disk::Disk::be_spiteful).
+    pub fn make_disks_spiteful(&mut self) {
+        self.exec.make_disks_spiteful();
+    }
+
     pub(crate) fn disks(&self) -> Disks {
         Disks(self.exec.clone())
     }

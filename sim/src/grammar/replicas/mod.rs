@@ -89,6 +89,7 @@ pub fn live(plan: &Plan) -> Result<World, Failure> {
     fleet.world().check(CreditReturned);
     fleet.world().check(Honest);
     promises::watch(fleet.world());
+    fleet.world().make_disks_spiteful();
     let (its_work, its_truth) = (work.clone(), truth.clone());
     fleet.spawn_all(move |seat| ((), User::new(&its_work, &its_truth, seat).live()));
     fleet.run_for(Duration::ZERO)?;

@@ -90,6 +90,7 @@ fn live_with(plan: &Plan, delay: u64, work: fn(&mut Operator, &Plan) -> Outcome)
     fleet.replay(&Plan::quiet(&plan.scenario, plan.seed, MACHINES, Duration::ZERO));
     fleet.world().check(book.clone());
     promises::watch(fleet.world());
+    fleet.world().make_disks_spiteful();
     let theirs = book.clone();
     fleet.spawn_all(move |seat| ((), program::run(theirs.clone(), seat.clone())));
     fleet.run_for(Duration::ZERO)?;
