@@ -7,7 +7,7 @@ use net_sdk::{Guard, Mesh, ReplicatedLog, Right, pred, rt};
 use net_sim::plan::DiskFault;
 
 use crate::common::machines::{Later, Machines, id, identity};
-use crate::common::{MS, secs};
+use crate::common::{MS, secs, warnings};
 
 /// Whether all of these have the same log.
 fn is_one(all: &mut Machines, hosts: impl IntoIterator<Item = u32>) -> bool {
@@ -360,4 +360,16 @@ fn a_node_whose_tag_never_came_is_waited_for_only_while_it_has_the_log_open() {
     all.start(0);
     all.open(2..4, |log| log.replicas(3));
     assert!(is_one(&mut all, 1..4));
+}
+
+#[test]
+fn a_node_that_waits_for_an_existing_log_is_named_by_those_that_it_holds_up() {
+    for is_named in [false, true] {
+        let mut all = Machines::new(&[""; 3]);
+        all.open([2], |log| log.existing());
+        all.open([0], |log| if is_named { log.voters([id(0)]) } else { log.replicas(1) });
+        let lines = warnings::with("wait for one that exists", || all.run_for(secs(15)));
+        assert!(lines.len() == 1 && lines[0].contains(&format!("{:?}", [id(2)])), "{lines:?}");
+        assert!(!all.is_open(0));
+    }
 }

@@ -170,6 +170,26 @@ fn so_it_does_while_its_state_is_open() {
 }
 
 #[test]
+fn a_state_that_was_waiting_with_the_damaged_one_does_without_it() {
+    let mut all = after(&[true, true]);
+    all.crash(2);
+    all.start(2);
+    all.open([2], |log| log.keep(KEEP));
+    let log = all.log(2);
+    all.run_for(secs(2));
+    all.world.partition(&[2], &[0, 1], true);
+    (0..2).for_each(|_| round(&mut all, true));
+    all.world.partition(&[2], &[0, 1], false);
+    until_halfway(&mut all);
+    let opening = all.begin(2, compute::<Tally<false>>(log));
+    all.run_for(secs(2));
+    damage_newest(&all, "count");
+    order_recovery(&mut all).unwrap();
+    // A few records may have waited in its lane.
+    assert!((122..130).contains(&all.end(&opening).0));
+}
+
+#[test]
 fn and_it_stays_while_it_cannot_be_read() {
     for errors in [100_000, 200_000, 300_000] {
         let mut all = halfway(&[true]);

@@ -1,7 +1,9 @@
 //! What calls of a replicated log say, and leave behind, where something else comes in between.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::panic::resume_unwind;
+use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -443,14 +445,198 @@ fn readers_hear_of_what_is_trimmed_after_they_began_whoever_has_read_before() {
 }
 
 #[test]
-fn a_node_starts_though_the_folder_of_a_log_hangs() {
+fn a_node_starts_though_the_folders_of_its_logs_hang() {
     let mut all = three(KEEP);
     all.append(2);
     all.crash(2);
-    let disk = all.world.disk(2, LOG);
-    disk.stall();
+    let others = (0..20).map(|n| all.world.disk(2, format!("node/net-logs/other-{n}")));
+    let disks = Vec::from_iter(others.inspect(|it| it.put("file", b"")).chain([all.world.disk(2, LOG)]));
+    disks.iter().for_each(|disk| disk.stall());
+    let before = all.world.now();
     all.start(2);
-    disk.go_on();
+    assert!(all.world.now() - before < secs(15));
+    disks.iter().for_each(|disk| disk.go_on());
     all.open([2], |log| log);
     all.append(2);
+}
+
+#[test]
+fn a_channel_that_has_begun_behind_hidden_records_outlives_a_restart() {
+    let mut all = Machines::new(&[""]);
+    for asks in [1_000, 0] {
+        all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+        let (mesh, log) = (all.node(0), all.log(0));
+        let channel = all.on(0, async move {
+            for _ in 0..asks {
+                log.latest().await.unwrap();
+            }
+            let channel = mesh.channel("plant/*").on(&log).open().await.unwrap();
+            channel.publish("plant/7", &asks).unwrap();
+            channel.stored().await.unwrap();
+            channel
+        });
+        all.run_for(secs(3));
+        all.crash(0);
+        drop(channel);
+        all.start(0);
+    }
+}
+
+#[test]
+fn a_fold_for_which_no_records_would_be_kept_does_not_open() {
+    let mut all = three(KEEP);
+    let log = all.log(0);
+    let opened = all.on(0, async move {
+        (0..255).for_each(|n| log.forget_fold(&format!("old-{n}")));
+        rt::sleep(secs(30)).await;
+        log.fold::<Tally<false>>().await.map(drop)
+    });
+    assert_eq!(opened, Err(FoldError::TooMany { name: Tally::<false>::NAME }));
+}
+
+#[test]
+fn a_commit_wakes_only_the_receipts_that_it_settles() {
+    let mut all = three(u64::MAX);
+    let log = all.log(1);
+    let polls = all.on(1, async move {
+        let call = |_| {
+            let log = log.clone();
+            rt::spawn(async move {
+                let (mut call, mut polls) = (pin!(log.append_once(log.append_name(), &["one"])), 0);
+                let counted = poll_fn(|cx| {
+                    polls += 1;
+                    call.as_mut().poll(cx)
+                });
+                counted.await.map(|_| polls)
+            })
+        };
+        let mut polls = 0;
+        for call in Vec::from_iter((0..1_000).map(call)) {
+            polls += call.await.unwrap().unwrap();
+        }
+        polls
+    });
+    assert!(polls <= 3_000, "{polls}");
+}
+
+/// What machine 0 hears of an order to recover the copy on machine 2.
+fn order_recovery(all: &mut Machines) -> Result<(), String> {
+    let mesh = all.node(0);
+    all.on(0, async move {
+        let log = mesh.connect(id(2)).await.unwrap().log("orders");
+        log.recover().await.map(drop).map_err(|why| why.to_string())
+    })
+}
+
+#[test]
+fn an_order_to_recover_names_a_full_disk_and_then_that_it_was_done() {
+    let mut all = Machines::new(&[""; 3]);
+    all.open([1, 2], |log| log.voters([id(1), id(2)]));
+    all.append(2);
+    let (disk, log) = (all.world.disk(2, LOG), all.log(1));
+    disk.resize(1);
+    all.on(1, async move { drop(log.append(vec![7; 1_000_000]).unwrap()) });
+    all.run_for(secs(1));
+    all.crash(1);
+    all.run_for(secs(5));
+    assert!(order_recovery(&mut all).unwrap_err().contains("is full"));
+    disk.resize(1 << 30);
+    order_recovery(&mut all).unwrap();
+    assert!(order_recovery(&mut all).unwrap_err().contains("recover no other one"));
+}
+
+#[test]
+fn a_member_that_closes_its_log_does_not_say_that_it_has_no_snapshot() {
+    let mut all = three(KEEP);
+    let log = all.log(0);
+    let state = all.on(0, async move { log.fold::<Tally<false>>().await.unwrap() });
+    write(&mut all, 100, MS);
+    all.on(0, async move { state.close().await });
+    all.run_for(secs(2));
+    all.world.disk(1, "node/net-logs/orders/snapshots").worsen(0, &DiskFault::Slow(200 * MS));
+    let (mesh, log) = (all.node(0), all.log(1));
+    let is_refused = all.begin(0, async move {
+        mesh.connect(id(1)).await.unwrap().log("orders").snapshot::<Tally<false>>().await.is_err()
+    });
+    all.run_for(100 * MS);
+    all.on(1, async move { log.close().await });
+    assert!(all.end(&is_refused));
+}
+
+#[test]
+fn one_of_two_voters_that_has_lost_its_vote_says_what_to_do() {
+    let mut all = Machines::new(&[""; 2]);
+    all.open(0..2, |log| log.voters([id(0), id(1)]));
+    all.append(1);
+    all.crash(1);
+    all.world.disk(1, LOG).put("reached", b"rot");
+    all.start(1);
+    all.open([1], |log| log.existing());
+    assert_eq!(warnings::with("have lost their copies", || all.run_for(secs(15))).len(), 1);
+}
+
+#[test]
+fn an_order_to_recover_does_not_take_the_end_of_the_log_for_a_leader() {
+    let mut all = three(KEEP);
+    all.crash(1);
+    let (leader, log) = (all.log(0), all.log(2));
+    all.on(0, async move { leader.close().await });
+    all.run_for(secs(3));
+    all.begin(2, async move {
+        rt::sleep(secs(1)).await;
+        log.close().await;
+    });
+    assert!(order_recovery(&mut all).unwrap_err().contains("closed meanwhile"));
+}
+
+#[test]
+fn a_new_state_opens_though_its_first_snapshot_cannot_be_written() {
+    let mut all = Machines::new(&[""]);
+    all.open([0], |log| log.voters([id(0)]).keep(KEEP));
+    write(&mut all, 100, MS);
+    all.world.disk(0, "node/net-logs/orders/fold-count").resize(1);
+    let log = all.log(0);
+    all.on(0, async move { log.fold::<Tally<false>>().await.unwrap() });
+}
+
+#[test]
+fn to_prefer_a_voter_again_does_not_hurry_the_lead_to_one_that_cannot_take_it() {
+    let mut all = three(u64::MAX);
+    all.world.disk(2, LOG).worsen(0, &DiskFault::Slow(300 * MS));
+    let log = all.log(1);
+    let stalls = all.on(1, async move {
+        let mut stalls = 0;
+        for turn in 0..600 {
+            if turn % 10 == 0 {
+                log.prefer(id(2)).await.unwrap();
+            }
+            let since = rt::now();
+            log.append("one").unwrap().await.unwrap();
+            stalls += u32::from(rt::now().since(since) > 300 * MS);
+            rt::sleep(100 * MS).await;
+        }
+        stalls
+    });
+    assert!(stalls <= 8, "{stalls}");
+}
+
+#[test]
+fn a_state_that_is_known_from_another_member_waits_for_its_snapshot_too() {
+    let mut all = three(KEEP);
+    write(&mut all, 100, MS);
+    for host in 0..3 {
+        all.world.disk(host, "node/net-logs/orders/fold-count").worsen(0, &DiskFault::Slow(50 * MS));
+    }
+    let (first, second) = (all.log(0), all.log(1));
+    let _first = all.begin(0, async move { first.fold::<Tally<false>>().await });
+    all.run_for(40 * MS);
+    let _second = all.on(1, async move { second.fold::<Tally<false>>().await.unwrap() });
+    (0..3).for_each(|host| all.crash(host));
+    (0..3).for_each(|host| all.start(host));
+    all.open(0..3, |log| log.keep(KEEP));
+    let log = all.log(1);
+    all.on(1, async move {
+        let state = log.fold::<Tally<false>>().await.unwrap();
+        assert_eq!(state.through(log.latest().await.unwrap()).await.unwrap().0, 100);
+    });
 }

@@ -167,6 +167,11 @@ impl Deref for WeakLog {
 }
 
 impl Log {
+    /// The same log, which this does not keep open.
+    pub(crate) fn into_guest(self) -> Self {
+        Self { inner: self.inner.guest(), ..self }
+    }
+
     fn of(inner: net_shell::log::Log, folder: Option<PathBuf>) -> Self {
         Self { inner, folder: folder.map(Into::into), followers: Arc::default(), shelf: None }
     }

@@ -151,7 +151,7 @@ impl ReplicatedLogBuilder {
 
     /// An election, or a hand-over, gets four times as long as a round trip and a write to the disk were measured to take, and more after each
     /// attempt in vain. These are the limits of that: 450 ms and 16 s unless set, and never less than 10 ms. A leader waits for a slow disk
-    /// up to `most`, too, or for a second if that is more.
+    /// up to `most`, too, or for a second if that is more. If two round trips and two writes take longer than `most`, or three elections were in vain, those get up to 16 s all the same.
     pub fn timeouts(mut self, least: Duration, most: Duration) -> Self {
         self.timeouts = Timeouts::new(least, most);
         self
@@ -552,8 +552,14 @@ impl ReplicatedLog {
                 return Err(LogError::Another { node });
             }
             let (heard, voters) = (status.votes_heard(), status.voters().count());
-            let (name, mute) = (self.group.name(), &status.awaited);
-            if mute.is_empty() {
+            let (name, mute, nodes) = (self.group.name(), &status.awaited, &status.dissenters);
+            let lost = status.members.iter().filter(|it| it.has_lost_vote).count();
+            let hears_all = status.members.iter().all(|it| it.is_heard || !it.votes);
+            if voters > 1 && hears_all && 2 * lost >= voters {
+                tracing::warn!(log = %name, lost, voters, "too many voters of a replicated log have lost their copies to elect a leader: if `net log status` finds none elsewhere, `recover` it on the node that has most");
+            } else if !nodes.is_empty() {
+                tracing::warn!(log = %name, ?nodes, "a replicated log is not founded while nodes wait for one that exists, or for other voters: bring a copy back, or close the log there");
+            } else if mute.is_empty() {
                 tracing::warn!(log = %name, heard, voters, "a replicated log waits for more nodes to open it");
             } else {
                 tracing::warn!(log = %name, ?mute, "a replicated log waits for nodes that may have a copy: see that this node may `host` the name, and open it there; or name them in `without` if they are gone for good, or their copies are of no use");
@@ -650,7 +656,7 @@ impl ReplicatedLog {
     /// Waits until a majority of the voters in this status is known to have the snapshots that it needs, if one lacks some.
     async fn until_fetched(&self, before: &Status) -> Result<(), LogError> {
         let lacks = |now: &Status| before.voters().any(|node| now.without_snapshot.contains(&node));
-        if !lacks(before) && !lacks(&self.status()) {
+        if !lacks(before) && !lacks(&self.status()) || net_proto::planted!(SnapshotUnawaited) {
             return Ok(());
         }
         let is_enough = |now: &Status| {
@@ -689,7 +695,8 @@ impl ReplicatedLog {
     /// From now on this voter leads whenever it can; with `None` the one that is nearest to a majority does, as at first. All members go by it,
     /// also after restarts, until that node is to lose its vote: by [`Self::members`], or as it steps aside.
     ///
-    /// `Ok`: that is committed, and the lead moves within seconds. It waits while there is no majority. If the future is dropped, it may
+    /// `Ok`: that is committed, and the lead moves within seconds; after up to three minutes if that node was preferred already, and the leader has
+    /// handed over again and again. [`Self::elect`] does not wait for that. This call waits while there is no majority. If the future is dropped, it may
     /// still come about.
     pub async fn prefer(&self, node: impl Into<Option<EntityId>>) -> Result<(), LogError> {
         let node = node.into();

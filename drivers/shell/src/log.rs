@@ -10,7 +10,7 @@ use std::ops::Range;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use net_proto::identity::EntityId;
 use net_proto::log::{
@@ -25,7 +25,7 @@ use serde::de::DeserializeOwned;
 use crate::apart::{apart, give_way};
 use crate::bell::{Bell, lock};
 use crate::runtime::{BoxFuture, Runtime, Timer};
-use crate::wait::{Place, Waiters};
+use crate::wait::{Place, Waiters, Wakers};
 
 pub use once::AppendName;
 use replicated::Desk;
@@ -166,11 +166,15 @@ pub struct Log(Arc<Handle>);
 
 struct Handle {
     shared: Arc<Shared>,
+    /// See [`Log::guest`].
+    is_guest: bool,
 }
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        self.shared.close();
+        if !self.is_guest {
+            self.shared.close();
+        }
     }
 }
 
@@ -195,6 +199,8 @@ struct State {
     waiters: Waiters,
     /// How many of them wait for a receipt.
     receipts: u64,
+    /// The receipts of a replicated log wait apart, by their sequences: it may commit thousands in turn, and each would wake all others.
+    owed: BTreeMap<u64, Waker>,
     /// What readers want from the disk,
     asked: VecDeque<(u64, Cursor)>,
     /// and what came, by reader. There is an entry for each question.
@@ -222,6 +228,7 @@ impl State {
             tail,
             waiters: Waiters::default(),
             receipts: 0,
+            owed: BTreeMap::new(),
             asked: VecDeque::new(),
             pages: BTreeMap::new(),
             left: Vec::new(),
@@ -245,6 +252,11 @@ impl State {
         self.error.clone().or_else(|| self.is_over.then_some(LogError::Closed))
     }
 
+    /// All who wait, to be woken outside the lock.
+    fn everybody(&self) -> Wakers {
+        self.waiters.all().and(self.owed.values().cloned())
+    }
+
     fn leave(&mut self, ticket: &mut Option<u64>) {
         if let Some(ticket) = ticket.take() {
             self.waiters.leave(ticket);
@@ -258,7 +270,7 @@ impl Shared {
             let mut state = lock(&self.state);
             state.is_closing = true;
             state.is_over |= self.folder.is_none();
-            state.waiters.all()
+            state.everybody()
         };
         wakers.wake();
         self.bell.ring();
@@ -305,7 +317,7 @@ impl Drop for Over {
         let wakers = {
             let mut state = lock(&self.0.state);
             state.is_over = true;
-            state.waiters.all()
+            state.everybody()
         };
         wakers.wake();
     }
@@ -370,7 +382,7 @@ impl Log {
             task
         };
         runtime.serve(NAME, task);
-        Ok(Self(Arc::new(Handle { shared })))
+        Ok(Self(Arc::new(Handle { shared, is_guest: false })))
     }
 
     /// A log in memory that keeps about so many bytes of its newest records.
@@ -380,7 +392,13 @@ impl Log {
         let (bell, state) = (Bell::default(), Mutex::new(State::new(tail)));
         Self(Arc::new(Handle {
             shared: Arc::new(Shared { runtime, number: random, folder: None, bell, state }),
+            is_guest: false,
         }))
+    }
+
+    /// The same log, for work that is to end when all others have dropped it: neither this nor its clones keep it open.
+    pub fn guest(&self) -> Self {
+        Self(Arc::new(Handle { shared: self.0.shared.clone(), is_guest: true }))
     }
 
     /// Takes records, all or none, which are written together. With `after` only if that is the position of the last record
@@ -485,6 +503,7 @@ impl Log {
             // What it was spared changes nothing that it is told.
             Some(_) => (passed.end > first).then_some(first),
             // Only records that come after it has begun can be lost to it.
+            None if net_proto::planted!(OldestUntold) => Some(u64::MAX),
             None => Some(state.tail.durable() + 1),
         };
         let number = state.readers;
@@ -552,6 +571,10 @@ impl Future for Receipt {
             (None, Some(_)) if sequence.is_some() => Err(LogError::Unsure),
             (None, Some(error)) => Err(error),
             (None, None) => {
+                if let (Some(sequence), None) = (*sequence, *behind) {
+                    state.owed.entry(sequence).or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());
+                    return Poll::Pending;
+                }
                 state.receipts += u64::from(ticket.is_none());
                 state.waiters.enter(ticket, cx);
                 return Poll::Pending;
@@ -571,6 +594,7 @@ impl Drop for Receipt {
             state.leave(&mut self.ticket);
             if let (Some(desk), Some(sequence), None) = (&mut state.desk, self.sequence, self.behind) {
                 desk.outcomes.remove(&sequence);
+                state.owed.remove(&sequence);
             }
         }
     }

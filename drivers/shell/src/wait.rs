@@ -108,6 +108,12 @@ pub struct Wakers {
 }
 
 impl Wakers {
+    /// With these, too.
+    pub(crate) fn and(mut self, more: impl IntoIterator<Item = Waker>) -> Self {
+        self.rest.extend(more);
+        self
+    }
+
     /// Wakes them. A waker may run anything, so the caller holds no lock.
     pub fn wake(self) {
         self.first.into_iter().chain(self.rest).for_each(Waker::wake);

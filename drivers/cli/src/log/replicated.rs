@@ -258,6 +258,10 @@ fn is_well(answers: &Answers, status: &Status) -> Result<()> {
             Err(Failure::new(Code::Partial, "no node that answers has a copy of the log, but one that does not may have all its records")
                 .remedy("start the nodes that do not answer, and open the log there"))
         }
+        (None, None) if answers.values().any(|it| !it.dissenters.is_empty()) => {
+            Err(Failure::new(Code::Partial, "the log is not founded, as some nodes wait for one that exists, or for other voters")
+                .remedy("bring a copy back, or open the log with the same `existing` and `voters` on all nodes"))
+        }
         (None, None) => {
             Err(Failure::new(Code::Partial, "the log is not founded yet").remedy("open it on more nodes"))
         }
@@ -358,6 +362,14 @@ mod tests {
         assert_eq!(code(&status), None);
         status.is_blocked = true;
         assert_eq!(code(&status), Some(Code::Partial));
+    }
+
+    #[test]
+    fn more_nodes_are_no_remedy_while_some_wait_for_another_log() {
+        let (node, mut status) = (EntityId([1; 32]), Status::default());
+        status.dissenters.push(EntityId([2; 32]));
+        let failure = is_well(&[(node, status.clone())].into(), &status).unwrap_err();
+        assert!(format!("{failure:?}").contains("`existing`"));
     }
 
     #[test]

@@ -71,6 +71,7 @@ use async_channel::{Receiver, Sender};
 use async_lock::{RwLock, RwLockReadGuardArc};
 pub use net_proto::fold::Skipped;
 use net_proto::fold::{Outcome, Progress};
+use net_proto::replica::MAX_FOLDS;
 use net_shell::log::record_value;
 use net_shell::wait;
 use serde::Serialize;
@@ -230,6 +231,14 @@ pub enum FoldError {
         /// The name.
         name: &'static str,
     },
+    /// A replicated log that trims would keep no records for it.
+    #[error(
+        "the log has had {MAX_FOLDS} folds and names of events, and keeps records for no more: open `{name}` on another log"
+    )]
+    TooMany {
+        /// The fold's name.
+        name: &'static str,
+    },
     /// Snapshots cannot be read or written.
     #[error("cannot use the snapshots in {folder}: {why}")]
     Snapshot {
@@ -385,6 +394,7 @@ impl Log {
     /// On a replicated log it also waits until a majority of the voters keeps those records, unless this node has seen that since it opened
     /// the log. If it fails as records were removed, no member keeps any more for it than before; if it is dropped, they may. It does not wait for records
     /// that this copy has not seen committed, not even for this node's own: go [through](Folded::through) the latest position for those.
+    /// If the copy has removed records and holds no snapshot with them, it waits up to 30 s for its disk to take one, and else warns.
     pub async fn fold<F: Fold>(&self) -> Result<Folded<F>, FoldError> {
         let fold = self.fold_alone().await?;
         self.keep_for(&fold).await?;
@@ -396,7 +406,10 @@ impl Log {
         if let Some(shelf) = self.shelf() {
             // First: for a state that cannot be computed, all members would keep all records from now on.
             fold.read().await?;
-            shelf.need(F::NAME).await?;
+            if !shelf.need(F::NAME).await? && shelf.every.is_some() {
+                return Err(FoldError::TooMany { name: F::NAME });
+            }
+            shelf.secure(F::NAME).await;
         }
         fold.read().await.map(drop)
     }

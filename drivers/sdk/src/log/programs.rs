@@ -46,6 +46,10 @@ impl Programs {
         self.0.get_mut(fold).into_iter().for_each(|it| it.is_short = is_short);
     }
 
+    pub fn is_short(&self, fold: &str) -> bool {
+        self.0.get(fold).is_some_and(|it| it.is_short)
+    }
+
     /// Whether its state, if it is open, is of use to a program of this version.
     pub fn can_give(&self, fold: &str, version: u8) -> bool {
         self.0.get(fold).is_some_and(|it| it.version == Some(version) && !it.is_short)

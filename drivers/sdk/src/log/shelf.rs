@@ -20,6 +20,8 @@ use crate::rt;
 
 /// After so long a fold says again that it is needed: the others may have had it as forgotten.
 const AGAIN: Duration = Duration::from_millis(500);
+/// So long an opening waits for a snapshot that it needs.
+const FIRST_SNAPSHOT: Duration = Duration::from_secs(30);
 /// Between the snapshots for a member that stays full: at first, and at most.
 const PAUSES: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(240));
 
@@ -91,8 +93,8 @@ pub(crate) struct Shelf {
     pub wishes: Arc<Mutex<Vec<Wish>>>,
     /// By the name of a fold that is open: the lost records that its state has had to do without.
     pub lacks: Arc<Mutex<BTreeMap<String, Losses>>>,
-    /// The folds of which this copy holds a whole snapshot.
-    pub whole: Arc<Mutex<Vec<String>>>,
+    /// The folds of which this copy holds a whole snapshot, and how far that goes.
+    pub whole: Arc<Mutex<BTreeMap<String, u64>>>,
 }
 
 /// See [`Shelf::handle`].
@@ -257,7 +259,11 @@ impl Shelf {
     }
 
     fn is_whole(&self, name: &str) -> bool {
-        self.whole.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|it| it == name)
+        self.covers(name) > 0
+    }
+
+    fn covers(&self, name: &str) -> u64 {
+        self.whole.lock().unwrap_or_else(PoisonError::into_inner).get(name).copied().unwrap_or(0)
     }
 
     /// Whether a fold here would make another snapshot in the place of one that is lost.
@@ -376,6 +382,24 @@ impl Shelf {
         // A no does not wait for the disk.
         (self.is_open(name) || self.is_whole(name))
             && self.affirms(|granted| Ask::Make(Wish { name: name.into(), positions, lost, granted })).await
+    }
+
+    /// Has a fold of this node make a snapshot with all records that the copy has removed, unless there is one. A fold that is new may have
+    /// found those in memory, and nothing else would have them after a restart. False: it has all of them, and no snapshot came of it.
+    pub async fn make_up(&self, name: &str) -> bool {
+        let gone = self.group.gone();
+        if self.covers(name) >= gone || !self.makes(name) || net_proto::planted!(MemoryTrusted) {
+            return true;
+        }
+        let is_short = || self.losses(name).exceeds(&Losses::default(), gone + 1);
+        self.make(name, 1..gone + 1, Losses::default()).await || is_short()
+    }
+
+    /// The same as the last step of an opening, which does not wait for ever: the disk may refuse the snapshot, or the state fit none.
+    pub async fn secure(&self, name: &str) {
+        if !rt::timeout(FIRST_SNAPSHOT, self.make_up(name)).await.unwrap_or(false) {
+            tracing::warn!(fold = %name, "a state has no snapshot yet of records that the log has removed: a restart before it has one may lose it");
+        }
     }
 
     /// See [`Ask::Load`]. Waits while it is made, and fetched.

@@ -12,13 +12,12 @@ use net_proto::mesh::index::Number;
 use net_proto::storage::StoreOp;
 use net_shell::storage::state::Files;
 
-use super::pause;
 use crate::offers::CLOSED;
 use crate::{Mesh, rt};
 
 /// Where a node's directory has its copies.
 const FOLDER: &str = "net-logs";
-/// So long a folder has to say what is in it. One may lie on a disk of its own, which must not keep the node from starting.
+/// So long folders have to say what is in them, all together. One may lie on a disk of its own, which must not keep the node from starting.
 const LISTING: Duration = Duration::from_secs(10);
 
 /// The folder of a copy in this directory. Every file system keeps its name apart from all others.
@@ -57,10 +56,15 @@ fn names(mesh: &Mesh, dir: &Path) -> Option<Vec<String>> {
 }
 
 /// Whether a folder has files of a log, or may have. One in which a node has only waited for the others has none.
-async fn has_records(mesh: &Mesh, folder: &Path) -> bool {
-    let Ok(mut storage) = mesh.inner.runtime.storage(folder) else { return true };
+async fn has_records(mesh: &Mesh, folder: &Path, until: rt::Instant) -> bool {
+    let runtime = &*mesh.inner.runtime;
+    if runtime.now() >= until {
+        return true;
+    }
+    let Ok(mut storage) = runtime.storage(folder) else { return true };
     let mut files = Files::new(&mut *storage);
-    let Ok(Ok(names)) = rt::first(files.run(FOLDER, StoreOp::List), pause(mesh, LISTING)).await else {
+    let Ok(Ok(names)) = rt::first(files.run(FOLDER, StoreOp::List), rt::sleep_until(runtime, until)).await
+    else {
         return true;
     };
     let mut inspector = Inspector::new(None, false);
@@ -70,9 +74,9 @@ async fn has_records(mesh: &Mesh, folder: &Path) -> bool {
 /// Tells the mesh of the copies that a node starts with.
 pub(crate) async fn announce(mesh: &Mesh) {
     let Some(dir) = mesh.inner.hosts.dir() else { return };
-    let mut found = BTreeSet::new();
+    let (mut found, until) = (BTreeSet::new(), mesh.inner.runtime.now() + LISTING);
     for name in names(mesh, dir).unwrap_or_default() {
-        if has_records(mesh, &folder_of(dir, &name)).await {
+        if has_records(mesh, &folder_of(dir, &name), until).await {
             found.insert(name);
         }
     }
@@ -84,7 +88,8 @@ pub(super) async fn look_again(mesh: &Mesh, name: &str) {
     let Some(dir) = mesh.inner.hosts.dir().filter(|_| mesh.inner.replicas.has_closed(name)) else { return };
     // To open the folder would make it.
     let Some(names) = names(mesh, dir) else { return };
-    if !names.iter().any(|other| other == name) || !has_records(mesh, &folder_of(dir, name)).await {
+    let until = mesh.inner.runtime.now() + LISTING;
+    if !names.iter().any(|other| other == name) || !has_records(mesh, &folder_of(dir, name), until).await {
         mesh.inner.replicas.lose_closed(name);
     }
 }

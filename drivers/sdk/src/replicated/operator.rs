@@ -252,7 +252,11 @@ pub(super) async fn answer(mesh: &Mesh) {
         let (mesh, places) = (still_running.clone(), places.clone());
         async move {
             let right = asked.right();
-            let log = admit(mesh()?, caller.id(), &name, Some(right)).await?;
+            let mut log = admit(mesh()?, caller.id(), &name, Some(right)).await?;
+            // These calls end when the program drops the log: else some would always be there to keep it open.
+            if !net_proto::planted!(CallersHold) {
+                log.log = log.log.into_guest();
+            }
             let _place =
                 log.status().stall().map(|_| places.try_acquire().ok_or_else(Refused::busy)).transpose()?;
             let group = log.group.clone();
@@ -350,6 +354,9 @@ async fn recover(ReplicatedLog { log, group, mesh }: &ReplicatedLog, by: EntityI
         let committed = group.status().committed;
         tracing::warn!(log = %group.name(), %by, committed, "a replicated log is to go on from this copy alone");
         let attempt = move || async move {
+            if group.status().is_full {
+                return Err("the disk of this copy is full: make room. This order or an earlier one may take effect then, so recover no other copy".into());
+            }
             shelf.recover(old).await?;
             pause(mesh, AGAIN).await;
             Ok::<_, String>(())
@@ -358,10 +365,22 @@ async fn recover(ReplicatedLog { log, group, mesh }: &ReplicatedLog, by: EntityI
             tried.map_err(Refused::new)?;
         }
     }
-    if group.status().log == Some(old) {
-        return Err(Refused::new("the log has a leader, so a majority is there: change its members instead"));
+    let (status, ended) = (group.status(), || {
+        Refused::new(
+            "the log was closed meanwhile, and may have been recovered: open it here, and look, before you recover another copy",
+        )
+    });
+    if status.has_ended {
+        return Err(ended());
     }
-    group.until(|status| status.is_current).await?;
+    if status.log == Some(old) {
+        return Err(Refused::new(if status.voters().eq([mesh.id()]) {
+            "the log has a leader, and this copy is its only voter: if an earlier order has recovered it, recover no other one"
+        } else {
+            "the log has a leader, so a majority is there: change its members instead"
+        }));
+    }
+    group.until(|status| status.is_current).await.map_err(|_| ended())?;
     shelf.affirms(Ask::Flush).await;
     Ok(())
 }

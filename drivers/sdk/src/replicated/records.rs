@@ -128,8 +128,6 @@ pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> 
         Asked::Read(from, most) => {
             let (tail, group, mesh) = (log.tail(Start::At(from)), log.group.clone(), log.mesh.clone());
             let left = if from <= log.last() { until.since(mesh.rt().now()) } else { Duration::ZERO };
-            // A reader waits here nearly all the time, and must not keep the log open.
-            drop(log);
             let (mut all, was_stalled) = (Vec::new(), group.status().stall().is_some());
             rt::first(
                 read(tail, &group, most.min(PAGE), &mut all),
@@ -149,6 +147,8 @@ pub(super) async fn answer(log: ReplicatedLog, asked: Asked, until: Instant) -> 
             let piece = shelf.piece(&fold, from..from.saturating_add(most.clamp(1, PAGE) as u64));
             let unread = || Refused::new("this member cannot read its snapshot now: ask another one");
             let piece = rt::first(piece, time_is_over).await.map_err(|()| unread())?;
+            // A log that has ended answers as one without a snapshot does.
+            shelf.group.until(|_| true).await?;
             let piece =
                 piece.map(|(blob, bytes)| bytes.map(|bytes| Piece { blob, bytes }).ok_or_else(unread));
             Answer::Piece(piece.transpose()?)

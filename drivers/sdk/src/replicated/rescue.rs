@@ -84,15 +84,16 @@ impl Rescue {
         })
     }
 
-    /// For the copy itself, in the same case: else the state would be on one disk. It does not end.
-    pub fn lasting(mesh: &Mesh, group: &Group, fold: &str) -> Self {
-        let (mesh, group, fold) = (mesh.clone(), group.clone(), fold.to_string());
+    /// For the copy itself, in the same case: else the state would be on one disk, or only in memory. It does not end.
+    pub fn lasting(mesh: &Mesh, shelf: &Shelf, fold: &str) -> Self {
+        let (mesh, shelf, fold) = (mesh.clone(), shelf.clone(), fold.to_string());
         Self::spawn(async move {
-            let mut pause = AGAIN;
+            let (group, mut pause) = (&shelf.group, AGAIN);
             loop {
                 if group.is_open_elsewhere(&fold) {
-                    round(&mesh, &group, (&fold, &(1..group.gone() + 1)), &Losses::default()).await;
+                    round(&mesh, group, (&fold, &(1..group.gone() + 1)), &Losses::default()).await;
                 }
+                _ = rt::timeout(MAKING, shelf.make_up(&fold)).await;
                 rt::sleep(pause).await;
                 pause = SELDOM.min(pause * 2);
             }

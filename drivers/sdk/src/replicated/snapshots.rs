@@ -319,8 +319,11 @@ impl Keeper {
     fn say(&self) {
         let bytes: u64 = self.lists.values().map(|list| list.size()).sum();
         self.shelf.bytes.store(bytes, Ordering::Relaxed);
-        let whole =
-            self.held.values().filter(|(held, _)| held.covers() > 0).map(|(held, _)| held.name.clone());
+        let whole = self
+            .held
+            .values()
+            .filter(|(held, _)| held.covers() > 0)
+            .map(|(held, _)| (held.name.clone(), held.covers()));
         // Rounded, so that members agree on it: then their snapshots are equal, and nobody has to fetch one.
         let round = bytes.checked_ilog2().filter(|_| whole.clone().count() > 1).map_or(0, |bits| 1 << bits);
         self.shelf.round.store(round, Ordering::Relaxed);

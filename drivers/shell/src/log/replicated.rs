@@ -4,12 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::future::{Future, poll_fn};
-use std::mem;
 use std::ops::Range;
 use std::path::Path;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll};
+use std::{iter, mem};
 
 use net_proto::bus::ProducerId;
 use net_proto::identity::EntityId;
@@ -549,7 +549,7 @@ impl Log {
                 task.run().await;
             }),
         );
-        let handle = Arc::new(Handle { shared: shared.clone() });
+        let handle = Arc::new(Handle { shared: shared.clone(), is_guest: false });
         let group = Group(shared, Arc::downgrade(&handle));
         Ok((Self(handle), group))
     }
@@ -861,13 +861,14 @@ impl Task {
                 Told::Send { .. } | Told::Renewed => {}
             }
         }
-        let failure = self.copy.failure().filter(|_| state.error.is_none());
+        let (settled, failure) = (desk.settled(), self.copy.failure().filter(|_| state.error.is_none()));
         if let Some(why) = failure {
             let folder = self.shared.folder.clone().unwrap_or_default();
             state.error = Some(LogError::Replica { folder, why: why.clone() });
             has_news = true;
         }
-        let wakers = has_news.then(|| state.waiters.all());
+        let paid = || Some(state.owed.first_entry().filter(|it| *it.key() <= settled)?.remove());
+        let wakers = has_news.then(|| state.waiters.all().and(iter::from_fn(paid)));
         drop(guard);
         wakers.into_iter().for_each(|wakers| wakers.wake());
         if let Some(why) = failure {

@@ -98,6 +98,13 @@ impl Founding {
         self.until.is_some_and(|until| until <= now)
     }
 
+    /// Whether the proposal of this node comes to nothing while that one stays blank.
+    pub fn needs(&self, node: &EntityId) -> bool {
+        let is_left_out =
+            matches!(&self.voters, Voters::These(nodes) if nodes.len() > 1 && !nodes.contains(node));
+        matches!(self.stand, Stand::Proposes(_) | Stand::Names(_)) && !is_left_out
+    }
+
     /// When somebody is waited for no longer.
     pub fn due(&self) -> Option<Instant> {
         self.mute.values().flatten().chain(&self.until).min().copied()

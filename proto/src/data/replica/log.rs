@@ -359,6 +359,7 @@ impl Replicated {
             status.without_snapshot = self.without_snapshot();
         } else {
             status.awaited.extend(self.shown.iter().flatten().filter(|node| self.is_mute(node)));
+            status.dissenters = self.dissenters();
         }
         (status.full, status.damaged) = (self.full(), self.damaged());
         status.folds.extend(self.trimming.snapshots.known().cloned());
@@ -881,7 +882,8 @@ impl Replicated {
         };
         let other = self.others.get(&leader);
         // This copy may have to begin behind records, and would not know whether these are among them.
-        if self.base.is_some() || other.is_some_and(|other| other.is_silent || !other.fits) {
+        let is_behind = self.base.is_some() && !planted!(SubmittedBehind);
+        if is_behind || other.is_some_and(|other| other.is_silent || !other.fits) {
             return;
         }
         let (link, committed) = other.map_or((0, 0), |other| (other.link, other.committed));

@@ -30,6 +30,9 @@ pub struct Status {
     pub is_placed: bool,
     /// While there is no log yet: nodes that have opened it, and do not answer or cannot be reached.
     pub awaited: Vec<EntityId>,
+    /// While this node would found the log: those that answer, and keep it from that. They have been told that the log exists, or who is to
+    /// vote; or they have lost a copy of it. Any other node is among them for a round trip.
+    pub dissenters: Vec<EntityId>,
     /// The last position that is known to be committed.
     pub committed: u64,
     /// While this node has no leader: the term and the position of the last record on its disk, committed or not. An election prefers the copy of

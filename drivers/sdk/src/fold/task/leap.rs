@@ -10,7 +10,7 @@ use crate::fold::files::Label;
 use crate::fold::{Fold, files, restored};
 use crate::log::losses::Losses;
 use crate::log::shelf::{Ask, Shelf};
-use crate::log::{Entry, Gone, Start};
+use crate::log::{Entry, Gone, Log, LogError, Start};
 use crate::rt;
 
 /// Between two looks at a snapshot of a newer version, whose update may be taken back: at first, and at most.
@@ -38,48 +38,44 @@ impl<F: Fold> Task<F> {
             own.as_ref().is_some_and(|own| Losses::of(theirs).exceeds(own, positions.start))
         };
         let found = async {
-            let mut found = load::<F>(shelf, (positions.clone(), why), &is_worse).await;
-            // Nothing renews the snapshots of a log that keeps everything, so that may be of a program long gone, or of a state that is short.
-            if let (Err(Some(Label { through, .. })), Gone::Damaged) = (&found, why) {
-                found = load(shelf, (through + 1..through + 2, why), &is_worse).await;
-            }
-            let (mut in_vain, mut pause) = (0, PAUSES.0);
-            while in_vain < IN_VAIN
-                && matches!((&found, why), (Err(Some(it)), Gone::Expired) if it.version > F::VERSION)
-            {
-                tracing::warn!(
-                    fold = F::NAME,
-                    "the state waits for a snapshot of its version, which comes only when no member runs a newer one"
-                );
-                shelf.programs().set_short(F::NAME, true);
-                let will_come = shelf.affirms(|answer| Ask::Older(F::NAME.into(), F::VERSION, answer)).await;
-                // Readers of a state that is open would not know that it stands.
-                in_vain = if will_come && self.shared.news().now.is_none() { 0 } else { in_vain + 1 };
-                rt::sleep(pause).await;
-                pause = PAUSES.1.min(pause * 2);
-                found = load(shelf, (positions.clone(), why), &is_worse).await;
-            }
-            shelf.programs().set_short(F::NAME, false);
-            if let Err(label) = &found {
-                self.foreign = self.foreign.max(label.filter(|it| it.version != F::VERSION));
-            }
-            let Ok((value, progress, size)) = found else {
-                // A log that has ended answers the same.
-                return shelf.group.until(|_| true).await.map(|_| None);
-            };
-            // The copy may have no room for all the records up to there. After a crash it has this snapshot, or a newer one.
-            log.hold_for(F::NAME, Some(progress.next()));
-            // No state is ahead of its log: after a crash its own snapshot would be taken for a sign of damage.
-            let mut tail = log.tail(Start::At(progress.through()));
-            while log.inner().reached() < progress.through() {
-                // No reader is shown that position if its record is the log's own.
-                match rt::timeout(AGAIN, tail.next()).await {
-                    Ok(Ok(_)) | Err(_) => {}
-                    Ok(Err(why)) if log.may_pass(&why) => rt::sleep(AGAIN).await,
-                    Ok(Err(why)) => return Err(why),
+            loop {
+                let number = shelf.group.status().log;
+                let mut found = load::<F>(shelf, (positions.clone(), why), &is_worse).await;
+                // Nothing renews the snapshots of a log that keeps everything, so that may be of a program long gone, or of a state that is short.
+                if let (Err(Some(Label { through, .. })), Gone::Damaged) = (&found, why) {
+                    found = load(shelf, (through + 1..through + 2, why), &is_worse).await;
+                }
+                let (mut in_vain, mut pause) = (0, PAUSES.0);
+                while in_vain < IN_VAIN
+                    && matches!((&found, why), (Err(Some(it)), Gone::Expired) if it.version > F::VERSION)
+                {
+                    tracing::warn!(
+                        fold = F::NAME,
+                        "the state waits for a snapshot of its version, which comes only when no member runs a newer one"
+                    );
+                    shelf.programs().set_short(F::NAME, true);
+                    let will_come =
+                        shelf.affirms(|answer| Ask::Older(F::NAME.into(), F::VERSION, answer)).await;
+                    // Readers of a state that is open would not know that it stands.
+                    in_vain = if will_come && self.shared.news().now.is_none() { 0 } else { in_vain + 1 };
+                    rt::sleep(pause).await;
+                    pause = PAUSES.1.min(pause * 2);
+                    found = load(shelf, (positions.clone(), why), &is_worse).await;
+                }
+                shelf.programs().set_short(F::NAME, false);
+                if let Err(label) = &found {
+                    self.foreign = self.foreign.max(label.filter(|it| it.version != F::VERSION));
+                }
+                let Ok((value, progress, size)) = found else {
+                    // A log that has ended answers the same.
+                    return shelf.group.until(|_| true).await.map(|_| None);
+                };
+                // The copy may have no room for all the records up to there. After a crash it has this snapshot, or a newer one.
+                log.hold_for(F::NAME, Some(progress.next()));
+                if reach::<F>(log, shelf, number, progress.through()).await? {
+                    return Ok(Some((value, progress, size)));
                 }
             }
-            Ok(Some((value, progress, size)))
         };
         let found = rt::first(found, self.life.recv()).await.map_err(|_| Stop::Closed)?;
         let Some((value, progress, size)) = found.map_err(|why| Stop::Failed(why.into()))? else {
@@ -101,6 +97,29 @@ impl<F: Fold> Task<F> {
         });
         Ok(Some(through))
     }
+}
+
+/// Waits until the log with this number has come so far. No state is ahead of its log: after a crash its own snapshot would be taken for a
+/// sign of damage. False: it was recovered meanwhile, and may have given those positions to other records.
+async fn reach<F: Fold>(
+    log: &Log,
+    shelf: &Shelf,
+    number: Option<u64>,
+    position: u64,
+) -> Result<bool, LogError> {
+    let is_same = || shelf.group.status().log == number;
+    let mut tail = log.tail(Start::At(position));
+    while log.inner().reached() < position && is_same() {
+        shelf.programs().set_short(F::NAME, true);
+        // No reader is shown that position if its record is the log's own.
+        match rt::timeout(AGAIN, tail.next()).await {
+            Ok(Ok(_)) | Err(_) => {}
+            Ok(Err(why)) if log.may_pass(&why) => rt::sleep(AGAIN).await,
+            Ok(Err(why)) => return Err(why),
+        }
+    }
+    shelf.programs().set_short(F::NAME, false);
+    Ok(is_same())
 }
 
 /// The state of a snapshot with these records, how far it goes, and its bytes. `Err`: one that this program cannot read, or that

@@ -94,7 +94,7 @@ impl Keeper {
         for (name, (held, _)) in &self.held {
             if held.form != Form::Forgotten && held.covers() < gone && !self.fetching.contains_key(name) {
                 let rescue =
-                    before.remove(name).unwrap_or_else(|| Rescue::lasting(&self.mesh, &self.group, name));
+                    before.remove(name).unwrap_or_else(|| Rescue::lasting(&self.mesh, &self.shelf, name));
                 self.late.insert(name.clone(), rescue);
             }
         }

@@ -230,7 +230,8 @@ impl Keeper {
             let (name, gone) = (&saved.name, self.group.gone());
             // A recovery closes the names of events, which have no snapshots of their own.
             let stays_open = self.shelf.is_open(name) && !Image::is_fold(name);
-            let mut is_computed = stays_open && self.loads.iter().all(|it| it.name != *name);
+            let waits = self.shelf.programs().is_short(name) || self.loads.iter().any(|it| it.name == *name);
+            let mut is_computed = stays_open && !waits;
             if !is_computed && saved.needs(gone) {
                 let (folder, log) = &self.files;
                 // What was ahead has been set aside when the copy was opened.

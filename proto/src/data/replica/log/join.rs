@@ -1,8 +1,10 @@
 //! How a node without records comes by a copy: of a log that it founds, or of one that others keep.
 
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 
 use super::{Failure, Opening, Other, Phase, Replicated};
+use crate::identity::EntityId;
 use crate::replica::founding::{Begin, Stand, Voters};
 use crate::replica::{Kept, Replica};
 use crate::time::Instant;
@@ -20,6 +22,13 @@ impl Replicated {
             return self.begin(begin, stand).map(|()| true);
         }
         if founding.gives_up(now, self.shown.is_some()) { Err(Failure::Lost) } else { Ok(false) }
+    }
+
+    /// See [`Status::dissenters`](crate::replica::Status::dissenters).
+    pub(super) fn dissenters(&self) -> Vec<EntityId> {
+        let Phase::Blank(founding) = &self.phase else { return Vec::new() };
+        let blank = self.others.iter().filter(|(_, other)| other.stand == Some(Stand::Blank));
+        blank.map(|(node, _)| *node).filter(|node| founding.needs(node)).collect()
     }
 
     fn begin(&mut self, Begin { log, voters }: Begin, stand: Stand) -> Result<(), Failure> {
