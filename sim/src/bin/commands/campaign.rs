@@ -34,7 +34,9 @@ const SCENARIOS: [(&str, u32, u64); 16] = [
 const ENOUGH: u64 = 500;
 /// Then `replicas` gets at least so many: only every second hundred has a bus and workers.
 const OF_REPLICAS: u64 = 200;
-/// And `runbook` so many, for its rarest procedures.
+/// They are chosen among so many: only every fourth hundred has a channel that discards.
+const AMONG: u64 = 400;
+/// `runbook` gets at least so many, for its rarest procedures.
 const OF_RUNBOOK: u64 = 48;
 /// From one seed of a scenario to the next: a prime, so that it comes to each one once.
 const STRIDE: u64 = 137;
@@ -87,8 +89,10 @@ fn schedule(only: &[&str], runs: u64, from: u64) -> Vec<(&'static str, u32, u64)
         };
         let count = (runs * share).div_ceil(1_000).max(least);
         let stride = if count.is_multiple_of(STRIDE) { 1 } else { STRIDE };
-        let seeds = (0..count).map(|step| from + step * stride % count);
+        let among = if name == "replicas" && runs >= ENOUGH { AMONG } else { count };
+        let seeds = (0..count).map(|step| step * stride % count).chain(count..among).map(|step| from + step);
         let seeds = novel_first(seeds.map(|seed| (seed, scenario::features(name, nodes, seed))).collect());
+        let seeds = seeds.take(count as usize);
         all.extend(seeds.enumerate().map(|(at, seed)| (at / runs_in_turn(name), (name, nodes, seed))));
     }
     all.sort_by_key(|(turn, _)| *turn);

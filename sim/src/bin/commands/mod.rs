@@ -213,6 +213,7 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
         let (name, nodes, seconds, seed) = match seed % 7 {
             _ if bug.of_bus() => ("bus", 5, o.seconds, seed),
             _ if bug.of_procedures() => ("runbook", 6, o.seconds, seed),
+            _ if bug.of_drills() => ("rush", 6, o.seconds, seed),
             _ if of_replicas(bug) => ("replicas", 4, o.seconds, seed),
             _ if of_hosts(bug) => ("daemons", 4, o.seconds, seed),
             _ if bug.of_plane() => ("discover", 6, o.seconds.min(10), seed),
@@ -274,6 +275,7 @@ fn planted(args: &[String]) -> Result<ExitCode, String> {
             bug.of_jobs(),
             of_replicas(*bug),
             bug.of_procedures(),
+            bug.of_drills(),
             of_hosts(*bug),
         )
     });

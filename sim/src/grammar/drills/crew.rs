@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, channel};
 use net_proto::storage::{StoreOp, Stored};
 use net_proto::time::Duration;
 use net_sdk::log::{Entry, LogError, Start, Status};
-use net_sdk::{EntityId, Invite, Mesh, RemoteLog, ReplicatedLog, ReplicatedLogBuilder, rt};
+use net_sdk::{EntityId, Identity, Invite, Mesh, RemoteLog, ReplicatedLog, ReplicatedLogBuilder, rt};
 
 use super::tally::{self, Account, Kind, State};
 use crate::LinkConfig;
@@ -68,6 +68,7 @@ pub(super) struct Crew {
     pub states: BTreeMap<u32, Box<dyn State>>,
     pub diary: Vec<String>,
     invite: Option<Invite>,
+    has_root: bool,
     programs: BTreeMap<u32, Program>,
 }
 
@@ -77,9 +78,10 @@ impl Crew {
         let config = WorldConfig::new(seed).link(LinkConfig::delay(ms(rng.range(1, 8))));
         let mut world = World::new(WorldConfig { invariants_every: 256, right_clocks: true, ..config });
         promises::watch(&mut world);
+        world.make_disks_spiteful();
         world.preempt("net log");
-        let (zones, records, states, diary, invite, programs) = Default::default();
-        Self { world, rng, round, keep: ALL, zones, records, states, diary, invite, programs }
+        let (zones, records, states, diary, invite, has_root, programs) = Default::default();
+        Self { world, rng, round, keep: ALL, zones, records, states, diary, invite, has_root, programs }
     }
 
     /// The cases of a drill take turns.
@@ -219,10 +221,30 @@ impl Crew {
         if let Some(zone) = self.zones.get(&node) {
             builder = builder.bear(zone);
         }
-        let mesh = self.does(node, "error: a node starts", builder.start())?;
+        let (root, id) = (self.has_root.then(|| self.root()), self.id(node));
+        let mesh = self.does(node, "error: a node starts", async move {
+            match root {
+                Some(root) if node == DESK => builder = builder.root(&root),
+                Some(root) => builder = builder.grant(&root.grant(id).join().issue(rt::unix())?),
+                None => {}
+            }
+            builder.start().await
+        })?;
         self.invite.get_or_insert_with(|| mesh.invite());
         self.programs.insert(node, Program { mesh: mesh.clone(), log: None });
         Ok(mesh)
+    }
+
+    /// The desk founds another mesh, which takes grants. No other machine may have started.
+    pub fn takes_root(&mut self) -> Outcome {
+        self.kills(DESK);
+        (self.invite, self.has_root) = (None, true);
+        self.mesh(DESK).map(drop)
+    }
+
+    /// Who gives those. It is no node.
+    pub fn root(&self) -> Identity {
+        identity(self.world.seed(), u32::MAX)
     }
 
     pub fn kills(&mut self, node: u32) {

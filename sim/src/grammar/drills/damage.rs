@@ -1,7 +1,7 @@
 //! Records or snapshots are damaged, or cannot be read for a while.
 
 use net_sdk::FoldError;
-use net_sdk::log::Gone;
+use net_sdk::log::{Entry, Gone, Start};
 
 use super::crew::{
     ALL, Crew, DESK, KEEP, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH,
@@ -180,4 +180,44 @@ pub(super) fn folder_lost(crew: &mut Crew) -> Outcome {
     crew.compute(&VOTERS, OLD)?;
     crew.agree(&VOTERS, &[])?;
     crew.trim(&VOTERS)
+}
+
+/// It has written that as a leader that was cut off, and nobody has replaced it yet. The reader waits for the committed one.
+pub(super) fn stale(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.open(&[SPARE])?;
+    let first = crew.appends(1, Kind::Plain, 0)?;
+    crew.cuts(1, true);
+    let (log, records) = (crew.log(1), vec![Kind::Bold.record(0); 20]);
+    drop(crew.begins(1, async move { log.append_all(&records)?.await }));
+    crew.world.run_for(WATCH)?;
+    let mut positions = Vec::new();
+    for kind in [Kind::Plain, Kind::Marked, Kind::Plain, Kind::Plain] {
+        positions.push(crew.appends(2, kind, 0)?);
+        // So that no commit has two of them.
+        crew.world.run_for(WATCH / 8)?;
+    }
+    let has_another = positions[1] <= first + 20 && crew.place(1, &Kind::Bold.record(0)).is_some();
+    crew.holds("durable: an old leader has its own record there", has_another)?;
+    crew.latest(SPARE)?;
+    crew.closes(SPARE)?;
+    crew.damages(SPARE, &Kind::Marked.record(0))?;
+    crew.open(&[SPARE])?;
+    [2, 3].into_iter().for_each(|node| crew.kills(node));
+    crew.cuts(1, false);
+    let restarts = crew.case([false, true]);
+    let _opening =
+        restarts.then(|| crew.stops(1).and_then(|()| crew.begin_to_open(&[1], &|log| log))).transpose()?;
+    let (log, id) = (crew.log(SPARE), crew.id(1));
+    crew.shows(SPARE, "healed: an old leader is heard", PATIENCE, &|it| {
+        it.members.iter().any(|member| member.node == id && member.is_heard)
+    })?;
+    let position = positions[1];
+    let calls = [crew.begins(SPARE, async move { log.tail(Start::At(position)).next().await })];
+    crew.wait("same: a reader gets no record from a member that has not seen it committed", WATCH, &calls)?;
+    crew.open(&[2, 3])?;
+    let entry = crew.succeeds("kept: a reader is answered", &calls[0])?;
+    let is_right = matches!(entry, Entry::Record(it) if it.value == Kind::Marked.record(0));
+    crew.holds("same: it gets the committed one", is_right)
 }

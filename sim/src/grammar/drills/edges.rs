@@ -1,6 +1,6 @@
 //! Each side of a threshold: one disk more or less than a majority, and more records at once than a message takes or a member keeps.
 
-use super::crew::{ALL, Crew, KEEP, LARGE, Outcome, PATIENCE, RECORDS, WATCH};
+use super::crew::{ALL, Crew, KEEP, LARGE, Outcome, PATIENCE, RECORDS, SPARE, WATCH};
 use super::tally::{Kind, OLD};
 use crate::grammar::work::ms;
 
@@ -77,4 +77,31 @@ fn trims_and_dies(crew: &mut Crew) -> Outcome {
     crew.has(1, log);
     let latest = crew.latest(1)?;
     crew.equal("kept: the last record is the latest", latest, last)
+}
+
+/// Each new leader sends it a whole window. It takes no more than may wait for a disk, and asks for the rest though the log rests.
+pub(super) fn swamped(crew: &mut Crew) -> Outcome {
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.open(&[SPARE])?;
+    let node = crew.case([3, SPARE]);
+    let first = crew.appends(node, Kind::Plain, 0)?;
+    crew.folder(node, RECORDS).stall();
+    (0..18).try_for_each(|_| crew.appends(1, Kind::Plain, 1 << 20).map(drop))?;
+    for leader in [2, 1, 2, 1, 2] {
+        crew.elects(leader)?;
+        crew.world.run_for(WATCH / 2)?;
+    }
+    let taken = crew.status(node)?.committed - first;
+    crew.holds(
+        &format!("room: 12 to 14 MiB wait for a disk, and it has {taken}"),
+        (12..=14).contains(&taken),
+    )?;
+    crew.folder(node, RECORDS).go_on();
+    let committed = crew.status(2)?.committed;
+    crew.shows(node, "healed: a member gets the records that it has dropped", 4 * WATCH, &|it| {
+        it.committed >= committed
+    })?;
+    crew.latest(node)?;
+    crew.has_all(node)
 }

@@ -11,6 +11,7 @@ mod database;
 mod edges;
 mod events;
 mod founding;
+mod leaders;
 mod outdated;
 mod remains;
 mod returns;
@@ -18,6 +19,7 @@ mod room;
 mod stalls;
 mod states;
 mod tally;
+mod trimmed;
 mod updates;
 
 use crate::run::Failure;
@@ -103,6 +105,19 @@ const ALL: &[(&str, Drill)] = &[
     ("a copy is to be recovered that has fetched one of two snapshots", remains::halfway),
     ("a state was forgotten behind the end of a recovered copy", remains::forgotten),
     ("new nodes come while all copies are shut down", remains::out_of_sight),
+    ("a reader is made before records that are removed unread", trimmed::reader),
+    ("a member appends while it makes up for records", trimmed::writer),
+    ("only the old voter has a snapshot when the voters change", trimmed::voter),
+    ("a state begins behind records that were none for readers", trimmed::unseen),
+    ("a new state finds removed records in memory", trimmed::in_memory),
+    ("an archive hears late that its last record is committed", trimmed::archive),
+    ("elections take longer than their limit", leaders::hurried),
+    ("only the disk of the leader is too slow", leaders::slow),
+    ("a voter is preferred again and again", leaders::preferred),
+    ("a log is dropped while others keep asking it", remains::asked),
+    ("the only member in reach has another record than a damaged one", damage::stale),
+    ("one leader after the other sends records to a disk that hangs", edges::swamped),
+    ("the grant of a member expires while the log rests", outdated::grant),
 ];
 /// Else those drills miss their moments.
 const JAMMED: &str = "a log opens while it is jammed";
@@ -116,16 +131,15 @@ pub(super) fn required() -> impl Iterator<Item = &'static str> {
     ALL.iter().map(|(name, _)| *name).chain([JAMMED, LEAPT])
 }
 
-/// That of the drill whose turn it is.
+/// That of the drill whose turn it is. Each has two in a row, so a new one at the end of the list moves no other.
 pub(super) const fn name(turn: u64) -> &'static str {
-    ALL[(turn % ALL.len() as u64) as usize].0
+    ALL[(turn / 2) as usize].0
 }
 
 /// Carries out the drill whose turn it is.
 pub(super) fn live(seed: u64, turn: u64) -> Result<World, Failure> {
-    let count = ALL.len() as u64;
-    let (name, drill) = ALL[(turn % count) as usize];
-    let mut crew = Crew::new(seed, turn / count);
+    let (name, drill) = ALL[(turn / 2) as usize];
+    let mut crew = Crew::new(seed, turn % 2);
     if let Err(failure) = crew.mesh(DESK).and_then(|_| drill(&mut crew)).and_then(|()| crew.world.at_end()) {
         return Err(Failure {
             what: format!("{} (in the drill: {name})\n{}", failure.what, crew.diary.join("\n")),

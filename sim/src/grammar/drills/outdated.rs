@@ -1,11 +1,13 @@
 //! A lane, a batch or a call is under way, and what held when it began holds no more.
 
 use net_proto::bus::mesh::Hosting;
+use net_proto::time::Duration;
 use net_sdk::net::{EventHost, Item, SdkError};
-use net_sdk::{Guard, Net, Right};
+use net_sdk::{Guard, Net, Right, rt};
 
 use super::crew::{ALL, Crew, DESK, KEEP, LOG, Outcome, RECORDS, SPARE, VOTERS, WATCH};
 use super::tally::Kind;
+use crate::grammar::work::ms;
 
 const BUS: &str = "bus";
 
@@ -31,6 +33,41 @@ pub(super) fn right(crew: &mut Crew) -> Outcome {
     guard(crew, Guard::default())?;
     crew.latest(banned)?;
     crew.holds("healed: with the right it gets that record", place(crew).is_some())
+}
+
+fn may_host(crew: &mut Crew, node: u32, ttl: Duration) -> Outcome {
+    let (mesh, root) = (crew.mesh(node)?, crew.root());
+    crew.does(node, "error: a grant is shown", async move {
+        mesh.show(&root.grant(mesh.id()).host(LOG).ttl(ttl).issue(rt::unix())?).await
+    })
+}
+
+/// Nothing tells the others of that, and its lanes stay open. The first that they hear of it is a record, which they must not take.
+pub(super) fn grant(crew: &mut Crew) -> Outcome {
+    const SHORT: Duration = ms(10_000);
+    const LONG: Duration = ms(3_600_000);
+    /// A grant counts for so much longer, as clocks differ.
+    const GRACE: Duration = ms(30_000);
+    crew.takes_root()?;
+    crew.found(ALL)?;
+    crew.elects(1)?;
+    crew.open(&[SPARE])?;
+    let (late, others) = crew.case([(3, [1, 2, SPARE]), (SPARE, VOTERS)]);
+    others.into_iter().try_for_each(|node| may_host(crew, node, LONG))?;
+    may_host(crew, late, SHORT)?;
+    crew.world.run_for(WATCH / 4)?;
+    for node in others {
+        let (mesh, guard) = (crew.mesh(node)?, Guard::new([Right::Host]).by(crew.root().id()));
+        crew.does(node, "error: a guard is set", async move { mesh.guard(LOG, guard).await })?;
+    }
+    crew.appends(late, Kind::Plain, 0)?;
+    crew.world.run_for(SHORT + GRACE + WATCH / 4)?;
+    let receipt = crew.begins_to_append(late, Kind::Marked.record(0));
+    crew.world.run_for(WATCH)?;
+    let place = crew.place(1, &Kind::Marked.record(0));
+    crew.equal("rights: where the leader has a record of a member whose grant has expired", place, None)?;
+    may_host(crew, late, LONG)?;
+    crew.succeeds("healed: with a new grant its record is confirmed", &receipt).map(drop)
 }
 
 fn hosts(crew: &mut Crew, node: u32) -> Outcome<EventHost> {

@@ -114,3 +114,22 @@ pub(super) fn out_of_sight(crew: &mut Crew) -> Outcome {
     crew.latest(3)?;
     crew.has_all(3)
 }
+
+/// Health checks go on asking, and get no answer. The program drops its log, and can recover it.
+pub(super) fn asked(crew: &mut Crew) -> Outcome {
+    let calls = crew.begin_to_open(&VOTERS, &|log| log)?;
+    crew.have_opened(&VOTERS[..2], &calls)?;
+    let log = crew.succeeds("opened: the log is", &calls[2])?;
+    let (remote, writes) = (crew.remote(3)?, crew.case([false, true]));
+    [1, 2].into_iter().for_each(|node| crew.kills(node));
+    for remote in [remote.clone(), remote] {
+        drop(crew.begins(DESK, async move {
+            for _ in 0..4 {
+                _ = if writes { remote.append_all(&[""]).await } else { remote.latest().await };
+            }
+        }));
+        crew.world.run_for(WATCH)?;
+    }
+    crew.on(3, "error: a machine runs", async move { drop(log) })?;
+    crew.recovers(3)
+}

@@ -1,0 +1,53 @@
+//! Who leads, where the settings or the disks make that hard.
+
+use super::crew::{Crew, KEEP, Outcome, RECORDS, VOTERS, WATCH};
+use super::tally::Kind;
+use crate::LinkConfig;
+use crate::grammar::work::ms;
+use crate::plan::DiskFault;
+
+/// The leader dies, and no election ends within the time that was set.
+pub(super) fn hurried(crew: &mut Crew) -> Outcome {
+    let (most, disk, way) = crew.case([(300, 120, 120), (20, 60, 1)]);
+    crew.open_as(&VOTERS, &|log| log.timeouts(ms(most / 2), ms(most)))?;
+    crew.elects(1)?;
+    VOTERS.into_iter().for_each(|node| crew.folder(node, RECORDS).worsen(0, &DiskFault::Slow(ms(disk))));
+    crew.world.set_links(2, 3, &LinkConfig::delay(ms(way)));
+    crew.appends(2, Kind::Plain, 0)?;
+    crew.kills(1);
+    crew.appends(2, Kind::Plain, 0).map(drop)
+}
+
+/// The log takes more than the disk of its leader does, and less than those of the others.
+pub(super) fn slow(crew: &mut Crew) -> Outcome {
+    crew.keep = 16 * KEEP;
+    crew.open(&VOTERS)?;
+    let before = crew.status(1)?;
+    let mut nodes = VOTERS;
+    nodes.sort_by_key(|node| before.leader != Some(crew.id(*node)));
+    let [leader, writer, _] = nodes;
+    crew.folder(leader, RECORDS).worsen(0, &DiskFault::Slow(ms(300)));
+    // So it knows its disk to be slow, and does not take that for hanging.
+    (0..3).try_for_each(|_| crew.appends(leader, Kind::Plain, 0).map(drop))?;
+    for _ in 0..200 {
+        if crew.status(writer)?.leader.is_some_and(|now| Some(now) != before.leader) {
+            return crew.appends(writer, Kind::Plain, 0).map(drop);
+        }
+        drop(crew.begins_to_append(writer, Kind::Plain.record(300_000)));
+        crew.world.run_for(ms(100))?;
+    }
+    crew.holds("slow: a leader hands over whose disk holds the log back", false)
+}
+
+/// A program says it each second, as one does that keeps all settings as they should be.
+pub(super) fn preferred(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    let (node, id) = (crew.case([1, 3]), crew.id(2));
+    for _ in 0..8 {
+        let log = crew.log(node);
+        crew.does(node, "asked: a voter is preferred", async move { log.prefer(id).await })?;
+        crew.world.run_for(WATCH / 4)?;
+    }
+    crew.shows(node, "asked: the preferred voter leads", ms(0), &|it| it.leader == Some(id))
+}

@@ -1,0 +1,133 @@
+//! Records are removed while a reader, a writer or a change of the voters counts on them.
+
+use net_sdk::log::{Entry, Stall, Start};
+
+use super::crew::{Crew, KEEP, LARGE, Outcome, PATIENCE, RECORDS, SNAPSHOTS, SPARE, STATE, VOTERS, WATCH};
+use super::tally::{Kind, OLD};
+use crate::grammar::work::ms;
+use crate::plan::DiskFault;
+
+/// It has begun with the oldest record, before there was one. Whatever comes later it gets, or hears that it is lost.
+pub(super) fn reader(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    let node = crew.case([1, 2]);
+    let log = crew.log(node);
+    let mut tail = crew.on(node, "error: a machine runs", async move { log.tail(Start::Oldest) })?;
+    let first = crew.appends(1, Kind::Plain, 0)?;
+    // More than a member has in memory.
+    (0..12).try_for_each(|_| crew.appends(1, Kind::Plain, 512 << 10).map(drop))?;
+    crew.trim(&[1, 2])?;
+    let entry = crew.does(node, "kept: a reader is answered", async move { tail.next().await })?;
+    let is_told = matches!(entry, Entry::Lost { positions, .. } if positions.contains(&first));
+    crew.holds("lost: a reader hears of a record that came after it, and is gone", is_told)
+}
+
+/// The record waits until the member has begun behind them. Had it left before, nobody could say whether it was among them.
+pub(super) fn writer(crew: &mut Crew) -> Outcome {
+    crew.found(KEEP)?;
+    crew.elects(1)?;
+    crew.open(&[SPARE])?;
+    crew.compute(&[1], OLD)?;
+    let node = crew.case([3, SPARE]);
+    crew.appends(node, Kind::Plain, 0)?;
+    crew.folder(node, RECORDS).stall();
+    crew.trim(&[1, 2])?;
+    let log = crew.log(node);
+    // At once: a moment later it has heard how far the log is committed.
+    let receipt = crew.begins(node, async move {
+        let mut status = log.status();
+        while status.stall() != Some(Stall::Joining) {
+            status = log.changed(&status).await?;
+        }
+        log.append(Kind::Plain.record(0))?.await
+    });
+    crew.folder(node, RECORDS).go_on();
+    crew.succeeds("available: a record of a member that makes up for others is confirmed", &receipt).map(drop)
+}
+
+/// The new voter has lost its own. `members` says `Ok` only when the old one may go.
+pub(super) fn voter(crew: &mut Crew) -> Outcome {
+    crew.keep = KEEP;
+    crew.open_as(&[1], &|log| log.replicas(1))?;
+    crew.open(&[2])?;
+    crew.compute(&[1], OLD)?;
+    crew.trim(&[1, 2])?;
+    crew.rests(1)?;
+    crew.world.run_for(WATCH)?;
+    crew.stops(2)?;
+    crew.removes(2, SNAPSHOTS, "");
+    let never_comes = crew.case([false, true]);
+    let fault = if never_comes { DiskFault::Errors(1_000_000) } else { DiskFault::Slow(ms(3_000)) };
+    crew.folder(1, SNAPSHOTS).worsen(0, &fault);
+    crew.open(&[2])?;
+    if never_comes {
+        let (log, id) = (crew.log(2), crew.id(2));
+        let call = async move { log.members([id]).await };
+        return crew.fails(2, "state: no change is done while the new voter lacks it", call, |_| true);
+    }
+    crew.names(&[2])?;
+    crew.kills(1);
+    crew.compute(&[2], OLD)?;
+    crew.agree(&[2], &[])
+}
+
+/// Only the log's own records are gone, so the state needs no snapshot, and its disk takes none. It opens again when the power has failed.
+pub(super) fn unseen(crew: &mut Crew) -> Outcome {
+    crew.keep = KEEP;
+    let nodes = &VOTERS[..crew.case([1, 3])];
+    crew.open_as(nodes, &|log| log.replicas(nodes.len()))?;
+    let first = crew.files(1, RECORDS, "0").pop();
+    while crew.files(1, RECORDS, "0").first() <= first.as_ref() {
+        crew.holds("room: a log that is only asked is trimmed", crew.world.now() < PATIENCE)?;
+        let log = crew.log(1);
+        _ = crew.on(1, "latest: a member gets it", async move { log.latest().await })?;
+    }
+    crew.folder(1, STATE).resize(1);
+    crew.compute(&[1], OLD)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    crew.appends(1, Kind::Plain, 0)?;
+    nodes.iter().for_each(|node| crew.kills(*node));
+    crew.folder(1, STATE).resize(u64::MAX);
+    crew.open(nodes)?;
+    crew.compute(&[1], OLD)?;
+    crew.agree(&[1], &[])
+}
+
+/// The files are removed, and the state is too large for another snapshot to be due. It has one all the same when it is open.
+pub(super) fn in_memory(crew: &mut Crew) -> Outcome {
+    crew.keep = KEEP;
+    crew.open_as(&[1], &|log| log.replicas(1))?;
+    (0..6).try_for_each(|_| crew.appends(1, Kind::Heavy, LARGE).map(drop))?;
+    crew.trim(&[1])?;
+    crew.compute(&[1], OLD)?;
+    let rest = crew.case([ms(0), WATCH]);
+    crew.world.run_for(rest)?;
+    crew.kills(1);
+    crew.open(&[1])?;
+    crew.compute(&[1], OLD)?;
+    crew.agree(&[1], &[])
+}
+
+/// The others take over a second for its last record. It is closed in good order, and keeps that record while they trim.
+pub(super) fn archive(crew: &mut Crew) -> Outcome {
+    crew.open_as(&VOTERS, &|log| log.keep(KEEP))?;
+    crew.closes(1)?;
+    crew.open(&[1])?;
+    crew.elects(1)?;
+    [2, 3].into_iter().for_each(|node| crew.folder(node, RECORDS).stall());
+    let receipt = crew.begins_to_append(1, Kind::Plain.record(0));
+    crew.world.run_for(ms(1_500))?;
+    [2, 3].into_iter().for_each(|node| crew.folder(node, RECORDS).go_on());
+    let last = crew.succeeds("available: a record is confirmed", &receipt)?;
+    let rest = crew.case([WATCH, ms(0)]);
+    crew.world.run_for(rest)?;
+    if rest.is_zero() {
+        crew.closes(1)?
+    } else {
+        crew.kills(1)
+    }
+    crew.trim(&[2, 3])?;
+    crew.open(&[1])?;
+    let is_there = crew.finds(1, last)?;
+    crew.holds("kept: an archive has the last record that it has confirmed", is_there)
+}
