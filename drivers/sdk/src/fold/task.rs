@@ -25,9 +25,9 @@ use crate::log::shelf::{Ask, InUse, Shelf, Shortage};
 use crate::log::{Entry, Gone, LogError, Start, Tail};
 use crate::rt;
 
-/// Records that are taken from the log at a time.
+/// Records that are taken from the log for each [turn](Task::turns).
 const BATCH: usize = 256;
-/// How long readers wait for records to be applied.
+/// How long records are applied in each.
 const SLICE: Duration = Duration::from_micros(100);
 /// How long records wait for a reader.
 const PATIENCE: Duration = Duration::from_millis(100);
@@ -124,6 +124,8 @@ pub(super) struct Task<F: Fold> {
     /// It was told that the state lacks records which could not be read.
     has_warned: bool,
     now: Lock<F>,
+    /// How long it last had to wait for readers of that.
+    waited: Duration,
     /// Records at which the code that applies them panicked, and why.
     panics: BTreeMap<u64, String>,
     end: FoldError,
@@ -176,6 +178,7 @@ impl<F: Fold> Task<F> {
             foreign: None,
             has_abandoned: false,
             has_warned: false,
+            waited: Duration::ZERO,
             panics: BTreeMap::new(),
             end: FoldError::Log(LogError::Closed),
             _running: running,
@@ -297,7 +300,7 @@ impl<F: Fold> Task<F> {
             }
             tries = 0;
             // What else is there already. An error comes again with the next call.
-            while (batch.len() < BATCH || is_halfway(&tail))
+            while (batch.len() < BATCH * self.turns() || is_halfway(&tail))
                 && let Some(Ok(entry)) = poll_fn(|cx| tail.poll_next(cx)).now_or_never()
             {
                 batch.push_back((entry, is_halfway(&tail)));
@@ -395,25 +398,38 @@ impl<F: Fold> Task<F> {
         self.shared.log.hold_for(F::NAME, from);
     }
 
+    /// How many turns it takes in a row: for as long as readers have just had the state. Else one that reads all the time would starve it.
+    fn turns(&self) -> usize {
+        1 + (self.waited.min(PATIENCE).as_nanos() / SLICE.as_nanos()) as usize
+    }
+
     /// Applies what came, for as long as readers may wait; how far the state goes then.
     async fn apply(&mut self, batch: &mut Batch) -> Result<u64, Stop> {
+        let asked = self.runtime.now();
         let mut held = self.change().await;
-        let begin = self.runtime.now();
+        let mut begin = self.runtime.now();
+        self.waited = begin.since(asked);
+        let mut turns = self.turns();
         while let Some((entry, is_halfway)) = batch.pop_front() {
             self.is_halfway = is_halfway;
-            self.turn(&mut held, entry)?;
-            if self.is_due()
-                || self.panics.contains_key(&held.progress.through())
-                || self.runtime.now().since(begin) >= SLICE
-            {
+            self.take(&mut held, entry)?;
+            if self.is_due() || self.panics.contains_key(&held.progress.through()) {
                 break;
+            }
+            if self.runtime.now().since(begin) >= SLICE {
+                turns -= 1;
+                if turns == 0 {
+                    break;
+                }
+                give_way().await;
+                begin = self.runtime.now();
             }
         }
         Ok(held.progress.through())
     }
 
     /// Applies or skips what the log has next.
-    fn turn(&mut self, held: &mut Held<F>, entry: Entry) -> Result<(), Stop> {
+    fn take(&mut self, held: &mut Held<F>, entry: Entry) -> Result<(), Stop> {
         let record = match entry {
             Entry::Record(record) => record,
             Entry::Lost { positions, why } => {
