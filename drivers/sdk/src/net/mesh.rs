@@ -14,7 +14,8 @@ use std::time::Duration;
 use futures_util::future::{join_all, try_join_all};
 use net_proto::bus::MAX_EVENT;
 use net_proto::bus::mesh::{
-    BusPlane, Command, Counts, Event, Hosting, MAX_REPLICATED, PART, Part, Run, RunBuilder, Until, Why,
+    Access, BusPlane, Command, Counts, Event, Hosting, MAX_REPLICATED, PART, Part, Run, RunBuilder, Until,
+    Why,
 };
 use net_proto::bus::{Position, Shard};
 use net_shell::bus::adapter::{
@@ -74,10 +75,11 @@ impl Mesh {
     /// another one without a gap, and returns; what it sends again is kept once.
     ///
     /// `Ok`: this node has all events; or the log [is jammed](crate::log::Status::is_jammed) after 10 s, and it serves them when that is
-    /// over. It waits while the log has no majority; dropping the future keeps nothing. Events have at most
+    /// over. It waits while the log has no majority. Dropping the future serves nothing, but the log may keep its records for the name until that is
+    /// opened again, or [forgotten](ReplicatedLog::forget_events). Events have at most
     /// 1 MiB less 256 bytes. If the log fails, or is closed or recovered, the name is not served here any more: [`EventHost::failed`] tells.
     ///
-    /// It is refused if reading, writing or hosting the name is guarded, and every member may [`Host`](crate::Right::Host) the log, and so do
+    /// It is refused if reading, writing or hosting the name is guarded, or `hosting` lists who may, and every member may [`Host`](crate::Right::Host) the log, and so do
     /// all that. Of a later guard only [`Self::logs_of`] and `net why` tell.
     pub async fn host_events_on(
         &self,
@@ -85,7 +87,8 @@ impl Mesh {
         name: &str,
         hosting: Hosting,
     ) -> Result<EventHost> {
-        if let Some(log) = log.gives_away(name) {
+        let has_list = hosting.readers != Access::Anyone || hosting.writers != Access::Anyone;
+        if let Some(log) = log.gives_away(name).or_else(|| log.open_to_all().filter(|_| has_list)) {
             return Err(SdkError::Config(
                 crate::ChannelError::Unguarded { name: name.into(), log }.to_string(),
             ));
