@@ -27,6 +27,11 @@ const LEASE: Duration = Duration::from_secs(30);
 const TRANSIT: Duration = Duration::from_secs(300);
 /// How many may fail at an event. Then it is put aside.
 const TRIES: u8 = 5;
+/// The first waiting event that was lent so often fails once more whenever its lender ends. Its reader may be in the same program, and end that before
+/// anybody has noted that it began. Readers begin them in turn, so those behind it were only fetched ahead.
+const SUSPECT: u32 = 2 * TRIES as u32;
+/// A group tells that it has passed events, which it does not want or which gave way, when they are one for so many open ones: it tells all of those each time.
+const PASSED: u64 = 16;
 /// The longest pause before another reader gets an event.
 const MAX_PAUSE: Duration = Duration::from_secs(24 * 3600);
 /// In nanoseconds. After a restart pauses are known to the minute.
@@ -152,6 +157,8 @@ struct Group {
     idle: Instant,
     /// How many groups were begun when what is left to do in it was told last; 0 if that was in an earlier life.
     told: u64,
+    /// How many events it has [passed](PASSED) since.
+    passed: u64,
 }
 
 /// What a reader has.
@@ -366,8 +373,11 @@ impl Groups {
             id = self.came;
         }
         let (mut open, mut waiting) = (BTreeMap::new(), BTreeSet::new());
+        let mut is_first = true;
         for Left { event, lent, failed, begun, until } in left {
             let until = Instant::from_nanos(until.saturating_mul(MINUTE).saturating_sub(self.began));
+            let is_suspect = lent >= SUSPECT && failed < TRIES && !begun && until <= self.now;
+            let failed = failed + u8::from(is_suspect && core::mem::take(&mut is_first));
             let (state, until) = if failed >= TRIES {
                 self.failed.insert((id, event));
                 (State::Failed, until)
@@ -388,8 +398,9 @@ impl Groups {
         self.numbers.entry(topic.into()).or_default().insert(id);
         let (topic, names, idle) = (topic.into(), Vec::new(), self.now);
         let readers = BTreeMap::new();
-        let (by, told) = (SOMEBODY, 0);
-        let group = Group { topic, of, name, names, by, next, lost, open, waiting, readers, idle, told };
+        let (by, told, passed) = (SOMEBODY, 0, 0);
+        let group =
+            Group { topic, of, name, names, by, next, lost, open, waiting, readers, idle, told, passed };
         self.all.insert(id, group);
         id
     }
@@ -455,7 +466,7 @@ impl Groups {
         if lost > 0 {
             // The others hear of it, too, and may have new ones now.
             self.back.insert(id);
-            self.moves(id);
+            self.has_passed(id, lost);
         }
         turn
     }
@@ -467,10 +478,19 @@ impl Groups {
 
     /// All new events before this one were lent, or nobody wants them.
     pub fn passed(&mut self, id: u64, next: u64) {
-        if let Some(group) = self.all.get_mut(&id) {
-            group.next = next.max(group.next);
+        let Some(group) = self.all.get_mut(&id) else { return };
+        let count = next.saturating_sub(group.next);
+        group.next += count;
+        self.has_passed(id, count);
+    }
+
+    /// The next lender would pass them again.
+    fn has_passed(&mut self, id: u64, count: u64) {
+        let Some(group) = self.all.get_mut(&id) else { return };
+        group.passed = group.passed.saturating_add(count);
+        if group.passed >= group.open.len() as u64 / PASSED {
+            self.moves(id);
         }
-        self.moves(id);
     }
 
     /// A reader gets events: on a lane, when they have [arrived](Self::arrived). Answers how often they were lent, with this time.
@@ -750,7 +770,7 @@ impl Groups {
                 }
             }
             let group = self.all.get_mut(&id)?;
-            group.told = self.begun;
+            (group.told, group.passed) = (self.begun, 0);
             return Some((&*group.topic, of, progress));
         }
         None

@@ -149,6 +149,22 @@ fn a_group_goes_on_in_the_next_life_as_it_was() {
     assert_eq!(take(&mut next, later, id, 2, 8), Some((2, 2)));
 }
 
+/// The one that is begun is not lent again yet, and those behind were only fetched ahead.
+#[test]
+fn of_jobs_that_were_lent_again_and_again_the_next_one_fails_with_its_lender() {
+    let one = |event, lent, begun| Left { event, lent, failed: 0, begun, until: 0 };
+    let open = vec![
+        one(1, SUSPECT, true),
+        one(2, SUSPECT - 1, false),
+        one(3, SUSPECT, false),
+        one(4, SUSPECT, false),
+    ];
+    let mut groups = Groups::new();
+    let progress = Progress { next: 5, group: 5, name: "workers".into(), lost: 0, open };
+    groups.outlive("jobs/*", [(mark("workers", &[]), progress)].into());
+    assert!(groups.all[&5].open.values().map(|open| open.failed).eq([0, 0, 1, 0]));
+}
+
 /// So did the node.
 #[test]
 fn what_a_worker_had_goes_to_another_if_it_ended() {
